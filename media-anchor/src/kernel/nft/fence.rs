@@ -106,7 +106,7 @@ pub struct Fence {
 
 impl Fence {
     /// Creates the tables in the calling thread's network namespace. Addresses that an earlier process
-    /// has fenced stay so. An address stays fenced for `fenced_for` after its last permit was given.
+    /// has fenced stay so. An address stays fenced for `fenced_for` after the end of its last permit.
     ///
     /// # Errors
     /// Without CAP_NET_ADMIN, or if the kernel lacks a part.
@@ -131,7 +131,7 @@ impl Fence {
             self.write_table(&mut batch, layout, time_of_day + left);
             for sets in layout.sets {
                 let addresses = of_family(addresses, *sets);
-                for (set, timeout) in [(sets.open, left), (sets.fenced, self.fenced_for)] {
+                for (set, timeout) in [(sets.open, left), (sets.fenced, left + self.fenced_for)] {
                     // Before Linux 6.12, adding an element again does not change its timeout.
                     self.delete(&mut batch, layout, set, &addresses);
                     self.write_elements(&mut batch, layout, set, &addresses, Some(timeout));

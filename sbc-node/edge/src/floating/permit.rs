@@ -11,8 +11,11 @@ use super::FloatingError;
 /// The part of the hand-over delay that a permit leaves unused. It covers a tick of the kernel's clock
 /// (10 ms at most), clocks that differ in speed, and packets that wait in a device's queue.
 pub const PERMIT_MARGIN: Duration = Duration::from_millis(20);
-/// An address stays on its device for 1.25 s after its last refresh, which follows the permit.
+/// The time for which the fence outlasts a permit. An address may be refreshed until the permit ends,
+/// and then stays on its device for 1.25 s.
 const FENCED_FOR: Duration = Duration::from_secs(2);
+/// The time for which an address may outlast its process: the longest permit (1.26 s), and those 1.25 s.
+const LEFT_OVER_FOR: Duration = Duration::from_secs(3);
 
 /// The fence of a node, and the deadline of its latest permit. Dropping it deletes the fence, unless an
 /// address still needs it.
@@ -61,7 +64,7 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         // At first the tables may still cover the addresses of the previous process.
-        if !self.fenced.is_empty() || self.opened_at.elapsed() < FENCED_FOR {
+        if !self.fenced.is_empty() || self.opened_at.elapsed() < LEFT_OVER_FOR {
             return;
         }
         if let Err(error) = self.fence.remove() {
