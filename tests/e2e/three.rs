@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -654,64 +654,10 @@ impl Load {
 
 /// The time from now until the callee inside answers an INVITE from outside.
 pub(crate) fn until_new_calls(three: &Three) -> Duration {
-    let begin = Instant::now();
     let caller = socket_in(&three.net.ns("out"), &three.say("10.1.0.10:5099"));
     let callee = socket_in(&three.net.ns("in"), &three.say("10.2.0.10:5099"));
-    for socket in [&caller, &callee] {
-        socket.set_nonblocking(true).expect("nonblocking");
-    }
-    let mut buffer = [0; 4096];
-    let mut number = 0;
-    let mut next = begin;
-    wait_for("a new call to be taken", LONG, || {
-        if Instant::now() >= next {
-            number += 1;
-            next = Instant::now() + Duration::from_millis(40);
-            // No node may have the address at the moment.
-            let invite = three.say(&invite(number));
-            drop(caller.send_to(invite.as_bytes(), three.say("10.1.0.100:5060")));
-        }
-        while let Ok((length, from)) = again(|| callee.recv_from(&mut buffer)) {
-            let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
-            if text.starts_with("INVITE") {
-                callee.send_to(busy(&text).as_bytes(), from).expect("answer");
-            }
-        }
-        while let Ok((length, _)) = again(|| caller.recv_from(&mut buffer)) {
-            let text = String::from_utf8_lossy(&buffer[..length]);
-            if text.starts_with("SIP/2.0 486") {
-                return Some(begin.elapsed());
-            }
-        }
-        None
-    })
-}
-
-fn invite(number: u32) -> String {
-    format!(
-        "INVITE sip:9@10.1.0.100:5060 SIP/2.0\r\nVia: SIP/2.0/UDP 10.1.0.10:5099;branch=z9hG4bKp{number}\r\n\
-         From: <sip:probe@10.1.0.10>;tag=p{number}\r\nTo: <sip:9@10.1.0.100>\r\n\
-         Call-ID: probe-{number}-{}\r\nCSeq: 1 INVITE\r\nContact: <sip:probe@10.1.0.10:5099>\r\n\
-         Max-Forwards: 70\r\nContent-Length: 0\r\n\r\n",
-        std::process::id()
-    )
-}
-
-/// Builds a 486 with the headers of the request.
-fn busy(request: &str) -> String {
-    let mut answer = "SIP/2.0 486 Busy Here\r\n".to_owned();
-    for line in request.lines() {
-        let wanted = ["Via:", "From:", "To:", "Call-ID:", "CSeq:"];
-        if wanted.iter().any(|name| line.starts_with(name)) {
-            answer.push_str(line);
-            if line.starts_with("To:") {
-                answer.push_str(";tag=busy");
-            }
-            answer.push_str("\r\n");
-        }
-    }
-    answer.push_str("Content-Length: 0\r\n\r\n");
-    answer
+    let sbc = three.say("10.1.0.100:5060").parse().expect("an address");
+    sbc_tests::probe::until_answered(&caller, sbc, &callee, LONG)
 }
 
 /// The join settings of a pod, the same for all pods.

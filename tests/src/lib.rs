@@ -10,6 +10,7 @@ pub mod load;
 pub mod mmdb;
 pub mod net;
 pub mod node;
+pub mod probe;
 pub mod proc;
 pub mod rtp;
 pub mod rtpengine;

@@ -129,7 +129,7 @@ pub(crate) struct Setup {
     pub(crate) relayed: broadcast::Sender<(NodeId, Bytes)>,
     pub(crate) snapshots: Snapshots,
     pub(crate) seal_keys: SealKeys,
-    /// For handshakes, certificates and snapshots, which must not delay a lease.
+    /// For incoming handshakes, certificates and outgoing snapshots, which must not delay a lease.
     pub(crate) runtime: tokio::runtime::Handle,
     /// The driver's runtime, for the streams of Raft's messages.
     pub(crate) streams: tokio::runtime::Handle,

@@ -69,7 +69,7 @@ fn an_address_is_taken_and_released() {
 fn an_address_with_a_fence_is_taken_only_while_its_permit_runs() {
     in_namespace(async || {
         let mut floating = Floating::new(60).expect("netlink");
-        floating.fence(Permit::open("sbc_fence_test").expect("nftables"));
+        floating.fence(Permit::open("fence_of_a_test").expect("nftables"));
         let placed = placed("192.0.2.9");
         assert!(matches!(floating.take(&placed).await, Err(FloatingError::Late)));
         assert!(floating.refresh().await.back.is_empty() && !is_there("192.0.2.9"));
@@ -97,7 +97,7 @@ fn a_datagram_that_a_lapse_of_a_short_lease_holds_back_does_not_fail_its_transac
         assert!(fails(&[], peer) && !fails(&fenced, peer), "the address is off its device");
 
         let mut floating = Floating::new(3_600).expect("netlink");
-        floating.fence(Permit::open("sbc_fence_test").expect("nftables"));
+        floating.fence(Permit::open("fence_of_a_test").expect("nftables"));
         floating.permit(Instant::now() + Duration::from_secs(3_600));
         floating.take(&placed).await.expect("take");
         assert!(fails(&fenced, [198, 51, 100, 1]), "there is no route");
