@@ -120,6 +120,34 @@ fn sort_order_decides_what_semicolons_mean() {
 }
 
 #[test]
+fn parts_beyond_the_most_groups_are_shuffled_and_listed() {
+    let rules = [
+        "1 ¦ 1 ¦ 1 ¦ ¦ 0 ¦ ¦ 1,2",
+        "2 ¦ 1 ¦ 2 ¦ ¦ 0 ¦ ¦ 1,3",
+        "3 ¦ 1 ¦ 3 ¦ ¦ 0 ¦ ¦ 2,3",
+        "4 ¦ 1 ¦ 4 ¦ ¦ 0 ¦ ¦ 2,1",
+    ];
+    let arguments = ["--route", "address-1=dr-1", "--dr-sort-order", "2"];
+    let imported = run(with_rules(kamailio(), &rules), &arguments);
+    assert_eq!(findings(&imported, "dr_rules"), ["3 part gwlist"]);
+    let mut calls = Calls::new(&imported);
+    assert_eq!(calls.orders("3"), ["3@2 3@3", "3@3 3@2"]);
+    assert_eq!(calls.orders("4"), ["4@1", "4@2"]);
+}
+
+#[test]
+fn a_weighted_list_without_weights_keeps_its_order() {
+    let tables = Memory::default()
+        .table("address", "id|grp|ip|mask", &["1|1|10.0.0.1|32"])
+        .table("dr_gateways", "id|gwid|address", &["1|a|192.0.2.1", "2|b|192.0.2.2"])
+        .table("dr_carriers", "id|carrierid|gwlist|sort_alg", &["1|c|b,a|W"])
+        .table("dr_rules", "ruleid|groupid|prefix|gwlist|sort_alg", &["1|1|1|b,a|W", "2|1|2|#c|N"]);
+    let mut calls = Calls::new(&run(tables, &["--route", "address-1=dr-1"]));
+    assert_eq!(calls.orders("1"), ["1@2 1@1"]);
+    assert_eq!(calls.orders("2"), ["2@2 2@1"]);
+}
+
+#[test]
 fn groups_share_the_file_of_a_common_plan() {
     let mut rules: Vec<String> =
         (10..30).map(|n| format!("{n} ¦ 1,2,3 ¦ {n} ¦ ¦ 0 ¦ ¦ 1")).collect();

@@ -105,7 +105,11 @@ impl Recurrence<'_> {
             ("", "daily") => ALL_DAYS,
             ("", "weekly") if self.duration.is_some() => 1 << first_day,
             ("", _) => return None,
-            (listed, _) => listed.split(',').try_fold(0, |days, day| Some(days | weekday(day)?))?,
+            (listed, "daily" | "weekly") => {
+                listed.split(',').try_fold(0, |days, day| Some(days | weekday(day)?))?
+            }
+            // For the old servers, `MO` in a monthly rule is one Monday of the month.
+            _ => return None,
         };
         // Schedules count whole minutes.
         let from = self.start.rem_euclid(DAY_S) / 60 * 60;
@@ -231,6 +235,8 @@ mod tests {
             ("20040101T083000|10H|daily||2", TOO_RICH),
             ("20040101T083000|10H|monthly", TOO_RICH),
             ("20040101T083000|10H|monthly|||1MO", TOO_RICH),
+            ("20040101T083000|10H|monthly|||MO", TOO_RICH),
+            ("20040101T083000|10H|yearly|||MO", TOO_RICH),
             ("20040101T083000|10H|daily|||||||12", TOO_RICH),
             ("|20040101T083000||PT1H|daily & !|20040101T083000", TOO_RICH),
             ("weekdays", MALFORMED),

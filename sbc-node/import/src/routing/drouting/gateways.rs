@@ -13,6 +13,12 @@ const MALFORMED: &str = "not a list of gateways; the old server skips the row to
 const UNKNOWN: &str = "it names a gateway or list that does not exist; the old server skips it too";
 pub(super) const INCOMPLETE: &str =
     "calls skip the gateways and carriers that are unknown or left out";
+/// The most groups for the parts of lists. Groups are in the configuration, which would otherwise
+/// grow with the rules.
+const PARTS_MAX: usize = if cfg!(test) { 2 } else { 10_000 };
+
+/// The groups of which a call tries one gateway, by their sorted trunks.
+pub(super) type Parts = HashMap<Vec<String>, String>;
 
 /// The trunk of each gateway, and the lists of them that have a name.
 pub(super) struct Gateways {
@@ -51,6 +57,10 @@ pub(super) struct GatewayList<'g> {
 impl GatewayList<'_> {
     pub(super) fn is_empty(&self) -> bool {
         self.parts.iter().all(Vec::is_empty)
+    }
+
+    fn has_weight(&self) -> bool {
+        self.parts.iter().flatten().any(|(_, weight)| *weight > 0)
     }
 }
 
@@ -123,7 +133,9 @@ impl Gateways {
         if list.is_incomplete {
             row.note("gwlist", INCOMPLETE);
         }
-        if !is_weighted || members.iter().all(|member| member.weight == 0) {
+        // Without any weight, OpenSIPS keeps the order of the list.
+        let is_weighted = is_weighted && members.iter().any(|member| member.weight > 0);
+        if !is_weighted {
             members.iter_mut().for_each(|member| member.weight = 1);
         }
         Ok(Carrier {
@@ -187,20 +199,22 @@ impl Gateways {
         Ok(GatewayList { parts: vec![targets], is_incomplete })
     }
 
-    /// The list as a prefix file has it. The groups that it names are added to the plan only now,
-    /// because a node refuses a group that no route leads to.
+    /// The list as a prefix file has it, and whether a part lacks its group because there are too
+    /// many. Groups are added to the plan only now, because a node refuses one that no route leads to.
     pub(super) fn target(
         &self,
         list: &GatewayList<'_>,
         is_weighted: bool,
+        parts: &mut Parts,
         plan: &mut Plan,
-    ) -> String {
-        let order = match (self.is_numbered, is_weighted) {
+    ) -> (String, bool) {
+        let order = match (self.is_numbered, is_weighted && list.has_weight()) {
             (true, _) => self.sort_order,
             (false, true) => SortOrder::Shuffled,
             (false, false) => SortOrder::Listed,
         };
         let mut text = String::new();
+        let mut lacks_group = false;
         for part in &list.parts {
             let names: Vec<String> = part.iter().map(|(target, _)| target.name(plan)).collect();
             let step: Vec<(&str, u32)> = names
@@ -211,16 +225,34 @@ impl Gateways {
             match order {
                 SortOrder::Listed => step.chunks(1).for_each(|one| add_step(&mut text, one)),
                 SortOrder::OneOfEach if step.len() > 1 => {
-                    let members: Vec<Member> =
-                        names.into_iter().map(|trunk| Member { trunk, weight: 1 }).collect();
-                    let group = plan.first_of_group("dr-one-of", &members, Order::Weighted);
-                    add_step(&mut text, &[(group.as_str(), 1)]);
+                    if let Some(group) = one_of(names.clone(), parts, plan) {
+                        add_step(&mut text, &[(group.as_str(), 1)]);
+                    } else {
+                        lacks_group = true;
+                        add_step(&mut text, &step);
+                    }
                 }
                 SortOrder::Shuffled | SortOrder::OneOfEach => add_step(&mut text, &step),
             }
         }
-        text
+        (text, lacks_group)
     }
+}
+
+/// The group that gives a call one of these trunks; `None` if it would be one too many.
+fn one_of(mut trunks: Vec<String>, parts: &mut Parts, plan: &mut Plan) -> Option<String> {
+    trunks.sort_unstable();
+    if let Some(group) = parts.get(&trunks) {
+        return Some(group.clone());
+    }
+    if parts.len() == PARTS_MAX {
+        return None;
+    }
+    let members: Vec<Member> =
+        trunks.iter().map(|trunk| Member { trunk: trunk.clone(), weight: 1 }).collect();
+    let group = plan.first_of_group("dr-one-of", &members, Order::Weighted);
+    parts.insert(trunks, group.clone());
+    Some(group)
 }
 
 impl Target<'_> {

@@ -9,7 +9,7 @@ use std::io;
 
 use hashbrown::HashMap;
 
-use super::gateways::Gateways;
+use super::gateways::{Gateways, Parts};
 use super::rules::Rules;
 use crate::import::Import;
 use crate::plan::{Keys, Plan};
@@ -35,7 +35,9 @@ pub(super) fn write(
         fallback,
         of_audience: vec![Vec::new(); rules.audiences.all.len()],
         common: HashMap::new(),
+        parts: Parts::new(),
         is_reached: vec![false; rules.all.len()],
+        lacks_group: vec![false; rules.all.len()],
     };
     for (index, rule) in rules.all.iter().enumerate() {
         layout.of_audience[rule.audience].push(index);
@@ -57,6 +59,12 @@ pub(super) fn write(
         let reason = "another rule for this prefix always comes first";
         import.report.skip(&place, "prefix", &rule.prefix, reason);
     }
+    for (rule, _) in rules.all.iter().zip(layout.lacks_group).filter(|(_, lacks)| *lacks) {
+        let place = Place { table: "dr_rules", id: rule.id.to_string() };
+        let reason =
+            "too many different parts: if one gateway fails, the others of its part follow";
+        import.report.note(&place, "gwlist", &rule.gateways, reason);
+    }
     Ok(routes)
 }
 
@@ -68,7 +76,9 @@ struct Layout<'r> {
     of_audience: Vec<Vec<usize>>,
     /// The route to the file of each audience that is a common plan.
     common: HashMap<usize, Option<Keys>>,
+    parts: Parts,
     is_reached: Vec<bool>,
+    lacks_group: Vec<bool>,
 }
 
 impl<'r> Layout<'r> {
@@ -140,11 +150,12 @@ impl<'r> Layout<'r> {
             }
             self.is_reached[index] = true;
             let list = self.gateways.list(&rule.gateways).unwrap_or_default();
-            let target = match list.is_empty() {
+            let (target, lacks_group) = match list.is_empty() {
                 true if self.fallback => continue,
-                true => REJECT.to_owned(),
-                false => self.gateways.target(&list, rule.is_weighted, plan),
+                true => (REJECT.to_owned(), false),
+                false => self.gateways.target(&list, rule.is_weighted, &mut self.parts, plan),
             };
+            self.lacks_group[index] = lacks_group;
             let windows = &self.rules.times.all[rule.times].windows;
             for [days, hours] in windows {
                 file.add(plan, &rule.prefix, &target, [days, hours], self.fallback)?;
