@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
+use std::sync::Arc;
 
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
@@ -76,11 +77,13 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
     let change =
         |place: String| Change { place, what: "content changed".to_owned(), restart: false };
     let routes = by_name(&old.routing.routes, |route| &route.name);
+    // Many routes may share one large table.
+    let mut differs = HashMap::new();
     for route in &new.routing.routes {
         let before = routes.get(&*route.name);
         if let (Some(RouteTarget::Table(a)), RouteTarget::Table(b)) =
             (before.map(|r| &r.target), &route.target)
-            && a != b
+            && *differs.entry((Arc::as_ptr(a), Arc::as_ptr(b))).or_insert_with(|| a != b)
         {
             changes.push(change(format!("prefixes of route \"{}\"", route.name)));
         }

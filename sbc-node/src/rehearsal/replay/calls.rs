@@ -9,7 +9,9 @@ use hashbrown::{HashMap, HashSet};
 use sbc_core::cidr::Cidr;
 use sbc_core::net::Transport;
 use sbc_core::registrar::aor_of;
-use sbc_core::routing::{MediaSecurity, Routing, Table, TrunkConfig};
+use sbc_core::routing::{
+    MediaSecurity, RouteTarget, Routing, RoutingConfig, Schedule, Table, TrunkConfig,
+};
 use sbc_core::sip::{UriRef, escape_user};
 use sbc_core::user_id::UserId;
 use sbc_proto::admin::v1 as pb;
@@ -313,15 +315,44 @@ fn emergency(caller: &Arc<Caller>, number: &str, at_ms: u64) -> Call {
     Call { kind: Kind::Emergency, at_ms, caller: Arc::clone(caller), to: dialled.clone(), dialled }
 }
 
-/// Now, and a time of the next week for each other combination of routes with hours.
+/// Now, and a time of the next week for each other combination of routes and rows with hours. The
+/// routes come first, because a prefix file may have many hours that no emergency number meets.
 fn times(old: &Config, new: &Config, now_ms: u64) -> Vec<u64> {
+    let routings = [&old.routing, &new.routing];
+    let mut times = combinations(routings, now_ms, hours_of_routes);
+    times.extend(combinations(routings, now_ms, hours_of_routes_and_rows));
+    let mut seen = HashSet::new();
+    times.retain(|at_ms| seen.insert(*at_ms));
+    times.truncate(TIMES_MAX);
+    times
+}
+
+fn hours_of_routes(routing: &RoutingConfig) -> HashSet<Schedule> {
+    routing.routes.iter().filter_map(|route| route.matches.schedule).collect()
+}
+
+fn hours_of_routes_and_rows(routing: &RoutingConfig) -> HashSet<Schedule> {
+    let mut hours = hours_of_routes(routing);
+    let mut seen = HashSet::new();
+    for route in &routing.routes {
+        if let RouteTarget::Table(table) = &route.target
+            && seen.insert(Arc::as_ptr(table))
+        {
+            hours.extend(table.entries().iter().filter_map(|row| row.terms.as_ref()?.schedule));
+        }
+    }
+    hours
+}
+
+/// The first time of the next week for each combination of the schedules that hold.
+fn combinations(
+    routings: [&RoutingConfig; 2],
+    now_ms: u64,
+    hours: fn(&RoutingConfig) -> HashSet<Schedule>,
+) -> Vec<u64> {
     let mut schedules = Vec::new();
-    for routing in [&old.routing, &new.routing] {
-        let mut own: Vec<_> =
-            routing.routes.iter().filter_map(|route| route.matches.schedule).collect();
-        own.sort_unstable_by_key(|schedule| (schedule.days, schedule.from, schedule.until));
-        own.dedup();
-        schedules.extend(own.into_iter().map(|schedule| (schedule, &routing.zone)));
+    for routing in routings {
+        schedules.extend(hours(routing).into_iter().map(|schedule| (schedule, &routing.zone)));
     }
     let mut seen = HashSet::new();
     let is_new = |at_ms: &u64| {

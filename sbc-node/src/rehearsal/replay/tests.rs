@@ -387,6 +387,19 @@ fn emergency_numbers_are_played_without_history_and_at_all_hours() {
 }
 
 #[test]
+fn emergency_numbers_are_played_at_the_hours_of_a_prefix_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("night.csv");
+    std::fs::write(&file, "prefix,target,if-hours\nany,reject,22:00-06:00\n").unwrap();
+    let closed = format!("prefixes = '{}'\n[[route]]\nname = \"outbound\"", file.display());
+    let report = changed(&[("name = \"outbound\"", closed.as_str())], &[]);
+    assert_eq!(
+        report.losses,
+        ["emergency calls to 112 would be refused from trunks alpha, beta, pbx, phones"]
+    );
+}
+
+#[test]
 fn a_trunk_that_moves_keeps_its_emergency_calls() {
     let report = changed(&[("10.0.0.0/24", "10.0.1.0/24")], &[]);
     assert_eq!((report.emergency_calls, report.differences), (4, vec![]));
