@@ -112,18 +112,13 @@ impl RouteMatch {
     ) -> Option<&'static str> {
         let user = |m: &Option<UserMatch>, user: &str| m.as_ref().is_none_or(|m| m.holds(user));
         let event = |package: &str| self.events.iter().any(|e| e.eq_ignore_ascii_case(package));
-        // The table has sorted the sources.
-        let has = |name: &Arc<str>| self.trunks.binary_search(name).is_ok();
-        let trunk = self.trunks.is_empty()
-            || has(&source.config.name)
-            || source.config.class.as_ref().is_some_and(has);
-        if !trunk {
+        if !self.takes_trunk(source) {
             Some("source")
         } else if !self.takes(query.method.unwrap_or(&Method::Invite)) {
             Some("methods")
         } else if !self.events.is_empty() && !query.event.is_some_and(event) {
             Some("events")
-        } else if !self.realms.is_empty() && !self.realms.contains(&source.config.realm) {
+        } else if !self.takes_realm(source) {
             Some("realm")
         } else if !is_among(&self.domains, query.ruri_host) {
             Some("domain")
@@ -146,6 +141,18 @@ impl RouteMatch {
         } else {
             None
         }
+    }
+
+    pub(super) fn takes_trunk(&self, source: &Trunk) -> bool {
+        // The table has sorted the sources.
+        let has = |name: &Arc<str>| self.trunks.binary_search(name).is_ok();
+        self.trunks.is_empty()
+            || has(&source.config.name)
+            || source.config.class.as_ref().is_some_and(has)
+    }
+
+    pub(super) fn takes_realm(&self, source: &Trunk) -> bool {
+        self.realms.is_empty() || self.realms.contains(&source.config.realm)
     }
 
     fn takes_user(&self, user: Option<&UserId>) -> bool {

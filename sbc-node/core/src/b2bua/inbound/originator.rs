@@ -142,7 +142,10 @@ impl Originator {
             }
             Decision::Redirect(RedirectTo::OwnUri, _) => {
                 match Plan::by_script(&self.trunk, query) {
-                    Some(plan) => Ok(plan),
+                    Some(mut plan) => {
+                        plan.emergency |= cx.env.routing.table().is_emergency(query.ruri_user);
+                        Ok(plan)
+                    }
                     None => Ok(cx.env.routing.route(cx.now, &self.trunk, query)?),
                 }
             }

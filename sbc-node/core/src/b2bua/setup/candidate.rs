@@ -93,16 +93,10 @@ impl Candidate {
             return self.admit(cx, calls);
         }
         // Services are not asked about a call that is refused anyway.
-        let incoming = self.request.incoming();
-        let trunk = &self.sender.trunk;
-        let checked = if cx.env.routing.table().has_redirects {
-            invite::check_arrival(cx, &incoming, calls)
-        } else {
-            invite::check(cx, &incoming, trunk, calls)
-        };
-        if let Err(refuse) = checked {
+        if let Err(refuse) = invite::check_before_routing(cx, &self, calls) {
             return self.refused(cx, refuse);
         }
+        let trunk = &self.sender.trunk;
         if !screened || self.emergency || is_emergency(cx, trunk, &self.request.message) {
             return self.run_script(cx, calls);
         }

@@ -101,17 +101,18 @@ pub(crate) fn accept(
     let sender = &candidate.sender;
     let message = incoming.message;
     let trunk = &sender.trunk;
-    check_arrival(cx, &incoming, calls)?;
+    let unless_redirected = check_before_routing(cx, candidate, calls)?;
     let originator = candidate.originator();
     let query = originator.query(cx, message)?;
     let emergency = query.emergency || candidate.emergency;
     let query = RouteQuery { emergency, ..query };
     let query = RouteQuery { redirecting: redirecting(cx, candidate, &query), ..query };
     let plan = originator.route(cx, &query, &candidate.decision);
-    // RFC 3261 §8.3: a redirect server ignores what it does not understand.
-    let is_redirected = plan.as_ref().is_ok_and(|plan| plan.redirect.is_some());
-    if !is_redirected || message.has(HeaderName::Replaces) {
-        check_demands(message, trunk)?;
+    // An INVITE with Replaces may be connected all the same, see `Accepted::redirect`.
+    let is_redirected = plan.as_ref().is_ok_and(|plan| plan.redirect.is_some())
+        && !message.has(HeaderName::Replaces);
+    if !is_redirected && let Some(refuse) = unless_redirected {
+        return Err(NotYet::Refused(refuse));
     }
     let mut plan = plan?;
     // An application decides once.
@@ -182,6 +183,27 @@ pub(crate) fn check(
     check_demands(incoming.message, trunk)
 }
 
+/// Like [`check`], but a redirect server ignores what it does not understand (RFC 3261 §8.3). If the
+/// caller may get a 302, `Ok` has the refusal that applies when it gets none.
+///
+/// Other callers are refused at once. They send the INVITE again, which would cost a second look-up
+/// and a second turn of a round-robin group.
+pub(super) fn check_before_routing(
+    cx: &Cx<'_>,
+    candidate: &Candidate,
+    calls: usize,
+) -> Result<Option<Refuse>, Refuse> {
+    let incoming = candidate.request.incoming();
+    let trunk = &candidate.sender.trunk;
+    check_arrival(cx, &incoming, calls)?;
+    let Err(refuse) = check_demands(incoming.message, trunk) else { return Ok(None) };
+    if candidate.redirect.is_some() || cx.env.routing.table().may_redirect(trunk) {
+        Ok(Some(refuse))
+    } else {
+        Err(refuse)
+    }
+}
+
 /// Refuses an INVITE that demands what we cannot do in a call.
 fn check_demands(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
     require(message)?;
@@ -190,11 +212,7 @@ fn check_demands(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
 }
 
 /// The checks that also apply to an INVITE which is redirected.
-pub(super) fn check_arrival(
-    cx: &Cx<'_>,
-    incoming: &Incoming<'_>,
-    calls: usize,
-) -> Result<(), Refuse> {
+fn check_arrival(cx: &Cx<'_>, incoming: &Incoming<'_>, calls: usize) -> Result<(), Refuse> {
     let message = incoming.message;
     let policy = &cx.env.config.calls;
     let retry = || policy.retry_after_s.to_string();

@@ -74,6 +74,16 @@ impl Table {
         Ok(plan)
     }
 
+    /// Whether a route with `redirect` takes calls of this trunk.
+    pub(crate) fn may_redirect(&self, source: &Trunk) -> bool {
+        self.has_redirects
+            && self.routes.iter().map(|route| &route.config).any(|route| {
+                route.redirect.is_some()
+                    && route.matches.takes_trunk(source)
+                    && route.matches.takes_realm(source)
+            })
+    }
+
     /// Whether the called number is an emergency number, as dialled or after `translate-in`.
     fn dials_emergency(&self, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
         self.is_emergency(query.ruri_user) || self.is_emergency(&numbers.ruri)

@@ -14,7 +14,7 @@ use crate::contract::{EndCause, EndedBy, Input};
 use crate::net::Transport;
 use crate::routing::RedirectExtra::{ContactIdentity, Identity, RoutingNumber};
 use crate::routing::{
-    Peer, RedirectExtra, RedirectWith, RouteConfig, RouteMatch, RouteTarget, Translation,
+    Peer, RedirectExtra, RedirectWith, RouteConfig, RouteMatch, RouteTarget, Strategy, Translation,
 };
 use crate::sip::{HeaderName, Message};
 
@@ -286,4 +286,30 @@ fn a_route_without_redirect_still_refuses_an_unknown_extension() {
     let mut w = settings.begin();
     calls(&mut w, DIALLED, "Require: precondition\n");
     assert!(w.expect(Who::A, "420").has(HeaderName::Unsupported));
+}
+
+#[test]
+fn a_422_takes_no_turn_of_a_group_if_its_caller_cannot_be_redirected() {
+    let of_two = RouteMatch { trunks: vec!["two".into()], ..RouteMatch::default() };
+    for routes in [Vec::new(), vec![redirecting(of_two, to("pbx"), &[])]] {
+        let mut w = Settings { routes, strategy: Strategy::RoundRobin, ..Settings::new() }.begin();
+        calls(&mut w, DIALLED, "Supported: timer\nSession-Expires: 60\n");
+        w.expect(Who::A, "422");
+        let invite = invite_text(&mut w, &sdp(SDP_A)).replace("inside-call-1", "again");
+        w.says(Who::A, &invite);
+        w.expect(Who::B, "INVITE sip:+4930123@192.0.2.1");
+    }
+}
+
+#[test]
+fn no_limit_refuses_a_translated_emergency_number_that_the_script_redirects() {
+    let mut settings = Settings::new();
+    settings.admission.emergency = vec!["112".into()];
+    settings.pbx.translate_in = translation("^0", "");
+    settings.pbx.limits.max_calls = Some(0);
+    let decision = Decision::Redirect(RedirectTo::OwnUri, RedirectWith::default());
+    settings.script = Some(script(move |_, _, _| Verdict::Go(decision.clone())));
+    let mut w = settings.begin();
+    w.core.start_script(w.now);
+    redirection(&mut w, "sip:0112@10.0.0.9", "");
 }

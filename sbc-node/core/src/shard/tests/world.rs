@@ -178,6 +178,8 @@ pub(super) struct Settings {
     pub(super) pbx: TrunkConfig,
     pub(super) one: TrunkConfig,
     pub(super) two: TrunkConfig,
+    /// The order of the group of `one` and `two`.
+    pub(super) strategy: Strategy,
     pub(super) calls: CallPolicy,
     pub(super) seed: u8,
     pub(super) node: Option<u16>,
@@ -220,6 +222,7 @@ impl Settings {
             pbx: trunk("pbx", INSIDE, "10.0.0.1"),
             one: trunk("one", OUTSIDE, "192.0.2.1"),
             two: trunk("two", OUTSIDE, "192.0.2.2"),
+            strategy: Strategy::Ordered,
             calls: CallPolicy::default(),
             seed: 1,
             node: None,
@@ -264,7 +267,7 @@ impl Settings {
             groups: vec![GroupConfig {
                 max_trunks: None,
                 name: "carriers".into(),
-                strategy: Strategy::Ordered,
+                strategy: self.strategy,
                 members: vec![member("one"), member("two")],
                 limits: CallLimits::default(),
             }],
