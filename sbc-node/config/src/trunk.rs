@@ -92,7 +92,8 @@ fn one(
         class: raw.class.as_ref().map(|class| class.get_ref().as_str().into()),
         users: users.is_some(),
         sources: raw.sources.iter().map(|s| s.get_ref().0).collect(),
-        outbound_only: raw.outbound_only,
+        // The peer of the phones is their domain. If that is an address, it must not become a source.
+        outbound_only: raw.outbound_only || users.is_some(),
         enabled: raw.enabled,
         probe: probe(cx, raw).filter(|_| users.is_none()),
         limits: cx.limits(raw.max_calls, raw.max_cps.as_ref()),

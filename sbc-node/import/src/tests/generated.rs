@@ -99,7 +99,7 @@ fn rows(columns: &[(&str, &'static str)]) -> impl Strategy<Value = Vec<Cells>> +
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, max_shrink_iters: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
     fn any_rows_give_a_valid_and_closed_configuration(

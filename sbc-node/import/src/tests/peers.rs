@@ -197,3 +197,10 @@ fn peers_with_tls_or_ipv6_get_listeners_that_are_marked() {
         assert!(imported.toml.contains(task) && imported.summary.contains(task), "{task}");
     }
 }
+
+#[test]
+fn an_address_that_is_the_domain_of_the_phones_is_not_their_source() {
+    let rows = ["1|alice|192.0.2.1|pw"];
+    let tables = Memory::default().table("subscriber", "id|username|domain|password", &rows);
+    assert_eq!(source(&run(tables, &[]), "192.0.2.1:5060"), None);
+}
