@@ -94,12 +94,23 @@ async fn matching_rows(
     // In a column of numbers, `anonymous` finds 0 and `49abc` finds 49.
     for warning in lease.run_text("SHOW WARNINGS").await? {
         let message = warning.text(2)?.unwrap_or_default();
-        let is_named = |value: &&str| message.ends_with(&format!(": '{value}'"));
+        let is_named = |value: &&str| quotes(&message, value);
         if warning.text(1)?.as_deref() == Some(TRUNCATED) && query.values.iter().any(is_named) {
             return Ok(Vec::new());
         }
     }
     Ok(rows)
+}
+
+/// Whether a warning ends with this value. The server cuts a long one off with `...`, and writes `?`
+/// or an escape for some characters.
+fn quotes(warning: &str, value: &str) -> bool {
+    let shown = warning.split_once(": '").and_then(|(_, rest)| rest.strip_suffix('\''));
+    let Some(shown) = shown else { return false };
+    match shown.find(['?', '\\']).map(|at| &shown[..at]).or(shown.strip_suffix("...")) {
+        Some(beginning) => value.starts_with(beginning),
+        None => shown == value,
+    }
 }
 
 /// A statement with `?` only, and the value of each.
@@ -139,6 +150,21 @@ impl<'a> Bound<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_warning_quotes_a_value_also_if_it_garbles_it() {
+        for (shown, value, wanted) in [
+            ("49abc", "49abc", true),
+            ("49ü????", "49ü😀", true),
+            ("49xx...", "49xxxxxx", true),
+            ("49", "49abc", false),
+            ("", "49", false),
+            ("other...", "49", false),
+        ] {
+            let warning = format!("Truncated incorrect DECIMAL value: '{shown}'");
+            assert_eq!(quotes(&warning, value), wanted, "{shown}");
+        }
+    }
 
     #[test]
     fn values_follow_their_placeholders() {

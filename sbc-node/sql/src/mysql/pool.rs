@@ -23,8 +23,12 @@ use crate::config::DatabaseConfig;
 
 /// Shortest time that a server gets for a login, which takes more round trips than a query.
 const LOGIN_MIN: Duration = Duration::from_secs(3);
-/// Longest time to kill a statement whose caller has given up.
-const KILL_WITHIN: Duration = Duration::from_secs(2);
+/// Longest time to kill a statement whose caller has given up. That takes a login, and the server
+/// is likely to be slow just then.
+const KILL_WITHIN: Duration = Duration::from_secs(15);
+/// The part of that time in which the statement keeps its place in the pool. After it, the place
+/// may serve another server.
+const PLACE_KEPT: Duration = Duration::from_secs(2);
 /// The idle time after which a connection is probed. Firewalls forget connections silently.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 /// Prepared statements of a connection. The server has one limit for those of all its clients.
@@ -224,11 +228,12 @@ impl Drop for Lease {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        // The connection that kills takes the place of this one, so their number stays bounded.
+        // Holding the place bounds the number of connections that kill.
         let (Session { options, mark, .. }, place) = (session, self.place.take());
+        // A server that is gone has nothing to kill.
+        let killing = runtime.spawn(async move { timeout(KILL_WITHIN, kill(options, mark)).await });
         runtime.spawn(async move {
-            // A server that is gone has nothing to kill.
-            let _ = timeout(KILL_WITHIN, kill(options, mark)).await;
+            let _ = timeout(PLACE_KEPT, killing).await;
             drop(place);
         });
     }
