@@ -20,13 +20,19 @@ interface = "inside"
 name = "cloud"
 interface = "outside"
 peers = "192.0.2.77"
-credentials = { realm = "r", username = "u", password = "§" }
+credentials = [
+    { realm = "r", username = "u", password = "§" },
+    { realm = "h", username = "u", ha1-md5 = "§00000000000000000000000000" },
+]
 rates = { sql = "SELECT 1", database = "host=db.example password=§" }
 headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
 
 [[class]]
 name = "clouds"
-credentials = { realm = "r", username = "u", password = "§" }
+credentials = [
+    { realm = "r", username = "u", password = "§" },
+    { realm = "h", username = "u", ha1-md5 = "§00000000000000000000000000" },
+]
 rates = { sql = "SELECT 1", database = "host=db.example password=§" }
 headers = { set = { X-Api-Key = "§" } }
 
