@@ -108,15 +108,25 @@ impl<'t> Row<'t> {
         let mut findings: Vec<_> =
             notes.map(|note| finding(ImportOutcome::Changed, note)).collect();
         for ((column, cell), used) in self.columns.iter().zip(&self.cells).zip(&self.used) {
-            let says_nothing = matches!(cell.trim(), "" | "0");
+            let is_zero = cell.trim() == "0";
+            let says_nothing = cell.trim().is_empty() || (is_zero && self.has_default_zeros());
             if used.get() || says_nothing || Some(column.as_str()) == self.id_column() {
                 continue;
             }
             // A column that no converter knows may hold a secret, so its value is not shown.
-            let reason = "the SBC has nothing that corresponds to this column";
+            let reason = match is_zero {
+                true => "the SBC does not read this column, so its 0 switches nothing off",
+                false => "the SBC has nothing that corresponds to this column",
+            };
             findings.push(self.place().finding(ImportOutcome::Changed, column, "", reason));
         }
         findings
+    }
+
+    /// Whether the table has standard columns in which 0 means "none". In the others, a 0 is in a
+    /// column of the operator, such as `enabled`.
+    fn has_default_zeros(&self) -> bool {
+        ["dr_", "lcr_", "dialplan", "uacreg"].iter().any(|start| self.table.starts_with(start))
     }
 
     fn id_column(&self) -> Option<&'static str> {

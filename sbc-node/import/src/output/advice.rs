@@ -34,7 +34,9 @@ pub(super) fn write(
     }
     let is_unused = |set: &&String| options.route.iter().all(|grant| grant.set != **set);
     if let Some(set) = sets().find(is_unused) {
-        let role = roles.get(USERS).or(roles.first()).map_or("CALLERS", String::as_str);
+        // Any other callers may be a carrier, and each can use only one set.
+        let is_free = roles.contains(USERS) && options.route.iter().all(|own| own.role != USERS);
+        let role = if is_free { USERS } else { "CALLERS" };
         tasks.push(format!(
             "Nobody may use {}. Import again with an option such as --route {role}={set}, or give \
              trunks their class in {FILE}.",
@@ -42,7 +44,8 @@ pub(super) fn write(
         ));
     }
     let mut sources = settled.callers.iter().flat_map(|caller| &caller.sources);
-    if plan.registrar.is_some() && sources.any(|source| source.contains('/')) {
+    let is_network = |source: &String| source.replace("://", "").contains('/');
+    if plan.registrar.is_some() && sources.any(is_network) {
         tasks.push("Phones cannot register from the networks that are sources of trunks.".into());
     }
     if !tasks.is_empty() {

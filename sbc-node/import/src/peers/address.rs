@@ -22,7 +22,10 @@ pub(super) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Res
     import.read("address", &[column], |row, plan| {
         let group = row.number::<i64>("grp")?.unwrap_or(0);
         if options.skip_address_group.contains(&group) {
-            return Err(Skip::new("grp", "--skip-address-group names its group"));
+            return Err(Skip::new(
+                "grp",
+                "its group is skipped: the SBC does not block the address",
+            ));
         }
         // Without its pattern, the row would let in more than it did.
         if !matches!(row.text("pattern"), "" | "*" | ".*" | "^.*$") {
@@ -85,5 +88,16 @@ fn network(row: &Row<'_>, ip: IpAddr) -> Result<Cidr, Skip> {
         row.note("mask", "it looks like a default, so only the address itself counts");
         return Ok(host);
     }
+    if is_vast(net) {
+        return Err(Skip::new("mask", "the row would let in calls from much of the Internet"));
+    }
     Ok(net)
+}
+
+/// Whether a network is larger than any that one organization has, such as `128.0.0.0/1`.
+fn is_vast(net: Cidr) -> bool {
+    match net.addr() {
+        IpAddr::V4(_) => net.prefix_len() < 8,
+        IpAddr::V6(ip) => net.prefix_len() < 16 && !ip.is_unique_local(),
+    }
 }

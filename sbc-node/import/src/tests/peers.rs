@@ -204,3 +204,10 @@ fn an_address_that_is_the_domain_of_the_phones_is_not_their_source() {
     let tables = Memory::default().table("subscriber", "id|username|domain|password", &rows);
     assert_eq!(source(&run(tables, &[]), "192.0.2.1:5060"), None);
 }
+
+#[test]
+fn half_of_the_internet_is_no_source() {
+    let rows = ["1|128.0.0.0|1", "2|2000::|3", "3|10.0.0.0|8", "4|fd00::|8"];
+    let imported = run(Memory::default().table("address", "id|ip_addr|mask", &rows), &[]);
+    assert_eq!(imported.findings(), ["address 1 out mask", "address 2 out mask"]);
+}

@@ -151,3 +151,37 @@ fn speed_dials_keep_numbers_and_names() {
         ["speed_dial 3 part new_uri", "speed_dial 5 out sd_username", "speed_dial 6 out username"]
     );
 }
+
+#[test]
+fn a_user_of_a_tenant_whose_name_is_a_public_number_can_be_called_from_outside() {
+    let rows = ["1|100|a.example|pw|", "2|4930777|b.example|pw|"];
+    let imported = run(Memory::default().table("subscriber", SUBSCRIBER, &rows), &[]);
+    let users = &imported.config.registrar.as_ref().unwrap().users;
+    assert_eq!((users.domain_of("4930777"), users.domain_of("100")), (Some("b.example"), None));
+}
+
+#[test]
+fn the_first_row_of_an_alias_counts_whatever_its_target() {
+    let rows = [
+        "1|far|a.example|joe|pbx.example",
+        "2|far|a.example|alice|a.example",
+        "3|near|other.example|alice|a.example",
+        "4|near|a.example|joe|pbx.example",
+    ];
+    let tables = Memory::default().table("subscriber", SUBSCRIBER, &["1|alice|a.example|pw|"]);
+    assert_eq!(
+        run(tables.table("dbaliases", ALIASES, &rows), &[]).findings(),
+        [
+            "dbaliases 2 out alias_username",
+            "dbaliases 3 part alias_domain",
+            "dbaliases 4 out alias_username"
+        ]
+    );
+}
+
+#[test]
+fn a_subscriber_that_a_column_of_the_operator_switches_off_is_reported() {
+    let columns = format!("{SUBSCRIBER}|enabled");
+    let tables = Memory::default().table("subscriber", &columns, &["1|alice|a.example|pw||0"]);
+    assert_eq!(run(tables, &[]).findings(), ["subscriber 1 part enabled"]);
+}

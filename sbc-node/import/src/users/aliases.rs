@@ -31,18 +31,30 @@ pub(super) fn convert(import: &mut Import<'_>, users: &mut Users) -> anyhow::Res
     import.read("dbaliases", &[ALIAS, "username"], |row, _| {
         let host = row.text("domain");
         let is_own = users.is_own(host) || host.eq_ignore_ascii_case(row.text("alias_domain"));
-        row.ignore(&["alias_domain"]);
         if is_own {
+            let own = uri::domain(row.text("alias_domain"));
+            let is_same = |domain: &Option<String>| {
+                !users.has_tenants() || domain.is_none() || *domain == own
+            };
+            let earlier = domains_of_remotes.get(row.text(ALIAS));
+            if earlier.is_some_and(|domains| domains.iter().any(is_same)) {
+                return Err(Skip::new(ALIAS, "an earlier row has this alias"));
+            }
             return add_local(row, users);
         }
         let remote = remote(row)?;
         if users.find(&remote.alias, row.text("alias_domain")).is_some() {
             return Err(Skip::new(ALIAS, "a subscriber has this name already"));
         }
-        let domains = domains_of_remotes.entry(remote.alias.clone()).or_default();
-        if domains.iter().any(|domain| domain.is_none() || *domain == remote.alias_domain) {
+        let own = users.served(row.text("alias_domain")).or(users.domains.first());
+        let is_local =
+            own.is_some_and(|own| users.aliases.contains(&users.key(&remote.alias, own)));
+        let is_same = |domain: &Option<String>| domain.is_none() || *domain == remote.alias_domain;
+        let earlier = domains_of_remotes.get(&remote.alias);
+        if is_local || earlier.is_some_and(|domains| domains.iter().any(is_same)) {
             return Err(Skip::new(ALIAS, "an earlier row has this alias"));
         }
+        let domains = domains_of_remotes.entry(remote.alias.clone()).or_default();
         domains.push(remote.alias_domain.clone());
         remotes.push(remote);
         Ok(())
@@ -86,6 +98,12 @@ fn add_local(row: &Row<'_>, users: &mut Users) -> Result<(), Skip> {
     };
     let target_domain = target_domain.to_owned();
     let domain = users.served(row.text("alias_domain")).unwrap_or(&target_domain).clone();
+    if !users.is_own(row.text("alias_domain")) {
+        row.note(
+            "alias_domain",
+            "no subscriber is in it: the alias is in the domain of its target",
+        );
+    }
     let crosses_tenants = users.has_tenants() && domain != target_domain;
     let added = match owner {
         Some(owner) if !crosses_tenants => add_alias(users, owner, alias, &domain),

@@ -166,6 +166,12 @@ impl Users {
         if !self.has_tenants() && self.domains.len() > 1 {
             row.addresses = vec![format!("{name}@{domain}")];
         }
+        // Among tenants, a call from outside finds a number only among the aliases.
+        let digits = name.strip_prefix('+').unwrap_or(name);
+        let is_number = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
+        if self.has_tenants() && is_number && is_public_number(name) {
+            row.aliases.push(format!("{name}@{domain}"));
+        }
         if !is_name(name) || !reads_back(&row) {
             return Err("not a name that a user can have");
         }
