@@ -146,7 +146,7 @@ fn a_call_follows_the_route_when_a_machine_goes_silent_and_when_a_node_is_killed
     ip(&format!("-n {} link set to-n{first} master br0", net.ns("sw")));
     wait_whole(&nodes, 1);
 
-    // Its BIRD lives on, and withdraws the address when that expires.
+    // Its BIRD lives on, and withdraws the address when the guardian has removed it.
     let second = wait_delivered(&net, &nodes, 0, 1);
     nodes[second - 1].proc.signal(Signal::SIGKILL);
     wait_delivered(&net, &nodes, second, 1);

@@ -372,9 +372,7 @@ fn calls_survive_a_restart_of_the_whole_cluster() {
             _ => Load::start_own(&three, 1, CALLS, CALLS),
         };
         load.mark();
-        for number in 1..=3 {
-            three.kill(number);
-        }
+        three.kill_machines(&[1, 2, 3]);
         for number in 1..=3 {
             let node = three.start_with(number, "");
             three.nodes[number - 1] = Some(node);

@@ -316,11 +316,23 @@ impl Three {
 
     /// Kills a node with its guardian, so that the others wait for the hand-over delay.
     pub(crate) fn kill_machine(&mut self, number: usize) {
-        let guardian = wait_for("the node's guardian", LONG, || self.guardian(number));
-        // The node would replace a guardian that is killed first.
-        kill(guardian, Signal::SIGSTOP).expect("the guardian runs");
-        self.kill(number);
-        kill(guardian, Signal::SIGKILL).expect("the guardian is stopped");
+        self.kill_machines(&[number]);
+    }
+
+    /// Kills nodes with their guardians, so that none of them begins to take over from another.
+    pub(crate) fn kill_machines(&mut self, numbers: &[usize]) {
+        let guardian = |number| wait_for("the node's guardian", LONG, || self.guardian(number));
+        let guardians: Vec<Pid> = numbers.iter().copied().map(guardian).collect();
+        // A node would replace a guardian that is killed first.
+        for guardian in &guardians {
+            kill(*guardian, Signal::SIGSTOP).expect("the guardian runs");
+        }
+        for number in numbers {
+            self.kill(*number);
+        }
+        for guardian in guardians {
+            kill(guardian, Signal::SIGKILL).expect("the guardian is stopped");
+        }
     }
 
     /// Kills a node's process, whose guardian then reports that.
@@ -477,8 +489,9 @@ impl Drop for Three {
         if self.plan.own_disks {
             for number in 1..=3 {
                 let place = self.dir.path().join(format!("n{number}/raft"));
-                // The file system may not be mounted, if its creation failed.
-                drop(Command::new("umount").arg(place).output());
+                // The file system may not be mounted, if its creation failed. A guardian may still
+                // have a file open.
+                drop(Command::new("umount").arg("--lazy").arg(place).output());
             }
         }
     }
