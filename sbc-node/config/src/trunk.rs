@@ -131,7 +131,7 @@ fn one(
         bodies: bodies(cx, raw.bodies.as_deref()),
         redirects: raw.redirects,
         diversions: raw.diversions,
-        credentials: raw.credentials.iter().filter_map(|c| credential(cx, c)).collect(),
+        credentials: credentials(cx, &raw.credentials),
         register: raw.register.iter().map(|r| register(cx, r, raw)).collect(),
         failover: failover(cx, &raw.failover),
         session_timer: session_timer(cx, &raw.session_timer),
@@ -352,6 +352,13 @@ fn bodies(cx: &mut Context<'_>, raw: Option<&[Spanned<Box<str>>]>) -> Option<Vec
 /// A token (RFC 3261 §25.1).
 fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.!%_+`'~".contains(&b))
+}
+
+/// The first that fits answers a challenge, so those for every realm come last.
+fn credentials(cx: &mut Context<'_>, raw: &[raw::Credential]) -> Vec<Credential> {
+    let mut all: Vec<Credential> = raw.iter().filter_map(|raw| credential(cx, raw)).collect();
+    all.sort_by_key(|credential| &*credential.realm == "*");
+    all
 }
 
 fn credential(cx: &mut Context<'_>, raw: &raw::Credential) -> Option<Credential> {
