@@ -87,8 +87,20 @@ impl AlarmLog {
     ) -> Vec<LoggedAlarm> {
         let mut changes = Vec::new();
         let mut unreported = std::mem::take(&mut self.open);
+        // Only their texts tell the alarms of one subject apart, so the unchanged ones go first.
+        let mut others = Vec::new();
         for alarm in reported {
-            let id = self.free_id(&alarm);
+            let id = find_id(&unreported, &alarm, |before| *before == alarm);
+            match id.and_then(|id| unreported.remove_entry(&id)) {
+                Some((id, before)) => {
+                    self.open.insert(id, LoggedAlarm { is_confirmed: true, ..before });
+                }
+                None => others.push(alarm),
+            }
+        }
+        for alarm in others {
+            let id = find_id(&unreported, &alarm, |before| first_id(before) == first_id(&alarm));
+            let id = id.unwrap_or_else(|| self.free_id(&alarm));
             let before = unreported.remove(&id);
             let began_ms = before.as_ref().map_or(now_ms, |before| before.began_ms);
             let logged = LoggedAlarm { id, alarm, began_ms, ended_ms: None, is_confirmed: true };
@@ -120,10 +132,7 @@ impl AlarmLog {
     }
 
     fn free_id(&self, alarm: &Alarm) -> String {
-        let mut first = format!("{}/{}", alarm.kind.name(), alarm.subject());
-        if let Some(part) = &alarm.part {
-            first = format!("{first}/{part}");
-        }
+        let first = first_id(alarm);
         let mut id = first.clone();
         let mut number = 1;
         while self.open.contains_key(&id) {
@@ -132,6 +141,26 @@ impl AlarmLog {
         }
         id
     }
+}
+
+/// The id of the first alarm of this kind, subject and part. Further ones add a number to it.
+fn first_id(alarm: &Alarm) -> String {
+    let id = format!("{}/{}", alarm.kind.name(), alarm.subject());
+    match &alarm.part {
+        Some(part) => format!("{id}/{part}"),
+        None => id,
+    }
+}
+
+/// Searches those of `open` whose ids begin like that of `alarm`.
+fn find_id(
+    open: &BTreeMap<String, LoggedAlarm>,
+    alarm: &Alarm,
+    is_wanted: impl Fn(&Alarm) -> bool,
+) -> Option<String> {
+    let first = first_id(alarm);
+    let mut alike = open.range(first.clone()..).take_while(|(id, _)| id.starts_with(&first));
+    alike.find(|(_, logged)| is_wanted(&logged.alarm)).map(|(id, _)| id.clone())
 }
 
 #[cfg(test)]
@@ -154,6 +183,21 @@ mod tests {
         assert_eq!(at(2, &["a.pem: expires in 1 days"]), [""; 0]);
         assert_eq!(at(3, &["a.pem: expired", "a.pem: unreadable"]), ["certificate/a.pem/2 3 0"]);
         assert_eq!(at(4, &[]), ["certificate/a.pem 1 4", "certificate/a.pem/2 3 4"]);
+    }
+
+    #[test]
+    fn alarms_of_one_subject_begin_and_end_with_their_own_texts() {
+        let mut log = AlarmLog::default();
+        let mut at = |now_ms, texts: &[&str]| -> Vec<String> {
+            let alarms = texts.iter().map(|text| Alarm::new(AlarmKind::Billing, *text));
+            let changes = log.update(now_ms, alarms.collect(), |_| false);
+            changes.iter().map(|logged| format!("{} {}", logged.id, logged.text())).collect()
+        };
+        assert_eq!(at(1, &["s: refused"]), ["billing/s s: refused"]);
+        assert_eq!(at(2, &["s: 1 waits", "s: refused"]), ["billing/s/2 s: 1 waits"]);
+        assert_eq!(at(3, &["s: 1 waits"]), ["billing/s s: refused"]);
+        assert_eq!(at(4, &["s: 2 wait"]), [""; 0]);
+        assert_eq!(at(5, &[]), ["billing/s/2 s: 2 wait"]);
     }
 
     #[test]
