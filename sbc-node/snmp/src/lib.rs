@@ -6,8 +6,9 @@
 //!                            └▶ mib.rs
 //! ```
 //!
-//! Only `subagent.rs` has sockets and clocks.
+//! In the product, only `subagent.rs` has sockets and clocks.
 
+pub mod fuzz;
 pub mod mib;
 mod objects;
 mod pdu;

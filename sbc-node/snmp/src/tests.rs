@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use proptest::prelude::*;
 
+use crate::fuzz::fuzz_agentx;
 use crate::objects::{self, INDEX_BYTES_MAX, TEXT_BYTES_MAX, TRUNKS};
 use crate::pdu::{
     self, HEADER_BYTES, Header, Oid, Reader, SearchRange, Value, Writer, error, kind,
@@ -243,18 +244,7 @@ proptest! {
         for (place, byte) in damage {
             *place.get_mut(&mut stream) = byte;
         }
-        let (now, view) = (Instant::now(), view(&["a".to_owned()]));
-        let mut session = registered(now);
-        session.receive(&[stream, noise].concat());
-        while let Ok(Some(Event::Query(header, query))) = session.poll(now) {
-            session.answer(header, query, &view);
-        }
-        let mut output = session.take_output();
-        while let Some((header, _, length)) = pdu::decode(&output).unwrap() {
-            prop_assert_eq!(header.kind, kind::RESPONSE);
-            output.drain(..length);
-        }
-        prop_assert!(output.is_empty());
+        fuzz_agentx(&[stream, noise].concat());
     }
 
     #[test]
