@@ -157,7 +157,9 @@ fn traps(receiver: &Proc, id: &str, expected: &[&str]) -> String {
     wait_for(&format!("{expected:?} of {id}"), LONG, || {
         let output = receiver.output();
         let about = |line: &&str| line.contains(&format!("= STRING: {id}"));
-        let mut traps: Vec<&str> = output.lines().filter(about).collect();
+        // The receiver may be in the middle of the last line.
+        let (whole, _) = output.rsplit_once('\n')?;
+        let mut traps: Vec<&str> = whole.lines().filter(about).collect();
         // A trap is repeated if the end of snmpd has cut off its confirmation.
         traps.dedup_by_key(|trap| trap.contains("sbcAlarmRaised"));
         let traps = traps.get(..expected.len())?;

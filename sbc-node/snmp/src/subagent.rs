@@ -183,7 +183,8 @@ impl Subagent {
                 }
                 None => {}
             }
-            let next_trap_at = self.shared().traps.send(now, &mut session);
+            // A view takes time, which must not count against the master's answer to a trap.
+            let next_trap_at = self.shared().traps.send(Instant::now(), &mut session);
             let deadline = next_trap_at.unwrap_or(session.deadline());
             in_time(stream.write_all(&session.take_output())).await??;
             if !is_drained {

@@ -80,15 +80,9 @@ fn side(stats: &SideStats) -> pb::StreamSide {
     }
 }
 
-/// One trunk; `interface` and `realm` are names.
+/// One trunk, without what the monitor adds; `interface` and `realm` are names.
 pub fn trunk(trunk: &Trunk, interface: String, realm: String) -> pb::TrunkStatus {
     let status = trunk.status();
-    let up = status.peers.iter().any(|(_, health)| *health == PeerHealth::Up);
-    let state = match (trunk.is_up(), up) {
-        (true, true) => "up",
-        (true, false) => "unknown",
-        (false, _) => "down",
-    };
     let peers = status.peers.iter().enumerate().map(|(index, (peer, health))| pb::TrunkPeer {
         address: match peer.port {
             Some(port) => format!("{}:{port}", peer.host),
@@ -104,7 +98,6 @@ pub fn trunk(trunk: &Trunk, interface: String, realm: String) -> pb::TrunkStatus
         name: status.name.to_string(),
         realm,
         interface,
-        state: state.to_owned(),
         enabled: status.enabled,
         calls: status.calls.into(),
         max_calls: status.max_calls.unwrap_or(0).into(),

@@ -38,7 +38,7 @@ fn status(context: &Context, trunk: &sbc_core::routing::Trunk) -> pb::TrunkStatu
         }
     }
     status.max_calls_per_second = trunk.config.limits.max_cps.unwrap_or(0.0);
-    context.monitor.describe(&mut status);
+    context.monitor.describe(trunk, &mut status);
     status
 }
 

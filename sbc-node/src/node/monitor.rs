@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use sbc_core::routing::Trunk;
+use sbc_core::routing::{PeerHealth, Trunk};
 use sbc_edge::telemetry::metrics::ProcessUse;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
@@ -40,6 +40,15 @@ pub(super) trait Notifier: Send + Sync {
     fn notify(&self, change: &LoggedAlarm);
     /// The text of an alarm while it cannot reach that system.
     fn problem(&self) -> Option<String>;
+}
+
+/// The state of a trunk by its probes and its calls. A disabled trunk is down.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TrunkHealth {
+    Up,
+    Down,
+    Failing,
+    Unknown,
 }
 
 /// The state that the task shares with management.
@@ -110,18 +119,32 @@ impl Monitor {
         open.iter().chain(health.log.ended()).map(|logged| logged.entry(&health.node)).collect()
     }
 
-    /// Adds what the calls show to the status of a trunk.
-    pub(crate) fn describe(&self, trunk: &mut pb::TrunkStatus) {
-        trunk.calls_per_second = Some(lock(&self.meter).calls_per_second(&trunk.name));
-        let (health, now_ms) = (lock(&self.health), unix_ms());
-        let passed = health.traffic.passed(now_ms, &trunk.name);
-        trunk.passed_checks = passed.into_iter().map(|check| check.name().to_owned()).collect();
-        trunk.usual_asr = health.traffic.usual_asr(&trunk.name);
-        match (trunk.state.as_str(), health.traffic.condition(now_ms, &trunk.name)) {
-            ("up" | "unknown", Condition::Failing) => trunk.state = "failing".to_owned(),
-            ("unknown", Condition::Working) => trunk.state = "up".to_owned(),
-            _ => {}
+    pub(super) fn trunk_health(&self, trunk: &Trunk) -> TrunkHealth {
+        let answers = trunk.status().peers.iter().any(|(_, health)| *health == PeerHealth::Up);
+        let condition = self.health().traffic.condition(unix_ms(), trunk.name());
+        match condition {
+            _ if !trunk.is_up() => TrunkHealth::Down,
+            Condition::Failing => TrunkHealth::Failing,
+            Condition::Working => TrunkHealth::Up,
+            Condition::Unknown if answers => TrunkHealth::Up,
+            Condition::Unknown => TrunkHealth::Unknown,
         }
+    }
+
+    /// Adds the state of a trunk, and what its calls show, to its status.
+    pub(crate) fn describe(&self, trunk: &Trunk, status: &mut pb::TrunkStatus) {
+        let state = match self.trunk_health(trunk) {
+            TrunkHealth::Up => "up",
+            TrunkHealth::Down => "down",
+            TrunkHealth::Failing => "failing",
+            TrunkHealth::Unknown => "unknown",
+        };
+        status.state = state.to_owned();
+        status.calls_per_second = Some(lock(&self.meter).calls_per_second(&status.name));
+        let health = self.health();
+        let passed = health.traffic.passed(unix_ms(), &status.name);
+        status.passed_checks = passed.into_iter().map(|check| check.name().to_owned()).collect();
+        status.usual_asr = health.traffic.usual_asr(&status.name);
     }
 }
 

@@ -4,20 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::routing::{PeerHealth, Trunk};
 use sbc_edge::telemetry::core_metrics::CoreStats;
 use sbc_edge::telemetry::metrics::{CallMetrics, Sample, Source, samples};
 use sbc_edge::telemetry::{media_metrics, routing_metrics};
 use sbc_files::printable;
-use sbc_files::time::unix_ms;
 use sbc_snmp::snapshot::{self, Connection, Figures, LocalState, Role, Severity, TrunkState};
 use sbc_snmp::{Master, Subagent, View, ViewSource, mib};
 
-use super::monitor::Notifier;
+use super::monitor::{Notifier, TrunkHealth};
 use super::{Context, NodeState};
 use crate::config::{AgentxAddress, RootOid};
 use crate::health::log::LoggedAlarm;
-use crate::health::traffic::Condition;
 
 /// Managers commonly give up after a second, and a shard that hangs must not hide its own alarm.
 const SHARDS_ANSWER_WITHIN: Duration = Duration::from_millis(500);
@@ -87,9 +84,10 @@ struct NodeSource {
 
 impl ViewSource for NodeSource {
     async fn view(&mut self, root: &[u32]) -> View {
-        let asking = self.context.shards.ask(|core, _, _| CoreStats::of(core));
-        let answers = tokio::time::timeout(SHARDS_ANSWER_WITHIN, asking).await;
-        for (shard, stats) in answers.unwrap_or_default() {
+        let shards = &self.context.shards;
+        let answers =
+            shards.ask_within(SHARDS_ANSWER_WITHIN, |core, _, _| CoreStats::of(core)).await;
+        for (shard, stats) in answers {
             let mut samples = Vec::new();
             stats.samples(shard, &mut samples);
             self.shards.insert(shard, figures(samples).collect());
@@ -139,33 +137,24 @@ fn snapshot(context: &Context, calls: &CallMetrics, mut totals: Figures) -> snap
 
 fn trunks(context: &Context, calls: &CallMetrics) -> Vec<snapshot::Trunk> {
     let core = Arc::clone(&context.running.load().core);
-    let now_ms = unix_ms();
     let mut trunks = Vec::new();
     for trunk in core.routing.trunks() {
         let mut samples = Vec::new();
         routing_metrics::trunk(trunk, &mut samples);
-        let condition = context.monitor.health().traffic.condition(now_ms, trunk.name());
         trunks.push(snapshot::Trunk {
             name: printable::line(trunk.name()).into_owned(),
-            state: trunk_state(trunk, condition),
+            state: match context.monitor.trunk_health(trunk) {
+                _ if !trunk.is_enabled() => TrunkState::Disabled,
+                TrunkHealth::Up => TrunkState::Up,
+                TrunkHealth::Down => TrunkState::Down,
+                TrunkHealth::Failing => TrunkState::Failing,
+                TrunkHealth::Unknown => TrunkState::Unknown,
+            },
             max_calls: trunk.config.limits.max_calls,
             figures: figures(samples).chain(calls.of_trunk(trunk.name())).collect(),
         });
     }
     trunks
-}
-
-/// The state of `sbcctl trunks list`, except that a disabled trunk is not called down.
-fn trunk_state(trunk: &Trunk, condition: Condition) -> TrunkState {
-    let answers = trunk.status().peers.iter().any(|(_, health)| *health == PeerHealth::Up);
-    match condition {
-        _ if !trunk.is_enabled() => TrunkState::Disabled,
-        _ if !trunk.is_up() => TrunkState::Down,
-        Condition::Failing => TrunkState::Failing,
-        Condition::Working => TrunkState::Up,
-        Condition::Unknown if answers => TrunkState::Up,
-        Condition::Unknown => TrunkState::Unknown,
-    }
 }
 
 fn nodes(handle: &sbc_cluster::Handle) -> Vec<snapshot::Node> {

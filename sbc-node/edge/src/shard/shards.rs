@@ -38,12 +38,8 @@ impl Shards {
     ) -> Option<T> {
         let at = rand::random::<u32>() as usize % self.handles.len().max(1);
         let handle = self.handles.get(at)?;
-        let (sender, receiver) = oneshot::channel();
-        let job = Box::new(move |core: &mut Core, now: Instant, anchor: &mut dyn Anchor| {
-            // The caller may have gone away.
-            let _ = sender.send(f(core, now, anchor));
-        });
-        self.offer(handle, Command::Job(job)).await;
+        let (command, receiver) = query(f);
+        self.offer(handle, command).await;
         tokio::time::timeout(ANSWER_TIME, receiver).await.ok()?.ok()
     }
 
@@ -55,13 +51,8 @@ impl Shards {
     ) -> Vec<(usize, T)> {
         let mut pending = Vec::new();
         for (index, handle) in self.handles.iter().enumerate() {
-            let (sender, receiver) = oneshot::channel();
-            let f = f.clone();
-            let job = Box::new(move |core: &mut Core, now: Instant, anchor: &mut dyn Anchor| {
-                // The caller may have gone away.
-                let _ = sender.send(f(core, now, anchor));
-            });
-            self.offer(handle, Command::Job(job)).await;
+            let (command, receiver) = query(f.clone());
+            self.offer(handle, command).await;
             pending.push((index, receiver));
         }
         let mut answers = Vec::new();
@@ -69,6 +60,29 @@ impl Shards {
             match tokio::time::timeout(ANSWER_TIME, receiver).await {
                 Ok(Ok(answer)) => answers.push((index, answer)),
                 Ok(Err(_)) | Err(_) => tracing::warn!(shard = index, "no answer from a shard"),
+            }
+        }
+        answers
+    }
+
+    /// Runs `f` on every shard whose queue has room, and returns the answers that come within `time`.
+    pub async fn ask_within<T: Send + 'static>(
+        &self,
+        time: Duration,
+        f: impl Fn(&mut Core, Instant, &mut dyn Anchor) -> T + Clone + Send + 'static,
+    ) -> Vec<(usize, T)> {
+        let until = tokio::time::Instant::now() + time;
+        let mut pending = Vec::new();
+        for (index, handle) in self.handles.iter().enumerate() {
+            let (command, receiver) = query(f.clone());
+            if handle.command(command).is_ok() {
+                pending.push((index, receiver));
+            }
+        }
+        let mut answers = Vec::new();
+        for (index, receiver) in pending {
+            if let Ok(Ok(answer)) = tokio::time::timeout_at(until, receiver).await {
+                answers.push((index, answer));
             }
         }
         answers
@@ -141,6 +155,18 @@ impl Shards {
             tokio::time::sleep(every).await;
         }
     }
+}
+
+/// The command that runs `f` on a shard, and the receiver of its result.
+fn query<T: Send + 'static>(
+    f: impl FnOnce(&mut Core, Instant, &mut dyn Anchor) -> T + Send + 'static,
+) -> (Command<Core>, oneshot::Receiver<T>) {
+    let (sender, receiver) = oneshot::channel();
+    let job = Box::new(move |core: &mut Core, now: Instant, anchor: &mut dyn Anchor| {
+        // The caller may have gone away.
+        let _ = sender.send(f(core, now, anchor));
+    });
+    (Command::Job(job), receiver)
 }
 
 /// Whether all shards have answered that they have nothing left. A shard that is too busy to answer
