@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use sbc_tests::net::{Net, again, in_ipv6, ip, nft, run, socket_in, stream_in};
+use sbc_tests::net::{Net, in_ipv6, ip, nft, run, socket_in, stream_in};
 use sbc_tests::node::Node;
 use sbc_tests::rtp::{End, Talk};
 use sbc_tests::sipp::{Callers, Sipp};
