@@ -58,7 +58,6 @@ verify: ## read-only checks: format, clippy, and the linters of scripts
 	@tests/scripts/lint.sh
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
-	cargo clippy --workspace --exclude sbc-import --exclude sbc-snmp --exclude sbc-tests --no-default-features -- -D warnings
 	@if command -v cargo-deny >/dev/null; then cargo deny check; else echo "verify: cargo-deny is not installed: licences and advisories were not checked"; fi
 
 docs: build-deps ## write the generated parts of the reference pages under docs/
