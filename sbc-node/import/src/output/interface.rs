@@ -2,6 +2,7 @@
 //! options do not give get a stand-in: loopback for a missing IP version, and a self-signed
 //! certificate for TLS.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -43,8 +44,12 @@ pub(super) fn create(plan: &Plan, options: &Options) -> anyhow::Result<Interface
     let mut keys = Keys::new().with("media", Keys::new().with("ports", MEDIA_PORTS));
     let of_sources = plan.addresses.iter().map(|address| address.source.transport);
     if peers().map(|peer| peer.transport).chain(of_sources).any(|t| t == Some(Transport::Tls)) {
-        let next_port = |at: &SocketAddr| SocketAddr::new(at.ip(), at.port().saturating_add(1));
-        listen.extend(addresses.iter().map(|at| format!("tls://{}", next_port(at))));
+        let next_free = |at: &SocketAddr| {
+            let mut above = (at.port()..=u16::MAX).map(|port| SocketAddr::new(at.ip(), port));
+            above.find(|other| !addresses.contains(other))
+        };
+        let secure: BTreeSet<SocketAddr> = addresses.iter().filter_map(next_free).collect();
+        listen.extend(secure.iter().map(|at| format!("tls://{at}")));
         keys = keys.with("tls", Keys::new().with("certificates", self_signed(plan)?));
         tasks.push(format!("Some peers need TLS: replace {CHAIN_FILE} by your certificate."));
     }

@@ -199,6 +199,13 @@ fn peers_with_tls_or_ipv6_get_listeners_that_are_marked() {
 }
 
 #[test]
+fn the_listener_for_tls_takes_no_port_of_the_options() {
+    let tables = Memory::default().table("dispatcher", KAMAILIO, &["1|1|sips:192.0.2.1|0|0||"]);
+    let imported = run(tables, &["--listen", "192.0.2.10:5060", "--listen", "192.0.2.10:5061"]);
+    assert!(imported.toml.contains("\"tls://192.0.2.10:5062\""), "{}", imported.toml);
+}
+
+#[test]
 fn an_address_that_is_the_domain_of_the_phones_is_not_their_source() {
     let rows = ["1|alice|192.0.2.1|pw"];
     let tables = Memory::default().table("subscriber", "id|username|domain|password", &rows);
