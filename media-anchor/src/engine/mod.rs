@@ -635,11 +635,13 @@ impl Engine {
         let part = capacity.div_ceil(SCAN_TICKS).max(64);
         let from = if self.scan_at >= capacity { 0 } else { self.scan_at };
         self.scan_at = from + part;
+        // A round of readings takes a little longer than planned.
+        let unread = self.offload.counters_every * 7 / 5;
         let unix_ms = self.clock.unix_ms_at(now);
         for slot in from..(from + part).min(capacity) {
             let Some(session) = self.sessions.get_mut(slot) else { continue };
             session.score(now, unix_ms, &mut self.outputs);
-            if let Some(silent) = session.silent(now) {
+            if let Some(silent) = session.silent(now, unread) {
                 let event = Event::Timeout { session: session.id, silent };
                 self.outputs.push_back(Output::Event { shard: session.shard, event });
             }

@@ -176,9 +176,10 @@ impl Session {
     }
 
     /// The duration of the silence if it exceeds the timeout and media is expected. Returned once
-    /// per timeout.
-    pub(super) fn silent(&mut self, now: Instant) -> Option<Duration> {
-        let timeout = self.timeout?;
+    /// per timeout. Packets in the kernel may stay unnoticed for the time `unread`.
+    pub(super) fn silent(&mut self, now: Instant, unread: Duration) -> Option<Duration> {
+        let timeout =
+            self.timeout?.max(if self.had_kernel_flows { unread } else { Duration::ZERO });
         let silent = now.saturating_duration_since(self.active_at);
         if self.closing || silent < timeout || !self.expects_media() {
             return None;

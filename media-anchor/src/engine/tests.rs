@@ -564,6 +564,21 @@ fn kernel_counters_that_run_are_not_silence_and_those_that_stand_are() {
 }
 
 #[test]
+fn a_short_timeout_waits_for_the_next_reading_of_the_kernel() {
+    let mut bench = Bench::in_kernel();
+    let now = bench.now;
+    bench.engine.session_mut(ID).unwrap().adopt(0, Some(Duration::from_secs(2)), now);
+    for packets in [250, 500, 750] {
+        bench.pass(5_500);
+        let counters = FlowCounters { packets, bytes: packets * 172, ..FlowCounters::default() };
+        bench.engine.counters(bench.now, flow_id(Side::A), counters);
+    }
+    assert_eq!(bench.events, []);
+    bench.pass(9_000);
+    assert!(matches!(bench.events[..], [Event::Timeout { .. }]), "{:?}", bench.events);
+}
+
+#[test]
 fn ringing_and_hold_are_not_silence() {
     let mut ringing = Bench::new();
     ringing.open();
