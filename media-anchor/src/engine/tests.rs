@@ -567,7 +567,7 @@ fn kernel_counters_that_run_are_not_silence_and_those_that_stand_are() {
 fn a_short_timeout_waits_for_the_next_reading_of_the_kernel() {
     let mut bench = Bench::in_kernel();
     let now = bench.now;
-    bench.engine.session_mut(ID).unwrap().adopt(0, Some(Duration::from_secs(2)), now);
+    bench.engine.session_mut(ID).unwrap().adopt(SHARD, Some(Duration::from_secs(2)), now);
     for packets in [250, 500, 750] {
         bench.pass(5_500);
         let counters = FlowCounters { packets, bytes: packets * 172, ..FlowCounters::default() };
