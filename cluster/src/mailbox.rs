@@ -86,7 +86,7 @@ impl Inbox {
         self.bell.is_gathering.store(is_gathering, Ordering::Relaxed);
         // Pairs with the fence in `Mailbox::propose`: either it rings, or its proposal is found here.
         fence(Ordering::SeqCst);
-        // An earlier ring was for a message that is taken by now, or is found below.
+        // Discard an earlier notification: its message was taken already, or is found below.
         std::pin::pin!(self.bell.ring.notified()).enable();
         match self.try_recv() {
             Err(TryRecvError::Empty) if !wait.is_zero() => {

@@ -1,6 +1,6 @@
 //! Decides when to acknowledge frames. The sender uses acknowledgements only to measure lag and
-//! round-trip time, so one covers many frames. It follows the last of them at once, unless the
-//! stream falls silent, so that the round-trip time is accurate.
+//! round-trip time, so one covers many frames. It is sent when a frame arrives, which keeps the
+//! round-trip time accurate. Only on a stream that has fallen silent does a timer send it.
 
 use std::time::Duration;
 

@@ -140,7 +140,7 @@ impl Feed {
             self.hurries_until = now + HURRY;
         }
         self.batches.retain(|(index, _)| *index > committed && *index <= last);
-        // One late batch is enough, so the list stays short without a majority too.
+        // Add no batch while one is late, or the list would grow for as long as nothing commits.
         if !is_late && last > self.batches.back().map_or(committed, |(index, _)| *index) {
             self.batches.push_back((last, now));
         }
@@ -185,8 +185,8 @@ impl RaftNode {
         due
     }
 
-    /// The followers that form a majority with the leader: those that keep up, and among them those
-    /// that get every entry soon anyway.
+    /// The followers that form a majority with the leader: those that keep up. Proposers are
+    /// preferred, because they need every entry soon anyway.
     fn needed_followers(&self) -> Vec<NodeId> {
         let raft = &self.raft.raft;
         let others =

@@ -42,7 +42,7 @@ const UNSETTLED_MAX: usize = 262_144;
 /// its log, so further ones wait only in the writer's queue.
 const UNWRITTEN_MAX: u64 = 16_384;
 const TICK: Duration = Duration::from_millis(200);
-/// The time for which jobs gather after the thread has done all, so that many share a wake-up.
+/// The pause after the queue was emptied, so that the next wake-up finds many jobs.
 const GATHER: Duration = Duration::from_millis(10);
 /// The most jobs between two looks at the clock.
 const JOBS_AT_ONCE: usize = 1_024;
@@ -523,7 +523,7 @@ impl Settler {
         }
     }
 
-    /// Deletes the items of these calls and holders, in few entries if all members read those.
+    /// Deletes the items of these calls and holders. From format 6 on, one log entry deletes many.
     fn release(&self, items: &[(CallId, u64)]) {
         let is_joined = items.len() > 1 && self.ended.handle.read(Tables::format) >= VERSIONS;
         for items in items.chunks(if is_joined { ROWS_MAX } else { 1 }) {
