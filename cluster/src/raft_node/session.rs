@@ -31,7 +31,7 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Session {
     pending: BTreeMap<u64, Pending>,
-    /// The next deadline of each proposal: first for its answer, then for giving it up.
+    /// The next deadline of each pending proposal: first for its answer, then for giving it up.
     deadlines: BTreeSet<(Time, u64)>,
     removals: Vec<Removal>,
     next_seq: u64,
@@ -51,6 +51,12 @@ struct Pending {
     command: pb::Command,
     epoch: u64,
     bytes: usize,
+}
+
+impl Pending {
+    fn deadline(&self) -> Time {
+        if self.reply.is_some() { self.due } else { self.due + GIVE_UP }
+    }
 }
 
 /// An applied removal of a node. It is answered only once the node no longer counts in majorities.
@@ -89,6 +95,23 @@ impl Session {
         self.sent = 0;
         self.in_flight = 0;
     }
+
+    fn insert(&mut self, seq: u64, pending: Pending) {
+        self.deadlines.insert((pending.deadline(), seq));
+        self.pending.insert(seq, pending);
+    }
+
+    fn remove(&mut self, seq: u64) -> Option<Pending> {
+        let pending = self.pending.remove(&seq)?;
+        self.deadlines.remove(&(pending.deadline(), seq));
+        Some(pending)
+    }
+
+    fn remove_where(&mut self, is_chosen: impl Fn(u64, &Pending) -> bool) -> Vec<Pending> {
+        let chosen = self.pending.iter().filter(|(seq, pending)| is_chosen(**seq, pending));
+        let chosen: Vec<u64> = chosen.map(|(seq, _)| *seq).collect();
+        chosen.into_iter().filter_map(|seq| self.remove(seq)).collect()
+    }
 }
 
 impl RaftNode {
@@ -117,7 +140,6 @@ impl RaftNode {
         };
         let seq = self.session.next_seq;
         self.session.next_seq += 1;
-        self.session.deadlines.insert((self.now + timeout, seq));
         if let Some(Op::ReleaseAddresses(op)) = &command.op
             && op.node == self.config.id.0
         {
@@ -126,21 +148,19 @@ impl RaftNode {
         let reply = Some(id);
         let due = self.now + timeout;
         self.gather.note();
-        let pending = Pending { reply, due, command, epoch, bytes };
-        self.session.pending.insert(seq, pending);
+        self.session.insert(seq, Pending { reply, due, command, epoch, bytes });
     }
 
     /// Drops the pending writes of bindings, at the end of the lease.
     pub(super) fn give_up_bindings(&mut self) {
-        let writes = self.session.pending.extract_if(.., |_, p| writes_binding(&p.command));
-        let replies: Vec<Option<ReplyId>> = writes.map(|(_, pending)| pending.reply).collect();
-        if replies.is_empty() {
+        let writes = self.session.remove_where(|_, pending| writes_binding(&pending.command));
+        if writes.is_empty() {
             return;
         }
         // Proposals that were sent name the dropped ones as their predecessors.
         self.session.resend_all();
-        for reply in replies {
-            self.reply(reply, Err(ProposeError::NoQuorum));
+        for pending in writes {
+            self.reply(pending.reply, Err(ProposeError::NoQuorum));
         }
     }
 
@@ -257,7 +277,7 @@ impl RaftNode {
         session.done = session.done.max(origin.seq);
         session.progress_at = self.now;
         session.backoff = RESEND;
-        if let Some(pending) = session.pending.remove(&origin.seq) {
+        if let Some(pending) = session.remove(origin.seq) {
             session.in_flight = session.in_flight.saturating_sub(1);
             let committed = Committed { index, outcome };
             match (&pending.command.op, pending.reply) {
@@ -301,10 +321,8 @@ impl RaftNode {
             return Vec::new();
         }
         self.session.done = self.session.done.max(seq);
-        let rest = self.session.pending.split_off(&(seq + 1));
-        let applied = std::mem::replace(&mut self.session.pending, rest);
         let mut written = Vec::new();
-        for pending in applied.into_values() {
+        for pending in self.session.remove_where(|other, _| other <= seq) {
             written.extend(dialog_of(&pending.command).map(|(key, _)| key));
             self.reply(pending.reply, Err(ProposeError::Timeout));
         }
@@ -314,17 +332,14 @@ impl RaftNode {
 
     pub(super) fn expire_proposals(&mut self) {
         self.answer_removals();
-        while let Some(&(due, seq)) = self.session.deadlines.first() {
-            if due > self.now {
-                break;
-            }
-            self.session.deadlines.pop_first();
-            let Some(pending) = self.session.pending.get_mut(&seq) else {
-                continue;
-            };
+        debug_assert_eq!(self.session.deadlines.len(), self.session.pending.len());
+        while let Some(&(due, seq)) = self.session.deadlines.first()
+            && due <= self.now
+            && let Some(mut pending) = self.session.remove(seq)
+        {
             match pending.reply.take() {
                 Some(id) => {
-                    self.session.deadlines.insert((due + GIVE_UP, seq));
+                    self.session.insert(seq, pending);
                     self.counters.timeouts += 1;
                     let error = match self.leader {
                         Some(_) => ProposeError::Timeout,
@@ -332,10 +347,7 @@ impl RaftNode {
                     };
                     self.reply(Some(id), Err(error));
                 }
-                None => {
-                    self.session.pending.remove(&seq);
-                    self.session.in_flight = self.session.in_flight.saturating_sub(1);
-                }
+                None => self.session.in_flight = self.session.in_flight.saturating_sub(1),
             }
         }
         let stalled = self.session.in_flight > 0
