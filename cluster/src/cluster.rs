@@ -188,6 +188,7 @@ pub(crate) fn core_config(config: &Config, id: NodeId, boot: u64) -> RaftNodeCon
         snapshot_log_bytes: config.limits.snapshot_log_bytes,
         keep_log_bytes: config.limits.keep_log_bytes,
         pending_max: config.limits.pending,
+        batches_from: crate::raft_node::BATCHES_FROM,
     }
 }
 

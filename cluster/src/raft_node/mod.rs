@@ -63,6 +63,7 @@ use disk::Disk;
 use earlier_leases::EarlierLeases;
 use feed::Feed;
 use fence::Fence;
+pub(crate) use gather::BATCHES_FROM;
 use gather::Gather;
 use handover::Handovers;
 use leadership::{Clock, Leadership};
@@ -105,6 +106,8 @@ pub(crate) struct RaftNodeConfig {
     pub(crate) keep_log_bytes: u64,
     /// The most proposals that may wait.
     pub(crate) pending_max: usize,
+    /// [`BATCHES_FROM`], or less in a simulation, whose loads are small. Not 0.
+    pub(crate) batches_from: u32,
 }
 
 /// The state read from disk at start.
@@ -342,7 +345,7 @@ impl RaftNode {
         let raft = RawNode::new(&raft_config, log, &logger)?;
         let mut core = RaftNode {
             session: Session::new(),
-            gather: Gather::default(),
+            gather: Gather::new(config.batches_from),
             feed: Feed::default(),
             fence: Fence::default(),
             lease: Lease::new(lease),
@@ -631,7 +634,6 @@ impl RaftNode {
         self.is_leader().then_some(self.raft.raft.term)
     }
 
-    #[cfg(test)]
     pub(crate) fn applied(&self) -> u64 {
         self.applied
     }

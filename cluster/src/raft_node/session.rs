@@ -147,7 +147,7 @@ impl RaftNode {
         }
         let reply = Some(id);
         let due = self.now + timeout;
-        self.gather.note();
+        self.gather.note(self.now);
         self.session.insert(seq, Pending { reply, due, command, epoch, bytes });
     }
 

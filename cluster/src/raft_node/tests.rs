@@ -27,6 +27,7 @@ pub(crate) fn config() -> RaftNodeConfig {
         snapshot_log_bytes: 1 << 20,
         keep_log_bytes: 1 << 20,
         pending_max: 16,
+        batches_from: BATCHES_FROM,
     }
 }
 

@@ -123,6 +123,8 @@ pub(super) struct World {
     pub(super) loss_percent: u64,
     /// The minimum delay of every message.
     pub(super) link_ms: u64,
+    /// In some seeds it is so low that the few writes of the clients are batched.
+    batches_from: u32,
     /// The log growth that triggers a snapshot.
     pub(super) log_bytes: u64,
     pub(super) record: Record,
@@ -160,6 +162,7 @@ impl World {
             one_way: BTreeSet::new(),
             loss_percent: chance.below(6),
             // In every fifth run the links are slow.
+            batches_from: if seed % 7 < 3 { 2 } else { crate::raft_node::BATCHES_FROM },
             link_ms: if seed % 5 == 2 { SLOW_LINK_MS } else { 0 },
             log_bytes: 16 * 1024,
             record: Record::default(),
@@ -382,6 +385,7 @@ impl World {
             snapshot_log_bytes: log_bytes,
             keep_log_bytes: log_bytes / 4,
             pending_max: 4_096,
+            batches_from: self.batches_from,
         };
         let core = RaftNode::new(config, recovered, lease, local);
         host.core = Some(core.map_err(|e| e.to_string())?);

@@ -5,6 +5,7 @@ use raft::eraftpb::HardState;
 
 use super::*;
 use crate::command::Command;
+use crate::raft_node::gather::WAIT;
 use crate::raft_node::tests::config;
 use crate::raft_node::{Input, LeaseCell, Output, RaftNodeConfig, Recovered, ReplyId};
 use crate::state::{FORMAT_VERSION, Node, Position, Tables};
@@ -114,7 +115,7 @@ fn a_follower_that_is_not_needed_gets_few_messages_and_all_entries() {
     for (active, idle) in [(one, other), (other, one)] {
         cluster.run(1_500, &[active]);
         cluster.run(1_000, &[active]);
-        assert!(cluster.longest_delay() <= 3 * MS, "{:?}", cluster.longest_delay());
+        assert!(cluster.longest_delay() <= WAIT, "{:?}", cluster.longest_delay());
         assert!(cluster.appends[idle] <= 35, "{:?}", cluster.appends);
         let applied = cluster.applied();
         assert!(applied[leader] - applied[idle] <= 40, "{applied:?}");
@@ -128,7 +129,7 @@ fn every_proposer_learns_of_its_commit_at_once() {
     let (mut cluster, all) = Cluster::new();
     cluster.run(1_000, &all);
     assert!(cluster.delays.len() > 2_950);
-    assert!(cluster.longest_delay() <= 6 * MS, "{:?}", cluster.longest_delay());
+    assert!(cluster.longest_delay() <= 3 * WAIT, "{:?}", cluster.longest_delay());
 }
 
 #[test]
@@ -138,9 +139,9 @@ fn the_other_follower_steps_in_for_one_that_falls_silent() {
         cluster.run(500, &places[..1]);
         cluster.deaf = Some(places[silent]);
         cluster.run(20, &places[..1]);
-        assert!(cluster.longest_delay() <= PATIENCE + 3 * MS, "{:?}", cluster.longest_delay());
+        assert!(cluster.longest_delay() <= PATIENCE + WAIT, "{:?}", cluster.longest_delay());
         cluster.run(500, &places[..1]);
-        assert!(cluster.longest_delay() <= 3 * MS, "{:?}", cluster.longest_delay());
+        assert!(cluster.longest_delay() <= WAIT, "{:?}", cluster.longest_delay());
     }
 }
 
