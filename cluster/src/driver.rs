@@ -11,12 +11,12 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::FutureExt as _;
 use tokio::runtime::Runtime;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use crate::channel::Channel;
 use crate::clock;
@@ -59,6 +59,8 @@ const DISK_RETRY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 2
 pub(crate) struct Published {
     pub(crate) status: ArcSwap<RaftNodeStatus>,
     pub(crate) counters: ArcSwap<Counters>,
+    /// Changes when entries have been applied.
+    pub(crate) written: watch::Sender<()>,
     /// The reason why the node has stopped by itself.
     pub(crate) failure: OnceLock<String>,
 }
@@ -83,7 +85,7 @@ impl Driver {
     }
 
     async fn serve_and_report(mut self) {
-        let ended = catch_panic(self.serve_until_stopped()).await;
+        let ended = AssertUnwindSafe(self.serve_until_stopped()).catch_unwind().await;
         let failure = ended.unwrap_or_else(|panic| Some(panic_text(&*panic)));
         match &failure {
             Some(reason) => tracing::error!(%reason, "the cluster node has stopped"),
@@ -179,11 +181,15 @@ impl Driver {
 
     async fn serve(&mut self) -> End {
         let mut published_at = Time::ZERO;
+        let mut applied = None;
         loop {
             if let Err(e) = self.core.flush() {
                 return self.fail(&e);
             }
             self.drain();
+            if applied.replace(self.core.applied()) != applied {
+                self.published.written.send_replace(());
+            }
             let now = clock::now();
             if now >= published_at {
                 published_at = now + Duration::from_millis(20);
@@ -291,17 +297,6 @@ impl Driver {
         self.published.status.store(Arc::new(self.core.progress()));
         self.published.counters.store(Arc::new(self.core.counters()));
     }
-}
-
-async fn catch_panic<T>(future: impl Future<Output = T>) -> std::thread::Result<T> {
-    let mut future = std::pin::pin!(future);
-    let poll = std::future::poll_fn(|cx| {
-        match std::panic::catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
-            Ok(poll) => poll.map(Ok),
-            Err(panic) => Poll::Ready(Err(panic)),
-        }
-    });
-    poll.await
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {

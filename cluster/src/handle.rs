@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use zeroize::Zeroizing;
 
 use crate::channel::{Channel, Connection, PeerStatus, RelayError};
@@ -159,6 +159,16 @@ impl Handle {
     /// has elapsed. On slow links the delay starts some time after the confirmation was requested.
     pub fn lease_age(&self) -> Option<Duration> {
         self.shared.lease.age(clock::now())
+    }
+
+    /// Signals each confirmation of the lease from now on.
+    pub fn confirmations(&self) -> Signals {
+        Signals(self.shared.lease.renewals())
+    }
+
+    /// Signals each change of the tables from now on.
+    pub fn writes(&self) -> Signals {
+        Signals(self.shared.published.written.subscribe())
     }
 
     /// The floating addresses that this node holds now.
@@ -330,6 +340,18 @@ impl Relayed {
                 Err(broadcast::error::RecvError::Lagged(_)) => {}
                 Err(broadcast::error::RecvError::Closed) => return None,
             }
+        }
+    }
+}
+
+/// Wakes one task. Signals that come while it does not wait count as one.
+pub struct Signals(watch::Receiver<()>);
+
+impl Signals {
+    /// Waits for the next signal, or for ever if the node is gone.
+    pub async fn next(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -48,7 +48,7 @@ pub use command::Command;
 pub use config::{Config, Discovery, Etcd, Limits, Origin, Timing};
 pub use error::StartError;
 pub use event::Event;
-pub use handle::{Events, Handle, JoinTokenError, Relayed, Status};
+pub use handle::{Events, Handle, JoinTokenError, Relayed, Signals, Status};
 pub use join_key::JoinKey;
 pub use priority::{lower_priority, raise_priority};
 pub use raft_node::{Committed, Counters, ProposeError, RaftNodeStatus};

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raft::eraftpb::{Message, MessageType};
+use tokio::sync::watch;
 
 use super::{RaftNode, Time};
 use crate::event::Event;
@@ -35,6 +36,7 @@ struct SharedLease {
     until: AtomicU64,
     /// Start of the hand-over delay.
     counts_from: AtomicU64,
+    renewed: watch::Sender<()>,
 }
 
 fn nanos(time: Time) -> u64 {
@@ -50,6 +52,11 @@ impl LeaseCell {
     pub(crate) fn age(&self, now: Time) -> Option<Duration> {
         let from = Duration::from_nanos(self.0.counts_from.load(Ordering::Acquire));
         self.is_valid(now).then(|| now.saturating_sub(from))
+    }
+
+    /// Changes with each confirmation.
+    pub(crate) fn renewals(&self) -> watch::Receiver<()> {
+        self.0.renewed.subscribe()
     }
 
     /// Ends the lease at once: the node has stopped.
@@ -358,6 +365,7 @@ impl RaftNode {
             }
             self.lease.granted = granted;
             self.check_lease();
+            self.lease.cell.0.renewed.send_replace(());
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use sbc_proto::cluster::v1::DeathNotice;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use crate::channel::pki::SECRET;
 use crate::clock;
@@ -75,6 +75,9 @@ pub struct Member {
     has_input: bool,
     /// Whether the users of the handle have got something since the last [`Member::run`].
     has_published: bool,
+    /// The applied index at the last [`Member::run`], and the confirmations since then.
+    applied: u64,
+    confirmations: watch::Receiver<()>,
 }
 
 impl Member {
@@ -89,6 +92,7 @@ impl Member {
         let (mailbox, inbox) = Mailbox::with_capacity(QUEUE_MAX);
         let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
         let (relay_queue, relays) = sync_channel(QUEUE_MAX);
+        let confirmations = lease.renewals();
         let shared = Shared {
             id,
             timing: config.timing,
@@ -117,6 +121,8 @@ impl Member {
             next_reply: 0,
             has_input: true,
             has_published: false,
+            applied: 0,
+            confirmations,
         }
     }
 
@@ -182,7 +188,7 @@ impl Member {
     }
 
     /// Does all that is due, and adds the packets for other members to `sent`. True if the users of
-    /// the handle have got an event, a reply or a relayed message.
+    /// the handle have got an event, a reply, a confirmation or a relayed message.
     pub fn run(&mut self, sent: &mut Vec<(NodeId, Packet)>) -> bool {
         if self.due_in().is_zero() {
             self.give(Input::Tick);
@@ -196,7 +202,11 @@ impl Member {
             self.take_mail();
         }
         sent.extend(self.relays.try_iter().map(|(to, data)| (to, Packet(Content::Relayed(data)))));
-        std::mem::take(&mut self.has_published)
+        if std::mem::replace(&mut self.applied, self.core.applied()) != self.applied {
+            self.handle.shared.published.written.send_replace(());
+        }
+        let is_confirmed = self.confirmations.borrow_and_update().has_changed();
+        std::mem::take(&mut self.has_published) || is_confirmed
     }
 
     fn give(&mut self, input: Input) {

@@ -27,6 +27,7 @@ use super::peers;
 use crate::config::{ClusterConfig, JoinToken, Keys};
 use crate::guardian::{Cover, Guardian, Ward};
 use crate::store::bans::ClusterBans;
+use crate::store::beat::Beat;
 use crate::store::binding::Names;
 use crate::store::cdr_search::CdrSearch;
 use crate::store::cloud::{self, Cloud};
@@ -77,6 +78,7 @@ const REGROUP_WITHIN: Duration = Duration::from_secs(5);
 pub struct Replication {
     pub handle: ClusterHandle,
     pub store: Arc<ClusterStore>,
+    pub(super) beat: Beat,
     delivery: Arc<Delivery>,
     holders: Arc<Holders>,
     names: Arc<Names>,
@@ -270,6 +272,7 @@ pub fn assemble(
     tracing::info!(node = handle.id().0, data = %config.data.display(), "cluster node started");
     let followed = Arc::default();
     let replication = Replication {
+        beat: Beat::starting_now(),
         ended,
         searches: Mutex::new(Some(searches)),
         delivery,
@@ -471,7 +474,7 @@ impl Replication {
             stats: Arc::clone(&self.shared),
             guard: core.guard.clone(),
         };
-        runtime.spawn(shares.run());
+        runtime.spawn(shares.run(self.beat));
         if let Some(requests) = self.requests.lock().unwrap_or_else(|e| e.into_inner()).take() {
             let reservations = UserLimits {
                 handle: self.handle.clone(),
@@ -480,7 +483,7 @@ impl Replication {
                 delivery: Arc::clone(&self.delivery),
                 requests,
             };
-            runtime.spawn(reservations.run());
+            runtime.spawn(reservations.run(self.beat));
         }
         let registrants = Registrants {
             handle: self.handle.clone(),
@@ -491,7 +494,7 @@ impl Replication {
             takeover: Arc::clone(&self.taken),
             has_cloud: self.cloud().is_some(),
         };
-        runtime.spawn(registrants.run());
+        runtime.spawn(registrants.run(self.beat));
         // The first write of this run shows the other nodes that the previous run has ended.
         self.handle.submit(sbc_cluster::Command::set_counts(&[]), Duration::from_secs(5), |_| {});
     }

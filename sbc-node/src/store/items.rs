@@ -12,13 +12,12 @@ use sbc_cluster::{
     ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, RowWrite, Tables,
     VERSIONS,
 };
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::item_kinds;
 
 /// The timeout of a write that nobody waits for.
 const BACKGROUND: Duration = Duration::from_secs(5);
-/// The interval at which to look for changes.
+/// The shortest time between two looks for changes.
 const TICK: Duration = Duration::from_millis(20);
 /// Changes that are reported before the lock of the tables is released.
 const PER_TICK: usize = 1_000;
@@ -189,13 +188,13 @@ impl ClusterItems {
     pub async fn follow(self) {
         let _sinks = SinkOwner(&self);
         let mut place = ChangePlace::default();
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut writes = self.handle.writes();
         loop {
-            tick.tick().await;
             let sinks = self.sinks().clone();
-            if !sinks.is_empty() {
-                self.report(&mut place, &sinks);
+            let has_more = !sinks.is_empty() && self.report(&mut place, &sinks);
+            tokio::time::sleep(TICK).await;
+            if !has_more {
+                writes.next().await;
             }
         }
     }
@@ -206,13 +205,15 @@ impl ClusterItems {
         item_kinds::index_of(&name.0).is_some() || !self.handle.read(stays)
     }
 
-    fn report(&self, place: &mut ChangePlace, sinks: &[(&'static [u8], Sink)]) {
+    /// Returns whether changes may be left.
+    fn report(&self, place: &mut ChangePlace, sinks: &[(&'static [u8], Sink)]) -> bool {
         let Some(names) = self.handle.read(|tables| tables.items_since(place, PER_TICK)) else {
             for (prefix, sink) in sinks {
                 sink(ItemChange::All(self.list(prefix)));
             }
-            return;
+            return false;
         };
+        let has_more = names.len() == PER_TICK;
         for name in names {
             debug_assert!(self.has_kind(&name), "{name:?} has no row in item_kinds.rs");
             let followers = sinks.iter().filter(|(prefix, _)| name.0.starts_with(prefix));
@@ -223,6 +224,7 @@ impl ClusterItems {
                 });
             }
         }
+        has_more
     }
 }
 

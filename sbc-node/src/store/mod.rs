@@ -3,6 +3,7 @@
 
 pub mod backup;
 pub mod bans;
+pub mod beat;
 pub mod binding;
 pub mod cdr_search;
 pub mod cloud;

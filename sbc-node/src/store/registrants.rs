@@ -21,8 +21,8 @@ use sbc_core::net::Interface;
 use sbc_core::routing::{Table, Trunk};
 use sbc_files::time::unix_ms;
 use sbc_proto::record::v1 as wire;
-use tokio::time::{MissedTickBehavior, interval};
 
+use super::beat::Beat;
 use super::cluster::lookup;
 use super::delivery::Delivery;
 use super::replicated_call::{VERSION, transport_in, transport_out};
@@ -113,9 +113,8 @@ fn decode(value: &[u8]) -> Option<HeldRegistration> {
 
 impl Registrants {
     /// Runs until it is aborted with the runtime.
-    pub async fn run(self) {
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub async fn run(self, beat: Beat) {
+        let mut tick = beat.every(TICK);
         let mut assigned: Option<Vec<Name>> = None;
         let mut ticks = 0_u32;
         loop {

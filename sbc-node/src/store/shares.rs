@@ -15,8 +15,8 @@ use arc_swap::ArcSwapOption;
 use sbc_cluster::{Command, Committed, Handle, ProposeError, Tables};
 use sbc_core::guard::Guard;
 use sbc_core::routing::{CallLimits, NamedLimit, Share, Table, Trunk, Use};
-use tokio::time::{MissedTickBehavior, interval};
 
+use super::beat::Beat;
 use super::cluster::lookup;
 
 /// The interval at which use and shares are compared.
@@ -192,9 +192,8 @@ impl Limits {
 
 impl Shares {
     /// Runs until it is aborted with the runtime.
-    pub async fn run(self) {
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub async fn run(self, beat: Beat) {
+        let mut tick = beat.every(TICK);
         // `trunks` is rebuilt only for a new table: look-ups by name in each tick are too slow.
         let (mut trunks, mut listed) = (Vec::new(), None);
         let mut groups: HashMap<Arc<str>, Limits> = HashMap::new();

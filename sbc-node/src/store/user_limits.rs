@@ -19,8 +19,8 @@ use sbc_cluster::{Command, Handle};
 use sbc_core::contract::{Input, ResolveId};
 use sbc_core::routing::{CallLimits, Capacity, Table, UserGates, UserLimitKey};
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{MissedTickBehavior, interval};
 
+use super::beat::Beat;
 use super::cluster::lookup;
 use super::delivery::Delivery;
 use super::shares::{ShareStats, sharers};
@@ -112,9 +112,8 @@ fn even_part(limits: &CallLimits, nodes: u32) -> Capacity {
 
 impl UserLimits {
     /// Runs until it is aborted with the runtime.
-    pub async fn run(mut self) {
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub async fn run(mut self, beat: Beat) {
+        let mut tick = beat.every(TICK);
         let mut users: HashMap<UserLimitKey, User> = HashMap::new();
         let answered = Arc::new(Answered::default());
         loop {

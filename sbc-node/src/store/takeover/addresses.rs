@@ -256,7 +256,7 @@ impl Addresses {
     }
 
     /// Whether an address is taken or missing, so that each confirmation of the lease matters.
-    pub(super) fn is_active(&self) -> bool {
+    fn is_active(&self) -> bool {
         self.all.iter().any(|address| address.is_taken() || address.is_missing())
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Event, Events, Handle, NodeState, Tables};
+use sbc_cluster::{Event, Events, Handle, NodeState, Signals, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
 use sbc_files::time::unix_ms;
@@ -28,6 +28,8 @@ use crate::store::replicated_call::RecordError;
 pub const REMOVED: &str = "removed";
 /// More than there are purposes: a few, and one for each address group. So no answer is dropped.
 const PROPOSALS_MAX: usize = 16_384;
+/// The time after which inputs are offered again to a shard whose queue was full.
+const OFFER_AGAIN: Duration = Duration::from_millis(10);
 
 /// The view that the rest of the node has of the takeover task.
 #[derive(Debug, Default)]
@@ -38,6 +40,7 @@ pub struct TakeoverHandle {
     drain_undone: Notify,
     own_version: Mutex<OwnVersion>,
     cloud: ArcSwap<Verdict>,
+    cloud_changed: Notify,
 }
 
 impl TakeoverHandle {
@@ -63,6 +66,7 @@ impl TakeoverHandle {
 
     pub fn set_cloud(&self, verdict: Verdict) {
         self.cloud.store(Arc::new(verdict));
+        self.cloud_changed.notify_one();
     }
 
     pub fn own_version(&self) -> OwnVersion {
@@ -130,6 +134,7 @@ pub struct Driver<D> {
     machine: Takeover,
     host: NodeHost<D>,
     events: Events,
+    confirmations: Signals,
     propose_within: Duration,
     /// The answers to proposals. The machine has one under way for each purpose at most.
     proposed: (mpsc::Sender<Input>, mpsc::Receiver<Input>),
@@ -150,6 +155,7 @@ impl<D: Devices> Driver<D> {
         Driver {
             machine: Takeover::new(handle.id(), &Settings::of(config), Instant::now()),
             events: handle.subscribe_from_start(),
+            confirmations: handle.confirmations(),
             host: NodeHost { handle, delivery, devices, shared: Arc::default() },
             propose_within: config.timing.propose,
             proposed: mpsc::channel(PROPOSALS_MAX),
@@ -186,6 +192,10 @@ impl<D: Devices> Driver<D> {
         if let Some(answer) = self.shards_answer() {
             return answer;
         }
+        let mut deadline = self.machine.deadline();
+        if self.host.delivery.waiting() > 0 {
+            deadline = deadline.min(Instant::now() + OFFER_AGAIN);
+        }
         tokio::select! {
             biased;
             event = self.events.next() => {
@@ -193,7 +203,9 @@ impl<D: Devices> Driver<D> {
             }
             Some(answer) = self.proposed.1.recv() => answer,
             () = self.host.shared.drain_undone.notified() => Input::DrainUndone,
-            () = wait_until(self.machine.deadline()) => {
+            () = self.confirmations.next() => Input::Tick,
+            () = self.host.shared.cloud_changed.notified() => Input::Tick,
+            () = wait_until(deadline) => {
                 self.shards_answer().unwrap_or(Input::Tick)
             }
         }

@@ -24,15 +24,13 @@ use crate::store::members::log_changes;
 
 /// The longest time between two steps.
 const TICK: Duration = Duration::from_millis(50);
-/// The interval at which to check whether the lease has been confirmed again, which extends the
-/// lifetime of addresses.
-const KEEP: Duration = Duration::from_millis(10);
-/// The same interval while calls are silent: they wait for an address, or for their re-INVITE.
+/// The time between two steps while calls are silent: they wait for an address, or for their re-INVITE.
 const HURRY: Duration = Duration::from_millis(2);
 
 /// The state machine that takes over and gives up addresses and calls.
 ///
-/// Call [`Takeover::handle`], then drain [`Takeover::poll`], then ask [`Takeover::deadline`].
+/// Call [`Takeover::handle`], then drain [`Takeover::poll`], then ask [`Takeover::deadline`]. Each
+/// confirmation of the lease needs an [`Input::Tick`] too, because only a fresh one keeps the addresses.
 pub struct Takeover {
     id: NodeId,
     gate: Option<CloudGate>,
@@ -286,8 +284,7 @@ impl Parts {
         if is_pacing || !self.addresses.is_settled() {
             return now + HURRY;
         }
-        let keep_at = self.addresses.is_active().then_some(now + KEEP);
-        [keep_at, self.groups.deadline(now)].into_iter().flatten().fold(self.tick_at, Instant::min)
+        self.groups.deadline(now).map_or(self.tick_at, |at| at.min(self.tick_at))
     }
 
     fn log_states(&mut self, step: &Step<'_, impl Host>) {

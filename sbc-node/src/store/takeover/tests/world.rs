@@ -247,6 +247,7 @@ impl World {
             if age >= Timing::DEFAULT.lease {
                 self.report(n, Event::QuorumRegained);
             }
+            self.give(n, Input::Tick);
         }
     }
 
