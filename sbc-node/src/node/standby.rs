@@ -16,11 +16,11 @@ use media_anchor::{
 };
 use sbc_cluster::{ChangePlace, Dialog, DialogKey, Handle};
 use sbc_core::contract::{ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
-use sbc_core::media::{Keys, Processing, Protection};
-use tokio::time::{MissedTickBehavior, interval};
+use sbc_core::media::{Keys, Processing, Protection, StreamOrders};
 
 use super::Context;
 use crate::config::{Config, FailoverMode};
+use crate::store::beat::Beat;
 use crate::store::cluster::call_of;
 use crate::store::replicated_call;
 
@@ -87,13 +87,12 @@ pub(crate) fn spawn(context: &Arc<Context>, standby: Option<Standby>) {
         loaded_ms: running.loaded_ms,
         leased: false,
     };
-    tokio::spawn(follower.run(Arc::downgrade(context)));
+    tokio::spawn(follower.run(Arc::downgrade(context), cluster.beat));
 }
 
 impl DialogFollower {
-    async fn run(mut self, context: Weak<Context>) {
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    async fn run(mut self, context: Weak<Context>, beat: Beat) {
+        let mut tick = beat.every(TICK);
         loop {
             tick.tick().await;
             let Some(context) = context.upgrade() else { return };
@@ -256,7 +255,11 @@ fn streams(
     let groups = [record.a.group, record.b.group];
     let mut plain = Vec::new();
     let mut changed = ChangedStreams::default();
-    for (record, orders) in record.streams.iter().zip(record.relay_orders()) {
+    let orders = match record.streams.iter().all(|stream| stream.is_plain) {
+        true => vec![StreamOrders::default(); record.streams.len()],
+        false => record.relay_orders(),
+    };
+    for (record, orders) in record.streams.iter().zip(orders) {
         let conversions = orders.converts().then_some(orders.processings);
         let protections = orders.protections;
         let stream = stream(config, record, groups);

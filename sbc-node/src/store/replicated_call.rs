@@ -83,6 +83,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
                 kind: kind_out(s.kind).into(),
                 a: Some(side_out(&s.a)),
                 b: Some(side_out(&s.b)),
+                plain: s.is_plain,
             })
             .collect(),
         started_ms: call.started_ms,
@@ -312,6 +313,7 @@ fn stream_in(stream: wire::Stream) -> Result<ReplicatedStream, RecordError> {
             wire::StreamKind::Image => StreamKind::Image,
             wire::StreamKind::Application => StreamKind::Application,
         },
+        is_plain: stream.plain,
         a: side_in(stream.a.ok_or(RecordError::Missing("stream side A"))?)?,
         b: side_in(stream.b.ok_or(RecordError::Missing("stream side B"))?)?,
     })
@@ -631,11 +633,12 @@ pub(super) mod tests {
             a in leg().boxed(),
             b in leg().boxed(),
             streams in proptest::collection::vec(
-                (0..4_u8, side(), side()).prop_map(|(kind, a, b)| ReplicatedStream {
+                (0..4_u8, side(), side(), any::<bool>()).prop_map(|(kind, a, b, is_plain)| ReplicatedStream {
                     kind: [StreamKind::Audio, StreamKind::Video, StreamKind::Image, StreamKind::Application]
                         [usize::from(kind)],
                     a,
                     b,
+                    is_plain,
                 }), 0..3),
             dialled in "[ -~]{0,60}",
             answer in proptest::option::of(

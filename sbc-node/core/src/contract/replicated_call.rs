@@ -301,6 +301,8 @@ pub struct ReplicatedStream {
     pub kind: StreamKind,
     pub a: ReplicatedStreamSide,
     pub b: ReplicatedStreamSide,
+    /// The relay was given only addresses, so a node that stands by need not read the SDPs.
+    pub is_plain: bool,
 }
 
 /// One side of a stream.

@@ -152,6 +152,11 @@ impl World {
             Output::Store { .. } if !self.deaths.is_empty() => {}
             Output::Store { id, wait, record } => {
                 if let Record::Call(call) = record {
+                    if call.streams.iter().any(|stream| stream.is_plain) {
+                        let orders = call.relay_orders();
+                        let is_default = orders.iter().all(|orders| *orders == Default::default());
+                        assert!(is_default, "a record of plain streams demands {orders:?}");
+                    }
                     self.records.retain(|known| known.id != call.id);
                     self.records.push(*call);
                 } else if let Record::CallEnded(id) = record {

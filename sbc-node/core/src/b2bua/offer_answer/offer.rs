@@ -142,7 +142,7 @@ impl Media {
         let is_first = p.writer.sdp.local().is_none() && p.reader.sdp.local().is_none();
         let is_usual = is_unprotected && has_usual_events;
         // Targets share their ports, so an unusual offer to one counts for the answers of all.
-        if !is_usual {
+        if !is_usual || processing::may_convert(p.writer, p.reader) {
             self.ordered.get_or_insert_default();
         }
         let is_plain = is_usual && is_first && p.role == Role::Offer;

@@ -77,10 +77,8 @@ impl Call {
         let media = &self.media;
         let b = self.phase.b_at(media.fork);
         let is_served = media.services.is_some() || media.may_be_recorded;
-        let may_fax = |b| fax::lacks_t38(&self.a) || fax::lacks_t38(b);
-        let reads_audio = is_served
-            || media.may_renumber()
-            || b.is_some_and(|b| reads_audio(&self.a, b) || may_fax(b));
+        let reads_audio =
+            is_served || media.may_renumber() || b.is_some_and(|b| may_convert(&self.a, b));
         if !media.open || (media.ordered.is_none() && !reads_audio) {
             return;
         }
@@ -148,4 +146,9 @@ pub(crate) fn note_transcodings(
 /// SDES-SRTP.
 pub(crate) fn reads_audio(one: &Leg, other: &Leg) -> bool {
     one.trunk.config.audio.reads_audio() || other.trunk.config.audio.reads_audio()
+}
+
+/// Whether the trunks of two legs may have the relay change the packets between them.
+pub(super) fn may_convert(one: &Leg, other: &Leg) -> bool {
+    reads_audio(one, other) || fax::lacks_t38(one) || fax::lacks_t38(other)
 }

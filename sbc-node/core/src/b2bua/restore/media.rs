@@ -72,7 +72,7 @@ impl Call {
             let stats = stats.get(index);
             let a = side(&s.a, stats.map(|s| &s.a));
             let b = side(&s.b, stats.map(|s| &s.b));
-            ReplicatedStream { kind: s.kind, a, b }
+            ReplicatedStream { kind: s.kind, a, b, is_plain: self.media.ordered.is_none() }
         };
         self.media.streams.iter().enumerate().map(record).collect()
     }

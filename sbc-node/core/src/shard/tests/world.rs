@@ -464,7 +464,13 @@ impl World {
                 Output::KeepServerConnection { .. } => {}
                 Output::Store { id, wait, record } => {
                     match record {
-                        Record::Call(call) => self.records.push(*call),
+                        Record::Call(call) => {
+                            let mut streams = call.streams.iter().zip(call.relay_orders());
+                            let lies =
+                                streams.any(|(s, orders)| s.is_plain && orders != <_>::default());
+                            assert!(!lies, "a stream that has orders is written as plain");
+                            self.records.push(*call);
+                        }
                         Record::CallEnded(_) => self.ended += 1,
                         Record::Aor(aor) => self.aors.push(*aor),
                         Record::Subscription(record) => self.subscriptions.push(*record),
