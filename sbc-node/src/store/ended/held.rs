@@ -10,6 +10,9 @@ use sbc_core::call_id::CallId;
 const PREFIX: &str = "cdr/held/";
 const FINAL: u8 = b'!';
 const TENTATIVE: u8 = b'?';
+/// The most bytes of writes that share a command. So a CDR that is too large for an item fails alone.
+/// A name has 42 bytes, so a command has fewer rows than [`sbc_cluster::ROWS_MAX`].
+const JOINED_BYTES_MAX: usize = 40 * 1024;
 
 /// The CDR of a call that a node has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,19 +51,45 @@ impl HeldCdr {
         self.value.get(1..).unwrap_or_default()
     }
 
-    pub(super) fn put(&self) -> Command {
-        let value = Bytes::copy_from_slice(&self.value);
-        Command::put_item(name(self.call, self.holder).as_bytes(), None, value)
+    pub(super) fn put(&self) -> RowWrite {
+        let value = Bytes::from_owner(Arc::clone(&self.value));
+        RowWrite::new(name(self.call, self.holder).into(), Some(value))
     }
 }
 
-/// The command that removes the held CDRs of these calls and holders. Several need format 6.
-pub(super) fn delete(items: &[(CallId, u64)]) -> Command {
-    if let [(call, holder)] = items {
-        return Command::delete_item(name(*call, *holder).as_bytes());
+pub(super) fn delete(call: CallId, holder: u64) -> RowWrite {
+    RowWrite::new(name(call, holder).into(), None)
+}
+
+/// The commands for `writes`, each with its calls. Joined writes need format 6.
+pub(super) fn commands(
+    writes: Vec<(CallId, RowWrite)>,
+    may_join: bool,
+) -> Vec<(Vec<CallId>, Command)> {
+    let mut batches: Vec<(Vec<CallId>, Vec<RowWrite>)> = Vec::new();
+    let mut bytes = 0;
+    for (call, write) in writes {
+        bytes += write.size();
+        match batches.last_mut() {
+            Some((calls, rows)) if may_join && bytes <= JOINED_BYTES_MAX => {
+                calls.push(call);
+                rows.push(write);
+            }
+            Some(_) | None => {
+                bytes = write.size();
+                batches.push((vec![call], vec![write]));
+            }
+        }
     }
-    let rows = items.iter().map(|(call, holder)| RowWrite::new(name(*call, *holder).into(), None));
-    Command::write_rows(None, rows.collect())
+    batches.into_iter().map(|(calls, rows)| (calls, command(rows))).collect()
+}
+
+fn command(rows: Vec<RowWrite>) -> Command {
+    match <[RowWrite; 1]>::try_from(rows) {
+        Ok([RowWrite { name, value: Some(value), .. }]) => Command::put_item(&name, None, value),
+        Ok([RowWrite { name, value: None, .. }]) => Command::delete_item(&name),
+        Err(rows) => Command::write_rows(None, rows),
+    }
 }
 
 fn name(call: CallId, holder: u64) -> String {
@@ -72,6 +101,23 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn joined_writes_stay_within_the_limits_of_a_command() {
+        let put = |call, bytes| {
+            (CallId(call), HeldCdr::new(CallId(call), 1, true, &vec![b'x'; bytes]).put())
+        };
+        let sizes = |writes, may_join| -> Vec<usize> {
+            commands(writes, may_join).iter().map(|(calls, _)| calls.len()).collect()
+        };
+        let cdrs = vec![put(1, 900), put(2, 900), put(3, 70_000), put(4, 900), put(5, 900)];
+        assert_eq!(sizes(cdrs.clone(), true), [2, 1, 2]);
+        assert_eq!(sizes(cdrs, false), [1; 5]);
+        let deletes = (0..3_000).map(|call| (CallId(call), delete(CallId(call), 1))).collect();
+        let joined = sizes(deletes, true);
+        assert_eq!((joined.len(), joined.iter().sum()), (4, 3_000));
+        assert!(joined.iter().all(|rows| *rows <= sbc_cluster::ROWS_MAX), "{joined:?}");
+    }
 
     proptest! {
         #[test]

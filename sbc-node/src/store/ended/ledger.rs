@@ -152,7 +152,7 @@ enum Storage {
 
 /// The calls that have ended on this node and are not settled yet.
 ///
-/// Call [`Ledger::tick`] a few times a second, and drain [`Ledger::poll`] after every call.
+/// Call [`Ledger::tick`] a few times a second, and drain [`Ledger::poll`] after each run of inputs.
 #[derive(Debug)]
 pub(super) struct Ledger {
     /// This node as a [holder](HeldCdr::holder).

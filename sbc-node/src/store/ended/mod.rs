@@ -20,7 +20,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_cluster::{Command, CommandResult, Handle, ProposeError, ROWS_MAX, Tables, VERSIONS};
+use sbc_cluster::{Command, CommandResult, Handle, ProposeError, RowWrite, Tables, VERSIONS};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Cdr, Command as CoreCommand, EndCause, EndedBy, Input, Written};
 use sbc_edge::telemetry::cdr::CdrSink;
@@ -43,7 +43,7 @@ const UNSETTLED_MAX: usize = 262_144;
 const UNWRITTEN_MAX: u64 = 16_384;
 const TICK: Duration = Duration::from_millis(200);
 /// The pause after the queue was emptied, so that the next wake-up finds many jobs.
-const GATHER: Duration = Duration::from_millis(10);
+const GATHER: Duration = Duration::from_millis(30);
 /// The most jobs between two looks at the clock.
 const JOBS_AT_ONCE: usize = 1_024;
 /// The timeout of a proposal: practically none, because only its result says who writes the CDR.
@@ -384,6 +384,7 @@ impl Settler {
                 let count = jobs.len();
                 let is_last = jobs.iter().any(|job| matches!(job, Job::Flush(_)));
                 jobs.into_iter().for_each(|job| self.work(job));
+                self.carry_out();
                 self.tick_if_due();
                 if is_last {
                     return;
@@ -401,6 +402,7 @@ impl Settler {
         while let Ok(job) = self.jobs.try_recv() {
             self.work(job);
         }
+        self.carry_out();
         self.tick_if_due();
     }
 
@@ -431,7 +433,6 @@ impl Settler {
                 let _ = done.try_send(());
             }
         }
-        self.carry_out();
     }
 
     fn enter(&mut self, now: Instant, ends: impl IntoIterator<Item = End>) {
@@ -484,14 +485,17 @@ impl Settler {
     }
 
     fn carry_out(&mut self) {
-        let mut released = Vec::new();
+        // A full table refuses a command with a new item, so deletes have commands of their own.
+        let (mut puts, mut deletes) = (Vec::new(), Vec::new());
         while let Some(output) = self.ledger.poll() {
             match output {
-                Output::Propose(call, Proposal::Hold(cdr)) => self.propose(vec![call], cdr.put()),
+                Output::Propose(call, Proposal::Hold(cdr)) => puts.push((call, cdr.put())),
                 Output::Propose(call, Proposal::DeleteDialog) => {
                     self.propose(vec![call], Command::delete_dialog(dialog_key(call)));
                 }
-                Output::Propose(call, Proposal::Release(holder)) => released.push((call, holder)),
+                Output::Propose(call, Proposal::Release(holder)) => {
+                    deletes.push((call, held::delete(call, holder)))
+                }
                 Output::Ended(call) => {
                     self.ended.calls.write().unwrap_or_else(PoisonError::into_inner).insert(call);
                 }
@@ -514,7 +518,8 @@ impl Settler {
                 }
             }
         }
-        self.release(&released);
+        self.write_items(deletes);
+        self.write_items(puts);
         while let Some((call, line, mark)) = self.unqueued.front()
             && self.sink.offer(*call, line.to_vec()).is_ok()
         {
@@ -523,11 +528,11 @@ impl Settler {
         }
     }
 
-    /// Deletes the items of these calls and holders. From format 6 on, one log entry deletes many.
-    fn release(&self, items: &[(CallId, u64)]) {
-        let is_joined = items.len() > 1 && self.ended.handle.read(Tables::format) >= VERSIONS;
-        for items in items.chunks(if is_joined { ROWS_MAX } else { 1 }) {
-            self.propose(items.iter().map(|(call, _)| *call).collect(), held::delete(items));
+    /// Writes or deletes the items of these calls. From format 6 on, one log entry has many.
+    fn write_items(&self, writes: Vec<(CallId, RowWrite)>) {
+        let may_join = writes.len() > 1 && self.ended.handle.read(Tables::format) >= VERSIONS;
+        for (calls, command) in held::commands(writes, may_join) {
+            self.propose(calls, command);
         }
     }
 
