@@ -284,13 +284,15 @@ impl Tables {
     }
 
     pub(super) fn put_dialog(&mut self, key: DialogKey, dialog: Dialog) {
-        self.take_dialog(&key);
+        self.rows.digest = self.rows.digest.wrapping_add(dialog.fingerprint(&key));
+        if let Some(old) = self.rows.dialogs.insert(key, dialog.clone()) {
+            let dropped = old.lookups().filter(|old| dialog.lookups().all(|new| new != *old));
+            self.remove_lookups(&key, dropped);
+            self.rows.digest = self.rows.digest.wrapping_sub(old.fingerprint(&key));
+        }
         for lookup in dialog.lookups() {
             self.by_lookup.insert(Lookup(lookup), key);
         }
-        let print = dialog.fingerprint(&key);
-        self.rows.digest = self.rows.digest.wrapping_add(print);
-        self.rows.dialogs.insert(key, dialog);
         self.changes.note(key);
     }
 
@@ -305,25 +307,22 @@ impl Tables {
     }
 
     pub(super) fn remove_dialog(&mut self, key: &DialogKey) -> bool {
-        let removed = self.take_dialog(key);
-        if removed {
-            self.changes.note(*key);
-        }
-        removed
-    }
-
-    fn take_dialog(&mut self, key: &DialogKey) -> bool {
         let Some(old) = self.rows.dialogs.remove(key) else {
             return false;
         };
-        for lookup in old.lookups().map(Lookup) {
+        self.remove_lookups(key, old.lookups());
+        self.rows.digest = self.rows.digest.wrapping_sub(old.fingerprint(key));
+        self.changes.note(*key);
+        true
+    }
+
+    /// A lookup that a later dialog has taken stays.
+    fn remove_lookups(&mut self, key: &DialogKey, lookups: impl Iterator<Item = u64>) {
+        for lookup in lookups.map(Lookup) {
             if self.by_lookup.get(&lookup) == Some(key) {
                 self.by_lookup.remove(&lookup);
             }
         }
-        let print = old.fingerprint(key);
-        self.rows.digest = self.rows.digest.wrapping_sub(print);
-        true
     }
 
     pub(super) fn put_binding(&mut self, key: BindingKey, binding: Binding) {

@@ -155,7 +155,8 @@ impl CdrFiles {
         request: &pb::ReadCdrFileRequest,
     ) -> io::Result<pb::ReadCdrFileReply> {
         let mut file = self.open(FileId::of(request.id))?;
-        let mut data = Vec::new();
+        let left = file.metadata()?.len().saturating_sub(request.offset).min(READ_BYTES_MAX);
+        let mut data = Vec::with_capacity(usize::try_from(left).unwrap_or(0));
         file.seek(SeekFrom::Start(request.offset))?;
         (&file).take(READ_BYTES_MAX).read_to_end(&mut data)?;
         // Bytes that another node relies on must still be there after a power cut.

@@ -3,6 +3,7 @@
 //! `start.rs` starts the components and `shards.rs` the threads of the shards. `node_handle.rs`
 //! connects a shard to the other components.
 
+mod allocator;
 mod archive;
 mod node_handle;
 mod pending_cdrs;
@@ -107,6 +108,9 @@ fn raise_descriptor_limit() {
 
 fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::Result<ExitCode> {
     raise_descriptor_limit();
+    if loaded.config.cluster.is_some() {
+        allocator::keep_freed_memory();
+    }
     if let Err(error) = privilege::raise() {
         tracing::warn!(%error, "cannot put the permitted capabilities into effect");
     }
