@@ -3,10 +3,11 @@
 //!
 //! Method: SIPp offers `RATE` calls a second (INVITE with SDP, 180, 200, ACK, hold 1 s, BYE, 200) for
 //! `BENCH_SECONDS`, each with a media session and a CDR. Each of `ROUNDS` rounds offers them to a single
-//! node, then to one node of the cluster, then in thirds to all three. With one active node, another
-//! one leads and the third only follows. The time that each thread was on a processor is read from
-//! /proc before and after, and divided by the calls of the whole system. Machines differ, and this one
-//! changes its speed: compare the row that relates the medians to the node without a cluster.
+//! node, then to one node of the cluster, then in thirds to all three. One active node is measured
+//! twice: while it leads, and while another node leads. The time that each thread was on a processor is
+//! read from /proc before and after, and divided by the calls of the whole system. Machines differ, and
+//! this one changes its speed: compare the row "ratio", the median of each round's ratio to the node
+//! without a cluster. A round before the first is not counted, because the nodes' memory grows in it.
 
 #[path = "../e2e/bed.rs"]
 #[expect(dead_code, reason = "the end-to-end tests use more of it")]
@@ -31,8 +32,18 @@ use bed::{Bed, V4};
 use three::{Plan, Three};
 
 /// The parts that nodes have in a round, as columns of the table.
-const PARTS: [&str; 6] =
-    ["no cluster", "active", "leader", "follower", "busiest of three active", "the next"];
+const PARTS: [&str; 9] = [
+    "no cluster",
+    "active and leader",
+    "its majority",
+    "its follower",
+    "active",
+    "leader",
+    "follower",
+    "busiest of three active",
+    "the next",
+];
+const BUSIEST: usize = 7;
 /// The time over which an idle node is measured.
 const IDLE: Duration = Duration::from_secs(3);
 
@@ -133,18 +144,24 @@ fn main() {
     ];
     print_idle(&[bed.node(), members[1], members[2]]);
     let floating = ["10.1.0.100", "10.1.0.101", "10.1.0.102"];
-    let mut runs: [Vec<Sample>; 6] = Default::default();
-    for _ in 0..rounds {
-        three.lead(2);
+    let mut runs: [Vec<Sample>; PARTS.len()] = Default::default();
+    let busiest_first = |a: &Sample, b: &Sample| b.per_call.all().total_cmp(&a.per_call.all());
+    for round in 0..=rounds {
+        three.lead(1);
         let outside = bed.net.ns("out");
         let alone = load((&outside, bed.dir.path(), &["203.0.113.5"]), size, &[bed.node()]);
         let outside = three.net.ns("out");
+        let mut leading = load((&outside, three.dir.path(), &floating[..1]), size, &members);
+        leading[1..].sort_by(busiest_first);
+        three.lead(2);
         let one_active = load((&outside, three.dir.path(), &floating[..1]), size, &members);
         let mut all_active = load((&outside, three.dir.path(), &floating), size, &members);
-        all_active.sort_by(|a, b| b.per_call.all().total_cmp(&a.per_call.all()));
+        all_active.sort_by(busiest_first);
         assert_eq!([1, 2, 3].map(|group| three.holder_of(group)), [1, 2, 3], "addresses moved");
-        let samples = alone.into_iter().chain(one_active).chain(all_active);
-        runs.iter_mut().zip(samples).for_each(|(run, sample)| run.push(sample));
+        let samples = alone.into_iter().chain(leading).chain(one_active).chain(all_active);
+        if round > 0 {
+            runs.iter_mut().zip(samples).for_each(|(run, sample)| run.push(sample));
+        }
     }
     print(size.0, &runs);
 }
@@ -159,14 +176,14 @@ fn print_idle(nodes: &[&Node; 3]) {
     );
 }
 
-fn print(rate: u64, runs: &[Vec<Sample>; 6]) {
+fn print(rate: u64, runs: &[Vec<Sample>; PARTS.len()]) {
     println!("CPU us per call at {rate} calls/s, medians of {} rounds", runs[0].len());
     println!("| thread | {} |", PARTS.join(" | "));
     println!("|---|{}", "---|".repeat(PARTS.len()));
     let medians = |value: &dyn Fn(&Sample) -> f64| {
         runs.each_ref().map(|samples| median(samples.iter().map(value)))
     };
-    let row = |name: &str, digits: usize, values: [f64; 6]| {
+    let row = |name: &str, digits: usize, values: [f64; PARTS.len()]| {
         println!("| {name} | {} |", values.map(|value| format!("{value:.digits$}")).join(" | "));
     };
     let samples = runs.iter().flatten();
@@ -177,10 +194,14 @@ fn print(rate: u64, runs: &[Vec<Sample>; 6]) {
             row(name, 0, times);
         }
     }
-    let all = medians(&|sample| sample.per_call.all());
-    row("all", 0, all);
-    row("ratio", 2, all.map(|us| us / all[0]));
+    row("all", 0, medians(&|sample| sample.per_call.all()));
+    let ratios = runs.each_ref().map(|samples| {
+        let rounds = samples.iter().zip(&runs[0]);
+        median(rounds.map(|(own, alone)| own.per_call.all() / alone.per_call.all()))
+    });
+    row("ratio", 2, ratios);
     row("wake-ups", 1, medians(&|sample| sample.per_call.wake_ups));
     row("INVITE to 200, p50 in ms", 0, medians(&|sample| sample.delays.0));
     row("p99", 0, medians(&|sample| sample.delays.1));
+    println!("three active nodes carry {:.2} times as much as one alone", 1.0 / ratios[BUSIEST]);
 }

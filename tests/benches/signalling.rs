@@ -5,11 +5,15 @@
 //! BYE, 200; UDP on loopback). CPU is user + system time of the whole process tree, from
 //! /proc/PID/stat before and after. The table also shows it as a multiple of the CPU of SIPp's own
 //! caller, because machines differ. Failed calls and the answer delay come from SIPp. The systems
-//! take turns within one run; figures are medians of `ROUNDS` rounds.
+//! take turns within one run; figures are medians of `ROUNDS` rounds, and the ratio to Kamailio is the
+//! median of each round's ratio. `sbc-cluster` is the sum of three nodes, of which one gets the calls.
+//! `sbc-rtp` relays each call's audio in userspace. It runs only if `SYSTEMS` names it, for `deploy/pgo.sh`.
 //!
 //! Prints one table. `ROUNDS`, `BENCH_SECONDS`, `RATES` in the environment change the run.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
+use std::io::Read as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -22,9 +26,11 @@ const SCRIPT: &str = "function on_request(req)\n\
     if req.from.user:match('^%+49900') then return req:reject(403) end\n\
     req:set('X-Account', req.from.user)\nend\n";
 
+const SYSTEMS: &str =
+    "sbc,kamailio,sbc-script,sbc-history,sbc-media,kamailio-rtpengine,sbc-cluster";
+
 struct Sut {
-    name: &'static str,
-    port: u16,
+    name: String,
     processes: Vec<Child>,
 }
 
@@ -53,7 +59,7 @@ fn main() {
     let seconds: u64 = env("BENCH_SECONDS", "10").parse().expect("SECONDS");
     let rates: Vec<u64> =
         env("RATES", "200,500,1000,2000").split(',').map(|r| r.parse().expect("RATES")).collect();
-    let only = env("SYSTEMS", "sbc,sbc-script,sbc-history,sbc-media,kamailio,kamailio-rtpengine");
+    let only = env("SYSTEMS", SYSTEMS);
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut table: BTreeMap<(String, u64), Vec<Row>> = BTreeMap::new();
     for _ in 0..rounds {
@@ -73,12 +79,18 @@ fn main() {
         }
     }
     println!(
-        "| system | calls/s | CPU us per call | in the shards | x SIPp's caller | done | failed | answer p50 ms | p99 ms |"
+        "| system | calls/s | CPU us per call | in the shards | x SIPp's caller | x Kamailio | done | failed | answer p50 ms | p99 ms |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|---|");
     for ((system, rate), rows) in &table {
+        let has_media = ["sbc-media", "sbc-cluster", "kamailio-rtpengine"].contains(&&**system);
+        let peer = if has_media { "kamailio-rtpengine" } else { "kamailio" };
+        let ratio = table.get(&(peer.to_owned(), *rate)).map_or_else(String::new, |peer| {
+            let rounds = rows.iter().zip(peer);
+            format!("{:.2}", median(rounds.map(|(own, peer)| own.cpu_us / peer.cpu_us)))
+        });
         println!(
-            "| {system} | {rate} | {:.0} | {:.0} | {:.2} | {} | {} | {:.1} | {:.1} |",
+            "| {system} | {rate} | {:.0} | {:.0} | {:.2} | {ratio} | {} | {} | {:.1} | {:.1} |",
             median(rows.iter().map(|r| r.cpu_us)),
             median(rows.iter().map(|r| r.shards_us)),
             median(rows.iter().map(|r| r.cpu_us / r.caller_us)),
@@ -115,30 +127,68 @@ fn installed(program: &str) -> bool {
     Command::new(program).arg("-v").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
+/// Starts a node in `dir`, with a file of `tests/peers` that `edit` changes.
+fn start_node(dir: &Path, file: &str, edit: impl FnOnce(String) -> String) -> Child {
+    let config = std::fs::read_to_string(root().join("tests/peers").join(file));
+    let config = edit(config.expect("bench configuration"));
+    let file = dir.join("sbc.toml");
+    std::fs::write(&file, config.replace("@DIR@", &dir.to_string_lossy())).expect("write");
+    let args = ["run", "--config", &file.to_string_lossy()];
+    pinned(0, &binary("sbc-node").to_string_lossy(), &args, dir)
+}
+
+fn without_kernel_relay(config: String) -> String {
+    config.replace("[media]", "[media]\nkernel = \"off\"")
+}
+
+/// Starts three members of a new cluster. The last one gets the calls.
+fn start_cluster(dir: &Path) -> Vec<Child> {
+    let dir = dir.join("cluster");
+    drop(std::fs::remove_dir_all(&dir));
+    std::fs::create_dir(&dir).expect("a directory");
+    let mut key = [0; 32];
+    let random = std::fs::File::open("/dev/urandom");
+    random.and_then(|mut random| random.read_exact(&mut key)).expect("random bytes");
+    let key = key.map(|byte| format!("{byte:02x}")).concat();
+    std::fs::write(dir.join("key"), key).expect("write");
+    let member = |n: u16| {
+        let home = dir.join(format!("n{n}"));
+        std::fs::create_dir(&home).expect("a directory");
+        start_node(&home, "sbc-media.toml", |config| {
+            // Only one process of a machine can have the kernel relay.
+            let config = if n == 3 { config } else { without_kernel_relay(config) };
+            let config = config.replace("127.0.0.1:5080", &format!("127.0.0.1:{}", 5083 - n));
+            format!(
+                "{config}[node]\nname = \"n{n}\"\n[cluster]\ndata = \"@DIR@/data\"\n\
+                 listen = \"127.0.0.1:718{n}\"\n[cluster.join]\nkey-file = \"@DIR@/../key\"\nbegin = 3\n\
+                 seeds = [\"127.0.0.1:7181\", \"127.0.0.1:7182\", \"127.0.0.1:7183\"]\n"
+            )
+        })
+    };
+    Vec::from([1, 2, 3].map(member))
+}
+
 fn start(system: &str, dir: &Path) -> Option<Sut> {
     let mut processes = Vec::new();
-    let (name, port) = match system {
-        "sbc" | "sbc-script" | "sbc-history" | "sbc-media" => {
-            let file = if system == "sbc-media" { "sbc-media.toml" } else { "sbc.toml" };
-            let source = root().join("tests/peers").join(file);
-            let mut config = std::fs::read_to_string(source).expect("bench configuration");
-            if system == "sbc-script" {
-                std::fs::write(dir.join("policy.lua"), SCRIPT).expect("write");
-                config += "[script]\nfile = \"policy.lua\"\n";
-            }
-            if system == "sbc-history" {
-                // History follows the CDRs from their beginning.
-                drop(std::fs::remove_file(dir.join("cdr.jsonl")));
-                config += "[history]\n";
-            }
-            let file = dir.join("sbc.toml");
-            std::fs::write(&file, config.replace("@DIR@", &dir.to_string_lossy())).expect("write");
-            let node = binary("sbc-node");
-            let args = ["run", "--config", &file.to_string_lossy()];
-            processes.push(pinned(0, &node.to_string_lossy(), &args, dir));
-            let names = ["sbc", "sbc-script", "sbc-history", "sbc-media"];
-            (names.into_iter().find(|name| *name == system)?, 5080)
+    match system {
+        "sbc" => processes.push(start_node(dir, "sbc.toml", identity)),
+        "sbc-media" => processes.push(start_node(dir, "sbc-media.toml", identity)),
+        "sbc-rtp" => {
+            // A second of silence in A-law.
+            std::fs::write(dir.join("tone.al"), [0xd5; 8_000]).expect("write");
+            processes.push(start_node(dir, "sbc-media.toml", without_kernel_relay));
         }
+        "sbc-script" => {
+            std::fs::write(dir.join("policy.lua"), SCRIPT).expect("write");
+            let edit = |config: String| config + "[script]\nfile = \"policy.lua\"\n";
+            processes.push(start_node(dir, "sbc.toml", edit));
+        }
+        "sbc-history" => {
+            // History follows the CDRs from their beginning.
+            drop(std::fs::remove_file(dir.join("cdr.jsonl")));
+            processes.push(start_node(dir, "sbc.toml", |config| config + "[history]\n"));
+        }
+        "sbc-cluster" => processes = start_cluster(dir),
         "kamailio" | "kamailio-rtpengine" => {
             if !installed("kamailio") {
                 return None;
@@ -157,11 +207,14 @@ fn start(system: &str, dir: &Path) -> Option<Sut> {
                 processes.push(pinned(0, "rtpengine", RTPENGINE, dir));
             }
             processes.push(pinned(0, "kamailio", &args, dir));
-            (if system == "kamailio" { "kamailio" } else { "kamailio-rtpengine" }, 5080)
         }
         other => panic!("unknown system {other}"),
-    };
-    let mut sut = Sut { name, port, processes };
+    }
+    let mut sut = Sut { name: system.to_owned(), processes };
+    // Members listen once they have joined.
+    let ports = if system == "sbc-cluster" { 5080..=5082 } else { 5080..=5080 };
+    let is_listening = || ports.clone().all(udp_bound).then_some(());
+    wait_for(&format!("{system} to listen"), Duration::from_secs(60), is_listening);
     // The system is ready once a call succeeds.
     wait_for(&format!("{} to carry a call", sut.name), Duration::from_secs(30), || {
         for child in &mut sut.processes {
@@ -201,6 +254,7 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
             "127.0.0.1",
             "-p",
             "7070",
+            "-rtp_echo",
             "-nostdin",
             "-skip_rlimit",
             "-buff_size",
@@ -210,8 +264,8 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
     );
     wait_for("the callee to listen", Duration::from_secs(5), || udp_bound(7070).then_some(()));
     let calls = rate * seconds;
-    let uac_file = scenarios.join("uac-load.xml");
-    let remote = format!("127.0.0.1:{}", sut.port);
+    let uac_name = if sut.name == "sbc-rtp" { "uac-call-rtp" } else { "uac-load" };
+    let uac_file = scenarios.join(format!("{uac_name}.xml"));
     let (before, caller_before) = (cpu(&sut.processes), reaped());
     let shards_before = shards_cpu(sut);
     let begin = Instant::now();
@@ -254,7 +308,7 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
             "-timeout_error",
             "-timeout",
             &format!("{}s", seconds + 40),
-            &remote,
+            "127.0.0.1:5080",
         ],
         dir,
     );
@@ -265,7 +319,7 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
     eprintln!("  ({} calls in {:.1} s)", calls, begin.elapsed().as_secs_f64());
     end(&mut uas);
     let (done, failed) = outcome(&dir.join("stat.csv"));
-    let rtt = format!("uac-load_{pid}_rtt.csv");
+    let rtt = format!("{uac_name}_{pid}_rtt.csv");
     let (p50_ms, p99_ms) = delays(&find(dir, &rtt).unwrap_or_else(|| dir.join(rtt)));
     drop(std::fs::remove_file(dir.join("stat.csv")));
     let per_call = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
