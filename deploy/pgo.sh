@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds the sbc-node and sbcctl that are shipped, into target/pgo: with `--profile dist` and profile-guided
 # optimisation. For the profile, a build with counters handles load on loopback: calls by SIPp with and without
-# media, registrations with digest, and RTP in userspace. This needs two cores, and ten minutes more than a build.
+# media and through a cluster, registrations with digest, and RTP in userspace. This needs two cores, and takes as long
+# as three builds.
 #
 #   PROFDATA=FILE deploy/pgo.sh    uses an existing profile: target/pgo/sbc.profdata from a machine with the same
 #                                  sources
@@ -55,11 +56,13 @@ if [ -z "$profile" ]; then
     RUSTFLAGS="-Cprofile-generate=$raw" cargo build "${counting[@]}" -p sbc-node -p sbcctl --bins
     export SBC_BIN=$out/counting/$host/dist
     ROUNDS=1 RATES=300 BENCH_SECONDS=8 SYSTEMS=sbc,sbc-media cargo bench -q -p sbc-tests --bench signalling
+    # At this rate proposals are batched.
+    ROUNDS=1 RATES=400 BENCH_SECONDS=8 SYSTEMS=sbc-cluster cargo bench -q -p sbc-tests --bench signalling
     PHASES=digest ROUNDS=1 USERS=20000 SYSTEMS=sbc cargo bench -q -p sbc-tests --bench registrar
-    RUSTFLAGS="-Cprofile-generate=$raw" cargo bench -q "${counting[@]}" -p media-anchor --bench relay -- \
-        seconds=2 rounds=1 calls=250 only=ours
+    ROUNDS=1 RATES=50 BENCH_SECONDS=8 SYSTEMS=sbc-rtp cargo bench -q -p sbc-tests --bench signalling
     unset SBC_BIN
-    "$(merger)" merge -o "$profile" "$raw"/*.profraw
+    # With counts of zero, code that this load does not run, such as a codec, would be optimised for size.
+    "$(merger)" merge --sparse -o "$profile" "$raw"/*.profraw
     rm -rf "$raw"
 fi
 # Cargo builds again when the content of the profile has changed.
