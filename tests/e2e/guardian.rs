@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use sbc_tests::node::Node;
 use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::three::{LONG, Load, Plan, Three};
@@ -37,6 +39,10 @@ fn a_takeover_does_not_wait_for_the_hand_over_if_a_guardian_reports_the_death() 
     }
     three.wait_carried(&[survivor], load.total());
     eprintln!("longest silence: {:?}", load.heard_again().longest);
+
+    assert!((0..3).any(|_| is_taken_over_from_container(&mut three, owner)), "the others wait");
+    assert!(!three.has_address(owner, "10.1.0.100"));
+    three.wait_carried(&[survivor, 6 - owner - survivor], load.total());
     load.end(&three);
 }
 
@@ -46,13 +52,43 @@ fn is_taken_over(three: &mut Three, owner: usize) -> bool {
     three.lead(owner);
     wait_for("a guardian", LONG, || three.guardian(owner));
     three.kill(owner);
-    let give_up_at = Instant::now() + Duration::from_secs(20);
-    let is_taken = wait_for("a takeover", LONG, || {
-        let is_taken = (1..=3).any(|other| other != owner && three.has_addresses(other));
-        (is_taken || Instant::now() >= give_up_at).then_some(is_taken)
-    });
+    let is_taken = is_soon_taken(three, owner);
     if !is_taken {
         three.restart(owner);
     }
     is_taken
+}
+
+/// Starts the dead node as the first process of a container, gives it the addresses, and kills it.
+fn is_taken_over_from_container(three: &mut Three, number: usize) -> bool {
+    let name = format!("n{number}");
+    let file = three.dir.path().join(&name).join("sbc.toml");
+    let config = std::fs::read_to_string(file).expect("the node's file");
+    let container = ["unshare", "--pid", "--mount-proc", "--kill-child"].map(str::to_owned);
+    let mut node = Node::start_as(&three.ns(number), three.dir.path(), &name, &config, &container);
+    three.wait_up(3);
+    wait_for("the node to get the addresses", LONG, || {
+        node.try_ctl(&format!("cluster move 1 {name}"));
+        three.has_addresses(number).then_some(())
+    });
+    wait_for("a guardian", LONG, || {
+        node.try_ctl("status")?["guardian_pid"].as_i64().filter(|pid| *pid > 0)
+    });
+    let first = only_child(node.proc.pid());
+    kill(only_child(first), Signal::SIGKILL).expect("a signal");
+    assert_eq!(node.proc.wait(LONG).code(), Some(137), "the container's exit code");
+    is_soon_taken(three, number)
+}
+
+fn only_child(parent: Pid) -> Pid {
+    let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
+    Pid::from_raw(children.expect("the process runs").trim().parse().expect("one child"))
+}
+
+fn is_soon_taken(three: &Three, owner: usize) -> bool {
+    let give_up_at = Instant::now() + Duration::from_secs(20);
+    wait_for("a takeover", LONG, || {
+        let is_taken = (1..=3).any(|other| other != owner && three.has_addresses(other));
+        (is_taken || Instant::now() >= give_up_at).then_some(is_taken)
+    })
 }
