@@ -8,13 +8,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::node::Node;
-use sbc_tests::proc::Proc;
 use sbc_tests::{binary, can_make_namespaces};
 
 use crate::mariadb::MariaDb;
@@ -146,18 +144,6 @@ fn lcr(rng: &mut StdRng, sql: &mut String) {
     }
 }
 
-/// Kamailio's workers outlive a main process that is killed.
-struct Kamailio(Proc);
-
-impl Drop for Kamailio {
-    fn drop(&mut self) {
-        if self.0.running() {
-            self.0.signal(Signal::SIGTERM);
-            self.0.wait(PATIENCE);
-        }
-    }
-}
-
 fn imported_node(ns: &str, dir: &Path, database: &MariaDb) -> Node {
     let output = dir.join("sbc");
     let mut import = Command::new(binary("sbc-node"));
@@ -222,7 +208,7 @@ fn kamailio_and_the_sbc_route_a_thousand_numbers_alike() {
     lcr(&mut rng, &mut sql);
     database.sql(&format!("{sql}commit;"));
     let script = include_str!("../peers/kamailio-routing.cfg");
-    let _kamailio = Kamailio(crate::upstream::kamailio(&ns, dir.path(), script));
+    let _kamailio = crate::upstream::kamailio(&ns, dir.path(), script);
     let _node = imported_node(&ns, dir.path(), &database);
 
     let mut numbers = vec!["3333333".to_owned()];

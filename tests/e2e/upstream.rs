@@ -72,7 +72,7 @@ target = "carrier"
 
 pub(crate) struct Core {
     pub(crate) node: Node,
-    kamailio: Proc,
+    kamailio: Kamailio,
     pub(crate) net: Net,
     dir: TempDir,
 }
@@ -104,8 +104,7 @@ impl Core {
 
     /// Stops the core, and starts it without its registrations once the node has noticed.
     fn restart(&mut self, kamailio_cfg: &str) {
-        self.kamailio.signal(Signal::SIGTERM);
-        self.kamailio.wait(SOON);
+        self.kamailio.stop();
         wait_for("the core to be seen down", SOON, || {
             let trunks = self.node.ctl("trunks list").to_string();
             trunks.contains("\"down\"").then_some(())
@@ -125,7 +124,7 @@ impl Core {
         let ns = self.net.ns("core");
         let answer = exchange(&ns, "10.4.0.10:5090", "10.4.0.10:5060", message.as_bytes());
         let answer = String::from_utf8_lossy(&answer).into_owned();
-        assert!(answer.starts_with("SIP/2.0"), "{answer}\n{}", self.kamailio.output());
+        assert!(answer.starts_with("SIP/2.0"), "{answer}\n{}", self.kamailio.0.output());
         !answer.starts_with("SIP/2.0 404")
     }
 
@@ -153,7 +152,7 @@ pub(crate) fn between(extra: &str) -> (Net, TempDir, Node) {
     (net, dir, node)
 }
 
-pub(crate) fn kamailio(ns: &str, dir: &Path, text: &str) -> Proc {
+pub(crate) fn kamailio(ns: &str, dir: &Path, text: &str) -> Kamailio {
     let config = dir.join("kamailio.cfg");
     std::fs::write(&config, text).expect("config");
     let run = dir.join("kamailio.pid");
@@ -172,7 +171,25 @@ pub(crate) fn kamailio(ns: &str, dir: &Path, text: &str) -> Proc {
         &dir.to_string_lossy(),
     ]
     .map(str::to_owned);
-    Proc::start(ns, dir, "kamailio", Path::new("kamailio"), &args)
+    Kamailio(Proc::start(ns, dir, "kamailio", Path::new("kamailio"), &args))
+}
+
+/// A running Kamailio. It is stopped with SIGTERM, because its workers outlive a SIGKILL.
+pub(crate) struct Kamailio(Proc);
+
+impl Kamailio {
+    fn stop(&mut self) {
+        if self.0.running() {
+            self.0.signal(Signal::SIGTERM);
+            self.0.wait(LONG);
+        }
+    }
+}
+
+impl Drop for Kamailio {
+    fn drop(&mut self) {
+        self.stop();
+    }
 }
 
 #[test]
@@ -206,9 +223,8 @@ fn a_trunk_that_wants_it_is_registered_with_called_and_left() {
     // On stopping, the node removes its contact from the core.
     core.node.proc.signal(Signal::SIGTERM);
     assert!(core.node.proc.wait(SOON).success());
-    assert!(!core.knows("4930123", 2), "{}", core.kamailio.output());
-    core.kamailio.signal(Signal::SIGTERM);
-    core.kamailio.wait(SOON);
+    assert!(!core.knows("4930123", 2), "{}", core.kamailio.0.output());
+    core.kamailio.stop();
 }
 
 pub(crate) const CACHE: &str = r#"
@@ -258,7 +274,7 @@ fn a_phone_registers_with_the_core_through_us_and_is_called_from_there() {
         "<sip:bob@core.example>;auth_pass=secret;regint=10;outbound=\"sip:10.5.0.1:5060\"";
     let mut bob = Baresip::start_as(&core.net.ns("in"), core.dir.path(), &phone, account, "");
     bob.proc.wait_output("200 OK", SOON);
-    assert!(core.knows("bob", 1), "{}", core.kamailio.output());
+    assert!(core.knows("bob", 1), "{}", core.kamailio.0.output());
     let contacts = core.node.ctl("registrations show bob@core.example");
     assert_eq!(contacts["contacts"].as_array().map(Vec::len), Some(1), "{contacts}");
 
@@ -282,7 +298,7 @@ fn a_phone_registers_with_the_core_through_us_and_is_called_from_there() {
     // The core is informed when the phone unregisters.
     bob.proc.signal(Signal::SIGTERM);
     bob.proc.wait(SOON);
-    assert!(!core.knows("bob", 2), "{}", core.kamailio.output());
+    assert!(!core.knows("bob", 2), "{}", core.kamailio.0.output());
     core.node.stop();
 }
 
@@ -632,7 +648,7 @@ fn a_core_that_challenges_calls_is_answered_by_the_phone_itself() {
     let body = "v=0\r\no=- 1 1 IN IP4 10.5.0.10\r\ns=-\r\nc=IN IP4 10.5.0.10\r\nt=0 0\r\n\
                 m=audio 4000 RTP/AVP 8\r\n";
     let answer = bob.answered("INVITE", "sip:9000@core.example", body);
-    assert!(answer.starts_with("SIP/2.0 200 "), "{answer}\n{}", core.kamailio.output());
+    assert!(answer.starts_with("SIP/2.0 200 "), "{answer}\n{}", core.kamailio.0.output());
     drop(callee);
     core.node.stop();
 }
