@@ -8,6 +8,9 @@
 //! read from /proc before and after, and divided by the calls of the whole system. Machines differ, and
 //! this one changes its speed: compare the row "ratio", the median of each round's ratio to the node
 //! without a cluster. A round before the first is not counted, because the nodes' memory grows in it.
+//!
+//! A call costs more at a lower rate. The last column shows this: the single node with a third of the
+//! calls, which is the least that one of three active nodes could take.
 
 #[path = "../e2e/bed.rs"]
 #[expect(dead_code, reason = "the end-to-end tests use more of it")]
@@ -32,7 +35,7 @@ use bed::{Bed, V4};
 use three::{Plan, Three};
 
 /// The parts that nodes have in a round, as columns of the table.
-const PARTS: [&str; 9] = [
+const PARTS: [&str; 10] = [
     "no cluster",
     "active and leader",
     "its majority",
@@ -42,6 +45,7 @@ const PARTS: [&str; 9] = [
     "follower",
     "busiest of three active",
     "the next",
+    "no cluster, a third",
 ];
 const BUSIEST: usize = 7;
 /// The time over which an idle node is measured.
@@ -148,8 +152,10 @@ fn main() {
     let busiest_first = |a: &Sample, b: &Sample| b.per_call.all().total_cmp(&a.per_call.all());
     for round in 0..=rounds {
         three.lead(1);
-        let outside = bed.net.ns("out");
-        let alone = load((&outside, bed.dir.path(), &["203.0.113.5"]), size, &[bed.node()]);
+        let to_single = (&*bed.net.ns("out"), bed.dir.path(), &["203.0.113.5"][..]);
+        let mut third = load(to_single, (size.0 / 3, size.1), &[bed.node()]).remove(0);
+        third.per_call = third.per_call.since(&Usage::default(), 3.0);
+        let alone = load(to_single, size, &[bed.node()]);
         let outside = three.net.ns("out");
         let mut leading = load((&outside, three.dir.path(), &floating[..1]), size, &members);
         leading[1..].sort_by(busiest_first);
@@ -159,6 +165,7 @@ fn main() {
         all_active.sort_by(busiest_first);
         assert_eq!([1, 2, 3].map(|group| three.holder_of(group)), [1, 2, 3], "addresses moved");
         let samples = alone.into_iter().chain(leading).chain(one_active).chain(all_active);
+        let samples = samples.chain([third]);
         if round > 0 {
             runs.iter_mut().zip(samples).for_each(|(run, sample)| run.push(sample));
         }
