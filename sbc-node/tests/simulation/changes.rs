@@ -12,9 +12,9 @@ use sbc_cluster::{Change, Version, Versions};
 use sbc_node::store::versions::{ClusterVersions, VersionError};
 use sbc_versions::{Bundle, Packed, fetch};
 
-use crate::clock::{Dice, now};
+use crate::clock::{Dice, ms, now};
 use crate::network::{self, INSIDE, OUTSIDE};
-use crate::plan::{Plan, READY};
+use crate::plan::{Fault, Plan, READY};
 use crate::report::{Kind, Mark};
 use crate::story::tell;
 use crate::world::World;
@@ -55,6 +55,18 @@ pub(crate) fn draw(plan: &Plan, dice: &mut Dice) -> Vec<(Duration, Action)> {
         }
     }
     actions
+}
+
+/// Lets the first fault be a change of the leader, while a change waits for its confirmation.
+pub(crate) fn begin_with_new_leader(plan: &mut Plan) {
+    let first = &mut plan.episodes[0];
+    first.fault = Fault::Lead;
+    let (at, within) = (first.begins - ms(300), ms(1_500));
+    let is_kept = |(time, action): &(Duration, Action)| {
+        *time == READY || *time > at + within || *action == Action::Provision
+    };
+    plan.actions.retain(is_kept);
+    plan.actions.push((at, Action::Apply { confirm_within: Some(within) }));
 }
 
 /// The operator's part that action `id` applies. Every third has a file of two parts.

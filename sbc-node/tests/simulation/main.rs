@@ -75,6 +75,9 @@ fn play(seed: u64, bug: Option<Bug>) -> Run {
         let mut plan = Plan { bug, ..Plan::draw(&mut dice) };
         if seed >= CHANGING_SEEDS {
             plan.actions = changes::draw(&plan, &mut dice);
+            if seed % 5 == 4 {
+                changes::begin_with_new_leader(&mut plan);
+            }
         } else if seed >= GUARDED_SEEDS {
             plan.has_guardians = true;
             plan.episodes[0].fault = Fault::Kill;
