@@ -164,8 +164,8 @@ fn main() {
         let mut all_active = load((&outside, three.dir.path(), &floating), size, &members);
         all_active.sort_by(busiest_first);
         assert_eq!([1, 2, 3].map(|group| three.holder_of(group)), [1, 2, 3], "addresses moved");
-        let samples = alone.into_iter().chain(leading).chain(one_active).chain(all_active);
-        let samples = samples.chain([third]);
+        let samples = alone.into_iter().chain(leading).chain(one_active);
+        let samples = samples.chain(all_active.into_iter().take(2)).chain([third]);
         if round > 0 {
             runs.iter_mut().zip(samples).for_each(|(run, sample)| run.push(sample));
         }
