@@ -161,8 +161,8 @@ impl World {
             side: BTreeSet::new(),
             one_way: BTreeSet::new(),
             loss_percent: chance.below(6),
-            // In every fifth run the links are slow.
             batches_from: if seed % 7 < 3 { 2 } else { crate::raft_node::BATCHES_FROM },
+            // In every fifth run the links are slow.
             link_ms: if seed % 5 == 2 { SLOW_LINK_MS } else { 0 },
             log_bytes: 16 * 1024,
             record: Record::default(),
