@@ -135,7 +135,9 @@ impl Node {
         files.push(FILE.to_owned());
         let read = |name| std::fs::read_to_string(self.dir.join(name)).unwrap_or_default();
         let text: String = files.into_iter().map(read).collect();
-        text.lines().map(|l| serde_json::from_str(l).expect("a CDR is a JSON line")).collect()
+        // A reader may see only a part of a write that is under way.
+        let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        whole.map(|line| serde_json::from_str(line).expect("a CDR is a JSON line")).collect()
     }
 
     /// Waits until there are `n` CDRs.
