@@ -369,15 +369,4 @@ impl Events {
             Err(broadcast::error::RecvError::Closed) => None,
         }
     }
-
-    /// The next event if there is one.
-    pub fn try_next(&mut self) -> Option<Event> {
-        match self.0.try_recv() {
-            Ok(event) => Some(event),
-            Err(broadcast::error::TryRecvError::Lagged(_)) => Some(Event::Reloaded),
-            Err(broadcast::error::TryRecvError::Empty | broadcast::error::TryRecvError::Closed) => {
-                None
-            }
-        }
-    }
 }

@@ -82,7 +82,7 @@ async fn scenario() {
     until(WAIT, "a has both", || has(&a, 2) && has(&a, 3));
 
     // The leader holds an address and the calls on it.
-    let mut events = c.subscribe();
+    let (mut b_events, mut c_events) = (b.subscribe(), c.subscribe());
     let address = Command::put_address("192.0.2.9", 1, Some(a.id()));
     a.propose_within(address, WAIT).await.expect("commit");
     until(WAIT, "a holds the address", || a.owned_addresses() == ["192.0.2.9"]);
@@ -101,14 +101,12 @@ async fn scenario() {
     assert_eq!(owner, Some(heir.id()), "the call goes with its address");
     let spread = heir.read(|tables| tables.dialogs_of(a_id).count());
     assert_eq!(spread, 0, "nothing stays with the dead");
-    if heir.id() == c.id() {
-        let mut adopted = false;
-        while let Some(event) = events.try_next() {
-            adopted |=
-                matches!(event, Event::AdoptDialogs { dialogs, .. } if dialogs.contains(&key(4)));
-        }
-        assert!(adopted, "the heir was notified");
-    }
+    // A change is visible in the tables before its event is sent.
+    let adopted = |event: &Event| match event {
+        Event::AdoptDialogs { dialogs, .. } => dialogs.contains(&key(4)),
+        _ => false,
+    };
+    wait_for(if heir.id() == c.id() { &mut c_events } else { &mut b_events }, adopted).await;
 
     // Enough writes to cause snapshots, so that the returning node cannot catch up from the log.
     for n in 10..200 {
