@@ -35,6 +35,11 @@ impl HeldCdr {
         items.filter_map(|(name, item)| HeldCdr::of_item(name, &item.value)).collect()
     }
 
+    pub(super) fn find(tables: &Tables, call: CallId, holder: u64) -> Option<HeldCdr> {
+        let item = tables.item(name(call, holder).as_bytes())?;
+        Some(HeldCdr { call, holder, value: Arc::clone(&item.value) })
+    }
+
     fn of_item(name: &[u8], value: &Arc<[u8]>) -> Option<HeldCdr> {
         let (call, holder) = str::from_utf8(name).ok()?.strip_prefix(PREFIX)?.split_once('/')?;
         let holder = u64::from_str_radix(holder, 16).ok()?;

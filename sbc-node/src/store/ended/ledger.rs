@@ -67,6 +67,7 @@ pub(super) trait Replica {
     fn owner(&self, call: CallId) -> DialogOwner;
     /// In the order of their calls.
     fn held(&self) -> Vec<HeldCdr>;
+    fn held_by(&self, call: CallId, holder: u64) -> Option<HeldCdr>;
     /// The [holders](HeldCdr::holder) that are members, if this node is the one that inherits from
     /// all others.
     fn members_if_heir(&self) -> Option<Vec<u64>>;
@@ -210,7 +211,9 @@ impl Ledger {
     /// A call has ended on this node.
     pub(super) fn ended(&mut self, now: Instant, replica: &impl Replica, end: End) {
         let call = end.call;
-        self.insert(now, end);
+        // An earlier run may have ended the call, and its delete may be committed only now.
+        let earlier = replica.held_by(call, self.holder);
+        self.insert(now, earlier.map_or(end, |cdr| end_of(&cdr, Doubt::Always)));
         if replica.has_lease() {
             self.advance(replica, call);
         } else {

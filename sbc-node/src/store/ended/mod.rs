@@ -298,6 +298,10 @@ impl Replica for Handle {
         self.read(HeldCdr::all)
     }
 
+    fn held_by(&self, call: CallId, holder: u64) -> Option<HeldCdr> {
+        self.read(|tables| HeldCdr::find(tables, call, holder))
+    }
+
     fn members_if_heir(&self) -> Option<Vec<u64>> {
         self.read(|tables| {
             let live = tables.nodes().filter(|(_, node)| node.state.is_live());

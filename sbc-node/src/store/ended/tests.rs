@@ -42,6 +42,10 @@ impl Replica for View<'_> {
         self.tables.items.values().cloned().collect()
     }
 
+    fn held_by(&self, _: CallId, holder: u64) -> Option<HeldCdr> {
+        self.tables.items.get(&holder).cloned()
+    }
+
     fn members_if_heir(&self) -> Option<Vec<u64>> {
         let members = (0..NODES).filter(|node| Some(*node) != self.tables.removed);
         let members: Vec<u64> = members.map(|node| node as u64).collect();
@@ -54,6 +58,8 @@ struct Node {
     is_cut_off: bool,
     /// Proposals and searches that are under way.
     pending: VecDeque<Output>,
+    /// Proposals of earlier runs, which are committed before those of this one.
+    orphans: VecDeque<Output>,
     answers: VecDeque<CommandResult>,
     note: Option<End>,
     /// CDRs that a power cut would lose, and the last mark.
@@ -70,6 +76,7 @@ impl Node {
             ledger: Ledger::new(node as u64),
             is_cut_off: false,
             pending: VecDeque::new(),
+            orphans: VecDeque::new(),
             answers: VecDeque::new(),
             note: None,
             unsynced: Vec::new(),
@@ -104,6 +111,8 @@ enum Event {
     Tick,
     Sync,
     PowerCut,
+    /// A power cut after the node's proposals have left it.
+    PowerCutAfterSending,
     /// The dialog moves to the node.
     Move,
     /// The node ends the call if it has it.
@@ -137,6 +146,11 @@ impl World {
         let view = View { tables: &self.tables, node: at, has_lease: !node.is_cut_off };
         match event {
             Event::Commit if node.is_cut_off => {}
+            Event::Commit if !node.orphans.is_empty() => {
+                if let Some(Output::Propose(_, proposal)) = node.orphans.pop_front() {
+                    self.tables.apply(at, proposal);
+                }
+            }
             Event::Commit => match node.pending.pop_front() {
                 Some(Output::Propose(_, proposal)) => {
                     node.answers.push_back(self.tables.apply(at, proposal));
@@ -158,9 +172,13 @@ impl World {
                 node.file.append(&mut node.unsynced);
                 node.safe_mark = node.mark;
             }
-            Event::PowerCut => {
+            Event::PowerCut | Event::PowerCutAfterSending => {
                 let (file, note) = (std::mem::take(&mut node.file), node.note.take());
-                *node = Node { file, note: note.clone(), ..Node::new(at) };
+                let mut orphans = std::mem::take(&mut node.orphans);
+                if matches!(event, Event::PowerCutAfterSending) {
+                    orphans.append(&mut node.pending);
+                }
+                *node = Node { file, note: note.clone(), orphans, ..Node::new(at) };
                 note.into_iter().for_each(|end| node.ledger.restore(self.now, end));
             }
             Event::Move => self.tables.owner = self.tables.owner.and(Some(at)),
@@ -218,6 +236,15 @@ fn a_cdr_stays_in_the_tables_until_it_is_safe() {
     world.steps(0, &[Event::Tick, Event::Commit]);
     assert_eq!((world.tables.owner, world.tables.items.len()), (None, 1));
     world.step(0, Event::PowerCut);
+    assert_eq!(world.settle(), ["n0"]);
+    assert!(world.is_clean());
+}
+
+#[test]
+fn a_call_that_ends_again_after_a_restart_has_a_cdr_though_the_earlier_delete_comes_late() {
+    let mut world = World::new();
+    world.end(0, true, Doubt::Never);
+    world.steps(0, &[Event::Commit, Event::Answer, Event::PowerCutAfterSending, Event::End]);
     assert_eq!(world.settle(), ["n0"]);
     assert!(world.is_clean());
 }
@@ -306,6 +333,7 @@ fn event() -> impl Strategy<Value = Event> {
         4 => Just(Event::Tick),
         1 => Just(Event::Sync),
         1 => Just(Event::PowerCut),
+        1 => Just(Event::PowerCutAfterSending),
         1 => Just(Event::Move),
         1 => Just(Event::End),
     ]
