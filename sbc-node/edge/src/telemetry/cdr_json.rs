@@ -7,7 +7,7 @@
 //! serde_json.
 
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use sbc_core::contract::{
     AttemptCause, Cdr, CdrAttempt, CdrContact, CdrLeg, EndedBy, Gap, RecordingFailure,
@@ -318,6 +318,16 @@ impl Json<'_> {
         self.raw("\"");
     }
 
+    fn ip(&mut self, ip: IpAddr) {
+        self.raw("\"");
+        match ip {
+            IpAddr::V4(v4) => self.0.extend_from_slice(Dotted::new(v4).as_bytes()),
+            // Writing to a vector cannot fail.
+            IpAddr::V6(v6) => drop(write!(self.0, "{v6}")),
+        }
+        self.raw("\"");
+    }
+
     fn address(&mut self, address: SocketAddr) {
         self.raw("\"");
         match address {
@@ -347,7 +357,7 @@ impl Json<'_> {
             [(",\"media_address\":", leg.media), (",\"our_media_address\":", leg.our_media)]
         {
             self.raw(key);
-            self.maybe(address, |json, address| json.text(&address.to_string()));
+            self.maybe(address, Json::ip);
         }
         self.raw("}");
     }
