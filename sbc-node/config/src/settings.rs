@@ -15,10 +15,10 @@ impl Config {
     /// Limits and options of the sockets of a shard.
     pub fn transport_settings(&self) -> transport::Settings {
         let from = &self.transport;
-        let short = self.cluster.iter().filter(|cluster| cluster.timing.is_short());
-        let fenced = short.flat_map(|cluster| &cluster.addresses).map(|floating| floating.address);
+        let floating = self.cluster.iter().flat_map(|cluster| &cluster.addresses);
         transport::Settings {
-            fenced: fenced.collect(),
+            floating: floating.map(|floating| floating.address).collect(),
+            is_fenced: self.cluster.as_ref().is_some_and(|cluster| cluster.timing.is_short()),
             udp_buffer_bytes: from.udp_buffer_bytes,
             udp_queue_max: from.udp_queue,
             dscp: from.dscp,

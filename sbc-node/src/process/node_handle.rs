@@ -1,6 +1,7 @@
 //! Connects a shard to the rest of the node: CDRs go to the writer, traced messages to the
 //! watchers, name lookups to the resolver and replicated records to the store.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -246,6 +247,10 @@ impl NodeHandle for ShardNodeHandle {
 
     fn send_by_holder(&mut self, flow: &Flow, data: &Bytes) -> Option<bool> {
         self.store.send_by_holder(flow, data)
+    }
+
+    fn is_held_elsewhere(&self, address: IpAddr) -> bool {
+        self.store.is_held_elsewhere(address)
     }
 
     fn has_lease(&self) -> bool {

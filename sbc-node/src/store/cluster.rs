@@ -3,6 +3,7 @@
 //! The methods are called on the shards and never block; answers arrive on the cluster's own
 //! thread.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -454,6 +455,10 @@ impl Store for ClusterStore {
             Holder::Other(node) => Some(self.send_by(node, flow, data)),
             Holder::Here | Holder::Nobody => None,
         }
+    }
+
+    fn is_held_elsewhere(&self, address: IpAddr) -> bool {
+        matches!(self.holders.of(address), Some(Holder::Other(_)))
     }
 
     fn has_lease(&self) -> bool {

@@ -1,13 +1,14 @@
 //! Tests floating addresses on a real device, in a separate network namespace.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use media_sockets::Messages;
 use sbc_cluster::Timing;
-use sbc_core::contract::SendToken;
+use sbc_core::contract::{SendError, SendToken};
 use sbc_core::net::{InterfaceId, Transport};
 use sbc_edge::floating::{Floating, FloatingError, Lifetime, Permit, Placed};
 use sbc_edge::shard::queue::Parcel;
@@ -15,7 +16,7 @@ use sbc_edge::transport::Settings;
 use sbc_edge::transport::tcp::AddressLoss;
 use sbc_edge::transport::udp::UdpListener;
 
-use crate::common::{Bench, PATIENCE, eventually};
+use crate::common::{Bench, PATIENCE, Running, eventually};
 
 fn ip(words: &str) -> String {
     let out = Command::new("ip").args(words.split_whitespace()).output().expect("ip");
@@ -80,30 +81,78 @@ fn an_address_with_a_fence_is_taken_only_while_its_permit_runs() {
 }
 
 #[test]
-fn a_datagram_that_a_lapse_of_a_short_lease_holds_back_does_not_fail_its_transaction() {
+fn a_datagram_that_a_lapse_of_the_lease_holds_back_does_not_fail_its_transaction() {
     in_namespace(async || {
         let placed = placed("192.0.2.9");
-        let fails = |fenced: &[IpAddr], to: [u8; 4]| {
-            let settings =
-                Settings { free_bind: true, fenced: fenced.into(), ..Settings::default() };
+        let fails = |floating: &[IpAddr], to: [u8; 4]| {
+            let settings = Settings {
+                free_bind: true,
+                floating: floating.into(),
+                is_fenced: true,
+                ..Settings::default()
+            };
             let local = SocketAddr::new(placed.address, 0);
             let mut listener = UdpListener::bind(InterfaceId(0), local, &settings).expect("bind");
             assert!(listener.send((to, 5060).into(), "OPTIONS".into(), Some(SendToken(1))));
             let mut failed = Vec::new();
-            listener.flush(&mut Messages::new(1, 0), &mut failed);
+            listener.flush(&mut Messages::new(1, 0), &mut failed, |_| true);
             !failed.is_empty()
         };
-        let (fenced, peer) = ([placed.address], [192, 0, 2, 2]);
-        assert!(fails(&[], peer) && !fails(&fenced, peer), "the address is off its device");
+        let (addresses, peer) = ([placed.address], [192, 0, 2, 2]);
+        assert!(fails(&[], peer) && !fails(&addresses, peer), "the address is off its device");
 
         let mut floating = Floating::new(3_600).expect("netlink");
         floating.fence(Permit::open("fence_of_a_test").expect("nftables"));
         floating.permit(Instant::now() + Duration::from_secs(3_600));
         floating.take(&placed).await.expect("take");
-        assert!(fails(&fenced, [198, 51, 100, 1]), "there is no route");
+        assert!(fails(&addresses, [198, 51, 100, 1]), "there is no route");
         floating.permit(Instant::now());
         assert!(floating.refresh().await.failed.is_empty());
-        assert!(!fails(&fenced, peer), "the fence has closed");
+        assert!(!fails(&addresses, peer), "the fence has closed");
+    });
+}
+
+/// A shard that listens for UDP on 192.0.2.1, as a floating address.
+fn shard_at_a_floating_address() -> Running {
+    ip("link set lo up");
+    let transport = Settings { floating: vec![[192, 0, 2, 1].into()], ..Settings::default() };
+    Bench { listen: vec![(Transport::Udp, "192.0.2.1")], transport, ..Bench::default() }.start()
+}
+
+#[test]
+fn a_datagram_that_was_held_back_is_not_sent_by_the_next_holder() {
+    in_namespace(async || {
+        let shard = shard_at_a_floating_address();
+        let send =
+            |token| shard.send(0, Transport::Udp, ([192, 0, 2, 2], 5060).into(), "BYE", token);
+        shard.membership.lacks_lease.store(true, Ordering::Relaxed);
+        ip("addr del 192.0.2.1/24 dev f0");
+        send(1);
+        eventually("a refusal", || (shard.total(|s| s.udp_errors.get()) == 1).then_some(()));
+        assert_eq!(shard.ask(0, |echo| echo.failed.clone()), []);
+
+        shard.membership.is_taken_over.store(true, Ordering::Relaxed);
+        send(2);
+        send(1);
+        let failed = eventually("a failure", || shard.ask(0, |echo| echo.failed.first().copied()));
+        assert_eq!(failed, (SendToken(1), SendError::Unreachable));
+    });
+}
+
+#[test]
+fn datagrams_that_have_waited_beyond_the_lease_are_dropped() {
+    in_namespace(async || {
+        let shard = shard_at_a_floating_address();
+        let peer = UdpSocket::bind("192.0.2.1:0").expect("bind");
+        for (count, text, lacks_lease) in [(1, "late", true), (2, "repeated", false)] {
+            shard.membership.lacks_lease.store(lacks_lease, Ordering::Relaxed);
+            peer.send_to(text.as_bytes(), shard.local(Transport::Udp)).expect("send");
+            eventually("it is read", || (shard.total(|s| s.udp_in.get()) == count).then_some(()));
+            // The shard has judged the datagram once it does a job.
+            shard.ask(0, |_| ());
+        }
+        let first = eventually("a message", || shard.ask(0, |echo| echo.messages.first().cloned()));
+        assert_eq!(first, "repeated");
     });
 }
 

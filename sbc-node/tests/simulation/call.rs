@@ -73,8 +73,8 @@ pub(crate) struct Call {
     /// Whether the run has no fault that excuses the loss of a ringing call.
     must_be_answered: bool,
     /// Whether a node stalls in this run, and whether the caller has then got a 5xx. A node that wakes
-    /// up may refuse an INVITE that has waited in its socket, though another node has taken its
-    /// retransmission. That node's answer finds no caller, so the call is not judged.
+    /// up refuses its ringing calls, though another node may have taken the retransmission of an
+    /// INVITE. That node's answer finds no caller, so the call is not judged.
     may_be_refused_late: bool,
     is_refused_late: bool,
     has_cancelled: bool,
@@ -293,6 +293,8 @@ impl Call {
             // The 202 was lost, and a next node would carry out the repeated REFER once more.
             Notice::Transferred(false)
                 if self.phones[index].transactions.pending().any(|r| r.method() == "REFER") => {}
+            // The 202 was lost, and the SBC's BYE has overtaken its last NOTIFY.
+            Notice::Transferred(false) if self.phones[index].state == State::Ended => {}
             Notice::Transferred(false) => self.transfer = Transfer::Failed,
             Notice::Transferred(true) => {
                 report.mark(Mark::Transfer);

@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use crate::call::{CALLER, Call, Protection};
 use crate::clock::{ms, now};
-use crate::faults::Ailments;
 use crate::network::{self, GROUPS, OUTSIDE};
 use crate::phone::Phone;
 use crate::report::{Kind, Mark, Report};
@@ -134,7 +133,7 @@ impl World {
         }
         let cdrs: Vec<Value> = self.nodes.iter().flat_map(|node| node.cdrs()).collect();
         for call in &self.calls {
-            check_cdrs(call, &cdrs, &self.ailments, &mut self.report);
+            check_cdrs(call, &cdrs, &mut self.report);
         }
         for node in &mut self.nodes {
             if node.process_mut().is_some_and(|process| !process.shards.run_out()) {
@@ -146,7 +145,7 @@ impl World {
 }
 
 /// An answered call has one CDR, and one more after a transfer. Together they have its duration.
-fn check_cdrs(call: &Call, all: &[Value], ailments: &Ailments, report: &mut Report) {
+fn check_cdrs(call: &Call, all: &[Value], report: &mut Report) {
     let call_id = &*call.phones[CALLER].call_id;
     let is_its = |cdr: &&Value| cdr["a"]["call_id"] == call_id || cdr["b"]["call_id"] == call_id;
     let mut billed = Vec::new();
@@ -174,15 +173,7 @@ fn check_cdrs(call: &Call, all: &[Value], ailments: &Ailments, report: &mut Repo
     }
     // The SBC may learn of the answer and of the end at any time between a message and its response.
     let shortest = hang_up.at.saturating_sub(answered + DURATION_WITHIN);
-    let mut latest = hang_up.confirmed.unwrap_or(hang_up.at);
-    // A BYE waits in the socket of a stalled node. Its time counts if no majority had committed the
-    // end that the next node saw.
-    for (node, stall) in ailments.stalls_without_majority.values() {
-        let name = format!("n{}", node + 1);
-        if stall.contains(&hang_up.at) && billed.iter().any(|cdr| cdr["node"] == name) {
-            latest = latest.max(stall.end);
-        }
-    }
+    let latest = hang_up.confirmed.unwrap_or(hang_up.at);
     let longest = latest - at + DURATION_WITHIN;
     let total = ms(billed.iter().filter_map(|cdr| cdr["duration_ms"].as_u64()).sum());
     if !(shortest..=longest).contains(&total) {

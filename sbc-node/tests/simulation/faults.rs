@@ -1,7 +1,6 @@
 //! Carries out the faults of the plan and their cures, and knows when the cluster must serve.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use sbc_cluster::{Command, NodeState};
@@ -24,8 +23,6 @@ pub(crate) struct Ailments {
     active: BTreeMap<usize, (Fault, usize, usize)>,
     /// The time of the last fault, cure, start or exit.
     changed: Duration,
-    /// The victim and the time of each stall during which the majority was lost, by episode.
-    pub(crate) stalls_without_majority: BTreeMap<usize, (usize, Range<Duration>)>,
 }
 
 impl Ailments {
@@ -104,12 +101,6 @@ impl World {
         }
         if !self.has_majority() {
             self.report.mark(Mark::NoMajority);
-            for (&index, &(fault, node, _)) in &self.ailments.active {
-                if fault == Fault::Stall {
-                    let Episode { begins, ends, .. } = self.plan.episodes[index];
-                    self.ailments.stalls_without_majority.insert(index, (node, begins..ends));
-                }
-            }
         }
     }
 

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{self, Config, Destination, Event, Input, Output, SendError, Transmit};
+use sbc_core::contract::{
+    self, Config, Destination, Event, Input, Output, SendError, SendToken, Transmit,
+};
 use sbc_core::net::{Flow, Transport};
 use sbc_core::shard::Core;
 use sbc_edge::shard::Machine;
@@ -17,6 +19,7 @@ use sbc_edge::shard::commit::Store;
 use sbc_edge::shard::queue::{Mailbox, Parcel};
 use sbc_edge::shard::run::Forwarding;
 use sbc_edge::telemetry::cdr::CdrSink;
+use sbc_edge::transport::held_back::HeldBack;
 use sbc_files::time::unix_ms;
 
 use crate::clock::{self, Dice};
@@ -35,6 +38,7 @@ pub(crate) struct Parts {
 
 pub(crate) struct Shards {
     cores: Vec<Core>,
+    held_back: Vec<HeldBack>,
     parts: Parts,
     /// The next timer of any core.
     deadline: Option<Instant>,
@@ -55,7 +59,8 @@ impl Shards {
             core
         };
         let cores = (0..count).map(core).collect();
-        Shards { cores, parts, deadline: None, has_had_input: true, sent: Vec::new() }
+        let held_back = (0..count).map(|_| HeldBack::default()).collect();
+        Shards { cores, held_back, parts, deadline: None, has_had_input: true, sent: Vec::new() }
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -86,6 +91,10 @@ impl Shards {
     }
 
     pub(crate) fn receive(&mut self, Datagram { from, to, data }: Datagram) {
+        // All addresses of the simulation float.
+        if !self.parts.store.has_lease() {
+            return;
+        }
         let interface = network::interface_of(from.ip());
         let flow =
             Flow { interface, transport: Transport::Udp, local: to, remote: from, conn: None };
@@ -160,6 +169,7 @@ impl Shards {
 
     fn handle(&mut self, shard: usize, input: Input) {
         self.has_had_input = true;
+        self.held_back[shard].follow_lease(Instant::now(), self.parts.store.has_lease());
         self.cores[shard].handle(Instant::now(), input, &mut self.parts.relay);
     }
 
@@ -168,7 +178,9 @@ impl Shards {
         while let Some(output) = self.cores[shard].poll() {
             match output {
                 Output::Transmit(Transmit { dest, data, token }) => {
-                    if let (Err(error), Some(token)) = (self.transmit(dest, data), token) {
+                    if let (Err(error), Some(token)) =
+                        (self.transmit(shard, dest, data, token), token)
+                    {
                         later.push((shard, Input::SendFailed { token, error }));
                     }
                 }
@@ -202,7 +214,13 @@ impl Shards {
         }
     }
 
-    fn transmit(&mut self, dest: Destination, data: Bytes) -> Result<(), SendError> {
+    fn transmit(
+        &mut self,
+        shard: usize,
+        dest: Destination,
+        data: Bytes,
+        token: Option<SendToken>,
+    ) -> Result<(), SendError> {
         let flow = match dest {
             Destination::Flow(flow) => flow,
             Destination::Target { interface, target } => {
@@ -223,8 +241,15 @@ impl Shards {
             let is_sent = self.parts.store.send_on_remote_flow(&flow, &data);
             return if is_sent { Ok(()) } else { Err(SendError::Closed) };
         }
-        let by_holder = self.parts.store.send_by_holder(&flow, &data);
-        let is_sent = by_holder.unwrap_or_else(|| self.send_udp(flow.local, flow.remote, data));
+        let (now, held_back) = (Instant::now(), &mut self.held_back[shard]);
+        let is_elsewhere = || self.parts.store.is_held_elsewhere(flow.local.ip());
+        if token.is_some_and(|token| !held_back.may_send(now, token, is_elsewhere)) {
+            return Err(SendError::Unreachable);
+        }
+        let is_sent = self.parts.store.send_by_holder(&flow, &data).unwrap_or_else(|| {
+            self.send_udp(flow.local, flow.remote, data)
+                || token.is_some_and(|token| self.held_back[shard].add(now, token))
+        });
         if is_sent { Ok(()) } else { Err(SendError::Unreachable) }
     }
 

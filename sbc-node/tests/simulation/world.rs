@@ -192,19 +192,14 @@ impl World {
         self.nodes.iter().position(|node| node.kernel.has(address))
     }
 
-    /// Answers a node's search for CDRs from the files of the nodes that it can reach. Dropping the
-    /// request sends the answer.
+    /// Answers a node's search for CDRs from the files of all nodes, which stand in for their copies
+    /// too. Dropping the request sends the answer.
     fn answer_search(&mut self, node: usize) {
         let process = self.nodes[node].process_mut();
         let Some(mut search) = process.and_then(|process| process.searches.try_recv().ok()) else {
             return;
         };
-        let is_reached = |other: &usize| {
-            let is_cut = self.ailments.is_cut(node, *other) || self.ailments.is_cut(*other, node);
-            *other == node || (self.running(*other).is_some() && !is_cut)
-        };
-        let reached = (0..self.nodes.len()).filter(is_reached);
-        let cdrs = reached.flat_map(|other| self.nodes[other].cdrs());
+        let cdrs = self.nodes.iter().flat_map(|other| other.cdrs());
         search.found.extend(cdrs.filter_map(|cdr| cdr["call"].as_str()?.parse::<CallId>().ok()));
     }
 

@@ -3,6 +3,7 @@
 //! A node without a cluster keeps its calls in memory only. Its writes are dropped, and a call that
 //! waits for a commit learns at once that there will be none.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,6 +48,11 @@ pub trait Store: Send + Sync {
 
     /// See [`NodeHandle::request_capacity`](super::run::NodeHandle::request_capacity).
     fn request_capacity(&self, _shard: usize, _: ResolveId, _: UserLimitKey) -> bool {
+        false
+    }
+
+    /// See [`NodeHandle::is_held_elsewhere`](super::run::NodeHandle::is_held_elsewhere).
+    fn is_held_elsewhere(&self, _: IpAddr) -> bool {
         false
     }
 

@@ -9,6 +9,7 @@
 //! costs more than the packet's handling.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,7 @@ use crate::resolve::Request;
 use crate::resolve::front::Front;
 use crate::telemetry::shard_stats::ShardStats;
 use crate::transport;
+use crate::transport::held_back::HeldBack;
 use crate::transport::mmsg::{BATCH, RecvBatch};
 use crate::transport::stun;
 use crate::transport::tcp::{self, Tcp, TcpEvent};
@@ -104,6 +106,10 @@ pub trait NodeHandle: Send {
         let _ = (flow, data);
         None
     }
+    /// Whether another node holds a floating address.
+    fn is_held_elsewhere(&self, _: IpAddr) -> bool {
+        false
+    }
     /// Whether a majority of the cluster confirms this node. A standalone node needs none.
     fn has_lease(&self) -> bool {
         true
@@ -171,6 +177,7 @@ pub struct Shard<M: Machine> {
     /// STUN answers to one batch of datagrams.
     stun_answers: Vec<(std::net::SocketAddr, Bytes)>,
     pub(super) failures: Vec<Failure>,
+    pub(super) held_back: HeldBack,
     /// ICMP errors about messages that another shard sent.
     pub(super) unmatched: Vec<Unreached>,
     /// Messages received in this wake-up and not yet handled.
@@ -221,6 +228,7 @@ impl<M: Machine> Shard<M> {
             stun_rate: stun::Rate::new(stun_per_second),
             stun_answers: Vec::new(),
             failures: Vec::new(),
+            held_back: HeldBack::default(),
             unmatched: Vec::new(),
             inbox: Vec::new(),
             taken: 0,
@@ -275,6 +283,7 @@ impl<M: Machine> Shard<M> {
             self.streams_wait_until = Some(now + LEASE_NOTICE);
         }
         self.had_lease = has_lease;
+        self.held_back.follow_lease(now, has_lease);
     }
 
     /// Measures the queue delay. Unread items arrived after the sockets were last found empty, so
@@ -387,6 +396,11 @@ impl<M: Machine> Shard<M> {
                     stats.icmp_errors.add(count);
                 }
             }
+        }
+        // Without a lease the node has no floating address, so these datagrams have waited through a
+        // stall. Their senders repeat them to the holder, which may have answered already.
+        if socket.is_floating() && !self.node.has_lease() {
+            self.inbox.truncate(before);
         }
         self.left_over |= more;
         self.hand_over_errors();

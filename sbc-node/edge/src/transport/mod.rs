@@ -5,6 +5,7 @@
 
 mod conn;
 pub mod connection_policy;
+pub mod held_back;
 pub mod identity;
 pub mod mmsg;
 pub mod peer_certificates;
@@ -91,8 +92,10 @@ pub struct Settings {
     pub write_queue_bytes_max: usize,
     /// Allows binding to addresses that this machine does not have yet: floating ones.
     pub free_bind: bool,
-    /// The floating addresses of a node with a short lease, which may be silent for a moment.
-    pub fenced: Vec<std::net::IpAddr>,
+    /// The floating addresses of the cluster, which are silent while the lease has lapsed.
+    pub floating: Vec<std::net::IpAddr>,
+    /// Whether nftables silences these addresses, as with a short lease.
+    pub is_fenced: bool,
     /// The largest SIP message on a stream.
     pub limits: Limits,
 }
@@ -125,7 +128,8 @@ impl Default for Settings {
             unfinished: unfinished::Total::default(),
             write_queue_bytes_max: 1 << 20,
             free_bind: false,
-            fenced: Vec::new(),
+            floating: Vec::new(),
+            is_fenced: false,
             limits: Limits::default(),
         }
     }

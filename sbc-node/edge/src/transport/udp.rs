@@ -65,7 +65,7 @@ pub struct UdpListener {
     prints: DefaultHashBuilder,
     /// The kernel's count of dropped datagrams, which wraps around.
     dropped: u32,
-    /// Whether its address floats under a short lease.
+    is_floating: bool,
     is_fenced: bool,
     /// True while the socket is full and we wait until it is writable.
     pub blocked: bool,
@@ -103,7 +103,8 @@ impl UdpListener {
             recent: VecDeque::new(),
             prints: DefaultHashBuilder::default(),
             dropped: 0,
-            is_fenced: settings.fenced.contains(&local.ip()),
+            is_floating: settings.floating.contains(&local.ip()),
+            is_fenced: settings.is_fenced,
             blocked: false,
             watched: false,
         })
@@ -111,6 +112,10 @@ impl UdpListener {
 
     pub fn local(&self) -> SocketAddr {
         self.local
+    }
+
+    pub fn is_floating(&self) -> bool {
+        self.is_floating
     }
 
     pub fn interface(&self) -> InterfaceId {
@@ -164,8 +169,14 @@ impl UdpListener {
         true
     }
 
-    /// Sends the queued datagrams until the socket is full. Failures are added to `failed`.
-    pub fn flush(&mut self, batch: &mut Messages, failed: &mut Vec<Failure>) -> Flushed {
+    /// Sends the queued datagrams until the socket is full. Failures are added to `failed`, but a
+    /// datagram that a lapse of the lease holds back counts as lost if `hold_back` agrees.
+    pub fn flush(
+        &mut self,
+        batch: &mut Messages,
+        failed: &mut Vec<Failure>,
+        mut hold_back: impl FnMut(SendToken) -> bool,
+    ) -> Flushed {
         let mut done = Flushed::default();
         // Each pending ICMP error, even from another destination, fails one send without trying the
         // datagram. So retry, several times if many errors arrive.
@@ -202,7 +213,7 @@ impl UdpListener {
                     refusals = 0;
                     done.errors += 1;
                     if let Some(Outgoing { token: Some(token), .. }) = self.queue.pop_front()
-                        && !self.is_lapse(&e)
+                        && !(self.is_lapse(&e) && hold_back(token))
                     {
                         failed.push((token, send_error(e.raw_os_error().unwrap_or(0))));
                     }
@@ -213,14 +224,13 @@ impl UdpListener {
     }
 
     /// Whether a datagram was refused because the lease of its source address has lapsed: the fence
-    /// has dropped it, or the address is off its device. It then counts as lost, so that its
-    /// transaction repeats it when the lease is back.
+    /// has dropped it, or the address is off its device.
     fn is_lapse(&self, error: &io::Error) -> bool {
-        if !self.is_fenced {
+        if !self.is_floating {
             return false;
         }
         let is_gone = |error: io::Error| error.kind() == io::ErrorKind::AddrNotAvailable;
-        error.raw_os_error() == Some(libc::EPERM)
+        (self.is_fenced && error.raw_os_error() == Some(libc::EPERM))
             || std::net::UdpSocket::bind((self.local.ip(), 0)).is_err_and(is_gone)
     }
 

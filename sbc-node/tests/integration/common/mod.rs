@@ -2,8 +2,9 @@
 //! and clients that speak SIP.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -150,7 +151,18 @@ impl Anchor for NoMedia {
     }
 }
 
-struct TestNode(Option<mpsc::Sender<Request>>);
+/// The node's place in a cluster, which a test changes.
+#[derive(Default)]
+pub(crate) struct Membership {
+    pub lacks_lease: AtomicBool,
+    /// Another node holds the addresses, and sends from them on request.
+    pub is_taken_over: AtomicBool,
+}
+
+struct TestNode {
+    resolver: Option<mpsc::Sender<Request>>,
+    membership: Arc<Membership>,
+}
 
 impl NodeHandle for TestNode {
     fn event(&mut self, _: Event) {}
@@ -160,7 +172,19 @@ impl NodeHandle for TestNode {
     }
 
     fn resolve(&mut self, request: Request) -> bool {
-        self.0.as_ref().is_some_and(|s| s.try_send(request).is_ok())
+        self.resolver.as_ref().is_some_and(|s| s.try_send(request).is_ok())
+    }
+
+    fn send_by_holder(&mut self, flow: &Flow, _: &Bytes) -> Option<bool> {
+        self.is_held_elsewhere(flow.local.ip()).then_some(true)
+    }
+
+    fn is_held_elsewhere(&self, _: IpAddr) -> bool {
+        self.membership.is_taken_over.load(Ordering::Relaxed)
+    }
+
+    fn has_lease(&self) -> bool {
+        !self.membership.lacks_lease.load(Ordering::Relaxed)
     }
 
     fn next_input(&mut self) -> Option<Input> {
@@ -197,6 +221,7 @@ pub(crate) struct Running {
     pub handles: Vec<Handle<Echo>>,
     pub stats: Vec<Arc<ShardStats>>,
     pub locals: Vec<(InterfaceId, Transport, SocketAddr)>,
+    pub membership: Arc<Membership>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -239,8 +264,13 @@ impl Bench {
         let pairs: Vec<_> =
             (0..self.shards).map(|_| mailbox_with(1_024, self.messages_max).unwrap()).collect();
         let (handles, mailboxes): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
-        let mut running =
-            Running { handles, stats: Vec::new(), locals: Vec::new(), threads: Vec::new() };
+        let mut running = Running {
+            handles,
+            stats: Vec::new(),
+            locals: Vec::new(),
+            membership: Arc::default(),
+            threads: Vec::new(),
+        };
         for (index, mailbox) in mailboxes.into_iter().enumerate() {
             let stats = Arc::new(ShardStats::default());
             running.stats.push(Arc::clone(&stats));
@@ -248,7 +278,10 @@ impl Bench {
                 index,
                 machine: Echo { shard: index, ..Echo::default() },
                 anchor: Box::new(NoMedia),
-                node: Box::new(TestNode(self.resolver.clone())),
+                node: Box::new(TestNode {
+                    resolver: self.resolver.clone(),
+                    membership: Arc::clone(&running.membership),
+                }),
                 mailbox,
                 shards: running.handles.clone(),
                 interfaces: Arc::clone(&interfaces),
