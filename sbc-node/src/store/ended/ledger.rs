@@ -211,9 +211,7 @@ impl Ledger {
     /// A call has ended on this node.
     pub(super) fn ended(&mut self, now: Instant, replica: &impl Replica, end: End) {
         let call = end.call;
-        // An earlier run may have ended the call, and its delete may be committed only now.
-        let earlier = replica.held_by(call, self.holder);
-        self.insert(now, earlier.map_or(end, |cdr| end_of(&cdr, Doubt::Always)));
+        self.insert(now, self.earlier_end(replica, call).unwrap_or(end));
         if replica.has_lease() {
             self.advance(replica, call);
         } else {
@@ -324,6 +322,11 @@ impl Ledger {
         }))
     }
 
+    /// The end that an earlier run has held. Its delete may be committed only now.
+    fn earlier_end(&self, replica: &impl Replica, call: CallId) -> Option<End> {
+        replica.held_by(call, self.holder).map(|cdr| end_of(&cdr, Doubt::Always))
+    }
+
     fn note(&mut self, call: CallId) {
         if let Some(entry) = self.entries.get_mut(&call)
             && entry.storage == Storage::Memory
@@ -342,7 +345,8 @@ impl Ledger {
             let is_own = cdr.holder == self.holder;
             let ends_call = cdr.is_final() && replica.owner(cdr.call) == DialogOwner::ThisNode;
             if is_own || ends_call {
-                self.insert(now, end_of(cdr, if is_own { Doubt::Always } else { Doubt::Never }));
+                let earlier = self.earlier_end(replica, cdr.call);
+                self.insert(now, earlier.unwrap_or_else(|| end_of(cdr, Doubt::Never)));
                 self.outputs.push_back(Output::Forget(cdr.call));
             }
         }
