@@ -211,7 +211,7 @@ impl Ledger {
     /// A call has ended on this node.
     pub(super) fn ended(&mut self, now: Instant, replica: &impl Replica, end: End) {
         let call = end.call;
-        self.insert(now, self.earlier_end(replica, call).unwrap_or(end));
+        self.insert(now, self.join_earlier_end(replica, end));
         if replica.has_lease() {
             self.advance(replica, call);
         } else {
@@ -322,9 +322,14 @@ impl Ledger {
         }))
     }
 
-    /// The end that an earlier run has held. Its delete may be committed only now.
-    fn earlier_end(&self, replica: &impl Replica, call: CallId) -> Option<End> {
-        replica.held_by(call, self.holder).map(|cdr| end_of(&cdr, Doubt::Always))
+    /// Takes the end that an earlier run has held into account, whose delete may be committed only now.
+    /// That end counts, unless the call has gone on after it.
+    fn join_earlier_end(&self, replica: &impl Replica, end: End) -> End {
+        match replica.held_by(end.call, self.holder) {
+            Some(cdr) if cdr.is_final() || !end.is_final => end_of(&cdr, Doubt::Always),
+            Some(_) => End { doubt: Doubt::Always, ..end },
+            None => end,
+        }
     }
 
     fn note(&mut self, call: CallId) {
@@ -345,8 +350,7 @@ impl Ledger {
             let is_own = cdr.holder == self.holder;
             let ends_call = cdr.is_final() && replica.owner(cdr.call) == DialogOwner::ThisNode;
             if is_own || ends_call {
-                let earlier = self.earlier_end(replica, cdr.call);
-                self.insert(now, earlier.unwrap_or_else(|| end_of(cdr, Doubt::Never)));
+                self.insert(now, self.join_earlier_end(replica, end_of(cdr, Doubt::Never)));
                 self.outputs.push_back(Output::Forget(cdr.call));
             }
         }
