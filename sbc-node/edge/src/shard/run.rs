@@ -397,8 +397,8 @@ impl<M: Machine> Shard<M> {
                 }
             }
         }
-        // Without a lease the node has no floating address, so these datagrams have waited through a
-        // stall. Their senders repeat them to the holder, which may have answered already.
+        // Without a lease the node has no floating address, so these datagrams may have waited through
+        // a stall. Their senders repeat them to the holder, which may have answered already.
         if socket.is_floating() && !self.node.has_lease() {
             self.inbox.truncate(before);
         }
