@@ -148,7 +148,7 @@ fn datagrams_that_have_waited_beyond_the_lease_are_dropped() {
             shard.membership.lacks_lease.store(lacks_lease, Ordering::Relaxed);
             peer.send_to(text.as_bytes(), shard.local(Transport::Udp)).expect("send");
             eventually("it is read", || (shard.total(|s| s.udp_in.get()) == count).then_some(()));
-            // The shard has judged the datagram once it does a job.
+            // Wait until the shard has checked its lease for this datagram.
             shard.ask(0, |_| ());
         }
         let first = eventually("a message", || shard.ask(0, |echo| echo.messages.first().cloned()));

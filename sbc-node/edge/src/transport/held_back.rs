@@ -48,7 +48,7 @@ impl HeldBack {
         if self.last_added.take_if(|at| now > *at + REPEATS_FOR).is_some() {
             self.tokens = HashSet::new();
         }
-        // A response to an INVITE is repeated even after a failure.
+        // The token stays, because a response to an INVITE is repeated even after a failure.
         if self.tokens.contains(&token) && is_held_elsewhere() {
             return false;
         }

@@ -94,7 +94,7 @@ pub struct Settings {
     pub free_bind: bool,
     /// The floating addresses of the cluster, which are silent while the lease has lapsed.
     pub floating: Vec<std::net::IpAddr>,
-    /// Whether nftables silences these addresses, as with a short lease.
+    /// Whether nftables fences the floating addresses. Only a short lease needs that.
     pub is_fenced: bool,
     /// The largest SIP message on a stream.
     pub limits: Limits,

@@ -322,8 +322,8 @@ impl Ledger {
         }))
     }
 
-    /// Takes the end that an earlier run has held into account, whose delete may be committed only now.
-    /// That end counts, unless the call has gone on after it.
+    /// Prefers the end that an earlier run has held, unless the call has gone on after it. Either end is
+    /// then in doubt, because that run's delete may still be committed.
     fn join_earlier_end(&self, replica: &impl Replica, end: End) -> End {
         match replica.held_by(end.call, self.holder) {
             Some(cdr) if cdr.is_final() || !end.is_final => end_of(&cdr, Doubt::Always),
