@@ -177,6 +177,10 @@ impl Call {
                 return self.end(cx, EndedBy::Sbc(EndCause::Media), None, Some(&cause(488)));
             }
         };
+        // A 2xx that lacks its answer leaves the session as it was.
+        if offered && sdp.is_none() {
+            self.roll_back(cx, fork);
+        }
         self.relay_final(cx, exchange, message, sdp);
         if !awaits_ack {
             if let Some(fork) = self.phase.fork_mut(fork) {

@@ -63,6 +63,27 @@ fn rfc3261_14_1_a_refused_offer_leaves_ports_kinds_and_endpoints_alone() {
 }
 
 #[test]
+fn a_2xx_without_the_answer_leaves_the_session_as_it_was() {
+    let moved = format!("{}a=sendonly\n", SDP_B.replace("192.0.2.55", "192.0.2.77"));
+    for offer in [format!("{HEAD_B}{FAX}"), moved] {
+        let mut w = World::new();
+        let call = set_up(&mut w, "", "");
+        let before = running(&w);
+        // The second offer is no refresh of the session in force, so it crosses too.
+        for seq in 1..=2 {
+            let re = b_offers(&mut w, &call, seq, &offer);
+            w.answer(Who::A, &re, 200, "", "");
+            assert!(w.expect(Who::B, "200").body().is_empty());
+            let text = b_request(&mut w, &call.invite, "bobtag", "ACK", seq, "");
+            w.says(Who::B, &text);
+            w.expect(Who::A, "ACK");
+            assert_eq!(running(&w), before, "{offer}");
+        }
+        hang_up(&mut w, &call);
+    }
+}
+
+#[test]
 fn fax_takes_over_the_ports_of_audio_once_it_is_accepted() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
