@@ -254,5 +254,5 @@ fn a_trunks_new_connection_is_used_by_the_calls_of_every_shard() {
     });
     let rebound = node.metric("sbc_legs_rebound_total", "");
     assert_eq!(usize::try_from(rebound).expect("a count"), calls.len());
-    assert_eq!(node.cdrs().len(), calls.len());
+    assert_eq!(node.wait_cdrs(calls.len()).len(), calls.len());
 }
