@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::contract::StoreId;
 use crate::invite_dialog::{OpenOffer, SentRequest};
 use crate::media::Side;
-use crate::net::Flow;
+use crate::net::{ConnId, Flow};
 use crate::sip::{Message, Method};
 use crate::transaction::ServerId;
 
@@ -24,6 +24,8 @@ pub(crate) struct Exchange {
     pub(crate) pending: Option<PendingRequest>,
     pub(crate) kind: ExchangeKind,
     pub(crate) request: SentRequest,
+    /// The peer's connection by which the request was sent, if the leg had one.
+    pub(crate) conn: Option<ConnId>,
 }
 
 impl Exchange {

@@ -108,6 +108,7 @@ impl Call {
         };
         match sent {
             Ok(request) => {
+                let conn = self.leg_at(to, fork).and_then(|leg| leg.hop.flow?.conn);
                 self.exchanges.push(Box::new(Exchange {
                     number,
                     to,
@@ -115,6 +116,7 @@ impl Call {
                     kind,
                     pending,
                     request,
+                    conn,
                 }));
                 true
             }

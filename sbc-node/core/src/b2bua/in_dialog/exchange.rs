@@ -127,10 +127,14 @@ impl Call {
         }
         let is_answered = !matches!(self.phase, Phase::Setup(_));
         let is_ending = matches!(self.phase, Phase::Ending(_));
+        // The failure says nothing about a connection that the leg has taken since.
+        let conn = self.leg(to).and_then(|leg| leg.hop.flow?.conn);
+        let is_rebound = conn.is_some() && conn != exchange.conn;
         // A peer that has lost its connection may come back by another one.
         let lost = self.agent(to, 0).filter(|agent| {
             let leg = &agent.leg;
-            is_answered && leg.by_connection() && (status == 503 || leg.hop.lost.is_some())
+            let was_lost = status == 503 || is_rebound || leg.hop.lost.is_some();
+            is_answered && leg.by_connection() && was_lost
         });
         let Some(mut agent) = lost else {
             if status != 408 || !cx.excuses_silence(self) {
@@ -147,10 +151,15 @@ impl Call {
             if exchange.kind == ExchangeKind::Bye && is_ending {
                 agent.leg.recovery.hold_bye(cx.now);
             }
-            agent.lose_connection(cx);
+            if !is_rebound {
+                agent.lose_connection(cx);
+            }
         }
         if exchange.kind == ExchangeKind::Refresh {
             agent.leg.dialog.refresh_failed(cx.now);
+        }
+        if is_rebound {
+            self.send_held_bye(cx, to);
         }
     }
 

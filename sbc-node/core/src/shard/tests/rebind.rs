@@ -308,6 +308,58 @@ fn a_trunk_that_connects_again_is_found_by_all_shards() {
     shards[0].assert_clean();
 }
 
+/// The request fails when its connection is closed, or when its time is up.
+#[test]
+fn a_request_that_fails_on_the_former_connection_leaves_the_leg_its_new_one() {
+    for is_closed in [true, false] {
+        let (record, call) = lost_phone();
+        let mut w = survivor(true);
+        adopt(&mut w, &record, AdoptMode::Address);
+        let comes_by = |w: &mut World, conn: u64, seq: u32| {
+            let info = b_request(w, &call.invite, "bobtag", "INFO", seq, "");
+            says_by(w, conn, &info);
+            let passed = w.expect(Who::A, "INFO");
+            w.answer(Who::A, &passed, 200, "", "");
+            w.expect(Who::B, "200");
+        };
+        comes_by(&mut w, 7, 1);
+        let info = a_request(&mut w, &call.ok, "INFO", 102, "");
+        w.says(Who::A, &info);
+        w.expect(Who::B, "INFO");
+        comes_by(&mut w, 9, 2);
+        match is_closed {
+            true => w.input(Input::ConnClosed { flow: by(7) }),
+            false => w.ms(33_000),
+        }
+        w.all(Who::A);
+        let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
+        w.says(Who::A, &bye);
+        w.expect(Who::A, "200");
+        bye_by(&mut w, 9);
+    }
+}
+
+#[test]
+fn a_bye_that_fails_at_the_contact_is_sent_by_the_connection_that_was_found_meanwhile() {
+    let (mut record, call) = lost_phone();
+    record.b.dialog.target = format!("sip:peer@{};transport=tcp", by(2).remote).into();
+    let mut shards = two_shards(&record);
+    options(&mut shards[1], 9);
+    shards[0].only_conn = None;
+    shards[0].ms(0);
+    a_hangs_up(&mut shards[0], &call);
+    shards[0].expect(Who::B, "BYE");
+    assert_eq!(shards[0].last_conn, None, "the SBC opens a connection to the Contact");
+    for from in [0, 1] {
+        for input in hand_over(&mut shards, from) {
+            shards[1 - from].input(input);
+        }
+    }
+    shards[0].input(Input::ConnClosed { flow: by(2) });
+    bye_by(&mut shards[0], 9);
+    assert_eq!(shards[0].core.stats().legs_rebound, 1);
+}
+
 /// A shard does not report a connection that has been closed since.
 #[test]
 fn a_closed_connection_of_a_trunk_is_not_reported() {
