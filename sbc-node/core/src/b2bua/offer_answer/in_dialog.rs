@@ -160,6 +160,10 @@ impl Call {
         request: &Message,
     ) -> Result<Option<Bytes>, u16> {
         let Some(sdp) = body::sdp(request) else { return Ok(None) };
+        // A PRACK that comes after the 2xx may cross the offer of a re-INVITE or UPDATE.
+        if offered && self.phase.up().is_some() && self.media.is_renegotiating() {
+            return Err(491);
+        }
         let role = if offered { Role::Offer } else { Role::Answer };
         self.cross_sdp(cx, Side::A, fork, role, &sdp).map(Some).map_err(|r| r.status)
     }

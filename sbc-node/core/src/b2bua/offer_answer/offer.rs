@@ -140,12 +140,12 @@ impl Media {
         }
         let anchors = lines.iter().map(|line: &Offered| line.anchor).collect();
         let is_first = p.writer.sdp.local().is_none() && p.reader.sdp.local().is_none();
-        let is_usual = is_unprotected && has_usual_events;
+        let is_usual = is_first && is_unprotected && has_usual_events;
         // Targets share their ports, so an unusual offer to one counts for the answers of all.
         if !is_usual || processing::may_convert(p.writer, p.reader) {
             self.ordered.get_or_insert_default();
         }
-        let is_plain = is_usual && is_first && p.role == Role::Offer;
+        let is_plain = is_usual && p.role == Role::Offer;
         self.round.set_offer(Box::new(Offer { from: p.from, lines, is_plain, is_padded }));
         if self.is_renegotiating() {
             hold_music::offer(sdp, p.reader);

@@ -258,6 +258,30 @@ fn rfc3262_3_a_prack_that_crosses_the_2xx_and_a_takeover_gets_200() {
     hang_up(&mut w, &UpCall { invite, ok });
 }
 
+#[test]
+fn the_offer_of_a_late_prack_is_refused_while_that_of_a_reinvite_is_open() {
+    let mut w = World::new();
+    let invite = begin(&mut w, REL);
+    w.answer(Who::B, &invite, 180, "bobtag", RELIABLE);
+    let ringing = w.expect(Who::A, "180");
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let ok = w.expect(Who::A, "200");
+    a_acks(&mut w, &ok);
+    w.expect(Who::B, "ACK");
+    let moved = sdp(&SDP_B.replace("50000", "52000"));
+    let reinvite = b_request(&mut w, &invite, "bobtag", "INVITE", 1, &moved);
+    w.says(Who::B, &reinvite);
+    let reinvite = w.expect(Who::A, "INVITE");
+    let rest = format!("RAck: 1 101 INVITE\n{}", sdp(SDP_A));
+    let prack = a_request(&mut w, &ringing, "PRACK", 102, &rest);
+    w.says(Who::A, &prack);
+    w.expect(Who::A, "491");
+    assert!(w.expect(Who::B, "PRACK").body().is_empty());
+    w.answer(Who::A, &reinvite, 200, "", &sdp(SDP_A));
+    assert!(w.expect(Who::B, "200").body().starts_with(b"v=0"));
+    assert_eq!(w.anchor.side(0, Side::B).remote.unwrap().rtp.unwrap().port(), 52_000);
+}
+
 /// The 18x came from a fork or target that has lost before the PRACK.
 #[test]
 fn rfc3262_3_a_prack_of_a_fork_that_lost_gets_200() {
