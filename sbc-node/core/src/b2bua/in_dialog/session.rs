@@ -180,6 +180,7 @@ impl Call {
         // A 2xx that lacks its answer leaves the session as it was.
         if offered && sdp.is_none() {
             self.roll_back(cx, fork);
+            return self.relay_final(cx, exchange, message, None);
         }
         self.relay_final(cx, exchange, message, sdp);
         if !awaits_ack {
