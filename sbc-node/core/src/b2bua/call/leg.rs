@@ -8,7 +8,7 @@ use super::negotiation::Negotiation;
 use crate::contract::CdrLeg;
 use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
-use crate::net::{Flow, InterfaceId, Target};
+use crate::net::{ConnId, Flow, InterfaceId, Target};
 use crate::routing::{MediaSecurity, Trunk};
 use crate::sdp::first_address;
 use crate::sip::{Message, Method};
@@ -95,6 +95,8 @@ pub(crate) struct FlowRecovery {
     pub(crate) search_at: Option<Instant>,
     /// Our BYE waits for the new flow.
     pub(crate) holds_bye: bool,
+    /// Our BYE has waited, so `attempts` counts the searches for it.
+    pub(crate) has_held_bye: bool,
 }
 
 impl Leg {
@@ -117,7 +119,12 @@ impl Leg {
 
     /// Whether the peer is, or was, reached by a connection that it opened.
     pub(crate) fn by_connection(&self) -> bool {
-        self.hop.lost.is_some() || self.hop.flow.is_some_and(|flow| flow.conn.is_some())
+        self.hop.lost.is_some() || self.connection().is_some()
+    }
+
+    /// The peer's connection by which requests are sent.
+    pub(crate) fn connection(&self) -> Option<ConnId> {
+        self.hop.flow?.conn
     }
 
     /// The time at which the dialog or the search for a flow has something to do.

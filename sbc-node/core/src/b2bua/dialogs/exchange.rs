@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::agent::UserAgent;
 use crate::b2bua::call::{
-    Call, Exchange, ExchangeKind, HeldStep, Peer, PendingRequest, Phase, Request, Transfer, slot,
+    Call, Exchange, ExchangeKind, HeldStep, Leg, Peer, PendingRequest, Phase, Request, Transfer,
+    slot,
 };
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::message::body::Body;
@@ -108,7 +109,7 @@ impl Call {
         };
         match sent {
             Ok(request) => {
-                let conn = self.leg_at(to, fork).and_then(|leg| leg.hop.flow?.conn);
+                let conn = self.leg_at(to, fork).and_then(Leg::connection);
                 self.exchanges.push(Box::new(Exchange {
                     number,
                     to,

@@ -23,10 +23,14 @@ impl FlowRecovery {
         self.search_at = Some(now + RECOVERY_INTERVAL_MAX.min(RECOVERY_INTERVAL * steps));
     }
 
-    /// Keeps a BYE until the peer can be reached again.
+    /// Keeps a BYE until the peer can be reached again. A BYE that fails on a flow that was found has
+    /// only the remaining searches.
     pub(crate) fn hold_bye(&mut self, now: Instant) {
         if !self.holds_bye {
-            *self = FlowRecovery { holds_bye: true, ..FlowRecovery::default() };
+            if !self.has_held_bye {
+                self.attempts = 0;
+            }
+            (self.holds_bye, self.has_held_bye) = (true, true);
             self.search_later(now);
         }
     }

@@ -12,7 +12,7 @@ use crate::b2bua::call::{Leg, PendingRequest, SubKey};
 use crate::contract::Destination;
 use crate::ids::ShardHint;
 use crate::media::Side;
-use crate::net::Target;
+use crate::net::{ConnId, Target};
 use crate::registrar::LocatedContact;
 use crate::routing::{Plan, Trunk};
 use crate::sip::{Message, Method};
@@ -124,4 +124,6 @@ pub(crate) struct SubscriptionRequest {
     pub(crate) pending: PendingRequest,
     /// The request is being resent, because the connection of the first try had closed.
     pub(crate) again: bool,
+    /// The peer's connection by which the request was sent, if the leg had one.
+    pub(crate) conn: Option<ConnId>,
 }

@@ -4,7 +4,9 @@
 use bytes::Bytes;
 
 use super::commit;
-use crate::b2bua::call::{Call, DialogRef, Exchange, ExchangeKind, PendingRequest, Phase, Request};
+use crate::b2bua::call::{
+    Call, DialogRef, Exchange, ExchangeKind, Leg, PendingRequest, Phase, Request,
+};
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::demands;
@@ -65,7 +67,10 @@ impl Call {
         let mut is_open = status < 200;
         if let Some(mut agent) = self.agent(to, exchange.fork) {
             agent.leg.confirm_hop();
-            is_open |= agent.retry(cx, &mut exchange.request, message, purpose);
+            if agent.retry(cx, &mut exchange.request, message, purpose) {
+                is_open = true;
+                exchange.conn = agent.leg.connection();
+            }
             if is_invite && status < 200 {
                 // A re-INVITE may take as long as a phone may ring.
                 let ring = agent.leg.trunk.config.ring_timeout;
@@ -128,7 +133,7 @@ impl Call {
         let is_answered = !matches!(self.phase, Phase::Setup(_));
         let is_ending = matches!(self.phase, Phase::Ending(_));
         // The failure says nothing about a connection that the leg has taken since.
-        let conn = self.leg(to).and_then(|leg| leg.hop.flow?.conn);
+        let conn = self.leg(to).and_then(Leg::connection);
         let is_rebound = conn.is_some() && conn != exchange.conn;
         // A peer that has lost its connection may come back by another one.
         let lost = self.agent(to, 0).filter(|agent| {
@@ -146,14 +151,12 @@ impl Call {
             }
             return;
         };
-        if status == 503 {
-            // If the call is not ending, the BYE was for another early dialog.
-            if exchange.kind == ExchangeKind::Bye && is_ending {
-                agent.leg.recovery.hold_bye(cx.now);
-            }
-            if !is_rebound {
-                agent.lose_connection(cx);
-            }
+        // If the call is not ending, the BYE was for another early dialog.
+        if exchange.kind == ExchangeKind::Bye && is_ending && (status == 503 || is_rebound) {
+            agent.leg.recovery.hold_bye(cx.now);
+        }
+        if status == 503 && !is_rebound {
+            agent.lose_connection(cx);
         }
         if exchange.kind == ExchangeKind::Refresh {
             agent.leg.dialog.refresh_failed(cx.now);

@@ -446,7 +446,7 @@ impl Subscriptions {
             Some((kind, body)) => out.finish_with(&kind, &body),
             None => out.finish(),
         };
-        let dest = wire::destination(&leg.hop);
+        let (dest, conn) = (wire::destination(&leg.hop), leg.connection());
         let purpose = Purpose::Subscription { index, number: sub_number, exchange: number };
         let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout: None };
         if cx.send(Recipient::trunk(&reader), sent).is_none() {
@@ -455,7 +455,7 @@ impl Subscriptions {
         let Some(subscription) = self.get(index) else { return };
         subscription.next_exchange = number.checked_add(1).unwrap_or(1);
         subscription.used = cx.now;
-        let exchange = SubscriptionRequest { number, to, method, pending, again };
+        let exchange = SubscriptionRequest { number, to, method, pending, again, conn };
         subscription.exchanges.push(exchange);
         if let Some(state) = message.header(HeaderName::SubscriptionState).filter(|_| to == Side::A)
         {
@@ -520,7 +520,13 @@ impl Subscriptions {
             return;
         };
         let done = subscription.exchanges.swap_remove(at);
-        if status == 503
+        let conn = subscription.leg_mut(done.to).and_then(|leg| leg.connection());
+        if conn.is_some() && conn != done.conn {
+            // The peer has come by a new connection since, and the failure says nothing about that one.
+            if status == 503 && !done.again {
+                return self.send_on(cx, key.index, done.to.other(), done.pending, true);
+            }
+        } else if status == 503
             && let Some(leg) = subscription.leg_mut(done.to)
         {
             // The connection is gone. Requests go to the Contact from now on, or by the connection by

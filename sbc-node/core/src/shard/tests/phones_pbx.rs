@@ -255,6 +255,37 @@ Contact: <sip:bob@192.0.2.1:5060;transport=tcp>
     assert_eq!(next.last_conn, Some(ConnId(2)));
 }
 
+#[test]
+fn a_notify_that_fails_on_the_former_connection_leaves_the_subscription_its_new_one() {
+    let by = |conn: u64| {
+        let remote = format!("192.0.2.1:4000{conn}").parse().unwrap();
+        Flow { transport: Transport::Tcp, remote, conn: Some(ConnId(conn)), ..Who::B.flow() }
+    };
+    let subscribes = |w: &mut World, conn: u32, tag: &str| {
+        let text = phone_request(w, "SUBSCRIBE", ("bob", "blf-1", conn), tag, WATCH);
+        let data = wire_form(&text.replace("/UDP", "/TCP")).into();
+        w.input(Input::Message { flow: by(conn.into()), data });
+        let subscribe = w.expect(Who::A, "SUBSCRIBE");
+        w.answer(Who::A, &subscribe, 200, "pbxtag", "Contact: <sip:201@10.0.0.1>\nExpires: 600\n");
+        (subscribe, format!(";tag={}", w.expect(Who::B, "200").to_tag().unwrap()))
+    };
+    for is_closed in [true, false] {
+        let mut w = node(1);
+        let (subscribe, tag) = subscribes(&mut w, 1, "");
+        notify(&mut w, &subscribe, 1, "");
+        w.expect(Who::B, "NOTIFY");
+        subscribes(&mut w, 2, &tag);
+        if is_closed {
+            w.input(Input::ConnClosed { flow: by(1) });
+        } else {
+            w.ms(33_000);
+            notify(&mut w, &subscribe, 2, "");
+        }
+        w.expect(Who::B, "NOTIFY");
+        assert_eq!((w.last_conn, w.unsubscribed.len()), (Some(ConnId(2)), 0));
+    }
+}
+
 const RINGING: &str = "Content-Type: application/dialog-info+xml\n\n\
     <dialog-info version=\"1\" state=\"full\" entity=\"sip:201@10.0.0.1\">\
     <dialog id=\"7\" call-id=\"77@10.0.0.1\" local-tag=\"l\" remote-tag=\"r\" direction=\"recipient\">\

@@ -402,3 +402,16 @@ fn a_lost_leg_takes_no_connection_at_the_address_of_another_group() {
         assert_eq!(w.core.stats().legs_rebound, rebound, "group {group}");
     }
 }
+
+#[test]
+fn a_bye_is_given_up_if_the_registrar_keeps_naming_a_connection_that_fails() {
+    let (record, call) = lost_phone();
+    let mut w = survivor(true);
+    adopt(&mut w, &record, AdoptMode::Address);
+    register(&mut w, 7, PHONE);
+    w.only_conn = Some(ConnId(8));
+    a_hangs_up(&mut w, &call);
+    w.ms(40_000);
+    assert_eq!((w.cdrs.len(), w.core.calls().count()), (1, 0));
+    assert!((2..=32).contains(&w.core.stats().legs_rebound), "once for each search");
+}
