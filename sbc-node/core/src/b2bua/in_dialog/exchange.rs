@@ -151,12 +151,14 @@ impl Call {
             }
             return;
         };
-        // If the call is not ending, the BYE was for another early dialog.
-        if exchange.kind == ExchangeKind::Bye && is_ending && (status == 503 || is_rebound) {
-            agent.leg.recovery.hold_bye(cx.now);
-        }
-        if status == 503 && !is_rebound {
-            agent.lose_connection(cx);
+        if status == 503 {
+            // If the call is not ending, the BYE was for another early dialog.
+            if exchange.kind == ExchangeKind::Bye && is_ending {
+                agent.leg.recovery.hold_bye(cx.now);
+            }
+            if !is_rebound {
+                agent.lose_connection(cx);
+            }
         }
         if exchange.kind == ExchangeKind::Refresh {
             agent.leg.dialog.refresh_failed(cx.now);
