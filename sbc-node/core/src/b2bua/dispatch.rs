@@ -381,7 +381,7 @@ impl Calls {
         for key in keys {
             self.with(cx, key, |call, cx| {
                 // If leg A used this connection, its requests now go to its Contact, or wait.
-                if call.a.hop.flow.is_some_and(|flow| flow.conn == Some(conn))
+                if call.a.connection() == Some(conn)
                     && let Some(mut a) = call.agent(Side::A, 0)
                 {
                     a.lose_connection(cx);

@@ -95,7 +95,7 @@ pub(crate) struct FlowRecovery {
     pub(crate) search_at: Option<Instant>,
     /// Our BYE waits for the new flow.
     pub(crate) holds_bye: bool,
-    /// Our BYE has waited, so `attempts` counts the searches for it.
+    /// Our BYE has been held at least once. Since then `attempts` counts the searches for its flow.
     pub(crate) has_held_bye: bool,
 }
 
@@ -125,6 +125,12 @@ impl Leg {
     /// The peer's connection by which requests are sent.
     pub(crate) fn connection(&self) -> Option<ConnId> {
         self.hop.flow?.conn
+    }
+
+    /// Whether the leg has taken a new connection since it sent a request by `former`. The failure of
+    /// that request then says nothing about the new one.
+    pub(crate) fn is_rebound_since(&self, former: Option<ConnId>) -> bool {
+        self.connection().is_some_and(|conn| Some(conn) != former)
     }
 
     /// The time at which the dialog or the search for a flow has something to do.

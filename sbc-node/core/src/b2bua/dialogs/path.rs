@@ -23,8 +23,8 @@ impl FlowRecovery {
         self.search_at = Some(now + RECOVERY_INTERVAL_MAX.min(RECOVERY_INTERVAL * steps));
     }
 
-    /// Keeps a BYE until the peer can be reached again. A BYE that fails on a flow that was found has
-    /// only the remaining searches.
+    /// Keeps a BYE until the peer can be reached again. The count of searches is reset only the first
+    /// time, so a BYE that keeps failing is given up.
     pub(crate) fn hold_bye(&mut self, now: Instant) {
         if !self.holds_bye {
             if !self.has_held_bye {

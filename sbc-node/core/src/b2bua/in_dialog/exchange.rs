@@ -4,9 +4,7 @@
 use bytes::Bytes;
 
 use super::commit;
-use crate::b2bua::call::{
-    Call, DialogRef, Exchange, ExchangeKind, Leg, PendingRequest, Phase, Request,
-};
+use crate::b2bua::call::{Call, DialogRef, Exchange, ExchangeKind, PendingRequest, Phase, Request};
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::demands;
@@ -132,9 +130,7 @@ impl Call {
         }
         let is_answered = !matches!(self.phase, Phase::Setup(_));
         let is_ending = matches!(self.phase, Phase::Ending(_));
-        // The failure says nothing about a connection that the leg has taken since.
-        let conn = self.leg(to).and_then(Leg::connection);
-        let is_rebound = conn.is_some() && conn != exchange.conn;
+        let is_rebound = self.leg(to).is_some_and(|leg| leg.is_rebound_since(exchange.conn));
         // A peer that has lost its connection may come back by another one.
         let lost = self.agent(to, 0).filter(|agent| {
             let leg = &agent.leg;

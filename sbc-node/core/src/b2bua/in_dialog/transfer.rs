@@ -348,7 +348,7 @@ impl Call {
         self.take_transferee(cx, leg, media);
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
         cx.env.tags.insert(self.a.dialog.local_tag.clone(), dialog);
-        self.conn = self.a.hop.flow.and_then(|flow| flow.conn);
+        self.conn = self.a.connection();
         if let Some(conn) = self.conn {
             cx.env.conns.entry(conn).or_default().push(self.key);
         }

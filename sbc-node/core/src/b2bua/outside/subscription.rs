@@ -520,9 +520,7 @@ impl Subscriptions {
             return;
         };
         let done = subscription.exchanges.swap_remove(at);
-        let conn = subscription.leg_mut(done.to).and_then(|leg| leg.connection());
-        if conn.is_some() && conn != done.conn {
-            // The peer has come by a new connection since, and the failure says nothing about that one.
+        if subscription.leg_mut(done.to).is_some_and(|leg| leg.is_rebound_since(done.conn)) {
             if status == 503 && !done.again {
                 return self.send_on(cx, key.index, done.to.other(), done.pending, true);
             }

@@ -39,6 +39,12 @@ Contact: <sip:{user}@192.0.2.1:5060>
     )
 }
 
+/// A connection from the phone.
+fn by(conn: u64) -> Flow {
+    let remote = format!("192.0.2.1:4000{conn}").parse().unwrap();
+    Flow { transport: Transport::Tcp, remote, conn: Some(ConnId(conn)), ..Who::B.flow() }
+}
+
 const WATCH: &str = "Event: dialog\nAccept: application/dialog-info+xml\nExpires: 600\n";
 
 /// The phone watches an extension. Returns the SUBSCRIBE as the PBX got it, and our tag for the phone.
@@ -223,10 +229,6 @@ fn a_phone_that_came_back_by_another_connection_gets_its_notify_there() {
     let mut w = node(1);
     let (subscribe, _) = watch(&mut w);
     let mut record = w.subscriptions.pop().unwrap();
-    let by = |conn: u64| {
-        let remote = format!("192.0.2.1:4000{conn}").parse().unwrap();
-        Flow { transport: Transport::Tcp, remote, conn: Some(ConnId(conn)), ..Who::B.flow() }
-    };
     record.a.transport = Transport::Tcp;
     record.a.next_hop = Some(by(1).remote);
     record.a.connection = true;
@@ -257,10 +259,6 @@ Contact: <sip:bob@192.0.2.1:5060;transport=tcp>
 
 #[test]
 fn a_notify_that_fails_on_the_former_connection_leaves_the_subscription_its_new_one() {
-    let by = |conn: u64| {
-        let remote = format!("192.0.2.1:4000{conn}").parse().unwrap();
-        Flow { transport: Transport::Tcp, remote, conn: Some(ConnId(conn)), ..Who::B.flow() }
-    };
     let subscribes = |w: &mut World, conn: u32, tag: &str| {
         let text = phone_request(w, "SUBSCRIBE", ("bob", "blf-1", conn), tag, WATCH);
         let data = wire_form(&text.replace("/UDP", "/TCP")).into();
