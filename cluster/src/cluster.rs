@@ -1,6 +1,7 @@
 //! Builds a node from its parts: directory, core, writer, channel, driver.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::sync::broadcast;
 use crate::channel::bootstrap::{self, BootstrapResult};
 use crate::channel::join::{self, Seeds};
 use crate::channel::pki::{Ca, Files, PkiError, Request, SECRET};
-use crate::channel::{Channel, Setup, discovery};
+use crate::channel::{Channel, Setup, discovery, founding};
 use crate::clock;
 use crate::config::{Config, Discovery, Origin};
 use crate::driver::{Driver, Published, Reopen};
@@ -76,6 +77,22 @@ impl Cluster {
             Err(_) => Err(StartError::RaftNode("making the node panicked".to_owned())),
         }
     }
+
+    /// Whether `dir` holds a node, so that a start would neither found nor join a cluster.
+    ///
+    /// # Errors
+    /// If it has a log, and the identity of its node is not known.
+    pub fn is_made(dir: &Path) -> Result<bool, StartError> {
+        let _lock = store::lock_directory(dir);
+        recover::settle(dir)?;
+        Ok(Identity::read(dir)?.is_some())
+    }
+
+    /// Whether another process runs a node on `dir`.
+    pub fn is_running(dir: &Path) -> bool {
+        let _lock = store::lock_directory(dir);
+        store::is_in_use(dir)
+    }
 }
 
 fn vanished() -> StartError {
@@ -85,7 +102,7 @@ fn vanished() -> StartError {
 /// Opens the node's directory; `None` if it holds no node. Everything read from it is durable.
 fn open(config: &Config) -> Result<Option<Opened>, StartError> {
     let _lock = store::lock_directory(&config.dir);
-    recover::finish(&config.dir)?;
+    recover::settle(&config.dir)?;
     store::check_not_outdated(&config.dir)?;
     store::prepare(&config.dir, config.format)?;
     Ok(store::open(&config.dir, config.format)?)
@@ -100,6 +117,10 @@ fn forget_joining(config: &Config) -> Result<(), StartError> {
 fn create_directory(config: &Config, runtime: &Runtime) -> Result<Seeds, StartError> {
     match &config.origin {
         Origin::New => begin_cluster(config).map(|()| Seeds::new()),
+        Origin::First => {
+            runtime.block_on(founding::check_not_expected(config))?;
+            begin_cluster(config).map(|()| Seeds::new())
+        }
         Origin::Join { token, seeds } => {
             if config.listen.is_none() {
                 return Err(StartError::Config("a joining node must listen".to_owned()));

@@ -48,6 +48,9 @@ pub struct Config {
 pub enum Origin {
     /// Begin a new cluster of one.
     New,
+    /// Begin a new cluster of one, unless the members of another call this node as one of theirs. A
+    /// node that listens waits a few seconds for them.
+    First,
     /// Join the cluster that made `token`, reached by any of the addresses found.
     Join { token: String, seeds: Discovery },
     /// Join any discovered member with the join key. With `begin` set, once that many nodes are

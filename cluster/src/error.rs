@@ -17,6 +17,14 @@ pub enum StartError {
     Pki(String),
     #[error("joining the cluster: {0}")]
     Join(String),
+    /// The node has no data and would found a cluster, but it belongs to one that exists.
+    #[error(
+        "the data directory is empty, but {0}. A second cluster would split the service. If the \
+         directory is on a volume, mount that. Otherwise add `join` to [cluster], with a token from \
+         `sbcctl cluster token` on a member. To found another cluster all the same, run `sbcctl \
+         cluster init`"
+    )]
+    ClusterExists(String),
     /// The data directory is a copy, and the original runs.
     #[error("{0}")]
     Copy(String),

@@ -28,6 +28,7 @@ mod event;
 #[doc(hidden)]
 pub mod fuzz;
 mod handle;
+mod identity;
 mod join_key;
 mod mailbox;
 mod priority;

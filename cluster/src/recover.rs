@@ -18,6 +18,7 @@ use crate::clock;
 use crate::error::StartError;
 use crate::event::Event;
 use crate::handle::Events;
+use crate::identity;
 use crate::state::{Position, Tables};
 use crate::store::{self, Identity, LOG, REDB_LOG, StoreError, remove_if_present};
 use crate::types::{NodeId, Table};
@@ -110,7 +111,7 @@ fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartEr
 /// If the directory holds no node, is in use, or is damaged.
 pub fn inspect(dir: &Path) -> Result<RecoverableState, StartError> {
     let _lock = store::lock_directory(dir);
-    finish(dir)?;
+    settle(dir)?;
     open(dir).map(|(_, found, ..)| found)
 }
 
@@ -123,7 +124,7 @@ pub fn inspect(dir: &Path) -> Result<RecoverableState, StartError> {
 pub fn recover(dir: &Path, keep_calls: bool) -> Result<PathBuf, StartError> {
     // A node that is started meanwhile waits.
     let _lock = store::lock_directory(dir);
-    finish(dir)?;
+    settle(dir)?;
     let (former, _, mut tables, term) = open(dir)?;
     if !keep_calls {
         tables.drop_dialogs();
@@ -185,10 +186,17 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, StartError> {
     Ok(kept)
 }
 
+/// Makes sure that `dir` has the right identity if it holds a node. This comes before all other reads,
+/// under [`store::lock_directory`].
+pub(crate) fn settle(dir: &Path) -> Result<(), StartError> {
+    finish(dir)?;
+    Ok(identity::check(dir)?)
+}
+
 /// Finishes a recovery that was interrupted while it replaced the files, and deletes what is left
 /// of one that was interrupted before. Without this, a directory whose identity was moved away
 /// would count as that of a new node.
-pub(crate) fn finish(dir: &Path) -> Result<(), StartError> {
+fn finish(dir: &Path) -> Result<(), StartError> {
     let new = dir.join(NEW);
     if !new.exists() {
         return Ok(());

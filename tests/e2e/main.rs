@@ -26,6 +26,7 @@ mod fake_cloud;
 mod features;
 mod fence;
 mod floods;
+mod founding;
 mod groups;
 mod guard;
 mod guardian;

@@ -11,6 +11,7 @@
 //! - `join.rs`: joining a cluster
 //! - `discovery.rs`: discovery of members
 //! - `bootstrap.rs`: automatic bootstrap of a cluster by nodes without data
+//! - `founding.rs`: a member that has lost its data founds no second cluster
 //! - `auth.rs`: mutual authentication of members and joining nodes
 //! - `clones.rs`: refusal of a second process with the data directory of a member
 //! - `death.rs`: the notice of a guardian that its node has died
@@ -24,6 +25,7 @@ mod clones;
 pub(crate) mod content;
 pub(crate) mod death;
 pub(crate) mod discovery;
+pub(crate) mod founding;
 pub(crate) mod join;
 pub(crate) mod key;
 mod peer;

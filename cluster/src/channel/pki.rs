@@ -18,7 +18,7 @@ use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use crate::clock;
 use crate::state::Tables;
-use crate::store::write_whole;
+use crate::store::{Identity, write_whole};
 use crate::types::NodeId;
 
 /// Settings under which the CA is replicated.
@@ -28,6 +28,8 @@ pub(crate) const CA_KEY: &str = "cluster/ca-key";
 pub(crate) const SECRET: &str = "cluster/secret";
 
 const SUFFIX: &str = ".sbc-cluster";
+/// The name of a CA is this, and the id of its cluster.
+const CA_PREFIX: &str = "sbc-cluster ";
 /// File with key and certificate request of a node that has not joined yet.
 const JOINING: &str = "joining.pem";
 const CA_DAYS: i64 = 20 * 365;
@@ -79,7 +81,7 @@ impl Ca {
         let mut params = CertificateParams::default();
         params
             .distinguished_name
-            .push(DnType::CommonName, format!("sbc-cluster {}", HEXLOWER.encode(cluster_id)));
+            .push(DnType::CommonName, format!("{CA_PREFIX}{}", HEXLOWER.encode(cluster_id)));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         validity(&mut params, CA_DAYS);
@@ -130,15 +132,18 @@ pub(crate) fn name(node: NodeId) -> String {
     format!("n{node}{SUFFIX}")
 }
 
+/// The inverse of [`name`].
+pub(super) fn node_named(name: &str) -> Option<NodeId> {
+    let id = name.strip_prefix('n')?.strip_suffix(SUFFIX)?;
+    id.parse().ok().map(NodeId)
+}
+
 /// The node that a certificate identifies. The certificate must be verified already.
 pub(crate) fn node_of(certificate: &CertificateDer<'_>) -> Option<NodeId> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let names = parsed.subject_alternative_name().ok()??;
     names.value.general_names.iter().find_map(|name| match name {
-        GeneralName::DNSName(name) => {
-            let id = name.strip_prefix('n')?.strip_suffix(SUFFIX)?;
-            id.parse().ok().map(NodeId)
-        }
+        GeneralName::DNSName(name) => node_named(name),
         _ => None,
     })
 }
@@ -231,6 +236,15 @@ impl Files {
     fn read(&self, name: &str) -> Result<Vec<u8>, PkiError> {
         let path = self.dir.join(name);
         std::fs::read(&path).map_err(|e| PkiError::Io(path, e))
+    }
+
+    /// The cluster and the node that the node's certificate names; `None` if it cannot be read.
+    pub(crate) fn identity(&self) -> Option<Identity> {
+        let certificate = CertificateDer::from_pem_slice(&self.read("node.pem").ok()?).ok()?;
+        let (_, parsed) = X509Certificate::from_der(&certificate).ok()?;
+        let issuer = parsed.issuer().iter_common_name().next()?.as_str().ok()?;
+        let cluster_id = HEXLOWER.decode(issuer.strip_prefix(CA_PREFIX)?.as_bytes()).ok()?;
+        Some(Identity { cluster_id, node: node_of(&certificate)? })
     }
 
     pub(crate) fn load(&self, provider: &CryptoProvider) -> Result<Certificates, PkiError> {

@@ -40,7 +40,7 @@ use crate::types::{CommandResult, NodeId, Rejection};
 /// The lifetime of a token made for a holder of the join key: the time that it has to come up.
 const KEY_TOKEN_MS: u64 = 60_000;
 /// A member has a few connections, and needs only milliseconds for a handshake.
-const LIMITS: Limits =
+pub(super) const LIMITS: Limits =
     Limits { server: "peers", connections_max: 256, wait_max: Duration::from_secs(5) };
 
 /// Serves until `closed` is notified.

@@ -14,6 +14,7 @@ use crate::state::{Frozen, Position, SnapshotError, Tables};
 use crate::types::NodeId;
 
 pub(super) const IDENTITY: &str = "identity";
+pub(super) const SNAPSHOTS: &str = "snapshots";
 
 /// The node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,7 @@ impl Identity {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(StoreError::Identity),
             Err(e) => return Err(StoreError::io(&path, e)),
         };
         let mut words = text.split_whitespace();
@@ -133,7 +135,7 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     pub(super) fn open(dir: &Path, reads: u32) -> Result<Self, StoreError> {
-        let path = dir.join("snapshots");
+        let path = dir.join(SNAPSHOTS);
         fs::create_dir_all(&path).map_err(|e| StoreError::io(&path, e))?;
         Ok(Snapshots { dir: path, reads })
     }

@@ -11,14 +11,15 @@
 //!
 //! `former.redb` supplies the entries before the first segment, until a snapshot covers them.
 
-use std::fs::{self, File, TryLockError};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft::eraftpb::Entry;
 
-use super::files::{IDENTITY, sync_directory};
+use super::files::sync_directory;
+use super::lock::Lock;
 use super::redb_log::RedbLog;
 use super::segments::{self, End, Replay, SegmentFiles, SegmentLog};
 use super::{Identity, LogState, LogStore, MADE, StoreError, next_boot, remove_if_present};
@@ -39,31 +40,6 @@ pub fn log_bytes(dir: &Path) -> u64 {
     let segments = fs::read_dir(dir.join(LOG)).into_iter().flatten().flatten();
     let files = segments.map(|entry| entry.path()).chain([dir.join(REDB_LOG)]);
     files.filter_map(|path| fs::metadata(path).ok()).map(|about| about.len()).sum()
-}
-
-/// Keeps other processes from the log. It locks the identity, because that file is never replaced.
-pub(super) struct Lock(File);
-
-impl Lock {
-    pub(super) fn take(dir: &Path) -> Result<Self, StoreError> {
-        let path = dir.join(IDENTITY);
-        // NFS locks only files that are open for writing.
-        let file = File::options().read(true).write(true).open(&path);
-        let file = file.or_else(|_| File::open(&path)).map_err(|e| StoreError::io(&path, e))?;
-        match file.try_lock() {
-            Ok(()) => Ok(Lock(file)),
-            Err(TryLockError::WouldBlock) => Err(StoreError::InUse),
-            Err(TryLockError::Error(e)) if e.kind() == io::ErrorKind::Unsupported => Ok(Lock(file)),
-            Err(TryLockError::Error(e)) => Err(StoreError::io(&path, e)),
-        }
-    }
-}
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        // A child that has been forked shares the lock until it executes its program.
-        let _ = self.0.unlock();
-    }
 }
 
 /// A log that has been read and is not written yet.

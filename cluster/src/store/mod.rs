@@ -7,11 +7,14 @@
 //! <dir>/log.redb            the same, while a member reads only an earlier format (log.rs)
 //! <dir>/snapshots/<index>   the tables at an index
 //! <dir>/pki/                certificates (pki.rs)
+//! <dir>/creating            exists while a node is made
+//! <dir>/cluster-exists      marks an empty directory whose node a cluster has called (founding.rs)
 //! <dir>/outdated            marks a directory that was found to be an earlier state of the node
 //! <dir>/no-majority         marks a node that has outlived its majority (recover.rs)
 //! ```
 
 mod files;
+mod lock;
 mod log;
 #[cfg(test)]
 mod migration_tests;
@@ -35,9 +38,10 @@ use crate::state::{FORMAT_VERSION, OLDEST_FORMAT, Position, SnapshotError, Table
 use crate::types::NodeId;
 
 pub(crate) use files::{Identity, Snapshots, write_whole};
+use lock::Lock;
 pub use log::log_bytes;
 pub(crate) use log::{LOG, Log, REDB_LOG};
-use log::{Lock, StoredLog};
+use log::{MIGRATING, StoredLog};
 pub use segments::fuzz::{fuzz_log, seed_log};
 pub(crate) use writer::{Done, Job, Writer};
 
@@ -70,8 +74,17 @@ pub enum StoreError {
     OtherCluster,
     #[error("another process uses this directory")]
     InUse,
-    #[error("the identity file is damaged")]
+    #[error(
+        "the file `identity` is missing or damaged, and pki/node.pem cannot replace it: restore one \
+         of them, or move the directory's files away and join the cluster again"
+    )]
     Identity,
+    #[error(
+        "the files `identity` and pki/node.pem name different nodes or clusters. If `identity` is \
+         damaged, delete it: the node writes it again. If files of two nodes were mixed, move them \
+         away and join the cluster again"
+    )]
+    IdentityDiffers,
 }
 
 impl StoreError {
@@ -157,6 +170,38 @@ pub(crate) struct Opened {
 
 /// The file that marks a directory as an earlier state of its node. It has the reason as text.
 pub(crate) const OUTDATED: &str = "outdated";
+
+/// The file that keeps a node without data from founding a cluster. It has the reason as text.
+pub(crate) const CLUSTER_EXISTS: &str = "cluster-exists";
+/// The file that tells a node which was never finished from one that has lost its identity.
+const CREATING: &str = "creating";
+
+/// Whether `dir` has the log of a node that was finished, and so may have run.
+pub(crate) fn has_log(dir: &Path) -> Result<bool, StoreError> {
+    // A read error must not count as absence: a new node would replace the log.
+    let exists = |name| dir.join(name).try_exists().map_err(|e| StoreError::io(dir, e));
+    Ok(!exists(CREATING)? && (exists(LOG)? || exists(REDB_LOG)? || exists(MIGRATING)?))
+}
+
+/// Takes the last step of [`create`], once the identity is on disk.
+pub(crate) fn finish_creation(dir: &Path) -> Result<(), StoreError> {
+    let mark = dir.join(CREATING);
+    if !mark.exists() {
+        return Ok(());
+    }
+    let removed = std::fs::remove_file(&mark).and_then(|()| files::sync_directory(dir));
+    removed.map_err(|e| StoreError::io(&mark, e))
+}
+
+/// Replaces an identity that is lost or damaged, unless its node still runs.
+pub(crate) fn restore_identity(dir: &Path, identity: &Identity) -> Result<(), StoreError> {
+    let _lock = Lock::take(dir)?;
+    identity.write(dir)
+}
+
+pub(crate) fn is_in_use(dir: &Path) -> bool {
+    matches!(Lock::take(dir), Err(StoreError::InUse))
+}
 
 /// Refuses a directory that [`mark_outdated`] has marked. Only a recovery may still use it.
 pub(crate) fn check_not_outdated(dir: &Path) -> Result<(), StoreError> {
@@ -253,8 +298,10 @@ pub(crate) fn create(
     first: Option<(&Tables, &Position)>,
 ) -> Result<(), StoreError> {
     std::fs::create_dir_all(dir).map_err(|e| StoreError::io(dir, e))?;
-    let outdated = dir.join(OUTDATED);
-    remove_if_present(&outdated).map_err(|e| StoreError::io(&outdated, e))?;
+    write_whole(dir, CREATING, |_| Ok(()))?;
+    for mark in [dir.join(OUTDATED), dir.join(CLUSTER_EXISTS)] {
+        remove_if_present(&mark).map_err(|e| StoreError::io(&mark, e))?;
+    }
     let snapshots = Snapshots::open(dir, FORMAT_VERSION)?;
     // A node that joins learns the format of its cluster from the first entries.
     let mut format = OLDEST_FORMAT;
@@ -268,5 +315,10 @@ pub(crate) fn create(
         start = Some(Persist { number: 0, entries: Vec::new(), hard_state, snapshot });
     }
     Log::create(dir, &identity.cluster_id, format, start)?;
-    identity.write(dir)
+    identity.write(dir)?;
+    finish_creation(dir)?;
+    // The directory itself may be new, and a power cut would then take it away with all its files.
+    // A parent that cannot be synced, such as a read-only root, has not been changed.
+    let _ = files::sync_directory(&dir.join(".."));
+    Ok(())
 }

@@ -114,6 +114,9 @@ fn a_half_made_node_is_no_node() {
     let dir = tempfile::tempdir().unwrap();
     drop(made(dir.path()));
     std::fs::remove_file(dir.path().join("identity")).unwrap();
+    assert!(has_log(dir.path()).unwrap(), "it was finished, and has lost its identity");
+    std::fs::write(dir.path().join(CREATING), "").unwrap();
+    assert!(!has_log(dir.path()).unwrap());
     assert!(open(dir.path(), FORMAT_VERSION).unwrap().is_none());
     std::fs::write(dir.path().join("identity"), "zz 3").unwrap();
     assert!(matches!(open(dir.path(), FORMAT_VERSION), Err(StoreError::Identity)));

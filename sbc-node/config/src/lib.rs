@@ -412,6 +412,8 @@ pub struct ClusterConfig {
     pub reinvite_rate: u32,
     /// Whether the leader spreads the address groups over the nodes.
     pub balance: bool,
+    /// Whether the node makes sure that no other machine answers for a floating address.
+    pub probes_addresses: bool,
     pub addresses: Vec<FloatingConfig>,
     pub cloud: Option<sbc_cloud::CloudConfig>,
 }

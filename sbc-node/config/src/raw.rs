@@ -524,6 +524,10 @@ pub(super) struct Cluster {
     /// most to the one with fewest, once all nodes have been up for a minute. Default: `false`.
     #[serde(default)]
     pub(super) balance: bool,
+    /// Before a node takes a floating address that no member has just served, it
+    /// [asks whether another machine has it](cluster.md#an-address-is-in-use). Turn it off where the
+    /// network answers ARP for unused addresses. Default: `true`, and with a provider `false`.
+    pub(super) probe_addresses: Option<bool>,
     /// Addresses that move, with `failover = "address"`.
     #[serde(default)]
     pub(super) address: Vec<Spanned<FloatingAddress>>,

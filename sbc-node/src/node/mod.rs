@@ -15,6 +15,7 @@ pub(crate) mod fence;
 mod interfaces;
 pub(crate) mod media;
 mod member_requests;
+pub(crate) mod membership;
 mod monitor;
 pub(crate) mod numbers;
 mod owners;

@@ -9,8 +9,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use sbc_cloud::CloudConfig;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
-    Cluster, Command, Config, Handle as ClusterHandle, JoinKey, NodeId, NodeState, Origin,
-    ProposeError, StartError, StoreError,
+    Command, Config, Handle as ClusterHandle, JoinKey, NodeId, NodeState, ProposeError,
 };
 use sbc_core::contract::{Duties, Input};
 use sbc_core::digest::NonceKey;
@@ -18,12 +17,11 @@ use sbc_core::ids::HintKey;
 use sbc_core::net::Interface;
 use sbc_core::routing::Table;
 use sbc_core::shard::Core;
-use sbc_files::tables::Text;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
 use super::fence::{self, Fencing};
-use super::peers;
+use super::{membership, peers};
 use crate::config::{ClusterConfig, JoinToken, Keys};
 use crate::guardian::{Cover, Guardian, Ward};
 use crate::store::bans::ClusterBans;
@@ -41,7 +39,7 @@ use crate::store::registrants::{PROBING_SHARD, Registrants};
 use crate::store::shares::{ShareStats, Shares};
 use crate::store::table_follower::{FollowerStats, TableFollower};
 use crate::store::takeover::{
-    Driver, KernelDevices, OwnVersion, REMOVED, TakeoverHandle, drained, regrouped,
+    Driver, KernelDevices, OwnVersion, TakeoverHandle, drained, regrouped,
 };
 use crate::store::user_follower::UserFollower;
 use crate::store::user_limits::{REQUESTS_MAX, ReservationRequest, UserLimits};
@@ -162,7 +160,7 @@ pub(crate) fn start(
     let fencing = Fencing::open(name, config);
     let config = &ClusterConfig { timing: fencing.timing(config.timing), ..config.clone() };
     let made = Config {
-        origin: origin(config),
+        origin: membership::origin(config),
         key: config.join.as_ref().and_then(|join| match &join.token {
             JoinToken::Key(secret) => JoinKey::derive(secret.expose().as_bytes()),
             JoinToken::Text(_) | JoinToken::File(_) => None,
@@ -177,9 +175,8 @@ pub(crate) fn start(
         ..Config::new(&config.data, name)
     };
     let made = emulated(made);
-    forget_removed(config)?;
     let _inside = runtime.enter();
-    let handle = start_or_rejoin(made)?;
+    let handle = membership::start(config, made)?;
     runtime.spawn(fence::publish(handle.clone(), name.to_owned(), fencing.obstacle()));
     let (guardian, ward) = Guardian::start(&handle, config).context("guardian")?;
     let takeover = |handle, delivery| start_takeover(handle, delivery, config, fencing, ward);
@@ -326,63 +323,6 @@ fn start_takeover(
         let _ = ended.send(());
     })?;
     Ok((taken, end))
-}
-
-/// Starts the cluster node. With a join key, a node whose directory was found to be an earlier state
-/// sets its files aside and joins as a new node.
-fn start_or_rejoin(made: Config) -> anyhow::Result<ClusterHandle> {
-    match Cluster::start(made.clone()) {
-        Err(StartError::Store(StoreError::Outdated)) if made.key.is_some() => {
-            let kept = sbc_cluster::set_aside(&made.dir).context("cluster")?;
-            tracing::warn!(
-                former = %kept.display(),
-                "the data directory is an earlier state of this node: joining as a new node"
-            );
-            Cluster::start(made).context("cluster")
-        }
-        started => started.context("cluster"),
-    }
-}
-
-/// Empties the data directory of a node that was removed from its cluster, so that
-/// it can join as a new node.
-fn forget_removed(config: &ClusterConfig) -> anyhow::Result<()> {
-    let keyed = config.join.as_ref().is_some_and(|join| matches!(join.token, JoinToken::Key(_)));
-    if !keyed || !config.data.join(REMOVED).exists() {
-        return Ok(());
-    }
-    tracing::warn!(data = %config.data.display(), "removed from the cluster: joining as a new node");
-    // Deletes the content and not the directory, where a volume may be mounted. The mark goes last,
-    // so that an interrupted clean-up is repeated.
-    let inside = || format!("cannot empty {}", config.data.display());
-    for entry in std::fs::read_dir(&config.data).with_context(inside)? {
-        let entry = entry.with_context(inside)?;
-        if entry.file_name() == REMOVED {
-            continue;
-        }
-        let path = entry.path();
-        let removed = if path.is_dir() {
-            std::fs::remove_dir_all(&path)
-        } else {
-            std::fs::remove_file(&path)
-        };
-        removed.with_context(inside)?;
-    }
-    std::fs::remove_file(config.data.join(REMOVED)).with_context(inside)
-}
-
-fn origin(config: &ClusterConfig) -> Origin {
-    let Some(join) = &config.join else { return Origin::New };
-    let seeds = join.seeds.clone();
-    let token = match &join.token {
-        JoinToken::Key(_) => return Origin::Bootstrap { begin: join.begin, seeds },
-        JoinToken::Text(secret) => secret.expose().to_owned(),
-        // A node that has joined before needs no token, so the file may be missing.
-        JoinToken::File(path) => {
-            Text::certain(std::fs::read(path).unwrap_or_default()).unwrap_or_default()
-        }
-    };
-    Origin::Join { token: token.trim().to_owned(), seeds }
 }
 
 impl Replication {

@@ -24,8 +24,8 @@ use crate::node::recordings::{Recordings, RecordingsChange};
 use crate::node::users::add_shared;
 use crate::node::versions::start::{Loaded, from_cluster};
 use crate::node::{
-    Components, Context, Made, Monitor, Running, acme, cdr_search, core_config, media, replication,
-    room, standby,
+    Components, Context, Made, Monitor, Running, acme, cdr_search, core_config, media, membership,
+    replication, room, standby,
 };
 use sbc_edge::resolve;
 use sbc_policy::decks;
@@ -74,6 +74,9 @@ pub(super) fn start(
     let config = &loaded.config;
     // Finds errors in the routing before anything is started.
     built(config, &Keys::drawn(), Made::default())?;
+    if let Some(cluster) = &config.cluster {
+        membership::check_not_running(cluster)?;
+    }
     let _inside = runtime.enter();
     let name = &Arc::clone(&config.node.name);
     let calls = Arc::new(CallMetrics::default());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sbc_core::net::InterfaceId;
-use sbc_edge::floating::Lifetime;
+use sbc_edge::floating::{Lifetime, Mac, Placed};
 use sbc_node::store::takeover::{DeviceOrder, DeviceReport, Devices};
 
 use crate::clock::{ms, now};
@@ -132,4 +132,11 @@ impl Devices for Netlink {
     fn has_carrier(&self, _: &str) -> bool {
         true
     }
+
+    /// No machine outside the cluster has a floating address.
+    fn probe(&mut self, _: &Placed) -> Option<Mac> {
+        None
+    }
+
+    fn end_probe(&mut self, _: IpAddr) {}
 }

@@ -100,6 +100,8 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
         early_dialogs,
         reinvite_rate,
         balance: raw.balance,
+        // A cloud's network answers for an address wherever it is.
+        probes_addresses: raw.probe_addresses.unwrap_or(raw.cloud.is_none()),
         addresses,
         cloud: cloud::convert(cx, raw),
     }

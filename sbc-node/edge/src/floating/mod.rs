@@ -7,7 +7,10 @@
 //! the address before its lifetime ends.
 
 mod announce;
+mod frames;
+mod packet_socket;
 mod permit;
+mod probe;
 mod remove;
 mod watch;
 
@@ -17,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use announce::Announcer;
 pub use permit::{PERMIT_MARGIN, Permit};
+pub use probe::{Mac, Probe};
 use remove::remove;
 pub use remove::remove_all;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, CacheInfo};

@@ -3,22 +3,18 @@
 
 use std::io::{self, Read as _};
 use std::net::IpAddr;
-use std::os::fd::AsRawFd as _;
 
-use socket2::{Domain, SockFilter, Socket, Type};
+use socket2::{SockFilter, Socket, Type};
 
+use super::packet_socket::{self, JUMP_IF_EQUAL, LOAD_BYTE, LOAD_WORD, READS_MAX, RETURN};
 use super::{Placed, device_index};
 
 // Classic BPF, as in linux/filter.h.
-const LOAD_WORD: u16 = 0x20;
-const LOAD_BYTE: u16 = 0x30;
 /// Loads two bytes at an offset from X.
 const LOAD_HALF_AT_X: u16 = 0x48;
 const SET_X: u16 = 0x01;
 /// Sets X to the length of the IPv4 header.
 const SET_X_TO_HEADER: u16 = 0xb1;
-const JUMP_IF_EQUAL: u16 = 0x15;
-const RETURN: u16 = 0x06;
 /// The places at which the kernel shows the EtherType and the kind of a frame's destination.
 const PROTOCOL: u32 = 0xffff_f000;
 const PACKET_TYPE: u32 = 0xffff_f004;
@@ -27,8 +23,6 @@ const ALL_PROTOCOLS: u16 = 3;
 const TO_THIS_HOST: u32 = 0;
 const TCP: u32 = 6;
 const UDP: u32 = 17;
-/// More packets than the smallest buffer holds.
-const READS_MAX: usize = 16;
 
 /// A packet socket for one address. It sees packets before the kernel relay takes them, and costs each
 /// packet on the device a filter, so it should exist only for the time of a move.
@@ -47,21 +41,8 @@ impl Watch {
     /// If the device is missing, or the process lacks `CAP_NET_RAW`.
     pub fn open(placed: &Placed, ignored_port: u16) -> io::Result<Watch> {
         let index = device_index(&placed.device).map_err(io::Error::other)?;
-        // Without a protocol the socket gets nothing until it is bound, and by then it has its filter.
-        let socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking(), None)?;
-        socket.attach_filter(&filter(placed.address, ignored_port))?;
-        // The kernel raises this to its minimum, and drops the packets that do not fit.
-        socket.set_recv_buffer_size(0)?;
-        // SAFETY: all zeroes is a valid sockaddr_ll.
-        let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
-        address.sll_family = u16::try_from(libc::AF_PACKET).unwrap_or_default();
-        address.sll_protocol = ALL_PROTOCOLS.to_be();
-        address.sll_ifindex = i32::try_from(index).map_err(io::Error::other)?;
-        let size = u32::try_from(size_of::<libc::sockaddr_ll>()).map_err(io::Error::other)?;
-        // SAFETY: the address outlives the call, and its size is correct.
-        if unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size) } < 0 {
-            return Err(io::Error::last_os_error());
-        }
+        let filter = filter(placed.address, ignored_port);
+        let socket = packet_socket::open(index, Type::DGRAM, ALL_PROTOCOLS, &filter)?;
         Ok(Watch { socket })
     }
 

@@ -28,6 +28,8 @@ pub(super) enum Goal {
     On,
     /// It is about to leave, and its calls still need it: it stays if it is there.
     Unchanged,
+    /// It is wanted once a probe has shown that it is free. It stays if it is there.
+    AfterProbe,
     Off,
 }
 
@@ -266,7 +268,8 @@ impl Addresses {
 
     /// Whether no address is missing and no order is under way.
     pub(super) fn is_settled(&self) -> bool {
-        self.pending.is_none() && !self.is_taking()
+        let is_probing = self.all.iter().any(|address| address.goal == Goal::AfterProbe);
+        self.pending.is_none() && !self.is_taking() && !is_probing
     }
 
     /// Whether an address is taken, or the lease's confirmation allows that in this step.

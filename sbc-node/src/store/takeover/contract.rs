@@ -15,7 +15,7 @@ use sbc_core::contract::{
 use super::version_gate::OwnVersion;
 use crate::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
 use crate::store::replicated_call::RecordError;
-use sbc_edge::floating::Placed;
+use sbc_edge::floating::{Mac, Placed};
 use sbc_edge::transport::tcp::AddressLoss;
 
 /// The part of the configuration that the machine uses.
@@ -29,6 +29,7 @@ pub struct Settings {
     /// The time for which a node is silent before the others take over.
     pub handover: Duration,
     pub has_cloud: bool,
+    pub probes_addresses: bool,
 }
 
 impl Settings {
@@ -45,6 +46,7 @@ impl Settings {
             reinvite_rate: config.reinvite_rate,
             handover: config.timing.handover,
             has_cloud: config.cloud.is_some(),
+            probes_addresses: config.probes_addresses,
         }
     }
 }
@@ -79,6 +81,8 @@ pub enum Input {
     Event(Event),
     /// The answer to [`Output::Device`].
     Device(DeviceReport),
+    /// Another machine has answered an earlier [`Output::Probe`].
+    InUse(IpAddr, Mac),
     /// The answer to [`Output::Propose`].
     Proposed(Purpose, Result<CommandResult, ProposeError>),
     /// All shards have done a step of a hand-over. `waiting` calls need another round.
@@ -97,6 +101,10 @@ pub enum Input {
 pub enum Output {
     /// The next one comes only after this one is answered.
     Device(DeviceOrder),
+    /// Ask on the network whether another machine has the address.
+    Probe(Placed),
+    /// No more answers for the address are needed.
+    EndProbe(IpAddr),
     /// Write a command to the log. At most one is unanswered for each purpose.
     Propose(Purpose, Command),
     /// Give a command to every shard.
@@ -148,6 +156,8 @@ pub enum Purpose {
     Release(u32),
     /// Brings the addresses table in line with the members' configurations.
     Declaration,
+    /// Says whether this node has found an address in use.
+    Conflict,
     /// Changes nothing; its answer shows that this node's earlier proposals are applied.
     Barrier,
 }
@@ -185,6 +195,8 @@ pub struct Status {
 pub enum AddressProblem {
     /// This node holds the address, and cannot put it on its device.
     Failing(Placed),
+    /// This node is to hold the address, and another machine answers for it.
+    InUse(Placed, Mac),
     /// Another member is configured with the address, and this node is not.
     Lacking { address: String, member: String },
     /// This node is configured with another group than the cluster has.
@@ -196,6 +208,9 @@ impl fmt::Display for AddressProblem {
         match self {
             AddressProblem::Failing(Placed { address, device }) => {
                 write!(f, "floating address {address} cannot be put on {device}")
+            }
+            AddressProblem::InUse(Placed { address, device }, mac) => {
+                write!(f, "floating address {address} is in use by {mac} on {device}")
             }
             AddressProblem::Lacking { address, member } => {
                 write!(f, "floating address {address} is configured on {member}, but not here")

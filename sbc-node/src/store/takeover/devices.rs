@@ -1,22 +1,30 @@
 //! Carries out the machine's orders on the network devices.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::future::Future;
+use std::net::IpAddr;
 
 use super::addresses::lifetime;
 use super::contract::{DeviceOrder, DeviceReport};
 use crate::config::ClusterConfig;
-use sbc_edge::floating::{Floating, FloatingError, Permit, Placed};
+use sbc_edge::floating::{Floating, FloatingError, Mac, Permit, Placed, Probe};
 
 /// The devices of the floating addresses.
 pub trait Devices {
     fn execute(&mut self, order: DeviceOrder) -> impl Future<Output = DeviceReport>;
     fn has_carrier(&self, device: &str) -> bool;
+    /// Asks for an address on its device. Returns the machine that has answered since the last call.
+    fn probe(&mut self, placed: &Placed) -> Option<Mac>;
+    fn end_probe(&mut self, address: IpAddr);
 }
 
 /// The devices of this machine's kernel.
+#[derive(Default)]
 pub struct KernelDevices {
     /// `None` on a node without floating addresses, which needs no privileges and gets no orders.
     floating: Option<Floating>,
+    probes: BTreeMap<IpAddr, Probe>,
 }
 
 impl KernelDevices {
@@ -29,13 +37,13 @@ impl KernelDevices {
         permit: Option<Permit>,
     ) -> Result<KernelDevices, FloatingError> {
         if config.addresses.is_empty() {
-            return Ok(KernelDevices { floating: None });
+            return Ok(KernelDevices::default());
         }
         let mut floating = Floating::new(lifetime(config.timing.handover).seconds)?;
         if let Some(permit) = permit {
             floating.fence(permit);
         }
-        Ok(KernelDevices { floating: Some(floating) })
+        Ok(KernelDevices { floating: Some(floating), probes: BTreeMap::new() })
     }
 }
 
@@ -75,6 +83,23 @@ impl Devices for KernelDevices {
         report
     }
 
+    /// A device that cannot be probed counts as silent. The order to take the address then fails, and
+    /// reports the cause.
+    fn probe(&mut self, placed: &Placed) -> Option<Mac> {
+        let probe = match self.probes.entry(placed.address) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(Probe::open(placed).ok()??),
+        };
+        probe.ask()
+    }
+
+    fn end_probe(&mut self, address: IpAddr) {
+        if let Some(probe) = self.probes.remove(&address) {
+            // Closing blocks, and this thread has to refresh the other addresses in time.
+            tokio::task::spawn_blocking(move || drop(probe));
+        }
+    }
+
     /// Reading fails for a device that is down or missing: it has no carrier.
     fn has_carrier(&self, device: &str) -> bool {
         std::fs::read(format!("/sys/class/net/{device}/carrier"))
@@ -88,7 +113,7 @@ mod tests {
 
     #[test]
     fn loopback_has_a_carrier_and_a_missing_device_has_none() {
-        let devices = KernelDevices { floating: None };
+        let devices = KernelDevices::default();
         assert!(devices.has_carrier("lo"));
         assert!(!devices.has_carrier("no-such-device"));
     }

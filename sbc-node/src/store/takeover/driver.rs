@@ -242,6 +242,11 @@ impl<D: Devices> Driver<D> {
             Output::Device(order) => {
                 return Some(Input::Device(self.host.devices.execute(order).await));
             }
+            Output::Probe(placed) => {
+                let answer = self.host.devices.probe(&placed);
+                return answer.map(|mac| Input::InUse(placed.address, mac));
+            }
+            Output::EndProbe(address) => self.host.devices.end_probe(address),
             Output::Propose(purpose, command) => {
                 let proposed = self.proposed.0.clone();
                 self.host.handle.submit(command, self.propose_within, move |result| {

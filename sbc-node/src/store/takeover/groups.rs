@@ -10,7 +10,8 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command, GroupChange};
 use sbc_edge::transport::tcp::AddressLoss;
 
-use super::addresses::Addresses;
+use super::addresses::{Addresses, Goal};
+use super::conflicts::Conflicts;
 use super::contract::{Host, Output, Settings};
 use super::drain::Holding;
 use super::group_moves::{GroupMoves, Order, PATIENCE, Tenure};
@@ -57,10 +58,12 @@ impl Groups {
         step: &mut Step<'_, impl Host>,
         holding: Holding,
         devices: &Addresses,
+        conflicts: &Conflicts,
     ) {
         let is_missing = |ip: &IpAddr| {
             let row = step.facts.addresses.get(ip);
-            row.is_some_and(|row| row.is_held_by(step.id)) && !devices.is_ready(step, *ip)
+            let is_ready = devices.is_ready(step, *ip) && conflicts.goal(*ip) == Goal::On;
+            row.is_some_and(|row| row.is_held_by(step.id)) && !is_ready
         };
         let tenure = |(group, addresses): (&u32, &Vec<IpAddr>)| {
             // The shards send what they have withheld when a group is back, and no ACK is repeated.

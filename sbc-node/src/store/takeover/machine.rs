@@ -11,6 +11,7 @@ use super::addresses::{Addresses, Goal};
 use super::adoptions::Adoptions;
 use super::audit::Audit;
 use super::cloud_gate::CloudGate;
+use super::conflicts::Conflicts;
 use super::contract::{Host, Input, Output, Purpose, Settings, Status};
 use super::declarations::Declarations;
 use super::drain::{Drain, Holding};
@@ -59,6 +60,7 @@ struct Parts {
     links: Links,
     groups: Groups,
     addresses: Addresses,
+    conflicts: Conflicts,
     adoptions: Adoptions,
     audit: Audit,
     declarations: Declarations,
@@ -78,6 +80,7 @@ impl Takeover {
             links: Links::new(settings.addresses.iter().map(|floating| floating.device.clone())),
             groups: Groups::new(settings, now),
             addresses: Addresses::new(settings, now),
+            conflicts: Conflicts::new(id, settings),
             adoptions: Adoptions::new(settings),
             audit: Audit::new(now),
             declarations: Declarations::new(settings, now),
@@ -145,6 +148,7 @@ impl Parts {
             Input::Tick => {}
             Input::Event(event) => self.note_event(step, event),
             Input::Device(report) => self.addresses.note(step, &report),
+            Input::InUse(ip, mac) => self.conflicts.note_answer(step.now, ip, mac),
             Input::Proposed(purpose, result) => self.note_answer(step, purpose, result),
             Input::Answered { step, waiting } => self.groups.note_answer(step, waiting),
             Input::Census(shards) => self.note_census(step, shards.as_deref()),
@@ -224,7 +228,11 @@ impl Parts {
                 self.audit.note_barrier(step, &mut self.adoptions)
             }
             Purpose::Declaration => self.declarations.note_answer(step.now, is_applied),
-            Purpose::Drain | Purpose::Barrier | Purpose::HandOver | Purpose::Release(_) => {}
+            Purpose::Drain
+            | Purpose::Barrier
+            | Purpose::HandOver
+            | Purpose::Release(_)
+            | Purpose::Conflict => {}
         }
     }
 
@@ -266,8 +274,8 @@ impl Parts {
         self.audit.step(step, &self.adoptions);
         step.status.is_stranded = self.drain.is_stranded();
         step.status.placed = self.addresses.placed().collect();
-        step.status.address_problems =
-            self.addresses.problems().chain(self.declarations.problems()).collect();
+        let on_devices = self.addresses.problems().chain(self.conflicts.problems());
+        step.status.address_problems = on_devices.chain(self.declarations.problems()).collect();
     }
 
     /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
@@ -330,13 +338,17 @@ impl Parts {
     /// Informs the shards of their address groups, and then changes the devices.
     fn follow_addresses(&mut self, step: &mut Step<'_, impl Host>) {
         let mut holding = self.drain.holding(step);
-        self.groups.step(step, holding, &self.addresses);
+        self.conflicts.step(step);
+        self.groups.step(step, holding, &self.addresses, &self.conflicts);
         if holding == Holding::HandingOver && self.groups.may_release_all() {
             self.drain.release();
             holding = Holding::HandedOver;
         }
-        let groups = &self.groups;
-        if self.addresses.aim(step.now, |ip| goal(step, holding, groups, ip)) {
+        let goal_of = |ip| match goal(step, holding, &self.groups, ip) {
+            Goal::On => self.conflicts.goal(ip),
+            other => other,
+        };
+        if self.addresses.aim(step.now, goal_of) {
             step.broadcast(CoreCommand::TakeOver);
         }
         self.addresses.step(step);

@@ -10,6 +10,7 @@
 //! | `machine.rs` | one step, and the order of its parts |
 //! | `step.rs` | the facts and the outputs of one step; proposals |
 //! | `addresses.rs` | the addresses on the devices |
+//! | `conflicts.rs` | an address that another machine answers for is not taken |
 //! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
 //! | `drain.rs`, `links.rs` | drains: by an operator, for a lost link, or because the cloud refuses |
 //! | `cloud_gate.rs` | planned moves and drains wait for the cloud |
@@ -23,6 +24,7 @@ mod addresses;
 mod adoptions;
 mod audit;
 mod cloud_gate;
+mod conflicts;
 mod contract;
 mod declarations;
 mod devices;
@@ -39,6 +41,7 @@ mod step;
 mod tests;
 mod version_gate;
 
+pub use conflicts::{PROBE_EVERY, PROBES};
 pub use contract::*;
 pub use declarations::regrouped;
 pub use devices::{Devices, KernelDevices};

@@ -2,6 +2,7 @@
 //! two nodes.
 
 mod cloud;
+mod conflicts;
 mod world;
 
 use std::time::Duration;

@@ -12,6 +12,7 @@ use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, ReplicatedCall, Written};
+use sbc_edge::floating::Mac;
 
 use crate::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
 use crate::store::cluster::dialog_key;
@@ -65,6 +66,8 @@ pub(super) struct Node {
     pub(super) commands: Vec<CoreCommand>,
     /// The deadline of its fence.
     pub(super) permit: Option<Instant>,
+    /// The number of its probes that nobody has answered.
+    pub(super) probes: usize,
     settings: Settings,
 }
 
@@ -126,6 +129,8 @@ pub(super) struct World {
     pub(super) nodes: Vec<Node>,
     record: ReplicatedCall,
     has_cloud: bool,
+    /// The addresses that a machine outside the cluster answers for.
+    pub(super) foreign: BTreeSet<IpAddr>,
 }
 
 impl World {
@@ -151,6 +156,7 @@ impl World {
                 .collect(),
             record: record.expect("a call").current(),
             has_cloud,
+            foreign: BTreeSet::new(),
         };
         world.run_ms(2_000);
         world
@@ -300,7 +306,7 @@ impl World {
             };
             node.machine.handle(self.now, &host, input);
             while let Some(output) = node.machine.poll() {
-                inputs.extend(node.carry_out(self.now, output));
+                inputs.extend(node.carry_out(self.now, output, &self.foreign));
             }
         }
     }
@@ -321,12 +327,14 @@ impl Node {
             reinvite_rate: 100,
             handover: Timing::DEFAULT.handover,
             has_cloud,
+            probes_addresses: !has_cloud,
         };
         Node {
             id,
             machine: Takeover::new(id, &settings, now),
             settings,
             permit: None,
+            probes: 0,
             confirmed_at: now,
             is_cut_off: false,
             is_stopped: false,
@@ -348,8 +356,18 @@ impl Node {
         }
     }
 
-    fn carry_out(&mut self, now: Instant, output: Output) -> Option<Input> {
+    fn carry_out(
+        &mut self,
+        now: Instant,
+        output: Output,
+        foreign: &BTreeSet<IpAddr>,
+    ) -> Option<Input> {
         match output {
+            Output::Probe(placed) if foreign.contains(&placed.address) => {
+                return Some(Input::InUse(placed.address, Mac([2, 0, 0, 0, 0, 9])));
+            }
+            Output::Probe(_) => self.probes += 1,
+            Output::EndProbe(_) => {}
             Output::Device(order) => return Some(Input::Device(self.change_device(now, order))),
             Output::Propose(purpose, command) => {
                 self.proposals.push_back((now + self.latency, purpose, command));

@@ -1,0 +1,81 @@
+//! No accident gives a floating address a second holder.
+
+use std::process::Command;
+
+use sbc_tests::net::ip;
+use sbc_tests::node::Node;
+use sbc_tests::{binary, can_make_namespaces, wait_for};
+
+use crate::three::{LONG, Plan, Three};
+
+/// Runs a node with the file of node 1, and returns the words with which it has refused to start.
+fn refusal(three: &Three) -> String {
+    let out = Command::new("ip")
+        .args(["netns", "exec", &three.ns(1), "timeout", "60"])
+        .arg(binary("sbc-node"))
+        .args(["run", "--config"])
+        .arg(three.dir.path().join("n1/sbc.toml"))
+        .output()
+        .expect("sbc-node");
+    let said = [out.stdout, out.stderr].concat();
+    let said = String::from_utf8_lossy(&said).into_owned();
+    assert_eq!(out.status.code(), Some(1), "{said}");
+    said
+}
+
+fn alarms(node: &Node) -> String {
+    node.ctl("status")["alarms"].to_string()
+}
+
+#[test]
+fn the_first_node_returns_empty_and_takes_no_address_of_its_former_cluster() {
+    if !can_make_namespaces("the first node returns empty") {
+        return;
+    }
+    let mut three = Three::with(Plan::default());
+    assert!(refusal(&three).contains("another process uses this directory"));
+    three.kill(1);
+    let holder = three.survivor(1);
+    let data = three.dir.path().join("n1/raft");
+    std::fs::remove_dir_all(&data).expect("removed");
+
+    // No member can call it, so only the addresses show that the cluster exists.
+    three.cut(1, "to-swc");
+    let said = refusal(&three);
+    assert!(said.contains("answers for the floating address 10.1.0.100"), "{said}");
+    assert!(said.contains("add `join` to [cluster]"), "{said}");
+
+    let init = Command::new(binary("sbcctl"))
+        .args(["cluster", "init", "--name", "n1", "--listen", "10.3.0.11:7000", "--data"])
+        .arg(&data)
+        .output();
+    assert!(init.expect("sbcctl").status.success());
+    let second = three.start_with(1, "");
+    wait_for("an alarm for each address", LONG, || {
+        (alarms(&second).matches("is in use by").count() == 2).then_some(())
+    });
+    assert!(!three.has_address(1, "10.1.0.100") && !three.has_address(1, "10.2.0.100"));
+    assert!(three.has_addresses(holder));
+}
+
+#[test]
+fn rfc4862_5_4_a_node_waits_until_another_machine_gives_up_its_ipv6_address() {
+    if !can_make_namespaces("an IPv6 address is in use") {
+        return;
+    }
+    let three = Three::without_nodes(Plan { ipv6: true, ..Plan::default() });
+    three.start(1).stop();
+    let (contested, free) = (three.say("10.1.0.100"), three.say("10.2.0.100"));
+    let on_stranger = format!("{contested}/128 dev to-swo");
+    ip(&format!("-n {} addr add {on_stranger} nodad", three.net.ns("out")));
+
+    let node = three.start(1);
+    let alarm = format!("floating address {contested} is in use by");
+    wait_for("the alarm", LONG, || alarms(&node).contains(&alarm).then_some(()));
+    wait_for("the free address", LONG, || three.has_address(1, &free).then_some(()));
+    assert!(!three.has_address(1, &contested));
+
+    ip(&format!("-n {} addr del {on_stranger}", three.net.ns("out")));
+    wait_for("both addresses", LONG, || three.has_addresses(1).then_some(()));
+    wait_for("the end of the alarm", LONG, || (!alarms(&node).contains(&alarm)).then_some(()));
+}
