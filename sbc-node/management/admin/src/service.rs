@@ -8,6 +8,7 @@ use sbc_console::AUDITED_KEY;
 use sbc_proto::NOTE_KEY;
 use sbc_runtime::{Context, audit};
 use serde::Serialize;
+use tokio::sync::oneshot;
 use tokio_stream::Stream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
@@ -51,8 +52,9 @@ impl Api {
         };
         // Run in a separate task, so that the change is audited even if the caller disconnects.
         let context = Arc::clone(&self.context);
-        let task = tokio::spawn(async move {
-            match audit::on_behalf_of(&change.actor, work).await {
+        let (sender, reply) = oneshot::channel();
+        spawn(Box::pin(async move {
+            let result = match audit::on_behalf_of(&change.actor, work).await {
                 Ok(reply) => {
                     context.audit.write(&change, &(method.outcome)(&reply));
                     Ok(with_note(limit.or(method.reach.of_reply(&reply)), reply))
@@ -62,10 +64,19 @@ impl Api {
                     status.metadata_mut().insert(AUDITED_KEY, MetadataValue::from_static("yes"));
                     Err(status)
                 }
-            }
-        });
-        Box::pin(async move { task.await.map_err(|error| Status::internal(error.to_string()))? })
+            };
+            // The caller may have gone.
+            let _ = sender.send(result);
+        }));
+        Box::pin(
+            async move { reply.await.map_err(|_| Status::internal("the method has met a bug"))? },
+        )
     }
+}
+
+/// Not generic: tokio's machinery for a task would be compiled again for each of the methods.
+fn spawn(task: BoxFuture<'static, ()>) {
+    tokio::spawn(task);
 }
 
 fn with_note<R>(note: Option<String>, reply: R) -> Response<R> {
