@@ -13,7 +13,7 @@ use tokio::sync::broadcast;
 use crate::channel::bootstrap::{self, BootstrapResult};
 use crate::channel::join::{self, Seeds};
 use crate::channel::pki::{Ca, Files, PkiError, Request, SECRET};
-use crate::channel::{Channel, Setup, discovery, founding};
+use crate::channel::{Channel, Setup, etcd, founding};
 use crate::config::{Config, Discovery, Origin};
 use crate::driver::{Driver, Published, Reopen};
 use crate::error::StartError;
@@ -147,7 +147,7 @@ fn start(config: &Config) -> Result<Handle, StartError> {
         .build()?;
     if let Some(Discovery::Etcd(etcd)) = &config.register {
         // Registered before the node is a member, as nodes without data find each other this way.
-        runtime.spawn(discovery::register(etcd.clone(), config.name.clone(), config.address()));
+        runtime.spawn(etcd::register(etcd.clone(), config.name.clone(), config.address()));
     }
     let mut seeds = Seeds::new();
     let opened = match open(config)? {
@@ -269,7 +269,7 @@ fn run(
     if let (Some(Discovery::Etcd(etcd)), Some(channel)) = (&config.register, &channel) {
         let channel = channel.clone();
         let report = move |name: String, address: String| channel.discovered(&name, address);
-        runtime.spawn(discovery::follow(etcd.clone(), report));
+        runtime.spawn(etcd::follow(etcd.clone(), report));
     }
     runtime.spawn(recover::mark_lost_majority(config.dir.clone(), Events(events.subscribe())));
     let report = mailbox.clone();

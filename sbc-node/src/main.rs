@@ -80,7 +80,7 @@ mod import {
     }
 
     pub(super) fn run(_: &Args) -> Result<(), String> {
-        Err("this build has no import: build with `cargo build -p sbc-node`".to_owned())
+        Err("this build has no import: build it with `make build`".to_owned())
     }
 }
 
@@ -118,7 +118,7 @@ fn mib(root: Option<&RootOid>) -> Result<(), String> {
 
 #[cfg(not(feature = "full"))]
 fn mib(_: Option<&RootOid>) -> Result<(), String> {
-    Err("this sbc-node was built without SNMP: build it with `make build`".to_owned())
+    Err("this build has no SNMP: build it with `make build`".to_owned())
 }
 
 fn manual(folder: &Path) -> Result<(), String> {

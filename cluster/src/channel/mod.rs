@@ -9,7 +9,7 @@
 //! - `content.rs`: the permitted content of frames
 //! - `snapshot.rs`: the transfer of snapshots
 //! - `join.rs`: joining a cluster
-//! - `discovery.rs`: discovery of members
+//! - `discovery.rs`, `etcd.rs`: discovery of members
 //! - `bootstrap.rs`: automatic bootstrap of a cluster by nodes without data
 //! - `founding.rs`: a member that has lost its data founds no second cluster
 //! - `auth.rs`: mutual authentication of members and joining nodes
@@ -24,7 +24,9 @@ pub(crate) mod bootstrap;
 mod clones;
 pub(crate) mod content;
 pub(crate) mod death;
-pub(crate) mod discovery;
+mod discovery;
+#[cfg_attr(not(feature = "full"), path = "no_etcd.rs")]
+pub(crate) mod etcd;
 pub(crate) mod founding;
 pub(crate) mod join;
 pub(crate) mod key;

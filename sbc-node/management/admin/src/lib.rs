@@ -36,7 +36,7 @@ mod replay;
 mod routes;
 pub mod server;
 mod service;
-#[cfg(feature = "snmp")]
+#[cfg(feature = "full")]
 pub mod snmp;
 mod takeover;
 mod trunks;

@@ -100,6 +100,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Option<Arc<Acme
         }
         return None;
     };
+    cx.needs_full_build(section.span(), "ACME");
     let raw = section.get_ref();
     if let Err(mistake) = check_directory(raw.directory.get_ref().expose()) {
         cx.problem(raw.directory.span(), mistake);

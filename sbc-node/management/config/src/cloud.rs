@@ -125,6 +125,7 @@ fn provider(cx: &mut Context<'_>, raw: &Cloud) -> Option<ProviderConfig> {
 }
 
 fn aws(cx: &mut Context<'_>, raw: &Cloud) -> AwsConfig {
+    cx.needs_full_build(raw.provider.span(), "client for AWS");
     if let Some(region) = &raw.region
         && !is_identifier(region.get_ref())
     {

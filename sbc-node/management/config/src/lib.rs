@@ -148,7 +148,7 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// The AgentX subagent, if the node is one.
     pub snmp: Option<SnmpConfig>,
-    pub trace: Option<sbc_edge::telemetry::spans::TraceConfig>,
+    pub trace: Option<sbc_edge::telemetry::tap::TraceConfig>,
     pub hep: Option<sbc_edge::telemetry::hep::HepConfig>,
     pub admin: AdminConfig,
     /// The certificates that are ordered, and their authority.

@@ -270,6 +270,7 @@ fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<Bac
         return Some(BackendConfig::Memcached(servers::memcached(cx, raw, key, deadline)));
     }
     if let Some(command) = &raw.redis {
+        cx.needs_full_build(command.span(), "client for Redis");
         if raw.server.is_empty() {
             cx.problem(command.span(), "redis needs server");
             return None;

@@ -80,11 +80,7 @@ impl std::str::FromStr for RootOid {
 }
 
 pub(super) fn convert(cx: &mut Context<'_>, section: &Spanned<Snmp>) -> SnmpConfig {
-    if !cfg!(feature = "snmp") {
-        let message = "this sbc-node was built without SNMP: build it with the feature \"full\", \
-                       as `make build` does";
-        cx.problem(section.span(), message);
-    }
+    cx.needs_full_build(section.span(), "SNMP");
     let raw = section.get_ref();
     let mut config = SnmpConfig { agentx: AgentxAddress::Unix(DEFAULT_SOCKET.into()), root: None };
     if let Some(text) = &raw.agentx {

@@ -11,15 +11,18 @@ use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::backoff::Backoff;
 use sbc_base::supervisor::supervised;
 use sbc_files::time::{Utc, unix_ms};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
+#[cfg(feature = "full")]
+use tokio::time::{Instant, sleep_until};
 
 use crate::config::{AcmeConfig, CertificateConfig, ChallengeKind};
 use crate::directory::Directory;
-use crate::dns::Resolver;
+#[cfg(feature = "full")]
 use crate::leader::Leader;
 use crate::order;
 use crate::port::{Answers, Port};
 use crate::record::{Issued, Record, Stage};
+use crate::resolver::Resolver;
 use crate::store::{Ledger, Records, Store};
 
 /// The interval at which the configuration, the store and the leadership are read.
@@ -252,8 +255,14 @@ impl Keeper {
         }
     }
 
+    #[cfg(not(feature = "full"))]
+    async fn order(&self, _: &dyn Host, _: &Ledger, _term: u64) -> Result<(), String> {
+        Err("this build orders no certificates".to_owned())
+    }
+
     /// Takes steps until the configuration changes. That interrupts no step, whose result would be
     /// lost.
+    #[cfg(feature = "full")]
     async fn order(&self, host: &dyn Host, ledger: &Ledger, term: u64) -> Result<(), String> {
         let Some(config) = host.config() else { return Ok(()) };
         ledger.catch_up().await?;

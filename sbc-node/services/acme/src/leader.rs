@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use sbc_files::time::unix_ms;
 
-use crate::authority::{self, AccountKey, Authority, Transport};
+use crate::authority::{self, Authority, Transport};
 use crate::config::{AcmeConfig, CertificateConfig, ChallengeKind};
-use crate::dns::{Change, Dns, Resolver};
+use crate::dns::{Change, Dns};
 use crate::fault::{Fault, FaultKind};
 use crate::keys;
 use crate::order::{self, Action, Moment, StepResult, one_line};
 use crate::port::Answers;
 use crate::record::{Challenges, Record};
+use crate::resolver::Resolver;
+use crate::store::AccountKey;
 use crate::store::{Ledger, Revised, Successor};
 
 /// The longest time for one step, which may take a request for each of 100 names.

@@ -11,17 +11,24 @@
 //! keeper                 presents the stored certificates, on every node
 //! ```
 
+#![cfg_attr(not(feature = "full"), expect(dead_code, reason = "the steps have no leader"))]
+
+#[cfg(feature = "full")]
 mod authority;
 mod config;
 mod directory;
+#[cfg(feature = "full")]
 mod dns;
 mod fault;
 mod keeper;
+#[cfg(feature = "full")]
 mod keys;
+#[cfg(feature = "full")]
 mod leader;
 mod order;
 mod port;
 mod record;
+mod resolver;
 mod schedule;
 mod store;
 #[cfg(test)]
@@ -31,6 +38,6 @@ pub use config::{
     AccountBinding, AcmeConfig, CERTIFICATES_MAX, CertificateConfig, ChallengeKind, DOMAINS_MAX,
     DnsConfig, KeyType, TsigAlgorithm, UpdateConfig, check_directory, decode_key, is_host_name,
 };
-pub use dns::{DnsRecord, Name, RecordType, Resolver};
 pub use keeper::{CertificateStatus, Event, Host, Keeper, RenewError};
+pub use resolver::{DnsRecord, Name, RecordType, Resolver};
 pub use store::{PREFIX, Store};

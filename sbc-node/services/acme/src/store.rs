@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use crate::authority::{AccountKey, StoredAccount};
 use crate::record::Record;
 
 /// The names of all items begin with this.
@@ -51,6 +51,19 @@ pub trait Store: Send + Sync {
     /// A sentence about another living node that does not answer all these HTTP challenges yet.
     fn laggard<'a>(&'a self, tokens: &'a [String]) -> BoxFuture<'a, Option<String>>;
 }
+
+/// The stored account. It holds a private key: no `Debug`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct StoredAccount {
+    /// In the form of `instant_acme::AccountCredentials`.
+    pub(crate) credentials: Value,
+    /// The contacts that the authority has.
+    pub(crate) contacts: Vec<String>,
+}
+
+/// The private key of an account, PKCS #8 in base64url: no `Debug`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AccountKey(pub(crate) String);
 
 /// A value with the revision from which it was read; 0 if it was never written.
 #[derive(Clone, Default)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sbc_base::secret::Secret;
 use sbc_http::Endpoint;
 
+#[cfg(feature = "full")]
 use crate::aws::{self, Aws};
 use crate::http::Http;
 use crate::probe::Probe;
@@ -56,6 +57,9 @@ impl CloudConfig {
     /// If its authorities cannot be read, or its port is taken.
     pub fn open(&self, node: Node) -> Result<Arc<dyn Provider>, Failure> {
         Ok(match &self.provider {
+            #[cfg(not(feature = "full"))]
+            ProviderConfig::Aws(_) => return Err(Failure::new("this build has no client for AWS")),
+            #[cfg(feature = "full")]
             ProviderConfig::Aws(config) => Arc::new(Aws::new(config, aws::from_environment())?),
             ProviderConfig::Probe(listen) => {
                 Arc::new(Probe::open(*listen, &self.groups, node.is_wanted)?)

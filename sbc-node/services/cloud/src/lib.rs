@@ -1,5 +1,6 @@
 //! Tells a public cloud which machine holds a floating address, and checks that it obeys.
 
+#[cfg(feature = "full")]
 mod aws;
 mod config;
 mod http;

@@ -4,9 +4,9 @@ use sbc_files::tables::Text;
 
 use crate::decks::file;
 use crate::services::control::decision;
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 pub use crate::services::ldap::fuzz_ldap;
-#[cfg(feature = "memcached")]
+#[cfg(feature = "full")]
 pub use crate::services::memcached::fuzz_memcached;
 use crate::stir::passport;
 pub use crate::users::radius::packet::fuzz::fuzz_radius;

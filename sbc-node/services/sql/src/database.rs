@@ -145,9 +145,7 @@ impl Database {
     /// As for [`Database::row`].
     pub async fn insert(&self, table: &str, records: &mut Vec<String>) -> anyhow::Result<()> {
         match &self.0 {
-            Driver::Postgres(client) => {
-                guarded(postgres::table::insert(client, table, records)).await?
-            }
+            Driver::Postgres(client) => guarded(client.insert(table, records)).await?,
             Driver::Mysql(client) => guarded(client.insert(table, records)).await?,
         }
         records.clear();
@@ -165,7 +163,7 @@ async fn guarded<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Re
 pub struct Row(Cells);
 
 enum Cells {
-    Postgres(tokio_postgres::Row),
+    Postgres(postgres::Row),
     Mysql(mysql::Row),
 }
 
@@ -173,7 +171,7 @@ impl Row {
     /// The number of columns.
     pub fn width(&self) -> usize {
         match &self.0 {
-            Cells::Postgres(row) => row.len(),
+            Cells::Postgres(row) => row.width(),
             Cells::Mysql(row) => row.width(),
         }
     }
@@ -181,7 +179,7 @@ impl Row {
     /// The place of the first column with this name.
     pub fn position(&self, name: &str) -> Option<usize> {
         match &self.0 {
-            Cells::Postgres(row) => row.columns().iter().position(|column| column.name() == name),
+            Cells::Postgres(row) => row.position(name),
             Cells::Mysql(row) => row.position(name),
         }
     }
@@ -192,7 +190,7 @@ impl Row {
     /// The column is missing, or has a type without an obvious text.
     pub fn text(&self, column: usize) -> anyhow::Result<Option<String>> {
         match &self.0 {
-            Cells::Postgres(row) => postgres::text_at(row, column),
+            Cells::Postgres(row) => row.text(column),
             Cells::Mysql(row) => row.text(column),
         }
     }

@@ -77,7 +77,6 @@ async fn a_type_of_postgresql_that_contains_itself_does_not_overflow_the_stack()
 }
 
 /// Takes the login, and answers the first statement with these packets.
-#[cfg(feature = "mysql")]
 async fn mysql(mut stream: TcpStream, answer: Vec<Vec<u8>>) -> std::io::Result<()> {
     let packet = |number: u8, payload: &[u8]| {
         [&payload.len().to_le_bytes()[..3], &[number], payload].concat()
@@ -94,7 +93,6 @@ async fn mysql(mut stream: TcpStream, answer: Vec<Vec<u8>>) -> std::io::Result<(
     Ok(())
 }
 
-#[cfg(feature = "mysql")]
 #[tokio::test]
 async fn the_columns_of_mysql_are_bounded_in_number_and_size() {
     let more_results = b"\0\0\0\x0a\0\0\0".to_vec();

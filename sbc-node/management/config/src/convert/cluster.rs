@@ -42,6 +42,9 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
         (None, Some(JoinConfig { seeds: seeds @ Discovery::Etcd(_), .. })) => Some(seeds.clone()),
         (None, _) => None,
     };
+    if register.is_some() {
+        cx.needs_full_build(raw.listen.as_ref().map_or(0..0, Spanned::span), "client for etcd");
+    }
     let mut addresses = Vec::new();
     for row in &raw.address {
         let address = row.get_ref();

@@ -43,6 +43,13 @@ impl Context<'_> {
         self.problems.push(self.at(&span, message));
     }
 
+    /// Refuses a setting in a build without the feature `full`, which lacks `part`.
+    pub(crate) fn needs_full_build(&mut self, span: Range<usize>, part: &str) {
+        if !cfg!(feature = "full") {
+            self.problem(span, format!("this build has no {part}: build it with `make build`"));
+        }
+    }
+
     /// Reports a certain mistake that a node can still run with; see [`crate::Config::mistakes`].
     pub(crate) fn mistake(&mut self, span: Range<usize>, message: impl Into<String>) {
         if !self.incomplete {

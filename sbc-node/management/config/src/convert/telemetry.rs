@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use sbc_edge::telemetry::hep::{HepConfig, HepTransport};
-use sbc_edge::telemetry::spans::TraceConfig;
+use sbc_edge::telemetry::tap::TraceConfig;
 use sbc_files::tls::SYSTEM_ROOTS;
 use toml::Spanned;
 
@@ -30,6 +30,7 @@ pub(crate) fn share(cx: &mut Context<'_>, value: Option<&Spanned<f64>>, default:
 }
 
 pub(super) fn trace(cx: &mut Context<'_>, raw: &raw::Trace) -> TraceConfig {
+    cx.needs_full_build(raw.endpoint.span(), "client for OTLP");
     let endpoint = raw.endpoint.get_ref().expose();
     let (secure, rest) = match endpoint.strip_prefix("https://") {
         Some(rest) => (true, Some(rest)),

@@ -18,9 +18,7 @@ pub(super) fn ldap(
     filter: &Spanned<String>,
     deadline: Duration,
 ) -> LdapConfig {
-    if let Some(missing) = ldap::MISSING {
-        cx.mistake(filter.span(), missing);
-    }
+    cx.needs_full_build(filter.span(), "client for LDAP");
     if !ldap::is_filter(filter.get_ref()) {
         cx.problem(filter.span(), "this is not a filter such as \"(telephoneNumber={1})\"");
     }
@@ -95,9 +93,7 @@ pub(super) fn memcached(
     key: &Spanned<String>,
     deadline: Duration,
 ) -> MemcachedConfig {
-    if let Some(missing) = memcached::MISSING {
-        cx.mistake(key.span(), missing);
-    }
+    cx.needs_full_build(key.span(), "client for memcached");
     if !memcached::is_key(key.get_ref()) {
         cx.problem(key.span(), "a key has 1 to 250 bytes and no blanks, such as \"blocked:{1}\"");
     }

@@ -1,18 +1,12 @@
 //! Look-ups in LDAP and memcached.
 
-use sbc_policy::services::{ldap, memcached};
-
 use super::*;
 
 const LDAP: &str = "ldap = \"(cn={1})\"\nbase = \"dc=x\"\nserver = \"ldap://dc.example\"\n";
 const ACCOUNT: &str = "bind-dn = \"sbc@x\"\npassword = \"p\"\n";
 
-/// The problems of a look-up, apart from a client that this build leaves out.
 fn problems(keys: &str) -> String {
-    let mut problems = problems_in(&format!("{MINIMAL}[[lookup]]\nname = \"l\"\n{keys}"));
-    let missing = [ldap::MISSING, memcached::MISSING];
-    problems.retain(|problem| !missing.iter().flatten().any(|text| problem.contains(text)));
-    problems.join("\n")
+    problems_in(&format!("{MINIMAL}[[lookup]]\nname = \"l\"\n{keys}")).join("\n")
 }
 
 #[test]

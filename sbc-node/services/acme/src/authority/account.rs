@@ -12,28 +12,15 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _};
 use sbc_http::HttpResponse;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::transport::{Transport, check_url, nonsense, words};
 use crate::config::{AcmeConfig, decode_key};
 use crate::fault::{Fault, FaultKind};
+use crate::store::{AccountKey, StoredAccount};
 
 /// The tries of a request whose nonce is refused (RFC 8555 §6.5).
 const NONCES_MAX: usize = 3;
-
-/// The stored account. It holds a private key: no `Debug`.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct StoredAccount {
-    /// In the form of `instant_acme::AccountCredentials`.
-    pub(super) credentials: Value,
-    /// The contacts that the authority has.
-    pub(crate) contacts: Vec<String>,
-}
-
-/// The private key of an account, PKCS #8 in base64url: no `Debug`.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct AccountKey(String);
 
 impl AccountKey {
     pub(crate) fn draw() -> Result<AccountKey, Fault> {

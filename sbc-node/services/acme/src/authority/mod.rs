@@ -12,7 +12,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use sbc_files::time::unix_ms;
 
-pub(crate) use self::account::{AccountKey, StoredAccount, register};
+pub(crate) use self::account::register;
 pub(crate) use self::transport::Transport;
 use self::transport::{check_url, nonsense, words};
 use crate::config::{CertificateConfig, ChallengeKind, DOMAINS_MAX};
@@ -21,6 +21,7 @@ use crate::keys;
 use crate::order::StepResult;
 use crate::record::{Challenges, PrivateKey, TOKEN_BYTES_MAX, Window};
 use crate::schedule::SECOND_MS;
+use crate::store::StoredAccount;
 
 /// The authority, as one account sees it.
 #[derive(Clone)]

@@ -7,27 +7,19 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use hickory_proto::rr::RData;
-pub use hickory_proto::rr::{Name, Record as DnsRecord, RecordType};
+use hickory_proto::rr::{Name, RData, Record as DnsRecord, RecordType};
 use sbc_http::{Endpoint, Service};
 
 use crate::config::DnsConfig;
 use crate::fault::Fault;
 use crate::order::StepResult;
 use crate::record::Challenges;
+use crate::resolver::Resolver;
 
 const CNAMES_MAX: usize = 8;
 /// The most name servers of a zone, and addresses of a name server, that are asked.
 const SERVERS_MAX: usize = 16;
 const SERVICE_WITHIN: Duration = Duration::from_secs(30);
-
-/// The node's recursive resolver.
-pub trait Resolver: Send + Sync {
-    /// The answer section; empty if there is no such name or record.
-    fn lookup(&self, name: Name, kind: RecordType)
-    -> BoxFuture<'_, Result<Vec<DnsRecord>, String>>;
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {

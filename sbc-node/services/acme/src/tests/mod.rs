@@ -17,12 +17,13 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::fake::{Fake, Mischief};
-use crate::authority::{self, AccountKey, Authority, Transport};
+use crate::authority::{self, Authority, Transport};
 use crate::dns::{Change, Dns};
 use crate::fault::FaultKind;
 use crate::order::StepResult;
 use crate::record::Challenges;
 use crate::schedule::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
+use crate::store::AccountKey;
 use crate::*;
 
 const SECRET: &str = "c2VjcmV0LWtleQ";

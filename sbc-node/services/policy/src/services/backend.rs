@@ -126,11 +126,8 @@ impl Backend {
                 Ok(row.text(0)?.and_then(|text| value(&text)))
             }
             Backend::Redis { server, command } => {
-                let mut ask = redis::Cmd::new();
-                for word in command {
-                    ask.arg(fill(word, arguments, str::to_owned));
-                }
-                Ok(server.ask(&ask).await?.and_then(|text| value(&text)))
+                let words = command.iter().map(|word| fill(word, arguments, str::to_owned));
+                Ok(server.run(words.collect()).await?.and_then(|text| value(&text)))
             }
             Backend::Ldap(directory) => directory.ask(arguments).await,
             Backend::Memcached(servers) => servers.ask(arguments).await,

@@ -2,14 +2,17 @@
 
 use anyhow::bail;
 
+/// Takes any URL: the configuration is refused for the missing client already.
+pub fn check(_: &str) -> bool {
+    true
+}
+
 /// It has no value. The compiler would report the callers' code as unreachable if it saw that.
 pub(super) struct Missing(std::convert::Infallible);
 
 impl Missing {
     pub(super) fn new<C>(_: &C) -> anyhow::Result<Missing> {
-        bail!(
-            "this build has no client for LDAP or memcached: build with `cargo build -p sbc-node`, whose default feature `full` has them"
-        )
+        bail!("this build has no client for LDAP, Redis or memcached")
     }
 
     pub(super) fn ask(
@@ -19,7 +22,10 @@ impl Missing {
         match self.0 {}
     }
 
-    #[cfg(not(feature = "ldap"))]
+    pub(super) fn run(&self, _: Vec<String>) -> std::future::Ready<anyhow::Result<Option<String>>> {
+        match self.0 {}
+    }
+
     pub(super) fn note_reload(&self) {
         match self.0 {}
     }

@@ -16,9 +16,9 @@ pub mod control;
 pub mod ldap;
 pub mod lookup;
 pub mod memcached;
-#[cfg(not(all(feature = "ldap", feature = "memcached")))]
+#[cfg(not(feature = "full"))]
 mod missing;
-#[cfg(any(feature = "ldap", feature = "memcached"))]
+#[cfg(feature = "full")]
 mod pool;
 pub mod push;
 mod redis;

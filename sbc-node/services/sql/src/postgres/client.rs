@@ -13,12 +13,12 @@ use bytes::BytesMut;
 use deadpool::Runtime;
 use deadpool::managed::{Object, Pool, PoolError};
 use futures_util::TryStreamExt as _;
-use tokio_postgres::Row;
 use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type};
 
 use super::session::{Connector, Session};
+use super::text::Row;
 use crate::config::{DatabaseConfig, Dialect};
 use crate::{limits, placeholders};
 
@@ -157,12 +157,16 @@ impl Client {
             let mut rows =
                 pin!(session.client.query_typed_raw(query, typed(query, &values)).await?);
             while let Some(row) = rows.try_next().await? {
-                each(row, session)?;
+                each(Row(row), session)?;
             }
             Ok(())
         };
         let read = read.await;
         busy.done(read)
+    }
+
+    pub(crate) async fn insert(&self, table: &str, records: &[String]) -> anyhow::Result<()> {
+        super::table::insert(self, table, records).await
     }
 
     pub(crate) async fn execute(&self, statement: &str, values: &[&str]) -> anyhow::Result<()> {

@@ -4,9 +4,9 @@ mod address;
 mod client;
 mod reader;
 mod session;
-pub(crate) mod table;
+mod table;
 mod text;
 
 pub(crate) use client::{Client, answer, check, is_about_argument, is_about_data};
 pub(crate) use reader::Reader;
-pub(crate) use text::text_at;
+pub(crate) use text::Row;

@@ -6,6 +6,7 @@ use anyhow::bail;
 use serde::de::IgnoredAny;
 
 use super::client::Client;
+use super::text::Row;
 use crate::records::json_array;
 
 /// The columns of a table that may be written. A default stands in for `null` where the column does
@@ -19,7 +20,7 @@ const COLUMNS: &str = "\
 
 /// Inserts the records that the table does not have. Columns that are not fields of the records
 /// keep their defaults.
-pub(crate) async fn insert(
+pub(super) async fn insert(
     database: &Client,
     table: &str,
     records: &[String],
@@ -31,7 +32,7 @@ pub(crate) async fn insert(
     }
     let (mut names, mut values) = (Vec::new(), Vec::new());
     // The table may have changed since the last batch.
-    for row in database.rows(COLUMNS, &[table], usize::MAX).await? {
+    for Row(row) in database.rows(COLUMNS, &[table], usize::MAX).await? {
         let (field, name): (String, String) = (row.try_get(0)?, row.try_get(1)?);
         if !fields.contains(&field) {
             continue;

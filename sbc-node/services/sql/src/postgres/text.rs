@@ -4,22 +4,34 @@ use std::error::Error;
 
 use anyhow::Context as _;
 use sbc_files::time::Utc;
-use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Kind, Type};
 
 /// 2000-01-01 in Unix seconds, the epoch of PostgreSQL.
 const EPOCH_S: i64 = 946_684_800;
 
-/// A column of a row as text; `None` for NULL.
-///
-/// # Errors
-/// The column has a type without an obvious text.
-pub(crate) fn text_at(row: &Row, column: usize) -> anyhow::Result<Option<String>> {
-    let value: Option<Shown> = row.try_get(column).with_context(|| {
-        let kind = row.columns().get(column).map_or("missing", |column| column.type_().name());
-        format!("column {} is {kind}: add ::text to it", column + 1)
-    })?;
-    Ok(value.map(|shown| shown.0))
+/// A row of an answer.
+pub(crate) struct Row(pub(super) tokio_postgres::Row);
+
+impl Row {
+    pub(crate) fn width(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn position(&self, name: &str) -> Option<usize> {
+        self.0.columns().iter().position(|column| column.name() == name)
+    }
+
+    /// A column as text; `None` for NULL.
+    ///
+    /// # Errors
+    /// The column has a type without an obvious text.
+    pub(crate) fn text(&self, column: usize) -> anyhow::Result<Option<String>> {
+        let value: Option<Shown> = self.0.try_get(column).with_context(|| {
+            let kind = self.0.columns().get(column).map_or("missing", |own| own.type_().name());
+            format!("column {} is {kind}: add ::text to it", column + 1)
+        })?;
+        Ok(value.map(|shown| shown.0))
+    }
 }
 
 /// A value of any common type.

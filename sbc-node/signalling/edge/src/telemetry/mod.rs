@@ -21,8 +21,10 @@ mod recording_metrics;
 pub mod refusals;
 pub mod routing_metrics;
 pub mod shard_stats;
+#[cfg(feature = "full")]
 mod span_source;
-pub mod spans;
+#[cfg_attr(not(feature = "full"), path = "no_spans.rs")]
+mod spans;
 pub mod tap;
 #[cfg(test)]
 mod tests;

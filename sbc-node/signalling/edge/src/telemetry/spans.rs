@@ -19,7 +19,6 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -39,19 +38,10 @@ use sbc_core::sip::{Message, Method};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
+pub(super) use super::span_source::trace_id;
 use super::span_source::{Kind, Source, SpanQueue};
-use super::tap::{Share, TapStats};
+use super::tap::{Share, TapStats, TraceConfig};
 use super::trace::Note;
-
-/// `[trace]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TraceConfig {
-    /// `http://HOST:PORT` or `https://HOST:PORT` of a collector that takes OTLP/gRPC.
-    pub endpoint: String,
-    /// CA certificates (PEM) that must have signed the collector's; `None` without TLS.
-    pub ca: Option<PathBuf>,
-    pub share: Share,
-}
 
 /// Maximum number of calls at a time; further ones are counted, not traced.
 const CALLS_MAX: usize = 65_536;
@@ -97,7 +87,7 @@ struct Live {
 }
 
 /// The calls that are traced.
-pub struct Spans {
+pub(super) struct Spans {
     share: Share,
     calls: HashMap<CallId, Live>,
     ending: VecDeque<(SystemTime, Box<Cdr>)>,
@@ -113,7 +103,11 @@ impl Spans {
     ///
     /// # Errors
     /// If the endpoint is invalid, or its CA cannot be read.
-    pub fn open(node: &str, config: &TraceConfig, stats: Arc<TapStats>) -> anyhow::Result<Spans> {
+    pub(super) fn open(
+        node: &str,
+        config: &TraceConfig,
+        stats: Arc<TapStats>,
+    ) -> anyhow::Result<Spans> {
         let mut exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_tonic()
             .with_endpoint(config.endpoint.clone())

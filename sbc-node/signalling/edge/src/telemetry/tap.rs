@@ -24,8 +24,7 @@ use tokio::sync::mpsc;
 
 use super::hep::{Hep, HepConfig};
 use super::mask::without_digits;
-use super::span_source::trace_id;
-use super::spans::{Spans, TraceConfig};
+use super::spans::{Spans, trace_id};
 use super::trace::Note;
 
 /// Maximum number of messages that wait: about a second of 2,000 calls/s.
@@ -97,6 +96,16 @@ impl Share {
     pub fn holds(self, call: CallId) -> bool {
         self.0 == u64::MAX || call.0 < self.0
     }
+}
+
+/// `[trace]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TraceConfig {
+    /// `http://HOST:PORT` or `https://HOST:PORT` of a collector that takes OTLP/gRPC.
+    pub endpoint: String,
+    /// CA certificates (PEM) that must have signed the collector's; `None` without TLS.
+    pub ca: Option<std::path::PathBuf>,
+    pub share: Share,
 }
 
 /// Counts of messages, packets and spans.

@@ -1,13 +1,13 @@
 //! Searches in LDAP and Active Directory: the settings, which every build has. `client.rs` asks the
 //! servers.
 
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 mod bind;
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 mod client;
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 mod connection;
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 mod entry;
 
 use std::net::IpAddr;
@@ -19,21 +19,12 @@ use serde::Deserialize;
 
 use super::address::host_and_port;
 
-#[cfg(not(feature = "ldap"))]
+#[cfg(not(feature = "full"))]
 pub(super) use super::missing::Missing as Ldap;
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 pub(super) use client::Ldap;
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 pub use client::fuzz_ldap;
-
-/// The reason why this build cannot search in a directory, if it cannot.
-pub const MISSING: Option<&str> = if cfg!(feature = "ldap") {
-    None
-} else {
-    Some(
-        "this build has no client for LDAP: build with `cargo build -p sbc-node`, whose default feature `full` has it",
-    )
-};
 
 /// The servers of a directory and the search; values only.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,14 +96,14 @@ impl LdapServer {
 }
 
 /// Whether a text is a filter (RFC 4515) with arguments only in the place of values.
-#[cfg(feature = "ldap")]
+#[cfg(feature = "full")]
 pub fn is_filter(filter: &str) -> bool {
     // An escape is legal only in a value.
     ldap3::parse_filter(super::template::fill(filter, &[], |_| r"\2a".to_owned())).is_ok()
 }
 
 /// A build without the client cannot tell.
-#[cfg(not(feature = "ldap"))]
+#[cfg(not(feature = "full"))]
 pub fn is_filter(_: &str) -> bool {
     true
 }

@@ -1,27 +1,18 @@
 //! Values in memcached: the settings, which every build has. `client.rs` asks the servers.
 
-#[cfg(feature = "memcached")]
+#[cfg(feature = "full")]
 mod client;
 
 use std::fmt;
 use std::time::Duration;
 
 use super::address::host_and_port;
-#[cfg(not(feature = "memcached"))]
+#[cfg(not(feature = "full"))]
 pub(super) use super::missing::Missing as Memcached;
-#[cfg(feature = "memcached")]
+#[cfg(feature = "full")]
 pub(super) use client::Memcached;
-#[cfg(feature = "memcached")]
+#[cfg(feature = "full")]
 pub use client::fuzz_memcached;
-
-/// The reason why this build cannot ask memcached, if it cannot.
-pub const MISSING: Option<&str> = if cfg!(feature = "memcached") {
-    None
-} else {
-    Some(
-        "this build has no client for memcached: build with `cargo build -p sbc-node`, whose default feature `full` has it",
-    )
-};
 
 const KEY_BYTES_MAX: usize = 250;
 

@@ -1,12 +1,11 @@
-//! Takes the place of the MySQL driver in a build without it. None of its types has a value.
+//! Takes the place of both drivers in a build without the feature `full`. None of its types has a value.
 
 use anyhow::bail;
 
 use crate::config::DatabaseConfig;
 use crate::tables::{Table, Values};
 
-const MISSING: &str = "this build has no client for MySQL: build with `cargo build -p sbc-node`, \
-                       whose default feature `full` has it";
+const MISSING: &str = "this build has no client for SQL: build it with `make build`";
 
 pub(crate) fn check(_: &str) -> Result<bool, String> {
     Err(MISSING.to_owned())
@@ -14,6 +13,14 @@ pub(crate) fn check(_: &str) -> Result<bool, String> {
 
 pub(crate) fn is_about_data(_: &anyhow::Error) -> bool {
     false
+}
+
+pub(crate) fn is_about_argument(_: &anyhow::Error) -> bool {
+    false
+}
+
+pub(crate) fn answer(_: &anyhow::Error) -> Option<String> {
+    None
 }
 
 pub(crate) type Client = Missing;
