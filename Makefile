@@ -6,6 +6,8 @@ BIN = target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 SEED ?=
 IMAGE ?=
 FEATURES =
+# A variable of the command line. The environment may have one with the same name for another purpose.
+given = $(if $(filter command line,$(origin $1)),$($1))
 # rustc's allocator takes large pages where the kernel offers them: a build ends a fifth sooner.
 export MALLOC_CONF ?= thp:always
 
@@ -33,10 +35,9 @@ package: build ## the Debian package, in target/debian
 	@tests/scripts/deps.sh package
 	deploy/debian/build.sh $(BIN)
 
-# So that the first call comes soon: not optimised, without debug information, and without the feature `full`.
-run: PROFILE = dev
+# So that the first call comes soon, the build leaves out the feature `full`.
+run: PROFILE = demo
 run: FEATURES = --no-default-features
-run: export CARGO_PROFILE_DEV_DEBUG ?= false
 run: build ## carry real calls through a real SBC, visibly
 	@tests/scripts/deps.sh run
 	@tests/scripts/demo.sh $(BIN)
@@ -45,8 +46,8 @@ run-browser: build ## a browser calls a plain SIP phone through the SBC, visibly
 	@tests/scripts/deps.sh run-browser
 	@tests/scripts/demo-browser.sh $(BIN)
 
-test: deps ## run every test: unit, property, simulation, end to end
-	@tests/scripts/test.sh
+test: $(if $(filter-out e2e deploy,$(call given,PART)),build-deps,deps) ## run every test (PART: a crate, e2e, deploy or tidy; NAME: a text in their names)
+	@tests/scripts/test.sh "$(call given,PART)" "$(call given,NAME)"
 
 test-kubernetes: ## only the test of the chart in a real Kubernetes API
 	@tests/scripts/deps.sh kubernetes
@@ -62,7 +63,7 @@ test-systemd: ## the package under systemd with calls up, from the last release 
 
 test-kubelets: ## the chart with a real kubelet and calls up, as root; FORMER and FORMER_BIN as above
 	@tests/scripts/deps.sh kubelets
-	cargo build -p sbc-node -p sbcctl --bins
+	cargo build --workspace --bins --test deploy
 	PYTHONPATH=tests/deploy /usr/bin/python3 -B -m kubelets target/debug
 
 verify: ## read-only checks: format, clippy, and the linters of scripts
@@ -70,10 +71,11 @@ verify: ## read-only checks: format, clippy, and the linters of scripts
 	@tests/scripts/lint.sh
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy -p sbc-node -p sbcctl --bins --no-default-features -- -D warnings
 	@if command -v cargo-deny >/dev/null; then cargo deny check; else echo "verify: cargo-deny is not installed: licences and advisories were not checked"; fi
 
 docs: build-deps ## write the generated parts of the reference pages under docs/
-	WRITE_DOCS=1 cargo test -q -p sbc-tests --test tidy reference
+	WRITE_DOCS=1 cargo test -q --workspace --test tidy reference
 
 fix: ## format, and apply what clippy can
 	cargo fmt --all
@@ -84,12 +86,12 @@ sim: build-deps ## many seeds of the simulations of calls under faults and of Ra
 	SEED=$(SEED) SEEDS=$(or $(SEEDS),2000) cargo test --release -p sbc-cluster --lib -- --nocapture sim::invariants $(if $(SEED),,sim::guardian::invariants)
 
 e2e: deps ## only the end-to-end tests (NAME=TEXT: those with it in their names)
-	@tests/scripts/test.sh e2e $(if $(filter command line,$(origin NAME)),$(NAME))
+	@tests/scripts/test.sh e2e "$(call given,NAME)"
 
 soak: deps ## 100,000 calls with losses, abandoned calls and malformed requests; 90 s floods of each method
 	cargo build --release -p sbc-node -p sbcctl --bins
-	SBC_BIN=$(CURDIR)/target/release SOAK_CALLS=100000 SOAK_RATE=170 cargo test -p sbc-tests --test e2e soak -- --nocapture
-	SBC_BIN=$(CURDIR)/target/release FLOOD_SECONDS=90 cargo test -p sbc-tests --test e2e floods -- --nocapture --test-threads=1
+	SBC_BIN=$(CURDIR)/target/release SOAK_CALLS=100000 SOAK_RATE=170 cargo test --workspace --test e2e soak -- --nocapture
+	SBC_BIN=$(CURDIR)/target/release FLOOD_SECONDS=90 cargo test --workspace --test e2e floods -- --nocapture --test-threads=1
 
 faults: deps ## the fault matrix of the cluster (FAULTS_CALLS, FAULTS_SIZES, FAULTS), then random faults (FAULTS_SEED)
 	cargo build --release -p sbc-node -p sbcctl --bins

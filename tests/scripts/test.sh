@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Runs the tests and ends with one summary line: "N passed, N failed, N skipped".
-# Usage: test.sh [e2e [NAME]]     e2e: only the end-to-end tests, or those with NAME in their names.
+# Usage: test.sh [PART [NAME]]
+#   PART    a crate, or one of e2e, deploy and tidy; without it, all tests
+#   NAME    only the tests with this text in their names
 #
 # End-to-end tests create network namespaces, as root directly, and as another user in a user
 # namespace if the kernel allows it. A test that lacks a tool or a right fails in CI; elsewhere it is
@@ -29,45 +31,82 @@ run() {
     printf '%5d s  %s\n' $((SECONDS - began)) "$1" >>"$work/times"
 }
 
-# `aside PHASE COMMAND... | run ...` runs two phases at once. `show_aside` then prints the output of the first.
+# `aside FUNCTION | ...` runs a lane of phases beside the rest of the pipeline, and keeps its output for `show`.
 # A pipeline instead of `&`, because a command in the background would ignore Ctrl-C.
 aside() {
-    log=/dev/null run "$@" >"$work/aside"
+    log=/dev/null "$1" >"$work/$1"
 }
 
-show_aside() {
-    tee -a "$log" <"$work/aside"
+show() {
+    tee -a "$log" <"$work/$1"
 }
 
-# Always build the whole workspace: a part of it would select other features and
-# rebuild the dependencies. The end-to-end tests do not depend on the binaries that they start.
-targets=(--lib --tests)
-[ "${1:-}" != e2e ] || targets=(--test e2e)
-run build cargo build --workspace --bins "${targets[@]}"
-[ ! -e "$work/failed" ] || exit 1
-
+# Every selection has the features of the workspace, so none compiles a library again.
+# `--tests` leaves out rustdoc, which would find no example to run in any crate.
+unit=(cargo test --workspace --exclude sbc-tests --tests --no-fail-fast --)
+tidy=(cargo test --workspace --test tidy --no-fail-fast --)
 e2e=("${inner[@]}" cargo test --workspace --test e2e --no-fail-fast --)
 deploy=("${inner[@]}" cargo test --workspace --test deploy --no-fail-fast -- --test-threads=1)
-# Browsers and the soak need the whole machine, or they and the tests beside them miss their time limits.
-# The other end-to-end tests wait most of the time.
-waiting=("${e2e[@]}" --test-threads=3 --skip browser --skip soak)
-alone=("${e2e[@]}" --test-threads=1 browser soak)
-if [ "${1:-}" != e2e ]; then
-    run tidy cargo test --workspace --test tidy --no-fail-fast
-    # `--tests` leaves out rustdoc, which would find no example to run in any crate.
-    aside "end to end, beside the unit tests" "${waiting[@]}" |
-        run "unit, integration and simulation" cargo test --workspace --exclude sbc-tests --tests --no-fail-fast
-    show_aside
-    # The container engines share the machine's networks; the chart's tests need none of them.
-    aside "chart, beside the image" "${deploy[@]}" chart | run "image, package and alerts" "${deploy[@]}" --skip chart
-    show_aside
-    run "browsers and soak" "${alone[@]}"
-elif [ -n "${2:-}" ]; then
-    run "end to end" "${e2e[@]}" --test-threads=1 "$2"
-else
-    run "end to end" "${waiting[@]}"
-    run "browsers and soak" "${alone[@]}"
-fi
+
+# Tests with these texts in their names run on virtual time. They keep a core busy, and no delay can fail them.
+virtual=(b2bua:: sim:: generated_calls_ calls_survive_faults a_seed_repeats_itself the_checks_find_planted_bugs)
+
+computing() {
+    run "generated calls and simulations" nice -n 19 "${unit[@]}" "${virtual[@]}"
+    run tidy nice -n 19 "${tidy[@]}"
+}
+
+end_to_end() {
+    run "end to end" "${e2e[@]}" --test-threads=4 --skip browser --skip soak
+}
+
+# The container engines share the machine's networks; the chart's tests need none of them.
+chart() {
+    run chart "${deploy[@]}" chart
+}
+
+others() {
+    run "unit and integration" "${unit[@]}" "${virtual[@]/#/--skip=}"
+    aside chart | run "image, package and alerts" "${deploy[@]}" --skip chart
+    show chart
+}
+
+# These need the whole machine, or they and the tests beside them miss their time limits.
+browsers_and_soak() {
+    run "browsers and soak" "${e2e[@]}" --test-threads=1 browser soak
+}
+
+build() {
+    run build cargo build "$@"
+    [ ! -e "$work/failed" ] || exit 1
+}
+
+part=${1:-} name=${2:-}
+# Tests do not depend on the programs that they start, so cargo would leave stale ones.
+case $part in
+"") build --workspace --lib --bins --tests ;;
+e2e | deploy) build --workspace --bins --test "$part" ;;
+sbc-node) build --workspace --bins --test integration ;;
+esac
+case $part in
+"")
+    aside computing | aside end_to_end | others
+    show computing
+    show end_to_end
+    browsers_and_soak
+    ;;
+e2e)
+    if [ -n "$name" ]; then
+        run "end to end" "${e2e[@]}" --test-threads=1 "$name"
+    else
+        end_to_end
+        browsers_and_soak
+    fi
+    ;;
+deploy) run deploy "${deploy[@]}" "$name" ;;
+tidy) run tidy "${tidy[@]}" "$name" ;;
+*) run "$part" cargo test -p "$part" -p sbc-features --tests --no-fail-fast -- "$name" ;;
+esac
 cat "$work/times"
 
 status=0

@@ -1,6 +1,6 @@
 //! The rules of `deny.toml`, checked on machines without `cargo deny`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -58,6 +58,33 @@ fn a_library_is_built_once_unless_its_second_copy_is_listed() {
     versions.retain(|_, versions| versions.len() > 1);
     assert!(versions.is_empty(), "second copies: {versions:?}");
     assert!(unused.is_empty(), "remove {unused:?} from deny.toml");
+}
+
+/// The features of each library when cargo builds the tests of these packages.
+fn features(selection: &[&str]) -> BTreeSet<String> {
+    let out = std::process::Command::new(env!("CARGO"))
+        .args(["tree", "--locked", "--offline", "--prefix=none", "--format={p} {f}"])
+        // The tree confuses the copies for build scripts and macros with the others.
+        .arg("--edges=normal,dev,no-proc-macro")
+        .args(selection)
+        .current_dir(sbc_tests::root())
+        .output()
+        .expect("cargo tree");
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let lines = String::from_utf8_lossy(&out.stdout);
+    lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// Otherwise `make test PART=NAME` compiles libraries again. Add what is missing to `tests/features`.
+#[test]
+fn the_tests_of_one_crate_have_the_features_of_the_workspace() {
+    let all = features(&["--workspace"]);
+    let mut others = Vec::new();
+    for name in super::crates::shipped().keys() {
+        let own = features(&["-p", name, "-p", "sbc-features"]);
+        others.extend(own.difference(&all).map(|library| format!("{name}: {library}")));
+    }
+    report(&others);
 }
 
 /// For `OR` and the old `/`, one licence must be on the list; for `AND`, every licence.
