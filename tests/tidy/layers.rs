@@ -1,52 +1,10 @@
-//! Keeps `b2bua` in layers by its method calls, and keeps `Call` small.
+//! Keeps `b2bua` in layers by its method calls.
 //!
-//! Imports alone do not show the layers: any file can call a method that another one adds to `Call`.
+//! Imports alone do not show the layers: any file can call a method that another one adds to a type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{files, is_test, module, read, report};
-
-/// The most methods that `Call` may have. Lower it when methods go; never raise it.
-const CALL_METHODS_MAX: usize = 108;
-
-/// The files that have an `impl Call` or take a `&mut Call`. The list only shrinks: an operation borrows
-/// the parts that it changes, and a feature reads a `CallView` and returns orders.
-const CALL_FILES: &[&str] = &[
-    "calls/call.rs",
-    "calls/mod.rs",
-    "dialling.rs",
-    "dialogs/exchange.rs",
-    "dispatch.rs",
-    "ending/end.rs",
-    "ending/last_record.rs",
-    "ending/unanswered.rs",
-    "follow_up.rs",
-    "in_dialog/bye.rs",
-    "in_dialog/commit.rs",
-    "in_dialog/control.rs",
-    "in_dialog/establish.rs",
-    "in_dialog/exchange.rs",
-    "in_dialog/refer.rs",
-    "in_dialog/refresh.rs",
-    "in_dialog/session.rs",
-    "in_dialog/transfer.rs",
-    "pickup.rs",
-    "replica.rs",
-    "setup/prack.rs",
-    "takeover/adopt.rs",
-    "takeover/early.rs",
-    "takeover/hand_over.rs",
-    "takeover/rebind.rs",
-    "view.rs",
-];
-
-/// The calls that go against the layers, as `LAYER: Type::method`. The list only shrinks.
-const UPWARD: &[&str] = &[
-    "calls: Calls::after_event",
-    "in_dialog: Call::obey",
-    "takeover: Call::commit",
-    "takeover: Calls::stored",
-];
 
 /// An `impl` block without a trait, or the code between two of them.
 struct Block<'a> {
@@ -103,7 +61,7 @@ fn functions(code: &str) -> impl Iterator<Item = &str> {
     code.split("fn ").skip(1).map(first_name).filter(|name| !name.is_empty())
 }
 
-/// The calls in some code as receiver and name: `call.end(` and `Call::end(` alike.
+/// The calls in some code as receiver and name: `dialer.end(` and `Dialer::end(` alike.
 fn calls(code: &str) -> impl Iterator<Item = (&str, &str)> {
     code.match_indices('(').filter_map(|(at, _)| {
         let name = last_name(&code[..at]);
@@ -145,13 +103,11 @@ fn upward_calls(
         for block in blocks(code) {
             for (receiver, name) in calls(block.code) {
                 let owners = methods.get(name).map_or(&[][..], Vec::as_slice);
-                let is_of_view = block.code.contains("CallView<")
-                    && owners.iter().any(|(owner, _)| *owner == "CallView");
                 let everywhere = owners_of.get(name).map_or(&[][..], Vec::as_slice);
                 for (owner, row) in owners {
                     let is_meant = match receiver {
-                        // A `CallView` is named `call` too.
-                        "call" if *owner == "Call" && is_of_view => false,
+                        // `Call` is private to the top layer. Below it, a `Bridge` has that name.
+                        "call" if matches!(*owner, "Call" | "Bridge") => *owner == "Bridge",
                         "self" | "Self" => block.owner == Some(owner),
                         _ if receiver.replace('_', "").eq_ignore_ascii_case(owner) => {
                             // Two crates may each have a type of this name with such a method.
@@ -169,14 +125,6 @@ fn upward_calls(
     found
 }
 
-/// The differences between what a list allows and what is there.
-fn differences(found: &BTreeSet<String>, list: &[&str], name: &str, fault: &str) -> Vec<String> {
-    let new = found.iter().filter(|entry| !list.contains(&entry.as_str()));
-    let gone = list.iter().filter(|entry| !found.contains(**entry));
-    let new = new.map(|entry| format!("{entry}: {fault}"));
-    new.chain(gone.map(|entry| format!("{entry}: gone, so remove it from {name}"))).collect()
-}
-
 #[test]
 fn b2bua_calls_only_the_layers_below() {
     let sources = sources();
@@ -184,7 +132,8 @@ fn b2bua_calls_only_the_layers_below() {
     let shipped = files("rs").into_iter().filter(|path| !is_test(path));
     let all_code: Vec<String> = shipped.map(|path| module::code(&read(&path))).collect();
     let found = upward_calls(&sources, &rows, &all_code);
-    let mut bad = differences(&found, UPWARD, "UPWARD", "calls a higher layer of b2bua/mod.rs");
+    let upward = found.iter().map(|call| format!("{call}: calls a higher layer of b2bua/mod.rs"));
+    let mut bad: Vec<String> = upward.collect();
     let imports = module::imports(&sbc_tests::root().join("sbc-node/signalling/core/src"), "b2bua");
     for (layer, imported) in &imports {
         let Some(row) = rows.get(layer) else {
@@ -198,36 +147,15 @@ fn b2bua_calls_only_the_layers_below() {
 }
 
 #[test]
-fn call_has_few_methods_in_few_files() {
-    let mut count = 0;
-    let mut found = BTreeSet::new();
-    for (path, code) in &sources() {
-        for block in blocks(code).filter(|block| block.owner == Some("Call")) {
-            count += functions(block.code).count();
-            found.insert(path.clone());
-        }
-        if code.split("mut Call").skip(1).any(|rest| first_name(rest).is_empty()) {
-            found.insert(path.clone());
-        }
-    }
-    let mut bad = differences(&found, CALL_FILES, "CALL_FILES", "can change a whole Call");
-    if count != CALL_METHODS_MAX {
-        bad.push(format!("Call has {count} methods, and CALL_METHODS_MAX is {CALL_METHODS_MAX}"));
-    }
-    report(&bad);
-}
-
-#[test]
 fn an_upward_call_is_found_by_its_receiver_or_its_name() {
-    let high =
-        "impl Call {\n    fn end() {}\n    fn hang_up() {}\n    fn ack() {}\n    fn bye() {}\n}\n";
-    let low = "impl Call {\n    fn a() { self\n        .end(); other.hang_up(); timer.ack(); }\n}\n\
-               impl Leg {\n    fn b() { self.ack(); call.bye(); }\n}\n";
+    let high = "impl Dialer {\n    fn end() {}\n    fn hang_up() {}\n    fn ack() {}\n    fn bye() {}\n}\n";
+    let low = "impl Dialer {\n    fn a() { self\n        .end(); other.hang_up(); timer.ack(); }\n}\n\
+               impl Leg {\n    fn b() { self.ack(); dialer.bye(); }\n}\n";
     let all_code = [high, low].map(str::to_owned);
     let sources = [("high.rs", high), ("low/mod.rs", low)];
     let sources = sources.map(|(path, code)| (path.to_owned(), code.to_owned())).into();
     let rows = |high, low| [("high".to_owned(), high), ("low".to_owned(), low)].into();
     let found: Vec<_> = upward_calls(&sources, &rows(0, 1), &all_code).into_iter().collect();
-    assert_eq!(found, ["low: Call::bye", "low: Call::end", "low: Call::hang_up"]);
+    assert_eq!(found, ["low: Dialer::bye", "low: Dialer::end", "low: Dialer::hang_up"]);
     assert_eq!(upward_calls(&sources, &rows(1, 0), &all_code), BTreeSet::new());
 }

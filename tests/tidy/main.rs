@@ -184,6 +184,7 @@ fn modules_import_only_what_lies_below_them() {
         [
             "b2bua",
             "b2bua/call",
+            "b2bua/calls",
             "b2bua/offer_answer",
             "b2bua/env",
             "b2bua/in_dialog",

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::call::{CallAccount, Facts};
-use super::calls::Call;
 use super::env::{Cx, Refuse, Sender};
 use super::message::local::run;
+use super::view::CallView;
 use crate::consult::Decision;
 use crate::contract::CdrAttempt;
 use crate::media::Side;
@@ -115,11 +115,11 @@ impl Cx<'_> {
     }
 
     /// Notifies the script that a call was answered.
-    pub(crate) fn script_answered(&mut self, call: &Call) {
+    pub(crate) fn script_answered(&mut self, call: CallView<'_>) {
         let Some(script) = &mut self.env.script else { return };
         let trunk = |side| call.trunk(side).map_or("", |trunk: &Trunk| &**trunk.name()).to_owned();
         let facts = [
-            ("call", call.key().id.to_string()),
+            ("call", call.key.id.to_string()),
             ("from_trunk", trunk(Side::A)),
             ("to_trunk", trunk(Side::B)),
         ];

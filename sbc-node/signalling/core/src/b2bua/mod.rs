@@ -7,26 +7,23 @@
 //!
 //! | file or folder | |
 //! |---|---|
-//! | `dispatch.rs` | finds the call that an event belongs to |
-//! | `follow_up.rs` | the steps after each event: features catch up, and the call carries out their orders |
-//! | `pickup.rs` | connects a phone to a call that rings elsewhere |
-//! | `dialling.rs` | passes events to the set-up, and carries out its results |
+//! | `calls` | the calls of a shard: passes events to them, and answers, ends and moves them |
 //! | `summary.rs` | snapshots of calls for operators |
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
-//! | `in_dialog` | requests of a call that is up, and the deadlines of its dialogs |
-//! | `takeover` | calls that move to this node, and legs that have lost their connection |
+//! | `in_dialog` | requests and responses that cross a call, and our own |
+//! | `takeover` | the decisions about calls that move between nodes, and legs that have lost their connection |
 //! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages |
-//! | `ending` | the end of a call: BYE, CANCEL or a final failure, and the CDR |
+//! | `ending` | our BYE, the last record and the CDR |
 //! | `setup` | from the INVITE to its final response |
 //! | `waiting` | requests that wait for an answer from another shard, node or system |
 //! | `hooks.rs`, `replica.rs` | the script; the replicated record of a call |
 //! | `recording` | files and recorders of a call |
 //! | `restore` | legs, media and services in a record, and back |
 //! | `media_services` | prompts and DTMF |
-//! | `view.rs` | the read-only view of a call, and the orders of features |
 //! | `inbound` | checks and refusals of new requests |
 //! | `dialogs` | the user agent: requests, responses and ACKs in the dialogs of legs and recorders |
-//! | `calls` | a call as a whole, and the calls of a shard |
+//! | `parts.rs` | the borrowers, each with the parts of a call that its operations change |
+//! | `view.rs` | the read-only view of a call, and the orders of features |
 //! | `offer_answer` | the media session and its SDP: offers, answers, encryption, DTMF, transcoding |
 //! | `message` | the content of our messages: topology hiding, identities, next hops |
 //! | `env` | the state that the calls of a shard share |
@@ -34,12 +31,9 @@
 
 mod call;
 mod calls;
-mod dialling;
 mod dialogs;
-mod dispatch;
 mod ending;
 mod env;
-mod follow_up;
 mod hooks;
 mod in_dialog;
 mod inbound;
@@ -47,7 +41,7 @@ mod media_services;
 mod message;
 mod offer_answer;
 mod outside;
-mod pickup;
+mod parts;
 mod recording;
 mod replica;
 mod restore;
@@ -59,14 +53,14 @@ mod view;
 mod waiting;
 
 pub use call::Obstacle;
+pub use calls::Control;
 pub use env::{CacheStats, Stats, WallClock};
-pub use in_dialog::control::Control;
 pub use media_services::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 
-pub(crate) use call::Recipient;
-pub(crate) use calls::Calls;
+pub(crate) use call::{Recipient, Referral};
+pub(crate) use calls::CallTable;
 pub(crate) use dialogs::acknowledge_inherited_failure;
 pub(crate) use env::names::{Settings, begin_own_request, contact as our_contact};
 pub(crate) use env::{
@@ -80,8 +74,10 @@ pub(crate) use message::local::{Running, finish_local};
 pub(crate) use message::wire::routes_in;
 pub(crate) use message::{auth, secure};
 pub(crate) use outside::cache;
+pub(crate) use recording::Recordings;
 pub(crate) use setup::users;
 pub(crate) use takeover::hand_over::holds_back;
 pub(crate) use takeover::peers::{answer_find_peer, peer_connected};
+pub(crate) use view::CallViews;
 pub(crate) use waiting::cancel::cancel_waiting;
 pub(crate) use waiting::{dialog_lookup, user_lookup};

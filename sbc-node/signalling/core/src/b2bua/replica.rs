@@ -8,24 +8,25 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use std::time::Duration;
 
 use super::call::Leg;
-use super::calls::{Call, Calls};
 use super::env::{Cx, GroupState};
+use super::parts::Replicator;
 use super::restore::side::{hash_sides, mark_unsettled, side_record};
 use super::restore::{leg_record, services_record, stream_records};
 use super::view::{CallView, Progress};
 use crate::contract::{Record, ReplicatedCall, ReplicatedLeg, StoreId};
 use crate::media::Side;
 
-impl Call {
+impl Replicator<'_> {
     /// The record of an answered call, with everything that another node needs to carry it on. `b` is
     /// the record of leg B.
     pub(crate) fn record(&mut self, cx: &mut Cx<'_>, mut b: ReplicatedLeg) -> ReplicatedCall {
-        let mut a = leg_record(cx, &self.a);
-        mark_unsettled(self, [&mut a, &mut b]);
+        let call = self.call;
+        let mut a = leg_record(cx, call.a);
+        mark_unsettled(call, [&mut a, &mut b]);
         ReplicatedCall {
-            answered_ms: self.facts.answered_ms().unwrap_or(self.facts.started_ms()),
-            ends_by_ms: self.facts.ends_by_ms(),
-            sides: Side::BOTH.map(|side| side_record(self, cx, side)),
+            answered_ms: call.facts.answered_ms().unwrap_or(call.facts.started_ms()),
+            ends_by_ms: call.facts.ends_by_ms(),
+            sides: Side::BOTH.map(|side| side_record(call, cx, side)),
             ..self.basic_record(cx, a, b)
         }
     }
@@ -37,21 +38,22 @@ impl Call {
         a: ReplicatedLeg,
         b: ReplicatedLeg,
     ) -> ReplicatedCall {
-        let streams = stream_records(self, cx);
-        let services = services_record(self, cx, &b);
+        let call = self.call;
+        let streams = stream_records(call, cx, self.replica.revision());
+        let services = services_record(call, cx, &b);
         ReplicatedCall {
-            id: self.key().id,
-            shard_hash: self.hint().0,
+            id: call.key.id,
+            shard_hash: call.hint.0,
             a,
             b,
             early: None,
             streams,
-            started_ms: self.facts.started_ms(),
+            started_ms: call.facts.started_ms(),
             answered_ms: 0,
             ends_by_ms: None,
-            dialled: str::to_owned(self.facts.dialled()),
-            billing: self.facts.billing().clone(),
-            recording: self.recordings.record(cx),
+            dialled: str::to_owned(call.facts.dialled()),
+            billing: call.facts.billing().clone(),
+            recording: call.recordings.record(cx),
             services,
             answer: None,
             sides: Default::default(),
@@ -59,100 +61,86 @@ impl Call {
             written_ms: Some(cx.unix_ms()),
         }
     }
-}
 
-impl Calls {
-    /// Writes the calls whose last write may have failed, if the node is able to again.
-    pub(crate) fn write_unconfirmed(&mut self, cx: &mut Cx<'_>) {
-        let due = self.iter().filter(|call| needs_rewrite(call, cx));
-        for key in due.map(|call| call.key()).collect::<Vec<_>>() {
-            self.with(cx, key, |call, _| call.replica.outdate());
+    /// Writes a call that is up; `None` for any other. With `wait`, the result comes as an input.
+    pub(crate) fn write(&mut self, cx: &mut Cx<'_>, wait: Option<Duration>) -> Option<StoreId> {
+        let b = leg_record(cx, &self.call.phase.up()?.b);
+        let record = self.record(cx, b);
+        self.replica.is_unconfirmed = cx.env.node.lacks_majority;
+        Some(cx.store(self.call.key, Record::Call(Box::new(record)), wait))
+    }
+
+    /// Whether the record lacks something that another node needs. If so, the caller writes the call and
+    /// then clears `Replica::is_new`.
+    pub(crate) fn needs_write(&mut self, cx: &Cx<'_>, hasher: &impl BuildHasher) -> bool {
+        let call = self.call;
+        let mut is_outdated = std::mem::take(&mut self.replica.is_outdated);
+        let policy = &cx.env.config.calls;
+        if policy.commit_wait.is_none() {
+            return false;
         }
+        match call.progress() {
+            // The record is being committed, or is deleted already.
+            Progress::Answering | Progress::Ending => return false,
+            Progress::Calling if self.replica.revision() == 0 => return is_outdated,
+            Progress::Up if self.replica.revision() == 0 => return false,
+            Progress::Calling => {}
+            Progress::Up => is_outdated |= self.replica.is_unconfirmed && is_writable(call, cx),
+        }
+        // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
+        // moves is written with the answer to its re-INVITE.
+        let legs = [Some(call.a), call.phase.b_at(call.media.fork())];
+        let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
+        let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));
+        let limits = *self.replica.seq_limits.get_or_insert(next_limits);
+        let is_beyond = legs
+            .iter()
+            .zip(limits)
+            .any(|(leg, limit)| leg.is_some_and(|leg| !leg.moved && leg.dialog.local_seq > limit));
+        is_outdated |= is_beyond;
+        // The set-up, a change, a transfer or a takeover has just made the record.
+        let is_new = self.replica.is_new;
+        // An open offer may yet be refused (RFC 3264 §8), so it waits for its answer.
+        if call.has_open_offer() && !is_new && !is_outdated {
+            return false;
+        }
+        let digest = digest(call, hasher.build_hasher());
+        let replica = &mut self.replica;
+        replica.is_new = false;
+        let has_changed = std::mem::replace(&mut replica.digest, digest) != digest;
+        let is_due = is_outdated || (has_changed && !is_new);
+        if is_due {
+            replica.seq_limits = Some(next_limits);
+        }
+        is_due
     }
 }
 
 /// The address groups of the legs; 0 for a leg whose address does not float.
 pub(crate) fn groups(call: CallView<'_>) -> impl Iterator<Item = u32> {
-    [Some(call.caller()), call.callee()].into_iter().flatten().map(|leg| leg.group)
-}
-
-fn needs_rewrite(call: &Call, cx: &Cx<'_>) -> bool {
-    call.replica.is_unconfirmed && is_writable(call, cx)
+    [Some(call.a), call.callee()].into_iter().flatten().map(|leg| leg.group)
 }
 
 /// A call whose address is away may have ended on another node, and a write would bring it back.
-pub(crate) fn is_writable(call: &Call, cx: &Cx<'_>) -> bool {
+pub(crate) fn is_writable(call: CallView<'_>, cx: &Cx<'_>) -> bool {
     !cx.env.node.lacks_majority
-        && groups(call.view()).all(|group| cx.env.node.groups.state(group) != GroupState::Absent)
+        && groups(call).all(|group| cx.env.node.groups.state(group) != GroupState::Absent)
 }
 
-/// Writes a call that is up; `None` for any other. With `wait`, the result comes as an input.
-pub(crate) fn write(call: &mut Call, cx: &mut Cx<'_>, wait: Option<Duration>) -> Option<StoreId> {
-    let b = leg_record(cx, &call.phase.up()?.b);
-    let record = call.record(cx, b);
-    call.replica.is_unconfirmed = cx.env.node.lacks_majority;
-    Some(cx.store(call.key(), Record::Call(Box::new(record)), wait))
-}
-
-/// Whether the record lacks something that another node needs. If so, the caller writes the call and
-/// then clears `Replica::is_new`.
-pub(crate) fn needs_write(call: &mut Call, cx: &Cx<'_>, hasher: &impl BuildHasher) -> bool {
-    let mut is_outdated = std::mem::take(&mut call.replica.is_outdated);
-    let policy = &cx.env.config.calls;
-    if policy.commit_wait.is_none() {
-        return false;
-    }
-    match call.view().progress() {
-        // The record is being committed, or is deleted already.
-        Progress::Answering | Progress::Ending => return false,
-        Progress::Calling if call.replica.revision() == 0 => return is_outdated,
-        Progress::Up if call.replica.revision() == 0 => return false,
-        Progress::Calling => {}
-        Progress::Up => is_outdated |= needs_rewrite(call, cx),
-    }
-    // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
-    // moves is written with the answer to its re-INVITE.
-    let legs = [Some(&call.a), call.phase.b_at(call.media.fork())];
-    let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
-    let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));
-    let limits = *call.replica.seq_limits.get_or_insert(next_limits);
-    let is_beyond = legs
-        .iter()
-        .zip(limits)
-        .any(|(leg, limit)| leg.is_some_and(|leg| !leg.moved && leg.dialog.local_seq > limit));
-    is_outdated |= is_beyond;
-    // The set-up, a change, a transfer or a takeover has just made the record.
-    let is_new = call.replica.is_new;
-    // An open offer may yet be refused (RFC 3264 §8), so it waits for its answer.
-    if call.view().has_open_offer() && !is_new && !is_outdated {
-        return false;
-    }
-    let digest = digest(call, hasher.build_hasher());
-    let replica = &mut call.replica;
-    replica.is_new = false;
-    let has_changed = std::mem::replace(&mut replica.digest, digest) != digest;
-    let is_due = is_outdated || (has_changed && !is_new);
-    if is_due {
-        replica.seq_limits = Some(next_limits);
-    }
-    is_due
-}
-
-fn digest(call: &Call, mut hasher: impl Hasher) -> u64 {
+fn digest(call: CallView<'_>, mut hasher: impl Hasher) -> u64 {
     if call.phase.up().is_some() {
         hash_sides(call, &mut hasher);
     } else {
         // The next node must go on without a gap in RSeq (RFC 3262 §4).
         call.a.dialog.last_rseq().hash(&mut hasher);
     }
-    let call = call.view();
     // A record that was written during an offer is written again with the outcome.
     call.has_open_offer().hash(&mut hasher);
-    for leg in [Some(call.caller()), call.callee()].into_iter().flatten() {
+    for leg in [Some(call.a), call.callee()].into_iter().flatten() {
         hash_leg(leg, &mut hasher);
     }
     for side in Side::BOTH {
-        let Some(services) = call.media().services(side) else { continue };
+        let Some(services) = call.media.services(side) else { continue };
         if let Some(play) = &services.play {
             (side, &play.sound, play.began_ms, play.repeat).hash(&mut hasher);
         }

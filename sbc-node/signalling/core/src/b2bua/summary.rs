@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use super::call::{Leg, Phase, Trying};
-use super::calls::Call;
 use super::env::WallClock;
 use super::offer_answer::answer::codecs_of;
 use super::offer_answer::encryption::note_encryptions;
 use super::offer_answer::formats;
 use super::offer_answer::streams::note_transcodings;
+use super::view::CallView;
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
@@ -68,8 +68,8 @@ pub struct CallSummary {
 }
 
 impl CallSummary {
-    pub(crate) fn of(call: &Call, _clock: &WallClock) -> Self {
-        let (state, trying) = match &call.phase {
+    pub(crate) fn of(call: CallView<'_>, _clock: &WallClock) -> Self {
+        let (state, trying) = match call.phase {
             Phase::Setup(setup) => {
                 let state = match (setup.committing(), call.facts.ringing_ms()) {
                     (Some(_), _) => CallState::Committing,
@@ -83,7 +83,7 @@ impl CallSummary {
         };
         let answered = call.media.codecs(call.a.sdp.local());
         CallSummary {
-            id: call.key().id,
+            id: call.key.id,
             state,
             from: redact::uri(call.a.parties().0).into_owned(),
             from_name: call.a.caller_name(),
@@ -93,12 +93,12 @@ impl CallSummary {
             nas: call.facts.billing().nas,
             started_ms: call.facts.started_ms(),
             answered_ms: call.facts.answered_ms(),
-            a: leg(&call.a, &answered),
+            a: leg(call.a, &answered),
             b: call.phase.b().or(trying).map(|b| leg(b, &answered)),
             media: call.media.is_open().then_some(call.media.id()),
             replicated: call.facts.is_replicated(),
             recording: call.recordings.state(),
-            encryptions: call.view().encryptions(),
+            encryptions: call.encryptions(),
             transcodings: call.media.transcodings().collect(),
         }
     }

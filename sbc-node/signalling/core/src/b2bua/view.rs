@@ -1,24 +1,46 @@
 //! The interface between a call and its features: recording, BLF, media services and replication.
 //!
 //! A feature keeps its own state and reads the call through [`CallView`]. To change the call, it
-//! returns [`Order`]s, which `follow_up.rs` carries out.
+//! returns [`Order`]s, which `calls/follow_up.rs` carries out.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::call::{
-    CallKey, CallRecording, ConnectedIdentity, DialogRef, Facts, Leg, Phase, Services, Setup, Taps,
+    CallKey, CallRecording, ConnectedIdentity, DialogRef, Exchanges, Facts, Leg, Phase, Recipient,
+    Setup, Taps, slot,
 };
-use super::calls::Call;
+use super::env::Cx;
 use super::offer_answer::Media;
+use crate::call_id::CallId;
 use crate::contract::RecordingState;
 use crate::ids::ShardHint;
 use crate::media::{Digit, Encryption, Side};
 use crate::net::InterfaceId;
+use crate::routing::Trunk;
 use crate::sip::{Message, Method};
 
 /// A call, for reading only.
 #[derive(Clone, Copy)]
-pub(crate) struct CallView<'a>(&'a Call);
+pub(crate) struct CallView<'a> {
+    pub(crate) key: CallKey,
+    pub(crate) hint: ShardHint,
+    pub(crate) phase: &'a Phase,
+    pub(crate) a: &'a Leg,
+    pub(crate) media: &'a Media,
+    pub(crate) recordings: &'a CallRecording,
+    pub(crate) exchanges: &'a Exchanges,
+    pub(crate) identities: &'a [ConnectedIdentity; 2],
+    pub(crate) facts: &'a Facts,
+}
+
+/// The calls of a shard, for reading only.
+pub(crate) trait CallViews {
+    fn len(&self) -> usize;
+    fn iter(&self) -> impl Iterator<Item = CallView<'_>>;
+    fn get(&self, key: CallKey) -> Option<CallView<'_>>;
+    fn key_of(&self, id: CallId) -> Option<CallKey>;
+}
 
 /// The progress of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,132 +87,111 @@ pub(crate) struct Invitation<'a> {
     pub(crate) early: Option<(&'a Leg, &'a Arc<str>)>,
 }
 
-impl Call {
-    pub(crate) fn view(&self) -> CallView<'_> {
-        CallView(self)
-    }
-
-    /// Runs an operation of the recording. Meanwhile the view shows a call without one.
-    pub(crate) fn with_recording<R>(
-        &mut self,
-        act: impl FnOnce(&mut CallRecording, CallView<'_>) -> R,
-    ) -> R {
-        let mut recording = std::mem::take(&mut self.recordings);
-        let result = act(&mut recording, self.view());
-        if recording.live().is_some() {
-            self.media.recording_expected();
-        }
-        self.recordings = recording;
-        result
-    }
-
-    /// Runs an operation of the media services, and creates their state if the call has none.
-    /// During the operation, the view shows a call without media services.
-    pub(crate) fn with_services<R>(
-        &mut self,
-        act: impl FnOnce(&mut Services, CallView<'_>) -> R,
-    ) -> R {
-        let mut services = self.media.take_services().unwrap_or_default();
-        let result = act(&mut services, self.view());
-        self.media.return_services(services);
-        result
-    }
-}
-
 impl<'a> CallView<'a> {
-    pub(crate) fn key(self) -> CallKey {
-        self.0.key()
-    }
-
-    pub(crate) fn hint(self) -> ShardHint {
-        self.0.hint()
-    }
-
-    pub(crate) fn facts(self) -> &'a Facts {
-        &self.0.facts
-    }
-
     pub(crate) fn progress(self) -> Progress {
-        match &self.0.phase {
-            Phase::Setup(_) if self.0.phase.b().is_none() => Progress::Calling,
+        match self.phase {
+            Phase::Setup(_) if self.phase.b().is_none() => Progress::Calling,
             Phase::Setup(_) => Progress::Answering,
             Phase::Up(_) => Progress::Up,
             Phase::Ending(_) => Progress::Ending,
         }
     }
 
-    pub(crate) fn caller(self) -> &'a Leg {
-        &self.0.a
-    }
-
     /// The leg of a side; leg B exists only after a callee has answered.
     pub(crate) fn leg(self, side: Side) -> Option<&'a Leg> {
-        self.0.leg(side)
+        if side == Side::A { Some(self.a) } else { self.phase.b() }
     }
 
     /// The leg of a side. Before the answer, leg B is that of early dialog n.
     pub(crate) fn leg_at(self, side: Side, fork: u8) -> Option<&'a Leg> {
-        self.0.leg_at(side, fork)
+        if side == Side::A { Some(self.a) } else { self.phase.b_at(fork) }
     }
 
     /// Leg B, or before the answer the early dialog that the caller hears.
     pub(crate) fn callee(self) -> Option<&'a Leg> {
-        self.0.phase.b_at(self.0.media.fork())
+        self.phase.b_at(self.media.fork())
     }
 
     pub(crate) fn identity(self, side: Side) -> &'a ConnectedIdentity {
-        self.0.identity(side)
+        &self.identities[slot(side)]
     }
 
     /// Whether a side withholds its identity (RFC 3323).
     pub(crate) fn is_private(self, side: Side) -> bool {
-        self.0.is_private(side)
+        self.identity(side).is_private(self.leg(side.other()))
     }
 
-    pub(crate) fn media(self) -> &'a Media {
-        &self.0.media
+    /// The receiver of a message that we send on a leg.
+    pub(crate) fn recipient(self, side: Side) -> Recipient<'a> {
+        Recipient { trunk: self.trunk(side) }
+    }
+
+    /// The trunk of a leg; for leg B during set-up, that of the current target.
+    pub(crate) fn trunk(self, side: Side) -> Option<&'a Trunk> {
+        if let Some(leg) = self.leg(side) {
+            return Some(&leg.trunk);
+        }
+        let Phase::Setup(setup) = self.phase else { return None };
+        setup.current_hop().map(|hop| &*hop.trunk)
+    }
+
+    /// Applies the rules of a side's trunk to its message.
+    pub(crate) fn receive(self, cx: &mut Cx<'_>, side: Side, message: &mut Message) {
+        if let Some(trunk) = self.trunk(side) {
+            cx.apply_inbound_rules(trunk, message);
+        }
+    }
+
+    /// Whether a cloud may have kept the call's packets from this node in the last `time`.
+    pub(crate) fn was_undelivered(self, cx: &Cx<'_>, time: Duration) -> bool {
+        let mut legs = self.phase.b().into_iter().chain([self.a]);
+        legs.any(|leg| cx.env.config.elsewhere.was_undelivered(leg.group, cx.now, time))
+    }
+
+    /// Whether a cloud may be the reason why a transaction of the call has timed out.
+    pub(crate) fn excuses_silence(self, cx: &Cx<'_>) -> bool {
+        self.was_undelivered(cx, cx.env.txn.config().timers.f)
     }
 
     /// The encryption of each stream on both legs; empty until a callee has answered.
     pub(crate) fn encryptions(self) -> Vec<[Encryption; 2]> {
-        self.0.media.encryptions(&self.0.a, self.0.phase.b())
+        self.media.encryptions(self.a, self.phase.b())
     }
 
     /// Whether an offer inside the dialog is open, so that the SDPs of the legs are not in force.
     pub(crate) fn has_open_offer(self) -> bool {
-        self.0.media.is_renegotiating()
+        self.media.is_renegotiating()
     }
 
     /// Whether an INFO to a side has no final response yet.
     pub(crate) fn has_open_info(self, to: Side) -> bool {
-        self.0
-            .exchanges
+        self.exchanges
             .iter()
             .any(|exchange| exchange.to == to && *exchange.request.method() == Method::Info)
     }
 
     /// Whether the SBC is carrying out a transfer for a side.
     pub(crate) fn is_transferring(self) -> bool {
-        self.0.phase.transfer().is_some()
+        self.phase.transfer().is_some()
     }
 
     /// Whether the call began before `until_ms` and has a leg on an interface, or may yet get one.
     pub(crate) fn uses(self, interface: InterfaceId, until_ms: u64) -> bool {
         let on = |leg: &Leg| leg.hop.interface == interface;
         let may_get_one = self.progress() == Progress::Calling;
-        let has_one = on(self.caller()) || self.leg(Side::B).is_some_and(on);
-        self.facts().started_ms() <= until_ms && (has_one || may_get_one)
+        let has_one = on(self.a) || self.leg(Side::B).is_some_and(on);
+        self.facts.started_ms() <= until_ms && (has_one || may_get_one)
     }
 
     /// Whether nothing is left to wait for and the call can be forgotten.
     pub(crate) fn is_over(self) -> bool {
-        match &self.0.phase {
+        match self.phase {
             Phase::Setup(_) | Phase::Up(_) => false,
             Phase::Ending(ending) => {
-                self.0.exchanges.is_empty()
-                    && self.0.exchanges.bye_answer.is_none()
-                    && self.0.phase.unconfirmed_transfer().is_none()
-                    && !self.0.a.is_busy()
+                self.exchanges.is_empty()
+                    && self.exchanges.bye_answer.is_none()
+                    && self.phase.unconfirmed_transfer().is_none()
+                    && !self.a.is_busy()
                     && !ending.b.as_ref().is_some_and(Leg::is_busy)
             }
         }
@@ -198,21 +199,21 @@ impl<'a> CallView<'a> {
 
     /// Whether the call has a dialog with these identifiers.
     pub(crate) fn has_dialog(self, dialog: &DialogRef, call_id: &str, remote_tag: &str) -> bool {
-        match (dialog.side, &self.0.phase) {
-            (Side::A, _) => self.0.a.dialog.is(call_id, remote_tag),
+        match (dialog.side, self.phase) {
+            (Side::A, _) => self.a.dialog.is(call_id, remote_tag),
             (Side::B, Phase::Setup(setup)) => {
                 let forks = setup.forks();
                 let answered = setup.committing().map(|committing| &committing.b);
                 forks.map(|f| &f.leg).chain(answered).any(|l| l.dialog.is(call_id, remote_tag))
             }
             (Side::B, Phase::Up(_) | Phase::Ending(_)) => {
-                self.0.phase.b().is_some_and(|b| b.dialog.is(call_id, remote_tag))
+                self.phase.b().is_some_and(|b| b.dialog.is(call_id, remote_tag))
             }
         }
     }
 
     fn setup(self) -> Option<&'a Setup> {
-        match &self.0.phase {
+        match self.phase {
             Phase::Setup(setup) => Some(setup),
             Phase::Up(_) | Phase::Ending(_) => None,
         }

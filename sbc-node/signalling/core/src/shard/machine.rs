@@ -18,8 +18,9 @@ use super::stun_pings::StunPings;
 use super::{Prober, Registrant};
 use crate::b2bua::served;
 use crate::b2bua::{
-    CacheStats, CallSummary, Calls, ClientResult, Control, Cx, Dial, Env, InboundRequest,
-    NodeState, NotDialled, Obstacle, Purpose, Settings, Stats, Users, WallClock,
+    CacheStats, CallSummary, CallTable, CallViews, ClientResult, Control, Cx, Dial, Env,
+    InboundRequest, NodeState, NotDialled, Obstacle, Purpose, Recordings, Referral, Settings,
+    Stats, Users, WallClock,
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
@@ -41,7 +42,7 @@ use crate::transaction::{self, TransactionLayer};
 pub struct Core {
     env: Env,
     users: Users,
-    calls: Calls,
+    calls: CallTable,
     /// Present only on the shard that probes the trunks.
     prober: Option<Prober>,
     /// Registers with trunks; present on the same shard as `prober`.
@@ -90,7 +91,7 @@ impl Core {
         Core {
             env,
             users,
-            calls: Calls::default(),
+            calls: CallTable::default(),
             prober: None,
             registrant: None,
             stun: StunPings::new(now),
@@ -459,7 +460,7 @@ impl Core {
 
     /// The ids of all calls, which cost much less than their snapshots.
     pub fn census(&self) -> Census {
-        self.calls.census(&self.env)
+        Census::of(&self.calls, &self.env)
     }
 
     /// A snapshot of one call.
@@ -521,8 +522,7 @@ impl Core {
     pub(crate) fn break_call(&mut self, now: Instant, anchor: &mut dyn Anchor, call: CallId) {
         let mut cx = Cx { now, env: &mut self.env, users: &mut self.users, anchor };
         if let Some(key) = self.calls.key_of(call) {
-            let place = std::panic::Location::caller();
-            self.calls.with(&mut cx, key, |_, cx| cx.record_bug("a test", place));
+            self.calls.break_call(&mut cx, key);
         }
         self.settle(now, anchor);
     }
@@ -531,7 +531,7 @@ impl Core {
     /// interface.
     pub fn interface_used(&self, interface: InterfaceId, until_ms: u64) -> bool {
         self.calls.relays.subscriptions.uses(interface, until_ms)
-            || self.calls.iter().any(|call| call.view().uses(interface, until_ms))
+            || self.calls.iter().any(|call| call.uses(interface, until_ms))
     }
 
     /// The shard's registrar; `None` if there is none. Changes made through it are replicated with
@@ -640,7 +640,7 @@ fn own_event(
 }
 
 /// Passes an event of the transaction layer to the call or other part it belongs to.
-fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpose>) {
+fn dispatch(cx: &mut Cx<'_>, calls: &mut CallTable, event: transaction::Event<Purpose>) {
     use transaction::Event as E;
     match event {
         E::Request { id: server, flow, message, merged } => {
@@ -698,7 +698,7 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpos
     }
 }
 
-fn request(cx: &mut Cx<'_>, calls: &mut Calls, request: InboundRequest) {
+fn request(cx: &mut Cx<'_>, calls: &mut CallTable, request: InboundRequest) {
     crate::b2bua::peer_connected(cx, &request.flow);
     if crate::b2bua::refuse_insecure(cx, &request.incoming()) {
         return;
@@ -716,14 +716,15 @@ fn request(cx: &mut Cx<'_>, calls: &mut Calls, request: InboundRequest) {
         Some(Method::Invite) => calls.invite(cx, request),
         method => {
             let refers = method == Some(&Method::Refer);
-            let referral = refers.then(|| calls.referral(cx, incoming.server, incoming.message));
+            let referral =
+                refers.then(|| Referral::of(calls, cx, incoming.server, incoming.message));
             calls.relays.request(cx, &incoming, referral);
         }
     }
 }
 
 /// Resumes requests that have waited for a lookup, in their order of arrival.
-fn resume(cx: &mut Cx<'_>, calls: &mut Calls, waited: Vec<InboundRequest>) {
+fn resume(cx: &mut Cx<'_>, calls: &mut CallTable, waited: Vec<InboundRequest>) {
     for waited in waited {
         let before = std::mem::replace(&mut cx.env.node.is_sent_here, waited.here);
         request(cx, calls, waited);

@@ -2,7 +2,7 @@
 //! that their phones lose access. Calls that are up go on. Stored messages and MWI stay until
 //! `PresenceUpdate::Forget`, because the user may only be missing from a damaged file.
 
-use crate::b2bua::{Calls, Cx};
+use crate::b2bua::{CallTable, Cx};
 use crate::contract::RegistrarConfig;
 use crate::registrar::aor_of;
 use crate::sip::NameAddr;
@@ -10,7 +10,7 @@ use crate::sip::value::FromValue;
 use crate::user_id::UserId;
 
 /// Removes the state of the users that are in `before` but not in the current configuration.
-pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut Calls, before: &RegistrarConfig) {
+pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut CallTable, before: &RegistrarConfig) {
     let config = cx.env.config.clone();
     let Some(registrar) = &config.registrar else { return };
     let removed = registrar.removed_since(before);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::contract::StoreId;
+use crate::contract::{EndCause, StoreId};
 use crate::invite_dialog::{OpenOffer, SentRequest};
 use crate::media::Side;
 use crate::net::{ConnId, Flow};
@@ -54,7 +54,7 @@ pub(crate) enum HeldStep {
     Answer { status: u16, data: Bytes },
 }
 
-/// The 200 to a BYE, which waits for a commit: see `in_dialog/bye.rs`.
+/// The 200 to a BYE, which waits for a commit: see `calls/bye.rs`.
 #[derive(Debug)]
 pub(crate) struct ByeAnswer {
     pub(crate) to: Side,
@@ -62,6 +62,13 @@ pub(crate) struct ByeAnswer {
     pub(crate) wait: Duration,
     /// `None` until the call is written.
     pub(crate) store: Option<StoreId>,
+}
+
+/// The outcome of an exchange after which the call cannot go on.
+pub(crate) struct SessionFailure {
+    pub(crate) cause: EndCause,
+    /// The Reason header of our BYEs.
+    pub(crate) reason: String,
 }
 
 /// The exchanges of a call.

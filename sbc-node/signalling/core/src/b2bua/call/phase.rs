@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 
 use super::key::DialogRef;
 use super::leg::Leg;
-use super::setup::{Fork, OwedPrack, Setup};
+use super::setup::Setup;
 use super::transfer::{RelayedRefer, Transfer, TransferTarget};
 use crate::contract::EndCause;
-use crate::invite_dialog::{DialogState, OpenOffer, OwedAck};
+use crate::invite_dialog::{DialogState, OpenOffer};
 use crate::media::Side;
 use crate::sip::Message;
 use crate::timer::TimerKey;
@@ -31,10 +31,6 @@ impl Phase {
             Phase::Setup(setup) => Some(setup),
             Phase::Up(_) | Phase::Ending(_) => None,
         }
-    }
-
-    pub(crate) fn fork_mut(&mut self, fork: u8) -> Option<&mut Fork> {
-        self.setup_mut()?.fork_mut(fork)
     }
 
     /// The state that the call has only while it is up.
@@ -144,43 +140,6 @@ impl Phase {
         match setup.offered {
             true => (!offer_answer.described).then(|| of(Side::A)),
             false => (!offer_answer.acknowledged).then(|| of(Side::B)),
-        }
-    }
-
-    /// Takes the caller's PRACK in the early dialog of a fork. `None` if no response on leg `a` with
-    /// this RSeq and CSeq waits for one.
-    pub(crate) fn take_prack(
-        &mut self,
-        a: &mut Leg,
-        fork: u8,
-        (rseq, seq): (u32, u32),
-    ) -> Option<OwedPrack> {
-        let Phase::Setup(setup) = self else { return None };
-        if seq != setup.seq {
-            return None;
-        }
-        let has_sdp = a.dialog.prack_received(rseq)?;
-        let mut attempts = setup.attempts();
-        let attempt = attempts.find(|attempt| attempt.forks.iter().any(|f| f.number == fork));
-        let b_seq = attempt.and_then(|attempt| attempt.leg.as_ref()).map(|b| b.dialog.local_seq);
-        drop(attempts);
-        let b_rseq = setup.fork_mut(fork).and_then(|fork| {
-            fork.offer_answer.acknowledged |= has_sdp;
-            fork.reliable.filter(|map| map.a_rseq == rseq).map(|map| map.b_rseq)
-        });
-        Some(OwedPrack { a: (rseq, seq), b: b_rseq.zip(b_seq), offered: setup.offered })
-    }
-
-    /// The offer of a reliable response has its answer, so the ACK need not carry one.
-    pub(crate) fn offer_answered_by_prack(&mut self) {
-        if let Phase::Setup(setup) = self
-            && let Some(committing) = setup.committing_mut()
-        {
-            committing.answered.offer_in_ok = false;
-        } else if let Some(b) = self.b_mut()
-            && let Some(owed) = b.dialog.owed_ack()
-        {
-            b.dialog.owe_ack(OwedAck { needs_answer: false, ..owed });
         }
     }
 

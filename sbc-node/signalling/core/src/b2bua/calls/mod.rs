@@ -1,49 +1,62 @@
-//! The calls of a shard. `dispatch.rs` passes events to them.
+//! The calls of a shard, and the operations that need a whole call: they change its phase, its
+//! facts or its limits.
+//!
+//! `Call` is private to this folder. Other code gets a `CallView`, or the borrowers of `parts.rs`.
 
+mod adopt;
+mod bye;
 mod call;
-mod parts;
+mod control;
+mod dialling;
+mod dispatch;
+mod end;
+mod establish;
+mod follow_up;
+mod hand_over;
+mod pickup;
+mod reports;
+mod transfer;
 
-pub(crate) use call::{Call, Replica};
-pub(crate) use parts::{Dialer, Parties, Responder};
+pub use control::Control;
 
 use std::collections::VecDeque;
 
 use hashbrown::{DefaultHashBuilder, HashMap};
 use slab::Slab;
 
-use super::call::CallKey;
+use self::call::Call;
+use super::call::{CallKey, Recording};
 use super::env::{Cx, Relays};
+use super::parts::Dialer;
+use super::recording::{Recordings, Scope};
+use super::view::{CallView, CallViews};
 use crate::call_id::CallId;
 
 /// Calls of one shard.
 #[derive(Default)]
-pub(crate) struct Calls {
-    pub(super) slots: Slab<Box<Call>>,
-    pub(super) by_id: HashMap<CallId, u32>,
+pub(crate) struct CallTable {
+    slots: Slab<Box<Call>>,
+    by_id: HashMap<CallId, u32>,
     /// The calls that ended last, oldest first. Until the end of a call is written, its record is
     /// still in the replicated state, and the call must not be restored from it.
-    pub(super) ended: VecDeque<CallId>,
+    ended: VecDeque<CallId>,
     /// Requests outside dialogs that are being forwarded.
     pub(crate) relays: Relays,
     /// Makes the digests by which features find the changes of a call.
-    pub(super) hasher: DefaultHashBuilder,
+    hasher: DefaultHashBuilder,
 }
 
-impl Calls {
-    pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+impl CallTable {
+    pub(crate) fn find(&self, id: CallId) -> Option<CallView<'_>> {
+        self.get(self.key_of(id)?)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Call> {
-        self.slots.iter().map(|(_, call)| &**call)
-    }
-
-    pub(crate) fn find(&self, id: CallId) -> Option<&Call> {
-        self.slots.get(*self.by_id.get(&id)? as usize).map(|c| &**c)
+    fn keys_where(&self, is_wanted: impl Fn(CallView<'_>) -> bool) -> Vec<CallKey> {
+        self.iter().filter(|call| is_wanted(*call)).map(|call| call.key).collect()
     }
 
     /// Runs `act` on a call, and removes the call if that was its end. `None` if there is no such call.
-    pub(crate) fn with<R>(
+    fn with<R>(
         &mut self,
         cx: &mut Cx<'_>,
         key: CallKey,
@@ -66,21 +79,19 @@ impl Calls {
         self.with(cx, key, |call, cx| Some(act(&mut call.dialer()?, cx)))?
     }
 
-    pub(crate) fn get(&self, key: CallKey) -> Option<&Call> {
-        self.slots.get(key.index as usize).map(|c| &**c).filter(|c| c.key().id == key.id)
+    /// Lets a call find a broken invariant.
+    #[cfg(test)]
+    pub(crate) fn break_call(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        self.with(cx, key, |_, cx| cx.record_bug("a test", std::panic::Location::caller()));
     }
 
     /// Whether a call has ended here recently.
-    pub(crate) fn has_ended(&self, id: CallId) -> bool {
+    fn has_ended(&self, id: CallId) -> bool {
         self.ended.contains(&id)
     }
 
-    pub(crate) fn key_of(&self, id: CallId) -> Option<CallKey> {
-        self.by_id.get(&id).map(|&index| CallKey { index, id })
-    }
-
     /// Puts a new call into the table.
-    pub(crate) fn insert(
+    fn insert(
         &mut self,
         cx: &mut Cx<'_>,
         id: CallId,
@@ -92,5 +103,39 @@ impl Calls {
         self.by_id.insert(id, key.index);
         cx.env.stats.calls = self.slots.len() as u64;
         Some(key)
+    }
+}
+
+impl CallViews for CallTable {
+    fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = CallView<'_>> {
+        self.slots.iter().map(|(_, call)| call.view())
+    }
+
+    fn get(&self, key: CallKey) -> Option<CallView<'_>> {
+        self.slots.get(key.index as usize).filter(|c| c.key().id == key.id).map(|c| c.view())
+    }
+
+    fn key_of(&self, id: CallId) -> Option<CallKey> {
+        self.by_id.get(&id).map(|&index| CallKey { index, id })
+    }
+}
+
+impl Recordings for CallTable {
+    fn with_recording(
+        &mut self,
+        cx: &mut Cx<'_>,
+        call: CallKey,
+        act: impl FnOnce(&mut Cx<'_>, &mut Recording, Scope),
+    ) {
+        self.with(cx, call, |call, cx| {
+            let scope = Scope::of(call.view());
+            if let Some(recording) = &mut call.recordings.current {
+                act(cx, recording, scope);
+            }
+        });
     }
 }

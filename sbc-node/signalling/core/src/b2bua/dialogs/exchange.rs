@@ -5,33 +5,43 @@ use std::time::Duration;
 
 use super::agent::UserAgent;
 use crate::b2bua::call::{
-    Exchange, ExchangeKind, HeldStep, Leg, Peer, PendingRequest, Phase, Request, Transfer,
+    DialogRef, Exchange, ExchangeKind, FORK_OVER, HeldStep, Leg, Peer, PendingRequest, Phase,
+    Request, Transfer,
 };
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::message::body::Body;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::local::on_local;
 use crate::b2bua::message::{numbers, wire};
+use crate::b2bua::parts::Bridge;
+use crate::dialog::{OutOfOrder, take_remote_seq};
 use crate::invite_dialog::OpenOffer;
 use crate::media::Side;
-use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
+use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Method};
 
 /// The value of Supported in requests and responses inside a dialog.
 pub(crate) const SUPPORTED: &str = "timer, from-change";
 
-impl Call {
-    /// The user agent on the leg of a side; see [`Call::leg_at`].
+impl Bridge<'_> {
+    /// The user agent on the leg of a side; see `CallView::leg_at`.
     pub(crate) fn agent(&mut self, side: Side, fork: u8) -> Option<UserAgent<'_>> {
-        let place = (self.key(), side);
-        let hint = self.hint();
+        let place = (self.key, side);
+        let hint = self.hint;
         Some(UserAgent::of_call(self.leg_at_mut(side, fork)?, hint, place))
     }
 
-    /// Applies the rules of a side's trunk to its message.
-    pub(crate) fn receive(&self, cx: &mut Cx<'_>, side: Side, message: &mut Message) {
-        if let Some(trunk) = self.trunk(side) {
-            cx.apply_inbound_rules(trunk, message);
+    /// Checks the CSeq of a peer's request and remembers it.
+    pub(crate) fn take_seq(&mut self, dialog: &DialogRef, seq: u32) -> Result<(), OutOfOrder> {
+        if dialog.fork == FORK_OVER {
+            return Ok(());
+        }
+        let early = dialog.side == Side::A && self.phase.b().is_none();
+        if early && let Some(fork) = self.phase.fork_mut(dialog.fork) {
+            return take_remote_seq(&mut fork.a_seq, seq);
+        }
+        match self.leg_at_mut(dialog.side, dialog.fork) {
+            Some(leg) => leg.dialog.take_remote_seq(seq),
+            None => Ok(()),
         }
     }
 
@@ -45,7 +55,7 @@ impl Call {
         let writer = self.leg_at(to.other(), fork)?;
         let reader = self.leg_at(to, fork)?;
         let host = &cx.listener(&reader.hop)?.advertise_host;
-        let private = self.is_private(to.other());
+        let private = self.view().is_private(to.other());
         Some(Crossing {
             private,
             ..Crossing::new(&writer.trunk.config, &reader.trunk.config, host)
@@ -90,7 +100,7 @@ impl Call {
             if let Some(message) = relayed.or(crossing)
                 && let Some(way) = self.crossing(cx, to, fork)
             {
-                let introduced = &self.identity(to.other()).introduced;
+                let introduced = &self.view().identity(to.other()).introduced;
                 let asserted = numbers::asserted_user(message, way.from, way.to)
                     .or_else(|| introduced.clone());
                 hide::cross(&mut out, message, &Crossing { pai_user: asserted.as_deref(), ..way });
@@ -99,7 +109,7 @@ impl Call {
                 Some((kind, body)) => out.finish_with(&kind, &body),
                 None => out.finish(),
             };
-            let purpose = Purpose::Exchange { call: self.key(), number };
+            let purpose = Purpose::Exchange { call: self.key, number };
             let Some(mut agent) = self.agent(to, fork) else { break 'sent Err(481) };
             if pending.is_none() {
                 data = on_local(&mut cx.env.script, agent.leg.trunk.name(), data);
@@ -139,7 +149,7 @@ impl Call {
         status: u16,
         headers: &[(HeaderName, String)],
     ) {
-        cx.answer_pending(self.recipient(side), pending, status, headers);
+        cx.answer_pending(self.view().recipient(side), pending, status, headers);
     }
 
     /// Sends 487 to the requests of an ending dialog that wait for the other side (RFC 3261
@@ -183,7 +193,7 @@ impl Call {
         if let Some(open) = self.exchanges.open_offer(side, crosses) {
             return Some(open);
         }
-        let Phase::Up(up) = &self.phase else { return None };
+        let Phase::Up(up) = &*self.phase else { return None };
         let (ours, other) = match side {
             Side::A => (&self.a.dialog, &up.b.dialog),
             Side::B => (&up.b.dialog, &self.a.dialog),

@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::Leg;
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::wire;
+use crate::b2bua::view::CallView;
 use crate::contract::{Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Event};
 use crate::media::StreamStats;
 use crate::redact;
 
 impl Cx<'_> {
     /// Reports the trunks of a call that the trunk `to` has just answered.
-    pub(crate) fn report_connected(&mut self, call: &Call, to: Arc<str>) {
-        let facts = &*call.facts;
+    pub(crate) fn report_connected(&mut self, call: CallView<'_>, to: Arc<str>) {
+        let facts = call.facts;
         let from = facts.billing().transfer_of.is_none().then(|| call.a.trunk.name().clone());
         let others = facts.attempts().iter().filter(|tried| tried.trunk != to).cloned().collect();
         self.event(Event::Connected { from, to, others });
     }
 
     /// Reports a call that was just answered, with the CDR to be written if this process dies.
-    pub(crate) fn report_answered(&mut self, call: &Call) {
+    pub(crate) fn report_answered(&mut self, call: CallView<'_>) {
         let attempts = call.facts.attempts().to_vec();
         let b = call.phase.b().map(CdrLeg::of);
         let cdr = Cdr::of(call, self, EndedBy::Sbc(EndCause::Crash), Vec::new(), attempts, b);
@@ -29,8 +29,8 @@ impl Cx<'_> {
 }
 
 impl Cdr {
-    pub(super) fn of(
-        call: &Call,
+    pub(crate) fn of(
+        call: CallView<'_>,
         cx: &Cx<'_>,
         by: EndedBy,
         media: Vec<StreamStats>,
@@ -47,7 +47,7 @@ impl Cdr {
             codecs: call.media.codecs(call.a.sdp.local()),
             recordings: call.recordings.parts(),
             media,
-            ..call.facts.cdr(call.key().id, &call.a, by, cx.unix_ms())
+            ..call.facts.cdr(call.key.id, call.a, by, cx.unix_ms())
         }
     }
 }

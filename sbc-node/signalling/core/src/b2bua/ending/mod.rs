@@ -1,13 +1,11 @@
-//! The end of a call.
+//! The messages and records of the end of a call. `calls/end.rs` puts them in order.
 //!
 //! | file | |
 //! |---|---|
-//! | `unanswered.rs` | CANCEL for the targets, and a final failure for the caller |
-//! | `end.rs` | BYE on both legs, and the release of all that the call holds |
+//! | `bye.rs` | our BYE |
 //! | `last_record.rs` | the record that lets another node complete the end |
 //! | `cdr.rs` | the CDR |
 
+mod bye;
 mod cdr;
-mod end;
 pub(crate) mod last_record;
-mod unanswered;

@@ -20,10 +20,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::b2bua::call::{DialogRef, HeldChange, HeldStep, PendingRequest, Step, TransferTarget};
-use crate::b2bua::calls::{Call, Calls};
 use crate::b2bua::env::Cx;
+use crate::b2bua::parts::Bridge;
 use crate::b2bua::replica;
 use crate::b2bua::takeover::hand_over::is_in_transit;
+use crate::b2bua::view::CallView;
 use crate::contract::{StoreId, Written};
 use crate::media::Side;
 use crate::sip::Method;
@@ -33,38 +34,38 @@ use crate::sip::Method;
 const FLOATING_WAIT: Duration = Duration::from_secs(4);
 
 /// Whether the changes of a call wait for a commit.
-pub(super) fn is_needed(call: &Call, cx: &Cx<'_>) -> bool {
+pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>) -> bool {
     cx.env.config.calls.commit_wait.is_some()
         && call.replica.revision() > 0
         && call.phase.up().is_some()
 }
 
 /// Whether another node gets the call, with its addresses, if this one is cut off.
-fn floats(call: &Call) -> bool {
+fn floats(call: &Bridge<'_>) -> bool {
     call.facts.written() == Written::Committed && has_floating_address(call)
 }
 
-pub(super) fn has_floating_address(call: &Call) -> bool {
+pub(crate) fn has_floating_address(call: &Bridge<'_>) -> bool {
     replica::groups(call.view()).any(|group| group != 0)
 }
 
 /// The wait for a commit that leaves no peer waiting if this node loses its addresses meanwhile.
-pub(super) fn patient_wait(call: &Call, cx: &Cx<'_>) -> Option<Duration> {
+pub(crate) fn patient_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
     let usual = cx.env.config.calls.commit_wait?;
     Some(if has_floating_address(call) { usual.max(FLOATING_WAIT) } else { usual })
 }
 
 /// Writes the call. `may_outlast_lease`: no peer is left waiting if this node loses its addresses
 /// meanwhile.
-fn write(call: &mut Call, cx: &mut Cx<'_>, may_outlast_lease: bool) -> Option<StoreId> {
+fn write(call: &mut Bridge<'_>, cx: &mut Cx<'_>, may_outlast_lease: bool) -> Option<StoreId> {
     let usual = cx.env.config.calls.commit_wait?;
     let wait = if may_outlast_lease && floats(call) { usual.max(FLOATING_WAIT) } else { usual };
-    replica::write(call, cx, Some(wait))
+    call.replicator().write(cx, Some(wait))
 }
 
 /// Holds a re-INVITE or UPDATE before it crosses.
 pub(super) fn hold_offer(
-    call: &mut Call,
+    call: &mut Bridge<'_>,
     cx: &mut Cx<'_>,
     from: Side,
     pending: PendingRequest,
@@ -79,7 +80,7 @@ pub(super) fn hold_offer(
 
 /// Holds the 2xx to a re-INVITE or UPDATE that the other side has accepted.
 pub(super) fn hold_answer(
-    call: &mut Call,
+    call: &mut Bridge<'_>,
     cx: &mut Cx<'_>,
     from: Side,
     pending: PendingRequest,
@@ -89,7 +90,7 @@ pub(super) fn hold_answer(
     hold(call, cx, HeldChange { from, pending, step, store: None }, true);
 }
 
-fn hold(call: &mut Call, cx: &mut Cx<'_>, change: HeldChange, may_outlast_lease: bool) {
+fn hold(call: &mut Bridge<'_>, cx: &mut Cx<'_>, change: HeldChange, may_outlast_lease: bool) {
     call.exchanges.held = Some(Box::new(change));
     let store = write(call, cx, may_outlast_lease);
     if let Some(held) = &mut call.exchanges.held {
@@ -99,42 +100,45 @@ fn hold(call: &mut Call, cx: &mut Cx<'_>, change: HeldChange, may_outlast_lease:
 
 /// Holds the hand-over of a transfer. The transferor's BYE cannot be taken back, so the node first
 /// makes sure that it can write.
-pub(super) fn hold_hand_over(call: &mut Call, cx: &mut Cx<'_>) {
+pub(super) fn hold_hand_over(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
     let store = write(call, cx, true);
     if let Some(transfer) = call.phase.transfer_mut() {
         transfer.commit = store;
     }
 }
 
+/// Whether a change waits for a commit that no transit holds up.
+pub(crate) fn may_retry(call: CallView<'_>, cx: &Cx<'_>) -> bool {
+    (call.exchanges.held.is_some() || hand_over_write(call).is_some()) && !is_in_transit(cx, call)
+}
+
 /// Commits again the changes that a transit has held up.
-pub(crate) fn retry_withheld_changes(calls: &mut Calls, cx: &mut Cx<'_>) {
+pub(crate) fn retry_withheld_changes(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
     let is_over = |cx: &Cx<'_>, store: Option<StoreId>| {
         store.is_some_and(|store| cx.env.waiters.writer(store).is_none())
     };
-    let has_change =
-        |call: &&Call| call.exchanges.held.is_some() || hand_over_write(call).is_some();
-    let due = calls.iter().filter(has_change).filter(|call| !is_in_transit(cx, call));
-    for key in due.map(|call| call.key()).collect::<Vec<_>>() {
-        calls.with(cx, key, |call, cx| {
-            if let Some(held) = call.exchanges.held.take_if(|held| is_over(cx, held.store)) {
-                hold(call, cx, *held, true);
-            }
-            if is_over(cx, hand_over_write(call)) {
-                hold_hand_over(call, cx);
-            }
-        });
+    if let Some(held) = call.exchanges.held.take_if(|held| is_over(cx, held.store)) {
+        hold(call, cx, *held, true);
+    }
+    if is_over(cx, hand_over_write(call.view())) {
+        hold_hand_over(call, cx);
     }
 }
 
 /// The write that the hand-over of a transfer waits for.
-fn hand_over_write(call: &Call) -> Option<StoreId> {
+fn hand_over_write(call: CallView<'_>) -> Option<StoreId> {
     let transfer = call.phase.up()?.transfer.as_ref()?;
     transfer.commit.filter(|_| matches!(transfer.target, TransferTarget::Answered(_)))
 }
 
 /// Takes the result of a write, and goes on with the change that has waited for it.
-pub(crate) fn continue_change(call: &mut Call, cx: &mut Cx<'_>, store: StoreId, replicated: bool) {
-    if replicated && is_in_transit(cx, call) {
+pub(crate) fn continue_change(
+    call: &mut Bridge<'_>,
+    cx: &mut Cx<'_>,
+    store: StoreId,
+    replicated: bool,
+) {
+    if replicated && is_in_transit(cx, call.view()) {
         return;
     }
     let is_refused = !replicated && floats(call);
@@ -146,7 +150,7 @@ pub(crate) fn continue_change(call: &mut Call, cx: &mut Cx<'_>, store: StoreId, 
             HeldStep::Offer { .. } if is_refused => call.answer(cx, from, &pending, 491, &[]),
             HeldStep::Offer { method, offer } => {
                 cx.env.txn.resume_trying(cx.now, pending.server);
-                let dialog = DialogRef { call: call.key(), side: from, fork: 0 };
+                let dialog = DialogRef { call: call.key, side: from, fork: 0 };
                 call.pass_offer(cx, dialog, method, pending, offer);
             }
             HeldStep::Answer { status, data } => {
@@ -162,11 +166,11 @@ pub(crate) fn continue_change(call: &mut Call, cx: &mut Cx<'_>, store: StoreId, 
     {
         if is_refused {
             transfer.abandon(cx);
-            cx.env.transfers.push_back(Step::Failed { by: call.key(), status: 503 });
+            cx.env.transfers.push_back(Step::Failed { by: call.key, status: 503 });
         } else {
             cx.env.stats.unreplicated += u64::from(!replicated);
             transfer.target = TransferTarget::Connecting;
-            cx.env.transfers.push_back(Step::HandOver { by: call.key(), call: target });
+            cx.env.transfers.push_back(Step::HandOver { by: call.key, call: target });
         }
     } else {
         // The cluster retries a write for a while, but not for as long as it may lack a majority.

@@ -3,13 +3,13 @@
 //! then announces it to the other side: an UPDATE, or a re-INVITE if it does not support UPDATE.
 
 use crate::b2bua::call::{Leg, slot};
-use crate::b2bua::calls::Parties;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::identity::{self, asserted};
 use crate::b2bua::message::numbers::translated;
 use crate::b2bua::message::wire;
+use crate::b2bua::parts::Parties;
 use crate::media::Side;
 use crate::net::Host;
 use crate::registrar::{ANONYMOUS, is_public_number};
@@ -67,7 +67,7 @@ impl Parties<'_> {
 
     /// Tells the party that a transfer has brought into this call whom it talks to now (RFC 4916 §4.3).
     /// The re-INVITE that connects it carries the name.
-    pub(super) fn introduce_callee(&mut self, cx: &Cx<'_>) {
+    pub(crate) fn introduce_callee(&mut self, cx: &Cx<'_>) {
         let Some(callee) = self.b.as_deref() else { return };
         let target = &mut self.identities[slot(Side::B)];
         let text = name_for(cx, callee, target.asserted.as_deref(), self.a);

@@ -4,18 +4,20 @@
 use bytes::Bytes;
 
 use super::commit;
-use crate::b2bua::call::{DialogRef, Exchange, ExchangeKind, PendingRequest, Phase, Request};
-use crate::b2bua::calls::Call;
+use crate::b2bua::call::{
+    DialogRef, Exchange, ExchangeKind, PendingRequest, Phase, Request, SessionFailure,
+};
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::demands;
 use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, gate, hide, wire};
-use crate::contract::{EndCause, EndedBy};
+use crate::b2bua::parts::Bridge;
+use crate::contract::EndCause;
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
-impl Call {
+impl Bridge<'_> {
     /// Passes a request of one leg to the other: INFO, MESSAGE, NOTIFY and others. `headers` are
     /// written for the other side already. Returns whether the request was sent.
     pub(crate) fn pass_on(
@@ -52,17 +54,18 @@ impl Call {
     }
 
     /// Handles a response to the request of an exchange.
+    #[must_use]
     pub(crate) fn exchange_response(
         &mut self,
         cx: &mut Cx<'_>,
         mut exchange: Box<Exchange>,
         message: &Message,
-    ) {
+    ) -> Option<SessionFailure> {
         let status = message.status().unwrap_or(500);
         let to = exchange.to;
         let is_invite = exchange.request.is_invite();
-        let is_ending = matches!(self.phase, Phase::Ending(_));
-        let purpose = Purpose::Exchange { call: self.key(), number: exchange.number };
+        let is_ending = matches!(*self.phase, Phase::Ending(_));
+        let purpose = Purpose::Exchange { call: self.key, number: exchange.number };
         let mut is_open = status < 200;
         if let Some(mut agent) = self.agent(to, exchange.fork) {
             agent.leg.confirm_hop();
@@ -91,7 +94,8 @@ impl Call {
             {
                 self.answer(cx, to.other(), pending, status, &[]);
             }
-            return self.exchanges.push(exchange);
+            self.exchanges.push(exchange);
+            return None;
         }
         match exchange.kind {
             _ if is_invite && is_ending => {}
@@ -105,7 +109,8 @@ impl Call {
                 self.relay_final(cx, &exchange, message, None);
             }
             ExchangeKind::Session { offered } => {
-                self.session_final(cx, &exchange, offered, message);
+                let failure = self.session_final(cx, &exchange, offered, message);
+                return failure.or_else(|| self.check_alive(&exchange, status));
             }
             ExchangeKind::Refresh => self.refresh_final(cx, &exchange, message),
             ExchangeKind::Prack { offered } => {
@@ -116,12 +121,18 @@ impl Call {
                 }
             }
         }
-        self.check_alive(cx, &exchange, status);
+        self.check_alive(&exchange, status)
     }
 
     /// The request of an exchange got no answer or could not be sent.
-    pub(crate) fn exchange_failed(&mut self, cx: &mut Cx<'_>, number: u16, status: u16) {
-        let Some(exchange) = self.exchanges.take(number) else { return };
+    #[must_use]
+    pub(crate) fn exchange_failed(
+        &mut self,
+        cx: &mut Cx<'_>,
+        number: u16,
+        status: u16,
+    ) -> Option<SessionFailure> {
+        let exchange = self.exchanges.take(number)?;
         let to = exchange.to;
         if let Some(pending) = &exchange.pending {
             self.answer(cx, to.other(), pending, pending.relayed_status(status), &[]);
@@ -129,8 +140,8 @@ impl Call {
         if matches!(exchange.kind, ExchangeKind::Session { .. }) {
             self.negotiator(exchange.fork).roll_back(cx);
         }
-        let is_answered = !matches!(self.phase, Phase::Setup(_));
-        let is_ending = matches!(self.phase, Phase::Ending(_));
+        let is_answered = !matches!(*self.phase, Phase::Setup(_));
+        let is_ending = matches!(*self.phase, Phase::Ending(_));
         let is_rebound = self.leg(to).is_some_and(|leg| leg.is_rebound_since(exchange.conn));
         // A peer that has lost its connection may come back by another one.
         let lost = self.agent(to, 0).filter(|agent| {
@@ -139,14 +150,14 @@ impl Call {
             is_answered && leg.by_connection() && was_lost
         });
         let Some(mut agent) = lost else {
-            if status != 408 || !self.excuses_silence(cx) {
-                self.check_alive(cx, &exchange, status);
+            if status != 408 || !self.view().excuses_silence(cx) {
+                return self.check_alive(&exchange, status);
             } else if exchange.kind == ExchangeKind::Refresh
                 && let Some(leg) = self.leg_mut(to)
             {
                 leg.dialog.refresh_failed(cx.now);
             }
-            return;
+            return None;
         };
         if status == 503 {
             // If the call is not ending, the BYE was for another early dialog.
@@ -163,19 +174,19 @@ impl Call {
         if is_rebound {
             self.send_held_bye(cx, to);
         }
+        None
     }
 
-    /// Ends the call if a peer has lost its dialog or does not answer (RFC 3261 §12.2.1.2). Any
+    /// The call ends if a peer has lost its dialog or does not answer (RFC 3261 §12.2.1.2). Any
     /// other failure concerns only its transaction (RFC 5057 §5.1). That peer gets a BYE too,
     /// because the response may come from a proxy while the peer still has the dialog.
-    fn check_alive(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, status: u16) {
+    fn check_alive(&self, exchange: &Exchange, status: u16) -> Option<SessionFailure> {
         let ends = matches!(
             (exchange.request.method(), status),
             (Method::Invite | Method::Update, 408 | 481) | (Method::Info, 481)
         );
-        if ends && matches!(self.phase, Phase::Up(_)) && !self.phase.has_left(exchange.to) {
-            self.end(cx, EndedBy::Sbc(EndCause::PeerGone), None, Some(&cause(status)));
-        }
+        let is_gone = ends && self.phase.up().is_some() && !self.phase.has_left(exchange.to);
+        is_gone.then(|| SessionFailure { cause: EndCause::PeerGone, reason: cause(status) })
     }
 
     /// Relays a final response to the side that sent the request, if one did.
@@ -193,7 +204,7 @@ impl Call {
         let method = exchange.request.method();
         let is_refresh = matches!(method, Method::Invite | Method::Update) && status < 300;
         if is_refresh
-            && matches!(self.phase, Phase::Up(_))
+            && matches!(*self.phase, Phase::Up(_))
             && let Some(leg) = self.leg_mut(from)
         {
             leg.refreshed_by_peer(&pending.request, cx.now);
@@ -238,17 +249,21 @@ impl Call {
 
     /// An ACK from `side`. It is relayed end to end, because it may carry an answer (RFC 3261
     /// §13.2.2.4).
-    pub(crate) fn ack(&mut self, cx: &mut Cx<'_>, side: Side, message: &Message) {
+    #[must_use]
+    pub(crate) fn ack(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        message: &Message,
+    ) -> Option<SessionFailure> {
         let seq = message.cseq().map_or(0, |cseq| cseq.number);
-        let Some(invite) = self.leg_mut(side).and_then(|leg| leg.dialog.ack_received(seq)) else {
-            return;
-        };
+        let invite = self.leg_mut(side)?.dialog.ack_received(seq)?;
         let Some(owed) = self.leg(side.other()).and_then(|leg| leg.dialog.owed_ack()) else {
             // We have answered the INVITE without the other side.
             if invite.is_offerless && self.phase.up().is_some() && !self.phase.has_left(side) {
                 self.negotiator(0).take_answer(cx, side, message);
             }
-            return;
+            return None;
         };
         let answer = match (owed.needs_answer, body::sdp(message)) {
             (true, Some(sdp)) => self.negotiator(0).late_answer(cx, side, &sdp),
@@ -263,8 +278,9 @@ impl Call {
         }
         if !is_complete {
             // Without the answer that is due in the ACK, the session ends (RFC 3261 §13.2.1).
-            return self.end(cx, EndedBy::Sbc(EndCause::Media), None, Some("SIP;cause=488"));
+            return Some(SessionFailure { cause: EndCause::Media, reason: "SIP;cause=488".into() });
         }
         self.announce_identities(cx);
+        None
     }
 }

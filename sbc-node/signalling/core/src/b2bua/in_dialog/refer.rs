@@ -3,7 +3,6 @@
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
 use crate::b2bua::call::{DialogRef, Established, PendingRequest, Referral, RelayedRefer, Step};
-use crate::b2bua::calls::{Call, Calls};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
@@ -11,8 +10,11 @@ use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::identity::is_nobody;
 use crate::b2bua::message::refer_to;
 use crate::b2bua::message::refer_to::{escape, named, referred_by};
+use crate::b2bua::parts::Bridge;
 use crate::b2bua::setup::clearance::barring;
 use crate::b2bua::setup::redirect::is_ours;
+use crate::b2bua::view::CallViews;
+use crate::b2bua::waiting::replaces::find_anywhere;
 use crate::contract::{DialogName, Replaced};
 use crate::media::Side;
 use crate::routing::{Transfers, Trunk};
@@ -23,35 +25,10 @@ use crate::transaction::ServerId;
 /// REFERs of one call that are remembered for their NOTIFYs.
 const REFERS_MAX: usize = 8;
 
-impl Calls {
-    /// Looks up the dialog that the Refer-To of a REFER names.
-    pub(crate) fn referral(&self, cx: &Cx<'_>, server: ServerId, message: &Message) -> Referral {
-        let found = match named(cx, message) {
-            Ok(None) => return Referral::Blind,
-            Ok(Some(name)) => self.find_anywhere(cx, server, &name),
-            Err(()) => None,
-        };
-        match found {
-            // The referrer gives its own dialog, but the new call must replace the other leg.
-            Some(Replaced { near, far: Some(far), partner, users, .. }) => {
-                Referral::Attended(Replaced {
-                    near: Some(far),
-                    far: near,
-                    partner,
-                    users,
-                    ringing: None,
-                })
-            }
-            Some(replaced) if replaced.ringing.is_some() => Referral::Ringing(replaced),
-            Some(_) | None => Referral::Unknown,
-        }
-    }
-}
-
 impl Replaced {
     /// The caller's dialog, if the call still rings. A phone lets only an early dialog that it has begun
     /// itself be replaced (RFC 3891 §3), so a transfer cancels such a call and makes a new one.
-    pub(super) fn ringing_caller(&self) -> Option<Box<DialogName>> {
+    pub(crate) fn ringing_caller(&self) -> Option<Box<DialogName>> {
         self.ringing.as_ref()?;
         self.near.as_ref().map(|(_, caller)| Box::new(caller.clone()))
     }
@@ -70,6 +47,34 @@ impl Established {
 }
 
 impl Referral {
+    /// Looks up the dialog that the Refer-To of a REFER names.
+    pub(crate) fn of(
+        calls: &impl CallViews,
+        cx: &Cx<'_>,
+        server: ServerId,
+        message: &Message,
+    ) -> Referral {
+        let found = match named(cx, message) {
+            Ok(None) => return Referral::Blind,
+            Ok(Some(name)) => find_anywhere(calls, cx, server, &name),
+            Err(()) => None,
+        };
+        match found {
+            // The referrer gives its own dialog, but the new call must replace the other leg.
+            Some(Replaced { near, far: Some(far), partner, users, .. }) => {
+                Referral::Attended(Replaced {
+                    near: Some(far),
+                    far: near,
+                    partner,
+                    users,
+                    ringing: None,
+                })
+            }
+            Some(replaced) if replaced.ringing.is_some() => Referral::Ringing(replaced),
+            Some(_) | None => Referral::Unknown,
+        }
+    }
+
     /// The URI that the new call goes to. Phones put the Contact of the named dialog into Refer-To
     /// (RFC 5589 §7.3). That is ours and names nobody, so the number of that call is taken. `from` is
     /// the referrer's trunk.
@@ -110,7 +115,7 @@ impl Referral {
     }
 }
 
-impl Call {
+impl Bridge<'_> {
     /// Passes a REFER to the other side, and rewrites every value that refers to the sender's side.
     pub(crate) fn refer(
         &mut self,
@@ -154,7 +159,7 @@ impl Call {
 
         let host = &listener.advertise_host;
         let way = Crossing::new(&from.trunk.config, &to.trunk.config, host);
-        let way = Crossing { private: self.is_private(side), ..way };
+        let way = Crossing { private: self.view().is_private(side), ..way };
         let more = hide::uri_headers(uri, &pending.request, &way);
         let target = referral.target(cx, &from.trunk, uri);
         let replaces = referral.replaces(&to.trunk);
@@ -174,7 +179,7 @@ impl Call {
         };
         let theirs = pending.request.cseq().map_or(0, |c| c.number);
         let is_sent =
-            self.pass_on(cx, DialogRef { call: self.key(), side, fork: 0 }, pending, &headers);
+            self.pass_on(cx, DialogRef { call: self.key, side, fork: 0 }, pending, &headers);
         let ours = self.leg(side.other()).filter(|_| is_sent).map(|other| other.dialog.local_seq);
         if let (Some(ours), Some(up)) = (ours, self.phase.up_mut()) {
             if up.refers.len() >= REFERS_MAX {

@@ -5,21 +5,21 @@ use bytes::Bytes;
 
 use super::commit;
 use crate::b2bua::call::{
-    DialogRef, Exchange, ExchangeKind, Peer, PendingRequest, Request, allows,
+    DialogRef, Exchange, ExchangeKind, Peer, PendingRequest, Request, SessionFailure, allows,
 };
-use crate::b2bua::calls::Call;
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::demands;
 use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, hide, wire};
 use crate::b2bua::offer_answer::passing::Role;
-use crate::contract::{EndCause, EndedBy};
+use crate::b2bua::parts::Bridge;
+use crate::contract::EndCause;
 use crate::invite_dialog::{OwedAck, interval_too_small};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
-impl Call {
+impl Bridge<'_> {
     /// A re-INVITE or UPDATE from one side, in a confirmed or an early dialog.
     pub(crate) fn change_session(
         &mut self,
@@ -141,7 +141,7 @@ impl Call {
         exchange: &Exchange,
         offered: bool,
         message: &Message,
-    ) {
+    ) -> Option<SessionFailure> {
         let Exchange { to, fork, .. } = *exchange;
         let status = message.status().unwrap_or(500);
         let seq = exchange.request.seq();
@@ -150,12 +150,14 @@ impl Call {
         let is_accepted = status < 300 && self.leg_at(Side::B, fork).is_some();
         let Some(mut agent) = self.agent(to, fork).filter(|_| is_accepted) else {
             self.negotiator(fork).roll_back(cx);
-            return self.relay_final(cx, exchange, message, None);
+            self.relay_final(cx, exchange, message, None);
+            return None;
         };
         let Some(pending) = &exchange.pending else {
             // This 2xx crossed our CANCEL. We offer the session in force again.
             agent.acknowledge(cx, seq, None);
-            return self.send_refresh(cx, to, 0, Method::Invite);
+            self.send_refresh(cx, to, 0, Method::Invite);
+            return None;
         };
         agent.refresh_peer(cx, message);
         agent.leg.refreshed_by_us(message, cx.now);
@@ -176,13 +178,14 @@ impl Call {
             // The peer's answer is in force on its side but cannot be relayed, so the call ends.
             Err(refusal) => {
                 self.answer(cx, to.other(), pending, refusal.status, &[]);
-                return self.end(cx, EndedBy::Sbc(EndCause::Media), None, Some(&cause(488)));
+                return Some(SessionFailure { cause: EndCause::Media, reason: cause(488) });
             }
         };
         // A 2xx that lacks its answer leaves the session as it was.
         if offered && sdp.is_none() {
             self.negotiator(fork).roll_back(cx);
-            return self.relay_final(cx, exchange, message, None);
+            self.relay_final(cx, exchange, message, None);
+            return None;
         }
         self.relay_final(cx, exchange, message, sdp);
         if !awaits_ack {
@@ -191,10 +194,11 @@ impl Call {
             }
             self.media.settle();
         }
+        None
     }
 
     /// Cancels our re-INVITE (RFC 3261 §9.1), for the `cancel` of the other side or because its time
-    /// is up. The session stays as it was, but a 2xx may be under way; see [`Call::session_final`].
+    /// is up. The session stays as it was, but a 2xx may be under way; see [`Bridge::session_final`].
     pub(crate) fn cancel_reinvite(
         &mut self,
         cx: &mut Cx<'_>,

@@ -28,7 +28,7 @@ const BYE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The DTMF digit in an INFO, if the relay can read the audio of both sides.
 pub(crate) fn digit_in(call: CallView<'_>, info: &Message) -> Option<Digit> {
     let digit = dtmf_relay::read(info)?;
-    Side::BOTH.iter().all(|side| call.media().audio(*side).is_some()).then_some(digit)
+    Side::BOTH.iter().all(|side| call.media.audio(*side).is_some()).then_some(digit)
 }
 
 impl Services {
@@ -41,9 +41,9 @@ impl Services {
         DialogRef { side, fork, .. }: DialogRef,
         digit: Digit,
     ) -> bool {
-        let form = |side| call.media().audio(side).map(|(_, audio)| audio.dtmf_form);
+        let form = |side| call.media.audio(side).map(|(_, audio)| audio.dtmf_form);
         let b = call.leg_at(Side::B, fork);
-        let is_translated = b.is_some_and(|b| translates_dtmf(call.caller(), b));
+        let is_translated = b.is_some_and(|b| translates_dtmf(call.a, b));
         let mode = call.leg_at(side, fork).map(|leg| leg.trunk.config.audio.dtmf);
         // A phone that sends RFC 4733 events may send INFO too. The relay passes its events on, so
         // this INFO must not become a second DTMF digit in the media.
@@ -73,7 +73,7 @@ impl Services {
         }
         let is_collected = self.of(side).gather.is_some();
         self.offer_digit(cx, call, side, digit);
-        let form = call.media().audio(side.other()).map(|(_, other)| other.dtmf_form);
+        let form = call.media.audio(side.other()).map(|(_, other)| other.dtmf_form);
         if form == Some(DtmfForm::Signalled) && !is_collected {
             self.send_digit(cx, call, side.other(), digit);
         }
@@ -98,7 +98,7 @@ impl Services {
         to: Side,
         digit: Digit,
     ) {
-        let Some((index, processing)) = call.media().audio(to) else { return };
+        let Some((index, processing)) = call.media.audio(to) else { return };
         let services = self.of_mut(to);
         if processing.dtmf_form == DtmfForm::Signalled {
             if services.unsent.len() < UNSENT_MAX {
@@ -106,7 +106,7 @@ impl Services {
             } else {
                 cx.env.stats.digits_dropped += 1;
             }
-        } else if cx.anchor.send_digit(call.media().id(), index, to, digit).is_ok() {
+        } else if cx.anchor.send_digit(call.media.id(), index, to, digit).is_ok() {
             let busy = services.written_at.filter(|at| *at > cx.now);
             let begins = busy.unwrap_or(cx.now + LEAD_IN);
             services.written_at = Some(begins + digit.writing_time());
@@ -134,7 +134,7 @@ impl Services {
             Some(at) if other.unsent.is_empty() => at.min(limit),
             Some(_) | None => limit,
         };
-        let timer = Some(cx.arm(until, call.key(), CallTimer::HeldBye));
+        let timer = Some(cx.arm(until, call.key, CallTimer::HeldBye));
         self.bye = Some(HeldBye { side, request: bye.clone(), at_ms: cx.unix_ms(), timer });
         true
     }

@@ -45,13 +45,13 @@ impl Services {
         side: Side,
         prompt: &Prompt,
     ) -> Result<(), Obstacle> {
-        if call.media().audio(side).is_none() {
+        if call.media.audio(side).is_none() {
             return Err(Obstacle::Unreadable);
         }
         match prompt {
             Prompt::Play { sound, repeat } => self.play(cx, side, sound, *repeat),
             Prompt::Gather { sound, count, end_key, timeout } => {
-                self.end_gather(cx, call.key().id, side, GatherEnd::Stopped);
+                self.end_gather(cx, call.key.id, side, GatherEnd::Stopped);
                 let keys = DtmfDigits::default();
                 let count = (*count).clamp(1, DIGITS_MAX);
                 let gathering =
@@ -72,7 +72,7 @@ impl Services {
                 }
             }
             Prompt::Stop => {
-                self.end_gather(cx, call.key().id, side, GatherEnd::Stopped);
+                self.end_gather(cx, call.key.id, side, GatherEnd::Stopped);
                 self.of_mut(side).play = None;
                 self.of_mut(side).listens = false;
             }
@@ -103,7 +103,7 @@ impl Services {
         if call.progress() != Progress::Up {
             return Some(Order::Refuse);
         }
-        raise(cx, call.key().id, side, AudioEventKind::Played(play.sound));
+        raise(cx, call.key.id, side, AudioEventKind::Played(play.sound));
         self.wait_for_digit(cx, call, side, false);
         None
     }
@@ -113,7 +113,7 @@ impl Services {
         let Some(gathering) = &mut self.of_mut(side).gather else { return };
         let wait = if plays { PROMPT_MAX } else { gathering.timeout };
         cx.disarm(&mut gathering.timer);
-        gathering.timer = Some(cx.arm(cx.now + wait, call.key(), CallTimer::Gather(side)));
+        gathering.timer = Some(cx.arm(cx.now + wait, call.key, CallTimer::Gather(side)));
     }
 
     /// Gives a DTMF digit to the application, if it collects or listens.
@@ -124,7 +124,7 @@ impl Services {
         side: Side,
         digit: Digit,
     ) {
-        let id = call.key().id;
+        let id = call.key.id;
         let services = self.of_mut(side);
         let Some(gathering) = &mut services.gather else {
             if services.listens {

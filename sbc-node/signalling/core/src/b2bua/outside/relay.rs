@@ -9,11 +9,9 @@ use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
 use crate::b2bua::call::{PeerPath, PendingRequest, Recipient, Referral, SubKey};
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::inbound::tenancy;
-use crate::b2bua::inbound::{demands, refusal};
+use crate::b2bua::inbound::{demands, refusal, tenancy};
 use crate::b2bua::message::body::any_body;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
@@ -24,7 +22,6 @@ use crate::b2bua::setup::{redirect, users};
 use crate::b2bua::{hooks, served};
 use crate::contract::ResolveError;
 use crate::dialog::Dialog;
-use crate::media::Side;
 use crate::net::Target;
 use crate::registrar::LocatedContact;
 use crate::routing::{Field, RouteQuery, Transfers, Trunk};
@@ -33,10 +30,10 @@ use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method, NameAddr, parse};
 use crate::user_id::UserId;
 
 /// Answers OPTIONS inside a dialog, which is a question to us (RFC 3261 §11.2).
-pub(crate) fn answer_options(call: &Call, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
+pub(crate) fn answer_options(cx: &mut Cx<'_>, to: Recipient<'_>, pending: &PendingRequest) {
     let mut out = cx.response(&pending.request, &pending.flow, 200, "", None);
     out.header(HeaderName::Allow, wire::ALLOW).header(HeaderName::Accept, "application/sdp");
-    cx.respond(call.recipient(side), pending.server, 200, out.finish());
+    cx.respond(to, pending.server, 200, out.finish());
 }
 
 impl Relay {

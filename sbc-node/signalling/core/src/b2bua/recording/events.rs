@@ -4,9 +4,9 @@ use super::parts::{Failed, Scope};
 use crate::b2bua::call::{
     CallKey, PendingRequest, RecorderBye, RecorderId, RecorderSession, RecorderState, Recording,
 };
-use crate::b2bua::calls::Calls;
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::Cx;
+use crate::b2bua::view::CallViews;
 use crate::call_id::CallId;
 use crate::contract::{RecordedFile, RecordingFailure, RecordingFault, ResolveError, ResolveId};
 use crate::media::MediaId;
@@ -14,16 +14,25 @@ use crate::net::Target;
 use crate::sip::Message;
 
 /// A dialog with a recorder, while it handles an event.
-struct RecorderDialog<'a> {
+pub(crate) struct RecorderDialog<'a> {
     recording: &'a mut Recording,
     scope: Scope,
     session: &'a mut RecorderSession,
     place: u8,
 }
 
-impl Calls {
+/// The recordings in the table of calls.
+pub(crate) trait Recordings: CallViews {
+    /// Runs `act` as an event of a call, if that is recorded.
+    fn with_recording(
+        &mut self,
+        cx: &mut Cx<'_>,
+        call: CallKey,
+        act: impl FnOnce(&mut Cx<'_>, &mut Recording, Scope),
+    );
+
     /// A response to a request to a recorder.
-    pub(crate) fn recorder_response(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
+    fn recorder_response(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
         if message.cseq().is_ok_and(|cseq| cseq.method == "BYE") {
             return RecorderBye::response(cx, id, message);
         }
@@ -48,13 +57,13 @@ impl Calls {
     }
 
     /// A 2xx to an INVITE whose transaction is over. Returns whether it is from a recorder.
-    pub(crate) fn recorder_ok_again(&mut self, cx: &mut Cx<'_>, message: &Message) -> bool {
+    fn recorder_ok_again(&mut self, cx: &mut Cx<'_>, message: &Message) -> bool {
         let id = self.recorder_of(cx, message, message.from_tag(), message.to_tag().unwrap_or(""));
         id.inspect(|id| self.recorder_response(cx, *id, message)).is_some()
     }
 
     /// A request to a recorder could not be sent, or its transaction timed out.
-    pub(crate) fn recorder_unreached(&mut self, cx: &mut Cx<'_>, id: RecorderId, is_unsent: bool) {
+    fn recorder_unreached(&mut self, cx: &mut Cx<'_>, id: RecorderId, is_unsent: bool) {
         cx.env.dialogs.take_bye(id);
         self.with_recorder(cx, id, |_, _| match is_unsent {
             true => Err(RecordingFailure::RecorderUnreachable.into()),
@@ -63,7 +72,7 @@ impl Calls {
     }
 
     /// Answers a request if it is from a recorder, and returns whether it is.
-    pub(crate) fn recorder_request(&mut self, cx: &mut Cx<'_>, pending: &PendingRequest) -> bool {
+    fn recorder_request(&mut self, cx: &mut Cx<'_>, pending: &PendingRequest) -> bool {
         let request = &pending.request;
         let id = self.recorder_of(cx, request, request.to_tag().unwrap_or(""), request.from_tag());
         let Some(id) = id else { return false };
@@ -80,7 +89,7 @@ impl Calls {
     }
 
     /// Handles an ACK if it is from a recorder, and returns whether it is.
-    pub(crate) fn recorder_ack(&mut self, cx: &mut Cx<'_>, ack: &Message) -> bool {
+    fn recorder_ack(&mut self, cx: &mut Cx<'_>, ack: &Message) -> bool {
         let id = self.recorder_of(cx, ack, ack.to_tag().unwrap_or(""), ack.from_tag());
         let Some(id) = id else { return false };
         self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, place }| {
@@ -91,7 +100,7 @@ impl Calls {
         })
     }
 
-    pub(crate) fn recorder_resolved(
+    fn recorder_resolved(
         &mut self,
         cx: &mut Cx<'_>,
         call: CallKey,
@@ -104,23 +113,18 @@ impl Calls {
     }
 
     /// The cluster has answered whether the trunk of a recorder has capacity.
-    pub(crate) fn recorder_admitted(&mut self, cx: &mut Cx<'_>, call: CallKey, id: ResolveId) {
+    fn recorder_admitted(&mut self, cx: &mut Cx<'_>, call: CallKey, id: ResolveId) {
         self.with_recording(cx, call, |_, recording, _| recording.end_wait(id));
     }
 
     /// The relay has finished a file.
-    pub(crate) fn recorded(&mut self, cx: &mut Cx<'_>, session: MediaId, file: &RecordedFile) {
+    fn recorded(&mut self, cx: &mut Cx<'_>, session: MediaId, file: &RecordedFile) {
         let Some(call) = self.key_of(CallId(session.0)) else { return };
         self.with_recording(cx, call, |cx, recording, _| recording.file_finished(cx, file));
     }
 
     /// Audio does not reach the file of a call.
-    pub(crate) fn recording_lost(
-        &mut self,
-        cx: &mut Cx<'_>,
-        session: MediaId,
-        fault: RecordingFault,
-    ) {
+    fn recording_lost(&mut self, cx: &mut Cx<'_>, session: MediaId, fault: RecordingFault) {
         let Some(call) = self.key_of(CallId(session.0)) else { return };
         self.with_recording(cx, call, |cx, recording, scope| recording.file_lost(cx, scope, fault));
     }
@@ -138,20 +142,6 @@ impl Calls {
         let mut sessions = recording.recorders.iter().filter_map(|recorder| recorder.confirmed());
         let dialog = &sessions.find(|session| session.id == id)?.leg.dialog;
         (*dialog.local_tag == *ours && dialog.is(message.call_id().ok()?, theirs)).then_some(id)
-    }
-
-    fn with_recording(
-        &mut self,
-        cx: &mut Cx<'_>,
-        call: CallKey,
-        act: impl FnOnce(&mut Cx<'_>, &mut Recording, Scope),
-    ) {
-        self.with(cx, call, |call, cx| {
-            let scope = Scope::of(call.view());
-            if let Some(recording) = &mut call.recordings.current {
-                act(cx, recording, scope);
-            }
-        });
     }
 
     /// Runs `act` on a dialog with a recorder, and ends the dialog if that fails. Returns `false` if there

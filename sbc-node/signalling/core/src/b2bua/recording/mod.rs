@@ -27,5 +27,6 @@ mod session;
 mod sides;
 mod update;
 
+pub(crate) use events::Recordings;
 pub(crate) use parts::Scope;
 pub(crate) use policy::UNAVAILABLE;

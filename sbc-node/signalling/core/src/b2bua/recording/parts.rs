@@ -31,17 +31,17 @@ pub(crate) struct Scope {
 
 impl Scope {
     pub(crate) fn of(call: CallView<'_>) -> Scope {
-        let group = match call.caller().group {
+        let group = match call.a.group {
             0 => call.leg(Side::B).map_or(0, |b| b.group),
             group => group,
         };
-        Scope { call: call.key(), hint: call.hint(), media: call.media().id(), group }
+        Scope { call: call.key, hint: call.hint, media: call.media.id(), group }
     }
 }
 
 /// The reason why a part could not begin or has broken off.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Failed {
+pub(crate) struct Failed {
     pub(super) failure: RecordingFailure,
     /// The recorder's final response.
     pub(super) status: Option<u16>,

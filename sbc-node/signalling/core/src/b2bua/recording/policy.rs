@@ -70,8 +70,8 @@ impl CallRecording {
         call: CallView<'_>,
         b: Option<&Leg>,
     ) -> Option<RecordPolicy> {
-        self.demand_of_route(cx, &call.facts().billing().route);
-        let trunks = [call.caller()].into_iter().chain(b).flat_map(|leg| &leg.trunk.config.record);
+        self.demand_of_route(cx, &call.facts.billing().route);
+        let trunks = [call.a].into_iter().chain(b).flat_map(|leg| &leg.trunk.config.record);
         let mut all = self.demanded.as_deref().into_iter().chain(trunks);
         let mut policy = all.next()?.clone();
         all.for_each(|other| policy.join(other));
@@ -109,14 +109,14 @@ impl CallRecording {
         if matches!(recording.file, FileState::Failed { .. }) {
             recording.file = FileState::Idle;
         }
-        let begins = is_demanded || preference(call.caller()) == Some(RecordingAction::Start);
+        let begins = is_demanded || preference(call.a) == Some(RecordingAction::Start);
         let indication = if begins { RecordingState::On } else { RecordingState::Off };
         RecordingPlan { policy, indication }
     }
 
     /// The recording under this policy. It keeps the parts that it has.
     pub(super) fn begin(&mut self, call: CallView<'_>, policy: RecordPolicy) -> &mut Recording {
-        let new = || Box::new(Recording::new(call.key().id, policy.clone()));
+        let new = || Box::new(Recording::new(call.key.id, policy.clone()));
         let recording = self.current.get_or_insert_with(new);
         recording.policy = policy;
         recording

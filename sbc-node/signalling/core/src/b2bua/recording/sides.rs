@@ -24,8 +24,7 @@ pub(super) fn recorded_stream(cx: &Cx<'_>, call: CallView<'_>) -> Result<usize, 
     let is_audio = |stream: &StreamState| {
         stream.kind == StreamKind::Audio && (stream.a.local.is_some() || stream.b.local.is_some())
     };
-    let index =
-        call.media().streams().iter().position(is_audio).ok_or(RecordingFailure::NoAudio)?;
+    let index = call.media.streams().iter().position(is_audio).ok_or(RecordingFailure::NoAudio)?;
     match call.encryptions().get(index) {
         Some([Encryption::EndToEnd(_), _] | [_, Encryption::EndToEnd(_)]) => {
             Err(RecordingFailure::Encrypted)
@@ -41,7 +40,7 @@ impl Recording {
         for side in Side::BOTH {
             self.read_participant(cx, call, side);
             let Ok(index) = self.audio else { continue };
-            let Some((leg, stream)) = call.leg(side).zip(call.media().streams().get(index)) else {
+            let Some((leg, stream)) = call.leg(side).zip(call.media.streams().get(index)) else {
                 continue;
             };
             let remote = stream.of(side).remote;

@@ -43,7 +43,7 @@ impl CallRecording {
         }
         recording.arm(cx, Scope::of(call));
         let taps = recording.taps();
-        if taps.as_deref() != call.media().taps() {
+        if taps.as_deref() != call.media.taps() {
             orders.push(Order::Tap(taps));
         }
         if recording.is_connected() {
@@ -61,7 +61,7 @@ impl CallRecording {
     fn follow_early_media(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) {
         let scope = Scope::of(call);
         let policy = self.policy_with(cx, call, call.callee()).filter(records_early_media);
-        let media = call.media();
+        let media = call.media;
         let has_source = call.callee().is_some_and(|callee| callee.sdp.remote().is_some())
             || media.services(Side::A).is_some_and(|services| services.play.is_some());
         // One file goes on while the call moves from one target to the next.
@@ -142,7 +142,7 @@ impl Recording {
         }
         // The stream of a late offer runs only after the ACK.
         let is_running =
-            |index: &usize| call.media().streams().get(*index).is_some_and(|s| s.is_running());
+            |index: &usize| call.media.streams().get(*index).is_some_and(|s| s.is_running());
         let stream = if self.policy.file { self.audio.ok().filter(is_running) } else { None };
         self.update_file(cx, scope, stream);
         self.update_recorders(cx, scope);

@@ -4,11 +4,11 @@ use media_types::Keys;
 
 use super::leg::{group_here, interface_by_name, interface_name};
 use crate::b2bua::call::{Facts, Leg, Negotiation, Phase, Revision, StreamSide, StreamState, slot};
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::Cx;
 use crate::b2bua::offer_answer::Media;
 use crate::b2bua::offer_answer::encryption::LegSdp;
 use crate::b2bua::offer_answer::orders::{AudioServices, relay_orders};
+use crate::b2bua::view::CallView;
 use crate::contract::{AdoptMode, ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
 use crate::media::{MediaId, Side, SideSpec, SideStats, StreamKind, StreamOrders, Taken};
 use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor};
@@ -53,9 +53,13 @@ pub(crate) fn bind_side(
 }
 
 /// The ports of each stream on this node, and the addresses of its peers.
-pub(crate) fn stream_records(call: &Call, cx: &mut Cx<'_>) -> Vec<ReplicatedStream> {
+pub(crate) fn stream_records(
+    call: CallView<'_>,
+    cx: &mut Cx<'_>,
+    revision: u32,
+) -> Vec<ReplicatedStream> {
     // Before the first write, nothing of note is latched, but ringback may have played.
-    let known = call.media.is_open() && (call.replica.revision() > 0 || call.media.may_renumber());
+    let known = call.media.is_open() && (revision > 0 || call.media.may_renumber());
     let stats = if known { cx.anchor.stats(call.media.id()) } else { Vec::new() };
     let side = |side: &StreamSide, stats: Option<&SideStats>| ReplicatedStreamSide {
         local: side.local,

@@ -1,10 +1,10 @@
 //! The playback and DTMF services of a call in its record, and on the node that takes it over.
 
 use crate::b2bua::call::{Leg, Phase};
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::raise;
 use crate::b2bua::offer_answer::Media;
+use crate::b2bua::view::CallView;
 use crate::call_id::CallId;
 use crate::contract::{
     AudioEventKind, DtmfDigits, GatherEnd, ReplicatedLeg, ReplicatedServices,
@@ -14,7 +14,11 @@ use crate::media::Side;
 use crate::routing::FaxMode;
 
 /// The services for the record of a call whose leg B is `b`.
-pub(crate) fn services_record(call: &Call, cx: &Cx<'_>, b: &ReplicatedLeg) -> ReplicatedServices {
+pub(crate) fn services_record(
+    call: CallView<'_>,
+    cx: &Cx<'_>,
+    b: &ReplicatedLeg,
+) -> ReplicatedServices {
     let of_b = cx.env.routing.table().trunk_of_call(&b.trunk);
     let mut trunks = of_b.into_iter().chain([&call.a.trunk]);
     let transcodes = trunks.any(|trunk| {

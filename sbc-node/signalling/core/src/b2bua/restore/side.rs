@@ -14,20 +14,22 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::leg::UNANNOUNCED;
+use super::wants_body;
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Established, ExchangeKind, HeldStep, Leg, PendingRequest,
     RelayedRefer, Step, Transfer, TransferTarget, slot,
 };
-use crate::b2bua::calls::Call;
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::offer_answer::early_offer::offers_early;
+use crate::b2bua::view::CallView;
 use crate::contract::{
-    ReplicatedCall, ReplicatedLeg, ReplicatedRequest, ReplicatedSide, ReplicatedTransfer,
+    Destination, ReplicatedCall, ReplicatedLeg, ReplicatedRequest, ReplicatedSide,
+    ReplicatedTransfer,
 };
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
-use crate::net::Flow;
+use crate::net::{Flow, Target, Transport};
 use crate::sdp::{Media, Sdp};
 use crate::sip::{self, Builder, HeaderName, Limits, Method};
 use crate::transaction::AdoptedServer;
@@ -38,7 +40,7 @@ const SKIP_EVERY_MS: u64 = 100;
 /// The largest such jump, reached after four months. CSeq must stay below 2^31 (RFC 3261 §8.1.1.5).
 const SKIP_MAX: u32 = 100_000_000;
 
-pub(crate) fn side_record(call: &Call, cx: &Cx<'_>, side: Side) -> ReplicatedSide {
+pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> ReplicatedSide {
     let identity = call.identity(side);
     let mut record = ReplicatedSide {
         asserted: identity.asserted.clone(),
@@ -62,7 +64,7 @@ pub(crate) fn side_record(call: &Call, cx: &Cx<'_>, side: Side) -> ReplicatedSid
 }
 
 /// Has the next node send a re-INVITE to each peer that may have another session than the record.
-pub(crate) fn mark_unsettled(call: &Call, legs: [&mut ReplicatedLeg; 2]) {
+pub(crate) fn mark_unsettled(call: CallView<'_>, legs: [&mut ReplicatedLeg; 2]) {
     for (side, leg) in Side::BOTH.into_iter().zip(legs) {
         if call.phase.up().is_some() && is_unsettled(call, side) {
             UNANNOUNCED.clone_into(&mut leg.contact);
@@ -74,7 +76,7 @@ pub(crate) fn mark_unsettled(call: &Call, legs: [&mut ReplicatedLeg; 2]) {
 
 /// Our SDP with a declined `m=` line for each stream that the open offer adds, because a later offer
 /// must not have fewer (RFC 3264 §8). `None` if it adds none.
-fn with_offered_streams(call: &Call, ours: &Bytes) -> Option<Bytes> {
+fn with_offered_streams(call: CallView<'_>, ours: &Bytes) -> Option<Bytes> {
     if !call.media.is_open() {
         return None;
     }
@@ -93,7 +95,7 @@ fn with_offered_streams(call: &Call, ours: &Bytes) -> Option<Bytes> {
 }
 
 /// Covers what [`side_record`] and [`mark_unsettled`] write for a call that is up.
-pub(crate) fn hash_sides(call: &Call, hasher: &mut impl Hasher) {
+pub(crate) fn hash_sides(call: CallView<'_>, hasher: &mut impl Hasher) {
     for side in Side::BOTH {
         let identity = call.identity(side);
         (&identity.asserted, &identity.from, &identity.shown).hash(hasher);
@@ -111,7 +113,7 @@ pub(crate) fn hash_sides(call: &Call, hasher: &mut impl Hasher) {
 /// waits for its commit. Other requests get no provisional response that would end their
 /// retransmissions, and would cost two writes each.
 fn open_requests(
-    call: &Call,
+    call: CallView<'_>,
     side: Side,
 ) -> impl Iterator<Item = (&PendingRequest, Option<&Bytes>)> {
     let held = call.exchanges.held.iter().filter(move |held| held.from == side);
@@ -147,7 +149,7 @@ fn request_record(leg: &Leg, pending: &PendingRequest, ok: Option<&Bytes>) -> Re
 
 /// Whether the peer of a side has an offer, or may get one before the next write, whose outcome is
 /// open. After a re-INVITE without SDP that holds for both sides until its ACK.
-fn is_unsettled(call: &Call, side: Side) -> bool {
+fn is_unsettled(call: CallView<'_>, side: Side) -> bool {
     let is_offered = |to: Side, has_offer: bool| to == side || !has_offer;
     let is_held = call.exchanges.held.as_ref().is_some_and(|held| match &held.step {
         HeldStep::Offer { offer, .. } => is_offered(held.from.other(), offer.is_some()),
@@ -164,13 +166,13 @@ fn is_unsettled(call: &Call, side: Side) -> bool {
 }
 
 /// The CSeq of our re-INVITE whose 2xx had an offer, while the ACK waits for the answer.
-fn unanswered_offer(call: &Call, side: Side) -> Option<u32> {
+fn unanswered_offer(call: CallView<'_>, side: Side) -> Option<u32> {
     let owed = call.leg(side)?.dialog.owed_ack()?;
     (owed.needs_answer && call.media.is_renegotiating()).then_some(owed.seq)
 }
 
 /// The CSeq that a re-INVITE without SDP has on the leg of `to`, or will have at least.
-fn offerless_seq(call: &Call, to: Side) -> Option<u32> {
+fn offerless_seq(call: CallView<'_>, to: Side) -> Option<u32> {
     if let Some(held) = &call.exchanges.held
         && matches!(held.step, HeldStep::Offer { offer: None, .. })
     {
@@ -182,7 +184,7 @@ fn offerless_seq(call: &Call, to: Side) -> Option<u32> {
 }
 
 /// Whether the BYE of a side waits for DTMF or for the target of its transfer.
-fn has_hung_up(call: &Call, side: Side) -> bool {
+fn has_hung_up(call: CallView<'_>, side: Side) -> bool {
     let held = call.media.all_services().and_then(|services| services.bye.as_ref());
     held.is_some_and(|bye| bye.side == side) || call.phase.has_left(side)
 }
@@ -285,4 +287,29 @@ fn complete(
     let invite = AcceptedInvite { seq, is_initial: false, is_offerless: false };
     let path = ResponsePath::Adopted(pending.server);
     agent.accept(cx, invite, InviteResponse { status: 200, data, path });
+}
+
+impl UserAgent<'_> {
+    /// Retransmits the 2xx of a call that was answered shortly before the takeover: the caller may not
+    /// have received it before its node died (RFC 3261 §13.3.1.4).
+    ///
+    /// The record does not say whether the ACK came, because that would double the writes of every
+    /// call. A caller that has sent its ACK sends it again (§13.2.2.4). One that sends none keeps its
+    /// call; if it is dead, the media timeout ends the call.
+    pub(crate) fn inherit_ok(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+        let Some(answer) = &record.answer else { return };
+        let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.answered_ms));
+        if age >= cx.env.txn.config().timers.t1 * 64 {
+            return;
+        }
+        // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
+        let body = self.leg.sdp.local().filter(|_| wants_body(&answer.head));
+        let data = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
+        let hop = self.leg.hop;
+        let target =
+            Target { local: hop.target.local, ..Target::new(Transport::Udp, answer.source) };
+        let path = ResponsePath::Direct(Destination::Target { interface: hop.interface, target });
+        let invite = AcceptedInvite { seq: answer.seq, is_initial: true, is_offerless: false };
+        self.accept(cx, invite, InviteResponse { status: 200, data, path });
+    }
 }

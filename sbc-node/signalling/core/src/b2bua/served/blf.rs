@@ -19,7 +19,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>, hasher: &impl BuildHas
     if cx.users.presence.is_none() {
         return;
     }
-    let id = call.key().id;
+    let id = call.key.id;
     if call.progress() == Progress::Ending {
         if let Some(blf) = cx.users.blf.remove(&id) {
             send_update(cx, blf.reported, &[]);
@@ -86,12 +86,12 @@ fn ringing(cx: &mut Cx<'_>, call: CallView<'_>, blf: &mut BlfState) -> UserCalls
         rings.get_or_insert(tag);
         // Several phones of a user ring for the same call.
         if let Some(aor) = aor.filter(|aor| !now.iter().any(|(user, _)| user == aor)) {
-            now.push((aor, seen_from(call.key().id, Side::B, fork, CallPhase::Early)));
+            now.push((aor, seen_from(call.key.id, Side::B, fork, CallPhase::Early)));
         }
     }
     if let Some(aor) = caller(cx, call) {
         let phase = if rings.is_some() { CallPhase::Early } else { CallPhase::Trying };
-        let mut seen = seen_from(call.key().id, Side::A, call.caller(), phase);
+        let mut seen = seen_from(call.key.id, Side::A, call.a, phase);
         if let Some(tag) = rings {
             seen.remote_tag = (**tag).into();
         }
@@ -109,22 +109,22 @@ fn connected(cx: &Cx<'_>, call: CallView<'_>, b: &Leg, blf: &BlfState) -> UserCa
         (None, Some((_, aor))) => Some(aor.clone()),
         // The call has come from another node.
         (None, None) => {
-            let number = Some(&*call.facts().billing().number).filter(|number| !number.is_empty());
+            let number = Some(&*call.facts.billing().number).filter(|number| !number.is_empty());
             aor_in(cx, call, &b.dialog.remote, number)
         }
     };
     if let Some(aor) = called {
-        now.push((aor, seen_from(call.key().id, Side::B, b, CallPhase::Confirmed)));
+        now.push((aor, seen_from(call.key.id, Side::B, b, CallPhase::Confirmed)));
     }
     if let Some(aor) = caller(cx, call) {
-        now.push((aor, seen_from(call.key().id, Side::A, call.caller(), CallPhase::Confirmed)));
+        now.push((aor, seen_from(call.key.id, Side::A, call.a, CallPhase::Confirmed)));
     }
     hide(cx, now)
 }
 
 /// The address of record of the caller, if it is a user.
 fn caller(cx: &Cx<'_>, call: CallView<'_>) -> Option<Arc<str>> {
-    let user = call.caller().user.as_ref()?.aor();
+    let user = call.a.user.as_ref()?.aor();
     let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
     Some(users.map_or(user, |users| users.resolve(user)).into())
 }
@@ -136,7 +136,7 @@ fn aor_in(cx: &Cx<'_>, call: CallView<'_>, name: &str, number: Option<&str>) -> 
     let uri = UriRef::parse(wire::uri_of(name)).ok()?;
     let own = uri.user_decoded();
     let user = Some(number.unwrap_or(&own)).filter(|user| !user.is_empty())?;
-    let payer = call.facts().billing().user.as_deref().map(UserId::new);
+    let payer = call.facts.billing().user.as_deref().map(UserId::new);
     let tenant = payer.as_ref().and_then(|payer| registrar.policy().tenant_of(Some(payer)));
     registrar.in_tenant(tenant, user, &uri).ok().map(|(aor, _)| aor.into())
 }

@@ -11,9 +11,9 @@ use bytes::Bytes;
 
 use super::progress::keep_tag;
 use crate::b2bua::call::{CallTimer, FORK_OVER, FinalRefusal, PendingRefusal};
-use crate::b2bua::calls::Responder;
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::{body, wire};
+use crate::b2bua::parts::Responder;
 use crate::media::{Play, PlayMode, Side};
 use crate::routing::Trunk;
 use crate::sip::HeaderName;

@@ -8,11 +8,11 @@ use super::progress::keep_tag;
 use crate::b2bua::call::{
     Answered, Attempt, ConnectedIdentity, Fork, Leg, OfferAnswer, OwedPrack, PickerAnswer, Setup,
 };
-use crate::b2bua::calls::Responder;
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::offer_answer::passing::{Passing, Refusal, Role};
+use crate::b2bua::parts::Responder;
 use crate::dialog::Dialog;
 use crate::media::Side;
 use crate::routing::Permit;

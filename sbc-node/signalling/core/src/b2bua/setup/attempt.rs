@@ -12,7 +12,6 @@ use super::users;
 use crate::b2bua::call::{
     Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Recipient, Scripted,
 };
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
 use crate::b2bua::message::body;
@@ -21,6 +20,7 @@ use crate::b2bua::offer_answer::Media;
 use crate::b2bua::offer_answer::demand::may_demand_srtp;
 use crate::b2bua::offer_answer::early_offer::{offers_early, our_offer};
 use crate::b2bua::offer_answer::passing::{Passing, Role};
+use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, CdrAttempt, ResolveError};
 use crate::media::Side;
 use crate::net::{SendError, Target};

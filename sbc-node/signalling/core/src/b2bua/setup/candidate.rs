@@ -10,14 +10,13 @@
 use super::announce::announcement;
 use super::invite::{self, Accepted, CallService, NewCall, NotYet};
 use super::{blocked, codes, pickup, users, verstat};
-use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, new_call_id,
 };
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::inbound::refusal;
-use crate::b2bua::inbound::tenancy;
+use crate::b2bua::inbound::{refusal, tenancy};
 use crate::b2bua::message::{body, emergency, numbers};
+use crate::b2bua::view::CallViews;
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
 use crate::routing::{Claims, Field, RejectCause, Trunk};
 use crate::rules::{Draft, Name, Part};
@@ -31,7 +30,7 @@ impl Candidate {
     pub(crate) fn received(
         cx: &mut Cx<'_>,
         mut request: InboundRequest,
-        calls: &Calls,
+        calls: &impl CallViews,
     ) -> Option<NewCall> {
         let sender = match users::sender(cx, &request.incoming()) {
             Ok(sender) => sender,

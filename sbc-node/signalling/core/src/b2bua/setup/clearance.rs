@@ -14,11 +14,11 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use crate::b2bua::call::{CallAccount, Clearance, Contact, Redirection, Search};
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for, called};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::numbers;
+use crate::b2bua::parts::Dialer;
 use crate::b2bua::waiting::user_lookup::wait_for_caller_id;
 use crate::consult::{Decision, Question, Reply, Subject};
 use crate::net::Transport;

@@ -11,11 +11,9 @@
 
 use std::sync::Arc;
 
+use super::invite::Opening;
 use super::users;
-use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Facts, Leg, Negotiation, Phase, Referred, Setup,
-};
-use crate::b2bua::calls::{Call, Calls};
+use crate::b2bua::call::{CallKey, ConnectedIdentity, Facts, Leg, Negotiation, Referred, Setup};
 use crate::b2bua::env::{Cx, GroupState, new_call_id};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::uas::uas_dialog;
@@ -27,7 +25,8 @@ use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{Flow, Listener, Transport};
 use crate::registrar::{AmbiguousUser, UserSettings};
-use crate::routing::{Plan, Trunk};
+use crate::routing::{Permit, Plan, Trunk};
+use crate::script::Vars;
 use crate::sip::{self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, escape_user};
 use crate::transaction::ServerId;
 use crate::user_id::UserId;
@@ -56,13 +55,17 @@ pub enum NotDialled {
     Full,
 }
 
-impl Calls {
-    /// Calls the phones of a user. Once one is answered, the other party is called.
-    pub(crate) fn dial(&mut self, cx: &mut Cx<'_>, dial: &Dial) -> Result<CallId, NotDialled> {
+impl Dial {
+    /// The call to the phones of the user, with its id. `calls` is the number of the shard's calls.
+    pub(crate) fn first(
+        &self,
+        cx: &mut Cx<'_>,
+        calls: usize,
+    ) -> Result<(CallId, First), NotDialled> {
         let config = cx.env.config.clone();
         let registrar = cx.users.registrar.as_ref().ok_or(NotDialled::NoRegistrar)?;
         let users = &config.registrar.as_ref().ok_or(NotDialled::NoRegistrar)?.users;
-        let user = registrar.policy().qualify(users, &dial.user)?;
+        let user = registrar.policy().qualify(users, &self.user)?;
         let (name, host) = user.rsplit_once('@').unwrap_or((&user, ""));
         let aor = registrar.aor(name, host);
         // Another system may know further users.
@@ -71,23 +74,20 @@ impl Calls {
         {
             return Err(NotDialled::UnknownUser);
         }
-        if !UserSettings::is_target(&dial.to) {
+        if !UserSettings::is_target(&self.to) {
             return Err(NotDialled::Target);
         }
-        if cx.env.node.is_draining || self.len() >= config.calls.max_calls {
+        if cx.env.node.is_draining || calls >= config.calls.max_calls {
             return Err(NotDialled::Full);
         }
         let id = new_call_id(cx);
-        let first = First::new(cx, &aor, &dial.to).ok_or(NotDialled::NoRegistrar)?;
-        let made = self.insert(cx, id, |cx, key| first.call(cx, key));
-        let key = made.ok_or(NotDialled::Full)?;
-        self.with_dialer(cx, key, |dialer, cx| dialer.try_next(cx));
-        Ok(id)
+        let first = First::new(cx, &aor, &self.to).ok_or(NotDialled::NoRegistrar)?;
+        Ok((id, first))
     }
 }
 
 /// The call to the phones of a user, before it is in the table of calls.
-struct First {
+pub(crate) struct First {
     trunk: Arc<Trunk>,
     /// A flow to ourselves, in place of that of a caller.
     flow: Flow,
@@ -129,7 +129,7 @@ impl First {
     }
 
     /// The call. Its side A is nobody.
-    fn call(self, cx: &mut Cx<'_>, key: CallKey) -> Call {
+    pub(crate) fn open(self, cx: &mut Cx<'_>, key: CallKey) -> Opening {
         let First { trunk, flow, invite, plan, aor, to } = self;
         let hint = ShardHint(cx.env.node.shard());
         let a_tag: Arc<str> = cx.ids().tag(hint).as_str().into();
@@ -148,10 +148,9 @@ impl First {
             referred: Some(Referred { by: key, trunk, dials: Some(to) }),
             ..Setup::new(ServerId::NONE, invite.clone(), true, flow, a_tag, plan)
         };
-        let phase = Phase::Setup(Box::new(setup));
-        let mut call = Call::new(key, hint, phase, a, facts);
-        call.party_joined(Side::A, ConnectedIdentity::of(&invite));
-        call
+        let permit = Permit::none();
+        let identity = ConnectedIdentity::of(&invite);
+        Opening { hint, setup, a, facts, identity, permit, fraud_entry: None, vars: Vars::new() }
     }
 }
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::{CalledUser, Facts, Failure, Search, Setup, Trying};
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Cx, users_trunk_on};
+use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Replaced};
 use crate::registrar::{LocatedContact, Unreached, UserSettings};
 use crate::routing::Trunk;

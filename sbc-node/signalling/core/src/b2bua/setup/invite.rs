@@ -2,29 +2,28 @@
 //!
 //! Choosing the next target and sending our INVITE to it is in `targets.rs` and `attempt.rs`.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Phase,
-    Setup,
+    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Setup,
 };
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
 use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::message::uas::{remote_target, uas_dialog};
 use crate::b2bua::message::{body, gate, wire};
-
-use crate::contract::Destination;
-use crate::contract::{Billing, DialogName, Refused, Replaced};
+use crate::contract::{Billing, Destination, DialogName, Refused, Replaced};
 use crate::grounds::{Grounds, LimitReached};
+use crate::ids::ShardHint;
 use crate::invite_dialog::interval_too_small;
 use crate::media::Side;
 use crate::routing::{
     Caller, CapacityRequest, Claimed, Claims, Permit, Plan, Redirect, RedirectWith, Redirecting,
     RejectCause, RouteQuery, Trunk,
 };
+use crate::script::Vars;
 use crate::sip::{HeaderName, Message};
-use std::sync::Arc;
-use std::time::Duration;
 
 /// An INVITE that becomes a call.
 pub(crate) struct NewCall {
@@ -354,9 +353,21 @@ fn session_interval(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
     }
 }
 
+/// The parts with which a call begins.
+pub(crate) struct Opening {
+    pub(crate) hint: ShardHint,
+    pub(crate) setup: Setup,
+    pub(crate) a: Leg,
+    pub(crate) facts: Facts,
+    pub(crate) identity: ConnectedIdentity,
+    pub(crate) permit: Permit,
+    pub(crate) fraud_entry: Option<FraudEntry>,
+    pub(crate) vars: Vars,
+}
+
 /// Makes the call. The caller of this function puts it into the table under `key` and starts the
 /// first attempt.
-pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
+pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     let NewCall { candidate, accepted, service } = new;
     let flow = candidate.request.flow;
     let received = &candidate.received;
@@ -406,18 +417,12 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
     }
     cx.env.dialogs.begun(a_tag, key, Side::A, 0);
     cx.env.stats.attempts += 1;
-    let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
-    let account = call.account();
-    account.permits.push(accepted.permit);
-    account.fraud_entries.extend(accepted.fraud_entry);
-    *account.vars = candidate.vars;
-    call.caller_connected(cx, flow.conn);
     cx.env.wiretap.begin(cx.now, key.id, Destination::Flow(flow), received);
     let mut identity = ConnectedIdentity::of(&candidate.request.message);
     // Later requests are compared with what the caller has written.
     identity.learn_asserted(&candidate.named);
-    call.party_joined(Side::A, identity);
-    call
+    let Accepted { permit, fraud_entry, .. } = accepted;
+    Opening { hint, setup, a, facts, identity, permit, fraud_entry, vars: candidate.vars }
 }
 
 /// The name of the route that has refused a call; empty if none has.

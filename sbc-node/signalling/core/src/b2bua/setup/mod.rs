@@ -7,8 +7,8 @@
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `answered.rs` |
 //!
-//! None of them can change the phase of a call. `dialling.rs` passes events to them, and carries out
-//! their results.
+//! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
+//! carries out their results.
 
 mod announce;
 pub(crate) mod answered;

@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 
 use super::users::{locate, lookup_of, next_hop, own_targets};
 use crate::b2bua::call::{Attempt, CalledUser, Trying};
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Cx, NO_ATTEMPT, PendingAdmission, PendingPhones, ResolveFor};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::secure;
+use crate::b2bua::parts::Dialer;
 use crate::contract::Locate;
 use crate::registrar::{Device, LocatedContact, PushTarget};
 use crate::routing::{Claims, Plan};

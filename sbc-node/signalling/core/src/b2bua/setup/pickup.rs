@@ -5,7 +5,7 @@
 //! ```
 //!
 //! So a user gets the calls of those colleagues whom its routes, script, application and limits let
-//! it call. The INVITE does not become a call: `b2bua/pickup.rs` makes its dialog leg B of the call
+//! it call. The INVITE does not become a call: `calls/pickup.rs` makes its dialog leg B of the call
 //! that rings.
 
 use std::time::Duration;
@@ -15,11 +15,12 @@ use bytes::Bytes;
 use super::clearance::readdressed;
 use super::invite::{self, NewCall};
 use crate::b2bua::call::Recipient;
-use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor};
 use crate::b2bua::inbound::refusal::cdr_without_call;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::refer_to::named;
+use crate::b2bua::view::CallViews;
+use crate::b2bua::waiting::replaces::find_anywhere;
 use crate::b2bua::waiting::ringing::longest_ringing;
 use crate::consult::Decision;
 use crate::contract::{
@@ -43,7 +44,11 @@ const SEARCHES_MAX: u8 = 3;
 const WAITING_MAX: usize = 256;
 
 /// The calls that an INVITE asks to pick up; `None` if it is not a pickup.
-pub(super) fn query(cx: &Cx<'_>, calls: &Calls, candidate: &Candidate) -> Option<PickupQuery> {
+pub(super) fn query(
+    cx: &Cx<'_>,
+    calls: &impl CallViews,
+    candidate: &Candidate,
+) -> Option<PickupQuery> {
     if !candidate.sender.trunk.config.users || candidate.emergency {
         return None;
     }
@@ -78,8 +83,8 @@ pub(super) fn query(cx: &Cx<'_>, calls: &Calls, candidate: &Candidate) -> Option
 }
 
 /// Whether the dialog in Replaces may be an early one with a phone that we have called.
-fn may_ring(cx: &Cx<'_>, calls: &Calls, candidate: &Candidate, name: &DialogName) -> bool {
-    match calls.find_anywhere(cx, candidate.request.server, name) {
+fn may_ring(cx: &Cx<'_>, calls: &impl CallViews, candidate: &Candidate, name: &DialogName) -> bool {
+    match find_anywhere(calls, cx, candidate.request.server, name) {
         Some(replaced) => replaced.is_pickup(),
         // The look-up has not seen the unanswered calls of other nodes.
         None => {
@@ -92,7 +97,7 @@ fn may_ring(cx: &Cx<'_>, calls: &Calls, candidate: &Candidate, name: &DialogName
 /// Like the steps of a [`Candidate`], these return `None` if it was refused or waits.
 pub(super) fn begin(
     cx: &mut Cx<'_>,
-    calls: &Calls,
+    calls: &impl CallViews,
     mut candidate: Box<Candidate>,
     query: PickupQuery,
 ) -> Option<NewCall> {
@@ -105,7 +110,11 @@ pub(super) fn begin(
     search(cx, calls, candidate)
 }
 
-fn search(cx: &mut Cx<'_>, calls: &Calls, mut candidate: Box<Candidate>) -> Option<NewCall> {
+fn search(
+    cx: &mut Cx<'_>,
+    calls: &impl CallViews,
+    mut candidate: Box<Candidate>,
+) -> Option<NewCall> {
     let pickup = candidate.pickup.as_mut()?;
     let own = longest_ringing(cx, calls, &pickup.query);
     let is_only_shard = cx.env.node.shards() == 1 && cx.env.config.node.is_none();
@@ -163,7 +172,7 @@ fn take(cx: &mut Cx<'_>, id: ResolveId) -> Option<Box<Candidate>> {
 /// Goes on with a pickup that waits no longer.
 pub(crate) fn searched(
     cx: &mut Cx<'_>,
-    calls: &Calls,
+    calls: &impl CallViews,
     mut candidate: Box<Candidate>,
 ) -> Option<NewCall> {
     let mut pickup = candidate.pickup.take()?;
@@ -267,7 +276,7 @@ pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, ok: Bytes) {
 /// The shard of the call has refused the claim.
 pub(crate) fn refused(
     cx: &mut Cx<'_>,
-    calls: &Calls,
+    calls: &impl CallViews,
     id: ResolveId,
     status: u16,
 ) -> Option<NewCall> {

@@ -3,16 +3,19 @@
 
 use bytes::Bytes;
 
-use crate::b2bua::call::{DialogRef, Exchange, ExchangeKind, PendingRequest, Phase, Request};
-use crate::b2bua::calls::Call;
+use crate::b2bua::call::{
+    DialogRef, Exchange, ExchangeKind, OwedPrack, PendingRequest, Phase, Request, Setup,
+};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
 use crate::b2bua::offer_answer::passing::Role;
+use crate::b2bua::parts::Bridge;
+use crate::invite_dialog::OwedAck;
 use crate::media::Side;
 use crate::sip::value::RAck;
 use crate::sip::{CSeq, HeaderName, Message, Method};
 
-impl Call {
+impl Bridge<'_> {
     /// Handles a PRACK. Only A can send one, because we never answer a re-INVITE reliably.
     pub(crate) fn prack(&mut self, cx: &mut Cx<'_>, dialog: DialogRef, pending: PendingRequest) {
         let Ok(Some(rack)) = pending.request.first::<RAck<'_>>(HeaderName::RAck) else {
@@ -22,13 +25,13 @@ impl Call {
             return self.answer(cx, dialog.side, &pending, 481, &[]);
         }
         let a = (rack.rseq, rack.cseq.number);
-        let late = self.take_owed_prack(a);
-        let Some(owed) = late.or_else(|| self.phase.take_prack(&mut self.a, dialog.fork, a)) else {
+        let late = self.owed_prack.take_if(|owed| owed.a == a);
+        let Some(owed) = late.or_else(|| self.take_prack(dialog.fork, a)) else {
             // It may acknowledge a response of the node that had the call before us.
             let status = if self.a.dialog.has_inherited_ok(a.1) { 200 } else { 481 };
             return self.answer(cx, Side::A, &pending, status, &[]);
         };
-        let Some(b) = owed.b.filter(|_| !matches!(self.phase, Phase::Ending(_))) else {
+        let Some(b) = owed.b.filter(|_| !matches!(*self.phase, Phase::Ending(_))) else {
             // The response was our own, or only A wanted it to be reliable.
             self.answer(cx, Side::A, &pending, 200, &[]);
             // A sends no second PRACK (§4), so the next node must not wait for one.
@@ -44,17 +47,47 @@ impl Call {
             }
             Ok(sdp) => {
                 if late.is_some() {
-                    self.phase.offer_answered_by_prack();
+                    self.offer_answered_by_prack();
                 }
                 self.send_prack(cx, fork, b, Some(pending), sdp);
             }
             // It still acknowledges B's response, so B gets a PRACK without the SDP, and A gets a 200
             // if it tries again.
             Err(status) => {
-                self.prack_refused(owed);
+                *self.owed_prack = Some(OwedPrack { b: None, ..owed });
                 self.answer(cx, Side::A, &pending, status, &[]);
                 self.send_prack(cx, fork, b, None, None);
             }
+        }
+    }
+
+    /// Takes the caller's PRACK in the early dialog of a fork. `None` if no response on leg A with
+    /// this RSeq and CSeq waits for one.
+    fn take_prack(&mut self, fork: u8, (rseq, seq): (u32, u32)) -> Option<OwedPrack> {
+        let setup = self.phase.setup_mut()?;
+        if seq != setup.seq {
+            return None;
+        }
+        let has_sdp = self.a.dialog.prack_received(rseq)?;
+        let mut attempts = setup.attempts();
+        let attempt = attempts.find(|attempt| attempt.forks.iter().any(|f| f.number == fork));
+        let b_seq = attempt.and_then(|attempt| attempt.leg.as_ref()).map(|b| b.dialog.local_seq);
+        drop(attempts);
+        let b_rseq = setup.fork_mut(fork).and_then(|fork| {
+            fork.offer_answer.acknowledged |= has_sdp;
+            fork.reliable.filter(|map| map.a_rseq == rseq).map(|map| map.b_rseq)
+        });
+        Some(OwedPrack { a: (rseq, seq), b: b_rseq.zip(b_seq), offered: setup.offered })
+    }
+
+    /// The offer of a reliable response has its answer, so the ACK need not carry one.
+    fn offer_answered_by_prack(&mut self) {
+        if let Some(committing) = self.phase.setup_mut().and_then(Setup::committing_mut) {
+            committing.answered.offer_in_ok = false;
+        } else if let Some(b) = self.leg_mut(Side::B)
+            && let Some(owed) = b.dialog.owed_ack()
+        {
+            b.dialog.owe_ack(OwedAck { needs_answer: false, ..owed });
         }
     }
 

@@ -8,13 +8,13 @@ use smallvec::SmallVec;
 use crate::b2bua::call::{
     CallKey, CallTimer, Fork, Leg, OfferAnswer, Referred, ReliableMap, Setup, Step,
 };
-use crate::b2bua::calls::Responder;
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::offer_answer::passing::{Passing, Role};
+use crate::b2bua::parts::Responder;
 use crate::invite_dialog::ResponsePath;
 use crate::media::Side;
 use crate::sip::{Builder, HeaderName, Message};

@@ -27,13 +27,13 @@ use crate::b2bua::call::{
     CallAccount, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder, Leg,
     Redirection, Redirections, Rest, Search,
 };
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::inbound::originator::public_number_of;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::Hosted;
 use crate::b2bua::message::refer_to::refer_to;
 use crate::b2bua::message::secure;
+use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Billing};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::targets::Verdict;
 use crate::b2bua::call::{CallAccount, Search};
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::hooks::scene_of;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::numbers;
+use crate::b2bua::parts::Dialer;
 use crate::consult::{Decision, Question};
 use crate::routing::RouteQuery;
 use crate::rules::Draft;

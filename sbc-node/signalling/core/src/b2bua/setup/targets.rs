@@ -7,10 +7,10 @@ use super::failure::keep_best;
 use crate::b2bua::call::{
     Attempt, CallKey, Facts, Failure, FinalRefusal, Search, Setup, Stage, Trying,
 };
-use crate::b2bua::calls::Dialer;
 use crate::b2bua::env::{Cx, NO_ATTEMPT, PendingAdmission};
 use crate::b2bua::message::secure;
 use crate::b2bua::message::wire::NextHop;
+use crate::b2bua::parts::Dialer;
 use crate::contract::AttemptCause;
 use crate::routing::{Claims, TrunkConfig};
 

@@ -5,73 +5,65 @@
 //! changes what another node would need. Nothing waits for the write. The record has the same key as
 //! that of the answered call, and is deleted when the call ends.
 
-use bytes::Bytes;
-use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::hand_over::end_without_address;
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use crate::b2bua::call::{
-    Attempt, CallAccount, CallKey, CallTimer, ExchangeKind, Facts, Fork, Leg, OfferAnswer, Phase,
-    Redirections, ReliableMap, Setup, Stage, Trying,
+    Attempt, CallAccount, CallKey, CallTimer, Fork, Leg, OfferAnswer, Phase, ReliableMap, Setup,
+    Stage, Trying,
 };
-use crate::b2bua::calls::{Call, Calls, Dialer, Replica};
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::{body, numbers, wire};
+use crate::b2bua::parts::{Dialer, Replicator};
 use crate::b2bua::restore::{leg_record, restored_leg};
-use crate::b2bua::setup::invite;
-use crate::b2bua::setup::progress::keep_tag;
 use crate::contract::{
-    AdoptMode, CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall,
-    ReplicatedFailure, ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
+    CdrAttempt, Destination, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure, ReplicatedFork,
+    ReplicatedLeg, ReplicatedSetup, Written,
 };
 use crate::dialog::Dialog;
-use crate::ids::{Branch, ShardHint};
-use crate::invite_dialog::{InviteResponse, ResponsePath, Retries};
+use crate::ids::Branch;
+use crate::invite_dialog::Retries;
 use crate::media::Side;
 use crate::net::{Flow, Target, Transport};
-use crate::routing::{Field, Plan, RouteQuery, TrunkConfig};
+use crate::routing::{Field, Plan, TrunkConfig};
 use crate::sip::{self, Builder, HeaderName, Message, Method};
-use crate::transaction::{AdoptedServer, ClientRequest, Large, ServerId};
+use crate::transaction::{ClientRequest, Large, ServerId};
 
 /// Limit for the messages and SDPs in one record; a larger call is not written.
 const BYTES_MAX: usize = 24 * 1024;
 /// The maximum number of writes of one call before its answer; later changes are not written.
 const WRITES_MAX: u8 = 16;
-/// The timeout of a write.
-const WAIT: Duration = Duration::from_secs(5);
 
-impl Call {
-    /// Writes a call without a final response, if that is configured.
-    pub(crate) fn store_early(&mut self, cx: &mut Cx<'_>) {
+impl Replicator<'_> {
+    /// The next record of a call without a final response, if that is configured.
+    pub(crate) fn due_early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
+        let Phase::Setup(setup) = self.call.phase else { return None };
         let policy = &cx.env.config.calls;
         // A call that has moved has a record in any case, which must not become outdated.
-        let has_record = self.facts.written() != Written::Never;
+        let has_record = self.call.facts.written() != Written::Never;
         let wanted = (policy.early_records || has_record) && policy.commit_wait.is_some();
-        let done = |s: &mut Setup| s.early_writes >= WRITES_MAX || s.referred.is_some();
-        if !wanted || self.phase.setup_mut().is_none_or(done) {
-            return;
+        if !wanted || setup.early_writes >= WRITES_MAX || setup.referred.is_some() {
+            return None;
         }
-        let Some(record) = self.early_record(cx) else { return };
+        let record = self.early_record(cx)?;
         if record.early.as_ref().is_some_and(|early| bytes_of(&record, early) > BYTES_MAX) {
             cx.env.stats.early_too_large += 1;
-            return;
+            return None;
         }
-        if let Some(setup) = self.phase.setup_mut() {
-            setup.early_writes += 1;
-        }
-        self.facts.write_begun();
-        cx.store(self.key(), Record::Call(Box::new(record)), Some(WAIT));
+        Some(record)
     }
 
-    pub(super) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
-        let Phase::Setup(setup) = &self.phase else { return None };
+    pub(crate) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
+        let call = self.call;
+        let Phase::Setup(setup) = call.phase else { return None };
         let trying = setup.trying()?;
         let received = body::sdp(setup.invite());
         let provisional = cx.env.txn.last_response(setup.server);
-        let waits = self.a.dialog.awaited_prack();
+        let waits = call.a.dialog.awaited_prack();
         let attempts: Vec<_> =
             trying.attempts.iter().filter_map(|attempt| attempt_record(cx, attempt)).collect();
         let b = attempts.first()?.leg.clone();
@@ -83,74 +75,13 @@ impl Call {
             remote: setup.flow.remote,
             unacknowledged: waits.is_some(),
             provisional: waits.map_or(provisional, |response| response.data.clone()),
-            rseq: self.a.dialog.last_rseq(),
-            ringing_ms: self.facts.ringing_ms(),
-            failed: self.facts.attempts().iter().map(failed_record).collect(),
+            rseq: call.a.dialog.last_rseq(),
+            ringing_ms: call.facts.ringing_ms(),
+            failed: call.facts.attempts().iter().map(failed_record).collect(),
             attempts,
         };
-        let a = lean(leg_record(cx, &self.a), received.as_ref(), None);
+        let a = lean(leg_record(cx, call.a), received.as_ref(), None);
         Some(ReplicatedCall { early: Some(Box::new(early)), ..self.basic_record(cx, a, b) })
-    }
-
-    /// Gives up a call that another node carries on, without BYE and CDR. Requests that wait for an
-    /// answer are refused, so that no transaction is left.
-    pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
-        self.recordings.leave(cx);
-        match &mut self.phase {
-            Phase::Setup(_) => return self.leave_early(cx),
-            Phase::Ending(ending) => {
-                // The other node reports the outcome of a transfer. If that has failed, the call goes
-                // on, and may come back here.
-                if ending.transfer.take().is_some() {
-                    self.facts.end_handed_over();
-                }
-                return;
-            }
-            Phase::Up(up) => up.b.dialog.forget_ok(),
-        }
-        self.a.dialog.forget_ok();
-        // The other node has this request in its record, or gets its retransmission.
-        if let Some(held) = self.exchanges.held.take() {
-            cx.env.txn.forget(held.pending.server);
-        }
-        for exchange in self.exchanges.take_all() {
-            // A retransmission would follow the other node's higher CSeq (RFC 3261 §12.2.2).
-            cx.env.txn.leave(exchange.request.client());
-            let Some(pending) = &exchange.pending else { continue };
-            // A node of an earlier release would not answer. After 491 an offer is sent again.
-            let is_offer = matches!(exchange.kind, ExchangeKind::Session { .. });
-            self.answer(cx, exchange.to.other(), pending, if is_offer { 491 } else { 487 }, &[]);
-        }
-        self.phase.end_established(cx);
-        if let Some(transfer) = self.phase.transfer_mut() {
-            transfer.is_silent = true;
-        }
-        self.release(cx);
-        self.forget(cx);
-    }
-
-    /// Gives up an unanswered call that another node carries on, without a message to anybody.
-    pub(crate) fn leave_early(&mut self, cx: &mut Cx<'_>) {
-        let Some(mut setup) = self.phase.end_setup(cx) else {
-            return cx.bug("an answered call is given up as an unanswered one");
-        };
-        if let Some(mut pending) = setup.take_announced() {
-            cx.disarm(&mut pending.timer);
-        }
-        for mut attempt in setup.take_trying().into_iter().flat_map(|trying| trying.attempts) {
-            attempt.forget(cx);
-            if let Some(client) = attempt.client {
-                cx.env.txn.leave(client);
-            }
-        }
-        for exchange in self.exchanges.take_all() {
-            cx.env.txn.leave(exchange.request.client());
-            if let Some(pending) = &exchange.pending {
-                cx.env.txn.forget(pending.server);
-            }
-        }
-        cx.env.txn.forget(setup.server);
-        self.release(cx);
     }
 }
 
@@ -239,26 +170,30 @@ fn bytes_of(record: &ReplicatedCall, early: &ReplicatedSetup) -> usize {
 }
 
 /// The parts of a record, parsed and usable on this node.
-struct ParsedRecord {
-    received: Message,
-    invite: Message,
-    flow: Flow,
-    a: Leg,
-    places: Vec<ParsedTarget>,
+pub(crate) struct ParsedRecord {
+    pub(crate) received: Message,
+    pub(crate) invite: Message,
+    pub(crate) flow: Flow,
+    pub(crate) a: Leg,
+    pub(crate) places: Vec<ParsedTarget>,
 }
 
 /// One contact or peer being tried.
-struct ParsedTarget {
-    branch: Branch,
+pub(crate) struct ParsedTarget {
+    pub(crate) branch: Branch,
     /// The INVITE went by TCP only because it is too large for UDP.
-    by_tcp: bool,
+    pub(crate) by_tcp: bool,
     /// The dialog as our INVITE began it, with that INVITE's CSeq.
-    leg: Leg,
+    pub(crate) leg: Leg,
     forks: Vec<Leg>,
 }
 
 impl ParsedRecord {
-    fn read(cx: &Cx<'_>, record: &ReplicatedCall, early: &ReplicatedSetup) -> Option<ParsedRecord> {
+    pub(crate) fn read(
+        cx: &Cx<'_>,
+        record: &ReplicatedCall,
+        early: &ReplicatedSetup,
+    ) -> Option<ParsedRecord> {
         let received = sip::parse(early.invite.clone(), &cx.env.config.limits).ok()?;
         let trunk = restored_leg(cx, &record.a)?.trunk;
         let invite = changed(cx, &received, &early.changed, &trunk.config)?;
@@ -318,80 +253,7 @@ fn early_leg(
     Some(leg)
 }
 
-impl Calls {
-    /// Carries on an unanswered call of another node, whose addresses have moved to this node.
-    pub(crate) fn adopt_early(
-        &mut self,
-        cx: &mut Cx<'_>,
-        record: &ReplicatedCall,
-        early: &ReplicatedSetup,
-        written: Written,
-    ) {
-        let adopted = ParsedRecord::read(cx, record, early).and_then(|found| {
-            let server = AdoptedServer {
-                flow: found.flow,
-                request: found.received.clone(),
-                provisional: early.provisional.clone(),
-            };
-            let redirections = Redirections::restored(cx, &record.billing, &found.a);
-            let forwarder = redirections.forwarder.as_ref();
-            let by = Originator::of_call(cx, &found.a, &redirections, forwarder);
-            let query = by.query(cx, &found.invite).ok()?;
-            let dialled = found.received.request_uri().ok()?.user().unwrap_or("");
-            let emergency = query.emergency || cx.env.routing.table().is_emergency(dialled);
-            let query = RouteQuery { emergency, ..query };
-            let tried: SmallVec<[&str; 4]> = early.failed.iter().map(|f| &*f.trunk).collect();
-            let target = &found.places.first()?.leg.trunk;
-            let mut plan = cx.env.routing.route_on(cx.now, by.trunk(), &query, target, &tried);
-            // The record does not say which of several trunks of phones has the forwarder's routes.
-            let trunks = cx.env.config.registrar.as_ref().map_or(0, |config| config.trunks.len());
-            if forwarder.is_some() && trunks > 1 {
-                plan.targets.truncate(1);
-            }
-            // `None` if a retransmission of the INVITE came first and has become a new call.
-            let server = cx.env.txn.adopt_server(cx.now, server)?;
-            let ways: Vec<_> = found.places.iter().map(|p| (p.branch, p.by_tcp)).collect();
-            let key = self.insert(cx, record.id, |cx, key| {
-                let mut setup = restored_setup(cx, key, record, early, (server, plan), &found);
-                setup.search.redirections = redirections;
-                setup.restore_called_users(cx);
-                restored_call(cx, key, record, early, written, setup, found)
-            })?;
-            cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
-            Some((key, ways))
-        });
-        let Some((key, ways)) = adopted else {
-            cx.env.stats.adopt_failed += 1;
-            return;
-        };
-        cx.env.stats.adopted += 1;
-        self.with(cx, key, |call, cx| {
-            let plan = call.with_recording(|new, call| {
-                if let Some(recording) = &record.recording {
-                    new.restore(cx, call, recording, AdoptMode::Address);
-                }
-                call.invitations().next().map(|invitation| new.plan(cx, call, invitation.leg))
-            });
-            if let Some(plan) = plan {
-                plan.apply_to(&mut call.media);
-            }
-            call.facts.taken_over(cx.unix_ms());
-            let mode = AdoptMode::Address;
-            let moved = call.media.reopen(cx, record, mode, &call.a, &call.phase, &call.facts);
-            for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
-                if let Some(mut dialer) = call.dialer() {
-                    dialer.resume_attempt(cx, number, attempt, branch, by_tcp);
-                }
-            }
-            // An offer cannot be corrected before its answer (RFC 3264 §4).
-            if moved.contains(&true) {
-                end_without_address(call, cx);
-            }
-        });
-    }
-}
-
-fn restored_setup(
+pub(crate) fn restored_setup(
     cx: &mut Cx<'_>,
     key: CallKey,
     record: &ReplicatedCall,
@@ -446,45 +308,9 @@ fn restored_setup(
     setup
 }
 
-fn restored_call(
-    cx: &mut Cx<'_>,
-    key: CallKey,
-    record: &ReplicatedCall,
-    early: &ReplicatedSetup,
-    written: Written,
-    setup: Setup,
-    mut found: ParsedRecord,
-) -> Call {
-    let facts = Facts::restored_early(record, early, written);
-    // The limits count the call but never refuse it: it was admitted where it began.
-    let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
-    let user = record.billing.user.as_deref().map(str::to_ascii_lowercase);
-    let number = invite::called(&setup.search.plan);
-    let caller = cx.env.routing.count_caller(cx.now, user.as_deref(), number);
-    let awaited = early.unacknowledged.then(|| {
-        let data = early.provisional.clone();
-        let parsed = sip::parse(data.clone(), &cx.env.config.limits).ok();
-        let status = parsed.as_ref().and_then(|m| m.status()).unwrap_or(183);
-        let path = ResponsePath::Transaction(setup.server);
-        (InviteResponse { status, data, path }, parsed.is_some_and(|m| body::sdp(&m).is_some()))
-    });
-    found.a.dialog.resume_provisionals(early.rseq, awaited, cx.now, &cx.env.txn.config().timers);
-    let phase = Phase::Setup(Box::new(setup));
-    let mut call = Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts);
-    call.replica = Replica::restored(record.revision);
-    call.admitted(source.into_iter().chain(caller));
-    let forks = early.attempts.iter().flat_map(|attempt| &attempt.forks);
-    for tag in forks.map(|f| f.a_tag.as_str()).filter(|tag| **tag != *record.a.dialog.local_tag) {
-        if let Some(responder) = call.responder() {
-            keep_tag(cx, responder.early_tags, tag.into());
-        }
-    }
-    call
-}
-
 impl Dialer<'_> {
     /// Continues with our INVITE where the other node left it, for the rest of the ringing time.
-    fn resume_attempt(
+    pub(crate) fn resume_attempt(
         &mut self,
         cx: &mut Cx<'_>,
         number: u16,

@@ -1,9 +1,8 @@
 //! Ringing calls of another node, and legs whose peer has to be found again.
 
-mod adopt;
 mod census;
 pub(crate) mod early;
 pub(crate) mod hand_over;
 pub(crate) mod peers;
 pub(crate) mod rebind;
-mod successors;
+pub(crate) mod successors;

@@ -10,9 +10,9 @@
 
 use super::peers::find_peer;
 use crate::b2bua::call::{CallKey, Leg};
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::{Cx, ResolveFor};
 use crate::b2bua::message::{secure, wire};
+use crate::b2bua::parts::Bridge;
 use crate::b2bua::setup::users;
 use crate::contract::Locate;
 use crate::media::Side;
@@ -52,7 +52,7 @@ impl Leg {
     }
 }
 
-impl Call {
+impl Bridge<'_> {
     /// Gives a lost leg the flow that `find` returns for it, and sends what has waited.
     pub(crate) fn rebind(
         &mut self,

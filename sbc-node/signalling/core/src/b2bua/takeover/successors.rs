@@ -8,15 +8,15 @@ use crate::contract::{ReplicatedCall, ReplicatedLeg, ReplicatedStreamSide};
 use crate::net::{Flow, Interface};
 
 /// A record with the names of this node's configuration.
-pub(super) struct LocalRecord<'a> {
-    pub(super) record: Cow<'a, ReplicatedCall>,
+pub(crate) struct LocalRecord<'a> {
+    pub(crate) record: Cow<'a, ReplicatedCall>,
     /// Whether no interface leads to the peer of a leg any more. Such a leg has got an interface that
     /// is good enough to try a BYE.
-    pub(super) is_cut_off: bool,
+    pub(crate) is_cut_off: bool,
 }
 
 impl<'a> LocalRecord<'a> {
-    pub(super) fn of(cx: &Cx<'_>, record: &'a ReplicatedCall) -> LocalRecord<'a> {
+    pub(crate) fn of(cx: &Cx<'_>, record: &'a ReplicatedCall) -> LocalRecord<'a> {
         let attempts = record.early.iter().flat_map(|early| &early.attempts);
         let mut legs = [&record.a, &record.b].into_iter().chain(attempts.map(|a| &a.leg));
         if legs.all(|leg| interface_named(cx, leg).is_some() && has_trunk(cx, leg)) {

@@ -12,9 +12,10 @@
 
 use std::time::Duration;
 
-use crate::b2bua::calls::Calls;
+use super::replaces::find_dialog;
 use crate::b2bua::env::{Cx, InboundRequest, PendingLookup, Waiter, WaitsFor};
 use crate::b2bua::message::refer_to::named;
+use crate::b2bua::view::CallViews;
 use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
 use crate::ids::{HintKey, ShardHint};
 
@@ -29,7 +30,7 @@ const BEHIND_MAX: usize = 16;
 /// request of its own dialog waits; otherwise returns it.
 pub(crate) fn wait(
     cx: &mut Cx<'_>,
-    calls: &Calls,
+    calls: &impl CallViews,
     request: InboundRequest,
 ) -> Option<InboundRequest> {
     let server = request.server;
@@ -53,7 +54,7 @@ pub(crate) fn wait(
         || strange
         || cx.env.waiters.count(WaitsFor::Dialog) >= PENDING_MAX
         || dialogs.get(now, server).is_some()
-        || calls.find_dialog(cx, &name).is_some()
+        || find_dialog(calls, cx, &name).is_some()
     {
         return Some(request);
     }
@@ -87,12 +88,12 @@ fn hint_of(hints: &HintKey, name: &DialogName) -> ShardHint {
 /// Answers the question of another shard.
 pub(crate) fn answer_find_dialog(
     cx: &mut Cx<'_>,
-    calls: &Calls,
+    calls: &impl CallViews,
     from: u32,
     id: ResolveId,
     name: Box<DialogName>,
 ) {
-    let found = calls.find_dialog(cx, &name).map(Box::new);
+    let found = find_dialog(calls, cx, &name).map(Box::new);
     let input = Box::new(Input::DialogFound { id, name, found });
     cx.env.out.push_back(Output::Shard { shard: from, input });
 }

@@ -2,6 +2,6 @@
 
 pub(crate) mod cancel;
 pub(crate) mod dialog_lookup;
-mod replaces;
+pub(crate) mod replaces;
 pub(crate) mod ringing;
 pub(crate) mod user_lookup;

@@ -5,9 +5,9 @@
 
 use super::replaces::named_for_peer;
 use crate::b2bua::call::{Fork, Phase, Setup};
-use crate::b2bua::calls::{Call, Calls};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::identity;
+use crate::b2bua::view::{CallView, CallViews};
 use crate::contract::{CallerDialog, DialogName, FoundCall, PickupQuery, PickupTarget};
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, NameAddr};
@@ -16,12 +16,12 @@ use crate::user_id::UserId;
 /// The call that has rung longest of those that a query asks for.
 pub(crate) fn longest_ringing(
     cx: &Cx<'_>,
-    calls: &Calls,
+    calls: &impl CallViews,
     query: &PickupQuery,
 ) -> Option<FoundCall> {
     let ringing = calls.iter().filter_map(|call| Some((call, ringing_fork(cx, call, query)?)));
     let (call, fork) = ringing.min_by_key(|(call, _)| call.facts.started_ms())?;
-    let Phase::Setup(setup) = &call.phase else { return None };
+    let Phase::Setup(setup) = call.phase else { return None };
     let caller = match &query.target {
         PickupTarget::Dialog(name) if may_take_replaces(cx, call, setup) => {
             Some(caller_dialog(call, fork, name.early_only))
@@ -29,17 +29,17 @@ pub(crate) fn longest_ringing(
         PickupTarget::Dialog(_) | PickupTarget::User(_) | PickupTarget::Any => None,
     };
     let user = fork.leg.user.clone()?;
-    Some(FoundCall { call: call.key().id, started_ms: call.facts.started_ms(), user, caller })
+    Some(FoundCall { call: call.key.id, started_ms: call.facts.started_ms(), user, caller })
 }
 
 /// The early dialog with the phone by which a call fits a query. This is the gate between tenants for
 /// every form of pickup: the shard of the call asks it for the search, and again for the claim.
 pub(crate) fn ringing_fork<'c>(
     cx: &Cx<'_>,
-    call: &'c Call,
+    call: CallView<'c>,
     query: &PickupQuery,
 ) -> Option<&'c Fork> {
-    let Phase::Setup(setup) = &call.phase else { return None };
+    let Phase::Setup(setup) = call.phase else { return None };
     // The phone that answers a click-to-dial makes a call at its user's cost.
     if setup.is_click_to_dial() || setup.is_emergency() {
         return None;
@@ -73,18 +73,18 @@ fn is_dialog(fork: &Fork, name: &DialogName) -> bool {
 
 /// Whether the caller may be asked to replace its own call. A caller that lists its extensions without
 /// `replaces` would refuse that (RFC 3891 §6.2), and a transferee does not know the call.
-fn may_take_replaces(cx: &Cx<'_>, call: &Call, setup: &Setup) -> bool {
+fn may_take_replaces(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup) -> bool {
     let may_support = call.a.peer.replaces || !setup.received.has(HeaderName::Supported);
     setup.referred.is_none() && (may_support || !cx.env.config.calls.anchor_media)
 }
 
-fn caller_dialog(call: &Call, fork: &Fork, early_only: bool) -> CallerDialog {
+fn caller_dialog(call: CallView<'_>, fork: &Fork, early_only: bool) -> CallerDialog {
     let shown = NameAddr::from_value(&fork.leg.dialog.local);
     CallerDialog {
         trunk: call.a.trunk.config.name.clone(),
         dialog: DialogName {
             from_tag: fork.a_tag.to_string(),
-            ..named_for_peer(&call.a, early_only)
+            ..named_for_peer(call.a, early_only)
         },
         user: call.a.user.clone(),
         is_anonymous: shown.is_ok_and(|name| identity::is_nobody(&name)),

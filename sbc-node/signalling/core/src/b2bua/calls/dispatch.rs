@@ -4,20 +4,25 @@
 
 use std::time::Duration;
 
-use super::call::{
+use super::call::Call;
+use super::{CallTable, bye};
+use crate::b2bua::call::{
     CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, PendingRequest, Phase, Recipient, Referral,
     SubKey,
 };
-use super::dialogs::hang_up_stray;
-use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
-use super::in_dialog::commit::{continue_change, retry_withheld_changes};
-use super::in_dialog::{bye, transfer};
-use super::media_services::digit_in;
-use super::outside::relay::answer_options;
-use super::served;
-use super::takeover::rebind::{flow_of_device, flow_of_peer};
-use crate::b2bua::calls::{Call, Calls};
+use crate::b2bua::dialogs::hang_up_stray;
+use crate::b2bua::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
+use crate::b2bua::in_dialog::commit::{continue_change, may_retry, retry_withheld_changes};
+use crate::b2bua::in_dialog::transfer;
 use crate::b2bua::inbound::demands;
+use crate::b2bua::media_services::digit_in;
+use crate::b2bua::message::wire;
+use crate::b2bua::outside::relay::answer_options;
+use crate::b2bua::recording::Recordings;
+use crate::b2bua::replica::is_writable;
+use crate::b2bua::served;
+use crate::b2bua::takeover::rebind::{flow_of_device, flow_of_peer};
+use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
 use crate::contract::{Command, EndCause, EndedBy, GatherEnd, ResolveError, ResolveId, StoreId};
 use crate::media::{MediaId, Side, SrtpKeys};
@@ -26,15 +31,12 @@ use crate::registrar::LocatedContact;
 use crate::sip::{HeaderName, Message, Method};
 use crate::transaction::ServerId;
 
-impl Calls {
+impl CallTable {
     /// The dialog that a request belongs to by its To tag, Call-ID and From tag.
     fn dialog_of(&self, cx: &Cx<'_>, message: &Message) -> Option<DialogRef> {
         let dialog = cx.env.dialogs.find(message.to_tag()?)?;
-        let call = self.slots.get(dialog.call.index as usize)?;
         let call_id = message.call_id().ok()?;
-        let from_tag = message.from_tag();
-        let known = call.key() == dialog.call && call.view().has_dialog(&dialog, call_id, from_tag);
-        known.then_some(dialog)
+        self.get(dialog.call)?.has_dialog(&dialog, call_id, message.from_tag()).then_some(dialog)
     }
 
     /// Handles a request inside a dialog.
@@ -64,9 +66,9 @@ impl Calls {
         };
         cx.own_server(server, Purpose::Invite { call: dialog.call, attempt: 0 });
         let refers = pending.request.method() == Some(&Method::Refer);
-        let referral = refers.then(|| self.referral(cx, server, &pending.request));
+        let referral = refers.then(|| Referral::of(self, cx, server, &pending.request));
         self.with(cx, dialog.call, |call, cx| {
-            call.receive(cx, dialog.side, &mut pending.request);
+            call.view().receive(cx, dialog.side, &mut pending.request);
             let again = pending.again();
             call.dialog_request(cx, dialog, pending, referral);
             call.check_answered(cx, dialog.side, &again);
@@ -87,8 +89,9 @@ impl Calls {
         };
         self.with(cx, dialog.call, |call, cx| {
             let mut message = message.clone();
-            call.receive(cx, dialog.side, &mut message);
-            call.ack(cx, dialog.side, &message);
+            call.view().receive(cx, dialog.side, &mut message);
+            let failure = call.bridge().ack(cx, dialog.side, &message);
+            call.end_if_failed(cx, failure);
         });
     }
 
@@ -105,13 +108,13 @@ impl Calls {
             Phase::Setup(_) | Phase::Up(_) | Phase::Ending(_) => {
                 let number = call.exchanges.iter().find(|e| e.serves(server)).map(|e| e.number);
                 if let Some(number) = number {
-                    call.cancel_reinvite(cx, number, Some(message));
+                    call.bridge().cancel_reinvite(cx, number, Some(message));
                 }
                 let unsent = call.exchanges.held.take_if(|held| {
                     held.pending.server == server && matches!(held.step, HeldStep::Offer { .. })
                 });
                 if let Some(held) = unsent {
-                    call.answer(cx, held.from, &held.pending, 487, &[]);
+                    call.bridge().answer(cx, held.from, &held.pending, 487, &[]);
                 }
             }
         });
@@ -127,8 +130,8 @@ impl Calls {
     ) {
         let found = self.with(cx, key, |call, cx| {
             let mut message = message.clone();
-            call.receive(cx, Side::B, &mut message);
-            if let Some(trunk) = call.trunk(Side::B).map(|trunk| trunk.name().clone()) {
+            call.view().receive(cx, Side::B, &mut message);
+            if let Some(trunk) = call.view().trunk(Side::B).map(|trunk| trunk.name().clone()) {
                 call.account().on_reply(cx, &trunk, &mut message);
             }
             call.invite_response(cx, attempt, &message);
@@ -154,16 +157,17 @@ impl Calls {
             let is_of_a = message.call_id().is_ok_and(|id| *call.a.dialog.call_id == *id);
             let side = exchange.as_ref().map_or(if is_of_a { Side::A } else { Side::B }, |e| e.to);
             let mut message = message.clone();
-            call.receive(cx, side, &mut message);
+            call.view().receive(cx, side, &mut message);
             if let Some(exchange) = exchange {
                 let pending = exchange.pending.as_ref().map(PendingRequest::again);
-                call.exchange_response(cx, exchange, &message);
+                let failure = call.bridge().exchange_response(cx, exchange, &message);
+                call.end_if_failed(cx, failure);
                 if let Some(pending) = pending {
                     call.check_answered(cx, side.other(), &pending);
                 }
             } else if ok
                 && invite
-                && let Some(mut agent) = call.agent(side, 0)
+                && let Some(mut agent) = call.agent(side)
             {
                 agent.acknowledge_again(cx, &message);
             }
@@ -185,8 +189,8 @@ impl Calls {
         match known {
             Some(dialog) => {
                 self.with(cx, dialog.call, |call, cx| {
-                    call.negotiator(0).absorb_inherited_offer(cx, dialog.side, message);
-                    if let Some(mut agent) = call.agent(dialog.side, 0) {
+                    call.bridge().negotiator(0).absorb_inherited_offer(cx, dialog.side, message);
+                    if let Some(mut agent) = call.agent(dialog.side) {
                         agent.acknowledge_again(cx, message);
                     }
                 });
@@ -210,7 +214,10 @@ impl Calls {
                 self.with_dialer(cx, call, |dialer, cx| dialer.attempt_lost(cx, attempt, error));
             }
             Purpose::Exchange { call, number } => {
-                self.with(cx, call, |call, cx| call.exchange_failed(cx, number, status));
+                self.with(cx, call, |call, cx| {
+                    let failure = call.bridge().exchange_failed(cx, number, status);
+                    call.end_if_failed(cx, failure);
+                });
             }
             Purpose::Recorder(id) => self.recorder_unreached(cx, id, error.is_some()),
             Purpose::Relay { index, number } => self.relays.failed(cx, index, number),
@@ -251,7 +258,7 @@ impl Calls {
             }
             CallTimer::Announcement => call.announced(cx),
             CallTimer::Gather(side) => call.with_services(|services, call| {
-                services.end_gather(cx, call.key().id, side, GatherEnd::Timeout);
+                services.end_gather(cx, call.key.id, side, GatherEnd::Timeout);
             }),
             CallTimer::HeldBye => {
                 let order = call.with_services(|services, _| services.release_bye(cx));
@@ -302,7 +309,7 @@ impl Calls {
             }
             Some(ResolveFor::Lost { call, side }) => {
                 self.with(cx, call, |call, cx| {
-                    call.rebind(cx, side, |leg| flow_of_device(leg, &found))
+                    call.bridge().rebind(cx, side, |leg| flow_of_device(leg, &found))
                 });
             }
             Some(ResolveFor::Subscription { key, side }) => {
@@ -315,7 +322,9 @@ impl Calls {
     /// Another shard has a connection from a trunk's peer: lost legs to that peer use it.
     pub(crate) fn peer_found(&mut self, cx: &mut Cx<'_>, flow: &Flow) {
         for (call, side) in cx.env.peers.answered(flow) {
-            self.with(cx, call, |call, cx| call.rebind(cx, side, |leg| flow_of_peer(leg, *flow)));
+            self.with(cx, call, |call, cx| {
+                call.bridge().rebind(cx, side, |leg| flow_of_peer(leg, *flow))
+            });
         }
     }
 
@@ -323,11 +332,11 @@ impl Calls {
         if let Some(key) = cx.env.waiters.write_ended(id) {
             self.with(cx, key, |call, cx| {
                 call.stored(cx, id, replicated);
-                continue_change(call, cx, id, replicated);
+                continue_change(&mut call.bridge(), cx, id, replicated);
                 bye::answer_stored(call, cx, id);
                 if call.phase.unconfirmed_transfer().is_some_and(|t| t.commit == Some(id)) {
                     cx.env.stats.unreplicated += u64::from(!replicated);
-                    transfer::confirm(call, cx);
+                    transfer::confirm(&mut call.bridge(), cx);
                 }
             });
         }
@@ -341,7 +350,7 @@ impl Calls {
                 return;
             }
             // The anchor reports the timeout again if no media follows the cloud's delivery.
-            if call.was_undelivered(cx, MEDIA_RETURNS_WITHIN) {
+            if call.view().was_undelivered(cx, MEDIA_RETURNS_WITHIN) {
                 return;
             }
             cx.env.stats.media_timeouts += 1;
@@ -382,7 +391,7 @@ impl Calls {
             self.with(cx, key, |call, cx| {
                 // If leg A used this connection, its requests now go to its Contact, or wait.
                 if call.a.connection() == Some(conn)
-                    && let Some(mut a) = call.agent(Side::A, 0)
+                    && let Some(mut a) = call.agent(Side::A)
                 {
                     a.lose_connection(cx);
                 }
@@ -404,24 +413,25 @@ impl Calls {
                 for group in cx.env.node.groups.with_suspended() {
                     self.resume(cx, group, &[]);
                 }
-                let keys: Vec<CallKey> = self.iter().map(|c| c.key()).collect();
-                for key in keys {
+                for key in self.keys_where(|_| true) {
                     self.with(cx, key, |call, cx| hang_up(call, cx, EndCause::Shutdown));
                 }
             }
             Command::Forget(id) => self.forget_call(cx, *id),
             Command::Group { group, change } => {
                 self.group_changed(cx, *group, change);
-                retry_withheld_changes(self, cx);
+                for key in self.keys_where(|call| may_retry(call, cx)) {
+                    self.with(cx, key, |call, cx| retry_withheld_changes(&mut call.bridge(), cx));
+                }
                 self.write_unconfirmed(cx);
             }
             Command::TakeOver => cx.env.node.takeover_begins(cx.now),
             Command::NoMajority(on) => {
                 cx.env.node.lacks_majority = *on;
-                let waits =
-                    |call: &&Call| !on && call.phase.up().is_some_and(|up| up.put_off.is_some());
-                let keys: Vec<CallKey> = self.iter().filter(waits).map(|c| c.key()).collect();
-                for key in keys {
+                let waits = |call: CallView<'_>| {
+                    !on && call.phase.up().is_some_and(|up| up.put_off.is_some())
+                };
+                for key in self.keys_where(waits) {
                     self.with(cx, key, |call, cx| {
                         let put_off = call.phase.up_mut().and_then(|up| up.put_off.take());
                         // Media may be back, and the anchor reports its timeout again if not.
@@ -435,6 +445,14 @@ impl Calls {
             }
             Command::Drain(on) => cx.env.node.is_draining = *on,
             Command::Trace { call, on } => cx.env.wiretap.watch(*call, *on),
+        }
+    }
+
+    /// Writes the calls whose last write may have failed, if the node is able to again.
+    fn write_unconfirmed(&mut self, cx: &mut Cx<'_>) {
+        let is_unconfirmed = |key: CallKey| self.slots[key.index as usize].replica.is_unconfirmed;
+        for key in self.keys_where(|call| is_unconfirmed(call.key) && is_writable(call, cx)) {
+            self.with(cx, key, |call, _| call.replica.outdate());
         }
     }
 }
@@ -456,13 +474,13 @@ impl Call {
         let DialogRef { side, fork, .. } = dialog;
         let seq = pending.request.cseq().map_or(0, |c| c.number);
         let method = pending.request.method().cloned().unwrap_or(Method::Options);
-        if self.take_seq(&dialog, seq).is_err() {
-            return self.answer(cx, side, &pending, 500, &[]);
+        if self.bridge().take_seq(&dialog, seq).is_err() {
+            return self.bridge().answer(cx, side, &pending, 500, &[]);
         }
         if let Err(refuse) = demands::require(&pending.request) {
-            return self.answer(cx, side, &pending, refuse.status, &refuse.headers);
+            return self.bridge().answer(cx, side, &pending, refuse.status, &refuse.headers);
         }
-        if let Some(leg) = self.leg_at_mut(side, fork) {
+        if let Some(leg) = self.bridge().leg_at_mut(side, fork) {
             leg.came_by(cx, &pending.flow);
             // A peer that hangs up by itself needs no BYE from us.
             leg.recovery.holds_bye &= method != Method::Bye;
@@ -472,7 +490,7 @@ impl Call {
         self.obey(cx, held);
         let gone = matches!(self.phase, Phase::Ending(_)) || fork == FORK_OVER;
         let up = matches!(self.phase, Phase::Up(_));
-        self.send_held_bye(cx, side);
+        self.bridge().send_held_bye(cx, side);
         match method {
             Method::Bye
                 if self.media.all_services().is_some()
@@ -486,37 +504,37 @@ impl Call {
             Method::Bye => {
                 bye::accept(self, cx, (side, &pending), |call, cx| call.bye(cx, dialog, &pending));
             }
-            Method::Prack => self.prack(cx, dialog, pending),
-            Method::Options if !gone => answer_options(self, cx, side, &pending),
-            _ if gone => self.answer(cx, side, &pending, 481, &[]),
-            Method::Invite | Method::Update => self.change_session(cx, dialog, pending),
+            Method::Prack => self.bridge().prack(cx, dialog, pending),
+            Method::Options if !gone => answer_options(cx, self.view().recipient(side), &pending),
+            _ if gone => self.bridge().answer(cx, side, &pending, 481, &[]),
+            Method::Invite | Method::Update => self.bridge().change_session(cx, dialog, pending),
             Method::Info
                 if let Some(digit) = digit_in(self.view(), &pending.request)
                     && self.with_services(|services, call| {
                         services.takes_info(cx, call, dialog, digit)
                     }) =>
             {
-                self.answer(cx, side, &pending, 200, &[]);
+                self.bridge().answer(cx, side, &pending, 200, &[]);
             }
             Method::Info | Method::Message | Method::Notify | Method::Subscribe => {
-                self.pass_on(cx, dialog, pending, &[]);
+                self.bridge().pass_on(cx, dialog, pending, &[]);
             }
             Method::Refer if up && let Some(referral) = referral => {
-                self.refer(cx, side, pending, referral);
+                self.bridge().refer(cx, side, pending, referral);
             }
             // Too early: the dialog is not confirmed yet.
-            Method::Refer => self.answer(cx, side, &pending, 491, &[]),
+            Method::Refer => self.bridge().answer(cx, side, &pending, 491, &[]),
             Method::Ack | Method::Cancel => {}
             Method::Register | Method::Publish | Method::Options => {
-                self.answer(cx, side, &pending, 405, &[allow()]);
+                self.bridge().answer(cx, side, &pending, 405, &[allow()]);
             }
-            Method::Other(_) => self.answer(cx, side, &pending, 501, &[allow()]),
+            Method::Other(_) => self.bridge().answer(cx, side, &pending, 501, &[allow()]),
         }
     }
 
     /// Makes sure that a request inside a dialog gets a final response, now or by an exchange that
     /// is still running. Otherwise there is a bug, and the peer gets a 500 instead of waiting.
-    fn check_answered(&self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
+    fn check_answered(&mut self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
         if !cx.env.txn.awaits_final(pending.server) || self.exchanges.serves(pending.server) {
             return;
         }
@@ -526,10 +544,10 @@ impl Call {
         tracing::error!(call = %self.key().id, method, ?side, "bug: a request was left unanswered");
         // The 500 completes the transaction, so the call need not end.
         cx.env.stats.unanswered += 1;
-        self.answer(cx, side, pending, 500, &[]);
+        self.bridge().answer(cx, side, pending, 500, &[]);
     }
 }
 
 fn allow() -> (HeaderName, String) {
-    (HeaderName::Allow, super::message::wire::ALLOW.to_owned())
+    (HeaderName::Allow, wire::ALLOW.to_owned())
 }

@@ -1,8 +1,9 @@
 //! The relay's reports about the audio of a call: DTMF, end of playback, quality, damaged packets.
 
-use crate::b2bua::calls::Calls;
+use super::CallTable;
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::raise;
+use crate::b2bua::view::CallViews;
 use crate::call_id::CallId;
 use crate::contract::{AudioEventKind, Event, MediaReport};
 use crate::media::{MediaId, Side};
@@ -20,7 +21,7 @@ fn is_tally_due(unix_ms: u64, call: CallId, calls: usize) -> bool {
     (unix_ms / REPORT_MS + mixed).is_multiple_of(turns)
 }
 
-impl Calls {
+impl CallTable {
     pub(crate) fn media_report(&mut self, cx: &mut Cx<'_>, session: MediaId, report: MediaReport) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
         let calls = self.len();
@@ -49,7 +50,7 @@ impl Calls {
                         call.replica.outdate();
                     }
                     for (side, interval) in Side::BOTH.into_iter().zip(intervals) {
-                        if let (Some(interval), Some(trunk)) = (interval, call.trunk(side)) {
+                        if let (Some(interval), Some(trunk)) = (interval, call.view().trunk(side)) {
                             let limit = trunk.config.audio.min_mos;
                             let trunk = trunk.name().clone();
                             cx.event(Event::Quality { trunk, mos: interval.mos, limit });

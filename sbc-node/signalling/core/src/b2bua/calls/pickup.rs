@@ -15,16 +15,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer};
-use super::calls::{Call, Calls};
+use super::CallTable;
+use super::call::Call;
 use super::dialling::conclude;
-use super::env::{Cx, GroupState};
-use super::message::uas::uas_dialog;
-use super::message::{body, identity, wire};
-use super::offer_answer::early_offer::our_offer;
-use super::setup::answered::write_supported;
-use super::setup::pickup;
-use super::waiting::ringing::{longest_ringing, ringing_fork};
+use crate::b2bua::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer};
+use crate::b2bua::env::{Cx, GroupState};
+use crate::b2bua::message::uas::uas_dialog;
+use crate::b2bua::message::{body, identity, wire};
+use crate::b2bua::offer_answer::early_offer::our_offer;
+use crate::b2bua::setup::answered::write_supported;
+use crate::b2bua::setup::pickup;
+use crate::b2bua::view::{CallView, CallViews};
+use crate::b2bua::waiting::ringing::{longest_ringing, ringing_fork};
 use crate::contract::{
     EndCause, EndedBy, PickupClaim, PickupMessage, PickupStep, ResolveId, ShardAddress,
 };
@@ -34,7 +36,7 @@ use crate::sip::value::FromValue;
 use crate::sip::{self, HeaderName, Message, NameAddr};
 use crate::transaction::reply_route;
 
-impl Calls {
+impl CallTable {
     /// A message of a pickup, from the picker's shard or for it.
     pub(crate) fn pickup_message(&mut self, cx: &mut Cx<'_>, message: PickupMessage) {
         let PickupMessage { from, id, step } = message;
@@ -91,9 +93,9 @@ fn connect(
     reply_to: (ShardAddress, ResolveId),
     claim: &PickupClaim,
 ) -> Result<(), u16> {
-    let ringing = ringing_fork(cx, call, &claim.query).ok_or(PickupStep::GONE)?;
+    let ringing = ringing_fork(cx, call.view(), &claim.query).ok_or(PickupStep::GONE)?;
     let caller = ringing.leg.dialog.local.clone();
-    let mut picker = Picker::new(cx, call, claim, caller).ok_or(503u16)?;
+    let mut picker = Picker::new(cx, call.view(), claim, caller).ok_or(503u16)?;
     let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
     plan.check(cx).map_err(|failure| failure.status)?;
     let Phase::Setup(setup) = &call.phase else { return Err(PickupStep::GONE) };
@@ -104,7 +106,7 @@ fn connect(
     let answers = call.media.match_offers(cx, (&call.a, &of_caller), (&picker.leg, &of_picker));
     let answers = answers.map_err(|refusal| refusal.status)?;
 
-    call.refuse_pending(cx, |_| true);
+    call.bridge().refuse_pending(cx, |_| true);
     let mut responder = call.responder().ok_or(PickupStep::GONE)?;
     responder.stop_ringback();
     responder.settle_on_picker(cx, &picker.leg);
@@ -132,14 +134,19 @@ fn connect(
 impl Picker {
     /// `caller` is the caller's name as the phones that ring have got it. `None` if this node cannot
     /// serve the picker.
-    fn new(cx: &mut Cx<'_>, call: &Call, claim: &PickupClaim, caller: Arc<str>) -> Option<Picker> {
+    fn new(
+        cx: &mut Cx<'_>,
+        call: CallView<'_>,
+        claim: &PickupClaim,
+        caller: Arc<str>,
+    ) -> Option<Picker> {
         let trunk = cx.env.routing.table().trunk_by_name(&claim.trunk)?.clone();
         let received = sip::parse(claim.invite.clone(), &cx.env.config.limits).ok()?;
         let mut invite = received.clone();
         cx.apply_inbound_rules(&trunk, &mut invite);
         let hop = path_to(cx, &claim.flow, &received);
         let listener_group = cx.listener(&hop)?.group;
-        let tag = cx.ids().tag(call.hint()).as_str().into();
+        let tag = cx.ids().tag(call.hint).as_str().into();
         let mut leg = Leg {
             user: Some(claim.query.picker.clone()),
             sdp: Negotiation::new(cx.sdp_session()),

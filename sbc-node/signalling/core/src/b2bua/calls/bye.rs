@@ -5,26 +5,27 @@
 
 use std::time::Duration;
 
-use super::commit;
+use super::call::Call;
 use crate::b2bua::call::{
     ByeAnswer, DialogRef, ExchangeKind, FORK_OVER, PendingRequest, Phase, Request,
 };
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::Cx;
+use crate::b2bua::in_dialog::commit;
+use crate::b2bua::parts::Bridge;
 use crate::b2bua::replica;
 use crate::contract::{StoreId, Written};
 use crate::media::Side;
 use crate::sip::Method;
 
 /// Answers a BYE, and lets `act` draw its consequences.
-pub(crate) fn accept(
+pub(super) fn accept(
     call: &mut Call,
     cx: &mut Cx<'_>,
     (side, pending): (Side, &PendingRequest),
     act: impl FnOnce(&mut Call, &mut Cx<'_>),
 ) {
-    let Some(wait) = commit_wait(call, cx, pending) else {
-        call.answer(cx, side, pending, 200, &[]);
+    let Some(wait) = commit_wait(&call.bridge(), cx, pending) else {
+        call.bridge().answer(cx, side, pending, 200, &[]);
         return act(call, cx);
     };
     let answer = ByeAnswer { to: side, pending: pending.again(), wait, store: None };
@@ -32,18 +33,18 @@ pub(crate) fn accept(
     act(call, cx);
     let Some(mut answer) = call.exchanges.bye_answer.take() else { return };
     // A call that stays up for DTMF or for a transfer has no last record yet.
-    answer.store = answer.store.or_else(|| replica::write(call, cx, Some(wait)));
+    answer.store = answer.store.or_else(|| call.bridge().replicator().write(cx, Some(wait)));
     match answer.store {
         Some(_) => call.exchanges.bye_answer = Some(answer),
-        None => call.answer(cx, side, pending, 200, &[]),
+        None => call.bridge().answer(cx, side, pending, 200, &[]),
     }
 }
 
 /// The longest wait of the 200 to a BYE; `None` if no other node would get a retransmission.
-fn commit_wait(call: &Call, cx: &Cx<'_>, pending: &PendingRequest) -> Option<Duration> {
+fn commit_wait(call: &Bridge<'_>, cx: &Cx<'_>, pending: &PendingRequest) -> Option<Duration> {
     let waits = commit::is_needed(call, cx)
         && commit::has_floating_address(call)
-        && replica::is_writable(call, cx)
+        && replica::is_writable(call.view(), cx)
         && !pending.flow.transport.is_reliable()
         && call.exchanges.bye_answer.is_none();
     if !waits {
@@ -58,24 +59,24 @@ fn commit_wait(call: &Call, cx: &Cx<'_>, pending: &PendingRequest) -> Option<Dur
 
 /// Sends the 200 that has waited for a write. If that has failed, the CDR on this node's disk ends the
 /// call when the node has a majority again.
-pub(crate) fn answer_stored(call: &mut Call, cx: &mut Cx<'_>, store: StoreId) {
+pub(super) fn answer_stored(call: &mut Call, cx: &mut Cx<'_>, store: StoreId) {
     if let Some(answer) = call.exchanges.bye_answer.take_if(|answer| answer.store == Some(store)) {
-        call.answer(cx, answer.to, &answer.pending, 200, &[]);
+        call.bridge().answer(cx, answer.to, &answer.pending, 200, &[]);
     }
 }
 
 impl Call {
     /// A side hangs up. The other side gets a BYE with the same reason.
-    pub(crate) fn bye(&mut self, cx: &mut Cx<'_>, dialog: DialogRef, pending: &PendingRequest) {
+    pub(super) fn bye(&mut self, cx: &mut Cx<'_>, dialog: DialogRef, pending: &PendingRequest) {
         let DialogRef { side, fork, .. } = dialog;
-        if self.leaves_transfer(cx, side) {
+        if self.bridge().leaves_transfer(cx, side) {
             return;
         }
         match (&self.phase, side) {
             _ if fork == FORK_OVER => {}
             (Phase::Ending(_), _) => {}
             (Phase::Setup(setup), Side::B) if setup.committing().is_none() => {
-                self.refuse_pending(cx, |exchange| exchange.fork == fork);
+                self.bridge().refuse_pending(cx, |exchange| exchange.fork == fork);
                 if let Some(mut dialer) = self.dialer() {
                     dialer.fork_hangs_up(cx, fork, &pending.request);
                 }
@@ -84,8 +85,8 @@ impl Call {
                 // The caller ends one of several early dialogs (RFC 3261 §15). The others ring on.
                 let bye = Request::own(Side::B, Method::Bye, ExchangeKind::Bye);
                 let bye = Request { fork, crossing: Some(&pending.request), ..bye };
-                self.start_exchange(cx, bye, |_| None);
-                self.refuse_pending(cx, |exchange| exchange.fork == fork);
+                self.bridge().start_exchange(cx, bye, |_| None);
+                self.bridge().refuse_pending(cx, |exchange| exchange.fork == fork);
                 if let Some(setup) = self.phase.setup_mut() {
                     setup.leave_fork(cx, fork);
                 }

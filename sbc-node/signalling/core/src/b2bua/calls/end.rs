@@ -1,48 +1,22 @@
-//! The end of a call: BYE on both legs, and cleaning up.
+//! The end of a call: BYE on both legs, or CANCEL and a final failure, and cleaning up.
 
-use super::last_record;
+use super::call::Call;
 use crate::b2bua::call::{
-    Ending, ExchangeKind, Facts, Phase, PutOff, Request, Step, Transfer, TransferTarget,
+    Facts, FinalRefusal, Leg, PendingRefusal, Phase, PutOff, SessionFailure, Step,
 };
-use crate::b2bua::calls::Call;
+use crate::b2bua::ending::last_record;
 use crate::b2bua::env::Cx;
+use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::recording::Scope;
 use crate::b2bua::view::Order;
 use crate::contract::{Cdr, CdrLeg, EndCause, EndedBy, Event, Record, Written};
 use crate::media::Side;
-use crate::sip::{HeaderName, Message, Method};
-
-impl Transfer {
-    /// Gives up the call to the target, because the call with the transfer ends.
-    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
-        if let TransferTarget::Called(call) | TransferTarget::Answered(call) = self.target {
-            self.target = TransferTarget::None;
-            cx.env.transfers.push_back(Step::Abandoned { call });
-        }
-    }
-}
-
-impl Phase {
-    /// Changes a call that is up to the ending phase, and gives up the target of its transfer.
-    pub(crate) fn end_established(&mut self, cx: &mut Cx<'_>) {
-        let (Phase::Up(mut up), Phase::Ending(ending)) =
-            (std::mem::replace(self, Phase::Ending(Box::default())), self)
-        else {
-            return cx.bug("a call that is not up ended as one that is");
-        };
-        cx.disarm(&mut up.duration);
-        if let Some(transfer) = &mut up.transfer {
-            transfer.abandon(cx);
-        }
-        **ending = Ending { b: Some(up.b), transfer: up.transfer, request: None };
-        cx.env.stats.calls_up = cx.env.stats.calls_up.saturating_sub(1);
-    }
-}
+use crate::sip::{HeaderName, Lines, Message};
 
 impl Call {
     /// Ends a call by our own decision. The side `gone` needs no BYE.
-    pub(crate) fn end(
+    pub(super) fn end(
         &mut self,
         cx: &mut Cx<'_>,
         by: EndedBy,
@@ -58,8 +32,15 @@ impl Call {
         self.end_with(cx, by, gone, EndHeaders { reason, request: None });
     }
 
+    /// Ends the call if an exchange has failed for good.
+    pub(super) fn end_if_failed(&mut self, cx: &mut Cx<'_>, failure: Option<SessionFailure>) {
+        if let Some(SessionFailure { cause, reason }) = failure {
+            self.end(cx, EndedBy::Sbc(cause), None, Some(&reason));
+        }
+    }
+
     /// Ends a call by the BYE or CANCEL of a peer.
-    pub(crate) fn end_by_peer(&mut self, cx: &mut Cx<'_>, side: Side, request: &Message) {
+    pub(super) fn end_by_peer(&mut self, cx: &mut Cx<'_>, side: Side, request: &Message) {
         let headers =
             EndHeaders { reason: request.header(HeaderName::Reason), request: Some(request) };
         self.end_with(cx, EndedBy::side(side), Some(side), headers);
@@ -103,7 +84,7 @@ impl Call {
     }
 
     /// Ends a call that is up. The side `gone` gets no BYE.
-    pub(crate) fn hang_up(
+    pub(super) fn hang_up(
         &mut self,
         cx: &mut Cx<'_>,
         by: EndedBy,
@@ -111,9 +92,9 @@ impl Call {
         headers: EndHeaders<'_>,
     ) {
         self.facts.ending(headers.reason);
-        self.refuse_pending(cx, |_| true);
+        self.bridge().refuse_pending(cx, |_| true);
         for side in Side::BOTH {
-            let Some(mut agent) = self.agent(side, 0) else { continue };
+            let Some(mut agent) = self.agent(side) else { continue };
             // Our 2xx is repeated even after the end, because an INVITE without a final response never
             // ends (RFC 3261 §13.3.1.4). A side that we give up does not need it.
             match (gone == Some(side), headers.request) {
@@ -123,12 +104,15 @@ impl Call {
             }
             agent.acknowledge_alone(cx);
         }
-        if let Some(side) = gone.filter(|side| by == EndedBy::side(*side)) {
-            last_record::write_hang_up(self, cx, side);
+        if let Some(side) = gone.filter(|side| by == EndedBy::side(*side))
+            && last_record::is_needed(&self.bridge(), cx)
+        {
+            let at_ms = self.facts.hung_up(cx.unix_ms());
+            last_record::write_hang_up(&mut self.bridge(), cx, side, at_ms);
         }
         for side in [Side::A, Side::B] {
             if gone != Some(side) && self.phase.unconfirmed_transfer().is_none() {
-                self.send_bye(cx, side, headers);
+                self.bridge().send_bye(cx, side, headers);
             }
         }
         self.phase.end_established(cx);
@@ -139,7 +123,7 @@ impl Call {
     }
 
     /// Ends a call of another node that this node cannot continue.
-    pub(crate) fn end_adopted(
+    pub(super) fn end_adopted(
         &mut self,
         cx: &mut Cx<'_>,
         (cause, reason): (EndCause, &str),
@@ -155,37 +139,87 @@ impl Call {
         self.close(cx, by);
     }
 
-    /// Sends a BYE, or keeps it until its peer can be reached again.
-    pub(crate) fn send_bye(&mut self, cx: &mut Cx<'_>, side: Side, headers: EndHeaders<'_>) {
-        if let Some(leg) = self.leg_mut(side).filter(|leg| !leg.is_reachable()) {
-            return leg.recovery.hold_bye(cx.now);
-        }
-        let bye = Request::own(side, Method::Bye, ExchangeKind::Bye);
-        self.start_exchange(cx, Request { crossing: headers.request, ..bye }, |out| {
-            if let (None, Some(reason)) = (headers.request, headers.reason) {
-                out.header(HeaderName::Reason, reason);
+    /// Gives the caller a final failure. `message` is the target's response, if it sent one.
+    pub(super) fn fail(
+        &mut self,
+        cx: &mut Cx<'_>,
+        status: u16,
+        reason: &str,
+        message: Option<&Message>,
+        retry_after_s: Option<u32>,
+        by: EndedBy,
+    ) {
+        self.bridge().refuse_pending(cx, |_| true);
+        let Some(mut setup) = self.phase.end_setup(cx) else {
+            return cx.bug("the caller gets a second final response");
+        };
+        match &setup.referred {
+            Some(referred) => cx.env.transfers.push_back(Step::Failed { by: referred.by, status }),
+            None => {
+                let data =
+                    setup.failure_text(cx, &self.a, (status, reason), message, retry_after_s);
+                cx.respond(self.view().recipient(Side::A), setup.server, status, data);
             }
-            None
-        });
+        }
+        // A call is still reported as refused if the caller hangs up during the announcement.
+        let mut announced = setup.take_announced();
+        let (status, reason, by) = match announced.as_deref_mut() {
+            Some(PendingRefusal { refusal, timer }) => {
+                cx.disarm(timer);
+                (refusal.status, &*refusal.reason, refusal.by)
+            }
+            None => (status, reason, by),
+        };
+        self.facts.responded(status, reason);
+        self.close(cx, by);
     }
 
-    /// Sends the BYE that has waited for a side, if there is one.
-    pub(crate) fn send_held_bye(&mut self, cx: &mut Cx<'_>, side: Side) {
-        if !self.leg_mut(side).is_some_and(|leg| std::mem::take(&mut leg.recovery.holds_bye)) {
+    /// The announcement is over, so the caller gets its refusal.
+    pub(super) fn announced(&mut self, cx: &mut Cx<'_>) {
+        let Some(mut pending) = self.phase.setup_mut().and_then(|setup| setup.take_announced())
+        else {
             return;
+        };
+        cx.disarm(&mut pending.timer);
+        let FinalRefusal { status, reason, message, retry_after_s, by } = pending.refusal;
+        self.fail(cx, status, &reason, message.as_ref(), retry_after_s, by);
+    }
+
+    /// Gives up all attempts: by CANCEL, or by ACK and BYE if B has answered already.
+    pub(super) fn abandon(&mut self, cx: &mut Cx<'_>, headers: EndHeaders<'_>) {
+        let private = self.view().is_private(Side::A);
+        let Phase::Setup(setup) = &mut self.phase else { return };
+        if let Some(mut trying) = setup.take_trying() {
+            let from = &self.a.trunk.config;
+            // The phone that rings needs the reason, for example "answered elsewhere" (RFC 3326).
+            let why = |cx: &Cx<'_>, leg: &Leg| match (headers.request, cx.listener(&leg.hop)) {
+                (Some(request), Some(listener)) => {
+                    let way = Crossing::new(from, &leg.trunk.config, &listener.advertise_host);
+                    hide::cancel_headers(request, &Crossing { private, ..way })
+                }
+                (_, _) => headers.reason.map(Lines::reason).unwrap_or_default(),
+            };
+            trying.cancel(cx, &mut self.facts, why);
         }
-        let Phase::Ending(ending) = &self.phase else { return };
-        let request = ending.request.clone();
-        let reason = self.facts.end_reason().map(str::to_owned);
-        self.send_bye(
-            cx,
-            side,
-            EndHeaders { reason: reason.as_deref(), request: request.as_ref() },
-        );
+        let Some(committing) = setup.committing() else { return };
+        let seq = committing.answered.client_seq;
+        let offer_in_ok = committing.answered.offer_in_ok;
+        let is_stored = committing.store().is_some();
+        // A picker has no dialog yet. Its INVITE fails with the set-up.
+        if committing.answered.picker.is_none() {
+            if let Some(mut b) = self.agent(Side::B) {
+                let answer = if offer_in_ok { b.leg.sdp.answer_unchanged() } else { None };
+                b.acknowledge(cx, seq, answer);
+            }
+            self.bridge().send_bye(cx, Side::B, headers);
+        }
+        if is_stored {
+            cx.store(self.key(), Record::CallEnded(self.key().id), None);
+        }
     }
 
     /// The last steps of every end: releases resources, counts the call and writes its CDR.
-    pub(super) fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
+    fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
         self.recordings.end(cx, Scope::of(self.view()), by);
         let media = self.release(cx);
         self.facts.ended();
@@ -196,7 +230,7 @@ impl Call {
             }
             let (attempts, tried) = self.facts.take_attempts();
             let b = self.phase.b().map(CdrLeg::of).or(tried);
-            let cdr = Cdr::of(self, cx, by, media, attempts, b);
+            let cdr = Cdr::of(self.view(), cx, by, media, attempts, b);
             cx.event(Event::Cdr(Box::new(cdr)));
         }
         // The call may stay in the table for a while, and needs no SDP there.
@@ -207,7 +241,7 @@ impl Call {
     }
 
     /// Releases media and permits. Returns the last counters of the media.
-    pub(crate) fn release(&mut self, cx: &mut Cx<'_>) -> Vec<crate::media::StreamStats> {
+    pub(super) fn release(&mut self, cx: &mut Cx<'_>) -> Vec<crate::media::StreamStats> {
         let media = self.media.close_session(cx, &self.a, self.phase.b());
         self.media.end_services(cx);
         self.release_limits(cx);

@@ -1,26 +1,37 @@
-//! Carries on an answered call of another node.
+//! Carries on a call of another node.
 //!
 //! The cluster decides which node adopts a record, and says so by `Input::Adopt`.
 
 use std::time::Duration;
 
-use super::successors::LocalRecord;
-use crate::b2bua::call::{CallKey, CallTimer, Established, Facts, Leg, Phase, slot};
-use crate::b2bua::calls::{Call, Calls, Replica};
-use crate::b2bua::dialogs::UserAgent;
-use crate::b2bua::env::Cx;
+use smallvec::SmallVec;
+
+use super::CallTable;
+use super::call::Call;
+use super::hand_over::end_without_address;
+use crate::b2bua::call::{
+    CallKey, CallTimer, Established, Facts, Leg, Phase, Redirections, Replica, Setup, slot,
+};
+use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::reason::EndHeaders;
-use crate::b2bua::message::wire;
+use crate::b2bua::message::{body, wire};
 use crate::b2bua::restore::side::{age_step, restore_dialog, restore_transfers, restored_identity};
-use crate::b2bua::restore::{group_here, knows_our_contact, renew_sdp, restored_leg, wants_body};
+use crate::b2bua::restore::{group_here, knows_our_contact, renew_sdp, restored_leg};
+use crate::b2bua::setup::invite;
+use crate::b2bua::setup::progress::keep_tag;
+use crate::b2bua::takeover::early::{ParsedRecord, restored_setup};
+use crate::b2bua::takeover::successors::LocalRecord;
 use crate::contract::{
-    AdoptMode, Destination, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, Written,
+    AdoptMode, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, ReplicatedSetup, Written,
 };
 use crate::ids::ShardHint;
-use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
+use crate::invite_dialog::{InviteResponse, ResponsePath};
 use crate::media::Side;
-use crate::net::{Target, Transport};
+use crate::routing::RouteQuery;
+use crate::sip;
+use crate::transaction::AdoptedServer;
 
 /// The causes for which an adopted call ends, each with the Reason header of its BYEs.
 const KEYLESS: (EndCause, &str) =
@@ -29,7 +40,7 @@ const ADDRESS_GONE: (EndCause, &str) =
     (EndCause::AddressMoved, "SIP;cause=503;text=\"Address moved\"");
 const NO_PORTS: (EndCause, &str) = (EndCause::Media, "SIP;cause=503;text=\"No media port\"");
 
-impl Calls {
+impl CallTable {
     /// Carries on a call of another node.
     pub(crate) fn adopt(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall, mode: AdoptMode) {
         let is_here = self.find(record.id).is_some() || cx.env.node.groups.is_suspended(record.id);
@@ -59,6 +70,77 @@ impl Calls {
         self.restore(cx, &record, mode, obstacle);
     }
 
+    /// Carries on an unanswered call of another node, whose addresses have moved to this node.
+    pub(crate) fn adopt_early(
+        &mut self,
+        cx: &mut Cx<'_>,
+        record: &ReplicatedCall,
+        early: &ReplicatedSetup,
+        written: Written,
+    ) {
+        let adopted = ParsedRecord::read(cx, record, early).and_then(|found| {
+            let server = AdoptedServer {
+                flow: found.flow,
+                request: found.received.clone(),
+                provisional: early.provisional.clone(),
+            };
+            let redirections = Redirections::restored(cx, &record.billing, &found.a);
+            let forwarder = redirections.forwarder.as_ref();
+            let by = Originator::of_call(cx, &found.a, &redirections, forwarder);
+            let query = by.query(cx, &found.invite).ok()?;
+            let dialled = found.received.request_uri().ok()?.user().unwrap_or("");
+            let emergency = query.emergency || cx.env.routing.table().is_emergency(dialled);
+            let query = RouteQuery { emergency, ..query };
+            let tried: SmallVec<[&str; 4]> = early.failed.iter().map(|f| &*f.trunk).collect();
+            let target = &found.places.first()?.leg.trunk;
+            let mut plan = cx.env.routing.route_on(cx.now, by.trunk(), &query, target, &tried);
+            // The record does not say which of several trunks of phones has the forwarder's routes.
+            let trunks = cx.env.config.registrar.as_ref().map_or(0, |config| config.trunks.len());
+            if forwarder.is_some() && trunks > 1 {
+                plan.targets.truncate(1);
+            }
+            // `None` if a retransmission of the INVITE came first and has become a new call.
+            let server = cx.env.txn.adopt_server(cx.now, server)?;
+            let ways: Vec<_> = found.places.iter().map(|p| (p.branch, p.by_tcp)).collect();
+            let key = self.insert(cx, record.id, |cx, key| {
+                let mut setup = restored_setup(cx, key, record, early, (server, plan), &found);
+                setup.search.redirections = redirections;
+                setup.restore_called_users(cx);
+                restored_early_call(cx, key, record, early, written, setup, found)
+            })?;
+            cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
+            Some((key, ways))
+        });
+        let Some((key, ways)) = adopted else {
+            cx.env.stats.adopt_failed += 1;
+            return;
+        };
+        cx.env.stats.adopted += 1;
+        self.with(cx, key, |call, cx| {
+            let plan = call.with_recording(|new, call| {
+                if let Some(recording) = &record.recording {
+                    new.restore(cx, call, recording, AdoptMode::Address);
+                }
+                call.invitations().next().map(|invitation| new.plan(cx, call, invitation.leg))
+            });
+            if let Some(plan) = plan {
+                plan.apply_to(&mut call.media);
+            }
+            call.facts.taken_over(cx.unix_ms());
+            let mode = AdoptMode::Address;
+            let moved = call.media.reopen(cx, record, mode, &call.a, &call.phase, &call.facts);
+            for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
+                if let Some(mut dialer) = call.dialer() {
+                    dialer.resume_attempt(cx, number, attempt, branch, by_tcp);
+                }
+            }
+            // An offer cannot be corrected before its answer (RFC 3264 §4).
+            if moved.contains(&true) {
+                end_without_address(call, cx);
+            }
+        });
+    }
+
     /// Restores a call as an answered one, and continues it. With an obstacle it ends at once, so
     /// that its peers get a BYE, its CDR is written, and its record is deleted.
     fn restore(
@@ -84,7 +166,7 @@ impl Calls {
         self.with(cx, key, |call, cx| {
             for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
                 call.party_joined(side, restored_identity(&record.sides[slot(side)]));
-                let Some(mut agent) = call.agent(side, 0) else { continue };
+                let Some(mut agent) = call.agent(side) else { continue };
                 if leg.connection {
                     agent.lose_connection(cx);
                 }
@@ -94,7 +176,8 @@ impl Calls {
                 }
             }
             // A further node would restore the same CSeqs, so our first request needs a write.
-            let seqs = Side::BOTH.map(|side| call.leg(side).map_or(0, |leg| leg.dialog.local_seq));
+            let seqs =
+                Side::BOTH.map(|side| call.view().leg(side).map_or(0, |leg| leg.dialog.local_seq));
             call.replica.seq_limits = Some(seqs);
             if let Some(recording) = &record.recording {
                 let mode = if obstacle.is_some() { AdoptMode::End } else { mode };
@@ -113,7 +196,7 @@ impl Calls {
             }
             // The record describes the 2xx that the caller may have received.
             if mode == AdoptMode::Address
-                && let Some(mut caller) = call.agent(Side::A, 0)
+                && let Some(mut caller) = call.agent(Side::A)
             {
                 caller.inherit_ok(cx, record);
             }
@@ -203,27 +286,38 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     call
 }
 
-impl UserAgent<'_> {
-    /// Retransmits the 2xx of a call that was answered shortly before the takeover: the caller may not
-    /// have received it before its node died (RFC 3261 §13.3.1.4).
-    ///
-    /// The record does not say whether the ACK came, because that would double the writes of every
-    /// call. A caller that has sent its ACK sends it again (§13.2.2.4). One that sends none keeps its
-    /// call; if it is dead, the media timeout ends the call.
-    fn inherit_ok(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
-        let Some(answer) = &record.answer else { return };
-        let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.answered_ms));
-        if age >= cx.env.txn.config().timers.t1 * 64 {
-            return;
+fn restored_early_call(
+    cx: &mut Cx<'_>,
+    key: CallKey,
+    record: &ReplicatedCall,
+    early: &ReplicatedSetup,
+    written: Written,
+    setup: Setup,
+    mut found: ParsedRecord,
+) -> Call {
+    let facts = Facts::restored_early(record, early, written);
+    // The limits count the call but never refuse it: it was admitted where it began.
+    let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
+    let user = record.billing.user.as_deref().map(str::to_ascii_lowercase);
+    let number = invite::called(&setup.search.plan);
+    let caller = cx.env.routing.count_caller(cx.now, user.as_deref(), number);
+    let awaited = early.unacknowledged.then(|| {
+        let data = early.provisional.clone();
+        let parsed = sip::parse(data.clone(), &cx.env.config.limits).ok();
+        let status = parsed.as_ref().and_then(|m| m.status()).unwrap_or(183);
+        let path = ResponsePath::Transaction(setup.server);
+        (InviteResponse { status, data, path }, parsed.is_some_and(|m| body::sdp(&m).is_some()))
+    });
+    found.a.dialog.resume_provisionals(early.rseq, awaited, cx.now, &cx.env.txn.config().timers);
+    let phase = Phase::Setup(Box::new(setup));
+    let mut call = Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts);
+    call.replica = Replica::restored(record.revision);
+    call.admitted(source.into_iter().chain(caller));
+    let forks = early.attempts.iter().flat_map(|attempt| &attempt.forks);
+    for tag in forks.map(|f| f.a_tag.as_str()).filter(|tag| **tag != *record.a.dialog.local_tag) {
+        if let Some(responder) = call.responder() {
+            keep_tag(cx, responder.early_tags, tag.into());
         }
-        // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
-        let body = self.leg.sdp.local().filter(|_| wants_body(&answer.head));
-        let data = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
-        let hop = self.leg.hop;
-        let target =
-            Target { local: hop.target.local, ..Target::new(Transport::Udp, answer.source) };
-        let path = ResponsePath::Direct(Destination::Target { interface: hop.interface, target });
-        let invite = AcceptedInvite { seq: answer.seq, is_initial: true, is_offerless: false };
-        self.accept(cx, invite, InviteResponse { status: 200, data, path });
     }
+    call
 }

@@ -1,31 +1,45 @@
 //! Drives the set-up of calls: passes events to the types of `setup`, and carries out their results
 //! that concern the rest of the call, which are its recording, its exchanges and its phase.
 
-use super::call::{Answered, Awaited, FinalRefusal, Leg, Phase, Stage, Step};
-use super::calls::{Call, Calls};
-use super::dialogs::hang_up_stray;
-use super::env::{
+use super::CallTable;
+use super::call::Call;
+use super::hand_over::{commit_withheld, refuses_answer};
+use crate::b2bua::call::{Answered, Awaited, FinalRefusal, Leg, Phase, Stage, Step};
+use crate::b2bua::dialogs::hang_up_stray;
+use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, Purpose, Refuse, Waiter, WaitsFor,
 };
-use super::message::reason::EndHeaders;
-use super::message::refer_to::named;
-use super::offer_answer::passing::Refusal;
-use super::setup::answered::{LOST, is_answer_in};
-use super::setup::attempt::offer;
-use super::setup::invite::{self, CallService, NewCall};
-use super::setup::redirect_server;
-use super::takeover::hand_over::{commit_withheld, refuses_answer};
+use crate::b2bua::message::reason::EndHeaders;
+use crate::b2bua::message::refer_to::named;
+use crate::b2bua::offer_answer::passing::Refusal;
+use crate::b2bua::recording::Recordings;
+use crate::b2bua::setup::answered::{LOST, is_answer_in};
+use crate::b2bua::setup::attempt::offer;
+use crate::b2bua::setup::dial::{Dial, NotDialled};
+use crate::b2bua::setup::invite::{self, CallService, NewCall};
+use crate::b2bua::setup::redirect_server;
+use crate::b2bua::view::CallViews;
+use crate::b2bua::waiting::replaces::find_anywhere;
+use crate::call_id::CallId;
 use crate::consult::Reply;
 use crate::contract::{EndCause, EndedBy, ResolveId};
 use crate::media::Side;
 use crate::sip::Message;
 
-impl Calls {
+impl CallTable {
     /// An INVITE outside any dialog.
     pub(crate) fn invite(&mut self, cx: &mut Cx<'_>, request: InboundRequest) {
         if let Some(new) = Candidate::received(cx, request, self) {
             self.begin(cx, new);
         }
+    }
+
+    /// Calls the phones of a user. Once one is answered, the other party is called.
+    pub(crate) fn dial(&mut self, cx: &mut Cx<'_>, dial: &Dial) -> Result<CallId, NotDialled> {
+        let (id, first) = dial.first(cx, self.len())?;
+        let key = self.insert(cx, id, |cx, key| Call::opened(first.open(cx, key), cx, key));
+        self.with_dialer(cx, key.ok_or(NotDialled::Full)?, |dialer, cx| dialer.try_next(cx));
+        Ok(id)
     }
 
     /// Takes the answer of a service. Its call may have been cancelled meanwhile.
@@ -105,7 +119,8 @@ impl Calls {
         }
         let server = new.candidate.request.server;
         let id = new.candidate.id;
-        let Some(key) = self.insert(cx, id, |cx, key| invite::make(cx, new, key)) else { return };
+        let key = self.insert(cx, id, |cx, key| Call::opened(invite::make(cx, new, key), cx, key));
+        let Some(key) = key else { return };
         cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
         self.with(cx, key, |call, cx| {
             if confirms {
@@ -127,7 +142,7 @@ impl Calls {
             Ok(_) => return Ok(()),
             Err(()) => return Err(481),
         };
-        let Some(replaced) = self.find_anywhere(cx, request.server, &name) else {
+        let Some(replaced) = find_anywhere(self, cx, request.server, &name) else {
             return if new.accepted.replaces_elsewhere(name) { Ok(()) } else { Err(481) };
         };
         if !new.accepted.originator.may_replace(cx, &replaced) {
@@ -159,7 +174,7 @@ pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Leg, answered: Answe
 
 impl Call {
     /// Runs after every event of a call: sends the INVITEs that have become due, or the refusal.
-    pub(crate) fn follow_setup(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn follow_setup(&mut self, cx: &mut Cx<'_>) {
         let mut has_invited = false;
         loop {
             let Some(mut dialer) = self.dialer() else { return };
@@ -199,9 +214,7 @@ impl Call {
         let status = message.status().unwrap_or(500);
         let is_ok = (200..300).contains(&status);
         let Some(mut dialer) = self.dialer() else {
-            if is_ok
-                && !self.agent(Side::B, 0).is_some_and(|mut b| b.acknowledge_again(cx, message))
-            {
+            if is_ok && !self.agent(Side::B).is_some_and(|mut b| b.acknowledge_again(cx, message)) {
                 hang_up_stray(cx, message, None);
             }
             return;
@@ -245,7 +258,8 @@ impl Call {
         if !provisional.is_for_prack
             && let Some(rseq) = provisional.rseq
         {
-            self.send_prack(cx, provisional.fork, (rseq, message.cseq().ok()?.number), None, None);
+            let rack = (rseq, message.cseq().ok()?.number);
+            self.bridge().send_prack(cx, provisional.fork, rack, None, None);
         }
         let is_news = provisional.is_news;
         let mut responder = self.responder()?;
@@ -262,7 +276,7 @@ impl Call {
     /// The first 2xx: its fork becomes leg B.
     fn answered(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> Result<(), Refusal> {
         let fork = self.responder().ok_or(LOST)?.fork_of(cx, number, message).ok_or(LOST)?;
-        self.refuse_pending(cx, |exchange| exchange.fork != fork);
+        self.bridge().refuse_pending(cx, |exchange| exchange.fork != fork);
         let mut responder = self.responder().ok_or(LOST)?;
         let mut winner = responder.settle_on(cx, number, fork, message).ok_or(LOST)?;
         responder.stop_ringback();

@@ -3,29 +3,35 @@
 //!
 //! No operation reports its changes to a feature, so none can forget to.
 
+use std::time::{Duration, Instant};
+
 use hashbrown::DefaultHashBuilder;
 
-use super::call::{Awaited, CallKey, ExchangeKind, Phase, Request};
-use super::calls::{Call, Calls};
-use super::ending::last_record;
-use super::env::Cx;
-use super::message::dtmf_relay;
-use super::message::reason::EndHeaders;
-use super::recording::UNAVAILABLE;
-use super::replica;
-use super::served::blf;
-use super::view::Order;
-use crate::contract::{EndCause, EndedBy};
+use super::CallTable;
+use super::call::Call;
+use crate::b2bua::call::{Awaited, CallKey, ExchangeKind, Phase, Request};
+use crate::b2bua::ending::last_record;
+use crate::b2bua::env::Cx;
+use crate::b2bua::message::dtmf_relay;
+use crate::b2bua::message::reason::{EndHeaders, cause};
+use crate::b2bua::recording::UNAVAILABLE;
+use crate::b2bua::served::blf;
+use crate::b2bua::view::Order;
+use crate::contract::{EndCause, EndedBy, Record};
+use crate::invite_dialog::{DialogDue, earlier};
 use crate::media::Side;
 use crate::sip::Method;
 
 /// The Reason with which a call ends without its required recording.
 const UNRECORDED: &str = "SIP;cause=503;text=\"Recording failed\"";
 
+/// The timeout for the write of an unanswered call.
+const EARLY_WRITE_WAIT: Duration = Duration::from_secs(5);
+
 /// Larger than the number of calls that end on a shard before their end is written.
 const ENDED_MAX: usize = 4_096;
 
-impl Calls {
+impl CallTable {
     /// Follows up an event, and removes the call if that was its end.
     pub(super) fn after_event(&mut self, cx: &mut Cx<'_>, key: CallKey) {
         let Some(call) = self.slots.get_mut(key.index as usize) else { return };
@@ -71,18 +77,94 @@ impl Call {
             let orders = self.with_services(|services, call| services.update(cx, call));
             self.obey(cx, orders);
         }
-        self.hand_over_if_free(cx);
+        self.bridge().hand_over_if_free(cx);
         self.update_dialogs(cx);
         blf::update(cx, self.view(), hasher);
-        last_record::release_if_done(self, cx);
+        last_record::release_if_done(&mut self.bridge(), cx);
 
-        if replica::needs_write(self, cx, hasher) {
+        if self.bridge().replicator().needs_write(cx, hasher) {
             match &self.phase {
                 Phase::Setup(_) => self.store_early(cx),
-                Phase::Up(_) => _ = replica::write(self, cx, None),
+                Phase::Up(_) => _ = self.bridge().replicator().write(cx, None),
                 Phase::Ending(_) => {}
             }
             self.replica.is_new = false;
+        }
+    }
+
+    /// Writes a call without a final response, if that is configured.
+    fn store_early(&mut self, cx: &mut Cx<'_>) {
+        let Some(record) = self.bridge().replicator().due_early_record(cx) else { return };
+        if let Some(setup) = self.phase.setup_mut() {
+            setup.early_writes += 1;
+        }
+        self.facts.write_begun();
+        cx.store(self.key(), Record::Call(Box::new(record)), Some(EARLY_WRITE_WAIT));
+    }
+
+    /// Does what is due in the dialogs, and arms the timer for the next deadline. It runs after each
+    /// event, so no operation arms or disarms a timer of a dialog.
+    pub(super) fn update_dialogs(&mut self, cx: &mut Cx<'_>) {
+        let mut deadline = dialogs_deadline(self);
+        if deadline.is_some_and(|at| at <= cx.now) {
+            while let Some(number) = self.exchanges.overdue(cx.now) {
+                self.bridge().cancel_reinvite(cx, number, None);
+            }
+            for side in Side::BOTH {
+                let place = (self.key(), side);
+                let is_ending = matches!(self.phase, Phase::Ending(_));
+                let flow = self.leg_mut(side).and_then(|leg| leg.search_flow(cx, place, is_ending));
+                self.bridge().rebind(cx, side, |_| flow);
+                self.poll_dialog(cx, side);
+            }
+            deadline = dialogs_deadline(self);
+        }
+        self.arm_dialogs(cx, deadline);
+    }
+
+    fn poll_dialog(&mut self, cx: &mut Cx<'_>, side: Side) {
+        loop {
+            let state = self.phase.dialog_state();
+            let Some(due) = self.agent(side).and_then(|mut agent| agent.poll(cx, state)) else {
+                return;
+            };
+            match due {
+                DialogDue::Send(_) => {}
+                DialogDue::NoAck if self.phase.up().is_none() || self.phase.has_left(side) => {}
+                DialogDue::NoAck if self.view().excuses_silence(cx) => {}
+                DialogDue::SessionExpired | DialogDue::RefreshesFailed
+                    if self.view().excuses_silence(cx) =>
+                {
+                    if let Some(leg) = self.leg_mut(side) {
+                        leg.dialog.postpone_session_refresh(cx.now);
+                    }
+                }
+                DialogDue::NoAck => {
+                    cx.env.stats.no_ack += 1;
+                    let reason = "SIP;cause=408;text=\"ACK not received\"";
+                    self.end(cx, EndedBy::Sbc(EndCause::NoAck), None, Some(reason));
+                }
+                DialogDue::NoPrack => {
+                    self.abandon(cx, EndHeaders::default());
+                    self.fail(cx, 504, "", None, None, EndedBy::Sbc(EndCause::NoAck));
+                }
+                DialogDue::SessionExpired => {
+                    cx.env.stats.session_timeouts += 1;
+                    let reason = "SIP;cause=408;text=\"Session timer expired\"";
+                    self.end(cx, EndedBy::Sbc(EndCause::SessionExpired), None, Some(reason));
+                }
+                DialogDue::RefreshesFailed => {
+                    self.end(cx, EndedBy::Sbc(EndCause::PeerGone), Some(side), Some(&cause(408)));
+                }
+                DialogDue::SessionRefresh if self.bridge().pending_offer(side, false).is_some() => {
+                    if let Some(leg) = self.leg_mut(side) {
+                        leg.dialog.postpone_session_refresh(cx.now);
+                    }
+                }
+                DialogDue::SessionRefresh | DialogDue::Refresh => {
+                    self.bridge().refresh(cx, side, 0)
+                }
+            }
         }
     }
 
@@ -101,14 +183,14 @@ impl Call {
                     for side in Side::BOTH {
                         let is_free = self.phase.up().is_some()
                             && !self.phase.has_left(side)
-                            && self.pending_offer(side, true).is_none();
+                            && self.bridge().pending_offer(side, true).is_none();
                         let theirs =
-                            self.leg(side.other()).and_then(|leg| leg.sdp.remote().cloned());
+                            self.view().leg(side.other()).and_then(|leg| leg.sdp.remote().cloned());
                         if is_free
                             && let Some(leg) = self.leg_mut(side)
                             && leg.indicate(state, theirs.as_deref())
                         {
-                            self.refresh(cx, side, 0);
+                            self.bridge().refresh(cx, side, 0);
                         }
                     }
                 }
@@ -132,7 +214,7 @@ impl Call {
                     let fork = if self.phase.up().is_some() { 0 } else { self.media.fork() };
                     let info = Request::own(to, Method::Info, ExchangeKind::Plain);
                     let info = Request { fork, ..info };
-                    if !self.start_exchange(cx, info, |_| dtmf_relay::write(digit)) {
+                    if !self.bridge().start_exchange(cx, info, |_| dtmf_relay::write(digit)) {
                         cx.env.stats.digits_dropped += 1;
                     }
                 }
@@ -144,4 +226,11 @@ impl Call {
             }
         }
     }
+}
+
+/// The time at which [`Call::update_dialogs`] has something to do.
+fn dialogs_deadline(call: &Call) -> Option<Instant> {
+    let state = call.phase.dialog_state();
+    let b = call.phase.b().and_then(|b| b.deadline(state));
+    earlier(earlier(call.a.deadline(state), b), call.exchanges.deadline())
 }

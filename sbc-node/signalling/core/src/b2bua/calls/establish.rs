@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use super::call::Call;
 use crate::b2bua::call::{
     Answered, Awaited, CallKey, CallTimer, Established, Facts, Leg, Phase, Setup,
 };
-use crate::b2bua::calls::Call;
 use crate::b2bua::env::Cx;
 use crate::b2bua::restore::{answer_record, leg_record};
 use crate::contract::{Record, StoreId};
@@ -14,18 +14,18 @@ use crate::media::Side;
 
 impl Call {
     /// Holds the 2xx back until the dialog is replicated, if that is configured.
-    pub(crate) fn commit(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
+    pub(super) fn commit(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
         self.facts.answered(cx.unix_ms());
         let Some(wait) = cx.env.config.calls.commit_wait else {
             self.facts.answer_released(false);
             self.relay_ok(cx, b, answered);
-            return cx.report_answered(self);
+            return cx.report_answered(self.view());
         };
         // This may be the only record of the call, so it has the duration limit already.
         let limit = duration_limit(cx, &self.a, &b);
         self.facts.duration_limited(limit.map(|limit| unix_ms_in(cx, limit)));
         let leg = leg_record(cx, &b);
-        let mut record = self.record(cx, leg);
+        let mut record = self.bridge().replicator().record(cx, leg);
         if let Phase::Setup(setup) = &self.phase {
             let body = self.a.sdp.local().map(|sdp| &sdp[..]).unwrap_or_default();
             record.answer =
@@ -39,7 +39,7 @@ impl Call {
     }
 
     /// The dialog is committed, or the wait for it ran out.
-    pub(crate) fn stored(&mut self, cx: &mut Cx<'_>, store: StoreId, replicated: bool) {
+    pub(super) fn stored(&mut self, cx: &mut Cx<'_>, store: StoreId, replicated: bool) {
         if replicated {
             self.facts.write_committed();
         }
@@ -59,7 +59,7 @@ impl Call {
     }
 
     /// Sends the 2xx to the caller and drops the state of the set-up.
-    pub(crate) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
+    pub(super) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
         let Answered { status, ok, client_seq, settled, offer_in_ok, picker } = answered;
         // We send no INVITE on leg B for a feature code or a pickup.
         if client_seq != 0 {
@@ -68,14 +68,14 @@ impl Call {
         let Some(setup) = self.has_answered(cx, b, status) else {
             return cx.bug("the caller gets a second final response");
         };
-        if let Some(mut a) = self.agent(Side::A, 0) {
+        if let Some(mut a) = self.agent(Side::A) {
             let invite =
                 AcceptedInvite { seq: setup.seq, is_initial: true, is_offerless: !setup.offered };
             let path = ResponsePath::Transaction(setup.server);
             a.accept(cx, invite, InviteResponse { status, data: ok, path });
             a.follow(cx);
         }
-        let Some(mut b) = self.agent(Side::B, 0) else { return };
+        let Some(mut b) = self.agent(Side::B) else { return };
         if let Some(picker) = picker {
             b.accept_picker(cx, *picker);
         } else if !settled {
@@ -91,8 +91,8 @@ impl Call {
         self.facts.responded(status, "");
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;
-        cx.report_connected(self, to);
-        cx.script_answered(self);
+        cx.report_connected(self.view(), to);
+        cx.script_answered(self.view());
         let key = self.key();
         if let Phase::Up(up) = &mut self.phase {
             up.limit_duration(cx, key, &self.a, &mut self.facts);
@@ -105,7 +105,7 @@ impl Call {
         let held = self.phase.setup_mut().and_then(|setup| setup.release(Awaited::Transferee));
         let Some(held) = held else { return };
         self.has_answered(cx, held.b, held.answered.status);
-        if let Some(mut b) = self.agent(Side::B, 0) {
+        if let Some(mut b) = self.agent(Side::B) {
             match held.answered.picker {
                 Some(picker) => b.accept_picker(cx, *picker),
                 None => b.acknowledge(cx, held.answered.client_seq, None),

@@ -1,17 +1,15 @@
 //! Call control by an application: it holds a call that is up, or replaces one side by another
 //! party.
 
-use crate::b2bua::call::{Begin, Obstacle};
-use crate::b2bua::calls::{Call, Calls};
+use super::CallTable;
+use super::call::Call;
+use crate::b2bua::call::Obstacle;
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::Prompt;
-use crate::b2bua::offer_answer::transfer::stand_in;
+use crate::b2bua::view::CallViews;
 use crate::call_id::CallId;
 use crate::contract::RecordingAction;
 use crate::media::Side;
-use crate::net::Flow;
-use crate::sip::{MAX_FORWARDS, Scheme, UriRef};
-use crate::transaction::ServerId;
 
 /// A change to a call that is up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +31,7 @@ pub enum Control {
     Record { action: RecordingAction, by: Box<str> },
 }
 
-impl Calls {
+impl CallTable {
     pub(crate) fn control(
         &mut self,
         cx: &mut Cx<'_>,
@@ -54,7 +52,7 @@ impl Call {
         if cx.env.node.lacks_majority {
             return Err(Obstacle::NoMajority);
         }
-        let is_busy = up.transfer.is_some() || self.pending_offer(Side::A, true).is_some();
+        let is_busy = up.transfer.is_some() || self.bridge().pending_offer(Side::A, true).is_some();
         match control {
             Control::Prompt(..) if !self.media.is_open() => Err(Obstacle::Unanchored),
             Control::Prompt(side, prompt) => {
@@ -75,57 +73,12 @@ impl Call {
             Control::Hold | Control::Resume => {
                 for side in Side::BOTH {
                     if self.leg_mut(side).is_some_and(|leg| leg.hold(*control == Control::Hold)) {
-                        self.refresh(cx, side, 0);
+                        self.bridge().refresh(cx, side, 0);
                     }
                 }
                 Ok(())
             }
-            Control::Connect { stays, to } => self.connect_to(cx, *stays, to),
+            Control::Connect { stays, to } => self.bridge().connect_to(cx, *stays, to),
         }
-    }
-
-    pub(crate) fn connect_to(
-        &mut self,
-        cx: &mut Cx<'_>,
-        stays: Side,
-        to: &str,
-    ) -> Result<(), Obstacle> {
-        let leg = self.leg(stays).ok_or(Obstacle::NotUp)?;
-        let listener = cx.listener(&leg.hop).ok_or(Obstacle::NotUp)?;
-        let is_text = |byte: &u8| byte.is_ascii_graphic() && !b"<>\"\\".contains(byte);
-        if to.is_empty() || !to.as_bytes().iter().all(is_text) {
-            return Err(Obstacle::Target);
-        }
-        let uri = match to.contains(':') {
-            true => to.to_owned(),
-            false if to.contains('@') => format!("sip:{to}"),
-            // Routing uses only the number, so the host does not matter.
-            false => format!("sip:{to}@{}", listener.advertise_host),
-        };
-        let is_phone =
-            |uri: &UriRef<'_>| matches!(uri.scheme(), Scheme::Sip | Scheme::Sips | Scheme::Tel);
-        let target = UriRef::parse(&uri).ok().filter(is_phone).ok_or(Obstacle::Target)?;
-        let by = stays.other();
-        let from = leg.dialog.remote.clone();
-        let invite = self.referred_invite(cx, by, &from, None, target, MAX_FORWARDS);
-        let interface = leg.hop.interface;
-        let peer = leg.hop.target;
-        let transport = peer.transport;
-        let local = listener.local;
-        let flow = Flow { interface, transport, local, remote: peer.addr, conn: None };
-
-        let begin = Begin {
-            by: self.key(),
-            hint: self.hint(),
-            leg: stand_in(cx, leg, self.leg(by).ok_or(Obstacle::NotUp)?),
-            trunk: leg.trunk.clone(),
-            user: leg.user.clone(),
-            invite: invite.ok_or(Obstacle::Target)?,
-            replaced: None,
-            server: ServerId::NONE,
-            flow: leg.hop.flow.unwrap_or(flow),
-        };
-        self.begin_transfer(cx, begin, by, 0, true);
-        Ok(())
     }
 }

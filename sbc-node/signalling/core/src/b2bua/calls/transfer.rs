@@ -1,0 +1,283 @@
+//! The steps between the two calls of a transfer. `in_dialog/transfer.rs` describes the whole.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::CallTable;
+use super::call::Call;
+use crate::b2bua::call::{
+    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, Forwarder, Leg, Peer, Phase,
+    Recording, Redirections, Referred, Setup, Stage, Step, TransferTarget,
+};
+use crate::b2bua::ending::last_record;
+use crate::b2bua::env::{Cx, new_call_id};
+use crate::b2bua::in_dialog::commit;
+use crate::b2bua::in_dialog::transfer::{confirm, write_hand_over};
+use crate::b2bua::message::reason::{EndHeaders, cause};
+use crate::b2bua::message::{body, numbers};
+use crate::b2bua::offer_answer::transfer::connect;
+use crate::b2bua::restore::stream_records;
+use crate::b2bua::setup::answered::ELSEWHERE;
+use crate::b2bua::view::CallViews;
+use crate::contract::{
+    Billing, DialogName, EndCause, EndedBy, Input, Output, Record, Replaced, ReplicatedEnd,
+    ReplicatedStreamSide,
+};
+use crate::dialog::Dialog;
+use crate::media::Side;
+use crate::routing::{Field, Plan};
+
+/// The time between the CANCEL of a call that rings and the new call to the same phones. A phone with
+/// one line is busy until it has ended the first.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// The leg that changes over to the new call, and its side of each stream.
+struct Moving {
+    leg: Leg,
+    identity: ConnectedIdentity,
+    streams: Vec<ReplicatedStreamSide>,
+    recording: Option<Box<Recording>>,
+}
+
+/// Ends the call to a target that gets no transferee. Its leg A is only a copy, and needs no BYE.
+fn end_target(call: &mut Call, cx: &mut Cx<'_>) {
+    call.end(cx, EndedBy::Caller, Some(Side::A), None);
+}
+
+impl Call {
+    /// The call to the target failed: the transferring side may try something else.
+    fn transfer_failed(&mut self, cx: &mut Cx<'_>, status: u16) {
+        self.bridge().notify_progress(cx, status);
+        let Some(transfer) = self.phase.transfer_mut() else { return };
+        transfer.target = TransferTarget::None;
+        let by = transfer.by;
+        let has_left = transfer.has_left;
+        if has_left {
+            // The remaining side has no other party.
+            self.end(cx, EndedBy::side(by), Some(by), Some(&cause(status)));
+        }
+        match &mut self.phase {
+            Phase::Setup(_) => {}
+            Phase::Up(up) => up.transfer = None,
+            Phase::Ending(ending) => ending.transfer = None,
+        }
+    }
+
+    /// Ends the transferor's leg, and with it this call. Returns the transferee's leg, whose peer
+    /// is sent nothing, and the last record of this call if it needs one.
+    fn hand_over(
+        &mut self,
+        cx: &mut Cx<'_>,
+        target_answered_ms: Option<u64>,
+    ) -> Option<(Moving, Option<Record>)> {
+        if !matches!(self.phase, Phase::Up(_)) {
+            return None;
+        }
+        let transferee = self.phase.transfer()?.by.other();
+        let leg = self.view().leg(transferee)?.clone();
+        let streams = stream_records(self.view(), cx, self.replica.revision());
+        let streams = streams.into_iter().map(|stream| match transferee {
+            Side::A => stream.a,
+            Side::B => stream.b,
+        });
+        let mut identity = self.view().identity(transferee).settled();
+        identity.private = self.view().is_private(transferee);
+        let recording = self.recordings.hand_over(cx, transferee);
+        let moving = Moving { leg, identity, streams: streams.collect(), recording };
+        // The target's trunk bills from its answer, however long the hand-over has waited.
+        if let Some(at_ms) = target_answered_ms {
+            self.facts.hung_up(at_ms);
+        }
+        let record = if commit::is_needed(&self.bridge(), cx) {
+            self.phase.transfer_mut()?.target = TransferTarget::Unconfirmed;
+            let end =
+                ReplicatedEnd { at_ms: self.facts.hung_up(cx.unix_ms()), is_handed_over: true };
+            last_record::make(&mut self.bridge(), cx, transferee, end)
+        } else {
+            self.bridge().notify_progress(cx, 200);
+            None
+        };
+        self.hang_up(
+            cx,
+            EndedBy::Sbc(EndCause::Transferred),
+            Some(transferee),
+            EndHeaders::default(),
+        );
+        Some((moving, record))
+    }
+
+    /// Connects the leg that another call has handed over with the target that has answered.
+    fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
+        let Moving { mut leg, identity, streams, recording } = moving;
+        cx.env.dialogs.ended(&self.a.dialog.local_tag);
+        // The peer keeps its ports, and learns about the target's media by the re-INVITE below.
+        connect(&mut leg.sdp, std::mem::take(&mut self.a.sdp));
+        self.a = Leg { moved: true, ..leg };
+        self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
+        cx.env.dialogs.begun(self.a.dialog.local_tag.clone(), self.key(), Side::A, 0);
+        self.caller_connected(cx, self.a.connection());
+        // The leg was admitted when its call began, so no limit refuses it now.
+        self.admitted(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
+        self.party_joined(Side::A, identity);
+        self.bridge().parties(0).introduce_callee(cx);
+        self.with_recording(|recordings, call| recordings.take_over(cx, call, recording));
+        self.bridge().refresh(cx, Side::A, 0);
+        let Some(wait) = commit::patient_wait(&self.bridge(), cx) else {
+            return cx.report_answered(self.view());
+        };
+        if self.bridge().replicator().write(cx, Some(wait)).is_some() {
+            self.facts.write_begun();
+        }
+    }
+}
+
+impl CallTable {
+    /// Lets one call of a transfer act on the other.
+    pub(crate) fn transfer(&mut self, cx: &mut Cx<'_>, step: Step) {
+        match step {
+            Step::Begin(begin) => self.call_target(cx, *begin),
+            Step::Withdraw(caller) => self.withdraw(cx, caller),
+            Step::Progress { by, status } => {
+                self.with(cx, by, |call, cx| call.bridge().notify_progress(cx, status));
+            }
+            Step::Failed { by, status } => {
+                self.with(cx, by, |call, cx| call.transfer_failed(cx, status));
+            }
+            Step::Answered { by, call } if by == call => self.phone_answered(cx, call),
+            Step::Answered { by, call } => {
+                let waits = self.with(cx, by, |by, _| {
+                    by.phase.transfer_mut().is_some_and(|transfer| transfer.answered(call))
+                });
+                if waits != Some(true) {
+                    self.with(cx, call, end_target);
+                }
+            }
+            Step::HandOver { by, call } => {
+                self.with(cx, call, |call, cx| call.accept_target(cx));
+                let answered_ms = self.get(call).and_then(|call| call.facts.answered_ms());
+                let handed = self.with(cx, by, |call, cx| call.hand_over(cx, answered_ms));
+                let (moving, record) = handed.flatten().unzip();
+                self.with(cx, call, |call, cx| match moving {
+                    Some(moving) => call.connect(cx, moving),
+                    None => end_target(call, cx),
+                });
+                if let Some(record) = record.flatten() {
+                    self.with(cx, by, |call, cx| write_hand_over(&mut call.bridge(), cx, record));
+                }
+            }
+            Step::Confirmed { by } => {
+                _ = self.with(cx, by, |call, cx| confirm(&mut call.bridge(), cx))
+            }
+            Step::Abandoned { call } => _ = self.with(cx, call, end_target),
+        }
+    }
+
+    /// Ends the call that a transfer replaces while it rings. `caller` is the dialog with its caller.
+    pub(crate) fn withdraw(&mut self, cx: &mut Cx<'_>, caller: Box<DialogName>) {
+        let own = cx.env.node.shard();
+        let shards = cx.env.node.shards();
+        let Some(dialog) = cx.env.dialogs.find(&caller.from_tag) else {
+            let shard = cx.ids().hints().of_call_id(caller.call_id.as_bytes()).shard(shards);
+            if shard != own {
+                let input = Box::new(Input::Withdraw(caller));
+                cx.env.out.push_back(Output::Shard { shard, input });
+            }
+            return;
+        };
+        let by = EndedBy::Sbc(EndCause::Transferred);
+        self.with(cx, dialog.call, |call, cx| match call.phase {
+            Phase::Setup(_) => {
+                // RFC 3326: the phones do not list a missed call.
+                call.abandon(cx, EndHeaders::reason(ELSEWHERE));
+                call.fail(cx, 487, "", None, None, by);
+            }
+            // The target has answered while the REFER was under way.
+            Phase::Up(_) | Phase::Ending(_) => call.end(cx, by, None, None),
+        });
+    }
+
+    /// A phone has answered the first call of a click-to-dial: calls the other party.
+    fn phone_answered(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        self.with(cx, key, |call, cx| {
+            let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
+            call.accept_target(cx);
+            let begun = to.is_some_and(|to| call.bridge().connect_to(cx, Side::B, &to).is_ok());
+            if !begun || !call.bridge().leaves_transfer(cx, Side::A) {
+                end_target(call, cx);
+            }
+        });
+    }
+
+    fn call_target(&mut self, cx: &mut Cx<'_>, begin: Begin) {
+        let by = begin.by;
+        if cx.env.node.is_draining || self.len() >= cx.env.config.calls.max_calls {
+            self.with(cx, by, |call, cx| call.transfer_failed(cx, 503));
+            return;
+        }
+        let ringing = begin.replaced.as_ref().and_then(Replaced::ringing_caller);
+        let id = new_call_id(cx);
+        let Some(key) = self.insert(cx, id, |cx, key| target_call(cx, key, begin)) else { return };
+        if let Some(caller) = ringing {
+            self.withdraw(cx, caller);
+        }
+        self.with(cx, by, |call, _| {
+            if let Some(transfer) = call.phase.transfer_mut() {
+                transfer.target = TransferTarget::Called(key);
+            }
+        });
+        // The recording goes on in the new call.
+        let recording = self.get(by).and_then(|call| call.recordings.live());
+        let policy = recording.map(|recording| recording.policy.clone());
+        self.with(cx, key, |call, cx| {
+            if let Some(policy) = &policy {
+                call.recordings.demand(policy);
+            }
+            if let Some(mut dialer) = call.dialer()
+                && matches!(dialer.setup.stage, Stage::Routing)
+            {
+                dialer.try_next(cx);
+            }
+        });
+    }
+}
+
+/// The call to a transfer target. Until the target answers, its leg A is only a copy of the leg that
+/// will be connected.
+fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
+    let Begin { by, hint, leg, trunk, user, mut invite, replaced, server, flow } = begin;
+    let a_tag: Arc<str> = cx.ids().tag(hint).as_str().into();
+    cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);
+    cx.env.stats.attempts += 1;
+    let dialled: Box<str> = invite.request_uri_str().into();
+    let forwarder = Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user);
+    let billing = Billing {
+        user: forwarder.user.as_ref().map(Into::into),
+        transfer_of: Some(by.id),
+        ..Billing::default()
+    };
+    let facts = Facts::new(cx.unix_ms(), dialled.clone(), billing);
+    let a = Leg {
+        dialog: Dialog { local_tag: a_tag.clone(), ..Dialog::clone(&leg.dialog) }.into(),
+        peer: Peer { rel100: false, ..leg.peer },
+        recovery: FlowRecovery::default(),
+        ..leg
+    };
+    let named = invite.clone();
+    let names = [Field::From, Field::To, Field::Pai];
+    numbers::internationalise(&mut invite, &a.trunk.config, &names);
+    let offered = body::sdp(&invite).is_some();
+    let mut setup = Setup {
+        referred: Some(Referred { by, trunk, dials: None }),
+        received: named.clone(),
+        ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())
+    };
+    setup.search.redirections = Redirections::referred(dialled, forwarder);
+    if replaced.as_ref().is_some_and(|replaced| replaced.ringing.is_some()) {
+        setup.stage = Stage::Paused(cx.arm(cx.now + PAUSE, key, CallTimer::Pause));
+    } else {
+        setup.replaced = replaced;
+    }
+    let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
+    call.party_joined(Side::A, ConnectedIdentity::of(&named));
+    call
+}
