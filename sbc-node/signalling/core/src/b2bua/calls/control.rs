@@ -57,7 +57,7 @@ impl Call {
             Control::Prompt(..) if !self.media.is_open() => Err(Obstacle::Unanchored),
             Control::Prompt(side, prompt) => {
                 // The relay learns the formats of a plain call only now.
-                self.media.services_mut(*side);
+                self.media.services_expected();
                 self.process_media(cx);
                 self.with_services(|services, call| services.prompt(cx, call, *side, prompt))
             }

@@ -174,12 +174,12 @@ impl Call {
             match order {
                 _ if matches!(self.phase, Phase::Ending(_)) => return,
                 Order::Tap(taps) => {
-                    self.media.tap(taps);
+                    self.media.taps_changed(taps);
                     // A file must begin even if the next order ends the call.
                     self.process_media(cx);
                 }
                 Order::Indicate(state) => {
-                    self.media.indicate(Some(state));
+                    self.media.indication_changed(Some(state));
                     for side in Side::BOTH {
                         let is_free = self.phase.up().is_some()
                             && !self.phase.has_left(side)

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use crate::b2bua::call::{OrderBasis, Round, Services, SideServices, StreamState, Taps};
 use crate::contract::RecordingState;
-use crate::media::{MediaId, Side};
+use crate::media::{MediaId, Play, Side};
 
 /// The media session of a call.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Media {
     }
 
     /// The next SDP for a recording-aware side has this state.
-    pub(crate) fn indicate(&mut self, state: Option<RecordingState>) {
+    pub(crate) fn indication_changed(&mut self, state: Option<RecordingState>) {
         self.indication = state;
     }
 
@@ -96,7 +96,7 @@ impl Media {
     }
 
     /// The relay's next orders copy the audio to these destinations.
-    pub(crate) fn tap(&mut self, taps: Option<Box<Taps>>) {
+    pub(crate) fn taps_changed(&mut self, taps: Option<Box<Taps>>) {
         self.taps = taps;
     }
 
@@ -105,9 +105,17 @@ impl Media {
         self.services.as_deref()
     }
 
-    /// The services of a side, for modification.
-    pub(crate) fn services_mut(&mut self, side: Side) -> &mut SideServices {
-        self.services.get_or_insert_with(Box::<Services>::default).of_mut(side)
+    /// An application is about to use the services, so the relay has to read the audio.
+    pub(crate) fn services_expected(&mut self) {
+        self.services.get_or_insert_default();
+    }
+
+    pub(crate) fn playback_began(&mut self, side: Side, play: Play) {
+        self.services.get_or_insert_default().of_mut(side).play = Some(play);
+    }
+
+    pub(crate) fn listening_began(&mut self, side: Side) {
+        self.services.get_or_insert_default().of_mut(side).listens = true;
     }
 
     pub(crate) fn services(&self, side: Side) -> Option<&SideServices> {

@@ -31,7 +31,7 @@ impl RecordingPlan {
         if self.policy.is_some() {
             media.recording_expected();
         }
-        media.indicate(self.policy.is_some().then_some(self.indication));
+        media.indication_changed(self.policy.is_some().then_some(self.indication));
     }
 
     /// # Errors

@@ -55,11 +55,13 @@ impl Media {
                 let event = AudioEventKind::Gathered { keys, end: GatherEnd::Interrupted };
                 raise(cx, CallId(self.id().0), side, event);
             }
-            let play = if record.gathers { None } else { record.play.clone() };
-            if play.is_some() || record.listens {
-                let services = self.services_mut(side);
-                services.play = play;
-                services.listens = record.listens;
+            if !record.gathers
+                && let Some(play) = &record.play
+            {
+                self.playback_began(side, play.clone());
+            }
+            if record.listens {
+                self.listening_began(side);
             }
         }
         match phase {

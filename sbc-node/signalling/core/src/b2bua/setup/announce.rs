@@ -50,7 +50,7 @@ impl Responder<'_> {
         cx.env.dialogs.begun(tag.clone(), self.key, Side::A, 0);
         self.send_early_media(cx, &tag, &answer);
         let play = Play { sound, began_ms: cx.unix_ms(), repeat: false, mode: PlayMode::Replace };
-        self.media.services_mut(Side::A).play = Some(play);
+        self.media.playback_began(Side::A, play);
         let timer = Some(cx.arm(cx.now + ANNOUNCEMENT_MAX, self.key, CallTimer::Announcement));
         self.setup.announce(PendingRefusal { refusal, timer });
         None
@@ -73,7 +73,7 @@ impl Responder<'_> {
             self.send_early_media(cx, &tag, &answer);
         }
         let play = Play { sound, began_ms: cx.unix_ms(), repeat: true, mode: PlayMode::Until };
-        self.media.services_mut(Side::A).play = Some(play);
+        self.media.playback_began(Side::A, play);
     }
 
     /// Ends ringback, because a target has answered.
