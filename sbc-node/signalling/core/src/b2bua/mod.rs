@@ -59,7 +59,7 @@ pub use media_services::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 
-pub(crate) use call::{Recipient, Referral};
+pub(crate) use call::{Recipient, Referral, SubKey};
 pub(crate) use calls::CallTable;
 pub(crate) use dialogs::acknowledge_inherited_failure;
 pub(crate) use env::names::{Settings, begin_own_request, contact as our_contact};

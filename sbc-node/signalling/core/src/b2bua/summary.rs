@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use super::call::{Leg, Phase, Trying};
-use super::env::WallClock;
 use super::offer_answer::answer::codecs_of;
 use super::offer_answer::encryption::note_encryptions;
 use super::offer_answer::formats;
@@ -68,7 +67,7 @@ pub struct CallSummary {
 }
 
 impl CallSummary {
-    pub(crate) fn of(call: CallView<'_>, _clock: &WallClock) -> Self {
+    pub(crate) fn of(call: CallView<'_>) -> Self {
         let (state, trying) = match call.phase {
             Phase::Setup(setup) => {
                 let state = match (setup.committing(), call.facts.ringing_ms()) {

@@ -212,7 +212,8 @@ impl<'a> CallView<'a> {
         }
     }
 
-    fn setup(self) -> Option<&'a Setup> {
+    /// `None` if the caller has its final response.
+    pub(crate) fn setup(self) -> Option<&'a Setup> {
         match self.phase {
             Phase::Setup(setup) => Some(setup),
             Phase::Up(_) | Phase::Ending(_) => None,

@@ -20,7 +20,7 @@ use crate::b2bua::served;
 use crate::b2bua::{
     CacheStats, CallSummary, CallTable, CallViews, ClientResult, Control, Cx, Dial, Env,
     InboundRequest, NodeState, NotDialled, Obstacle, Purpose, Recordings, Referral, Settings,
-    Stats, Users, WallClock,
+    Stats, SubKey, Users, WallClock,
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
@@ -455,7 +455,7 @@ impl Core {
 
     /// Snapshots of all calls, in no particular order.
     pub fn calls(&self) -> impl Iterator<Item = CallSummary> + '_ {
-        self.calls.iter().map(|call| CallSummary::of(call, &self.env.clock))
+        self.calls.iter().map(CallSummary::of)
     }
 
     /// The ids of all calls, which cost much less than their snapshots.
@@ -465,7 +465,7 @@ impl Core {
 
     /// A snapshot of one call.
     pub fn call(&self, id: CallId) -> Option<CallSummary> {
-        self.calls.find(id).map(|call| CallSummary::of(call, &self.env.clock))
+        self.calls.find(id).map(CallSummary::of)
     }
 
     /// Changes a call that is up. Drain [`Core::poll`] afterwards.
@@ -674,7 +674,12 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut CallTable, event: transaction::Event<Pu
                 calls.relays.response(cx, index, number, &message);
             }
             Purpose::Subscription { index, number, exchange } => {
-                calls.relays.subscription_response(cx, index, number, exchange, &message);
+                calls.relays.subscriptions.response(
+                    cx,
+                    SubKey { index, number },
+                    exchange,
+                    &message,
+                );
             }
             Purpose::Probe(_)
             | Purpose::Registration(_)

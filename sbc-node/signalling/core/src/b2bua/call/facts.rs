@@ -17,7 +17,7 @@ use crate::sip::reason_phrase;
 use crate::user_id::UserId;
 
 /// The data collected for the CDR. It changes only by the events of the call.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Facts {
     started_ms: u64,
     ringing_ms: Option<u64>,
@@ -43,24 +43,7 @@ pub(crate) struct Facts {
 
 impl Facts {
     pub(crate) fn new(started_ms: u64, dialled: Box<str>, billing: Billing) -> Facts {
-        Facts {
-            started_ms,
-            ringing_ms: None,
-            answered_ms: None,
-            ends_by_ms: None,
-            hung_up_ms: None,
-            dialled,
-            attempts: SmallVec::new(),
-            tried: None,
-            status: 0,
-            reason: "".into(),
-            has_ended: false,
-            end_reason: None,
-            replicated: false,
-            written: Written::Never,
-            billing,
-            refused: None,
-        }
+        Facts { started_ms, dialled, billing, ..Facts::default() }
     }
 
     /// The facts of an answered call of another node.

@@ -166,6 +166,14 @@ pub(crate) struct Contact {
     pub(crate) diverted: SmallVec<[Diverted; 1]>,
 }
 
+impl Contact {
+    pub(crate) fn new(uri: Box<str>, from: Arc<Trunk>, forwarder: Option<Forwarder>) -> Contact {
+        let clearance = Clearance::New;
+        let diverted = SmallVec::new();
+        Contact { uri, from, referred: false, fallback_of: None, clearance, forwarder, diverted }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Rest {
     pub(crate) invite: Message,

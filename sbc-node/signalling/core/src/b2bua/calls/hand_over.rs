@@ -167,11 +167,8 @@ impl CallTable {
     /// A response to the caller could not be sent. If the call has lost the caller's connection in a
     /// takeover and the caller accepts no new one, no answer will reach it either.
     pub(crate) fn caller_unreachable(&mut self, cx: &mut Cx<'_>, key: CallKey) {
-        let has_lost_connection = |call: CallView<'_>| match call.phase {
-            Phase::Setup(setup) => setup.flow.transport.is_reliable() && setup.flow.conn.is_none(),
-            Phase::Up(_) | Phase::Ending(_) => false,
-        };
-        if self.get(key).is_some_and(has_lost_connection) {
+        let Some(setup) = self.get(key).and_then(CallView::setup) else { return };
+        if setup.flow.transport.is_reliable() && setup.flow.conn.is_none() {
             self.with(cx, key, end_without_address);
         }
     }

@@ -20,7 +20,7 @@ use crate::b2bua::restore::stream_records;
 use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::view::CallViews;
 use crate::contract::{
-    Billing, DialogName, EndCause, EndedBy, Input, Output, Record, Replaced, ReplicatedEnd,
+    Billing, DialogName, EndCause, EndedBy, Input, Record, Replaced, ReplicatedEnd,
     ReplicatedStreamSide,
 };
 use crate::dialog::Dialog;
@@ -179,8 +179,7 @@ impl CallTable {
         let Some(dialog) = cx.env.dialogs.find(&caller.from_tag) else {
             let shard = cx.ids().hints().of_call_id(caller.call_id.as_bytes()).shard(shards);
             if shard != own {
-                let input = Box::new(Input::Withdraw(caller));
-                cx.env.out.push_back(Output::Shard { shard, input });
+                cx.send_to_shard(shard, Input::Withdraw(caller));
             }
             return;
         };

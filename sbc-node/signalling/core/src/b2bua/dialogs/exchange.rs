@@ -9,7 +9,7 @@ use crate::b2bua::call::{
     Request, Transfer,
 };
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::message::body::Body;
+use crate::b2bua::message::body::{Body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::local::on_local;
 use crate::b2bua::message::{numbers, wire};
@@ -105,10 +105,8 @@ impl Bridge<'_> {
                     .or_else(|| introduced.clone());
                 hide::cross(&mut out, message, &Crossing { pai_user: asserted.as_deref(), ..way });
             }
-            let mut data = match write(&mut out) {
-                Some((kind, body)) => out.finish_with(&kind, &body),
-                None => out.finish(),
-            };
+            let body = write(&mut out);
+            let mut data = finish_with_body(out, body);
             let purpose = Purpose::Exchange { call: self.key, number };
             let Some(mut agent) = self.agent(to, fork) else { break 'sent Err(481) };
             if pending.is_none() {

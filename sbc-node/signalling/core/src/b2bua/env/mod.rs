@@ -55,8 +55,8 @@ use super::call::{
 };
 use crate::call_id::CallId;
 use crate::contract::{
-    Destination, Direction, Event, MessageOwner, Output, Record, ResolveId, ResolveQuery, StoreId,
-    Trace, TraceSide,
+    Destination, Direction, Event, Input, MessageOwner, Output, Record, ResolveId, ResolveQuery,
+    StoreId, Trace, TraceSide,
 };
 use crate::ids::{Branch, Ids};
 use crate::media::{Anchor, Side};
@@ -501,6 +501,11 @@ impl Cx<'_> {
         self.env.wiretap.take_back(message);
         let data = message.as_bytes().clone();
         self.env.out.push_back(Output::FindNode { wanted, flow, data });
+    }
+
+    /// Passes an input to a shard of this node, which may be this one.
+    pub(crate) fn send_to_shard(&mut self, shard: u32, input: Input) {
+        self.env.out.push_back(Output::Shard { shard, input: Box::new(input) });
     }
 
     pub(crate) fn event(&mut self, event: Event) {

@@ -179,6 +179,14 @@ pub(crate) fn mapped_body(message: &Message) -> Body {
     Some(("message/sipfrag;version=2.0".to_owned(), Bytes::from(body)))
 }
 
+/// Completes a message with a body of any type, or with none.
+pub(crate) fn finish_with_body(out: Builder, body: Body) -> Bytes {
+    match body {
+        Some((kind, body)) => out.finish_with(&kind, &body),
+        None => out.finish(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

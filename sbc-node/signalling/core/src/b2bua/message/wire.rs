@@ -2,6 +2,7 @@
 //! and what we remember from the peer's messages. Headers of the other leg are copied by `hide.rs`.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crate::b2bua::call::{Leg, Peer, PeerPath, method_bit};
 use crate::b2bua::env::Cx;
@@ -378,4 +379,24 @@ pub(crate) fn uri_of(name: &str) -> &str {
 /// The display name of a `name-addr`, without quotes and escapes; empty if there is none.
 pub(crate) fn display_name_of(name: &str) -> String {
     NameAddr::from_value(name).map(|name| name.display_name().into_owned()).unwrap_or_default()
+}
+
+/// A dialog that our request to `target` begins (RFC 3261 §8.1.1).
+pub(crate) fn uac_dialog(
+    cx: &mut Cx<'_>,
+    hint: ShardHint,
+    [local, remote, target]: [Arc<str>; 3],
+) -> Dialog {
+    Dialog {
+        call_id: cx.ids().call_id(hint).as_str().into(),
+        local_tag: cx.ids().tag(hint).as_str().into(),
+        remote_tag: "".into(),
+        local,
+        remote,
+        local_seq: 0,
+        remote_seq: None,
+        target,
+        routes: Vec::new(),
+        secure: false,
+    }
 }

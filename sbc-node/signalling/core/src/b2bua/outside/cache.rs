@@ -29,7 +29,7 @@ use rand::Rng;
 use crate::b2bua::call::Recipient;
 use crate::b2bua::env::names::begin_own_request_with;
 use crate::b2bua::env::{
-    AnsweredRegister, Cx, Incoming, Own, Pending, Purpose, RegisterOrigin, ReplyPath,
+    AnsweredRegister, ClientResult, Cx, Incoming, Own, Pending, Purpose, RegisterOrigin, ReplyPath,
 };
 use crate::contract::{Destination, Output, ResolveError, ResolveId};
 pub(crate) use renew::tick;
@@ -331,34 +331,19 @@ fn at(listener: &crate::net::Listener, target: &Target) -> String {
 /// Handles the outcome of a transaction; `false` if it does not belong to the cache. A response to
 /// another request may show that the core has lost a user.
 pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> bool {
-    use transaction::Event as E;
-    match event {
-        E::Response { owner: Purpose::ForwardedRegister(name), message, .. } => {
-            if let Some(index) = cx.users.cache.index(*name) {
-                response(cx, index, message);
-            }
-            true
-        }
-        E::ClientTimeout { owner: Purpose::ForwardedRegister(name), .. }
-        | E::ClientTransportError { owner: Purpose::ForwardedRegister(name), .. } => {
-            if let Some(index) = cx.users.cache.index(*name) {
-                next_target(cx, index);
-            }
-            true
-        }
-        E::Response { message, .. } => {
+    let Some((owner, result)) = ClientResult::of(event) else { return false };
+    let Purpose::ForwardedRegister(name) = owner else {
+        if let ClientResult::Response(message) = result {
             renew::note_denied(cx, message);
-            false
         }
-        E::ClientTimeout { .. }
-        | E::ClientTransportError { .. }
-        | E::Request { .. }
-        | E::Ack { .. }
-        | E::Cancelled { .. }
-        | E::StrayOk { .. }
-        | E::ServerTimeout { .. }
-        | E::ServerTransportError { .. } => false,
+        return false;
+    };
+    let Some(index) = cx.users.cache.index(name) else { return true };
+    match result {
+        ClientResult::Response(message) => response(cx, index, message),
+        ClientResult::Silent | ClientResult::Unsent(_) => next_target(cx, index),
     }
+    true
 }
 
 fn response(cx: &mut Cx<'_>, index: usize, message: &Message) {

@@ -8,11 +8,11 @@
 use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
-use crate::b2bua::call::{PeerPath, PendingRequest, Recipient, Referral, SubKey};
+use crate::b2bua::call::{PeerPath, PendingRequest, Recipient, Referral};
 use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{demands, refusal, tenancy};
-use crate::b2bua::message::body::any_body;
+use crate::b2bua::message::body::{any_body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{auth, refer_to, secure};
@@ -212,6 +212,8 @@ impl Relays {
             if is_message && relay.contacts.len() > 1 {
                 return self.send_to_all(cx, index);
             }
+            let place = u32::try_from(index).unwrap_or(u32::MAX);
+            let whom = ResolveFor::Relay { index: place, number: relay.number };
             if let Some((hop, contact)) = relay.contacts.pop() {
                 relay.hop = hop;
                 let next_hop = users::next_hop(&contact);
@@ -219,8 +221,6 @@ impl Relays {
                 match next_hop {
                     NextHop::Address(target) => relay.addresses.push(target),
                     NextHop::Name(query) => {
-                        let index = u32::try_from(index).unwrap_or(u32::MAX);
-                        let whom = ResolveFor::Relay { index, number: relay.number };
                         cx.resolve(query, whom);
                         return;
                     }
@@ -238,8 +238,6 @@ impl Relays {
             relay.next_hop += 1;
             if hop.trunk.config.users {
                 relay.failure.get_or_insert(480);
-                let place = u32::try_from(index).unwrap_or(u32::MAX);
-                let whom = ResolveFor::Relay { index: place, number: relay.number };
                 let ask = users::lookup_of(cx, &relay.request, &relay.plan, hop);
                 if let Ok(ask) = &ask {
                     let sender = relay.user.as_ref();
@@ -256,8 +254,6 @@ impl Relays {
             match secure::next_hop(hop, secure::wants_tls(&relay.request)) {
                 NextHop::Address(target) => relay.addresses.push(target),
                 NextHop::Name(query) => {
-                    let index = u32::try_from(index).unwrap_or(u32::MAX);
-                    let whom = ResolveFor::Relay { index, number: relay.number };
                     cx.resolve(query, whom);
                     return;
                 }
@@ -387,18 +383,6 @@ impl Relays {
         self.finish(cx, index as usize, status, Some(message));
     }
 
-    /// A response in the dialogs of a subscription.
-    pub(crate) fn subscription_response(
-        &mut self,
-        cx: &mut Cx<'_>,
-        index: u32,
-        number: u32,
-        exchange: u16,
-        message: &Message,
-    ) {
-        self.subscriptions.response(cx, SubKey { index, number }, exchange, message);
-    }
-
     /// A forwarded request got no answer, or could not be sent.
     pub(crate) fn failed(&mut self, cx: &mut Cx<'_>, index: u32, number: u32) {
         let Some(relay) = self.get(index, number) else { return };
@@ -451,9 +435,7 @@ impl Relays {
         let host = cx.listener(&wire::hop_of_flow(&pending.flow)).map(|l| l.advertise_host.clone());
         let mut body = None;
         if let (Some(message), Some(hop), Some(host)) = (message, hop, &host) {
-            let from = &hop.trunk.config;
-            let to = &relay.from.config;
-            let way = Crossing::new(from, to, host);
+            let way = Crossing::new(&hop.trunk.config, &relay.from.config, host);
             hide::cross_but(&mut out, message, &way, held_back(message));
             if let Some(listener) = cx.listener(&wire::hop_of_flow(&pending.flow)) {
                 let redirection = (status, message);
@@ -461,10 +443,7 @@ impl Relays {
             }
             body = any_body(message);
         }
-        let data = match body {
-            Some((kind, body)) => out.finish_with(&kind, &body),
-            None => out.finish(),
-        };
+        let data = finish_with_body(out, body);
         cx.respond(Recipient::trunk(&relay.from), pending.server, status, data);
     }
 }
@@ -497,10 +476,9 @@ fn send(
     let (mut out, branch) = wire::begin_request(cx, hint, &dialog, &route, method, seq, forwards)?;
     let host = wire::named_host(cx, &route, &hop.trunk.config);
     if let Some(host) = &host {
-        let from = &relay.from.config;
-        let to = &hop.trunk.config;
         let pai_user = hop.numbers.pai.as_deref();
-        let way = Crossing { pai_user, ..Crossing::new(from, to, host) };
+        let way =
+            Crossing { pai_user, ..Crossing::new(&relay.from.config, &hop.trunk.config, host) };
         hide::cross(&mut out, request, &way);
     }
     if *method == Method::Refer {
@@ -508,9 +486,7 @@ fn send(
         let value = request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten()?;
         let uri = value.uri().ok()?;
         let host = &listener.advertise_host;
-        let from = &relay.from.config;
-        let to = &hop.trunk.config;
-        let way = Crossing::new(from, to, host);
+        let way = Crossing::new(&relay.from.config, &hop.trunk.config, host);
         let more = hide::uri_headers(uri, request, &way);
         let refer_to = refer_to::refer_to(uri, listener, relay.replaces.as_deref(), &more);
         out.header(HeaderName::ReferTo, refer_to);
@@ -519,10 +495,7 @@ fn send(
         }
     }
     let own = cx.listener(&route)?.advertise_host.clone();
-    let data = match crossing_body(cx, request, &own, None) {
-        Some((kind, body)) => out.finish_with(&kind, &body),
-        None => out.finish(),
-    };
+    let data = finish_with_body(out, crossing_body(cx, request, &own, None));
     relay.challenges = 0;
     relay.sent = (!hop.trunk.config.credentials.is_empty()).then(|| data.clone());
     let index = u32::try_from(index).unwrap_or(u32::MAX);

@@ -16,6 +16,7 @@
 mod lost;
 mod replicate;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -28,7 +29,7 @@ use crate::b2bua::env::{
 };
 use crate::b2bua::inbound::demands;
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::message::body::any_body;
+use crate::b2bua::message::body::{any_body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
@@ -42,7 +43,6 @@ use crate::net::{InterfaceId, Target};
 use crate::routing::Trunk;
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method};
 use crate::user_id::UserId;
-use std::sync::Arc;
 
 /// The time for which a subscription is kept after its expiry, for requests that are still under
 /// way (64·T1, RFC 6665 timer N).
@@ -401,18 +401,13 @@ impl Subscriptions {
         let Some(forwards) = forwards.checked_sub(1) else {
             return cx.answer_pending(Recipient::none(), &pending, 483, &[]);
         };
-        let retry = cx.env.config.calls.retry_after_s.to_string();
+        let retry = (HeaderName::RetryAfter, cx.env.config.calls.retry_after_s.to_string());
         let Some(subscription) = self.get(index) else { return };
         // A phone that has lost its connection will be back. The notifier repeats its NOTIFY
         // (RFC 6665 §4.2.2).
         if subscription.exchanges.len() >= EXCHANGES_MAX || !subscription.is_reachable(from.other())
         {
-            return cx.answer_pending(
-                Recipient::none(),
-                &pending,
-                503,
-                &[(HeaderName::RetryAfter, retry)],
-            );
+            return cx.answer_pending(Recipient::none(), &pending, 503, &[retry]);
         }
         let to = from.other();
         let event = refer_event(subscription.refer, from, &message);
@@ -431,9 +426,7 @@ impl Subscriptions {
             return cx.answer_pending(Recipient::none(), &pending, 503, &[]);
         };
         let reader = leg.trunk.clone();
-        let from_trunk = &writer.config;
-        let to_trunk = &reader.config;
-        let way = Crossing::new(from_trunk, to_trunk, &host);
+        let way = Crossing::new(&writer.config, &reader.config, &host);
         match &event {
             Some(event) => {
                 hide::cross_but(&mut out, &message, &way, HeaderName::Event);
@@ -442,10 +435,7 @@ impl Subscriptions {
             None => hide::cross(&mut out, &message, &way),
         }
         let subscribed = (to == Side::A).then(|| wire::uri_of(&leg.dialog.local));
-        let data = match crossing_body(cx, &message, &host, subscribed) {
-            Some((kind, body)) => out.finish_with(&kind, &body),
-            None => out.finish(),
-        };
+        let data = finish_with_body(out, crossing_body(cx, &message, &host, subscribed));
         let (dest, conn) = (wire::destination(&leg.hop), leg.connection());
         let purpose = Purpose::Subscription { index, number: sub_number, exchange: number };
         let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout: None };
@@ -542,11 +532,10 @@ impl Subscriptions {
         } else if done.method == Method::Notify {
             self.ends(key.index);
         }
-        // Only an INVITE may get a 408 (RFC 4320 §4.2).
         cx.answer_pending(
             Recipient::none(),
             &done.pending,
-            if status == 408 { 504 } else { status },
+            done.pending.relayed_status(status),
             &[],
         );
         self.sweep(cx, key.index);
@@ -575,14 +564,17 @@ impl Subscriptions {
                 let secure = reader.dialog.secure;
                 wire::write_dialog(cx, &mut out, &pending.request, &reader.hop, secure);
             }
-            let from = &writer.trunk.config;
-            let to = &reader.trunk.config;
-            hide::cross(&mut out, message, &Crossing::new(from, to, &listener.advertise_host));
+            hide::cross(
+                &mut out,
+                message,
+                &Crossing::new(
+                    &writer.trunk.config,
+                    &reader.trunk.config,
+                    &listener.advertise_host,
+                ),
+            );
         }
-        let data = match any_body(message) {
-            Some((kind, body)) => out.finish_with(&kind, &body),
-            None => out.finish(),
-        };
+        let data = finish_with_body(out, any_body(message));
         cx.respond(Recipient::trunk(&reader.trunk), pending.server, status, data);
     }
 
@@ -697,11 +689,8 @@ impl Subscriptions {
         side: Side,
         result: Result<Vec<Target>, ResolveError>,
     ) {
-        let first = result.ok().and_then(|targets| targets.first().copied());
-        let leg = self.checked(key).and_then(|s| s.leg_mut(side));
-        if let (Some(target), Some(leg)) = (first, leg) {
-            leg.hop.target = Target { local: leg.hop.target.local, ..target };
-            leg.hop.flow = None;
+        if let Some(leg) = self.checked(key).and_then(|s| s.leg_mut(side)) {
+            leg.hop_resolved(result);
         }
     }
 }

@@ -12,7 +12,6 @@ use crate::b2bua::env::{Cx, PendingAdmission, ResolveFor};
 use crate::b2bua::message::secure;
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::contract::{RecordingFailure, RecordingState, RecordingTarget, ResolveError, ResolveId};
-use crate::dialog::Dialog;
 use crate::net::{Host, Target};
 use crate::routing::{Claims, Hop, Plan, RECORDERS_MAX, RecordMode};
 use crate::servers::Server;
@@ -172,18 +171,9 @@ fn new_leg(cx: &mut Cx<'_>, scope: Scope, name: &str, hop: &Hop, target: Target)
         uri.extend(hop.peer().port.map(|port| format!(":{port}")));
         uri.extend(target.transport.uri_param().map(|param| format!(";transport={param}")));
     }
-    let dialog = Dialog {
-        call_id: cx.ids().call_id(scope.hint).as_str().into(),
-        local_tag: cx.ids().tag(scope.hint).as_str().into(),
-        remote_tag: "".into(),
-        local: format!("<sip:src@{own_host}>").into(),
-        remote: format!("<{remote}>").into(),
-        local_seq: 0,
-        remote_seq: None,
-        target: uri.into(),
-        routes: Vec::new(),
-        secure: false,
-    };
+    let local = format!("<sip:src@{own_host}>");
+    let dialog =
+        wire::uac_dialog(cx, scope.hint, [local, format!("<{remote}>"), uri].map(Into::into));
     Some(Leg {
         sdp: Negotiation::new(cx.sdp_session()),
         group: scope.group,

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use super::push;
-use crate::b2bua::call::{PeerPath, Recipient};
-use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent, users_trunk};
+use crate::b2bua::call::PeerPath;
+use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{identity, secure};
 use crate::b2bua::setup::outgoing::push_local_name;
 use crate::b2bua::setup::users;
-use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Flow, Host};
 use crate::presence::{Ask, Envelope, NotifyResult, PresenceReply, StoredMessage, uri_of};
@@ -176,18 +175,9 @@ fn write(
     // A PBX needs to know which number of its block was called.
     let is_in_block = cx.users.registrar.as_ref()?.is_in_block(called, domain);
     let to = uri_of(&format!("{}@{domain}", if is_in_block { called } else { name }));
-    let mut dialog = Dialog {
-        call_id: cx.ids().call_id(hint).as_str().into(),
-        local_tag: cx.ids().tag(hint).as_str().into(),
-        remote_tag: "".into(),
-        local: (**from).into(),
-        remote: format!("<{to}>").into(),
-        local_seq: 0,
-        remote_seq: None,
-        target: "".into(),
-        routes: Vec::new(),
-        secure: secure::is_sips(&contact.uri),
-    };
+    let mut dialog =
+        wire::uac_dialog(cx, hint, [(**from).into(), format!("<{to}>").into(), "".into()]);
+    dialog.secure = secure::is_sips(&contact.uri);
     users::point(cx, contact, (Some(&UserId::new(aor)), called), &mut dialog, &mut hop);
     let method = Method::Message;
     let seq = dialog.next_seq();
@@ -207,9 +197,7 @@ fn write(
         remote: target.addr,
         conn: None,
     };
-    let trunk = cx.env.routing.identify(&way).or(users_trunk(cx, &way)).cloned();
-    let whom = Recipient { trunk: trunk.as_deref() };
-    cx.send(whom, Sent { method, branch, dest, data, purpose, timeout: None }).map(drop)
+    super::notify::send(cx, &way, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
 /// Handles the result of a delivery: the phone gets its next message, or is woken.

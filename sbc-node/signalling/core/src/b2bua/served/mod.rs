@@ -39,8 +39,7 @@ fn send_update_to_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, update: Presence
     if shard == cx.env.node.shard() {
         return apply_update(cx, aor, update);
     }
-    let input = Box::new(Input::PresenceUpdate { aor: aor.into(), update: Box::new(update) });
-    cx.env.out.push_back(Output::Shard { shard, input });
+    cx.send_to_shard(shard, Input::PresenceUpdate { aor: aor.into(), update: Box::new(update) });
 }
 
 /// Applies an update about a user of this shard.

@@ -1,7 +1,9 @@
 //! MWI for phones that do not subscribe: a NOTIFY outside any dialog, as PBXs send it.
 
+use std::sync::Arc;
+
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::message::secure;
+use crate::b2bua::message::{secure, wire};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::Flow;
@@ -26,21 +28,11 @@ pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>) 
 
 fn unsolicited(cx: &mut Cx<'_>, aor: &str, phone: Phone, waiting: Mwi) -> Notify {
     let hint = ShardHint(cx.env.node.shard());
-    let account = uri_of(aor);
-    let dialog = Dialog {
-        call_id: cx.ids().call_id(hint).as_str().into(),
-        local_tag: cx.ids().tag(hint).as_str().into(),
-        remote_tag: "".into(),
-        local: format!("<{account}>").into(),
-        remote: format!("<{account}>").into(),
-        local_seq: 1,
-        remote_seq: None,
-        secure: secure::is_sips(&phone.contact),
-        target: phone.contact.into(),
-        routes: phone.path,
-    };
+    let name: Arc<str> = format!("<{}>", uri_of(aor)).into();
+    let secure = secure::is_sips(&phone.contact);
+    let dialog = wire::uac_dialog(cx, hint, [name.clone(), name, phone.contact.into()]);
     Notify {
-        dialog,
+        dialog: Dialog { local_seq: 1, routes: phone.path, secure, ..dialog },
         way: WatcherRoute { flow: phone.flow, natted: phone.by_flow },
         event: "message-summary".into(),
         state: "active".to_owned(),

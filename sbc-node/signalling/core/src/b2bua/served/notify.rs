@@ -38,16 +38,12 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
     } else {
         out.finish_with(&notify.content_type, &notify.body)
     };
-    send(
-        cx,
-        &way.flow,
-        &hop,
-        Sent { method, branch, dest: wire::destination(&hop), data, purpose, timeout: None },
-    )
+    debug_assert_eq!(way.flow.interface, hop.interface);
+    let dest = wire::destination(&hop);
+    send(cx, &way.flow, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
-pub(super) fn send(cx: &mut Cx<'_>, flow: &Flow, hop: &PeerPath, sent: Sent) -> Option<()> {
-    debug_assert_eq!(flow.interface, hop.interface);
+pub(super) fn send(cx: &mut Cx<'_>, flow: &Flow, sent: Sent) -> Option<()> {
     let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
     let whom = Recipient { trunk: trunk.as_deref() };
     cx.send(whom, sent).map(drop)

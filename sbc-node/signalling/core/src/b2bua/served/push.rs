@@ -117,8 +117,7 @@ fn end(cx: &mut Cx<'_>, over: impl Fn(&Sleeper) -> bool) {
 }
 
 fn answer(cx: &mut Cx<'_>, from: u32, id: ResolveId, found: Vec<LocatedContact>) {
-    let input = Box::new(Input::Located { id, found });
-    cx.env.out.push_back(Output::Shard { shard: from, input });
+    cx.send_to_shard(from, Input::Located { id, found });
 }
 
 fn contacts(cx: &Cx<'_>, aor: &str, device: Device) -> Vec<LocatedContact> {

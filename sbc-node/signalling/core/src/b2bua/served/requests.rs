@@ -12,7 +12,7 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
-use crate::contract::{Input, Locate, Output, ResolveId};
+use crate::contract::{Input, Locate, ResolveId};
 use crate::presence::{Ask, Mwi, Package, PresenceReply, PresenceUpdate};
 use crate::registrar::Device;
 use crate::routing::{Hop, Plan, RejectCause, Trunk};
@@ -167,17 +167,11 @@ fn ask(cx: &mut Cx<'_>, pending: PendingRequest, trunk: &Arc<Trunk>, ask: Ask) {
         return respond(cx, &pending, trunk, &answer);
     }
     if cx.env.waiters.count(WaitsFor::Served) >= PENDING_MAX {
-        let retry = cx.env.config.calls.retry_after_s.to_string();
-        return cx.answer_pending(
-            Recipient::trunk(trunk),
-            &pending,
-            503,
-            &[(HeaderName::RetryAfter, retry)],
-        );
+        let retry = (HeaderName::RetryAfter, cx.env.config.calls.retry_after_s.to_string());
+        return cx.answer_pending(Recipient::trunk(trunk), &pending, 503, &[retry]);
     }
     let id = cx.wait(Waiter::Served(Box::new((pending, trunk.clone()))));
-    let input = Box::new(Input::Serve { from: own, id, ask: Box::new(ask) });
-    cx.env.out.push_back(Output::Shard { shard: owner, input });
+    cx.send_to_shard(owner, Input::Serve { from: own, id, ask: Box::new(ask) });
 }
 
 /// Answers a request for a user of this shard.
@@ -303,9 +297,10 @@ pub(crate) fn relayed(cx: &mut Cx<'_>, relayed: &Relayed<'_>) -> bool {
         let shard = users::owner(cx, &question.aor);
         // Nobody waits for the answer; the id is unused.
         let id = ResolveId(cx.next_id());
-        let input =
-            Box::new(Input::Serve { from: cx.env.node.shard(), id, ask: Box::new(question) });
-        cx.env.out.push_back(Output::Shard { shard, input });
+        cx.send_to_shard(
+            shard,
+            Input::Serve { from: cx.env.node.shard(), id, ask: Box::new(question) },
+        );
     }
     !is_taken
 }

@@ -7,7 +7,7 @@
 use super::failure::keep_best;
 use super::{loops, users};
 use crate::b2bua::call::{
-    CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder, Redirection, Search,
+    CalledUser, Contact, Diverted, Facts, Failure, Forwarder, Redirection, Search,
 };
 use crate::b2bua::env::Cx;
 use crate::contract::AttemptCause;
@@ -51,15 +51,9 @@ impl Search {
         }
         let mut diverted = self.redirections.diverted.clone();
         diverted.push(Diverted { uri: diverting.into(), reason: REASON.into() });
-        let contact = Contact {
-            uri: uri.into(),
-            from: by.clone(),
-            referred: false,
-            fallback_of: Some(UserId::new(called)),
-            clearance: Clearance::New,
-            forwarder: Some(Forwarder { trunk: by, user: None }),
-            diverted,
-        };
+        let contact =
+            Contact::new(uri.into(), by.clone(), Some(Forwarder { trunk: by, user: None }));
+        let contact = Contact { fallback_of: Some(UserId::new(called)), diverted, ..contact };
         self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true
     }

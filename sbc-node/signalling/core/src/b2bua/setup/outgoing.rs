@@ -11,7 +11,7 @@ use super::{signature, verstat};
 use crate::b2bua::call::{Peer, PeerPath, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{identity, refer_to, secure, wire};
+use crate::b2bua::message::{body, identity, refer_to, secure, wire};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Host, Target};
@@ -88,19 +88,8 @@ pub(crate) fn outgoing_dialog(
     // RFC 3608 §5: a registered account follows the Service-Route.
     let account = to.trunk.account(&numbers.from);
     let routes = account.map_or_else(Vec::new, |account| account.routes.clone());
-    let dialog = Dialog {
-        call_id: cx.ids().call_id(hint).as_str().into(),
-        local_tag: cx.ids().tag(hint).as_str().into(),
-        remote_tag: "".into(),
-        local: Arc::from(&*text),
-        remote,
-        local_seq: 0,
-        remote_seq: None,
-        target: request_uri,
-        routes,
-        secure: sips,
-    };
-    Some((dialog, route))
+    let dialog = wire::uac_dialog(cx, hint, [Arc::from(&*text), remote, request_uri]);
+    Some((Dialog { routes, secure: sips, ..dialog }, route))
 }
 
 /// The domain of a called user, if that is its tenant. The trunk of the phones serves all tenants.
@@ -165,10 +154,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
     signature::sign(cx, &mut out, invite);
     verstat::attest(&mut out, invite.attestation);
     refer_to::write_replaces(&mut out, replaced, &to.trunk);
-    match offer {
-        Some(offer) => out.finish_with("application/sdp", offer),
-        None => out.finish(),
-    }
+    body::finish(out, offer)
 }
 
 /// Require, Supported, Allow and Session-Expires of an INVITE towards a trunk.

@@ -24,8 +24,8 @@ use super::failure::keep_best;
 use super::targets::Next;
 use super::{invite, loops, users};
 use crate::b2bua::call::{
-    CallAccount, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder, Leg,
-    Redirection, Redirections, Rest, Search,
+    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Forwarder, Leg, Redirection,
+    Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::inbound::originator::public_number_of;
@@ -50,15 +50,7 @@ const CONTACTS_MAX: usize = 8;
 impl Redirections {
     /// The redirections of a call requested by REFER: the transfer target is the only contact.
     pub(crate) fn referred(uri: Box<str>, by: Forwarder) -> Redirections {
-        let contact = Contact {
-            uri,
-            from: by.trunk.clone(),
-            referred: true,
-            fallback_of: None,
-            clearance: Clearance::New,
-            forwarder: Some(by),
-            diverted: SmallVec::new(),
-        };
+        let contact = Contact { referred: true, ..Contact::new(uri, by.trunk.clone(), Some(by)) };
         Redirections {
             left: vec![Redirection::Contact(Box::new(contact))],
             ..Redirections::default()
@@ -200,20 +192,8 @@ impl Search {
                 let uri = diverting.clone();
                 diverted.push(Diverted { uri, reason: reason(message, rang).into() });
             }
-            let uri = uri.into();
-            let from = trunk.clone();
-            let forwarder = forwarder.clone();
-            let clearance = Clearance::New;
-            let contact = Contact {
-                uri,
-                from,
-                referred: false,
-                fallback_of: None,
-                clearance,
-                forwarder,
-                diverted,
-            };
-            contacts.push(Redirection::Contact(Box::new(contact)));
+            let contact = Contact::new(uri.into(), trunk.clone(), forwarder.clone());
+            contacts.push(Redirection::Contact(Box::new(Contact { diverted, ..contact })));
         }
         if contacts.is_empty() {
             return false;
@@ -248,15 +228,9 @@ impl Search {
         let mut diverted = self.redirections.diverted.clone();
         diverted.push(Diverted { uri: diverting, reason: reason.into() });
         let config = cx.env.config.registrar.as_ref();
-        let contact = Contact {
-            uri: uri.into(),
-            from: by.trunk.clone(),
-            referred: false,
-            fallback_of: None,
-            clearance: Clearance::New,
-            forwarder: Some(Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()))),
-            diverted,
-        };
+        let forwarder = Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()));
+        let contact =
+            Contact { diverted, ..Contact::new(uri.into(), by.trunk.clone(), Some(forwarder)) };
         self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true
     }

@@ -12,10 +12,9 @@ use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{
     Cx, Incoming, Refuse, ResolveFor, Sender, Waiter, users_trunk, users_trunk_on,
 };
-use crate::b2bua::message::identity;
-use crate::b2bua::message::secure;
 use crate::b2bua::message::wire::{self, NextHop};
-use crate::contract::{Input, Locate, Output};
+use crate::b2bua::message::{identity, secure};
+use crate::contract::{Input, Locate};
 use crate::dialog::Dialog;
 use crate::grounds::Grounds;
 use crate::net::{Target, Transport};
@@ -240,8 +239,7 @@ pub(crate) fn locate(
         return Some(look_up(cx, &ask));
     }
     let id = cx.wait(Waiter::Address(whom));
-    let input = Box::new(Input::Locate { from: own, id, ask: Box::new(ask) });
-    cx.env.out.push_back(Output::Shard { shard: owner, input });
+    cx.send_to_shard(owner, Input::Locate { from: own, id, ask: Box::new(ask) });
     None
 }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::b2bua::call::{Attempt, ExchangeKind, Leg, Phase, Setup, Stage};
 use crate::b2bua::env::{Cx, GroupState, StrandedRequest, Waiter};
 use crate::b2bua::view::CallView;
-use crate::contract::{HandOverRound, Input, Output, StoreId};
+use crate::contract::{HandOverRound, Input, StoreId};
 use crate::net::{Flow, Transport};
 use crate::sip::{Message, Method};
 
@@ -57,8 +57,7 @@ pub(crate) fn receive_again(cx: &mut Cx<'_>, mut flow: Flow, data: Bytes) {
     if cx.group_state(&flow) == GroupState::Absent {
         flow.conn = None;
     }
-    let input = Box::new(Input::Message { flow, data });
-    cx.env.out.push_back(Output::Shard { shard: cx.env.node.shard(), input });
+    cx.send_to_shard(cx.env.node.shard(), Input::Message { flow, data });
 }
 
 /// Whether it is open which node carries a call on.
@@ -112,8 +111,7 @@ pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
 /// The finished write of a call whose 2xx is still withheld: see
 /// `CallTable::stored_without_lease`.
 pub(crate) fn withheld(cx: &Cx<'_>, call: CallView<'_>) -> Option<StoreId> {
-    let Phase::Setup(setup) = call.phase else { return None };
-    setup.committing()?.store().filter(|store| cx.env.waiters.writer(*store).is_none())
+    call.setup()?.committing()?.store().filter(|store| cx.env.waiters.writer(*store).is_none())
 }
 
 /// The write that the transferor of a call waits for.
@@ -215,11 +213,7 @@ pub(crate) fn waiting_invites(cx: &Cx<'_>) -> usize {
 
 /// Leg A, and leg B or the legs of all attempts.
 pub(crate) fn legs(call: CallView<'_>) -> impl Iterator<Item = &Leg> {
-    let trying = match call.phase {
-        Phase::Setup(setup) => setup.trying(),
-        Phase::Up(_) | Phase::Ending(_) => None,
-    };
-    let attempts = trying.into_iter().flat_map(|trying| &trying.attempts);
+    let attempts = call.setup().into_iter().flat_map(Setup::attempts);
     let tried = attempts.filter_map(|attempt| attempt.leg.as_ref());
     [call.a].into_iter().chain(call.phase.b()).chain(tried)
 }

@@ -13,7 +13,7 @@
 
 use crate::b2bua::call::CallKey;
 use crate::b2bua::env::{Cx, PeerHost};
-use crate::contract::{Input, Output};
+use crate::contract::Input;
 use crate::media::Side;
 use crate::net::Flow;
 
@@ -30,8 +30,7 @@ pub(crate) fn peer_connected(cx: &mut Cx<'_>, flow: &Flow) {
 /// Answers another shard that asks for a peer.
 pub(crate) fn answer_find_peer(cx: &mut Cx<'_>, from: u32, peer: PeerHost) {
     if let Some(flow) = cx.env.peers.connections.get(&peer) {
-        let input = Box::new(Input::PeerFound { flow: *flow });
-        cx.env.out.push_back(Output::Shard { shard: from, input });
+        cx.send_to_shard(from, Input::PeerFound { flow: *flow });
     }
 }
 
@@ -47,8 +46,10 @@ pub(crate) fn find_peer(cx: &mut Cx<'_>, peer: PeerHost, leg: (CallKey, Side)) -
     let shards = cx.env.node.shards();
     if shards > 1 && peers.wait(cx.now, peer, leg) {
         for other in (0..shards).filter(|other| *other != shard) {
-            let input = Box::new(Input::FindPeer { from: shard, interface: peer.0, host: peer.1 });
-            cx.env.out.push_back(Output::Shard { shard: other, input });
+            cx.send_to_shard(
+                other,
+                Input::FindPeer { from: shard, interface: peer.0, host: peer.1 },
+            );
         }
     }
     None

@@ -16,7 +16,7 @@ use super::replaces::find_dialog;
 use crate::b2bua::env::{Cx, InboundRequest, PendingLookup, Waiter, WaitsFor};
 use crate::b2bua::message::refer_to::named;
 use crate::b2bua::view::CallViews;
-use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
+use crate::contract::{DialogName, Input, Replaced, ResolveId};
 use crate::ids::{HintKey, ShardHint};
 
 /// The time for which a request waits for an answer.
@@ -66,7 +66,7 @@ pub(crate) fn wait(
         true => Input::DialogFound { id, name, found: None },
         false => Input::FindDialog { from: own, id, name },
     };
-    cx.env.out.push_back(Output::Shard { shard: owner, input: Box::new(input) });
+    cx.send_to_shard(owner, input);
     let dialogs = &mut cx.env.waiters.dialogs;
     dialogs.by_tag.extend(tag.map(|tag| (tag, id)));
     dialogs.due.push_back((now + WAIT, id));
@@ -94,8 +94,7 @@ pub(crate) fn answer_find_dialog(
     name: Box<DialogName>,
 ) {
     let found = find_dialog(calls, cx, &name).map(Box::new);
-    let input = Box::new(Input::DialogFound { id, name, found });
-    cx.env.out.push_back(Output::Shard { shard: from, input });
+    cx.send_to_shard(from, Input::DialogFound { id, name, found });
 }
 
 /// Stores the answer and returns the request that waited for it, with those behind it.
