@@ -102,7 +102,7 @@ impl World {
             if process.shards.calls() > 0 {
                 return found(Kind::Leftover, "has calls");
             }
-            if process.shards.relay().sessions() > 0 {
+            if !process.shards.relay().anchor.sessions.is_empty() {
                 return found(Kind::Leftover, "has media sessions");
             }
             if handle.read(|tables| tables.len(Table::Dialogs)) > 0 {

@@ -115,7 +115,7 @@ impl Shards {
                 match command {
                     Command::Input(input) => self.feed(shard, input),
                     Command::Job(job) => {
-                        job(&mut self.cores[shard], Instant::now(), &mut self.parts.relay);
+                        job(&mut self.cores[shard], Instant::now(), &mut self.parts.relay.anchor);
                         self.drain(shard);
                     }
                     other => panic!("the simulation does not model {other:?}"),
@@ -140,7 +140,7 @@ impl Shards {
     /// Reports the media timeout of the calls that were taken over. A call on hold has none, so an
     /// operator ends it. The CDRs show both causes.
     pub(crate) fn time_media_out(&mut self) {
-        for session in self.parts.relay.continued.clone() {
+        for session in self.parts.relay.continued() {
             for shard in 0..self.cores.len() {
                 self.feed(shard, Input::MediaTimeout { session });
                 self.feed(shard, Input::Command(contract::Command::Hangup(CallId(session.0))));
@@ -155,7 +155,7 @@ impl Shards {
             let Some(wait) = self.due_in() else { break };
             clock::set(clock::now() + wait);
             for core in &mut self.cores {
-                core.handle(Instant::now(), Input::Tick, &mut self.parts.relay);
+                core.handle(Instant::now(), Input::Tick, &mut self.parts.relay.anchor);
                 while core.poll().is_some() {}
             }
         }
@@ -170,7 +170,7 @@ impl Shards {
     fn handle(&mut self, shard: usize, input: Input) {
         self.has_had_input = true;
         self.held_back[shard].follow_lease(Instant::now(), self.parts.store.has_lease());
-        self.cores[shard].handle(Instant::now(), input, &mut self.parts.relay);
+        self.cores[shard].handle(Instant::now(), input, &mut self.parts.relay.anchor);
     }
 
     fn drain(&mut self, shard: usize) {

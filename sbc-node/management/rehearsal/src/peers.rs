@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use sbc_config::Config;
 use sbc_core::digest::{Account, Answerer};
-use sbc_core::fuzz::Ports;
 use sbc_core::media::SideSpec;
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{ConnId, Flow, Interface, Listener, Transport};
 use sbc_core::routing::MediaSecurity;
 use sbc_core::sip::{self, HeaderName, Message, Method};
@@ -119,16 +119,15 @@ pub(crate) fn response(flow: &Flow, request: &Message, status: u16) -> String {
 }
 
 /// The ports of the media relay, at the addresses that it advertises.
-pub(crate) fn ports(config: &Config) -> Ports {
-    let mut ports = Ports::default();
-    ports.can_record = true;
+pub(crate) fn ports(config: &Config) -> FakeAnchor {
+    let mut addresses = Vec::new();
     for interface in &config.media.interfaces {
         for (ipv6, address) in [(false, &interface.v4), (true, &interface.v6)] {
             let spec = SideSpec { interface: interface.id, ipv6, group: 0 };
-            ports.addresses.extend(address.as_ref().map(|address| (spec, address.advertise)));
+            addresses.extend(address.as_ref().map(|address| (spec, address.advertise)));
         }
     }
-    ports
+    FakeAnchor { can_record: true, ..FakeAnchor::stateless(addresses) }
 }
 
 /// The offer of a caller whose trunk protects its media in this way. It has G.711, after `codec`

@@ -12,8 +12,8 @@ use sbc_core::b2bua::WallClock;
 use sbc_core::consult::{Findings, Question, Reply};
 use sbc_core::contract::{Cdr, Destination, Event, Input, Output};
 use sbc_core::digest::Algorithm;
-use sbc_core::fuzz::Ports;
 use sbc_core::guard::Guard;
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
 use sbc_core::registrar::DirectoryReply;
 use sbc_core::routing::Trunk;
@@ -59,7 +59,7 @@ pub(crate) struct Stage<'c> {
     config: &'c Config,
     call: &'c Call,
     core: Core,
-    anchor: Ports,
+    anchor: FakeAnchor,
     now: Instant,
     end: Instant,
     /// The addresses of names and phones in the rehearsal.

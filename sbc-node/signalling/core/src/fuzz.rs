@@ -9,7 +9,7 @@ mod translation;
 use std::net::SocketAddr;
 
 pub use presence::fuzz_presence;
-pub use translation::{Ports, fuzz_translation};
+pub use translation::fuzz_translation;
 
 use bytes::Bytes;
 

@@ -1,6 +1,6 @@
 //! The interface between the core and the media anchor.
 //!
-//! The edge implements [`Anchor`] with the `media-anchor` crate, the simulator with plain counters.
+//! The edge implements [`Anchor`] with the `media-anchor` crate, and [`fake`] without sockets.
 //! Calls are synchronous because port allocation is a local decision. Media packets never pass
 //! through here.
 
@@ -17,6 +17,7 @@ pub use media_types::{
 
 #[cfg(test)]
 pub(crate) mod contract;
+pub mod fake;
 
 /// Identifies the media session of one call. Chosen by the core, unique per node for the call's
 /// life.

@@ -14,10 +14,8 @@ use sbc_core::contract::{
     Destination, Event, Input, Output, Record, ResolveId, ResolveQuery, SendError, SendToken,
     StoreId,
 };
-use sbc_core::media::{
-    Anchor, Fingerprint, Local, MediaError, MediaId, Protection, Remote, Side, SideSpec,
-    StreamKind, StreamStats, Taken,
-};
+use sbc_core::media::Anchor;
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Target, Transmit, Transport};
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::command::Command;
@@ -89,66 +87,6 @@ impl Machine for Echo {
     fn overloaded(data: &[u8]) -> Option<Bytes> {
         let request = !data.starts_with(b"SIP/2.0");
         request.then(|| Bytes::from_static(b"SIP/2.0 503 Service Unavailable\r\n\r\n"))
-    }
-}
-
-/// A media anchor that does nothing.
-pub(crate) struct NoMedia;
-
-impl Anchor for NoMedia {
-    fn open(&mut self, _: MediaId, _: Option<Duration>) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn bind(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: StreamKind,
-        _: Side,
-        _: SideSpec,
-    ) -> Result<Local, MediaError> {
-        Err(MediaError::NoAddress)
-    }
-
-    fn remote(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: Side,
-        _: &Remote,
-        _: bool,
-    ) -> Result<(), MediaError> {
-        Err(MediaError::Unknown)
-    }
-
-    fn rebind(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: StreamKind,
-        _: Side,
-        _: &Taken,
-    ) -> Result<(), MediaError> {
-        Err(MediaError::Unknown)
-    }
-
-    fn protect(&mut self, _: MediaId, _: usize, _: Side, _: &Protection) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        None
-    }
-
-    fn drop_stream(&mut self, _: MediaId, _: usize) {}
-
-    fn stats(&mut self, _: MediaId) -> Vec<StreamStats> {
-        Vec::new()
-    }
-
-    fn close(&mut self, _: MediaId) -> Vec<StreamStats> {
-        Vec::new()
     }
 }
 
@@ -278,7 +216,7 @@ impl Bench {
             let shard = Shard::new(Parts {
                 index,
                 machine: Echo { shard: index, ..Echo::default() },
-                anchor: Box::new(NoMedia),
+                anchor: Box::new(FakeAnchor::default()),
                 node: Box::new(TestNode {
                     resolver: self.resolver.clone(),
                     membership: Arc::clone(&running.membership),

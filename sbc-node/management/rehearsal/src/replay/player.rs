@@ -12,7 +12,7 @@ use sbc_config::Config;
 use sbc_core::b2bua::WallClock;
 use sbc_core::consult::{Question, Reply};
 use sbc_core::contract::{self, Cdr, Command, Destination, Event, Input, Locate, Output};
-use sbc_core::fuzz::Ports;
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
 use sbc_core::registrar::{AskUser, DirectoryReply, LocatedContact, Reach, User, aor_of};
 use sbc_core::routing::{RejectCause, Routing, Trunk};
@@ -43,7 +43,7 @@ pub(super) struct Player {
     guarded: Core,
     /// For calls from made-up addresses, about which access lists say nothing. Made when needed.
     unguarded: Option<Core>,
-    anchor: Ports,
+    anchor: FakeAnchor,
     scripts: Arc<Shared>,
     logins: HashMap<UserId, (String, String)>,
     now: Instant,
@@ -248,7 +248,7 @@ fn interface(config: &contract::Config, id: InterfaceId) -> Option<&Interface> {
 /// One call on its way, with the peers, phones and services around it.
 struct Run<'a> {
     core: &'a mut Core,
-    anchor: &'a mut Ports,
+    anchor: &'a mut FakeAnchor,
     config: &'a contract::Config,
     call: &'a Call,
     /// Makes the branches of its INVITEs unique.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{CallPolicy, Config, Destination, Input, Output};
-use sbc_core::fuzz::Ports;
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use sbc_core::routing::{
     Peer, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Table, TrunkConfig,
@@ -104,7 +104,7 @@ fn flow(inside: bool) -> Flow {
 /// The core and its clock.
 pub(crate) struct Bench<M> {
     pub(crate) core: Core,
-    pub(crate) anchor: Ports,
+    pub(crate) anchor: FakeAnchor,
     pub(crate) now: Instant,
     pub(crate) meter: M,
 }
@@ -117,7 +117,7 @@ impl<M: Meter> Bench<M> {
         let mut config = config(now);
         config.calls.anchor_media = media;
         let core = Core::new(Arc::new(config), [1; 32], clock);
-        Bench { core, anchor: Ports::default(), now, meter }
+        Bench { core, anchor: FakeAnchor::stateless(Vec::new()), now, meter }
     }
 
     /// Feeds one message. Returns the messages that go to the inner and to the outer trunk.

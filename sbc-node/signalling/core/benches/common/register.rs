@@ -18,7 +18,7 @@ use sbc_core::routing::{RoutingConfig, Table, TrunkConfig};
 use sbc_core::shard::Core;
 use sbc_core::sip::Limits;
 
-use sbc_core::fuzz::Ports;
+use sbc_core::media::fake::FakeAnchor;
 
 use crate::call::Meter;
 
@@ -124,7 +124,7 @@ fn register(n: u32, cseq: u32, authorization: &str) -> Bytes {
 /// The core and its clock.
 pub(crate) struct Bench<M> {
     core: Core,
-    anchor: Ports,
+    anchor: FakeAnchor,
     now: Instant,
     pub(crate) meter: M,
 }
@@ -134,7 +134,7 @@ impl<M: Meter> Bench<M> {
         let now = Instant::now();
         let clock = WallClock { at: now, unix_ms: 1_700_000_000_000 };
         let core = Core::new(Arc::new(config(now)), [1; 32], clock);
-        Bench { core, anchor: Ports::default(), now, meter }
+        Bench { core, anchor: FakeAnchor::stateless(Vec::new()), now, meter }
     }
 
     /// Handles a batch of messages as a shard does: the guard first, then the core. Returns the

@@ -1,19 +1,16 @@
 //! A whole call between two trunks, with any offer and answer: the offer is translated for the callee,
 //! and its answer for the caller.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use media_crypto::MasterKey;
 
 use crate::b2bua::WallClock;
 use crate::contract::{CallPolicy, Config, Input, Output};
-use crate::media::{
-    Anchor, Fingerprint, Local, MediaError, MediaId, Protection, Remote, Side, SideSpec,
-    StreamKind, StreamStats, Taken,
-};
+use crate::media::fake::FakeAnchor;
 use crate::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use crate::routing::{
     MediaSecurity, Peer, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Table, TrunkConfig,
@@ -21,85 +18,6 @@ use crate::routing::{
 use crate::sdp::Sdp;
 use crate::shard::Core;
 use crate::sip::{self, HeaderName, Limits, Message};
-
-/// A media anchor that assigns ports and does nothing else.
-#[derive(Default)]
-pub struct Ports {
-    last: u16,
-    /// The media address for each `SideSpec`. Unlisted ones get a fixed address for each side of
-    /// the call.
-    pub addresses: Vec<(SideSpec, IpAddr)>,
-    /// Whether it claims to have room for files of recordings.
-    pub can_record: bool,
-}
-
-impl Anchor for Ports {
-    fn open(&mut self, _: MediaId, _: Option<Duration>) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn bind(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: StreamKind,
-        side: Side,
-        spec: SideSpec,
-    ) -> Result<Local, MediaError> {
-        self.last = self.last.wrapping_add(2);
-        let known = self.addresses.iter().find(|(known, _)| *known == spec).map(|(_, ip)| *ip);
-        let ip = known.unwrap_or(match side {
-            Side::A => [10, 0, 0, 9].into(),
-            Side::B => [203, 0, 113, 9].into(),
-        });
-        let rtp = SocketAddr::from((ip, 10_000 + self.last % 40_000));
-        Ok(Local { rtp, rtcp: SocketAddr::new(rtp.ip(), rtp.port() + 1) })
-    }
-
-    fn rebind(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: StreamKind,
-        _: Side,
-        _: &Taken,
-    ) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn remote(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: Side,
-        _: &Remote,
-        _: bool,
-    ) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn protect(&mut self, _: MediaId, _: usize, _: Side, _: &Protection) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn can_record(&self) -> bool {
-        self.can_record
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        Some(Fingerprint::of(b"the certificate of the SBC"))
-    }
-
-    fn drop_stream(&mut self, _: MediaId, _: usize) {}
-
-    fn stats(&mut self, _: MediaId) -> Vec<StreamStats> {
-        Vec::new()
-    }
-
-    fn close(&mut self, _: MediaId) -> Vec<StreamStats> {
-        Vec::new()
-    }
-}
 
 const SBC: [[u8; 4]; 2] = [[10, 0, 0, 9], [203, 0, 113, 9]];
 const PEERS: [[u8; 4]; 2] = [[10, 0, 0, 1], [192, 0, 2, 1]];
@@ -170,7 +88,7 @@ fn config(now: Instant, settings: [Option<MediaSecurity>; 2]) -> Config {
 /// A core between a caller (0) and a callee (1).
 struct Call {
     core: Core,
-    ports: Ports,
+    anchor: FakeAnchor,
     now: Instant,
 }
 
@@ -188,7 +106,7 @@ impl Call {
         let mut sent = Vec::new();
         let mut next = Some(Input::Message { flow, data: data.into() });
         while let Some(input) = next.take() {
-            self.core.handle(self.now, input, &mut self.ports);
+            self.core.handle(self.now, input, &mut self.anchor);
             while let Some(output) = self.core.poll() {
                 match output {
                     Output::Transmit(Transmit { data, .. }) => {
@@ -272,7 +190,7 @@ pub fn fuzz_translation(now: Instant, data: &[u8]) {
     let (offer, answered) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let clock = WallClock { at: now, unix_ms: 0 };
     let core = Core::new(Arc::new(config(now, settings)), [1; 32], clock);
-    let mut call = Call { core, ports: Ports::default(), now };
+    let mut call = Call { core, anchor: FakeAnchor::stateless(Vec::new()), now };
     let sent = call.feed(0, invite(offer));
     let Some(asked) = sent.iter().find(|message| message.is_request()) else {
         assert!(sent.iter().any(|m| m.status().is_some_and(|status| status >= 400)));

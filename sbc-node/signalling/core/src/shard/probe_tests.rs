@@ -6,10 +6,7 @@ use super::*;
 use crate::b2bua::{Transactions, WallClock};
 use crate::contract::{Input, ResolveQuery};
 use crate::ids::Ids;
-use crate::media::{
-    Anchor, Fingerprint, Local, MediaError, MediaId, Protection, Remote, Side, SideSpec,
-    StreamKind, StreamStats, Taken,
-};
+use crate::media::fake::FakeAnchor;
 use crate::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use crate::routing::{Peer, PeerHealth, Routing, RoutingConfig, Table, TrunkConfig};
 use crate::shard::Core;
@@ -309,66 +306,6 @@ fn a_reload_forgets_what_was_asked_before() {
     assert_eq!(b.changes, [("three".to_owned(), true)]);
 }
 
-/// A probe carries no media.
-struct NoAnchor;
-
-impl Anchor for NoAnchor {
-    fn open(&mut self, _: MediaId, _: Option<Duration>) -> Result<(), MediaError> {
-        Err(MediaError::NoPorts)
-    }
-
-    fn bind(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: StreamKind,
-        _: Side,
-        _: SideSpec,
-    ) -> Result<Local, MediaError> {
-        Err(MediaError::Unknown)
-    }
-
-    fn remote(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: Side,
-        _: &Remote,
-        _: bool,
-    ) -> Result<(), MediaError> {
-        Err(MediaError::Unknown)
-    }
-
-    fn rebind(
-        &mut self,
-        _: MediaId,
-        _: usize,
-        _: StreamKind,
-        _: Side,
-        _: &Taken,
-    ) -> Result<(), MediaError> {
-        Err(MediaError::Unknown)
-    }
-
-    fn protect(&mut self, _: MediaId, _: usize, _: Side, _: &Protection) -> Result<(), MediaError> {
-        Ok(())
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        None
-    }
-
-    fn drop_stream(&mut self, _: MediaId, _: usize) {}
-
-    fn stats(&mut self, _: MediaId) -> Vec<StreamStats> {
-        Vec::new()
-    }
-
-    fn close(&mut self, _: MediaId) -> Vec<StreamStats> {
-        Vec::new()
-    }
-}
-
 #[test]
 fn a_shard_probes_by_itself_once_it_is_the_prober() {
     let Bench { t0, interfaces, .. } = Bench::new(&[]);
@@ -399,7 +336,7 @@ fn a_shard_probes_by_itself_once_it_is_the_prober() {
     let mut up = None;
     while up.is_none() {
         now = now.max(core.deadline().expect("a probe is due"));
-        core.handle(now, Input::Tick, &mut NoAnchor);
+        core.handle(now, Input::Tick, &mut FakeAnchor::default());
         while let Some(output) = core.poll() {
             let input = match output {
                 Output::Resolve { id, .. } => Input::Resolved { id, result: Ok(vec![target(1)]) },
@@ -420,7 +357,7 @@ fn a_shard_probes_by_itself_once_it_is_the_prober() {
                 }
                 other => panic!("{other:?}"),
             };
-            core.handle(now, input, &mut NoAnchor);
+            core.handle(now, input, &mut FakeAnchor::default());
         }
     }
     assert_eq!(up, Some(true));

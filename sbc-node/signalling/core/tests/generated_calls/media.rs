@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 
 use media_crypto::{MasterKey, Role};
 use sbc_core::contract::Input;
+use sbc_core::media::fake::Place;
 use sbc_core::media::{Fingerprint, Keys, Side, SrtpKeys, StreamKind, Suite};
 
 use crate::dialog::{Dialog, State};
 use crate::fault::{Checked, ensure, fail};
-use crate::relay::{self, Dtmf, Place, Port};
+use crate::relay::{self, Dtmf, Port};
 use crate::script::{Feature, Party, RECORDER, name};
 use crate::sdp::{Format, Key, Kind};
 use crate::session::{Agreed, CERTIFICATE, Scheme};
@@ -59,7 +60,7 @@ pub(crate) struct End<'a> {
     party: &'a Party,
     stream: Agreed<'a>,
     pub(crate) place: Place,
-    pub(crate) port: &'a Port,
+    pub(crate) port: Port<'a>,
     /// The keys with which the peer sends and receives.
     keys: Option<(Key, Key)>,
 }
@@ -71,8 +72,8 @@ impl Media {
         let Some(audio) = audio.filter(|audio| audio.scheme() == Scheme::Dtls) else {
             return Ok(());
         };
-        let Some(place) = world.relay.find(audio.sbc.address) else { return Ok(()) };
-        let port = &world.relay.ports[&place];
+        let Some((place, port)) = world.relay.find(audio.sbc.address) else { return Ok(()) };
+        let port = Port(port);
         let Keys::Dtls { role, theirs, .. } = &port.protection.keys else {
             fail!("the relay does not expect DTLS");
         };
@@ -91,7 +92,7 @@ impl Media {
             .map(|byte| MasterKey::generate(Suite::ALL[0], |bytes| bytes.fill(byte)));
         let keys = SrtpKeys { ours, theirs, mki_len: 0 };
         self.associations.push(Association { leg, parameters, keys: keys.clone() });
-        world.relay.ports.entry(place).or_default().handshake = Some(keys.clone());
+        world.relay.port_mut(place).expect("a port").handshake = Some(keys.clone());
         let (session, stream, side) = place;
         world.note(format_args!("DTLS handshake with {}", name(leg.party)));
         world.input(Input::MediaSecured { session, stream, side, keys: Box::new(keys) })
@@ -104,14 +105,14 @@ impl Media {
         stream: Agreed<'a>,
     ) -> Checked<End<'a>> {
         let who = name(leg.party);
-        let Some(place) = world.relay.find(stream.sbc.address) else {
+        let Some((place, port)) = world.relay.find(stream.sbc.address) else {
             fail!(
                 "the SBC's SDP names a port that the relay lacks",
                 "{who}: {}",
                 stream.sbc.address
             );
         };
-        let port = &world.relay.ports[&place];
+        let port = Port(port);
         let address: Option<SocketAddr> = port.remote.and_then(|remote| remote.rtp);
         ensure!(
             address == Some(stream.own.address),
@@ -195,7 +196,7 @@ impl Media {
         let mut is_heard = false;
         for copy in from.port.processing.tap.copies.iter().filter(|_| from.is_heard()) {
             let place = (from.place.0, usize::from(copy.stream), Side::B);
-            let remote = world.relay.ports.get(&place).and_then(|port| port.remote);
+            let remote = world.relay.port(place).and_then(|port| port.remote);
             let Some(address) = remote.filter(|remote| remote.receives).and_then(|r| r.rtp) else {
                 continue;
             };

@@ -402,7 +402,7 @@ impl Stage {
         self.world.settle()?;
         let from = self.media.main_end(&self.world, sender)?;
         let to = self.media.main_end(&self.world, receiver)?;
-        let written = self.world.relay.digits.iter().filter(|place| **place == to.place);
+        let written = self.world.relay.digits.iter().filter(|(place, _)| *place == to.place);
         arrivals.extend(written.filter_map(|_| to.port.written_dtmf()));
         arrivals.extend(vec![Dtmf::Info; self.world.peers[receiver.party].digits]);
         let [arrives] = arrivals[..] else {

@@ -1,19 +1,14 @@
-//! A model of the media relay: it keeps the core's orders, and says what they do to a packet.
+//! A model of the media relay: it says what the core's orders do to a packet.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::ops::Deref;
 
 use data_encoding::BASE64;
 use media_crypto::MasterKey;
 use media_types::{AudioFormat, DtmfForm, EventFormat, RecorderCopy};
-use sbc_core::media::{
-    Anchor, AudioCodec, Digit, Fingerprint, Keys, Local, MediaError, MediaId, Processing,
-    Protection, Remote, Side, SideSpec, SrtpKeys, StreamKind, StreamStats, Taken,
-};
+use sbc_core::media::fake::{self, FakeAnchor};
+use sbc_core::media::{AudioCodec, Keys, Processing, SrtpKeys};
 
 use crate::fault::{Checked, ensure, fail};
-use crate::node;
 use crate::sdp::{Codec, Format, Key};
 
 const CODECS: [(Codec, AudioCodec); 5] = [
@@ -42,9 +37,6 @@ pub(crate) fn key(master: &MasterKey) -> Key {
     Key { suite: master.suite().name().to_owned(), text: BASE64.encode(master.expose()) }
 }
 
-/// A session, the index of a stream, and a side.
-pub(crate) type Place = (MediaId, usize, Side);
-
 /// A DTMF digit on its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dtmf {
@@ -54,18 +46,18 @@ pub(crate) enum Dtmf {
 }
 
 /// The orders for one side of a stream.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Port {
-    pub(crate) kind: Option<StreamKind>,
-    pub(crate) local: Option<Local>,
-    pub(crate) remote: Option<Remote>,
-    pub(crate) protection: Protection,
-    pub(crate) processing: Processing,
-    /// The result of a DTLS handshake on this port.
-    pub(crate) handshake: Option<SrtpKeys>,
+#[derive(Clone, Copy)]
+pub(crate) struct Port<'a>(pub(crate) &'a fake::Port);
+
+impl Deref for Port<'_> {
+    type Target = fake::Port;
+
+    fn deref(&self) -> &fake::Port {
+        self.0
+    }
 }
 
-impl Port {
+impl Port<'_> {
     /// The keys with which the relay ends SRTP here; `None` if packets pass unchanged.
     pub(crate) fn keys(&self) -> Checked<Option<&SrtpKeys>> {
         match &self.protection.keys {
@@ -122,7 +114,7 @@ impl Port {
     }
 
     /// The form in which a digit in this side's media leaves for `to`; `None` if it is lost.
-    pub(crate) fn dtmf(&self, to: &Port, sent: Dtmf) -> Checked<Option<Dtmf>> {
+    pub(crate) fn dtmf(&self, to: Port<'_>, sent: Dtmf) -> Checked<Option<Dtmf>> {
         let (from, form) = (&self.processing, self.processing.dtmf_form);
         let is_rewritten = form != to.processing.dtmf_form;
         match sent {
@@ -181,160 +173,7 @@ impl Port {
     }
 }
 
-#[derive(Default)]
-pub(crate) struct Relay {
-    pub(crate) sessions: Vec<MediaId>,
-    pub(crate) ports: BTreeMap<Place, Port>,
-    pub(crate) next_port: u16,
-    /// The sides for which the core has had a DTMF digit written.
-    pub(crate) digits: Vec<Place>,
-}
-
-impl Relay {
-    /// The side that has this address.
-    pub(crate) fn find(&self, address: SocketAddr) -> Option<Place> {
-        let has_it = |port: &Port| port.local.is_some_and(|local| local.rtp == address);
-        self.ports.iter().find(|(_, port)| has_it(port)).map(|(place, _)| *place)
-    }
-
-    fn port(&mut self, place: Place) -> Result<&mut Port, MediaError> {
-        if !self.sessions.contains(&place.0) {
-            return Err(MediaError::Unknown);
-        }
-        Ok(self.ports.entry(place).or_default())
-    }
-
-    /// Both sides of a stream have one kind.
-    fn set_kind(&mut self, id: MediaId, index: usize, kind: StreamKind) -> Result<(), MediaError> {
-        for side in Side::BOTH {
-            self.port((id, index, side))?.kind = Some(kind);
-        }
-        Ok(())
-    }
-}
-
-impl Anchor for Relay {
-    fn open(&mut self, id: MediaId, _: Option<Duration>) -> Result<(), MediaError> {
-        assert!(!self.sessions.contains(&id), "a session is opened twice");
-        self.sessions.push(id);
-        Ok(())
-    }
-
-    fn bind(
-        &mut self,
-        id: MediaId,
-        index: usize,
-        kind: StreamKind,
-        side: Side,
-        spec: SideSpec,
-    ) -> Result<Local, MediaError> {
-        self.set_kind(id, index, kind)?;
-        let ip = node::sbc_address(spec.interface).ip();
-        if let Some(local) =
-            self.port((id, index, side))?.local.filter(|local| local.rtp.ip() == ip)
-        {
-            return Ok(local);
-        }
-        self.next_port += 2;
-        let [rtp, rtcp] = [2_000, 2_001].map(|first| SocketAddr::new(ip, first + self.next_port));
-        Ok(*self.port((id, index, side))?.local.insert(Local { rtp, rtcp }))
-    }
-
-    fn rebind(
-        &mut self,
-        id: MediaId,
-        index: usize,
-        kind: StreamKind,
-        side: Side,
-        taken: &Taken,
-    ) -> Result<(), MediaError> {
-        if self.find(taken.local.rtp).is_some_and(|place| place != (id, index, side)) {
-            return Err(MediaError::NoPorts);
-        }
-        self.set_kind(id, index, kind)?;
-        self.port((id, index, side))?.local = Some(taken.local);
-        Ok(())
-    }
-
-    fn remote(
-        &mut self,
-        id: MediaId,
-        index: usize,
-        side: Side,
-        remote: &Remote,
-        _: bool,
-    ) -> Result<(), MediaError> {
-        self.port((id, index, side))?.remote = Some(*remote);
-        Ok(())
-    }
-
-    fn protect(
-        &mut self,
-        id: MediaId,
-        index: usize,
-        side: Side,
-        protection: &Protection,
-    ) -> Result<(), MediaError> {
-        let port = self.port((id, index, side))?;
-        let association = |keys: &Keys| match keys {
-            Keys::Dtls { role, theirs, .. } => Some((*role, theirs.clone())),
-            Keys::None | Keys::Sdes(_) => None,
-        };
-        if association(&port.protection.keys) != association(&protection.keys) {
-            port.handshake = None;
-        }
-        port.protection = protection.clone();
-        Ok(())
-    }
-
-    fn process(
-        &mut self,
-        id: MediaId,
-        index: usize,
-        side: Side,
-        processing: &Processing,
-    ) -> Result<(), MediaError> {
-        self.port((id, index, side))?.processing = processing.clone();
-        Ok(())
-    }
-
-    fn send_digit(
-        &mut self,
-        id: MediaId,
-        index: usize,
-        side: Side,
-        _: Digit,
-    ) -> Result<(), MediaError> {
-        self.digits.push((id, index, side));
-        Ok(())
-    }
-
-    fn can_transcode(&self) -> bool {
-        true
-    }
-
-    fn can_fax(&self) -> bool {
-        true
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        Some(Fingerprint::of(b"the relay's certificate"))
-    }
-
-    fn drop_stream(&mut self, id: MediaId, index: usize) {
-        self.ports.retain(|place, _| (place.0, place.1) != (id, index));
-    }
-
-    fn stats(&mut self, id: MediaId) -> Vec<StreamStats> {
-        let streams = self.ports.keys().filter(|place| place.0 == id).map(|place| place.1);
-        let last = streams.filter(|index| !media_types::COPY_STREAMS.contains(index)).max();
-        vec![StreamStats::default(); last.map_or(0, |last| last + 1)]
-    }
-
-    fn close(&mut self, id: MediaId) -> Vec<StreamStats> {
-        let stats = self.stats(id);
-        self.sessions.retain(|open| *open != id);
-        self.ports.retain(|place, _| place.0 != id);
-        stats
-    }
+/// An anchor without room for recordings in files, whose ports begin at `next_port`.
+pub(crate) fn anchor(next_port: u16) -> FakeAnchor {
+    FakeAnchor { next_port, can_record: false, ..FakeAnchor::default() }
 }

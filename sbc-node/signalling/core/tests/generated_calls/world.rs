@@ -10,6 +10,7 @@ use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{
     AdoptMode, Destination, Direction, Event, Input, Output, Record, ReplicatedCall, Transmit,
 };
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::shard::Core;
 
 use crate::fault::{Checked, ensure, fail};
@@ -18,7 +19,7 @@ use crate::message::Message;
 use crate::monitor::Monitor;
 use crate::node;
 use crate::peer::Peer;
-use crate::relay::Relay;
+use crate::relay;
 use crate::script::{Crash, Party, Step, name};
 use crate::sdp::Sdp;
 
@@ -45,7 +46,7 @@ pub(crate) struct World {
     parties: Vec<Party>,
     core: Core,
     nodes: u8,
-    pub(crate) relay: Relay,
+    pub(crate) relay: FakeAnchor,
     pub(crate) peers: Vec<Peer>,
     monitor: Monitor,
     ladders: Ladders,
@@ -83,7 +84,7 @@ impl World {
             parties: parties.to_vec(),
             core: new_core(parties, start, 0, 1),
             nodes: 1,
-            relay: Relay::default(),
+            relay: relay::anchor(2_002),
             peers: parties.iter().cloned().enumerate().map(|(at, p)| Peer::new(at, p)).collect(),
             monitor: Monitor::default(),
             ladders: Ladders::default(),
@@ -300,7 +301,7 @@ impl World {
         self.monitor.take_over();
         self.ladders.take_over();
         self.core = new_core(&self.parties, self.start, self.now, self.nodes);
-        self.relay = Relay { next_port: self.relay.next_port, ..Relay::default() };
+        self.relay = relay::anchor(self.relay.next_port);
         for record in self.records.clone() {
             self.input(Input::Adopt { record: Box::new(record), mode })?;
         }

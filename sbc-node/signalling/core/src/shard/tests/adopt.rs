@@ -74,7 +74,7 @@ fn with_its_addresses_nothing_is_sent_and_everything_goes_on() {
 fn without_its_addresses_both_sides_are_reinvited() {
     let (record, call) = lost_call();
     let mut w = survivor();
-    w.anchor.next_port = 500;
+    w.anchor.next_port = 30_500;
     w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Reinvite });
     let to_a = w.expect(Who::A, "INVITE sip:alice@10.0.0.1:5060");
     let to_b = w.expect(Who::B, "INVITE");
@@ -369,7 +369,7 @@ fn a_call_without_an_interface_or_a_port_gets_byes_and_a_cdr() {
         let (mut record, _) = lost_call();
         let mut w = survivor();
         if cause == EndCause::Media {
-            w.anchor.no_ports = true;
+            w.anchor.has_free_ports = false;
         } else {
             record.a.trunk = "removed".to_owned();
             record.a.interface = "removed".to_owned();

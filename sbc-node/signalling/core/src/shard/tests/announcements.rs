@@ -217,7 +217,7 @@ fn a_side_that_waits_for_a_transfer_hears_ringback() {
     assert_eq!(w.control(id, &connect), Ok(()));
     let invite = w.expect(Who::B, "INVITE");
     let play = |w: &World| {
-        w.anchor.sessions[&crate::media::MediaId(id.0)][&(0, false)].processing.play.clone()
+        w.anchor.sessions[&crate::media::MediaId(id.0)][&(0, Side::A)].processing.play.clone()
     };
     w.answer(Who::B, &invite, 180, "caroltag", "");
     assert_eq!(&*play(&w).unwrap().sound, "ring");
@@ -289,8 +289,7 @@ fn after_ringback() -> World {
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.expect(Who::A, "180");
     w.expect(Who::A, "183");
-    let session = w.anchor.sessions.values_mut().next().unwrap();
-    session.get_mut(&(0, false)).unwrap().source = Some(CHECKPOINT);
+    w.anchor.side_mut(0, Side::A).source = Some(CHECKPOINT);
     answer(&mut w, invite, &sdp(SDP_B));
     w
 }

@@ -415,7 +415,7 @@ fn the_callee_hangs_up() {
 #[test]
 fn no_media_port_is_503_with_retry_after() {
     let mut w = World::new();
-    w.anchor.no_ports = true;
+    w.anchor.has_free_ports = false;
     let text = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &text);
     let refused = w.expect(Who::A, "503");

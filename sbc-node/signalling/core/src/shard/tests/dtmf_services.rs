@@ -86,7 +86,7 @@ fn a_trunk_that_wants_events_gets_them_from_a_caller_without() {
         let text = a_request(&mut w, &call.ok, "INFO", 102, &info('7'));
         w.says(Who::A, &text);
         w.expect(Who::A, "200");
-        assert_eq!(w.anchor.keys, [(Side::B, '7')]);
+        assert_eq!(w.anchor.keys(), [(Side::B, '7')]);
     }
 }
 
@@ -104,7 +104,7 @@ fn events_become_one_info_after_the_other_and_info_becomes_events() {
     w.says(Who::B, &text);
     w.expect(Who::B, "200");
     w.nothing(Who::A);
-    assert_eq!(w.anchor.keys, [(Side::A, '*')]);
+    assert_eq!(w.anchor.keys(), [(Side::A, '*')]);
     assert_eq!(w.audio, [], "no application has asked for DTMF");
     hang_up(&mut w, &call);
 }
@@ -129,7 +129,7 @@ fn without_a_setting_info_crosses_as_it_is() {
     let text = a_request(&mut w, &call.ok, "INFO", 102, &info('5'));
     w.says(Who::A, &text);
     assert_eq!(body(&w.expect(Who::B, "INFO")), "Signal=5\nDuration=200\n");
-    assert_eq!(w.anchor.keys, []);
+    assert_eq!(w.anchor.keys(), []);
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn an_application_listens_and_sends_also_on_the_next_node() {
     assert_eq!(w.audio[0].what, AudioEventKind::Digit(Digit::new('8', 120).unwrap()));
     assert_eq!(prompt(&mut w, Prompt::Send(DtmfDigits("1x".into()))), Err(Obstacle::Keys));
     assert_eq!(prompt(&mut w, Prompt::Send(DtmfDigits("1a".into()))), Ok(()));
-    assert_eq!(w.anchor.keys, [(Side::A, '1'), (Side::A, 'A')]);
+    assert_eq!(w.anchor.keys(), [(Side::A, '1'), (Side::A, 'A')]);
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn a_bye_waits_until_the_relay_has_written_the_digits_before_it() {
         b_dials_and_hangs_up(&mut w, &call, "12345");
         w.ms(1_300);
         w.nothing(Who::A);
-        assert_eq!((w.anchor.keys.len(), w.anchor.sessions.len()), (5, 1));
+        assert_eq!((w.anchor.keys().len(), w.anchor.sessions.len()), (5, 1));
         assert_eq!(prompt(&mut w, Prompt::Listen), Err(Obstacle::NotUp));
         w.until(Who::A);
         let bye = w.expect(Who::A, "BYE");

@@ -411,7 +411,7 @@ fn another_node_goes_on_with_the_srtp_keys_of_both_sides() {
 
     // At other addresses, the browser is offered the same certificate and credentials.
     let mut w = world(None, Some(Sdes));
-    w.anchor.next_port = 500;
+    w.anchor.next_port = 30_500;
     w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Reinvite });
     let (again, before) = (body(&w.expect(Who::A, "INVITE")), body(&up.ok));
     assert!(

@@ -623,7 +623,7 @@ fn a_ringing_call_that_does_not_get_its_ports_on_the_next_node_ends() {
     let (mut old, mut new) = (node(1), node(2));
     ringing(&mut old);
     old.hand_over(Last);
-    new.anchor.no_ports = true;
+    new.anchor.has_free_ports = false;
     finish_move(&mut old, &mut new);
     new.expect(Who::A, "503");
     new.expect(Who::B, "CANCEL");

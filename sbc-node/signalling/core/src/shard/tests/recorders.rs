@@ -622,7 +622,7 @@ fn a_recorder_is_called_at_the_answer_however_long_the_early_media_was() {
     Arc::make_mut(&mut settings.calls.recording).files = true;
     settings.pbx.record = Some(settings.calls.recording.everywhere(RecordMode::Required));
     let mut w = settings.begin();
-    w.anchor.cannot_record = true;
+    w.anchor.can_record = false;
     let invite = audio::offer(&mut w, &sdp(SDP_A));
     w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
     w.expect(Who::A, "183");

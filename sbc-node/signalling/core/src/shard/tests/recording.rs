@@ -259,7 +259,7 @@ fn a_trunk_that_demands_end_to_end_srtp_is_not_recorded_and_the_cdr_says_so() {
 #[test]
 fn a_required_recording_without_a_disk_refuses_the_call_before_it_rings() {
     let mut w = to_files(Some(RecordMode::Required)).begin();
-    w.anchor.cannot_record = true;
+    w.anchor.can_record = false;
     let invite = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &invite);
     assert!(w.expect(Who::A, "503 Recording Unavailable").has(HeaderName::RetryAfter));
@@ -278,7 +278,7 @@ fn an_emergency_call_needs_no_recording() {
     let mut settings = to_files(Some(RecordMode::Required));
     settings.admission.emergency = vec!["+4930123".into()];
     let mut w = settings.begin();
-    w.anchor.cannot_record = true;
+    w.anchor.can_record = false;
     let call = set_up(&mut w, "", "");
     hang_up(&mut w, &call);
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Caller);
@@ -310,11 +310,11 @@ fn a_file_that_breaks_off_ends_only_a_call_that_requires_it() {
 #[test]
 fn a_file_begins_once_the_disk_is_back() {
     let mut w = to_files(Some(RecordMode::Always)).begin();
-    w.anchor.cannot_record = true;
+    w.anchor.can_record = false;
     let call = set_up(&mut w, "", "");
     w.ms(65_000);
     assert_eq!(file(&w), None);
-    w.anchor.cannot_record = false;
+    w.anchor.can_record = true;
     w.ms(30_000);
     assert!(file(&w).is_some());
     hang_up(&mut w, &call);
@@ -458,7 +458,7 @@ fn the_next_file_begins_before_the_limit_of_riff() {
 #[test]
 fn a_failed_file_has_no_deadline_while_early_media_cannot_be_read() {
     let mut w = to_files(Some(RecordMode::Always)).begin();
-    w.anchor.cannot_record = true;
+    w.anchor.can_record = false;
     let invite = offer(&mut w, &audio(Who::A, "8 4", ""));
     w.answer(Who::B, &invite, 183, "bobtag", &audio(Who::B, "8", ""));
     assert_eq!(events(&mut w), ["Start policy", "unwritable"]);

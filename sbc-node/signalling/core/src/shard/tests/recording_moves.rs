@@ -33,7 +33,7 @@ fn take_over(from: &World, settings: Settings, mode: AdoptMode) -> World {
     // The answer is too old for its 2xx to be repeated.
     let record = ReplicatedCall { answered_ms: 0, ..from.records.last().unwrap().clone() };
     let mut w = settings.begin();
-    w.anchor.next_port = 100;
+    w.anchor.next_port = 30_100;
     w.ms(10_000);
     w.input(Input::Adopt { record: Box::new(record), mode });
     w

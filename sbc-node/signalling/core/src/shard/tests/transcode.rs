@@ -180,7 +180,7 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
 fn without_a_gateway_t38_crosses_as_it_is() {
     let mut w = without_t38();
     let call = set_up(&mut w, "", "");
-    w.anchor.busy = true;
+    w.anchor.can_transcode = false;
     assert_eq!(formats(&t38_offered(&mut w, &call)), "t38");
 }
 
@@ -198,7 +198,7 @@ fn at_the_limit_the_next_trunk_is_tried_or_the_caller_learns_why() {
     let mut settings = settings(&[G729]);
     settings.one.codecs.allow = vec!["G729".into()];
     let mut w = settings.begin();
-    w.anchor.busy = true;
+    w.anchor.can_transcode = false;
     let text = invite_text(&mut w, &audio(Who::A, "8", ""));
     w.says(Who::A, &text);
     w.nothing(Who::B);
@@ -209,7 +209,7 @@ fn at_the_limit_the_next_trunk_is_tried_or_the_caller_learns_why() {
     settings.one.codecs.allow = vec!["G729".into()];
     settings.two.enabled = false;
     let mut w = settings.begin();
-    w.anchor.busy = true;
+    w.anchor.can_transcode = false;
     let text = invite_text(&mut w, &audio(Who::A, "8", ""));
     w.says(Who::A, &text);
     let refusal = w.expect(Who::A, "488");
@@ -269,7 +269,7 @@ fn the_cdr_has_the_counters_of_the_nodes_before_two_takeovers() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let tally = crate::media::Tally { packets: 500, bytes: 86_000, lost: 3, ..Default::default() };
-    w.anchor.tally = tally;
+    w.anchor.side_mut(0, Side::A).tally = tally;
     for seed in [2, 3] {
         report(&mut w, MediaReport::Quality([None, None]));
         let record = Box::new(w.records.last().unwrap().clone());

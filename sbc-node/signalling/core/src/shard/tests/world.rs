@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-pub(super) use super::anchor::FakeAnchor;
 use crate::b2bua::{Control, NotDialled, Obstacle, WallClock};
 use crate::call_id::CallId;
 use crate::contract::{
     CallPolicy, Cdr, Config, Destination, Event, Input, Output, Record, RefusedRequest,
     ReplicatedCall, ResolveId, SendError, StoreId,
 };
+pub(super) use crate::media::fake::FakeAnchor;
 use crate::net::{ConnId, Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use crate::routing::{
     CallLimits, CapacityRequest, GroupConfig, LimitKey, Member, Peer, RejectCause, RouteConfig,
