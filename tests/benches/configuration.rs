@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use sbc_kit::http;
 use sbc_tests::load::{median, number, outcome, resident_kib};
 use sbc_tests::net::stream_in;
 use sbc_tests::node::Node;
@@ -50,16 +51,10 @@ fn configured(_: &Path, config: String) -> String {
 
 fn post_changes(three: &Three, changes: &[Value]) {
     let body = json!({ "changes": changes }).to_string();
-    let mut stream = stream_in(&three.ns(1), "127.0.0.1:8088");
+    let stream = stream_in(&three.ns(1), "127.0.0.1:8088");
     stream.set_read_timeout(Some(LONG)).expect("timeout");
-    let head = format!(
-        "POST /v1/changes HTTP/1.1\r\nHost: n\r\nAuthorization: Bearer {TOKEN}\r\n\
-         Content-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
-        body.len()
-    );
-    stream.write_all((head + &body).as_bytes()).expect("a request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
+    let headers = [&http::bearer(TOKEN), "Content-Type: application/json"];
+    let answer = http::ask(stream, "POST /v1/changes", &headers, &body).expect("an answer");
     assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
 }
 

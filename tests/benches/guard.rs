@@ -23,7 +23,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_tests::load::{cpu, end, env, median, number, outcome, pinned};
+use sbc_kit::command::{in_namespace, stdout};
+use sbc_kit::node::sbcctl;
+use sbc_tests::load::{cpu, end, env, median, number, outcome, pinned, pinned_node};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::{binary, root, wait_for};
 
@@ -161,23 +163,16 @@ impl Bench {
             other => panic!("unknown system {other}"),
         };
         let config = std::fs::read_to_string(root().join("tests/peers/sbc.toml")).expect("config");
-        let config = config.replace("@DIR@", &dir.to_string_lossy())
+        let config = config
             + "\n[[interface]]\nname = \"border\"\nlisten = \"udp://10.7.0.1:5080\"\n\
                media = { ports = \"10000-10099\" }\n\n[guard]\n"
             + guard
             + "\n";
-        let file = dir.join("sbc.toml");
-        std::fs::write(&file, config).expect("write");
-        let node = binary("sbc-node");
-        let (node, file) = (node.to_string_lossy(), file.to_string_lossy());
-        let words = ["netns", "exec", &ns, &node, "run", "--config", &file];
-        Some(pinned(0, "ip", &words, dir))
+        Some(pinned_node(Some(&ns), dir, &config))
     }
 
     fn in_sut(&self, program: &str, args: &[&str]) -> String {
-        let ns = self.net.ns("sut");
-        let out = Command::new("ip").args(["netns", "exec", &ns, program]).args(args).output();
-        String::from_utf8_lossy(&out.expect("ip").stdout).into_owned()
+        stdout(in_namespace(&self.net.ns("sut"), program).args(args))
     }
 
     fn bound(&self, port: u16) -> bool {
@@ -193,10 +188,7 @@ impl Bench {
     }
 
     fn kernel_dropped(&self) -> f64 {
-        let socket = self.dir.path().join("sbc.sock");
-        let sbcctl = binary("sbcctl");
-        let args = ["--socket", &socket.to_string_lossy(), "-o", "json", "bans", "list"];
-        let text = self.in_sut(&sbcctl.to_string_lossy(), &args);
+        let text = stdout(&mut sbcctl(self.dir.path(), "-o json bans list"));
         let value: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
         value["kernel_dropped"].as_f64().unwrap_or(0.0)
     }

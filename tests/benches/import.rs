@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use sbc_kit::mariadb::MariaDb;
+use sbc_kit::node::sbc_node;
 use sbc_tests::binary;
 use sbc_tests::load::number;
 
@@ -89,11 +90,9 @@ fn main() {
         let (read_s, _) = measure(database.client().args(["--quick", "--execute", &select]));
         let dir = tempfile::tempdir().expect("temporary directory");
         let output = dir.path().join("result");
-        let mut import = Command::new(binary("sbc-node"));
-        import.args(["import", "--database", &database.url(), "--output"]).arg(&output);
-        let (import_s, import_mib) = measure(&mut import);
-        let mut check = Command::new(binary("sbc-node"));
-        let (load_s, load_mib) = measure(check.arg("check").arg(output.join("sbc.toml")));
+        let mut import = sbc_node(&["import", "--database", &database.url(), "--output"]);
+        let (import_s, import_mib) = measure(import.arg(&output));
+        let (load_s, load_mib) = measure(sbc_node(&["check"]).arg(output.join("sbc.toml")));
         println!(
             "| {shape} | {read_s:.1} | {import_s:.1} | {import_mib} | {load_s:.1} | {load_mib} |"
         );

@@ -11,7 +11,9 @@ use std::fmt::Write as _;
 use std::process::Child;
 use std::time::Duration;
 
-use sbc_tests::load::{end, env, pinned, resident_kib, udp_bound};
+use sbc_kit::command::stdout;
+use sbc_kit::node::sbcctl;
+use sbc_tests::load::{end, env, pinned, pinned_node, resident_kib, udp_bound};
 use sbc_tests::{binary, root, wait_for};
 
 /// In lane n, the caller at port 6060 + n uses the SBC's port 5080 + n.
@@ -60,10 +62,7 @@ sources = "127.0.0.1:{peer}"
 /// Holds `calls` calls and prints a row.
 fn measure(name: &str, config: &str, lanes: u64, calls: u64, rate: u64) {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let file = dir.path().join("sbc.toml");
-    std::fs::write(&file, config.replace("@DIR@", &dir.path().to_string_lossy())).expect("write");
-    let args = ["run", "--config", &file.to_string_lossy()];
-    let mut node = pinned(0, &binary("sbc-node").to_string_lossy(), &args, dir.path());
+    let mut node = pinned_node(None, dir.path(), config);
     wait_for("the node to listen", Duration::from_secs(20), || udp_bound(5080).then_some(()));
     let scenarios = root().join("tests/scenarios");
     let sipp = |name: &str, words: &str| {
@@ -87,12 +86,8 @@ fn measure(name: &str, config: &str, lanes: u64, calls: u64, rate: u64) {
         })
         .collect();
     let up = || {
-        let socket = dir.path().join("sbc.sock");
-        let out = std::process::Command::new(binary("sbcctl"))
-            .args(["--socket", &socket.to_string_lossy(), "--output", "json", "status"])
-            .output()
-            .expect("sbcctl");
-        let status: serde_json::Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
+        let out = stdout(&mut sbcctl(dir.path(), "--output json status"));
+        let status: serde_json::Value = serde_json::from_str(&out).unwrap_or_default();
         status["calls"].as_u64().unwrap_or(0)
     };
     wait_for("all calls to be up", Duration::from_secs(calls / rate + 60), || {

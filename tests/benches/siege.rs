@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_tests::load::{delays, end, env, find, number, outcome, pinned};
+use sbc_kit::command::{in_namespace, stdout};
+use sbc_tests::load::{delays, end, env, find, number, outcome, pinned, pinned_node};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::{binary, root, wait_for};
 
@@ -81,7 +82,7 @@ impl Bench {
     fn start(&self) -> Child {
         let (ns, dir) = (self.net.ns("sut"), self.dir.path());
         let config = std::fs::read_to_string(root().join("tests/peers/sbc.toml")).expect("config");
-        let config = config.replace("@DIR@", &dir.to_string_lossy())
+        let config = config
             + "\n[[interface]]\nname = \"border\"\n\
                listen = [\"udp://10.7.0.1:5080\", \"tcp://10.7.0.1:5080\"]\n\
                media = { ports = \"10000-10099\" }\n\n[[trunk]]\nname = \"phones\"\n\
@@ -89,17 +90,11 @@ impl Bench {
                domains = [\"example.net\"]\n\n[[user]]\nname = \"alice\"\n\
                ha1-md5 = \"0123456789abcdef0123456789abcdef\"\n\n[[route]]\n\
                source = \"phones\"\ntarget = \"callee\"\n";
-        let file = dir.join("sbc.toml");
-        std::fs::write(&file, config).expect("write");
-        let node = binary("sbc-node");
-        let (node, file) = (node.to_string_lossy(), file.to_string_lossy());
-        pinned(0, "ip", &["netns", "exec", &ns, &node, "run", "--config", &file], dir)
+        pinned_node(Some(&ns), dir, &config)
     }
 
     fn in_sut(&self, program: &str, args: &[&str]) -> String {
-        let ns = self.net.ns("sut");
-        let out = Command::new("ip").args(["netns", "exec", &ns, program]).args(args).output();
-        String::from_utf8_lossy(&out.expect("ip").stdout).into_owned()
+        stdout(in_namespace(&self.net.ns("sut"), program).args(args))
     }
 
     /// Makes calls for the time of a run; returns how many succeeded, how many failed, and the 99th

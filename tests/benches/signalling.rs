@@ -18,7 +18,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use sbc_tests::load::{cpu, delays, end, env, find, median, outcome, pinned, udp_bound};
+use sbc_tests::load::{
+    cpu, delays, end, env, find, median, outcome, pinned, pinned_node, udp_bound,
+};
 use sbc_tests::{binary, root, wait_for};
 
 /// A small script that runs for each call.
@@ -130,11 +132,7 @@ fn installed(program: &str) -> bool {
 /// Starts a node in `dir`, with a file of `tests/peers` that `edit` changes.
 fn start_node(dir: &Path, file: &str, edit: impl FnOnce(String) -> String) -> Child {
     let config = std::fs::read_to_string(root().join("tests/peers").join(file));
-    let config = edit(config.expect("bench configuration"));
-    let file = dir.join("sbc.toml");
-    std::fs::write(&file, config.replace("@DIR@", &dir.to_string_lossy())).expect("write");
-    let args = ["run", "--config", &file.to_string_lossy()];
-    pinned(0, &binary("sbc-node").to_string_lossy(), &args, dir)
+    pinned_node(None, dir, &edit(config.expect("bench configuration")))
 }
 
 fn without_kernel_relay(config: String) -> String {

@@ -12,6 +12,7 @@ mod watch;
 use std::path::PathBuf;
 use std::process::Command;
 
+use sbc_kit::command::run;
 use sbc_tests::{binary, root, skip};
 
 /// The folder where `make deps` installs tools that are not Debian packages.
@@ -22,15 +23,6 @@ fn tools() -> PathBuf {
 
 fn have(program: &str) -> bool {
     Command::new(program).arg("--version").output().is_ok_and(|out| out.status.success())
-}
-
-/// Runs a command that must succeed; returns its output.
-fn run(command: &mut Command) -> String {
-    let out = command.output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
-    let (stdout, stderr) =
-        (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-    assert!(out.status.success(), "{command:?}: {}\n{stderr}\n{stdout}", out.status);
-    stdout.into_owned()
 }
 
 /// A program that `make deps` installs from conda-forge. `None` if the test is skipped for lack of it.

@@ -7,6 +7,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use sbc_kit::certificates::{Certified, for_names};
+use sbc_kit::command::with_input;
+use sbc_kit::http;
+use sbc_kit::node::{Node, write_config};
+use sbc_kit::proc::Proc;
 use sbc_tests::load::end;
 use sbc_tests::{binary, root, skip, wait_for};
 use serde_json::Value;
@@ -15,60 +20,40 @@ use super::have;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A process that ends with the test.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        end(&mut self.0);
-    }
-}
-
 fn free_port() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     listener.local_addr().expect("address").port()
 }
 
-fn start(program: &Path, args: &[&str], dir: &Path) -> Running {
-    let log = std::fs::File::create(dir.join("log")).expect("log");
-    let mut command = Command::new(program);
-    command.args(args).current_dir(dir).stdout(Stdio::null()).stderr(log);
-    Running(command.spawn().unwrap_or_else(|e| panic!("{}: {e}", program.display())))
-}
-
 /// Head and body of the answer to a GET; `None` while nobody answers.
 fn fetch(port: u16, path: &str, accept: &str) -> Option<(String, String)> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    write!(stream, "GET {path} HTTP/1.0\r\nAccept: {accept}\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
+    let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+    let request = format!("GET {path} HTTP/1.0");
+    let answer = http::ask(stream, &request, &[&format!("Accept: {accept}")], "").ok()?;
     let (head, body) = answer.split_once("\r\n\r\n")?;
     Some((head.to_owned(), body.to_owned()))
 }
 
 /// A node that cannot register and whose certificate has expired.
-fn node(dir: &Path, metrics: u16) -> Running {
-    let key = rcgen::KeyPair::generate().expect("a key");
-    let mut params = rcgen::CertificateParams::new(["sip.example".to_owned()]).expect("a name");
+fn node(dir: &Path, metrics: u16) -> Node {
+    let mut params = for_names(&["sip.example"]);
     params.not_after = rcgen::date_time_ymd(2020, 1, 1);
-    let certificate = params.self_signed(&key).expect("a certificate");
-    std::fs::write(dir.join("cert.pem"), certificate.pem()).expect("write");
-    std::fs::write(dir.join("key.pem"), key.serialize_pem()).expect("write");
+    Certified::self_signed(&params).write(dir, "cert");
     // Nobody answers there, but the port is taken.
     let registrar = UdpSocket::bind("127.0.0.1:0").expect("bind");
     let config = format!(
-        "[admin]\nsocket = \"admin.sock\"\n[metrics]\nlisten = \"127.0.0.1:{metrics}\"\n\
+        "[admin]\nsocket = \"@DIR@/sbc.sock\"\n[metrics]\nlisten = \"127.0.0.1:{metrics}\"\n\
          [sip]\nt1 = \"50ms\"\n\
          [[interface]]\nname = \"outside\"\nlisten = [\"udp://127.0.0.1:{}\", \"tls://127.0.0.1:{}\"]\n\
-         tls.certificates = {{ chain = \"cert.pem\", key = \"key.pem\" }}\n\
+         tls.certificates = {{ chain = \"cert.pem\", key = \"cert.key\" }}\n\
          [[trunk]]\nname = \"carrier\"\ninterface = \"outside\"\npeers = \"{}\"\n\
          register = {{ aor = \"1@carrier.example\" }}\n",
         free_port(),
         free_port(),
         registrar.local_addr().expect("address"),
     );
-    std::fs::write(dir.join("sbc.toml"), config).expect("write");
-    start(&binary("sbc-node"), &["run", "--config", "sbc.toml"], dir)
+    write_config(dir, &config);
+    Node::spawn(dir)
 }
 
 #[test]
@@ -85,16 +70,8 @@ fn prometheus_reads_the_metrics_and_its_alerts_see_what_is_lost() {
         answer.1.contains("sbc_trunk_registrations_lost{trunk=\"carrier\"} 1").then_some(answer)
     });
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
-    let mut parser = Command::new("promtool")
-        .args(["check", "metrics"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("promtool");
-    parser.stdin.take().expect("stdin").write_all(text.as_bytes()).expect("write");
-    let code = parser.wait().expect("promtool").code();
-    assert!(matches!(code, Some(0 | 3)), "not readable (3 is about style): {code:?}\n{text}");
+    let (code, _) = with_input(Command::new("promtool").args(["check", "metrics"]), &text);
+    assert!(matches!(code, 0 | 3), "not readable (3 is about style): {code}\n{text}");
 
     let rules = root().join("helm/sbc/files/alerts.yaml");
     let config = format!(
@@ -107,7 +84,8 @@ fn prometheus_reads_the_metrics_and_its_alerts_see_what_is_lost() {
     std::fs::write(place.join("prometheus.yml"), config).expect("write");
     let listen = format!("--web.listen-address=127.0.0.1:{web}");
     let words = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", &listen];
-    let _prometheus = start(Path::new("prometheus"), &words, &place);
+    let mut prometheus = Command::new("prometheus");
+    let _prometheus = Proc::spawn(prometheus.args(words).current_dir(&place), &place, "prometheus");
     let ask = |path: &str| {
         let (_, body) = fetch(web, path, "application/json")?;
         serde_json::from_str::<Value>(&body).ok()

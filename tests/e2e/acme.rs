@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use sbc_kit::http;
 use sbc_tests::authority::{self, ACCOUNT_SECRET, Authority, TSIG_SECRET};
 use sbc_tests::net::{Net, inside};
 use sbc_tests::node::Node;
@@ -49,11 +50,9 @@ fn wait_alarm(node: &Node, words: &str) {
 fn fetch(three: &Three, number: usize, path: &str, status: u16) -> String {
     wait_for(&format!("{status} for {path} from n{number}"), LONG, || {
         let address = format!("10.1.0.1{number}:80");
-        let mut stream = inside(&three.net.ns("out"), move || TcpStream::connect(address)).ok()?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {GATE}\r\n\r\n");
-        stream.write_all(request.as_bytes()).ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
+        let stream = inside(&three.net.ns("out"), move || TcpStream::connect(address)).ok()?;
+        let answer =
+            http::ask(stream, &format!("GET {path}"), &[&format!("Host: {GATE}")], "").ok()?;
         answer.starts_with(&format!("HTTP/1.1 {status}")).then_some(answer)
     })
 }

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::{in_namespace, try_run};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::net::{exchange, ip, stream_in};
 use sbc_tests::node::Node;
@@ -39,8 +40,8 @@ fn bed() -> Bed {
 
 /// The node's table of bans in the kernel; `None` without one.
 fn kernel_table(bed: &Bed) -> Option<String> {
-    let words = ["netns", "exec", &bed.net.ns("sbc"), "nft", "list", "table", "netdev"];
-    let out = Command::new("ip").args(words).arg("sbc_ban_test").output().expect("ip");
+    let words = ["list", "table", "netdev", "sbc_ban_test"];
+    let out = try_run(in_namespace(&bed.net.ns("sbc"), "nft").args(words));
     out.status.success().then(|| String::from_utf8_lossy(&out.stdout).into_owned())
 }
 
@@ -113,10 +114,9 @@ fn messages_of_one_connection_are_counted_and_events_report_the_ban() {
         return;
     }
     let bed = bed();
-    let socket = bed.node().dir.join("sbc.sock");
-    let mut watching = Command::new(binary("sbcctl"))
-        .args(["--socket", &socket.to_string_lossy(), "--output", "json"])
-        .args(["events", "ban", "--count", "2"])
+    let mut watching = bed
+        .node()
+        .sbcctl_json("events ban --count 2")
         .stdout(Stdio::piped())
         .spawn()
         .expect("sbcctl");

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::stdout;
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::node::Node;
@@ -103,8 +104,7 @@ fn wait_whole(nodes: &[Node], dialogs: u64) {
 fn wait_delivered(net: &Net, nodes: &[Node], except: usize, calls: u64) -> usize {
     wait_for("the route to the holder", LONG, || {
         let shown = ["-n", &net.ns("router"), "route", "show", "203.0.113.10"];
-        let route = Command::new("ip").args(shown).output().expect("ip").stdout;
-        let route = String::from_utf8_lossy(&route);
+        let route = stdout(Command::new("ip").args(shown));
         let number =
             (1..=3).find(|n| *n != except && route.contains(&format!("via 10.0.0.1{n} ")))?;
         (nodes[number - 1].try_ctl("status")?["calls"] == calls).then_some(number)

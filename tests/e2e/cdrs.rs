@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use sbc_kit::command::try_run;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Load, Plan, Three};
 use sbc_tests::{binary, can_make_namespaces, wait_for};
@@ -10,10 +11,7 @@ use serde_json::Value;
 
 /// The calls in an export, which must not repeat, and its complaint if it has failed.
 fn export(node: &Node) -> (BTreeSet<String>, Option<String>) {
-    let out = Command::new(binary("sbcctl"))
-        .args(["--socket", &node.dir.join("sbc.sock").to_string_lossy(), "cdr", "export"])
-        .output()
-        .expect("sbcctl");
+    let out = try_run(&mut node.sbcctl("cdr export"));
     let mut calls = BTreeSet::new();
     for line in String::from_utf8_lossy(&out.stdout).lines() {
         let record: Value = serde_json::from_str(line).expect("a CDR is a JSON line");

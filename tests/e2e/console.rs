@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use sbc_kit::command::is_installed;
 use sbc_tests::three::{LONG, Load};
 use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::json;
@@ -47,7 +48,7 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     if !can_make_namespaces("console") {
         return;
     }
-    if Command::new("chromium").arg("--version").output().is_err() {
+    if !is_installed("chromium") {
         return sbc_tests::skip("console", "no chromium here");
     }
     let Ok(axe) = std::fs::read_to_string(sbc_tests::root().join(AXE)) else {

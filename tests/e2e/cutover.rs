@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use sbc_kit::command::try_run;
 use sbc_kit::mariadb::MariaDb;
+use sbc_kit::node::sbc_node;
 use sbc_tests::net::{Net, inside, wait_listening};
 use sbc_tests::node::Node;
 use sbc_tests::three::LONG;
@@ -47,9 +49,8 @@ fn try_import(dir: &Path, name: &str, arguments: &[&str], edits: &str) -> Output
     let file = dir.join("edits.toml");
     let edits = edits.replace("@DIR@", &dir.join("node").to_string_lossy());
     std::fs::write(&file, edits).expect("written");
-    let mut command = Command::new(binary("sbc-node"));
-    command.args(["import", "--listen", SBC, "--route", "users=dispatcher-1"]).args(arguments);
-    command.arg("--edits").arg(file).arg("--output").arg(dir.join(name)).output().expect("runs")
+    let mut command = sbc_node(&["import", "--listen", SBC, "--route", "users=dispatcher-1"]);
+    try_run(command.args(arguments).arg("--edits").arg(file).arg("--output").arg(dir.join(name)))
 }
 
 /// Returns the file of the configuration.

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::is_installed;
 use sbc_sip::digest::Algorithm;
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::net::{Net, ip, nft, run, wait_listening};
@@ -360,8 +361,7 @@ pub(crate) fn tone(dir: &Path, hz: u32) -> String {
 
 /// JsSIP, SIP.js and their modules, installed once from the lock file; `None` without node.js.
 fn jssip() -> Option<std::path::PathBuf> {
-    let has = |program: &str| Command::new(program).arg("--version").output().is_ok();
-    if !has("node") || !has("npm") {
+    if !is_installed("node") || !is_installed("npm") {
         sbc_tests::skip("web phones", "no node.js and npm here");
         return None;
     }
@@ -424,7 +424,7 @@ fn web_phones_register_and_send_messages_over_secure_websocket() {
 
 /// JsSIP for a browser; `None` without Chromium or node.js.
 pub(crate) fn chromium() -> Option<std::path::PathBuf> {
-    if Command::new("chromium").arg("--version").output().is_err() {
+    if !is_installed("chromium") {
         sbc_tests::skip("browsers", "no chromium here");
         return None;
     }

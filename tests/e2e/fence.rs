@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::{in_namespace, stdout};
 use sbc_tests::net::{Net, inside, ip, nft, socket_in};
 use sbc_tests::node::Node;
 use sbc_tests::three::LONG;
@@ -53,8 +54,7 @@ const FENCED: [(&str, &str); 3] = [
 ];
 
 fn output(ns: &str, command: &str) -> String {
-    let words = ["netns", "exec", ns].into_iter().chain(command.split_whitespace());
-    String::from_utf8_lossy(&Command::new("ip").args(words).output().expect("ip").stdout).into()
+    stdout(in_namespace(ns, "env").args(command.split_whitespace()))
 }
 
 fn socket(address: &str, port: u16) -> SocketAddr {

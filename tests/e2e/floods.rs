@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use sbc_kit::again;
+use sbc_kit::command::{in_namespace, outcome};
 use sbc_tests::can_make_namespaces;
 use sbc_tests::load::resident_kib;
 use sbc_tests::net::{exchange, inside, socket_in};
@@ -73,14 +74,9 @@ fn broken_tls_and_websocket_connections_end_alone() {
     let mut bystander = Bystander::new(&edge);
     bystander.is_served();
     for (kind, count) in [("garbage", 120), ("churn", 120), ("frames", 40)] {
-        let out = Command::new("ip")
-            .args(["netns", "exec", &edge.net.ns("out"), "python3"])
-            .arg(root().join("tests/scripts/junk.py"))
-            .args(["10.1.0.1", "5061", kind, &count.to_string()])
-            .output()
-            .expect("python3");
-        let said = String::from_utf8_lossy(&out.stdout).into_owned();
-        let errors = String::from_utf8_lossy(&out.stderr).into_owned();
+        let mut junk = in_namespace(&edge.net.ns("out"), "python3");
+        junk.arg(root().join("tests/scripts/junk.py"));
+        let (_, said, errors) = outcome(junk.args(["10.1.0.1", "5061", kind, &count.to_string()]));
         assert_eq!(said.trim(), count.to_string(), "{kind}: {errors}");
         bystander.is_served();
         sbc_tests::wait_for("the connections to be gone", LIMIT, || {

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use sbc_kit::command::{in_namespace, run, text, try_run};
 use sbc_tests::net::ip;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Plan, Three};
@@ -9,15 +10,10 @@ use sbc_tests::{binary, can_make_namespaces, wait_for};
 
 /// Runs a node with the file of node 1, and returns the words with which it has refused to start.
 fn refusal(three: &Three) -> String {
-    let out = Command::new("ip")
-        .args(["netns", "exec", &three.ns(1), "timeout", "60"])
-        .arg(binary("sbc-node"))
-        .args(["run", "--config"])
-        .arg(three.dir.path().join("n1/sbc.toml"))
-        .output()
-        .expect("sbc-node");
-    let said = [out.stdout, out.stderr].concat();
-    let said = String::from_utf8_lossy(&said).into_owned();
+    let mut node = in_namespace(&three.ns(1), "timeout");
+    node.arg("60").arg(binary("sbc-node")).args(["run", "--config"]);
+    let out = try_run(node.arg(three.dir.path().join("n1/sbc.toml")));
+    let said = text(&out);
     assert_eq!(out.status.code(), Some(1), "{said}");
     said
 }
@@ -44,11 +40,8 @@ fn the_first_node_returns_empty_and_takes_no_address_of_its_former_cluster() {
     assert!(said.contains("answers for the floating address 10.1.0.100"), "{said}");
     assert!(said.contains("add `join` to [cluster]"), "{said}");
 
-    let init = Command::new(binary("sbcctl"))
-        .args(["cluster", "init", "--name", "n1", "--listen", "10.3.0.11:7000", "--data"])
-        .arg(&data)
-        .output();
-    assert!(init.expect("sbcctl").status.success());
+    let init = ["cluster", "init", "--name", "n1", "--listen", "10.3.0.11:7000", "--data"];
+    run(Command::new(binary("sbcctl")).args(init).arg(&data));
     let second = three.start_with(1, "");
     wait_for("an alarm for each address", LONG, || {
         (alarms(&second).matches("is in use by").count() == 2).then_some(())

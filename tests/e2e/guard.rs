@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use sbc_kit::again;
+use sbc_kit::command::in_namespace;
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::can_make_namespaces;
@@ -234,9 +235,9 @@ fn sipvicious_finds_nothing() {
         let path = sbc_tests::root().join("target/pypi");
         let mut command = match ns {
             Some(ns) => {
-                let mut command = Command::new("ip");
+                let mut command = in_namespace(ns, "timeout");
                 // svwar never stops waiting for a server that does not answer.
-                command.args(["netns", "exec", ns, "timeout", "15", "python3"]);
+                command.args(["15", "python3"]);
                 command
             }
             None => Command::new("python3"),

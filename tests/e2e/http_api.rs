@@ -4,6 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
+use sbc_kit::http;
 use sbc_tests::net::{Net, stream_in};
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
@@ -89,19 +90,13 @@ impl Server {
         let (line, headers) = request.split_once('\n').unwrap_or((request, "Accept: */*"));
         let body = if body.is_null() { String::new() } else { body.to_string() };
         wait_for(line, LONG, || {
-            let mut stream = stream_in(&self.net.ns("one"), "127.0.0.1:8088");
+            let stream = stream_in(&self.net.ns("one"), "127.0.0.1:8088");
             stream.set_read_timeout(Some(LONG)).expect("timeout");
-            let request = format!(
-                "{line} HTTP/1.1\r\nHost: sbc\r\nConnection: close\r\n{headers}\r\n\
-                 Authorization: Bearer {token}\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            stream.write_all(request.as_bytes()).expect("a request");
-            let mut text = String::new();
-            stream.read_to_string(&mut text).expect("a response");
+            let text = http::ask(stream, line, &[headers, &http::bearer(token)], &body);
+            let text = text.expect("a response");
             assert!(!text.contains("hunter2"), "{line} shows a password: {text}");
             let (head, body) = text.split_once("\r\n\r\n").expect("a head");
-            let status = head.split(' ').nth(1).and_then(|s| s.parse().ok()).expect("a status");
+            let status = http::status(head);
             let etag =
                 head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap_or_default();
             let body = serde_json::from_str(body).expect("JSON");

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use sbc_kit::mariadb::MariaDb;
+use sbc_kit::node::sbc_node;
 use sbc_sip::digest::{Account, Answerer};
 use sbc_tests::net::Net;
 use sbc_tests::node::Node;
@@ -41,8 +42,7 @@ const FOR_TESTS: &str =
 fn import(database: &MariaDb, password: &str, output: &Path) -> Output {
     let file = database.at().join("password");
     std::fs::write(&file, format!("{password}\n")).expect("written");
-    let mut command = Command::new(binary("sbc-node"));
-    command.args(["import", "--listen", SBC, "--route", "users=dispatcher-1"]);
+    let mut command = sbc_node(&["import", "--listen", SBC, "--route", "users=dispatcher-1"]);
     command.args(["--database", &database.url().replacen("root@", "reader@", 1)]);
     command.arg("--password-file").arg(file).arg("--output").arg(output).output().expect("runs")
 }

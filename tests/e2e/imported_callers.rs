@@ -13,6 +13,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::process::Command;
 
 use sbc_kit::mariadb::MariaDb;
+use sbc_kit::node::sbc_node;
 use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::node::Node;
 use sbc_tests::{binary, can_make_namespaces};
@@ -75,8 +76,8 @@ impl Servers {
         self.database.sql(&format!("begin;\n{}commit;", installation.sql));
         let _kamailio = crate::upstream::kamailio(&self.ns, dir.path(), &installation.script);
         let output = dir.path().join("sbc");
-        let mut import = Command::new(binary("sbc-node"));
-        import.args(["import", "--database", &self.database.url(), "--listen", SBC, "--output"]);
+        let mut import =
+            sbc_node(&["import", "--database", &self.database.url(), "--listen", SBC, "--output"]);
         let done = import.arg(&output).args(&installation.options).output().expect("sbc-node");
         assert!(done.status.success(), "seed {seed}: {}", String::from_utf8_lossy(&done.stderr));
         let [config, findings, callers] = ["sbc.toml", "report.csv", "callers.csv"]

@@ -10,8 +10,10 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
+use sbc_kit::command::run;
 use sbc_kit::mariadb::MariaDb;
 use sbc_kit::message::{header, is_final};
+use sbc_kit::node::sbc_node;
 use sbc_kit::phone::Phone;
 use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::node::Node;
@@ -146,15 +148,12 @@ fn lcr(rng: &mut StdRng, sql: &mut String) {
 
 fn imported_node(ns: &str, dir: &Path, database: &MariaDb) -> Node {
     let output = dir.join("sbc");
-    let mut import = Command::new(binary("sbc-node"));
-    import
-        .args(["import", "--database", &database.url(), "--listen", SBC, "--output"])
-        .arg(&output);
+    let mut import = sbc_node(&["import", "--database", &database.url(), "--listen", SBC]);
+    import.arg("--output").arg(&output);
     for grant in ["address-1=dr-groups", "address-2=lcr-1", "address-3=dr-9"] {
         import.args(["--route", grant]);
     }
-    let done = import.args(["--dialplan", "dr-9=1"]).output().expect("sbc-node");
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    run(import.args(["--dialplan", "dr-9=1"]));
     let config = std::fs::read_to_string(output.join("sbc.toml")).expect("the configuration");
     let config = config.replace("[[route]]\n", "[[route]]\nredirect = true\n");
     Node::start(ns, dir, "sbc", &format!("{config}\n[admin]\nsocket = \"@DIR@/sbc.sock\"\n"))

@@ -9,6 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair,
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use sbc_kit::again;
+use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::message::{read_message, response};
 use sbc_tests::net::stream_in;
 use tempfile::TempDir;
@@ -56,18 +57,9 @@ impl Over {
 
 /// Writes a certificate for all three nodes and its key; returns the certificate to trust.
 pub(crate) fn certify(dir: &TempDir) -> CertificateDer<'static> {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let own = KeyPair::generate().expect("a key");
-    let issuer = CertifiedIssuer::self_signed(params, own).expect("an authority");
-    let mut params = CertificateParams::default();
-    let hosts = (11..=13).map(|host| IpAddr::from([10, 1, 0, host]));
-    params.subject_alt_names = hosts.map(SanType::IpAddress).collect();
-    let key = KeyPair::generate().expect("a key");
-    let certificate = params.signed_by(&key, &issuer).expect("a certificate");
-    std::fs::write(dir.path().join("sbc.pem"), certificate.pem()).expect("certificate");
-    std::fs::write(dir.path().join("sbc.key"), key.serialize_pem()).expect("key");
-    issuer.der().clone()
+    let authority = Authority::default();
+    authority.issue(&for_names(&["10.1.0.11", "10.1.0.12", "10.1.0.13"])).write(dir.path(), "sbc");
+    authority.issuer.der().clone()
 }
 
 trait Stream: Read + Write + Send {}

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::try_run;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Plan, Three};
 use sbc_tests::{binary, can_make_namespaces, wait_for};
@@ -10,13 +11,7 @@ use serde_json::Value;
 
 /// Runs `sbcctl` next to a node; returns whether it succeeded, and its output.
 fn ctl(node: &Node, words: &str) -> (bool, String) {
-    let out = Command::new("ip")
-        .args(["netns", "exec", &node.ns])
-        .arg(binary("sbcctl"))
-        .args(["--socket", &node.dir.join("sbc.sock").to_string_lossy()])
-        .args(words.split_whitespace())
-        .output()
-        .expect("sbcctl");
+    let out = try_run(&mut node.sbcctl(words));
     let said = if out.status.success() { out.stdout } else { out.stderr };
     (out.status.success(), String::from_utf8_lossy(&said).trim().to_owned())
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::{in_namespace, run};
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::net::{Net, wait_listening};
 use sbc_tests::node::Node;
@@ -41,16 +42,9 @@ fn everyone(three: &Three) {
 /// Does the same as `helm test`: one call through the SBC from a caller of its own.
 fn place_call(three: &Three) {
     let callee = three.callee("uas-answer.xml", "-m 1");
-    let out = Command::new("ip")
-        .args(["netns", "exec", &three.net.ns("out")])
-        .arg(binary("sbcctl"))
-        .args(["call", "--via", "10.1.0.11:5060", "--from", "sip:test@10.1.0.10"])
-        .args(["--talk", "1", "sip:1234@10.1.0.11"])
-        .output()
-        .expect("sbcctl");
-    let text = String::from_utf8_lossy(&out.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.success(), "{text}{errors}");
+    let mut call = in_namespace(&three.net.ns("out"), binary("sbcctl"));
+    call.args(["call", "--via", "10.1.0.11:5060", "--from", "sip:test@10.1.0.10"]);
+    let text = run(call.args(["--talk", "1", "sip:1234@10.1.0.11"]));
     assert!(text.starts_with("INVITE sip:1234@10.1.0.11: 200\n"), "{text}");
     assert!(text.ends_with("BYE: 200\n"), "{text}");
     callee.expect_success(LONG);
@@ -82,14 +76,10 @@ fn hook(dir: &Path, node: &Node, ordinal: usize, set: &str, timeout_s: u64) -> S
     );
     let words = "s_server -accept 127.0.0.1:6443 -cert ca.crt -key key.pem -WWW";
     let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-    let _api = Proc::start(&node.ns, &dir, "api", Path::new("openssl"), &words);
-    wait_listening(&node.ns, 6443);
-    let out = Command::new("ip")
-        .args(["netns", "exec", &node.ns])
-        .arg(binary("sbcctl"))
-        .arg("--socket")
-        .arg(node.dir.join("sbc.sock"))
-        .args(["kube", "pre-stop", "--hangup-after=2", "--statefulset=n", "--namespace=voice"])
+    let _api = Proc::start(node.ns(), &dir, "api", Path::new("openssl"), &words);
+    wait_listening(node.ns(), 6443);
+    let out = node
+        .sbcctl("kube pre-stop --hangup-after=2 --statefulset=n --namespace=voice")
         .args([format!("--timeout={timeout_s}"), format!("--pod=n-{ordinal}")])
         .args(["--api-host=127.0.0.1", "--api-port=6443", &format!("--account={at}")])
         .output()

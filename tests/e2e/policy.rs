@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256};
+use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::message::is_final;
 use sbc_kit::phone::Phone;
 use sbc_tests::bed::{Bed, V4};
@@ -20,18 +21,9 @@ const WEB_SERVER: &str = "import http.server as h, ssl; \
 
 /// An authority, and a certificate by it for the provider and its web server.
 fn certificates(dir: &Path) {
-    let pair = || KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
-    let (root, own) = (pair(), pair());
-    let mut authority = CertificateParams::new(Vec::new()).expect("parameters");
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let pem = authority.self_signed(&root).expect("a certificate").pem();
-    let issuer = Issuer::new(authority, root);
-    let provider = CertificateParams::new(vec!["10.2.0.11".to_owned()]).expect("parameters");
-    let provider = provider.signed_by(&own, &issuer).expect("a certificate");
-    let files = [("root.pem", pem), ("sp.pem", provider.pem()), ("sp.key", own.serialize_pem())];
-    for (name, text) in files {
-        std::fs::write(dir.join(name), text).expect("a file");
-    }
+    let authority = Authority::default();
+    authority.write(&dir.join("root.pem"));
+    authority.issue(&for_names(&["10.2.0.11"])).write(dir, "sp");
 }
 
 const SECOND: &str = r#"

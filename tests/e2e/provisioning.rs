@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use sbc_kit::command::{in_namespace, stdout};
 use sbc_tests::node::Node;
 use sbc_tests::sipp::Sipp;
 use sbc_tests::three::{LONG, Plan, Three};
@@ -35,14 +36,16 @@ fn done(node: &Node, words: &str) -> Value {
 fn call(three: &Three, caller: &str) -> String {
     wait_for("a final response", LONG, || {
         three.holder();
-        let out = Command::new("ip")
-            .args(["netns", "exec", &three.net.ns("out")])
-            .arg(binary("sbcctl"))
-            .args(["call", "sip:+4930555123@10.1.0.100", "--via", "10.1.0.100:5060", "--talk", "0"])
-            .args(["--from", &format!("sip:{caller}@10.1.0.10")])
-            .output()
-            .expect("sbcctl");
-        let said = String::from_utf8_lossy(&out.stdout).into_owned();
+        let mut call = in_namespace(&three.net.ns("out"), binary("sbcctl"));
+        call.args([
+            "call",
+            "sip:+4930555123@10.1.0.100",
+            "--via",
+            "10.1.0.100:5060",
+            "--talk",
+            "0",
+        ]);
+        let said = stdout(call.args(["--from", &format!("sip:{caller}@10.1.0.10")]));
         let status = said.lines().next()?.rsplit(' ').next()?.to_owned();
         (status != "503").then_some(status)
     })

@@ -10,6 +10,7 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::Command;
 
+use sbc_kit::http;
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::net::{Net, stream_in};
@@ -91,17 +92,10 @@ fn call_id(node: &Node) -> String {
 
 /// Sends a command of an application. Returns the status.
 fn post(node: &Node, path: &str, body: &str) -> String {
-    let mut stream = stream_in(&node.ns, "127.0.0.1:8088");
+    let stream = stream_in(node.ns(), "127.0.0.1:8088");
     stream.set_read_timeout(Some(LONG)).expect("timeout");
-    let request = format!(
-        "POST {path} HTTP/1.1\r\nHost: sbc\r\nAuthorization: Bearer {TOKEN}\r\nConnection: close\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    stream.write_all(request.as_bytes()).expect("a request");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("a response");
-    response.split(' ').nth(1).expect("a status").to_owned()
+    let response = http::ask(stream, &format!("POST {path}"), &[&http::bearer(TOKEN)], body);
+    http::status(&response.expect("a response")).to_string()
 }
 
 /// The parts of a CDR that have `key`: `file` or `recorder`.

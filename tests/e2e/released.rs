@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use sbc_kit::command::{in_namespace, run};
 use sbc_tests::net::Net;
 use sbc_tests::node::Node;
 use sbc_tests::{binary, can_make_namespaces, root, wait_for};
@@ -111,17 +112,11 @@ fn the_examples_of_each_release_still_work() {
                 Some("calls") => "test",
                 _ => continue,
             };
-            let out = Command::new("ip")
-                .args(["netns", "exec", &net.ns("sbc")])
-                .arg(binary("sbc-node"))
+            run(in_namespace(&net.ns("sbc"), binary("sbc-node"))
                 .arg(command)
                 .arg(&file)
                 .envs([("NODE_NAME", "0"), ("NODE_IP", "10.0.0.1"), ("PUBLIC_IP", "203.0.113.1")])
-                .envs([("SBC_SECRET", "s".repeat(32)), ("SBC_TOKEN", "t".repeat(32))])
-                .output()
-                .expect("sbc-node");
-            let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
-            assert!(out.status.success(), "{}: {}: {said}", release.display(), file.display());
+                .envs([("SBC_SECRET", "s".repeat(32)), ("SBC_TOKEN", "t".repeat(32))]));
             tried += 1;
         }
         assert!(tried > 5, "{}", release.display());

@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use sbc_kit::command::in_namespace;
 use sbc_kit::dialog::Dialog;
 use sbc_kit::message::{credentials, header, read_message, response};
 use sbc_tests::can_make_namespaces;
@@ -38,8 +39,8 @@ impl Drop for Phone {
 impl Phone {
     fn new(edge: &Edge, user: &'static str) -> Phone {
         let ca = edge.dir.path().join("sbc.pem");
-        let mut child = Command::new("ip")
-            .args(["netns", "exec", &edge.net.ns("out"), "openssl", "s_client", "-quiet"])
+        let mut child = in_namespace(&edge.net.ns("out"), "openssl")
+            .args(["s_client", "-quiet"])
             .args(["-connect", "10.1.0.1:5061", "-verify_return_error", "-CAfile"])
             .arg(ca)
             .stdin(Stdio::piped())

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use sbc_kit::command::in_namespace;
+use sbc_kit::node::sbc_node;
 use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::net::{Net, wait_listening};
 use sbc_tests::node::Node;
@@ -129,8 +131,7 @@ impl Site {
 
     /// The output and the errors of a tool.
     fn run(&self, tool: &str, version: &str, words: &str) -> (String, String) {
-        let output = Command::new("ip")
-            .args(["netns", "exec", &self.net.ns("sbc"), "env"])
+        let output = in_namespace(&self.net.ns("sbc"), "env")
             .args(self.environment())
             .args(format!("{tool} {version} -t 5 -Os 127.0.0.1:1161 {words}").split(' '))
             .output()
@@ -268,7 +269,7 @@ fn smilint_has_no_remark_on_the_mib_with_any_root() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("SBC-MIB.txt");
     for options in [&[][..], &["--root", OTHER_ROOT], &["--root", "2.25.7"]] {
-        let mib = Command::new(binary("sbc-node")).arg("mib").args(options).output().expect("mib");
+        let mib = sbc_node(&["mib"]).args(options).output().expect("mib");
         assert!(mib.stdout.ends_with(b"\nEND\n"), "{}", String::from_utf8_lossy(&mib.stderr));
         std::fs::write(&file, mib.stdout).expect("the MIB");
         let mut smilint = Command::new("smilint");

@@ -11,6 +11,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use sbc_kit::certificates::{self, for_names};
 use serde_json::json;
 
 use crate::net::{inside, wait_listening};
@@ -83,15 +84,9 @@ pub fn prepare(dir: &Path) {
     if dir.join("pebble-ca.pem").exists() {
         return;
     }
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.distinguished_name.push(DnType::CommonName, "ports of Pebble");
-    let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"));
-    let (issuer, key) = (issuer.expect("an authority"), KeyPair::generate().expect("a key"));
-    let own = CertificateParams::new([HOST.to_owned()]).expect("a name").signed_by(&key, &issuer);
-    write(dir, "pebble.pem", &own.expect("a certificate").pem());
-    write(dir, "pebble.key", &key.serialize_pem());
-    write(dir, "pebble-ca.pem", &issuer.pem());
+    let authority = certificates::Authority::named("ports of Pebble");
+    authority.issue(&for_names(&[HOST])).write(dir, "pebble");
+    authority.write(&dir.join("pebble-ca.pem"));
 }
 
 fn write(dir: &Path, name: &str, text: &str) {

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::run;
 
 use crate::proc::Proc;
 
@@ -67,9 +68,7 @@ impl Pcap {
         for field in fields {
             command.args(["-e", field]);
         }
-        let out = command.output().expect("tshark");
-        assert!(out.status.success(), "tshark: {}", String::from_utf8_lossy(&out.stderr));
-        String::from_utf8_lossy(&out.stdout)
+        run(&mut command)
             .lines()
             .map(|line| line.split('\t').map(str::to_owned).collect())
             .collect()

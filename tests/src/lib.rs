@@ -14,9 +14,7 @@ pub mod load;
 pub mod machine;
 pub mod mmdb;
 pub mod net;
-pub mod node;
 pub mod probe;
-pub mod proc;
 pub mod ringing;
 pub mod rtp;
 pub mod rtpengine;
@@ -24,7 +22,8 @@ pub mod sipp;
 pub mod slow;
 pub mod three;
 
-pub use sbc_kit::wait_for;
+pub use sbc_kit::command::binary;
+pub use sbc_kit::{node, proc, wait_for};
 pub use sbc_skip::skip;
 
 /// Whether network namespaces can be made. If not, records the test as skipped.
@@ -39,16 +38,4 @@ pub fn can_make_namespaces(test: &str) -> bool {
 /// The root of the source tree.
 pub fn root() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("workspace").to_path_buf()
-}
-
-/// A binary of the workspace, built for the same profile as the running test.
-pub fn binary(name: &str) -> std::path::PathBuf {
-    if let Some(dir) = std::env::var_os("SBC_BIN") {
-        return std::path::Path::new(&dir).join(name);
-    }
-    let test = std::env::current_exe().expect("current exe");
-    let dir = test.parent().and_then(|deps| deps.parent()).expect("target directory");
-    let path = dir.join(name);
-    assert!(path.exists(), "{} is not built: cargo build --workspace", path.display());
-    path
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::root;
+use sbc_kit::node::write_config;
+
+use crate::{binary, root};
 
 /// An environment variable or its default.
 pub fn env(name: &str, default: &str) -> String {
@@ -35,6 +37,16 @@ pub fn pinned(core: u32, program: &str, args: &[&str], dir: &Path) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap_or_else(|e| panic!("{program}: {e}"))
+}
+
+/// Starts a node on core 0, in the namespace `ns` if there is one. See [`write_config`].
+pub fn pinned_node(ns: Option<&str>, dir: &Path, config: &str) -> Child {
+    let (node, file) = (binary("sbc-node"), write_config(dir, config));
+    let (node, file) = (node.to_string_lossy(), file.to_string_lossy());
+    match ns {
+        Some(ns) => pinned(0, "ip", &["netns", "exec", ns, &node, "run", "--config", &file], dir),
+        None => pinned(0, &node, &["run", "--config", &file], dir),
+    }
 }
 
 /// Finds a trace file of SIPp, which writes them next to the scenario.

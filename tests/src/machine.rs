@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use sbc_kit::command::{is_installed, run, text};
+
 use crate::{binary, can_make_namespaces, root, skip, wait_for};
 
 /// The time for a boot, or for a start of the node.
@@ -19,8 +21,8 @@ const MASKED: [&str; 5] = [
 
 /// Whether machines can run here. If not, records the test as skipped.
 pub fn can_boot(test: &str) -> bool {
-    let lacks = |program: &&str| Command::new(program).arg("--version").output().is_err();
-    let missing = ["podman", "runc", "dpkg-shlibdeps", "mmdebstrap"].into_iter().find(lacks);
+    let missing =
+        ["podman", "runc", "dpkg-shlibdeps", "mmdebstrap"].into_iter().find(|p| !is_installed(p));
     if let Some(program) = missing {
         skip(test, &format!("no {program} here"));
     }
@@ -29,14 +31,7 @@ pub fn can_boot(test: &str) -> bool {
 
 /// Runs a command that must succeed; returns its output without the line end.
 pub fn output(command: &mut Command) -> String {
-    let out = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(out.status.success(), "{command:?}: {}", text(&out));
-    String::from_utf8_lossy(&out.stdout).trim().to_owned()
-}
-
-/// Standard output and standard error.
-pub fn text(out: &Output) -> String {
-    String::from_utf8_lossy(&[&out.stdout[..], &out.stderr].concat()).into_owned()
+    run(command).trim().to_owned()
 }
 
 /// The packages of a test, which its machines have in `/packages`.

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use sbc_kit::again;
+use sbc_kit::command::{self, in_namespace, stdout, with_input};
 
 use crate::wait_for;
 
@@ -25,39 +26,22 @@ pub fn ip(args: &str) {
 
 /// Runs a program with the arguments in `args`; panics with its error message if it fails.
 pub fn run(program: &str, args: &str) {
-    let out = Command::new(program)
-        .args(args.split_whitespace())
-        .output()
-        .unwrap_or_else(|e| panic!("{program}: {e}"));
-    assert!(
-        out.status.success(),
-        "{program} {args}: {}",
-        String::from_utf8_lossy(&out.stderr).trim()
-    );
+    command::run(Command::new(program).args(args.split_whitespace()));
 }
 
 /// Waits until a UDP or TCP socket listens on `port` in a namespace, over IPv4 or IPv6.
 pub fn wait_listening(ns: &str, port: u16) {
     let port = port.to_string();
     wait_for(&format!("port {port} in {ns}"), Duration::from_secs(20), || {
-        let out = Command::new("ip")
-            .args(["netns", "exec", ns, "ss", "-Hlntu", "sport", "=", &port])
-            .output()
-            .expect("ss");
-        (!out.stdout.is_empty()).then_some(())
+        let out = stdout(in_namespace(ns, "ss").args(["-Hlntu", "sport", "=", &port]));
+        (!out.is_empty()).then_some(())
     });
 }
 
 /// Loads a ruleset in a namespace.
 pub fn nft(ns: &str, rules: &str) {
-    use std::io::Write as _;
-    let mut child = Command::new("ip")
-        .args(["netns", "exec", ns, "nft", "-f", "-"])
-        .stdin(std::process::Stdio::piped())
-        .spawn()
-        .expect("nft");
-    child.stdin.take().expect("stdin").write_all(rules.as_bytes()).expect("write rules");
-    assert!(child.wait().expect("nft").success(), "nft refused: {rules}");
+    let (code, said) = with_input(in_namespace(ns, "nft").args(["-f", "-"]), rules);
+    assert_eq!(code, 0, "nft refused: {rules}\n{said}");
 }
 
 /// Sends one datagram from `from` inside a namespace and returns the first answer; empty

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use sbc_kit::again;
+use sbc_kit::command::is_installed;
 
 use crate::net::{socket_in, wait_listening};
 use crate::proc::Proc;
@@ -23,7 +24,7 @@ pub struct Rtpengine {
 
 impl Rtpengine {
     pub fn is_installed() -> bool {
-        Command::new("rtpengine").arg("--version").output().is_ok()
+        is_installed("rtpengine")
     }
 
     /// Starts rtpengine with media at `address` and without its kernel module.

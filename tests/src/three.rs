@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sbc_kit::command::stdout;
+use sbc_kit::http;
 use tempfile::TempDir;
 
 use crate::net::{Net, in_ipv6, ip, nft, run, socket_in, stream_in};
@@ -293,19 +295,15 @@ impl Three {
     }
 
     pub fn has_address(&self, number: usize, address: &str) -> bool {
-        let ns = self.ns(number);
-        let out = Command::new("ip").args(["-n", &ns, "addr"]).output().expect("ip");
-        String::from_utf8_lossy(&out.stdout).contains(&format!(" {address}/"))
+        stdout(Command::new("ip").args(["-n", &self.ns(number), "addr"]))
+            .contains(&format!(" {address}/"))
     }
 
     /// A kubelet's view of a node: the status of `/readyz` or `/healthz`, and the reason.
     pub fn probe(&self, number: usize, path: &str) -> String {
-        let mut stream = stream_in(&self.ns(number), "127.0.0.1:9090");
+        let stream = stream_in(&self.ns(number), "127.0.0.1:9090");
         stream.set_read_timeout(Some(LONG)).expect("timeout");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: n\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).expect("ask");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("answer");
+        let text = http::ask(stream, &format!("GET {path}"), &[], "").expect("answer");
         text.trim_start_matches("HTTP/1.1 ").to_owned()
     }
 

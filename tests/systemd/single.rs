@@ -1,6 +1,7 @@
 //! A node on its own: the operator's files, the commands of root, a late address, and restarts.
 
-use sbc_tests::machine::{LONG, Machine, Packages, text};
+use sbc_kit::command::text;
+use sbc_tests::machine::{LONG, Machine, Packages};
 use sbc_tests::net::{Net, ip};
 use sbc_tests::wait_for;
 

@@ -19,7 +19,7 @@ fn every_verb_answers_as_a_table_and_as_json() {
     let node = Node::start();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     caller.call(&callee, node.inside);
-    let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    let id = node.ctl("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
     let show = format!("calls show {id}");
     // For each command: a column that the table must show, and the JSON member with the same value.
     for (verb, column, member) in [
@@ -39,22 +39,22 @@ fn every_verb_answers_as_a_table_and_as_json() {
         ("bans list", "", "bans"),
         ("cluster status", "", ""),
     ] {
-        let (code, table) = node.ctl(verb);
+        let (code, table) = node.ctl_text(verb);
         let alone = verb.starts_with("cluster");
         assert_eq!(code, i32::from(alone), "{verb}: {table}");
         assert!(table.contains(column), "{verb}: {table}");
         if !alone {
-            let reply = node.json(verb);
+            let reply = node.ctl(verb);
             assert!(reply.get(member).is_some(), "{verb}: {reply}");
         }
     }
     // `top` prints one sample per line.
-    let (code, lines) = node.ctl("--output json top -n 2 --interval 0.05");
+    let (code, lines) = node.ctl_text("--output json top -n 2 --interval 0.05");
     assert_eq!((code, lines.lines().count()), (0, 2), "{lines}");
     assert!(lines.lines().all(|l| l.contains("\"calls\":1")), "{lines}");
-    let (code, table) = node.ctl("top -n 1 --interval 0.05");
+    let (code, table) = node.ctl_text("top -n 1 --interval 0.05");
     assert_eq!((code, table.lines().count()), (0, 2), "a head and a sample: {table}");
-    assert_eq!(node.ctl(&format!("calls hangup {id}")).0, 0);
+    assert_eq!(node.ctl_text(&format!("calls hangup {id}")).0, 0);
     for shell in ["bash", "zsh", "fish"] {
         let (code, script) = sbcctl(&["completions", shell]);
         assert!(code == 0 && script.contains("trunks"), "{shell}");
@@ -69,12 +69,12 @@ fn a_file_is_checked_by_a_running_node_and_secrets_are_blanked() {
     node.edit(|text| {
         text.replacen("max-calls = 100\n", &format!("max-calls = 100\n{credentials}"), 1)
     });
-    assert_eq!(node.json("config reload")["applied"], true);
-    let shown = node.json("config show")["toml"].as_str().unwrap().to_owned();
+    assert_eq!(node.ctl("config reload")["applied"], true);
+    let shown = node.ctl("config show")["toml"].as_str().unwrap().to_owned();
     assert!(shown.contains("username") && !shown.contains("hunter2"), "{shown}");
     let file = node.path("other.toml");
     std::fs::write(&file, "[node]\nnoise = 1\n[[trunk]]\nname = 3\n").unwrap();
-    let (code, reply) = node.ctl(&format!("--output json config check {}", file.display()));
+    let (code, reply) = node.ctl_text(&format!("--output json config check {}", file.display()));
     assert_eq!(code, 1, "{reply}");
     let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
     let lines: Vec<_> = reply["problems"].as_array().unwrap().iter().map(|p| &p["line"]).collect();
@@ -84,12 +84,12 @@ fn a_file_is_checked_by_a_running_node_and_secrets_are_blanked() {
 #[test]
 fn sighup_applies_the_file_or_changes_nothing() {
     let node = Node::start();
-    let limit = || node.json("trunks list")["trunks"][0]["max_calls"].as_u64();
+    let limit = || node.ctl("trunks list")["trunks"][0]["max_calls"].as_u64();
     node.edit(|text| text.replace("max-calls = 100", "max-calls = 7"));
-    node.signal(Signal::SIGHUP);
+    node.proc.signal(Signal::SIGHUP);
     eventually("the reload", || (limit() == Some(7)).then_some(()));
     let counts = || {
-        let stats = node.json("stats sbc_config_reloads");
+        let stats = node.ctl("stats sbc_config_reloads");
         let value = |outcome: &str| {
             let all = stats["stats"].as_array().unwrap().iter();
             let mut ours = all.filter(|s| s["labels"].as_str().unwrap().contains(outcome));
@@ -99,13 +99,13 @@ fn sighup_applies_the_file_or_changes_nothing() {
     };
     assert_eq!(counts(), (Some(1.0), Some(0.0)));
     node.edit(|text| text.replace("max-calls = 7", "max-calls = 8\nnonsense = 1"));
-    node.signal(Signal::SIGHUP);
+    node.proc.signal(Signal::SIGHUP);
     eventually("the refusal", || (counts() == (Some(1.0), Some(1.0))).then_some(()));
     assert_eq!(limit(), Some(7));
 }
 
 pub(crate) async fn channel(node: &Node) -> Channel {
-    let path = node.socket.clone();
+    let path = node.socket();
     let connector = tower::service_fn(move |_| {
         let path = path.clone();
         async move { UnixStream::connect(path).await.map(TokioIo::new) }

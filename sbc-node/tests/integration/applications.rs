@@ -9,59 +9,29 @@ use std::process::{Child, Command};
 use crate::process::register::ctl_with_input;
 use crate::process::{Answered, Node, Phone};
 use sbc_kit::eventually;
+use sbc_kit::http;
 use sbc_kit::ports::free_local;
+use sbc_kit::proc::Proc;
 use serde_json::{Value, json};
 
 const TOKEN: &str = "0123456789abcdef";
 
-/// One of the example programs.
-struct Program {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Program {
-    /// Starts a program with a table and waits until it answers on `port`.
-    fn start(
-        node: &Node,
-        name: &str,
-        table: &str,
-        port: SocketAddr,
-        control: SocketAddr,
-    ) -> Program {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples/applications");
-        let (file, log) = (node.path(&format!("{name}.csv")), node.path(&format!("{name}.log")));
-        std::fs::write(&file, table).unwrap();
-        let out = File::create(&log).unwrap();
-        let child = Command::new("python3")
-            .args([folder.join(format!("{name}.py")), file])
-            .env("PORT", port.port().to_string())
-            .env("SBC_CONTROL", format!("http://{control}"))
-            .env("SBC_SECRET", TOKEN)
-            .env("SBC_TOKEN", TOKEN)
-            .env("PYTHONDONTWRITEBYTECODE", "1")
-            .stdout(out.try_clone().unwrap())
-            .stderr(out)
-            .spawn()
-            .unwrap();
-        eventually("the application", || TcpStream::connect(port).ok());
-        Program { child, log }
-    }
-
-    fn output(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap()
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("{}", self.output());
-        }
-    }
+/// Starts an example program with a table, and waits until it answers on `port`.
+fn program(node: &Node, name: &str, table: &str, port: SocketAddr, control: SocketAddr) -> Proc {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples/applications");
+    let file = node.path(&format!("{name}.csv"));
+    std::fs::write(&file, table).unwrap();
+    let mut python = Command::new("python3");
+    python
+        .args([folder.join(format!("{name}.py")), file])
+        .env("PORT", port.port().to_string())
+        .env("SBC_CONTROL", format!("http://{control}"))
+        .env("SBC_SECRET", TOKEN)
+        .env("SBC_TOKEN", TOKEN)
+        .env("PYTHONDONTWRITEBYTECODE", "1");
+    let program = Proc::spawn(&mut python, &node.dir, name);
+    eventually("the application", || TcpStream::connect(port).ok());
+    program
 }
 
 /// A node on which an application controls the calls from the PBX. Also returns the addresses of
@@ -82,14 +52,14 @@ fn controlled() -> (Node, SocketAddr, SocketAddr) {
 #[test]
 fn a_prepaid_call_ends_with_the_credit() {
     let (node, port, control) = controlled();
-    let program = Program::start(&node, "prepaid", "caller,seconds\nalice,1\n", port, control);
+    let program = program(&node, "prepaid", "caller,seconds\nalice,1\n", port, control);
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     caller.call(&callee, node.inside);
     for phone in [&caller, &callee] {
         let bye = phone.receive("BYE ");
         phone.answer(&bye, 200, "OK", false);
     }
-    let cdr = node.cdrs(1).remove(0);
+    let cdr = node.wait_cdrs(1).remove(0);
     assert_eq!(cdr["cause"], "operator");
     assert!(cdr["duration_ms"].as_u64() >= Some(900), "{cdr}");
     eventually("the new credit", || program.output().contains("alice has").then_some(()));
@@ -103,7 +73,7 @@ fn a_prepaid_call_ends_with_the_credit() {
 fn an_unwanted_caller_is_screened_out() {
     let (node, port, control) = controlled();
     let table = "caller,action\nalice,reject\n";
-    let _program = Program::start(&node, "screening", table, port, control);
+    let _program = program(&node, "screening", table, port, control);
     let caller = Phone::at(node.pbx);
     let invite = caller.invite(node.inside, "1");
     caller.send(node.inside, &invite);
@@ -113,19 +83,9 @@ fn an_unwanted_caller_is_screened_out() {
 
 /// Sends a request to the API; returns the status and the body.
 pub(crate) fn ask(control: SocketAddr, token: &str, request: &str, body: &str) -> (u16, Value) {
-    let mut stream = TcpStream::connect(control).unwrap();
-    let length = body.len();
-    write!(
-        stream,
-        "{request} HTTP/1.1\r\nHost: sbc\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\
-         Content-Length: {length}\r\n\r\n{body}"
-    )
-    .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, serde_json::from_str(body).unwrap_or_default())
+    let stream = TcpStream::connect(control).unwrap();
+    let answer = http::ask(stream, request, &[&http::bearer(token)], body).unwrap();
+    (http::status(&answer), serde_json::from_str(http::body(&answer)).unwrap_or_default())
 }
 
 /// The stream of events, from the one after `last` on.
@@ -168,7 +128,7 @@ fn a_reload_replaces_the_token_of_the_api() {
     let statuses = || [TOKEN, NEW].map(|token| ask(control, token, "GET /v1/calls", "").0);
     assert_eq!(statuses(), [200, 401]);
     node.edit(|text| text.replace(TOKEN, NEW));
-    assert_eq!(node.ctl("config reload").0, 0);
+    assert_eq!(node.ctl_text("config reload").0, 0);
     assert_eq!(statuses(), [401, 200]);
 }
 
@@ -177,7 +137,7 @@ fn applications_follow_and_change_live_calls() {
     let (node, _, control) = controlled();
     // Without a controlling application, calls follow their route.
     node.edit(|text| text.replace("control = \"app\"\n", ""));
-    assert_eq!(node.ctl("config reload").0, 0);
+    assert_eq!(node.ctl_text("config reload").0, 0);
     assert_eq!(ask(control, "wrong", "GET /v1/calls", "").0, 401);
     let mut events = Events::after(control, "");
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
@@ -244,7 +204,7 @@ fn applications_follow_and_change_live_calls() {
         let bye = phone.receive("BYE ");
         phone.answer(&bye, 200, "OK", false);
     }
-    assert_eq!(node.cdrs(2)[1]["transfer_of"], json!(id));
+    assert_eq!(node.wait_cdrs(2)[1]["transfer_of"], json!(id));
 }
 
 /// Reads one request; returns its key and its body.
@@ -286,7 +246,7 @@ fn a_billing_system_gets_each_record_once_also_after_it_was_away() {
     };
     refused("1");
     eventually("the alarm", || {
-        node.json("status").to_string().contains("cdr sink billing").then_some(())
+        node.ctl("status").to_string().contains("cdr sink billing").then_some(())
     });
     // The node is restarted while the system is away.
     let node = node.restarted();
@@ -308,7 +268,7 @@ fn a_billing_system_gets_each_record_once_also_after_it_was_away() {
     stream.write_all(b"HTTP/1.1 200 x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").unwrap();
     assert_ne!((second.1.as_array().unwrap().len(), &second.0), (2, &first.0));
     eventually("the count", || {
-        let stats = node.json("stats sbc_cdr_sink_records");
+        let stats = node.ctl("stats sbc_cdr_sink_records");
         let all = stats["stats"].as_array().unwrap();
         all.iter().any(|s| s["value"] == 2.0).then_some(())
     });
@@ -343,7 +303,7 @@ fn the_next_carrier_by_price_gets_a_call_that_the_cheapest_one_refuses() {
     });
     let (code, out) = ctl_with_input(&node, "config reload", "");
     assert_eq!(code, 0, "{out}");
-    let (_, why) = node.ctl("route explain 4912345 --from pbx");
+    let (_, why) = node.ctl_text("route explain 4912345 --from pbx");
     assert!(why.find("second") < why.rfind("carrier"), "{why}");
     let (caller, cheap, dear) = (Phone::at(node.pbx), Phone::at(second), Phone::at(node.carrier));
     let invite = caller.invite(node.inside, "1");
@@ -363,7 +323,7 @@ fn the_next_carrier_by_price_gets_a_call_that_the_cheapest_one_refuses() {
     caller.receive("SIP/2.0 200");
     for name in ["startup", "request", "reply", "failure503", "answered", "ended", "timer"] {
         eventually(name, || {
-            let stats = node.json("stats sbc_script_counters").to_string();
+            let stats = node.ctl("stats sbc_script_counters").to_string();
             stats.contains(&format!("name=\\\"{name}\\\"")).then_some(())
         });
     }

@@ -29,7 +29,7 @@ fn node_with(sections: &str) -> Node {
 /// Waits for so many entries, and returns them in the order in which they were made.
 fn entries(node: &Node, count: usize) -> Vec<Value> {
     let mut entries = eventually("the audit log", || {
-        let entries = node.json("audit --limit 1000")["entries"].as_array()?.clone();
+        let entries = node.ctl("audit --limit 1000")["entries"].as_array()?.clone();
         (entries.len() >= count).then_some(entries)
     });
     entries.reverse();
@@ -121,11 +121,11 @@ fn an_entry_has_the_true_outcome_also_if_the_method_has_answered() {
         "calls hangup 00000000000000ff",
         "trunks disable nowhere",
     ] {
-        node.ctl(command);
+        node.ctl_text(command);
     }
     node.edit(|text| text + "[mistake]\n");
-    node.ctl("config reload");
-    node.signal(Signal::SIGHUP);
+    node.ctl_text("config reload");
+    node.proc.signal(Signal::SIGHUP);
     let lines: Vec<String> = (entries(&node, 6).iter())
         .map(|entry| line(entry, &["via", "action", "subject", "outcome"]))
         .collect();
@@ -138,7 +138,7 @@ fn an_entry_has_the_true_outcome_also_if_the_method_has_answered() {
         "signal | config.reload | refused",
     ];
     assert_eq!(lines.iter().map(|line| line.replace("/32", "")).collect::<Vec<_>>(), expected);
-    assert!(node.ctl("audit nowhere").1.contains("refused: no trunk"));
+    assert!(node.ctl_text("audit nowhere").1.contains("refused: no trunk"));
 }
 
 #[test]

@@ -24,8 +24,8 @@ fn node(sink: &str) -> Node {
 /// A call that is answered and ended by an operator. Returns its id.
 fn answered(node: &Node, caller: &Phone, callee: &Phone, call: &str) -> String {
     caller.call_with(callee, node.inside, call);
-    let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
-    assert_eq!(node.ctl(&format!("calls hangup {id}")).0, 0);
+    let id = node.ctl("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    assert_eq!(node.ctl_text(&format!("calls hangup {id}")).0, 0);
     for phone in [caller, callee] {
         let bye = phone.receive("BYE ");
         phone.answer(&bye, 200, "OK", false);
@@ -67,7 +67,7 @@ fn a_missing_partition_holds_up_only_its_own_records_until_it_is_there() {
     let (caller, callee) = phones(&node);
     answered(&node, &caller, &callee, "1");
     eventually("an alarm with the cause", || {
-        node.json("status").to_string().contains("no partition of relation").then_some(())
+        node.ctl("status").to_string().contains("no partition of relation").then_some(())
     });
     busy(&node, &caller, &callee, "2");
     eventually("the other record", || {
@@ -77,9 +77,7 @@ fn a_missing_partition_holds_up_only_its_own_records_until_it_is_there() {
     eventually("the record that waited", || {
         postgres.sql(&count(1, "status = 200")).success().then_some(())
     });
-    eventually("no alarm", || {
-        (!node.json("status").to_string().contains("cdr sink")).then_some(())
-    });
+    eventually("no alarm", || (!node.ctl("status").to_string().contains("cdr sink")).then_some(()));
 }
 
 /// A cancel request for a statement that is over can end PgBouncer 1.18, or another client's query.
@@ -140,7 +138,7 @@ fn a_changed_password_takes_effect_by_a_reload() {
     assert!(postgres.sql(change).success());
     busy(&node, &caller, &callee, "2");
     eventually("an alarm with the cause", || {
-        node.json("status").to_string().contains("password authentication failed").then_some(())
+        node.ctl("status").to_string().contains("password authentication failed").then_some(())
     });
     std::fs::write(secret.path(), "new\n").unwrap();
     let (code, out) = ctl_with_input(&node, "config reload", "");

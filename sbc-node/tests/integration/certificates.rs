@@ -8,12 +8,14 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use sbc_files::certificate::Details;
 use sbc_files::tls;
+use sbc_kit::certificates::Authority;
 use sbc_kit::eventually;
+use sbc_kit::http;
 use sbc_kit::ports::free_local;
 use serde_json::json;
 
-use crate::process::{Node, http_get};
-use crate::remote::Authority;
+use crate::process::Node;
+use crate::remote::issue;
 
 /// The fingerprint of the certificate that a listener presents.
 fn presented(client: &Arc<ClientConfig>, address: SocketAddr) -> String {
@@ -37,10 +39,10 @@ fn fingerprint(chain: &Path) -> String {
 fn every_listener_presents_a_renewed_certificate_once_its_key_has_arrived() {
     let mut node = Node::start();
     let dir = node.path("");
-    let authority = Authority::new();
-    std::fs::write(dir.join("ca.pem"), &authority.pem).unwrap();
+    let authority = Authority::default();
+    authority.write(&dir.join("ca.pem"));
     for name in ["node", "renewed", "operator"] {
-        authority.issue(&dir, name);
+        issue(&authority, &dir, name);
     }
     let listeners = [(); 4].map(|()| free_local());
     let [sip, admin, control, console] = listeners;
@@ -61,7 +63,7 @@ fn every_listener_presents_a_renewed_certificate_once_its_key_has_arrived() {
     Arc::make_mut(&mut client).alpn_protocols.clear();
     let all_present = |expected: &str| {
         let listed = eventually("one certificate for all listeners", || {
-            let mut rows = node.json("certificates list")["certificates"].take();
+            let mut rows = node.ctl("certificates list")["certificates"].take();
             let row = rows.get_mut(0)?.take();
             (row["fingerprint"] == expected && row["used_by"].as_array()?.len() == 4).then_some(row)
         });
@@ -78,15 +80,15 @@ fn every_listener_presents_a_renewed_certificate_once_its_key_has_arrived() {
 
     std::fs::copy(dir.join("renewed.pem"), dir.join("node.pem")).unwrap();
     eventually("the alarm", || {
-        node.ctl("status").1.contains("the key does not match").then_some(())
+        node.ctl_text("status").1.contains("the key does not match").then_some(())
     });
-    assert!(http_get(node.metrics, "/metrics").contains("sbc_alarms{kind=\"renewal\"} 1"));
+    assert!(http::get(node.metrics, "/metrics").contains("sbc_alarms{kind=\"renewal\"} 1"));
     all_present(&old);
 
     std::fs::copy(dir.join("renewed.key"), dir.join("node.key")).unwrap();
     all_present(&fingerprint(&dir.join("renewed.pem")));
-    assert!(!node.ctl("status").1.contains("not in use"));
-    let (code, table) = node.ctl("certificates list");
+    assert!(!node.ctl_text("status").1.contains("not in use"));
+    let (code, table) = node.ctl_text("certificates list");
     assert!(code == 0 && table.contains("interface secure, "), "{table}");
     node.stop();
 }

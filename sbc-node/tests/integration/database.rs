@@ -36,7 +36,7 @@ fn ha1(name: &str) -> String {
 }
 
 fn status_has(node: &Node, text: &str) -> bool {
-    node.json("status").to_string().contains(text)
+    node.ctl("status").to_string().contains(text)
 }
 
 fn users_of_a_database_that_stops_slows_down_and_recovers<S: SqlServer>() {
@@ -61,7 +61,7 @@ fn users_of_a_database_that_stops_slows_down_and_recovers<S: SqlServer>() {
     let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code == 1 && out.contains("registrar sql") && out.contains("restart"), "{out}");
     let node = node.restarted();
-    assert!(!node.ctl("config show").1.contains(&server.address()), "it may hold a password");
+    assert!(!node.ctl_text("config show").1.contains(&server.address()), "it may hold a password");
     assert_eq!(ctl_with_input(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
     let mut phone = registering(&node);
     eventually("the first user", || (phone.register("sql0", "secret", 600) == "200").then_some(()));
@@ -107,7 +107,7 @@ fn users_of_a_database_that_stops_slows_down_and_recovers<S: SqlServer>() {
         (phone.register("sql4", "secret", 600) == "200").then_some(())
     });
     eventually("no alarm", || (!status_has(&node, "user directory")).then_some(()));
-    let stats = node.json("stats sbc_registrar_lookups");
+    let stats = node.ctl("stats sbc_registrar_lookups");
     let all = stats["stats"].as_array().unwrap();
     let unavailable = all.iter().find(|s| s["labels"] == "result=\"unavailable\"").unwrap();
     assert!(unavailable["value"].as_f64() >= Some(2.0), "{stats}");
@@ -226,8 +226,8 @@ fn call_records_go_into_a_table_by_the_names_of_its_columns<S: SqlServer>() {
     let node = node.restarted();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     caller.call(&callee, node.inside);
-    let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
-    assert_eq!(node.ctl(&format!("calls hangup {id}")).0, 0);
+    let id = node.ctl("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    assert_eq!(node.ctl_text(&format!("calls hangup {id}")).0, 0);
     eventually("an alarm with the cause", || status_has(&node, "SQLSTATE 42").then_some(()));
     assert!(server.succeeds(&format!(
         "create table calls (\"call\" char(16) primary key, started {}, status smallint, \
@@ -281,12 +281,12 @@ fn a_look_up_takes_the_columns_of_a_table_as_they_are<S: SqlServer>() {
     let mut calls = 0..;
     eventually("an alarm with the cause", || {
         call(&format!("failing{}", calls.next()?));
-        let status = node.json("status").to_string();
+        let status = node.ctl("status").to_string();
         let (_, cause) = status.split_once("questions had no answer: ")?;
         cause.contains("ported").then_some(())
     });
     eventually("the price", || {
-        node.ctl("route explain 499123 --from pbx").1.contains("0.0125").then_some(())
+        node.ctl_text("route explain 499123 --from pbx").1.contains("0.0125").then_some(())
     });
 }
 

@@ -15,14 +15,13 @@ use sbc_edge::shard::queue::Parcel;
 use sbc_edge::transport::Settings;
 use sbc_edge::transport::tcp::AddressLoss;
 use sbc_edge::transport::udp::UdpListener;
+use sbc_kit::command::run;
 use sbc_kit::eventually;
 
 use crate::common::{Bench, PATIENCE, Running};
 
 fn ip(words: &str) -> String {
-    let out = Command::new("ip").args(words.split_whitespace()).output().expect("ip");
-    assert!(out.status.success(), "ip {words}: {}", String::from_utf8_lossy(&out.stderr));
-    String::from_utf8_lossy(&out.stdout).into_owned()
+    run(Command::new("ip").args(words.split_whitespace()))
 }
 
 /// Runs `test` on a thread in a fresh network namespace with a veth pair `f0`/`f1`, both up.

@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use sbc_kit::eventually;
+use sbc_kit::http;
 use serde_json::Value;
 
-use crate::process::{Node, Phone, http_get};
+use crate::process::{Node, Phone};
 
 const FAILING: &str = "calls/trunk pbx/calls-from";
 
 fn alarm(node: &Node) -> Option<Value> {
-    let reply = node.json("alarms");
+    let reply = node.ctl("alarms");
     reply["alarms"].as_array()?.iter().find(|alarm| alarm["id"] == FAILING).cloned()
 }
 
 fn state_of_pbx(node: &Node) -> Value {
-    let reply = node.json("trunks list");
+    let reply = node.ctl("trunks list");
     let pbx = reply["trunks"].as_array().unwrap().iter().find(|trunk| trunk["name"] == "pbx");
     pbx.unwrap()["state"].clone()
 }
@@ -23,11 +24,11 @@ fn state_of_pbx(node: &Node) -> Value {
 #[test]
 fn failing_calls_are_an_alarm_that_outlasts_the_process() {
     let node = Node::start();
-    node.json("trunks disable carrier");
+    node.ctl("trunks disable carrier");
     let caller = Phone::at(node.pbx);
     for call in 0..10 {
         caller.send(node.inside, &caller.invite(node.inside, &call.to_string()));
-        node.cdrs(call + 1);
+        node.wait_cdrs(call + 1);
     }
     // The alarm takes 10 s, which is too long for the patience and the busy loop of `eventually`.
     let raised = (0..400).find_map(|_| {
@@ -37,9 +38,9 @@ fn failing_calls_are_an_alarm_that_outlasts_the_process() {
     let raised = raised.expect("the alarm");
     let text = raised["text"].as_str().unwrap();
     assert!(text.starts_with("trunk pbx: calls from it fail: 10 of the last 10"), "{text}");
-    assert_eq!(node.json("status")["alarms"][0], text);
+    assert_eq!(node.ctl("status")["alarms"][0], text);
     assert_eq!(state_of_pbx(&node), "failing");
-    let metrics = http_get(node.metrics, "/metrics");
+    let metrics = http::get(node.metrics, "/metrics");
     assert!(metrics.contains("sbc_named_alarms{kind=\"calls\",name=\"pbx\"} 1"), "{metrics}");
 
     eventually("the saved alarm", || {
@@ -49,7 +50,7 @@ fn failing_calls_are_an_alarm_that_outlasts_the_process() {
     let carried = alarm(&node).unwrap();
     assert_eq!((&carried["began_ms"], &carried["ended_ms"]), (&raised["began_ms"], &0.into()));
 
-    node.json("trunks disable pbx");
+    node.ctl("trunks disable pbx");
     let ended = eventually("its end", || alarm(&node).filter(|alarm| alarm["ended_ms"] != 0));
     assert_eq!(ended["began_ms"], raised["began_ms"]);
 }
@@ -57,28 +58,28 @@ fn failing_calls_are_an_alarm_that_outlasts_the_process() {
 #[test]
 fn a_switched_trunk_outlasts_the_process_and_a_ban_says_that_it_does_not() {
     let node = Node::start();
-    assert!(node.json("trunks disable pbx")["note"].is_null());
-    let note = node.json("bans add 203.0.113.7")["note"].to_string();
+    assert!(node.ctl("trunks disable pbx")["note"].is_null());
+    let note = node.ctl("bans add 203.0.113.7")["note"].to_string();
     assert!(note.contains("until the node stops"), "{note}");
     let node = node.crashed_and_restarted();
     assert_eq!(state_of_pbx(&node), "down");
-    node.json("trunks enable pbx");
+    node.ctl("trunks enable pbx");
     assert_ne!(state_of_pbx(&node.crashed_and_restarted()), "down");
 }
 
 #[test]
 fn a_refused_reload_is_an_alarm_until_a_good_one() {
     let node = Node::start();
-    let has_alarm = || node.json("status")["alarms"].to_string().contains("reload-refused");
+    let has_alarm = || node.ctl("status")["alarms"].to_string().contains("reload-refused");
     node.edit(|text| text + "[mistake]\n");
-    assert!(node.ctl("config reload").0 == 1 && has_alarm());
+    assert!(node.ctl_text("config reload").0 == 1 && has_alarm());
     node.edit(|text| text.replace("[mistake]\n", ""));
-    assert!(node.ctl("config reload --cluster").0 == 0 && !has_alarm());
+    assert!(node.ctl_text("config reload --cluster").0 == 0 && !has_alarm());
 }
 
 #[test]
 fn a_crash_is_among_the_past_alarms_and_an_orderly_stop_is_not() {
-    let crashes = |node: &Node| node.json("alarms").to_string().matches("after a crash").count();
+    let crashes = |node: &Node| node.ctl("alarms").to_string().matches("after a crash").count();
     let node = Node::start();
     eventually("the file", || node.path("alarms.json").exists().then_some(()));
     let node = node.crashed_and_restarted();
@@ -90,7 +91,7 @@ fn a_crash_is_among_the_past_alarms_and_an_orderly_stop_is_not() {
 fn the_status_has_the_memory_disk_and_media_ports_of_the_node() {
     let node = Node::start();
     let load = eventually("the disks", || {
-        Some(node.json("status")["load"].clone()).filter(|load| load["disks"][0].is_object())
+        Some(node.ctl("status")["load"].clone()).filter(|load| load["disks"][0].is_object())
     });
     assert_eq!(load["disks"][0]["contents"][0], "CDRs");
     for size in [&load["memory_bytes"], &load["cores"], &load["media_ports"][0]["pairs"]] {

@@ -91,7 +91,7 @@ fn dtmf_reaches_applications_but_no_console() {
     let node = &asked.node;
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let call = caller.call_with(&callee, node.inside, "keys");
-    let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    let id = node.ctl("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
     let mut events = EventsClient::new(asked.channel.clone());
     let watchers = asked.runtime.block_on(async {
         let (action, side) = ("listen".to_owned(), "caller".to_owned());
@@ -135,11 +135,11 @@ fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
     caller.send(node.inside, &caller.in_dialog("BYE", &call.invite, &call.answered, 3));
     callee.answer(&callee.receive("BYE "), 200, "OK", false);
     // A call that is refused at once.
-    node.json("trunks disable pbx");
+    node.ctl("trunks disable pbx");
     caller.send(node.inside, &caller.invite(node.inside, "refused"));
     asked.calls(2);
     eventually("stored ladders", || {
-        (node.json("stats sbc_history_ladders")["stats"][0]["value"] == 2.0).then_some(())
+        (node.ctl("stats sbc_history_ladders")["stats"][0]["value"] == 2.0).then_some(())
     });
 
     let asked = NodeClient::connect(asked.node.crashed_and_restarted());
@@ -202,10 +202,10 @@ fn history_that_cannot_be_written_raises_an_alarm_and_catches_up_afterwards() {
     node.edit(|text| text + "[history]\n");
     let asked = NodeClient::connect(node.restarted());
     let node = &asked.node;
-    node.json("trunks disable pbx");
+    node.ctl("trunks disable pbx");
     let caller = Phone::at(node.pbx);
     caller.send(node.inside, &caller.invite(node.inside, "1"));
-    node.cdrs(1);
+    node.wait_cdrs(1);
     let raised = eventually("the alarm", || asked.alarms().pop());
     assert!(
         raised.text.starts_with("history: calls are not stored") && raised.ended_ms == 0,

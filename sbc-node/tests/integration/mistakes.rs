@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use sbc_kit::certificates::{Certified, for_names};
 use sbc_kit::eventually;
 
 use crate::process::register::{add_registrar, ctl_with_input, registering};
@@ -118,17 +119,16 @@ fn a_rehearsal_names_codecs_and_numbers_that_do_not_fit() {
 
 /// A TLS server whose certificate has expired.
 fn expired() -> SocketAddr {
-    let key = KeyPair::generate().unwrap();
-    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let mut params = for_names(&["127.0.0.1"]);
     (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2021, 1, 1));
-    let certificate = params.self_signed(&key).unwrap().der().clone();
+    let Certified { certificate, key } = Certified::self_signed(&params);
     let secret = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![certificate], secret);
+        .with_single_cert(vec![certificate.der().clone()], secret);
     let config = Arc::new(config.unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -148,9 +148,7 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
     // A firewall drops what is sent to this peer.
     let silent = UdpSocket::bind("127.0.0.4:0").unwrap();
     let probe = "probe = { interval = \"1h\", timeout = \"200ms\", down-after = 1 }";
-    let own = rcgen::generate_simple_self_signed(["own.example".to_owned()]).unwrap();
-    written(&node.path(""), "own.pem", &own.cert.pem());
-    written(&node.path(""), "own.key", &own.signing_key.serialize_pem());
+    Certified::self_signed(&for_names(&["own.example"])).write(&node.dir, "own");
     let secure = sbc_kit::ports::free_local();
     add_registrar(
         &node,
@@ -163,7 +161,7 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
             expired(),
         ),
     );
-    let (code, out) = node.ctl("config reload");
+    let (code, out) = node.ctl_text("config reload");
     assert_eq!(code, 0, "{out}");
 
     for (mistake, trunk, sentence) in [
@@ -174,8 +172,8 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
             "certificate has expired, or the clock of this machine",
         ),
     ] {
-        node.json(&format!("trunks probe {trunk}"));
-        eventually(mistake, || node.ctl("trunks list").1.contains(sentence).then_some(()));
+        node.ctl(&format!("trunks probe {trunk}"));
+        eventually(mistake, || node.ctl_text("trunks list").1.contains(sentence).then_some(()));
     }
 
     assert_eq!(ctl_with_input(&node, "users add 101", "secret\n").0, 0);
@@ -186,7 +184,7 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
     let elsewhere = Phone::on([127, 0, 0, 3]);
     elsewhere.send(node.outside, &elsewhere.invite(node.outside, "unlisted"));
     elsewhere.receive("SIP/2.0 407");
-    let (_, out) = node.ctl("refusals 127.0.0.3");
+    let (_, out) = node.ctl_text("refusals 127.0.0.3");
     assert!(out.contains("add it to the `sources`"), "source: {out}");
 
     let (pbx, carrier) = (Phone::at(node.pbx), Phone::at(node.carrier));
@@ -195,7 +193,7 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
     let challenge = "Proxy-Authenticate: Digest realm=\"voip\", nonce=\"1\"";
     carrier.answer(&invite, 407, &format!("Challenge\r\n{challenge}"), false);
     pbx.receive("SIP/2.0 403");
-    let call = node.cdrs(1)[0]["call"].as_str().unwrap().to_owned();
-    let (_, out) = node.ctl(&format!("calls explain {call}"));
+    let call = node.wait_cdrs(1)[0]["call"].as_str().unwrap().to_owned();
+    let (_, out) = node.ctl_text(&format!("calls explain {call}"));
     assert!(out.contains("wants a password for the realm \"voip\""), "realm: {out}");
 }

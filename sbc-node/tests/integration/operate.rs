@@ -4,20 +4,22 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::process::{Answered, Node, Phone, http_get, sbcctl};
+use crate::process::{Answered, Node, Phone, sbcctl};
 use crate::zone::{A, NAPTR, SRV, Zone, naptr, srv};
+use sbc_kit::command::{binary, outcome};
 use sbc_kit::eventually;
+use sbc_kit::http;
 use sbc_kit::ports::free_local;
 use serde_json::Value;
 
 fn stat(node: &Node, name: &str) -> f64 {
-    let reply = node.json(&format!("stats {name}"));
+    let reply = node.ctl(&format!("stats {name}"));
     reply["stats"].as_array().unwrap().iter().filter_map(|s| s["value"].as_f64()).sum()
 }
 
 /// Makes a thread's next wait for sockets fail, as if its epoll descriptor were invalid.
 #[cfg(target_arch = "x86_64")]
-fn break_poller(pid: u32, thread: &str) {
+fn break_poller(pid: nix::unistd::Pid, thread: &str) {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let named = |path: &Path| {
         std::fs::read_to_string(path.join("comm")).is_ok_and(|name| name.trim() == thread)
@@ -55,9 +57,9 @@ fn break_poller(pid: u32, thread: &str) {
 #[cfg(target_arch = "x86_64")]
 fn a_node_that_loses_a_shard_ends_with_70_and_says_which() {
     let mut node = Node::start();
-    break_poller(node.pid(), "shard-1");
+    break_poller(node.proc.pid(), "shard-1");
     assert_eq!(node.wait(), Some(70));
-    let errors = node.errors();
+    let errors = node.proc.output();
     assert!(errors.contains("sbc-node: shard 1 died: "), "{errors}");
 }
 
@@ -75,8 +77,8 @@ fn probes_at_once_on_request() {
     let node = Node::start();
     let carrier = Phone::at(node.carrier);
     // Without probing, the command fails.
-    assert_eq!(node.ctl("trunks probe carrier").0, 1);
-    assert_eq!(node.ctl("trunks probe nobody").0, 1);
+    assert_eq!(node.ctl_text("trunks probe carrier").0, 1);
+    assert_eq!(node.ctl_text("trunks probe nobody").0, 1);
     node.edit(|text| {
         let carrier = "name = \"carrier\"\n";
         text.replace(
@@ -84,16 +86,16 @@ fn probes_at_once_on_request() {
             &format!("{carrier}probe = {{ interval = \"1h\", down-after = 1 }}\n"),
         )
     });
-    assert_eq!(node.json("config reload")["applied"], true);
+    assert_eq!(node.ctl("config reload")["applied"], true);
     // The first regular probe may be up to an hour away; a requested one is sent at once.
     for _ in 0..2 {
-        assert_eq!(node.json("trunks probe carrier")["trunk"]["name"], "carrier");
+        assert_eq!(node.ctl("trunks probe carrier")["trunk"]["name"], "carrier");
         let options = carrier.receive("OPTIONS ");
         carrier.answer(&options, 200, "OK", false);
     }
-    let state = || node.json("trunks list")["trunks"][1]["state"].as_str().unwrap().to_owned();
+    let state = || node.ctl("trunks list")["trunks"][1]["state"].as_str().unwrap().to_owned();
     let up = state();
-    node.json("trunks probe carrier");
+    node.ctl("trunks probe carrier");
     let options = carrier.receive("OPTIONS ");
     carrier.answer(&options, 503, "Service Unavailable", false);
     eventually("the trunk to be down", || (state() != up).then_some(()));
@@ -102,11 +104,11 @@ fn probes_at_once_on_request() {
 #[test]
 fn the_log_level_changes_at_run_time_and_bad_ones_change_nothing() {
     let node = Node::start();
-    let level = || node.json("log level")["level"].as_str().unwrap().to_owned();
+    let level = || node.ctl("log level")["level"].as_str().unwrap().to_owned();
     assert_eq!(level(), "warn");
-    node.json("log level info,sbc_core=debug");
+    node.ctl("log level info,sbc_core=debug");
     assert_eq!(level(), "info,sbc_core=debug");
-    assert_eq!(node.ctl("log level sbc_core=loudly").0, 1);
+    assert_eq!(node.ctl_text("log level sbc_core=loudly").0, 1);
     assert_eq!(level(), "info,sbc_core=debug");
 }
 
@@ -117,26 +119,25 @@ fn a_node_runs_with_mistakes_that_check_and_reload_refuse() {
     let other = node.path("other.toml");
     let own = std::fs::read_to_string(node.path("sbc.toml")).unwrap();
     std::fs::write(&other, own.replace("max-calls = 100", "max-calls = 50")).unwrap();
-    let (code, out) = node.ctl(&format!("config diff {}", other.display()));
+    let (code, out) = node.ctl_text(&format!("config diff {}", other.display()));
     assert!(code == 0 && out.contains("100 → 50"), "{out}");
     node.edit(|text| text + late);
     for command in ["config check", "config diff", "config reload"] {
-        let (code, out) = node.ctl(&format!("--output json {command}"));
+        let (code, out) = node.ctl_text(&format!("--output json {command}"));
         assert!(code == 1 && out.contains("is never reached"), "{command}: {out}");
     }
     // A restart still accepts the file, because an earlier release may have accepted it.
     let node = node.restarted();
-    assert_eq!(node.json("config reload")["applied"], true);
+    assert_eq!(node.ctl("config reload")["applied"], true);
     node.stop();
 }
 
 #[test]
 fn a_reader_that_has_seen_enough_ends_sbcctl_quietly() {
     let node = Node::start();
-    for command in [&["stats"][..], &["trunks", "list"]] {
-        let mut ctl = std::process::Command::new(crate::process::sbcctl_path());
-        let ctl = ctl.args(["--socket", node.socket.to_str().unwrap()]).args(command);
-        let mut ctl = ctl
+    for command in ["stats", "trunks list"] {
+        let mut ctl = node
+            .sbcctl(command)
             .stdout(std::process::Stdio::piped())
             .stderr(std::process::Stdio::piped())
             .spawn()
@@ -163,16 +164,16 @@ fn a_standalone_node_exports_the_cdrs_of_a_period() {
     let node = Node::start();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     attempt(&node, &caller, &callee, "1");
-    let written = node.cdrs(1).remove(0);
-    let (code, lines) = node.ctl("cdr export --since 2020-01-01");
+    let written = node.wait_cdrs(1).remove(0);
+    let (code, lines) = node.ctl_text("cdr export --since 2020-01-01");
     assert_eq!((code, serde_json::from_str::<Value>(&lines).unwrap()), (0, written.clone()));
-    assert_eq!(node.ctl("cdr export --until 2020-01-01"), (0, String::new()));
-    let (code, sheet) = node.ctl("cdr export --format csv");
+    assert_eq!(node.ctl_text("cdr export --until 2020-01-01"), (0, String::new()));
+    let (code, sheet) = node.ctl_text("cdr export --format csv");
     let calls: Vec<_> = sheet.lines().filter_map(|row| row.split(',').next()).collect();
     // An id that looks like a number has an apostrophe.
     let calls: Vec<_> = calls.iter().map(|call| call.trim_start_matches('\'')).collect();
     assert_eq!((code, calls), (0, vec!["call", written["call"].as_str().unwrap()]));
-    assert_eq!(node.ctl("cdr export --since 1h --until 2h").0, 1);
+    assert_eq!(node.ctl_text("cdr export --since 1h --until 2h").0, 1);
     node.stop();
 }
 
@@ -182,7 +183,7 @@ fn a_full_disk_is_logged_and_loses_no_record() {
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let file = node.path("cdr.jsonl");
     attempt(&node, &caller, &callee, "1");
-    node.cdrs(1);
+    node.wait_cdrs(1);
     // Replace the file by one that cannot be written.
     std::fs::rename(&file, node.path("before")).unwrap();
     std::os::unix::fs::symlink("/dev/full", &file).unwrap();
@@ -190,16 +191,16 @@ fn a_full_disk_is_logged_and_loses_no_record() {
         attempt(&node, &caller, &callee, &call.to_string());
     }
     eventually("the alarm", || {
-        node.json("status")["alarms"].to_string().contains("cdr-write-failing").then_some(())
+        node.ctl("status")["alarms"].to_string().contains("cdr-write-failing").then_some(())
     });
     eventually("the errors to count", || (stat(&node, "sbc_cdr_errors") >= 1.0).then_some(()));
     assert_eq!(stat(&node, "sbc_cdr_queued"), 3.0);
     // Calls continue meanwhile. Once there is space, all CDRs are written.
     std::fs::remove_file(&file).unwrap();
-    let written: Vec<Value> = node.cdrs(3);
+    let written: Vec<Value> = node.wait_cdrs(3);
     assert_eq!(written.len(), 3);
     eventually("the alarm to end", || {
-        node.json("status")["alarms"].as_array().is_none_or(Vec::is_empty).then_some(())
+        node.ctl("status")["alarms"].as_array().is_none_or(Vec::is_empty).then_some(())
     });
     assert_eq!(stat(&node, "sbc_cdr_lost"), 0.0);
     assert_eq!(stat(&node, "sbc_cdr_written"), 4.0);
@@ -269,10 +270,10 @@ fn rfc3263_a_trunk_by_name_follows_naptr_srv_weights_failover_and_ttl() {
             "peers = \"carrier.test\"\nsources = \"127.0.0.1\"",
         )
     });
-    let reply = node.json("config reload");
+    let reply = node.ctl("config reload");
     assert_eq!(reply["applied"], true, "{reply}");
     assert_eq!(call_by_name(&node, &caller, &phones, "1"), 0);
-    let cdr = node.cdrs(1).remove(0);
+    let cdr = node.wait_cdrs(1).remove(0);
     let tried: Vec<u64> =
         cdr["attempts"].as_array().unwrap().iter().filter_map(|a| a["status"].as_u64()).collect();
     assert_eq!(tried, [503, 486], "{cdr}");
@@ -317,27 +318,29 @@ fn a_crash_loses_no_record_of_an_answered_call() {
     let bye = callee.receive("BYE ");
     callee.answer(&bye, 200, "OK", false);
     caller.receive("SIP/2.0 200");
-    node.cdrs(1);
+    node.wait_cdrs(1);
     caller.call(&callee, node.inside);
     let notes = node.path("cdr.jsonl.answered");
     let noted = || std::fs::read_to_string(&notes).unwrap_or_default().matches('+').count();
     eventually("the note of the answer", || (noted() >= 2).then_some(()));
     let node = node.crashed_and_restarted();
-    let cdrs = node.cdrs(2);
+    let cdrs = node.wait_cdrs(2);
     // An operator can ask for both, by the call's id or by a Call-ID.
     let id = cdrs[0]["call"].as_str().unwrap();
-    let (code, story) = node.ctl(&format!("calls explain {id}"));
+    let (code, story) = node.ctl_text(&format!("calls explain {id}"));
     assert!(code == 0 && story.contains("alice called 4912345, from trunk pbx"), "{story}");
     assert!(story.contains("The caller hung up. The call had lasted "), "{story}");
     let leg = cdrs[1]["b"]["call_id"].as_str().unwrap();
-    assert!(node.ctl(&format!("calls explain {leg}")).1.contains("The node died during the call"));
+    assert!(
+        node.ctl_text(&format!("calls explain {leg}")).1.contains("The node died during the call")
+    );
     let file = format!("calls explain 1 --file {}", node.path("cdr.jsonl").display());
-    assert_eq!((node.ctl("calls explain 1").0, node.ctl(&file).0), (1, 1));
+    assert_eq!((node.ctl_text("calls explain 1").0, node.ctl_text(&file).0), (1, 1));
     assert_eq!((&cdrs[0]["cause"], &cdrs[1]["cause"]), (&Value::Null, &"crash".into()));
     assert_eq!((&cdrs[1]["status"], &cdrs[1]["b"]["trunk"]), (&200.into(), &"carrier".into()));
     // No CDR is written twice.
     let node = node.crashed_and_restarted();
-    assert_eq!(node.cdrs(2).len(), 2);
+    assert_eq!(node.wait_cdrs(2).len(), 2);
 }
 
 /// Two nodes that are a cluster, each with its own trunks.
@@ -364,7 +367,7 @@ fn cluster() -> [Node; 2] {
     let nodes = [first.restarted(), second.join().unwrap()];
     for node in &nodes {
         eventually("a member that takes calls", || {
-            http_get(node.metrics, "/readyz").starts_with("HTTP/1.1 200").then_some(())
+            http::get(node.metrics, "/readyz").starts_with("HTTP/1.1 200").then_some(())
         });
     }
     nodes
@@ -374,29 +377,24 @@ fn cluster() -> [Node; 2] {
 fn a_call_is_explained_by_every_node_of_its_cluster() {
     let [first, mut second] = cluster();
     eventually("the second member", || {
-        let status = first.json("cluster status");
+        let status = first.ctl("cluster status");
         let nodes = status["nodes"].as_array().unwrap();
         nodes.iter().any(|node| node["name"] == "t1" && node["connected"] == true).then_some(())
     });
     let (caller, callee) = (Phone::at(second.pbx), Phone::at(second.carrier));
     attempt(&second, &caller, &callee, "1");
-    let cdr = second.cdrs(1).remove(0);
+    let cdr = second.wait_cdrs(1).remove(0);
     let call = cdr["call"].as_str().unwrap();
-    let (code, story) = first.ctl(&format!("calls explain {call}"));
+    let (code, story) = first.ctl_text(&format!("calls explain {call}"));
     assert!(code == 0 && story.contains("node t1"), "{story}");
     assert!(story.contains("The called side is busy. The caller got 486 Busy Here."), "{story}");
     // A call that is not over.
     caller.call(&callee, second.inside);
-    let up = second.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
-    let explain = |id: &str| {
-        let mut ctl = std::process::Command::new(crate::process::sbcctl_path());
-        let out = ctl.arg("--socket").arg(&first.socket).args(["calls", "explain", id]).output();
-        String::from_utf8(out.unwrap().stderr).unwrap()
-    };
+    let up = second.ctl("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    let explain = |id: &str| outcome(&mut first.sbcctl(&format!("calls explain {id}"))).2;
     assert!(explain(&up).contains(&format!("not over yet: sbcctl calls show {up} on node t1")));
     assert!(!explain("nobody").contains("t1"));
-    second.signal(nix::sys::signal::Signal::SIGKILL);
-    second.wait();
+    second.proc.kill();
     eventually("that the other node is away", || {
         explain("nobody").contains("t1 was not searched: the peer is not connected").then_some(())
     });
@@ -405,9 +403,9 @@ fn a_call_is_explained_by_every_node_of_its_cluster() {
 #[test]
 fn a_node_that_is_up_is_not_logged_as_a_warning() {
     let [mut first, _second] = cluster();
-    first.signal(nix::sys::signal::Signal::SIGKILL);
+    first.proc.kill();
     // The log level of these nodes is `warn`.
-    let warnings = first.errors();
+    let warnings = first.proc.output();
     assert!(!warnings.contains("a node is up"), "{warnings}");
 }
 
@@ -416,7 +414,7 @@ fn a_node_without_a_majority_answers_calls_at_once_and_does_not_leave() {
     let [first, mut second] = cluster();
     let nodes = |up: bool| {
         eventually("the members", || {
-            let status = first.json("cluster status");
+            let status = first.ctl("cluster status");
             let nodes = status["nodes"].as_array().unwrap();
             // A learner is not part of the majority yet.
             let both = nodes.len() == 2 && nodes.iter().all(|node| node["role"] != "learner");
@@ -424,24 +422,23 @@ fn a_node_without_a_majority_answers_calls_at_once_and_does_not_leave() {
         });
     };
     nodes(true);
-    second.signal(nix::sys::signal::Signal::SIGKILL);
-    second.wait();
+    second.proc.kill();
     nodes(false);
     // The phones do not wait for as long as `commit-wait`.
     let (caller, callee) = (Phone::at(first.pbx), Phone::at(first.carrier));
     caller.call(&callee, first.inside);
-    let calls = first.json("calls list");
+    let calls = first.ctl("calls list");
     let hangup = format!("calls hangup {}", calls["calls"][0]["id"].as_str().unwrap());
-    assert_eq!(first.ctl(&hangup).0, 0);
+    assert_eq!(first.ctl_text(&hangup).0, 0);
     for phone in [&caller, &callee] {
         phone.answer(&phone.receive("BYE "), 200, "OK", false);
     }
     for change in ["bans add 192.0.2.1", "bans remove 192.0.2.1", "bans flush"] {
-        let note = first.json(change)["note"].to_string();
+        let note = first.ctl(change)["note"].to_string();
         assert!(note.contains("The node has no majority"), "{change}: {note}");
     }
     for leave in ["cluster leave", "node drain --wait --leave"] {
-        let (code, out) = first.ctl(leave);
+        let (code, out) = first.ctl_text(leave);
         assert!(code == 1 && !out.contains("drained"), "{leave}: {code} {out}");
     }
 }
@@ -486,8 +483,8 @@ fn the_shell_completes_the_names_of_trunks() {
                   complete_at \"$CTL\" trunks dis";
     let out = std::process::Command::new("bash")
         .args(["-c", script])
-        .env("CTL", crate::process::sbcctl_path())
-        .env("SBC_SOCKET", &node.socket)
+        .env("CTL", binary("sbcctl"))
+        .env("SBC_SOCKET", node.socket())
         .output()
         .unwrap();
     let text = String::from_utf8(out.stdout).unwrap();
@@ -511,7 +508,7 @@ fn both_programs_write_their_manual_pages() {
 #[test]
 fn a_change_that_ends_with_the_process_has_a_note() {
     let node = Node::start();
-    let note = |change| node.json(change)["note"].as_str().unwrap_or_default().to_owned();
+    let note = |change| node.ctl(change)["note"].as_str().unwrap_or_default().to_owned();
     assert!(note("bans add 192.0.2.1").contains("only until the node stops"));
     assert_eq!(note("bans remove 192.0.2.1"), "");
     assert!(note("node drain").contains("after a restart"));

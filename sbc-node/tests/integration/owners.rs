@@ -5,6 +5,7 @@ use crate::process::Node;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
 use sbc_core::digest::Algorithm;
 use sbc_kit::eventually;
+use sbc_kit::http;
 
 const TARGET: &str = "+4915112345";
 
@@ -55,7 +56,7 @@ fn office() -> Node {
 }
 
 fn stored_messages(node: &Node) -> u64 {
-    let metrics = crate::process::http_get(node.metrics, "/metrics");
+    let metrics = http::get(node.metrics, "/metrics");
     let lines = metrics.lines().filter(|line| line.starts_with("sbc_kept_messages"));
     let values = lines.filter_map(|line| line.rsplit(' ').next());
     values.map(|value| value.trim_end_matches(".0").parse::<u64>().unwrap()).sum()
@@ -97,11 +98,11 @@ fn a_truncated_users_file_loses_nothing_and_the_next_owner_inherits_nothing() {
     run(&node, "users remove bob");
     run(&node, "users add bob");
     bob_has(&node, (false, 0));
-    let plan = node.json("config diff");
+    let plan = node.ctl("config diff");
     assert_eq!(plan["changes"], serde_json::json!([]), "no file removes a user of the cluster");
 
     run(&node, "users set bob --forward-no-answer 11 --ring-time 7");
-    let off = node.json("users set bob --forward-no-answer off");
+    let off = node.ctl("users set bob --forward-no-answer off");
     assert_eq!(off["ring_s"], 0, "{off}");
     node.stop();
 }

@@ -11,7 +11,9 @@ use crate::process::Node;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sbc_kit::PATIENCE;
 use sbc_kit::ports::free_local;
+use sbc_kit::proc::Proc;
 use sbc_kit::{again, eventually};
 use tempfile::TempDir;
 
@@ -19,9 +21,9 @@ pub(crate) const SECRET: &str = "between us";
 
 /// Debian's FreeRADIUS with only the digest module and its own configuration.
 pub(crate) struct Radius {
+    server: Proc,
     pub(crate) dir: TempDir,
     pub(crate) address: SocketAddr,
-    child: Option<Child>,
 }
 
 /// The lines that `post-auth` needs so that a FreeRADIUS before 3.2.5 proves its answers. Rejects
@@ -74,52 +76,16 @@ impl Radius {
             .chain(["stored Digest-HA1 := \"@HA1@\"\n\n".replace("@HA1@", &stored())])
             .collect();
         std::fs::write(dir.path().join("users"), users).unwrap();
-        let mut new = Radius { dir, address, child: None };
-        new.run();
-        new
-    }
-
-    fn run(&mut self) {
-        let log = std::fs::File::create(self.dir.path().join("log")).unwrap();
-        let err = log.try_clone().unwrap();
-        let at = self.dir.path().to_str().unwrap();
-        let child = Command::new("/usr/sbin/freeradius")
-            .args(["-fxl", "stdout", "-d", at, "-D", at])
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(err)
-            .spawn()
-            .expect("package freeradius");
-        self.child = Some(child);
-        eventually(&format!("FreeRADIUS: {}", self.log()), || {
-            self.log().contains("Ready to process requests").then_some(())
-        });
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
-    }
-
-    fn signal(&self, signal: Signal) {
-        let id = self.child.as_ref().map(Child::id).unwrap();
-        kill(Pid::from_raw(i32::try_from(id).unwrap()), signal).unwrap();
-    }
-
-    fn stop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().unwrap();
-            child.wait().unwrap();
-        }
+        Radius { server: run(dir.path()), dir, address }
     }
 }
 
-impl Drop for Radius {
-    fn drop(&mut self) {
-        self.stop();
-        if std::thread::panicking() {
-            eprintln!("--- FreeRADIUS:\n{}", self.log());
-        }
-    }
+fn run(dir: &Path) -> Proc {
+    let mut command = Command::new("/usr/sbin/freeradius");
+    command.args(["-fxl", "stdout", "-d"]).arg(dir).arg("-D").arg(dir);
+    let server = Proc::spawn(&mut command, dir, "freeradius");
+    server.wait_output("Ready to process requests", PATIENCE);
+    server
 }
 
 fn stored() -> String {
@@ -152,7 +118,7 @@ fn node_with(lines: &str) -> Node {
 }
 
 fn count(node: &Node, metric: &str, label: &str) -> f64 {
-    let stats = node.json(&format!("stats {metric}"));
+    let stats = node.ctl(&format!("stats {metric}"));
     let all = stats["stats"].as_array().unwrap();
     let found = all.iter().find(|s| label.is_empty() || s.to_string().contains(label));
     found.unwrap_or_else(|| panic!("{stats}"))["value"].as_f64().unwrap()
@@ -164,7 +130,7 @@ fn users_of_freeradius_and_of_a_second_server_when_the_first_is_silent() {
     // Bound but never read: as silent as a server that hangs.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let node = node(&[silent.local_addr().unwrap(), radius.address], SECRET);
-    assert!(!node.ctl("config show").1.contains(SECRET), "a secret is not shown");
+    assert!(!node.ctl_text("config show").1.contains(SECRET), "a secret is not shown");
     assert_eq!(ctl_with_input(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
     let mut phone = registering(&node);
     assert_eq!(phone.register("radius0", "secret", 600), "200");
@@ -183,20 +149,20 @@ fn users_of_freeradius_and_of_a_second_server_when_the_first_is_silent() {
     assert_eq!(count(&node, "sbc_registrar_radius_silent", ""), 1.0);
 
     // A user whom FreeRADIUS has accepted is looked up again: no result is cached.
-    radius.stop();
+    radius.server.kill();
     let begin = Instant::now();
     assert_eq!(phone.register("radius0", "secret", 600), "503");
     assert!(begin.elapsed().as_secs() < 4, "{:?}", begin.elapsed());
     assert_eq!(phone.register("fixed", "secret", 600), "200");
-    radius.run();
+    radius.server = run(radius.dir.path());
     eventually("FreeRADIUS again", || {
         (phone.register("radius2", "secret", 600) == "200").then_some(())
     });
     // A server that hangs instead of being down.
-    radius.signal(Signal::SIGSTOP);
+    radius.server.signal(Signal::SIGSTOP);
     assert_eq!(phone.register("radius3", "secret", 600), "503");
     assert_eq!(phone.register("fixed", "secret", 600), "200");
-    radius.signal(Signal::SIGCONT);
+    radius.server.signal(Signal::SIGCONT);
     eventually("FreeRADIUS goes on", || {
         (phone.register("radius4", "secret", 600) == "200").then_some(())
     });

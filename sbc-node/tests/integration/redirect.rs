@@ -1,6 +1,8 @@
 //! One node as the redirect server of another.
 
-use crate::process::{Node, Phone, http_get};
+use sbc_kit::http;
+
+use crate::process::{Node, Phone};
 
 #[test]
 fn a_node_follows_the_302_of_another_to_its_second_target() {
@@ -22,7 +24,7 @@ fn a_node_follows_the_302_of_another_to_its_second_target() {
         format!("{text}{trunks}[[group]]\nname = \"both\"\ntrunks = [\"full\", \"gateway\"]\n")
     });
     for node in [&switch, &server] {
-        let (code, out) = node.ctl("config reload");
+        let (code, out) = node.ctl_text("config reload");
         assert_eq!(code, 0, "{out}");
     }
     let caller = Phone::at(switch.pbx);
@@ -31,18 +33,18 @@ fn a_node_follows_the_302_of_another_to_its_second_target() {
     gateway.answer(&gateway.receive("INVITE sip:012345@"), 200, "OK", true);
     caller.receive("SIP/2.0 200");
 
-    let cdr = server.cdrs(1).remove(0);
+    let cdr = server.wait_cdrs(1).remove(0);
     assert_eq!([&cdr["cause"], &cdr["hangup"]], ["redirected", "redirected to full, then gateway"]);
     let uri = format!("sip:012345@{}", gateway.address);
     assert_eq!(cdr["contacts"][1]["uri"], uri);
-    let story = server.ctl(&format!("calls explain {}", cdr["call"].as_str().unwrap())).1;
+    let story = server.ctl_text(&format!("calls explain {}", cdr["call"].as_str().unwrap())).1;
     assert!(story.contains(&uri) && !story.contains("Cause:"), "{story}");
-    let route = server.ctl("route explain 4912345 --from pbx").1;
+    let route = server.ctl_text("route explain 4912345 --from pbx").1;
     assert!(
         route.contains("redirected: 302") && route.contains("2. gateway gets 012345"),
         "{route}"
     );
-    let metrics = http_get(server.metrics, "/metrics");
+    let metrics = http::get(server.metrics, "/metrics");
     assert!(
         metrics.contains("cause=\"redirected\"} 1")
             && !metrics.contains("sbc_trunk_attempts_total{"),

@@ -5,33 +5,16 @@ use std::path::Path;
 
 use crate::process::{Node, sbcctl};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::eventually;
 use sbc_kit::ports::free_local;
 
-pub(crate) struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    pub(crate) pem: String,
-}
-
-impl Authority {
-    pub(crate) fn new() -> Authority {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(Vec::new()).unwrap();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let pem = params.self_signed(&key).unwrap().pem();
-        Authority { issuer: Issuer::new(params, key), pem }
-    }
-
-    /// Writes `NAME.pem` and `NAME.key` for 127.0.0.1.
-    pub(crate) fn issue(&self, dir: &Path, name: &str) {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        std::fs::write(dir.join(format!("{name}.pem")), certificate.pem()).unwrap();
-        std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
-    }
+/// Writes `NAME.pem` and `NAME.key` for a server or a client at 127.0.0.1.
+pub(crate) fn issue(authority: &Authority, dir: &Path, name: &str) {
+    let mut params = for_names(&["127.0.0.1"]);
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    authority.issue(&params).write(dir, name);
 }
 
 fn run(dir: &Path, address: SocketAddr, who: &str, command: &[&str]) -> i32 {
@@ -46,11 +29,11 @@ fn run(dir: &Path, address: SocketAddr, who: &str, command: &[&str]) -> i32 {
 #[test]
 fn only_an_operator_with_a_certificate_of_our_authority_is_admitted() {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, theirs) = (Authority::new(), Authority::new());
-    std::fs::write(dir.path().join("ca.pem"), &ours.pem).unwrap();
-    ours.issue(dir.path(), "node");
-    ours.issue(dir.path(), "operator");
-    theirs.issue(dir.path(), "stranger");
+    let (ours, theirs) = (Authority::default(), Authority::default());
+    ours.write(&dir.path().join("ca.pem"));
+    issue(&ours, dir.path(), "node");
+    issue(&ours, dir.path(), "operator");
+    issue(&theirs, dir.path(), "stranger");
     let address = free_local();
     let at = dir.path().display();
     let admin = format!(
@@ -60,7 +43,7 @@ fn only_an_operator_with_a_certificate_of_our_authority_is_admitted() {
     let node = Node::start_managed(&format!("{admin}\n[history]"));
     assert_eq!(run(dir.path(), address, "operator", &["trunks", "disable", "pbx"]), 0);
     assert_eq!(run(dir.path(), address, "stranger", &["status"]), 3);
-    let entry = eventually("the audit entry", || node.json("audit")["entries"].get(0).cloned());
+    let entry = eventually("the audit entry", || node.ctl("audit")["entries"].get(0).cloned());
     // The account is the name in the certificate.
     assert_eq!([&entry["via"], &entry["account"]], ["grpc", "127.0.0.1"]);
     assert!(entry["source"].as_str().unwrap().starts_with("127."), "{entry}");

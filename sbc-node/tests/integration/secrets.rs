@@ -9,11 +9,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use sbc_console::{Role, accounts};
 use sbc_core::digest::{Account, Algorithm, Answerer};
 use sbc_kit::eventually;
+use sbc_kit::http;
 use sbc_kit::ports::free_local;
 
 use crate::applications::ask;
 use crate::process::register::{ctl_with_input, registering};
-use crate::process::{Node, Phone, http_get};
+use crate::process::{Node, Phone};
 
 const MARK: &str = "5ec2e7a11";
 const OTHER_MARK: &str = "0dd5ecb22";
@@ -122,18 +123,13 @@ struct Browser {
 impl Browser {
     fn request(&self, line: &str, form: &str) -> String {
         let Browser { console, cookie } = self;
-        let mut stream = TcpStream::connect(console).unwrap();
-        write!(
-            stream,
-            "{line} HTTP/1.1\r\nHost: {console}\r\nOrigin: http://{console}\r\nCookie: {cookie}\r\n\
-             Connection: close\r\nContent-Type: application/x-www-form-urlencoded\r\n\
-             Content-Length: {}\r\n\r\n{form}",
-            form.len()
-        )
-        .unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        String::from_utf8_lossy(&answer).into_owned()
+        let headers = [
+            &format!("Host: {console}"),
+            &format!("Origin: http://{console}"),
+            &format!("Cookie: {cookie}"),
+            "Content-Type: application/x-www-form-urlencoded",
+        ];
+        http::ask(TcpStream::connect(console).unwrap(), line, &headers, form).unwrap()
     }
 
     fn signed_in(console: SocketAddr) -> Browser {
@@ -234,7 +230,6 @@ fn no_output_of_a_running_node_shows_a_secret() {
     node.edit(|text| text.replace("level = \"warn\"", "level = \"debug\"") + &sections);
     let pbx = Phone::at(node.pbx);
     let mut node = node.restarted();
-    let log = node.follow_log();
     let events = follow_events(control);
     let browser = Browser::signed_in(console);
     let mut outputs: Vec<(String, String)> = Vec::new();
@@ -250,7 +245,7 @@ fn no_output_of_a_running_node_shows_a_secret() {
     assert_ne!(phone.register("alice", &format!("{MARK}-wrong"), 600), "200");
     assert_eq!(phone.register("alice", PASSWORD, 600), "200");
     let digests = authenticated_call(&node, &phone.phone, &pbx);
-    let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    let id = node.ctl("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
     run(&format!("calls show {id}"));
     let mut pages = browser.all_pages(&[&format!("/calls/{id}"), "/login/sso"]);
     let transfer = format!("{{\"side\": \"caller\", \"to\": \"sip:u:{MARK}@example.com\"}}");
@@ -262,8 +257,8 @@ fn no_output_of_a_running_node_shows_a_secret() {
         side.answer(&side.receive("BYE "), 200, "OK", false);
     }
     let explain = format!("calls explain {id} --ladder --full");
-    eventually("the ladder", || node.ctl(&explain).1.contains("BYE").then_some(()));
-    eventually("the audit log", || node.ctl("audit").1.contains("calls.hangup").then_some(()));
+    eventually("the ladder", || node.ctl_text(&explain).1.contains("BYE").then_some(()));
+    eventually("the audit log", || node.ctl_text("audit").1.contains("calls.hangup").then_some(()));
     node.edit(|text| text.replace(MARK, OTHER_MARK));
     for command in [
         &explain,
@@ -284,10 +279,10 @@ fn no_output_of_a_running_node_shows_a_secret() {
     }
     pages.extend(browser.all_pages(&["/", &format!("/calls/{id}")]));
     outputs.extend(pages);
-    outputs.push(("metrics".to_owned(), http_get(node.metrics, "/metrics")));
-    outputs.push(("CDRs".to_owned(), node.cdrs(1)[0].to_string()));
-    node.stop();
-    outputs.push(("log".to_owned(), log.join().unwrap()));
+    outputs.push(("metrics".to_owned(), http::get(node.metrics, "/metrics")));
+    outputs.push(("CDRs".to_owned(), node.wait_cdrs(1)[0].to_string()));
+    node.terminate();
+    outputs.push(("log".to_owned(), node.proc.output()));
     outputs.push(("events".to_owned(), events.join().unwrap()));
 
     // The outputs are those that could show a secret.

@@ -21,12 +21,13 @@ use sbc_edge::transport::Settings;
 use sbc_edge::transport::connection_policy::{ConnectionPolicies, ConnectionPolicy};
 use sbc_edge::transport::tls::{ClientAuth, Demand, Profile, Spec};
 use sbc_edge::transport::ws::Rules;
+use sbc_kit::certificates;
 use sbc_kit::{again, eventually};
 use tempfile::TempDir;
 
 /// A test certificate authority, and a directory for the certificates it signs.
 struct Authority {
-    issuer: CertifiedIssuer<'static, KeyPair>,
+    own: certificates::Authority,
     dir: TempDir,
 }
 
@@ -40,12 +41,9 @@ struct CertificateFiles {
 
 impl Authority {
     fn new() -> Authority {
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("ca.pem"), issuer.pem()).unwrap();
-        Authority { issuer, dir }
+        let (own, dir) = (certificates::Authority::default(), tempfile::tempdir().unwrap());
+        own.write(&dir.path().join("ca.pem"));
+        Authority { own, dir }
     }
 
     fn ca(&self) -> PathBuf {
@@ -53,18 +51,13 @@ impl Authority {
     }
 
     fn paper(&self, file: &str, sans: Vec<SanType>) -> CertificateFiles {
-        let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.subject_alt_names = sans;
-        let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        let (chain, secret) = (
-            self.dir.path().join(format!("{file}.pem")),
-            self.dir.path().join(format!("{file}.key")),
-        );
-        std::fs::write(&chain, certificate.pem()).unwrap();
-        std::fs::write(&secret, key.serialize_pem()).unwrap();
-        let der = certificate.der().clone();
-        CertificateFiles { chain, key: secret, der, secret: key.serialize_der() }
+        let made = self.own.issue(&params);
+        made.write(self.dir.path(), file);
+        let [chain, key] = ["pem", "key"].map(|end| self.dir.path().join(format!("{file}.{end}")));
+        let der = made.certificate.der().clone();
+        CertificateFiles { chain, key, der, secret: made.key.serialize_der() }
     }
 
     fn client(
@@ -73,7 +66,7 @@ impl Authority {
         versions: &[&'static rustls::SupportedProtocolVersion],
     ) -> Arc<ClientConfig> {
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(self.issuer.der().clone()).unwrap();
+        roots.add(self.own.issuer.der().clone()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)

@@ -28,7 +28,7 @@ fn users_are_added_changed_and_removed_while_the_node_runs() {
     assert_eq!(ctl_with_input(&node, "users passwd alice", "other\n").0, 0);
     assert_eq!(phone.register("alice", "secret", 600), "401");
     assert_eq!(phone.register("alice", "other", 600), "200");
-    let list = node.json("users list");
+    let list = node.ctl("users list");
     assert_eq!(list["realm"], "example.com");
     assert_eq!(list["users"][0]["name"], "alice");
     assert_eq!(list["users"][0]["aliases"][0], "+4930@example.com");
@@ -49,7 +49,7 @@ fn users_are_added_changed_and_removed_while_the_node_runs() {
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 2);
     assert_eq!(ctl_with_input(&node, "users remove alice", "").0, 0);
-    assert_eq!(node.json("users list")["total"], 0);
+    assert_eq!(node.ctl("users list")["total"], 0);
     assert_eq!(phone.register("alice", "other", 600), "401");
     // `--file` works without a running node.
     let file = node.path("other").display().to_string();
@@ -68,10 +68,10 @@ fn lists_find_a_user_in_any_letter_case_and_by_its_number() {
     }
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
     for filter in ["ALI", "Alicé", "%2B4930"] {
-        let list = node.json(&format!("users list {filter}"));
+        let list = node.ctl(&format!("users list {filter}"));
         assert!(list["total"] == 1 && list["users"][0]["name"] == "alice", "{filter}: {list}");
     }
-    let list = node.json("registrations list Alice");
+    let list = node.ctl("registrations list Alice");
     assert_eq!(list["registrations"][0]["aor"], "alice@example.com");
     node.stop();
 }
@@ -81,8 +81,8 @@ fn a_password_is_asked_for_without_echo() {
     let node = node();
     let pty = nix::pty::openpty(None, None).unwrap();
     let mut terminal = File::from(pty.master);
-    let mut child = Command::new(crate::process::sbcctl_path())
-        .args(["--socket", node.socket.to_str().unwrap(), "users", "add", "bob"])
+    let mut child = node
+        .sbcctl("users add bob")
         .stdin(Stdio::from(pty.slave))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -114,9 +114,8 @@ fn registrations_are_watched_exported_removed_and_imported() {
     let node = node();
     assert_eq!(ctl_with_input(&node, "users add alice", "secret\n").0, 0);
     let mut phone = registering(&node);
-    let mut watching = Command::new(crate::process::sbcctl_path())
-        .args(["--socket", node.socket.to_str().unwrap(), "--output", "json"])
-        .args(["registrations", "watch", "alice", "--count", "2"])
+    let mut watching = node
+        .sbcctl_json("registrations watch alice --count 2")
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -141,17 +140,17 @@ fn registrations_are_watched_exported_removed_and_imported() {
     assert_eq!(received[0]["subject"], "alice@example.com");
 
     assert_eq!(phone.register("alice", "secret", 600), "200");
-    let (code, export) = node.ctl("registrations export");
+    let (code, export) = node.ctl_text("registrations export");
     assert_eq!((code, export.lines().count()), (0, 1), "{export}");
     let user: Value = serde_json::from_str(&export).unwrap();
     assert_eq!(user["aor"], "alice@example.com");
-    assert_eq!(node.json("registrations show alice")["aor"], "alice@example.com");
-    assert_eq!(node.json("registrations show sip:alice@EXAMPLE.com")["aor"], "alice@example.com");
-    assert_eq!(node.ctl("registrations remove alice@example.com").0, 0);
-    assert_eq!(node.ctl("registrations export"), (0, String::new()));
+    assert_eq!(node.ctl("registrations show alice")["aor"], "alice@example.com");
+    assert_eq!(node.ctl("registrations show sip:alice@EXAMPLE.com")["aor"], "alice@example.com");
+    assert_eq!(node.ctl_text("registrations remove alice@example.com").0, 0);
+    assert_eq!(node.ctl_text("registrations export"), (0, String::new()));
     let (code, out) = ctl_with_input(&node, "registrations import -", &export);
     assert!(code == 0 && out.contains("1 added, 0 refused"), "{out}");
-    let again: Value = serde_json::from_str(&node.ctl("registrations export").1).unwrap();
+    let again: Value = serde_json::from_str(&node.ctl_text("registrations export").1).unwrap();
     assert_eq!(again["contacts"][0]["uri"], user["contacts"][0]["uri"]);
     let (code, out) = ctl_with_input(&node, "registrations import -", "\n{\"aor\"\n");
     assert!(code == 1 && out.contains("-: line 2: "), "{out}");
@@ -165,8 +164,8 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
     let (code, out) = ctl_with_input(&node, "users import -", table);
     assert!(code == 0 && out.contains("2 added, 0 were there already"), "{out}");
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
-    assert_eq!(node.json("users list alice")["users"][0]["aliases"][0], "+49301@example.com");
-    assert_eq!(node.json("users list bob")["users"][0]["settings"]["forward_busy"], "+4989777");
+    assert_eq!(node.ctl("users list alice")["users"][0]["aliases"][0], "+49301@example.com");
+    assert_eq!(node.ctl("users list bob")["users"][0]["settings"]["forward_busy"], "+4989777");
     // A table with a wrong line adds nobody.
     let (code, out) = ctl_with_input(&node, "users import -", "name,password\ncarol,x\nd@d,x\n");
     assert!(code == 1 && out.contains("line 3: \"d@d\" is not a user name"), "{out}");
@@ -174,9 +173,9 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
     let table = "name,password,aliases\ncarol,x,77\ndave,x,77\n";
     let (code, out) = ctl_with_input(&node, "users import -", table);
     assert!(code == 1 && out.contains("user \"dave\": the alias"), "{out}");
-    assert_eq!(node.json("users list")["total"], 2);
+    assert_eq!(node.ctl("users list")["total"], 2);
 
-    let (code, export) = node.ctl("users export");
+    let (code, export) = node.ctl_text("users export");
     assert!(code == 0 && export.lines().count() == 3 && !export.contains("secret"), "{export}");
     let (code, out) = ctl_with_input(&node, "users import -", &export);
     assert!(code == 0 && out.contains("0 added, 2 were there already"), "{out}");
@@ -187,7 +186,7 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
     let file = node.path("others").display().to_string();
     let import = format!("users import - --file {file} --realm example.com");
     assert!(ctl_with_input(&node, &import, &export).1.contains("2 added"));
-    assert_eq!(node.ctl(&format!("users export --file {file}")).1.lines().count(), 3);
+    assert_eq!(node.ctl_text(&format!("users export --file {file}")).1.lines().count(), 3);
     node.stop();
 }
 
@@ -196,14 +195,14 @@ fn a_user_is_changed_in_place_by_options_and_by_an_edited_export() {
     let node = node();
     let table = "name,password,aliases,forward busy\nalice,secret,71,4711\nbob,other,72,\n";
     assert_eq!(ctl_with_input(&node, "users import -", table).0, 0);
-    let alice = || node.json("users list alice")["users"][0].clone();
+    let alice = || node.ctl("users list alice")["users"][0].clone();
     let (code, out) = ctl_with_input(&node, "users set alice --alias 72", "");
     assert!(code == 1 && out.contains("is taken"), "{out}");
-    node.json("users set alice --alias 73 --caller-id +4930");
+    node.ctl("users set alice --alias 73 --caller-id +4930");
     assert_eq!(alice()["aliases"], serde_json::json!(["73@example.com"]));
     assert_eq!(alice()["caller_id"], "+4930");
 
-    let export = node.ctl("users export").1;
+    let export = node.ctl_text("users export").1;
     let swapped = export.replace(",73,", ",_,").replace(",72,", ",73,").replace(",_,", ",72,");
     let (code, out) = ctl_with_input(&node, "users import - --replace", &swapped);
     assert!(code == 0 && out.contains("0 added, 2 replaced, 0 unchanged"), "{out}");
@@ -244,7 +243,7 @@ fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
     assert!(run("users set 100@example.com").1.contains("+4915112345"));
     assert_eq!(registering(&node).register("100", "secret", 600), "200");
     assert_eq!(run("users remove 100@example.com").0, 0);
-    assert_eq!(node.json("registrations list")["total"], 0);
+    assert_eq!(node.ctl("registrations list")["total"], 0);
     assert_eq!(run("users add 100@example.com").0, 0);
     assert!(!run("users set 100@example.com").1.contains("+4915112345"));
     // A lost file does not remove its users.
@@ -262,14 +261,14 @@ fn lists_have_the_size_of_their_tables() {
     add_registrar(&node, "");
     // Nobody reads the log, and the warnings about bans could fill its pipe.
     node.edit(|text| text.replace("level = \"warn\"", "level = \"error\""));
-    assert_eq!(node.ctl("config reload").0, 0);
+    assert_eq!(node.ctl_text("config reload").0, 0);
     assert_eq!(ctl_with_input(&node, "users add alice", "secret\n").0, 0);
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
-    let alice = node.ctl("registrations export").1;
+    let alice = node.ctl_text("registrations export").1;
     let md5 = "a".repeat(32);
     let users: Vec<String> = (0..ROWS).map(|n| format!("u{n} example.com md5={md5}\n")).collect();
     std::fs::write(node.path("users"), users.concat()).unwrap();
-    assert_eq!(node.ctl("config reload").0, 0);
+    assert_eq!(node.ctl_text("config reload").0, 0);
     let phones: String = (0..ROWS).map(|n| alice.replace("alice", &format!("u{n}"))).collect();
     let (code, out) = ctl_with_input(&node, "registrations import -", &phones);
     assert_eq!(code, 0, "{out}");
@@ -277,14 +276,14 @@ fn lists_have_the_size_of_their_tables() {
     let file = node.path(&"b".repeat(250));
     let bans: Vec<String> = (0..2 * ROWS).map(|n| format!("2001:db8:{n:x}::/48\n")).collect();
     std::fs::write(&file, bans.concat()).unwrap();
-    assert_eq!(node.ctl(&format!("bans import {}", file.display())).0, 0);
+    assert_eq!(node.ctl_text(&format!("bans import {}", file.display())).0, 0);
 
     for (command, table, rows) in [
         ("users list --limit 0", "users", ROWS),
         ("registrations list u --limit 0", "registrations", ROWS),
         ("bans list --limit 0", "bans", 2 * ROWS),
     ] {
-        assert_eq!(node.json(command)[table].as_array().unwrap().len(), rows, "{command}");
+        assert_eq!(node.ctl(command)[table].as_array().unwrap().len(), rows, "{command}");
     }
     node.stop();
 }

@@ -17,13 +17,15 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
+use sbc_kit::certificates::{Authority, Certified, for_names};
+use sbc_kit::http;
 use sbc_kit::ports::free_local;
 use sbc_kit::{again, eventually};
 use serde_json::Value;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-use crate::process::{Node, Phone, http_get, http_get_as};
+use crate::process::{Node, Phone};
 
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<ExportTraceServiceRequest>>>);
@@ -122,12 +124,8 @@ fn a_call_is_a_trace_and_a_ladder_of_hep_and_two_events() {
          [hep]\ncollector = \"{}\"\ncapture-id = 42\n",
         hep.local_addr().unwrap()
     ));
-    let mut watching = Command::new(crate::process::sbcctl_path())
-        .args(["--socket", node.socket.to_str().unwrap(), "--output", "json"])
-        .args(["events", "call", "--count", "2"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut watching =
+        node.sbcctl_json("events call --count 2").stdout(Stdio::piped()).spawn().unwrap();
     // Nothing shows when the watcher is connected, so calls are made until two events arrive.
     let events = BufReader::new(watching.stdout.take().unwrap());
     let received = std::thread::spawn(move || events.lines().take(2).flatten().collect::<Vec<_>>());
@@ -146,15 +144,15 @@ fn a_call_is_a_trace_and_a_ladder_of_hep_and_two_events() {
     }
     watching.wait().unwrap();
 
-    let cdr = node.cdrs(calls).remove(0);
+    let cdr = node.wait_cdrs(calls).remove(0);
     let id = cdr["call"].as_str().or(cdr["id"].as_str()).unwrap().to_owned();
     traced(&collector, &cdr, &id);
     laddered(|| datagram(&hep), &node, &cdr);
-    let metrics = http_get(node.metrics, "/metrics");
+    let metrics = http::get(node.metrics, "/metrics");
     assert!(metrics.contains("sbc_tap_lost_messages_total{} 0.0"), "{metrics}");
     // The set-up time has an exemplar with a trace id, which only OpenMetrics can carry.
     assert!(!metrics.contains("trace_id"), "{metrics}");
-    let open = http_get_as(node.metrics, "/metrics", "application/openmetrics-text");
+    let open = http::get_as(node.metrics, "/metrics", "application/openmetrics-text");
     eventually("the trace of an exemplar", || {
         let exemplar = |span: &Span| {
             format!(" # {{trace_id=\"{}\"}} ", data_encoding::HEXLOWER.encode(&span.trace_id))
@@ -266,7 +264,7 @@ fn hep_by_tcp_finds_a_collector_that_comes_and_goes() {
     ));
     let phones = (Phone::at(node.pbx), Phone::at(node.carrier));
     let ladder = |stream: &mut TcpStream, number: usize| {
-        let cdr = node.cdrs(number).remove(number - 1);
+        let cdr = node.wait_cdrs(number).remove(number - 1);
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         laddered(|| from_stream(stream), &node, &cdr);
     };
@@ -279,7 +277,7 @@ fn hep_by_tcp_finds_a_collector_that_comes_and_goes() {
     let (mut stream, _) = listener.accept().unwrap();
     call(&node, &phones, 2);
     ladder(&mut stream, 2);
-    let metrics = http_get(node.metrics, "/metrics");
+    let metrics = http::get(node.metrics, "/metrics");
     assert!(metrics.contains("sbc_hep_errors_total{} 0.0"), "{metrics}");
     node.stop();
 }
@@ -293,10 +291,10 @@ fn no_spans_are_exported_with_a_share_of_zero() {
         hep.local_addr().unwrap()
     ));
     call(&node, &(Phone::at(node.pbx), Phone::at(node.carrier)), 1);
-    node.cdrs(1);
+    node.wait_cdrs(1);
     let nothing = hep.recv(&mut [0; 16]).expect_err("nothing");
     assert_eq!(nothing.kind(), std::io::ErrorKind::WouldBlock);
-    assert!(!http_get(node.metrics, "/metrics").contains("sbc_hep_sent"), "no watcher at all");
+    assert!(!http::get(node.metrics, "/metrics").contains("sbc_hep_sent"), "no watcher at all");
 }
 
 /// The collector's certificate is signed by the configured authority. A node that trusts
@@ -305,18 +303,13 @@ fn no_spans_are_exported_with_a_share_of_zero() {
 fn a_collector_behind_tls_is_believed_by_its_authority_alone() {
     let dir = tempfile::tempdir().unwrap();
     let authority = |name: &str| {
-        let key = rcgen::KeyPair::generate().unwrap();
-        let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
-        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let file = dir.path().join(name);
-        std::fs::write(&file, params.self_signed(&key).unwrap().pem()).unwrap();
-        (rcgen::Issuer::new(params, key), file)
+        let (authority, file) = (Authority::default(), dir.path().join(name));
+        authority.write(&file);
+        (authority, file)
     };
     let ((issuer, right), (_, wrong)) = (authority("right.pem"), authority("wrong.pem"));
-    let key = rcgen::KeyPair::generate().unwrap();
-    let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-    let certificate = params.signed_by(&key, &issuer).unwrap().pem();
-    let identity = tonic::transport::Identity::from_pem(certificate, key.serialize_pem());
+    let Certified { certificate, key } = issuer.issue(&for_names(&["127.0.0.1"]));
+    let identity = tonic::transport::Identity::from_pem(certificate.pem(), key.serialize_pem());
     let tls = tonic::transport::ServerTlsConfig::new().identity(identity);
     let server = tonic::transport::Server::builder().tls_config(tls).unwrap();
     let (collector, endpoint) = Collector::behind(server);
@@ -329,7 +322,7 @@ fn a_collector_behind_tls_is_believed_by_its_authority_alone() {
     let refused = node(&wrong);
     call(&refused, &(Phone::at(refused.pbx), Phone::at(refused.carrier)), 1);
     eventually("spans that are lost", || {
-        let metrics = http_get(refused.metrics, "/metrics");
+        let metrics = http::get(refused.metrics, "/metrics");
         let lost = metrics.lines().find_map(|l| l.strip_prefix("sbc_spans_lost_total{} "))?;
         (lost.parse::<f64>().unwrap() > 0.0).then_some(())
     });

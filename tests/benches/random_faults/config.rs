@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use sbc_kit::certificates::{Authority, for_names};
 use sbc_tests::three::Plan;
 
 use crate::transport::Protocol;
@@ -81,18 +82,11 @@ fn with_lines(dir: &Path, config: &str, relay: &str) -> String {
 
 /// Writes an authority, and one certificate for all nodes and phones.
 fn write_certificates(dir: &Path) {
-    let write = |name: &str, pem: String| std::fs::write(dir.join(name), pem).expect(name);
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"));
-    let authority = authority.expect("an authority");
+    let authority = Authority::default();
     let nodes = [11, 12, 13, 100]
         .into_iter()
         .flat_map(|host| [1, 2].map(|net| format!("10.{net}.0.{host}")));
     let names: Vec<String> = nodes.chain((0..LINES).flat_map(hosts)).collect();
-    let key = KeyPair::generate().expect("a key");
-    let certificate = CertificateParams::new(names).expect("addresses").signed_by(&key, &authority);
-    write("tls.pem", certificate.expect("a certificate").pem());
-    write("tls.key", key.serialize_pem());
-    write("ca.pem", authority.pem());
+    authority.issue(&for_names(&names)).write(dir, "tls");
+    authority.write(&dir.join("ca.pem"));
 }

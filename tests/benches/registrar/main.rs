@@ -37,8 +37,9 @@ use std::process::Child;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use sbc_kit::http;
 use sbc_sip::digest::{Account, Algorithm, Answerer};
-use sbc_tests::load::{cpu, end, env, median, pinned, resident_kib, udp_bound};
+use sbc_tests::load::{cpu, end, env, median, pinned, pinned_node, resident_kib, udp_bound};
 use sbc_tests::{binary, root, wait_for};
 
 const SBC: &str = "127.0.0.1:5080";
@@ -80,10 +81,7 @@ fn start(system: &str, dir: &Path, registrar: &str, cluster: &str) -> Option<Chi
             let text = std::fs::read_to_string(root().join("tests/peers/sbc-register.toml"));
             let text = text.expect("configuration").replace("@DIR@", &at);
             let text = text.replace("@REGISTRAR@", registrar).replace("@CLUSTER@", cluster);
-            let file = dir.join("sbc.toml");
-            std::fs::write(&file, text).expect("write");
-            let args = ["run", "--config", &file.to_string_lossy()];
-            pinned(0, &binary("sbc-node").to_string_lossy(), &args, dir)
+            pinned_node(None, dir, &text)
         }
         "kamailio" => {
             let text = std::fs::read_to_string(root().join("tests/peers/kamailio-register.cfg"));
@@ -497,11 +495,9 @@ fn settled() {
 
 /// The value of a metric, summed over its labels; NaN if the node does not answer.
 fn metric(name: &str) -> f64 {
-    let mut text = String::new();
-    if let Ok(mut stream) = TcpStream::connect("127.0.0.1:9095") {
-        let _ = write!(stream, "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-        let _ = stream.read_to_string(&mut text);
-    }
+    let stream = TcpStream::connect("127.0.0.1:9095");
+    let text = stream.and_then(|stream| http::ask(stream, "GET /metrics", &[], ""));
+    let text = text.unwrap_or_default();
     let lines = text.lines().filter(|l| l.starts_with(name));
     let values = lines.filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok());
     values.reduce(|sum, value| sum + value).unwrap_or(f64::NAN)

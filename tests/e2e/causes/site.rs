@@ -10,6 +10,9 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use sbc_kit::certificates::{Authority, for_names};
+use sbc_kit::command::with_input;
+use sbc_kit::node::sbc_node;
 use sbc_sip::digest::Algorithm;
 use sbc_tests::net::{ip, nft};
 use sbc_tests::node::Node;
@@ -208,30 +211,25 @@ aliases = ["{numbers}1", "{numbers}2"]
 
 fn add_accounts(file: &Path) {
     for role in ["view", "operate", "administer"] {
-        let mut command = Command::new(binary("sbc-node"));
-        command.args(["account", "add", role, "--role", role, "--file"]).arg(file);
-        let mut child = command.stdin(Stdio::piped()).spawn().expect("sbc-node");
-        writeln!(child.stdin.take().expect("its input"), "{PASSWORD}").expect("the password");
-        assert!(child.wait().expect("its end").success());
+        let mut add = sbc_node(&["account", "add", role, "--role", role, "--file"]);
+        let (code, said) = with_input(add.arg(file), &format!("{PASSWORD}\n"));
+        assert_eq!(code, 0, "{said}");
     }
 }
 
 /// Writes an authority, a certificate for the nodes, and an expired one for the callee, with one key.
 fn write_certificates(dir: &Path) {
     let write = |name: &str, pem: String| std::fs::write(dir.join(name), pem).expect(name);
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"));
-    let authority = authority.expect("an authority");
-    write("ca.pem", authority.pem());
+    let authority = Authority::default();
+    authority.write(&dir.join("ca.pem"));
     let key = KeyPair::generate().expect("a key");
     write("tls.key", key.serialize_pem());
     for (file, address, until) in
         [("sbc.pem", "10.2.0.100", 2999), ("expired.pem", "10.2.0.10", 2020)]
     {
-        let mut params = CertificateParams::new([address.to_owned()]).expect("an address");
+        let mut params = for_names(&[address]);
         params.not_after = rcgen::date_time_ymd(until, 1, 1);
-        write(file, params.signed_by(&key, &authority).expect("a certificate").pem());
+        write(file, params.signed_by(&key, &authority.issuer).expect("a certificate").pem());
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 
+use sbc_kit::command::in_namespace;
 use sbc_tests::three::LONG;
 use sbc_tests::wait_for;
 use serde_json::{Value, json};
@@ -31,8 +32,8 @@ pub(super) struct Chromium {
 
 impl Chromium {
     pub(super) fn start(ns: &str, dir: &Path) -> Chromium {
-        let mut child = Command::new("ip")
-            .args(["netns", "exec", ns, "sh", "-c", START])
+        let mut child = in_namespace(ns, "sh")
+            .args(["-c", START])
             .current_dir(dir)
             .env("HOME", dir)
             .stdin(Stdio::piped())

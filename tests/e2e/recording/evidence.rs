@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use sbc_kit::command::stdout;
 use sbc_tests::node::Node;
 use sbc_tests::three::LONG;
 use sbc_tests::wait_for;
@@ -56,10 +57,8 @@ pub(super) fn export_and_erase_the_rest(node: &Node, cdr: &Value, path: &Path) {
             export(node, &format!("calls export {call}"), &format!("call-{call}.pcap"));
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, capture).expect("written");
-        let mut tshark = Command::new("tshark");
-        let output =
-            tshark.args(["-n", "-T", "fields", "-e", "sip.Method", "-r"]).arg(file.path()).output();
-        String::from_utf8_lossy(&output.expect("tshark").stdout).contains("BYE").then_some(())
+        let words = ["-n", "-T", "fields", "-e", "sip.Method", "-r"];
+        stdout(Command::new("tshark").args(words).arg(file.path())).contains("BYE").then_some(())
     });
     wait_for("the call in the CSV", LONG, || {
         let sheet = node.run_ctl(&format!("calls search {NUMBER} --csv")).stdout;

@@ -1,13 +1,19 @@
-//! The tools that the tests of several crates share: a SIP phone, waiting, free ports and MariaDB.
+//! The tools that the tests of several crates share: a SIP phone, a node, other processes, HTTP,
+//! certificates, waiting and free ports.
 //!
 //! A fault of the product's parser must not hide itself, so messages are read and written here.
 //! Only the digest comes from the product.
 
+pub mod certificates;
+pub mod command;
 pub mod dialog;
+pub mod http;
 pub mod mariadb;
 pub mod message;
+pub mod node;
 pub mod phone;
 pub mod ports;
+pub mod proc;
 mod wait;
 
 pub use wait::{PATIENCE, again, eventually, until, wait_for};

@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::proc::Proc;
 use crate::until;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -23,8 +24,9 @@ const QUICK: [&str; 6] = [
 /// A server on a unix socket in a directory of its own. The user `root` has no password. As in
 /// MariaDB's own defaults, tables are Latin-1 and ignore case.
 pub struct MariaDb {
+    /// Before `dir`, so that the server ends before its files go.
+    server: Option<Proc>,
     dir: TempDir,
-    child: Option<Child>,
     /// Further options for its command line.
     options: Vec<String>,
 }
@@ -37,7 +39,7 @@ impl MariaDb {
     /// Starts a server with further options. With `--port=` it also listens on 127.0.0.1.
     pub fn start_with(options: &[&str]) -> MariaDb {
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let mut new = MariaDb { dir: tempfile::tempdir().unwrap(), child: None, options };
+        let mut new = MariaDb { dir: tempfile::tempdir().unwrap(), server: None, options };
         let mut install = new.program("mariadb-install-db");
         install.args(["--skip-test-db", "--auth-root-authentication-method=normal"]);
         let made = install.output().expect("package mariadb-server");
@@ -58,27 +60,22 @@ impl MariaDb {
 
     /// Starts the server again after [`MariaDb::stop`].
     pub fn run(&mut self) {
-        let log = self.at().join("log");
         let mut command = self.program("/usr/sbin/mariadbd");
         // The server reads `--user` only if it runs as root.
         command.arg("--user=root").arg(format!("--socket={}", self.socket().display()));
         let has_port = self.options.iter().any(|option| option.starts_with("--port="));
         command.arg(if has_port { "--bind-address=127.0.0.1" } else { "--skip-networking" });
-        command.args(&self.options).stdout(Stdio::null()).stderr(File::create(&log).unwrap());
-        self.child = Some(command.spawn().expect("package mariadb-server"));
+        let mut server = Proc::spawn(command.args(&self.options), self.at(), "mariadbd");
         until("MariaDB", PATIENCE, || {
-            let has_ended = self.child.as_mut().unwrap().try_wait().unwrap().is_some();
-            assert!(!has_ended, "no MariaDB: {}", std::fs::read_to_string(&log).unwrap());
+            assert!(server.running(), "no MariaDB: {}", server.output());
             self.try_sql("do 0").status.success()
         });
+        self.server = Some(server);
     }
 
     /// Ends the server at once, as a crash does.
     pub fn stop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.server = None;
     }
 
     pub fn at(&self) -> &Path {
@@ -133,11 +130,5 @@ impl MariaDb {
         for module in modules.iter().filter(|module| **module != "standard") {
             self.load(Path::new(&schema(module)));
         }
-    }
-}
-
-impl Drop for MariaDb {
-    fn drop(&mut self) {
-        self.stop();
     }
 }

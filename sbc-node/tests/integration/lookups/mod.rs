@@ -31,14 +31,12 @@ struct Bench {
 
 impl Bench {
     fn start(config: &str, script: &str) -> Bench {
-        let mut node = Node::start();
-        // The log must not fill its pipe.
-        drop(node.follow_log());
+        let node = Node::start();
         std::fs::write(node.path("script.lua"), script).unwrap();
         node.edit(|text| {
             format!("{text}{config}\n[script]\nfile = \"script.lua\"\ntime-limit = \"1s\"\n")
         });
-        let (code, out) = node.ctl("config reload");
+        let (code, out) = node.ctl_text("config reload");
         assert_eq!(code, 0, "{out}");
         let caller = Phone::at(node.pbx);
         Bench { node, caller, calls: Cell::new(0) }
@@ -64,7 +62,7 @@ impl Bench {
     }
 
     fn alarms(&self) -> String {
-        self.node.json("status")["alarms"].to_string()
+        self.node.ctl("status")["alarms"].to_string()
     }
 
     fn wait_for_alarm(&self, text: &str) {
@@ -148,7 +146,7 @@ fn a_directory_is_searched_by_tls_and_each_fault_has_its_cause() {
         assert!(answer.starts_with("failed: ") && answer.contains(cause), "{name}: {answer}");
     }
     bench.wait_for_alarm("invalidCredentials");
-    assert!(!bench.node.ctl("config show").1.contains(PASSWORD));
+    assert!(!bench.node.ctl_text("config show").1.contains(PASSWORD));
 
     // The first call after a restart finds its connection closed, and makes another.
     directory.server.restart();

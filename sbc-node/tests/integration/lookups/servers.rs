@@ -9,6 +9,7 @@ use std::process::{Child, Command};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::eventually;
 use sbc_kit::ports::free_local;
 use tempfile::TempDir;
@@ -176,17 +177,8 @@ impl Directory {
 
 /// Writes a certificate for 127.0.0.1 and its key into a folder. Returns the file of its authority.
 pub(super) fn certificates(dir: &Path) -> PathBuf {
-    let (root, own) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, "Company CA");
-    let pem = authority.self_signed(&root).unwrap().pem();
-    let server = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-    let server = server.signed_by(&own, &Issuer::new(authority, root)).unwrap();
-    for (name, text) in
-        [("ca.pem", pem), ("server.pem", server.pem()), ("server.key", own.serialize_pem())]
-    {
-        std::fs::write(dir.join(name), text).unwrap();
-    }
+    let authority = Authority::named("Company CA");
+    authority.issue(&for_names(&["127.0.0.1"])).write(dir, "server");
+    authority.write(&dir.join("ca.pem"));
     dir.join("ca.pem")
 }

@@ -3,59 +3,34 @@
 
 pub(crate) mod register;
 
-use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::io::{BufRead, BufReader};
+use std::net::{SocketAddr, UdpSocket};
+use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use sbc_kit::command::{binary, outcome};
 use sbc_kit::dialog::Dialog;
 use sbc_kit::message::{header, response};
 use sbc_kit::ports::free_local;
-use sbc_kit::{PATIENCE, eventually};
+use sbc_kit::{PATIENCE, eventually, node};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// `sbcctl`, which is a crate of its own.
-pub(crate) fn sbcctl_path() -> PathBuf {
-    let path = Path::new(env!("CARGO_BIN_EXE_sbc-node")).with_file_name("sbcctl");
-    assert!(path.exists(), "{} is not built: cargo build -p sbcctl", path.display());
-    path
-}
-
-fn run(program: impl AsRef<OsStr>, args: &[&str]) -> (i32, String, String) {
-    let out = Command::new(program).args(args).output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (out.status.code().unwrap(), text(out.stdout), text(out.stderr))
-}
-
 pub(crate) fn sbc_node(args: &[&str]) -> (i32, String, String) {
-    run(env!("CARGO_BIN_EXE_sbc-node"), args)
+    outcome(&mut node::sbc_node(args))
 }
 
 pub(crate) fn sbcctl(args: &[&str]) -> (i32, String) {
-    let (code, out, _) = run(sbcctl_path(), args);
+    let (code, out, _) = outcome(Command::new(binary("sbcctl")).args(args));
     (code, out)
 }
 
-fn run_node(file: &std::path::Path) -> Child {
-    Command::new(env!("CARGO_BIN_EXE_sbc-node"))
-        .args(["run", "--config", file.to_str().unwrap()])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap()
-}
-
-/// A running sbc-node with its own directory.
+/// A node with its own directory, between a PBX and a carrier on free ports.
 pub(crate) struct Node {
-    child: Child,
-    dir: TempDir,
-    pub socket: PathBuf,
+    node: node::Node,
+    _dir: TempDir,
     pub inside: SocketAddr,
     pub pbx: SocketAddr,
     pub carrier: SocketAddr,
@@ -70,7 +45,7 @@ impl Node {
 
     /// Starts a node and waits only until its admin socket exists.
     pub(crate) fn begin() -> Node {
-        Node::spawned(|| Node::spawn("", "", free_local()), |node| node.socket.exists())
+        Node::spawned(|| Node::spawn("", "", free_local()), |node| node.socket().exists())
     }
 
     /// Starts a node with more lines in `[node]`.
@@ -87,22 +62,19 @@ impl Node {
 
     /// Stops the node and starts it again with its current configuration.
     pub(crate) fn restarted(mut self) -> Node {
-        self.signal(Signal::SIGTERM);
-        assert_eq!(self.wait(), Some(0));
-        let file = self.path("sbc.toml");
-        self.child = run_node(&file);
-        eventually("the node", || (self.ctl("status").0 == 0).then_some(()));
-        self
+        self.terminate();
+        self.started_again()
     }
 
     /// Kills the node and starts it again with its current configuration.
     pub(crate) fn crashed_and_restarted(mut self) -> Node {
-        self.signal(Signal::SIGKILL);
-        let child = &mut self.child;
-        eventually("the end", || child.try_wait().unwrap());
-        let file = self.path("sbc.toml");
-        self.child = run_node(&file);
-        eventually("the node", || (self.ctl("status").0 == 0).then_some(()));
+        self.proc.kill();
+        self.started_again()
+    }
+
+    fn started_again(mut self) -> Node {
+        self.node = node::Node::spawn(&self.dir);
+        self.wait_ready();
         self
     }
 
@@ -112,7 +84,7 @@ impl Node {
     }
 
     fn started(spawn: impl Fn() -> Node) -> Node {
-        Node::spawned(spawn, |node| node.ctl("status").0 == 0)
+        Node::spawned(spawn, |node| node.ctl_text("status").0 == 0)
     }
 
     /// Another process may take a free port before the node binds it; then
@@ -121,7 +93,7 @@ impl Node {
         for _ in 0..5 {
             let mut node = spawn();
             let up = eventually("the node", || {
-                if node.child.try_wait().unwrap().is_some() {
+                if !node.proc.running() {
                     return Some(false);
                 }
                 is_up(&node).then_some(true)
@@ -136,17 +108,13 @@ impl Node {
     /// Starts a node whose inside address is in use; returns its exit code and error output.
     pub(crate) fn fail_to_start(taken: SocketAddr) -> (Option<i32>, String) {
         let mut node = Node::spawn("", "", taken);
-        let code = node.wait();
-        let mut errors = String::new();
-        node.child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
-        (code, errors)
+        (node.wait(), node.proc.output())
     }
 
     fn spawn(node: &str, admin: &str, inside: SocketAddr) -> Node {
         let dir = tempfile::tempdir().unwrap();
         let (outside, pbx, carrier) = (free_local(), free_local(), free_local());
         let metrics = free_local();
-        let at = dir.path().display();
         let text = format!(
             r#"
 [node]
@@ -154,12 +122,12 @@ name = "t"
 shards = 2
 {node}
 [admin]
-socket = "{at}/admin.sock"
+socket = "@DIR@/sbc.sock"
 {admin}
 [metrics]
 listen = "{metrics}"
 [cdr]
-file = "{at}/cdr.jsonl"
+file = "@DIR@/cdr.jsonl"
 [log]
 level = "warn"
 [media]
@@ -189,106 +157,57 @@ source = "carrier"
 target = "pbx"
 "#
         );
-        let file = dir.path().join("sbc.toml");
-        std::fs::write(&file, text).unwrap();
-        let child = run_node(&file);
-        let socket = dir.path().join("admin.sock");
-        Node { child, dir, socket, inside, pbx, carrier, outside, metrics }
-    }
-
-    /// Runs sbcctl; returns its exit code and output.
-    pub(crate) fn ctl(&self, words: &str) -> (i32, String) {
-        let mut args = vec!["--socket", self.socket.to_str().unwrap()];
-        args.extend(words.split_whitespace());
-        sbcctl(&args)
-    }
-
-    /// Runs sbcctl with JSON output; panics if it fails.
-    pub(crate) fn json(&self, words: &str) -> Value {
-        let (code, out) = self.ctl(&format!("--output json {words}"));
-        assert_eq!(code, 0, "sbcctl {words}: {out}");
-        serde_json::from_str(&out).unwrap()
+        node::write_config(dir.path(), &text);
+        let node = node::Node::spawn(dir.path());
+        Node { node, _dir: dir, inside, pbx, carrier, outside, metrics }
     }
 
     /// Starts to trace a call; returns once the node copies its messages.
     pub(crate) fn trace(&self, id: &str) -> Trace {
-        let socket = self.socket.to_str().unwrap();
-        let child = Command::new(sbcctl_path())
-            .args(["--socket", socket, "--output", "json", "calls", "trace", id])
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut trace = self.sbcctl_json(&format!("calls trace {id}"));
+        let child = trace.stdout(Stdio::piped()).spawn().unwrap();
         // The node counts the watcher once its stream is established.
         eventually("the watcher", || {
-            let reply = self.json("stats sbc_trace_watchers");
+            let reply = self.ctl("stats sbc_trace_watchers");
             (reply["stats"][0]["value"] == 1.0).then_some(())
         });
         Trace(child)
     }
 
-    /// Waits until there are `n` CDRs.
-    pub(crate) fn cdrs(&self, n: usize) -> Vec<Value> {
-        let file = self.dir.path().join("cdr.jsonl");
-        eventually("CDRs", || {
-            let text = std::fs::read_to_string(&file).unwrap_or_default();
-            // The node may be writing the last line.
-            let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-            let cdrs: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
-            (cdrs.len() >= n).then_some(cdrs)
-        })
-    }
-
     /// Changes the configuration file.
     pub(crate) fn edit(&self, f: impl Fn(String) -> String) {
-        let file = self.dir.path().join("sbc.toml");
+        let file = self.dir.join("sbc.toml");
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::write(&file, f(text)).unwrap();
     }
 
     /// The path of a file in the node's directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Reads the log on a thread, which returns it when the process has ended.
-    pub(crate) fn follow_log(&mut self) -> std::thread::JoinHandle<String> {
-        let log = self.child.stderr.take().unwrap();
-        std::thread::spawn(move || std::io::read_to_string(log).unwrap())
-    }
-
-    /// Reads the error output until the process ends.
-    pub(crate) fn errors(&mut self) -> String {
-        let mut errors = String::new();
-        self.child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
-        errors
-    }
-
-    pub(crate) fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.child.id()).unwrap()), signal).unwrap();
+        self.dir.join(name)
     }
 
     /// Waits until the process ends; returns its exit code.
     pub(crate) fn wait(&mut self) -> Option<i32> {
-        let child = &mut self.child;
-        eventually("the end", || child.try_wait().unwrap()).code()
+        self.proc.wait(PATIENCE).code()
     }
 
     /// Sends SIGTERM and expects a clean exit.
     pub(crate) fn stop(mut self) {
-        self.signal(Signal::SIGTERM);
-        assert_eq!(self.wait(), Some(0));
+        self.terminate();
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The process may already have ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+impl Deref for Node {
+    type Target = node::Node;
+
+    fn deref(&self) -> &node::Node {
+        &self.node
+    }
+}
+
+impl DerefMut for Node {
+    fn deref_mut(&mut self) -> &mut node::Node {
+        &mut self.node
     }
 }
 
@@ -421,19 +340,4 @@ pub(crate) struct Answered {
     pub(crate) incoming: String,
     /// The 200 as the caller got it.
     pub(crate) answered: String,
-}
-
-/// Returns the complete response to a GET.
-pub(crate) fn http_get(address: SocketAddr, path: &str) -> String {
-    http_get_as(address, path, "*/*")
-}
-
-/// The answer in a format that the client accepts.
-pub(crate) fn http_get_as(address: SocketAddr, path: &str, accept: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nAccept: {accept}\r\n\r\n").unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    text
 }

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
+use sbc_kit::command::with_input;
 use sbc_kit::message::credentials;
 
 use super::{Node, Phone};
@@ -12,7 +13,7 @@ use super::{Node, Phone};
 pub(crate) fn node() -> Node {
     let node = Node::start();
     add_registrar(&node, "");
-    let (code, out) = node.ctl("config reload");
+    let (code, out) = node.ctl_text("config reload");
     assert_eq!(code, 0, "{out}");
     node
 }
@@ -30,19 +31,7 @@ pub(crate) fn add_registrar(node: &Node, more: &str) {
 
 /// Runs sbcctl with `input` on standard input; returns its exit code and output.
 pub(crate) fn ctl_with_input(node: &Node, words: &str, input: &str) -> (i32, String) {
-    let mut child = Command::new(crate::process::sbcctl_path())
-        .args(["--socket", node.socket.to_str().unwrap()])
-        .args(words.split_whitespace())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    // The command may have failed without reading its input.
-    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-    let out = child.wait_with_output().unwrap();
-    let text = [out.stdout, out.stderr].concat();
-    (out.status.code().unwrap(), String::from_utf8(text).unwrap())
+    with_input(&mut node.sbcctl(words), input)
 }
 
 pub(crate) struct Registering {

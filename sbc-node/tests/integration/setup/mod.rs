@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use sbc_config::template::TEMPLATES;
+use sbc_kit::command::{binary, run, with_input};
+use sbc_kit::node;
 use sbc_kit::ports::free_local;
 
 use crate::process::register::registering;
@@ -14,18 +16,7 @@ use crate::zone::Zone;
 
 /// Runs `sbc-node init` with these answers; returns its exit code and output.
 fn init(file: &Path, answers: &[&str]) -> (i32, String) {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_sbc-node"))
-        .args(["init", file.to_str().unwrap()])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    // The command may have failed without reading its input.
-    let _ = child.stdin.take().unwrap().write_all(answers.join("\n").as_bytes());
-    let out = child.wait_with_output().unwrap();
-    let text = [out.stdout, out.stderr].concat();
-    (out.status.code().unwrap(), String::from_utf8(text).unwrap())
+    with_input(node::sbc_node(&["init"]).arg(file), &answers.join("\n"))
 }
 
 #[test]
@@ -59,8 +50,7 @@ fn the_example_of_any_package_is_replaced_and_the_umask_shuts_nobody_out() {
     std::fs::write(&file, format!("# The comment of another release.\n{example}")).unwrap();
     let mut init = Command::new("sh");
     init.args(["-c", "umask 077 && exec \"$0\" init --template teams \"$1\""]);
-    let out = init.arg(env!("CARGO_BIN_EXE_sbc-node")).arg(&file).output().unwrap();
-    assert!(out.status.success(), "{out:?}");
+    run(init.arg(binary("sbc-node")).arg(&file));
     let key = std::fs::metadata(dir.path().join("certificate.key")).unwrap();
     assert_eq!(key.mode() & 0o777, 0o640);
 }
@@ -162,7 +152,7 @@ fn node_from(answers: &dyn Fn(&Node) -> Vec<String>) -> (Node, String) {
         .replace("/var/lib/sbc/", &at)
         .replace("begin = 3", "begin = 1");
     node.edit(|_| {
-        format!("{text}\n[admin]\nsocket = \"{at}admin.sock\"\n[media]\nallow-local = true\n")
+        format!("{text}\n[admin]\nsocket = \"{at}sbc.sock\"\n[media]\nallow-local = true\n")
     });
     (node.restarted(), out)
 }
@@ -186,7 +176,7 @@ fn calls_of_the_pbx_reach_the_other_side_of_each_template() {
         });
         let (pbx, carrier) = (Phone::at(node.pbx), Phone::at(node.carrier));
         pbx.call(&carrier, node.inside);
-        let calls = node.json("calls list");
+        let calls = node.ctl("calls list");
         assert_eq!(calls["total"], 1, "{name}: {calls}");
     }
 }

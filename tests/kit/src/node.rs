@@ -1,21 +1,23 @@
-//! Runs a real `sbc-node` with its configuration in a namespace, and `sbcctl` for it.
+//! Runs a real `sbc-node` process, controls it by `sbcctl`, and reads its metrics and CDRs.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::signal::Signal;
+use sbc_skip::skip;
 use serde_json::Value;
 
+use crate::command::{binary, in_namespace, outcome, run, try_run};
 use crate::proc::Proc;
-use crate::{binary, skip, wait_for};
+use crate::wait_for;
 
-/// A running node.
+/// A running node. Its directory has its configuration, `sbc.toml`, and its admin socket, `sbc.sock`.
 pub struct Node {
     pub proc: Proc,
-    pub ns: String,
     pub dir: PathBuf,
-    socket: PathBuf,
+    /// `None` in the network namespace of the test itself.
+    ns: Option<String>,
 }
 
 /// Raises the overload limits. On a machine shared with other tests, a node that waits for the CPU
@@ -38,9 +40,33 @@ fn init_command(dir: &Path, config: &str) -> Option<Command> {
     Some(init)
 }
 
+/// Writes `config` into a node's directory, which replaces `@DIR@`. Returns the file.
+pub fn write_config(dir: &Path, config: &str) -> PathBuf {
+    let file = dir.join("sbc.toml");
+    std::fs::write(&file, config.replace("@DIR@", &dir.to_string_lossy())).expect("config");
+    file
+}
+
+/// A command for `sbc-node` with these arguments.
+pub fn sbc_node(args: &[&str]) -> Command {
+    let mut command = Command::new(binary("sbc-node"));
+    command.args(args);
+    command
+}
+
+/// `sbcctl` with these words, for the node that has this directory.
+pub fn sbcctl(dir: &Path, words: &str) -> Command {
+    for_node(Command::new(binary("sbcctl")), dir, words)
+}
+
+fn for_node(mut sbcctl: Command, dir: &Path, words: &str) -> Command {
+    sbcctl.arg("--socket").arg(dir.join("sbc.sock")).args(words.split_whitespace());
+    sbcctl
+}
+
 impl Node {
-    /// Writes `config` (with `@DIR@` replaced by the node's directory), starts the node and waits
-    /// until it is ready. The admin socket is `@DIR@/sbc.sock`.
+    /// Starts a node in a namespace, with `dir/name` as its directory, and waits until it is ready.
+    /// See [`write_config`].
     pub fn start(ns: &str, dir: &Path, name: &str, config: &str) -> Node {
         Node::start_as(ns, dir, name, config, &[])
     }
@@ -49,7 +75,6 @@ impl Node {
     pub fn start_as(ns: &str, dir: &Path, name: &str, config: &str, more: &[String]) -> Node {
         let dir = dir.join(name);
         std::fs::create_dir_all(&dir).expect("node directory");
-        let file = dir.join("sbc.toml");
         let mut config = config.replace("@DIR@", &dir.to_string_lossy());
         if !config.contains("[overload]") {
             config.push_str(PATIENT);
@@ -58,40 +83,67 @@ impl Node {
         if let Some(mut init) = init_command(&dir, &config)
             && more.is_empty()
         {
-            let out = init.output().expect("sbcctl");
-            assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+            run(&mut init);
         }
-        std::fs::write(&file, config).expect("config");
-        let program = binary("sbc-node").to_string_lossy().into_owned();
-        let mut args = more.to_vec();
-        args.push(program);
-        args.extend(["run", "--config", &file.to_string_lossy()].map(str::to_owned));
+        let file = write_config(&dir, &config);
         // `env` execs the node, so the process is the node's.
-        let proc = Proc::start(ns, &dir, name, Path::new("env"), &args);
-        let mut node = Node { proc, ns: ns.to_owned(), socket: dir.join("sbc.sock"), dir };
-        wait_for("the node to be ready", Duration::from_secs(20), || {
-            assert!(node.proc.running(), "sbc-node ended at start:\n{}", node.proc.output());
-            node.try_ctl("status")
-        });
+        let mut command = in_namespace(ns, "env");
+        command.args(more).arg(binary("sbc-node")).args(["run", "--config"]).arg(file);
+        let proc = Proc::spawn(command.current_dir(&dir), &dir, name);
+        let mut node = Node { proc, dir, ns: Some(ns.to_owned()) };
+        node.wait_ready();
         node
     }
 
+    /// Starts a node in the test's own namespace with the configuration in `dir`, and does not wait.
+    pub fn spawn(dir: &Path) -> Node {
+        let mut command = sbc_node(&["run", "--config"]);
+        let proc = Proc::spawn(command.arg(dir.join("sbc.toml")), dir, "sbc-node");
+        Node { proc, dir: dir.to_owned(), ns: None }
+    }
+
+    pub fn wait_ready(&mut self) {
+        wait_for("the node to be ready", Duration::from_secs(20), || {
+            assert!(self.proc.running(), "sbc-node ended at start:\n{}", self.proc.output());
+            self.try_ctl("status")
+        });
+    }
+
+    pub fn ns(&self) -> &str {
+        self.ns.as_deref().expect("a node in a namespace")
+    }
+
+    pub fn socket(&self) -> PathBuf {
+        self.dir.join("sbc.sock")
+    }
+
+    /// `sbcctl` with these words, in the node's namespace.
+    pub fn sbcctl(&self, words: &str) -> Command {
+        match &self.ns {
+            Some(ns) => for_node(in_namespace(ns, binary("sbcctl")), &self.dir, words),
+            None => sbcctl(&self.dir, words),
+        }
+    }
+
+    /// Like [`Node::sbcctl`], with JSON output.
+    pub fn sbcctl_json(&self, words: &str) -> Command {
+        self.sbcctl(&format!("--output json {words}"))
+    }
+
+    /// Runs `sbcctl` with output for people; returns its exit code and standard output.
+    pub fn ctl_text(&self, words: &str) -> (i32, String) {
+        let (code, out, _) = outcome(&mut self.sbcctl(words));
+        (code, out)
+    }
+
     /// Runs `sbcctl` with JSON output, whatever its exit code.
-    pub fn run_ctl(&self, words: &str) -> std::process::Output {
-        Command::new("ip")
-            .args(["netns", "exec", &self.ns])
-            .arg(binary("sbcctl"))
-            .args(["--socket", &self.socket.to_string_lossy(), "--output", "json"])
-            .args(words.split_whitespace())
-            .output()
-            .expect("sbcctl")
+    pub fn run_ctl(&self, words: &str) -> Output {
+        try_run(&mut self.sbcctl_json(words))
     }
 
     /// Runs an `sbcctl` command; panics with its output if it fails.
     pub fn order(&self, words: &str) {
-        let out = self.run_ctl(words);
-        let said = String::from_utf8_lossy(&out.stderr);
-        assert!(out.status.success(), "sbcctl {words}: {said}");
+        run(&mut self.sbcctl_json(words));
     }
 
     /// Runs `sbcctl` with JSON output; `None` if it fails.
@@ -105,7 +157,8 @@ impl Node {
 
     /// Runs `sbcctl` with JSON output; panics if it fails.
     pub fn ctl(&self, words: &str) -> Value {
-        self.try_ctl(words).unwrap_or_else(|| panic!("sbcctl {words} failed"))
+        let out = run(&mut self.sbcctl_json(words));
+        serde_json::from_str(&out).unwrap_or_else(|error| panic!("sbcctl {words}: {error}: {out}"))
     }
 
     /// Whether the node relays media in the kernel. If not, records that part of the calling test as
@@ -181,6 +234,11 @@ impl Node {
 
     /// Sends SIGTERM; the node must exit with status 0.
     pub fn stop(mut self) {
+        self.terminate();
+    }
+
+    /// Like [`Node::stop`], for a test that then reads the log or starts the node again.
+    pub fn terminate(&mut self) {
         self.proc.signal(Signal::SIGTERM);
         let status = self.proc.wait(Duration::from_secs(20));
         assert!(status.success(), "sbc-node ended with {status}");

@@ -1,4 +1,4 @@
-//! Child processes in namespaces: started, watched through their log files, and ended by their pid.
+//! Child processes: started, watched through their log files, and ended by their pid.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::command::in_namespace;
 use crate::wait_for;
 
 /// A running program that logs to a file. It is killed when this is dropped.
@@ -20,23 +21,20 @@ pub struct Proc {
 impl Proc {
     /// Starts `program` inside namespace `ns` with stdout and stderr in `dir/name.log`.
     pub fn start(ns: &str, dir: &Path, name: &str, program: &Path, args: &[String]) -> Proc {
+        let mut command = in_namespace(ns, program);
+        Proc::spawn(command.args(args).current_dir(dir), dir, name)
+    }
+
+    /// Starts a command with stdout and stderr in `dir/name.log`.
+    pub fn spawn(command: &mut Command, dir: &Path, name: &str) -> Proc {
         let log = dir.join(format!("{name}.log"));
         let out = File::create(&log).expect("create log");
         let err = out.try_clone().expect("clone log");
-        let child = Command::new("ip")
-            .args(["netns", "exec", ns])
-            .arg(program)
-            .args(args)
-            .current_dir(dir)
-            .stdin(Stdio::null())
-            .stdout(out)
-            .stderr(err)
-            .spawn()
-            .unwrap_or_else(|e| panic!("start {name}: {e}"));
+        let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn();
+        let child = child.unwrap_or_else(|e| panic!("start {name}: {e}"));
         Proc { child, log, name: name.to_owned() }
     }
 
-    /// `ip netns exec` execs the program, so this is the program's own pid.
     pub fn pid(&self) -> Pid {
         Pid::from_raw(i32::try_from(self.child.id()).expect("pid"))
     }
@@ -67,15 +65,18 @@ impl Proc {
             self.child.try_wait().expect("wait")
         })
     }
+
+    /// Ends the program at once, as a crash does.
+    pub fn kill(&mut self) {
+        // The program may already have ended.
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
 }
 
 impl Drop for Proc {
     fn drop(&mut self) {
-        if self.running() {
-            // The program may already have ended.
-            drop(self.child.kill());
-        }
-        drop(self.child.wait());
+        self.kill();
         if std::thread::panicking() {
             let out = self.output();
             let tail: Vec<&str> = out.lines().rev().take(40).collect();
