@@ -7,7 +7,6 @@
 mod claims;
 mod error;
 mod google;
-pub mod mock;
 mod response;
 #[cfg(test)]
 mod tests;

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sbc_console::oidc::mock::MockProvider;
 use sbc_console::{Role, Settings, SingleSignOn, accounts};
 use serde_json::{Value, json};
 
 use crate::browser::{Browser, PASSWORD, Page, Site};
+use crate::provider::MockProvider;
 
 const MINUTE_MS: u64 = 60_000;
 

@@ -7,6 +7,8 @@ mod exports;
 mod fake;
 mod forms;
 mod health;
+mod oidc;
+mod provider;
 mod proxy;
 mod sample;
 mod versions;

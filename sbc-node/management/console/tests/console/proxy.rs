@@ -1,10 +1,10 @@
 //! The console behind a proxy, below a sub-path, and reached directly beside the proxy.
 
 use reqwest::Url;
-use sbc_console::oidc::mock::MockProvider;
 use sbc_console::{Role, Settings, SingleSignOn};
 
 use crate::browser::{Browser, PASSWORD, Site};
+use crate::provider::MockProvider;
 
 const PROXY: &str = "https://example.net";
 

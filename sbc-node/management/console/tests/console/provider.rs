@@ -1,4 +1,4 @@
-//! A provider on the loopback interface, for the tests of this crate and the end-to-end tests.
+//! An OpenID Connect provider on the loopback interface.
 //!
 //! It asks for no password, but checks the client's secret, the code, the redirect URI and PKCE.
 
@@ -17,13 +17,12 @@ use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
 use sbc_base::secret::Secret;
+use sbc_console::oidc::{Callback, Settings};
 use sbc_files::time::unix_ms;
 use sbc_http::Url;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-
-use super::{Callback, Settings};
 
 const CLIENT_ID: &str = "console";
 const CLIENT_SECRET: &str = "mock secret/+";
@@ -53,15 +52,13 @@ impl Shared {
 }
 
 /// It stops when it is dropped.
-pub struct MockProvider {
+pub(crate) struct MockProvider {
     realm: Shared,
     server: JoinHandle<io::Result<()>>,
 }
 
 impl MockProvider {
-    /// # Errors
-    /// There is no free port.
-    pub async fn start() -> io::Result<MockProvider> {
+    pub(crate) async fn start() -> io::Result<MockProvider> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let realm = Shared(Arc::new(Mutex::new(Realm {
             issuer: format!("http://{}", listener.local_addr()?),
@@ -83,7 +80,7 @@ impl MockProvider {
         Ok(MockProvider { realm, server })
     }
 
-    pub fn settings(&self) -> Settings {
+    pub(crate) fn settings(&self) -> Settings {
         Settings {
             issuer: self.realm.lock().issuer.clone(),
             client_id: CLIENT_ID.to_owned(),
@@ -95,35 +92,29 @@ impl MockProvider {
     }
 
     /// Sets the person of the next sign-ins.
-    pub fn sign_in_as(&self, name: &str, groups: &[&str]) {
+    pub(crate) fn sign_in_as(&self, name: &str, groups: &[&str]) {
         let mut realm = self.realm.lock();
         name.clone_into(&mut realm.name);
         realm.groups = groups.iter().map(|group| (*group).to_owned()).collect();
     }
 
-    pub fn rotate_key(&self) {
+    pub(crate) fn rotate_key(&self) {
         self.realm.lock().key = new_key();
     }
 
     /// Changes the next answers, as in `{"claims": {"aud": "another client"}}`. The other documents
     /// are `discovery`, `keys` and `userinfo`.
-    pub fn change(&self, changes: Value) {
+    pub(crate) fn change(&self, changes: Value) {
         self.realm.lock().changes = changes;
     }
 
     /// Does what a browser does with the URL of a sign-in. Returns the URL that leads back.
-    ///
-    /// # Panics
-    /// The URL is not that of a sign-in.
-    pub async fn authorize(&self, url: &str) -> String {
+    pub(crate) async fn authorize(&self, url: &str) -> String {
         self.realm.lock().grant(parameters(url)).expect("a request for a code")
     }
 
     /// The query of a URL that leads back.
-    ///
-    /// # Panics
-    /// It is not a URL.
-    pub fn callback(url: &str) -> Callback {
+    pub(crate) fn callback(url: &str) -> Callback {
         serde_json::from_value(json!(parameters(url))).expect("all values are text")
     }
 }
