@@ -293,17 +293,7 @@ mod tests {
     use std::sync::Arc;
 
     fn names() -> Names {
-        let interface = |id, name: &str| Interface {
-            id: InterfaceId(id),
-            name: name.into(),
-            realm: name.into(),
-            listeners: Vec::new(),
-            media: false,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: false,
-            large_by_tcp: false,
-        };
+        let interface = |id, name| sbc_core::fixtures::interface(id, name, Vec::new());
         let names = Names::default();
         names.set(&[interface(0, "core"), interface(1, "access")]);
         names

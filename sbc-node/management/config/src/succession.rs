@@ -75,29 +75,12 @@ mod tests {
     use sbc_core::net::{Host, Transport};
 
     fn listener(port: u16) -> Listener {
-        let local = std::net::SocketAddr::from(([192, 0, 2, 1], port));
-        Listener {
-            transport: Transport::Udp,
-            local,
-            advertise_host: Host::Ip(local.ip()),
-            advertise_port: port,
-            retired: false,
-            group: 0,
-        }
+        sbc_core::fixtures::listener(Transport::Udp, ([192, 0, 2, 1], port).into())
     }
 
     fn interface(id: u16, name: &str, ports: &[u16]) -> Interface {
-        Interface {
-            id: InterfaceId(id),
-            name: name.into(),
-            realm: name.into(),
-            listeners: ports.iter().map(|p| listener(*p)).collect(),
-            media: true,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: false,
-            large_by_tcp: true,
-        }
+        let listeners = ports.iter().map(|p| listener(*p)).collect();
+        Interface { large_by_tcp: true, ..sbc_core::fixtures::interface(id, name, listeners) }
     }
 
     fn shown(interfaces: &[Interface]) -> Vec<(u16, Vec<(u16, bool)>)> {

@@ -5,6 +5,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sbc_core::fixtures;
 use sbc_core::net::{Flow, InterfaceId, Transport};
 use sbc_core::routing::{
     Peer, PrefixEntry, PrefixTable, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
@@ -109,15 +110,11 @@ fn main() {
     trunks.push(pbx);
     let config = RoutingConfig {
         trunks,
-        routes: vec![RouteConfig {
-            name: "lcr".into(),
-            matches: RouteMatch::default(),
-            target: RouteTarget::Table(Arc::new(table)),
-            strip: 0,
-            prefix: "".into(),
-            control: None,
-            redirect: None,
-        }],
+        routes: vec![fixtures::route(
+            "lcr",
+            RouteMatch::default(),
+            RouteTarget::Table(Arc::new(table)),
+        )],
         ..RoutingConfig::default()
     };
     let now = Instant::now();

@@ -9,6 +9,7 @@ pub mod call_id;
 pub mod consult;
 pub mod contract;
 pub mod dialog;
+pub mod fixtures;
 pub mod fuzz;
 pub mod ids;
 mod invite_dialog;

@@ -130,17 +130,7 @@ mod tests {
     #[test]
     fn every_step_arrives_as_it_was_sent_and_names_its_sender() {
         let names = Names::default();
-        names.set(&[Interface {
-            id: InterfaceId(0),
-            name: "lan".into(),
-            realm: "lan".into(),
-            listeners: Vec::new(),
-            media: true,
-            media_groups: Vec::new(),
-            elsewhere: Default::default(),
-            full_ice: false,
-            large_by_tcp: true,
-        }]);
+        names.set(&[sbc_core::fixtures::interface(0, "lan", Vec::new())]);
         let sender = NodeId(3);
         let user = UserId::new("10@a.example");
         let dialog = DialogName::parse("id@host;to-tag=a;from-tag=b;early-only").expect("dialog");

@@ -14,6 +14,7 @@ use sbc_core::contract::{
     Destination, Event, Input, Output, Record, ResolveId, ResolveQuery, SendError, SendToken,
     StoreId,
 };
+use sbc_core::fixtures;
 use sbc_core::media::Anchor;
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Target, Transmit, Transport};
@@ -176,29 +177,11 @@ impl Bench {
                 let shared = *shared_port.get_or_insert_with(|| sbc_kit::ports::free(ip).port());
                 let local =
                     if self.share { SocketAddr::new(ip, shared) } else { sbc_kit::ports::free(ip) };
-                let advertise_host = Host::Ip(local.ip());
-                let advertise_port = local.port();
-                Listener {
-                    transport: *transport,
-                    local,
-                    advertise_host,
-                    advertise_port,
-                    retired: false,
-                    group: 0,
-                }
+                fixtures::listener(*transport, local)
             })
             .collect();
-        let interface = Interface {
-            id: InterfaceId(0),
-            name: Arc::from("test"),
-            realm: Arc::from("test"),
-            listeners,
-            media: false,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: false,
-            large_by_tcp: true,
-        };
+        let plain = fixtures::interface(0, "test", listeners);
+        let interface = Interface { media: false, large_by_tcp: true, ..plain };
         let interfaces: Arc<[Interface]> = Arc::from([interface]);
         let pairs: Vec<_> =
             (0..self.shards).map(|_| mailbox_with(1_024, self.messages_max).unwrap()).collect();

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{CallPolicy, Config, Destination, Input, Output};
+use sbc_core::fixtures;
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use sbc_core::routing::{
@@ -31,62 +32,27 @@ fn trunk(name: &str, interface: u16, realm: &str, host: &str) -> TrunkConfig {
 }
 
 fn config(now: Instant) -> Config {
-    let interface = |id: u16, name: &str, ip: [u8; 4]| Interface {
-        id: InterfaceId(id),
-        name: name.into(),
-        realm: name.into(),
-        listeners: vec![Listener {
-            transport: Transport::Udp,
-            local: SocketAddr::from((ip, 5060)),
-            advertise_host: Host::Ip(ip.into()),
-            advertise_port: 5060,
-            retired: false,
-            group: 0,
-        }],
-        media: true,
-        media_groups: Vec::new(),
-        elsewhere: Arc::default(),
-        full_ice: false,
-        large_by_tcp: false,
+    let interface = |id: u16, name: &str, ip: [u8; 4]| {
+        fixtures::interface(id, name, vec![fixtures::listener(Transport::Udp, (ip, 5060).into())])
     };
     let routing = RoutingConfig {
         trunks: vec![
             trunk("pbx", 0, "core", "10.0.0.1"),
             trunk("carrier", 1, "public", "192.0.2.1"),
         ],
-        routes: vec![RouteConfig {
-            name: "out".into(),
-            matches: RouteMatch { realms: vec!["core".into()], ..RouteMatch::default() },
-            target: RouteTarget::To("carrier".into()),
-            strip: 0,
-            prefix: "".into(),
-            control: None,
-            redirect: None,
-        }],
+        routes: vec![fixtures::route(
+            "out",
+            RouteMatch { realms: vec!["core".into()], ..RouteMatch::default() },
+            RouteTarget::To("carrier".into()),
+        )],
         ..RoutingConfig::default()
     };
-    Config {
-        product: "sbc".into(),
-        interfaces: vec![
-            interface(0, "core", [10, 0, 0, 9]),
-            interface(1, "public", [203, 0, 113, 9]),
-        ],
-        calls: CallPolicy::default(),
-        routing: Arc::new(Table::build(routing, None, now).expect("a routing table")),
-        transactions: Default::default(),
-        limits: Limits::default(),
-        guard: None,
-        overload: None,
-        rules: Arc::default(),
-        elsewhere: Arc::default(),
-        consulting: Arc::default(),
-        signer: None,
-        script: None,
-        presence: None,
-        hint_key: Default::default(),
-        node: None,
-        registrar: None,
-    }
+    let interfaces =
+        vec![interface(0, "core", [10, 0, 0, 9]), interface(1, "public", [203, 0, 113, 9])];
+    fixtures::config(
+        interfaces,
+        Arc::new(Table::build(routing, None, now).expect("a routing table")),
+    )
 }
 
 fn flow(inside: bool) -> Flow {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{CallPolicy, Config, Output, RegistrarConfig};
 use sbc_core::digest::{Account, Algorithm, Answerer, NonceKey};
+use sbc_core::fixtures;
 use sbc_core::guard::{Guard, GuardConfig};
 use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use sbc_core::registrar::{
@@ -27,24 +28,8 @@ const USERS: u32 = 5_000;
 const SBC: ([u8; 4], u16) = ([127, 0, 0, 1], 5080);
 
 fn config(now: Instant) -> Config {
-    let interface = Interface {
-        id: InterfaceId(0),
-        name: "load".into(),
-        realm: "load".into(),
-        listeners: vec![Listener {
-            transport: Transport::Udp,
-            local: SocketAddr::from(SBC),
-            advertise_host: Host::Ip(SBC.0.into()),
-            advertise_port: SBC.1,
-            retired: false,
-            group: 0,
-        }],
-        media: true,
-        media_groups: Vec::new(),
-        elsewhere: Arc::default(),
-        full_ice: false,
-        large_by_tcp: false,
-    };
+    let interface =
+        fixtures::interface(0, "load", vec![fixtures::listener(Transport::Udp, SBC.into())]);
     let phones = TrunkConfig {
         realm: "load".into(),
         users: true,
@@ -77,23 +62,9 @@ fn config(now: Instant) -> Config {
     };
     let trusted = vec!["127.0.0.0/8".parse().expect("a network")];
     let guard = Guard::new(GuardConfig { trusted, ..GuardConfig::default() }, now);
+    let routing = Arc::new(Table::build(routing, None, now).expect("a routing table"));
     Config {
-        product: "sbc".into(),
-        interfaces: vec![interface],
-        calls: CallPolicy::default(),
-        routing: Arc::new(Table::build(routing, None, now).expect("a routing table")),
-        transactions: Default::default(),
-        limits: Limits::default(),
         guard: Some(Arc::new(guard)),
-        overload: None,
-        rules: Arc::default(),
-        elsewhere: Arc::default(),
-        consulting: Arc::default(),
-        signer: None,
-        script: None,
-        presence: None,
-        hint_key: Default::default(),
-        node: None,
         registrar: Some(RegistrarConfig {
             policy: Arc::new(policy),
             users: Arc::new(users),
@@ -102,6 +73,7 @@ fn config(now: Instant) -> Config {
             flows: Arc::new(Flows::new(1_000)),
             trunks: vec!["phones".into()],
         }),
+        ..fixtures::config(vec![interface], routing)
     }
 }
 

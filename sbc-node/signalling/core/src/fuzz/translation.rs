@@ -10,6 +10,7 @@ use media_crypto::MasterKey;
 
 use crate::b2bua::WallClock;
 use crate::contract::{CallPolicy, Config, Input, Output};
+use crate::fixtures;
 use crate::media::fake::FakeAnchor;
 use crate::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use crate::routing::{
@@ -23,23 +24,9 @@ const SBC: [[u8; 4]; 2] = [[10, 0, 0, 9], [203, 0, 113, 9]];
 const PEERS: [[u8; 4]; 2] = [[10, 0, 0, 1], [192, 0, 2, 1]];
 
 fn config(now: Instant, settings: [Option<MediaSecurity>; 2]) -> Config {
-    let interface = |id: u16, name: &str| Interface {
-        id: InterfaceId(id),
-        name: name.into(),
-        realm: name.into(),
-        listeners: vec![Listener {
-            transport: Transport::Udp,
-            local: SocketAddr::from((SBC[usize::from(id)], 5060)),
-            advertise_host: Host::Ip(SBC[usize::from(id)].into()),
-            advertise_port: 5060,
-            retired: false,
-            group: 0,
-        }],
-        media: true,
-        media_groups: Vec::new(),
-        elsewhere: Arc::default(),
-        large_by_tcp: false,
-        full_ice: false,
+    let interface = |id: u16, name: &str| {
+        let local = SocketAddr::from((SBC[usize::from(id)], 5060));
+        fixtures::interface(id, name, vec![fixtures::listener(Transport::Udp, local)])
     };
     let trunk = |id: u16, name: &str| TrunkConfig {
         realm: name.into(),
@@ -53,36 +40,18 @@ fn config(now: Instant, settings: [Option<MediaSecurity>; 2]) -> Config {
     };
     let routing = RoutingConfig {
         trunks: vec![trunk(0, "caller"), trunk(1, "callee")],
-        routes: vec![RouteConfig {
-            name: "out".into(),
-            matches: RouteMatch { realms: vec!["caller".into()], ..RouteMatch::default() },
-            target: RouteTarget::To("callee".into()),
-            strip: 0,
-            prefix: "".into(),
-            control: None,
-            redirect: None,
-        }],
+        routes: vec![fixtures::route(
+            "out",
+            RouteMatch { realms: vec!["caller".into()], ..RouteMatch::default() },
+            RouteTarget::To("callee".into()),
+        )],
         ..RoutingConfig::default()
     };
-    Config {
-        product: "sbc".into(),
-        interfaces: vec![interface(0, "caller"), interface(1, "callee")],
-        calls: CallPolicy::default(),
-        routing: Arc::new(Table::build(routing, None, now).expect("a routing table")),
-        transactions: Default::default(),
-        limits: Limits::default(),
-        guard: None,
-        overload: None,
-        rules: Arc::default(),
-        elsewhere: Arc::default(),
-        consulting: Arc::default(),
-        signer: None,
-        script: None,
-        presence: None,
-        hint_key: Default::default(),
-        node: None,
-        registrar: None,
-    }
+    let interfaces = vec![interface(0, "caller"), interface(1, "callee")];
+    fixtures::config(
+        interfaces,
+        Arc::new(Table::build(routing, None, now).expect("a routing table")),
+    )
 }
 
 /// A core between a caller (0) and a callee (1).

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::b2bua::{Transactions, WallClock};
 use crate::contract::{Input, ResolveQuery};
+use crate::fixtures;
 use crate::ids::Ids;
 use crate::media::fake::FakeAnchor;
 use crate::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
@@ -63,24 +64,12 @@ impl Bench {
     fn new(trunks: &[&str]) -> Self {
         let t0 = Instant::now();
         let listener = Listener {
-            transport: Transport::Udp,
-            local: "10.0.0.1:5060".parse().expect("address"),
             advertise_host: Host::Name("edge.example".into()),
             advertise_port: 5080,
-            retired: false,
-            group: 0,
+            ..fixtures::listener(Transport::Udp, "10.0.0.1:5060".parse().expect("address"))
         };
-        let interface = Interface {
-            id: InterfaceId(0),
-            name: "out".into(),
-            realm: "out".into(),
-            listeners: vec![listener],
-            media: false,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: false,
-            large_by_tcp: true,
-        };
+        let plain = fixtures::interface(0, "out", vec![listener]);
+        let interface = Interface { media: false, large_by_tcp: true, ..plain };
         let mut bench = Bench {
             now: t0,
             t0,
@@ -309,25 +298,7 @@ fn a_reload_forgets_what_was_asked_before() {
 #[test]
 fn a_shard_probes_by_itself_once_it_is_the_prober() {
     let Bench { t0, interfaces, .. } = Bench::new(&[]);
-    let config = crate::contract::Config {
-        product: "sbc".into(),
-        interfaces,
-        calls: crate::contract::CallPolicy::default(),
-        routing: routing(&["one"]),
-        transactions: transaction::Config::default(),
-        limits: Limits::default(),
-        guard: None,
-        overload: None,
-        rules: Arc::default(),
-        elsewhere: Arc::default(),
-        consulting: Arc::default(),
-        signer: None,
-        script: None,
-        presence: None,
-        hint_key: crate::ids::HintKey::default(),
-        node: None,
-        registrar: None,
-    };
+    let config = fixtures::config(interfaces, routing(&["one"]));
     let clock = WallClock { at: t0, unix_ms: 0 };
     let mut core = Core::new(Arc::new(config), [7; 32], clock);
     assert_eq!(core.deadline(), None);

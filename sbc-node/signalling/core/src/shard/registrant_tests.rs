@@ -8,6 +8,7 @@ use super::*;
 use crate::b2bua::{Purpose, Transactions, WallClock};
 use crate::contract::{Destination, Duty, Event, Record};
 use crate::digest::{Algorithm, NonceKey, Presented, Server};
+use crate::fixtures;
 use crate::ids::{HintKey, Ids};
 use crate::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use crate::routing::{Credential, Peer, Routing, RoutingConfig, Table, TrunkConfig};
@@ -73,25 +74,13 @@ impl Bench {
     fn new(trunk: TrunkConfig, standalone: bool, answers: Answers) -> Self {
         let t0 = Instant::now();
         let listener = Listener {
-            transport: Transport::Udp,
-            local: "10.0.0.1:5060".parse().expect("address"),
             advertise_host: Host::Ip("198.51.100.9".parse().expect("address")),
             advertise_port: 5080,
-            retired: false,
-            group: 0,
+            ..fixtures::listener(Transport::Udp, "10.0.0.1:5060".parse().expect("address"))
         };
         let by_tcp = Listener { transport: Transport::Tcp, ..listener.clone() };
-        let interface = Interface {
-            id: InterfaceId(0),
-            name: "out".into(),
-            realm: "out".into(),
-            listeners: vec![listener, by_tcp],
-            media: false,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: false,
-            large_by_tcp: true,
-        };
+        let plain = fixtures::interface(0, "out", vec![listener, by_tcp]);
+        let interface = Interface { media: false, large_by_tcp: true, ..plain };
         let mut bench = Bench {
             now: t0,
             t0,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use sbc_base::secret::Secret;
 use sbc_core::contract::{CallPolicy, Config};
+use sbc_core::fixtures;
 use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transport};
 use sbc_core::routing::{
     Credential, DtmfMode, FaxMode, MediaSecurity, Peer, RecordMode, RecorderConfig,
@@ -104,40 +105,20 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
 }
 
 fn route(party: usize) -> RouteConfig {
-    RouteConfig {
-        name: number(party).into(),
-        matches: RouteMatch {
+    fixtures::route(
+        &number(party),
+        RouteMatch {
             ruri: Some(UserMatch::Prefix(vec![number(party).into()])),
             ..RouteMatch::default()
         },
-        target: RouteTarget::To(name(party).to_string().into()),
-        strip: 0,
-        prefix: "".into(),
-        control: None,
-        redirect: None,
-    }
+        RouteTarget::To(name(party).to_string().into()),
+    )
 }
 
 fn listening(id: InterfaceId) -> Interface {
-    let local = sbc_address(id);
-    Interface {
-        id,
-        name: format!("net{}", id.0).into(),
-        realm: "".into(),
-        listeners: vec![Listener {
-            transport: Transport::Udp,
-            local,
-            advertise_host: Host::Ip(local.ip()),
-            advertise_port: local.port(),
-            retired: false,
-            group: 0,
-        }],
-        media: true,
-        media_groups: vec![0],
-        elsewhere: Arc::default(),
-        full_ice: false,
-        large_by_tcp: false,
-    }
+    let listeners = vec![fixtures::listener(Transport::Udp, sbc_address(id))];
+    let plain = fixtures::interface(id.0, &format!("net{}", id.0), listeners);
+    Interface { realm: "".into(), media_groups: vec![0], ..plain }
 }
 
 pub(crate) fn config(parties: &[Party], now: Instant) -> Config {
@@ -150,23 +131,8 @@ pub(crate) fn config(parties: &[Party], now: Instant) -> Config {
         routes: (0..RECORDER).map(route).collect(),
         ..RoutingConfig::default()
     };
-    Config {
-        product: "".into(),
-        interfaces: vec![listening(InterfaceId(0)), listening(InterfaceId(1))],
-        calls: CallPolicy { recording: Arc::new(recording), ..CallPolicy::default() },
-        routing: Arc::new(Table::build(routing, None, now).expect("a routing table")),
-        transactions: Default::default(),
-        limits: Default::default(),
-        guard: None,
-        overload: None,
-        rules: Arc::default(),
-        elsewhere: Arc::default(),
-        consulting: Arc::default(),
-        signer: None,
-        script: None,
-        presence: None,
-        hint_key: Default::default(),
-        node: None,
-        registrar: None,
-    }
+    let interfaces = vec![listening(InterfaceId(0)), listening(InterfaceId(1))];
+    let routing = Arc::new(Table::build(routing, None, now).expect("a routing table"));
+    let calls = CallPolicy { recording: Arc::new(recording), ..CallPolicy::default() };
+    Config { product: "".into(), calls, ..fixtures::config(interfaces, routing) }
 }

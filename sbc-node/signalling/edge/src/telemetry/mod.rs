@@ -26,7 +26,5 @@ mod span_source;
 #[cfg_attr(not(feature = "full"), path = "no_spans.rs")]
 mod spans;
 pub mod tap;
-#[cfg(test)]
-mod tests;
 pub mod trace;
 mod trunk_metrics;

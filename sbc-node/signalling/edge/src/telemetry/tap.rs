@@ -405,7 +405,7 @@ mod tests {
         tap.message(&message(1));
         homer.recv(&mut [0; 1_500]).unwrap();
         // A call that ended long ago, so that its spans leave at once.
-        let ended = Tapped::Ended(UNIX_EPOCH, crate::telemetry::tests::cdr(1));
+        let ended = Tapped::Ended(UNIX_EPOCH, sbc_core::fixtures::cdr(1));
         tap.sender.blocking_send(ended).unwrap();
         requests.recv().unwrap();
         tap.message(&message(2));

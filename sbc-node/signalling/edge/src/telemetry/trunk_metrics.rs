@@ -101,8 +101,8 @@ fn is_effective(attempt: &CdrAttempt) -> bool {
 mod tests {
     use sbc_core::contract::CdrLeg;
 
-    use super::super::tests::cdr;
     use super::*;
+    use sbc_core::fixtures::cdr;
 
     #[test]
     fn a_call_counts_at_each_trunk_that_it_tried() {

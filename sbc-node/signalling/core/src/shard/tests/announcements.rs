@@ -6,6 +6,7 @@ use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::{Control, Prompt};
 use crate::contract::{AdoptMode, AudioEventKind, EndCause, EndedBy, Input, MediaReport};
+use crate::fixtures;
 use crate::media::{Keys, PlayMode, Side, SourceCheckpoint};
 use crate::routing::{
     Announcements, AudioPolicy, Hold, RejectCause, RouteConfig, RouteMatch, RouteTarget,
@@ -141,15 +142,8 @@ fn an_announcement_after_early_media_has_its_own_dialog_and_srtp_keys() {
 #[test]
 fn a_call_that_a_route_refuses_gets_the_announcement_of_the_route() {
     let mut settings = announcing();
-    settings.routes = vec![RouteConfig {
-        name: "barred".into(),
-        matches: RouteMatch::default(),
-        target: RouteTarget::Reject(403),
-        strip: 0,
-        prefix: "".into(),
-        control: None,
-        redirect: None,
-    }];
+    settings.routes =
+        vec![fixtures::route("barred", RouteMatch::default(), RouteTarget::Reject(403))];
     let of_route = Announcements { by_status: Vec::new(), other: Some("barred".into()) };
     settings.calls.route_announcements = vec![("barred".into(), of_route)];
     let mut w = settings.begin();

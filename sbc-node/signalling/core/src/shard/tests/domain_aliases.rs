@@ -6,6 +6,7 @@ use super::basic::{SDP_A, sdp};
 use super::users::settings;
 use super::world::*;
 use crate::digest::{Account, Algorithm, Answerer};
+use crate::fixtures;
 use crate::registrar::{DomainAliases, User, Users};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget};
 use crate::sip::HeaderName;
@@ -101,15 +102,7 @@ fn an_alias_in_from_gets_past_no_barring() {
     let by_from = RouteMatch { from_domains: vec!["example.com".into()], ..RouteMatch::default() };
     for (auth, matches) in [(true, &by_user), (false, &by_user), (true, &by_from)] {
         let mut settings = aliased(auth, false);
-        settings.routes.push(RouteConfig {
-            name: "barred".into(),
-            matches: matches.clone(),
-            target: RouteTarget::Reject(603),
-            strip: 0,
-            prefix: "".into(),
-            control: None,
-            redirect: None,
-        });
+        settings.routes.push(fixtures::route("barred", matches.clone(), RouteTarget::Reject(603)));
         let call = ("INVITE", "sip:900@sip.example.com");
         assert_eq!(asks(&mut settings.begin(), call, "sip.example.com"), Some(603));
     }

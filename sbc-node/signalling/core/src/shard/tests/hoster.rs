@@ -8,6 +8,7 @@ use super::users;
 use super::world::*;
 use crate::b2bua::{Control, Dial};
 use crate::digest::{Account, Algorithm, Answerer};
+use crate::fixtures;
 use crate::media::Side;
 use crate::registrar::{User, UserSettings, Users};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget, Transfers, UserMatch};
@@ -74,15 +75,7 @@ pub(super) fn pass_on(w: &mut World) {
 }
 
 pub(super) fn route(matches: RouteMatch, target: RouteTarget) -> RouteConfig {
-    RouteConfig {
-        name: "route".into(),
-        matches,
-        target,
-        strip: 0,
-        prefix: "".into(),
-        control: None,
-        redirect: None,
-    }
+    fixtures::route("route", matches, target)
 }
 
 pub(super) fn to(trunk: &str) -> RouteTarget {

@@ -3,6 +3,7 @@
 use super::basic::{SDP_A, invite_text, sdp};
 use super::users::{register, settings};
 use super::world::*;
+use crate::fixtures;
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget};
 use crate::sip::Method;
 
@@ -13,15 +14,7 @@ fn route(target: &str, methods: &[Method], events: &[&str]) -> RouteConfig {
         realms: vec!["core".into()],
         ..RouteMatch::default()
     };
-    RouteConfig {
-        name: target.into(),
-        matches,
-        target: RouteTarget::To(target.into()),
-        strip: 0,
-        prefix: "".into(),
-        control: None,
-        redirect: None,
-    }
+    fixtures::route(target, matches, RouteTarget::To(target.into()))
 }
 
 /// A request of A outside any dialog, in a transaction and dialog of its own.

@@ -7,6 +7,7 @@ use super::basic::{SDP_A, SDP_B, a_acks, a_request, invite_text, sdp};
 use super::users;
 use super::world::*;
 use crate::contract::Input;
+use crate::fixtures;
 use crate::presence::{Lists, Mwi, Policy, PresenceUpdate};
 use crate::registrar::{SpeedDials, User};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget, UserMatch};
@@ -17,14 +18,12 @@ pub(super) fn office(policy: Policy) -> Settings {
     let mut settings = users::settings(false);
     settings.two.peers = vec![peer("192.0.2.77")];
     settings.two.enabled = false;
-    let route = |name: &str, ruri, target: &str| RouteConfig {
-        name: name.into(),
-        matches: RouteMatch { trunks: vec!["one".into()], ruri, ..RouteMatch::default() },
-        target: RouteTarget::To(target.into()),
-        strip: 0,
-        prefix: "".into(),
-        control: None,
-        redirect: None,
+    let route = |name: &str, ruri, target: &str| {
+        fixtures::route(
+            name,
+            RouteMatch { trunks: vec!["one".into()], ruri, ..RouteMatch::default() },
+            RouteTarget::To(target.into()),
+        )
     };
     let numbers = UserMatch::Prefix(vec!["+".into()]);
     settings.routes = vec![route("numbers", Some(numbers), "pbx"), route("phones", None, "one")];

@@ -15,6 +15,7 @@ use crate::contract::{
     CallPolicy, Cdr, Config, Destination, Event, Input, Output, Record, RefusedRequest,
     ReplicatedCall, ResolveId, SendError, StoreId,
 };
+use crate::fixtures;
 pub(super) use crate::media::fake::FakeAnchor;
 use crate::net::{ConnId, Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
 use crate::routing::{
@@ -254,13 +255,12 @@ impl Settings {
     fn routing(&self, now: Instant) -> Table {
         let member = |t: &str| Member { trunk: t.into(), weight: 1 };
         let route = |name: &str, realm: &str, target: &str| RouteConfig {
-            name: name.into(),
-            matches: RouteMatch { realms: vec![realm.into()], ..RouteMatch::default() },
-            target: RouteTarget::To(target.into()),
-            strip: 0,
-            prefix: "".into(),
             control: self.control.clone().filter(|_| realm == "core"),
-            redirect: None,
+            ..fixtures::route(
+                name,
+                RouteMatch { realms: vec![realm.into()], ..RouteMatch::default() },
+                RouteTarget::To(target.into()),
+            )
         };
         let usual = [route("out", "core", "carriers"), route("in", "public", "pbx")];
         let config = RoutingConfig {
@@ -280,23 +280,11 @@ impl Settings {
     }
 
     pub(super) fn config(&self, now: Instant) -> Config {
-        let interface = |id: InterfaceId, name: &str, local: &str, advertise: &str| Interface {
-            id,
-            name: name.into(),
-            realm: name.into(),
-            listeners: vec![Listener {
-                transport: Transport::Udp,
-                local: local.parse().unwrap(),
-                advertise_host: Host::Ip(advertise.parse().unwrap()),
-                advertise_port: 5060,
-                retired: false,
-                group: 0,
-            }],
-            media: true,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: self.full_ice,
-            large_by_tcp: true,
+        let interface = |id: InterfaceId, name: &str, local: &str, advertise: &str| {
+            let mut listener = fixtures::listener(Transport::Udp, local.parse().unwrap());
+            listener.advertise_host = Host::Ip(advertise.parse().unwrap());
+            let plain = fixtures::interface(id.0, name, vec![listener]);
+            Interface { full_ice: self.full_ice, large_by_tcp: true, ..plain }
         };
         let mut inside = interface(INSIDE, "core", "10.0.0.9:5060", "10.0.0.9");
         let mut outside = interface(OUTSIDE, "public", "198.51.100.9:5060", "203.0.113.9");

@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::contract::ResolveId;
+use crate::fixtures;
 use crate::grounds::LimitReached;
 use crate::guard::OverLimit;
 use crate::net::InterfaceId;
@@ -83,15 +84,11 @@ fn config(limited: &[Limited]) -> RoutingConfig {
             max_trunks: None,
             limits: of(Kind::Group),
         }],
-        routes: vec![RouteConfig {
-            name: "out".into(),
-            matches: RouteMatch::default(),
-            target: RouteTarget::To("carriers".into()),
-            strip: 0,
-            prefix: "".into(),
-            control: None,
-            redirect: None,
-        }],
+        routes: vec![fixtures::route(
+            "out",
+            RouteMatch::default(),
+            RouteTarget::To("carriers".into()),
+        )],
         ..RoutingConfig::default()
     };
     config.admission.callers = vec![

@@ -64,6 +64,8 @@ mod tests {
 
     use sbc_core::net::{Host, Listener};
 
+    use sbc_core::fixtures;
+
     use super::*;
 
     fn local(group: u8) -> SocketAddr {
@@ -73,24 +75,10 @@ mod tests {
     /// An interface with an address in each of the groups 1 and 2.
     fn interface() -> Interface {
         let listener = |group: u8| Listener {
-            transport: Transport::Tcp,
-            local: local(group),
-            advertise_host: Host::Ip(local(group).ip()),
-            advertise_port: 5060,
-            retired: false,
             group: group.into(),
+            ..fixtures::listener(Transport::Tcp, local(group))
         };
-        Interface {
-            id: InterfaceId(0),
-            name: "core".into(),
-            realm: "core".into(),
-            listeners: vec![listener(1), listener(2)],
-            media: false,
-            media_groups: Vec::new(),
-            elsewhere: Arc::default(),
-            full_ice: false,
-            large_by_tcp: false,
-        }
+        Interface { media: false, ..fixtures::interface(0, "core", vec![listener(1), listener(2)]) }
     }
 
     fn flow(group: u8) -> Flow {
