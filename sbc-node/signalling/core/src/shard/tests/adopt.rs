@@ -58,8 +58,7 @@ fn with_its_addresses_nothing_is_sent_and_everything_goes_on() {
     w.expect(Who::B, "ACK");
     w.nothing(Who::B);
 
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
     w.expect(Who::B, "200");
     let bye = w.expect(Who::A, "BYE sip:alice@10.0.0.1:5060");
     assert_eq!(bye.call_id().unwrap(), "inside-call-1@10.0.0.1");
@@ -283,14 +282,7 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
     w.expect(Who::B, "ACK sip:peer@192.0.2.1:5060 SIP/2.0");
 
     // The caller ends the hold: a new SDP, of a later version of the same session.
-    let resume = a_request(
-        &mut w,
-        &call.ok,
-        "INVITE",
-        102,
-        &sdp(&SDP_A.replace("2353687637", "2353687638")),
-    );
-    w.says(Who::A, &resume);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&SDP_A.replace("2353687637", "2353687638")));
     let offer = w.expect(Who::B, "INVITE sip:peer@192.0.2.1:5060 SIP/2.0");
     assert_eq!(offer.cseq().unwrap().number, record.b.dialog.local_seq + step + 2);
     assert_eq!(offer.values(HeaderName::Route).collect::<Vec<_>>(), routes);
@@ -310,11 +302,9 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
     assert!(!body(&offer).contains("sendonly"), "{}", body(&offer));
     w.answer(Who::B, &offer, 200, "", &sdp(SDP_B));
     w.expect(Who::A, "200");
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
-    let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 103, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     assert_eq!(bye.cseq().unwrap().number, record.b.dialog.local_seq + step + 3);
@@ -325,8 +315,7 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
 
 /// Lets B hang up a call that was adopted, and returns the trunk of B in its CDR.
 fn trunk_after_bye(w: &mut World, call: &UpCall) -> String {
-    let bye = b_request(w, &call.invite, "bobtag", "BYE", 1, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
     w.expect(Who::B, "200");
     let bye = w.expect(Who::A, "BYE");
     w.answer(Who::A, &bye, 200, "", "");
@@ -416,8 +405,7 @@ fn other_node() -> World {
 fn a_request_of_an_unknown_dialog_may_be_another_nodes() {
     let (record, call) = lost_call();
     let mut w = other_node();
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
     w.nothing(Who::B);
     let (wanted, flow, data) = w.elsewhere.remove(0);
     assert_eq!(wanted, MessageOwner::Dialog((*record.b.dialog.call_id).into()));
@@ -452,9 +440,7 @@ fn a_response_goes_back_to_the_node_whose_branch_it_carries() {
 
 /// A's INVITE as B receives it.
 fn a_invite(w: &mut World) -> crate::sip::Message {
-    let text = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&sdp(SDP_A))
 }
 
 /// RFC 3261 §13.3.1.4: the node died before the caller's ACK, or before it sent the 2xx.
@@ -558,8 +544,7 @@ fn a_call_is_written_again_only_if_the_next_node_would_miss_something() {
     assert_eq!(w.records.len(), 4, "before the offer, before the 2xx, and after the ACK");
     assert_eq!(w.records[2].streams[0].a.remote.unwrap().rtp.unwrap().port(), 40_002);
 
-    let refused = a_request(&mut w, &call.ok, "UPDATE", 103, &sdp(SDP_A));
-    w.says(Who::A, &refused);
+    w.a_sends(&call.ok, "UPDATE", 103, &sdp(SDP_A));
     let update = w.all(Who::B).pop().unwrap();
     assert_eq!(w.records[4].streams, w.records[3].streams, "an open offer is not in force");
     w.answer(Who::B, &update, 488, "", "");
@@ -569,8 +554,7 @@ fn a_call_is_written_again_only_if_the_next_node_would_miss_something() {
     // The next node must get beyond our CSeq, however many requests have crossed.
     let before = w.records.len();
     for seq in 104..134 {
-        let info = a_request(&mut w, &call.ok, "INFO", seq, "");
-        w.says(Who::A, &info);
+        w.a_sends(&call.ok, "INFO", seq, "");
         let info = w.expect(Who::B, "INFO");
         w.answer(Who::B, &info, 200, "", "");
         assert!(info.cseq().unwrap().number < w.records.last().unwrap().b.dialog.local_seq + 20);
@@ -586,8 +570,7 @@ fn a_second_takeover_repeats_no_cseq() {
         let mut w = survivor();
         w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
         assert_eq!(w.records.len(), 0, "a takeover alone needs no write");
-        let info = a_request(&mut w, &call.ok, "INFO", seq, "");
-        w.says(Who::A, &info);
+        w.a_sends(&call.ok, "INFO", seq, "");
         let sent = w.expect(Who::B, "INFO").cseq().unwrap().number;
         assert!(sent > last);
         last = sent;

@@ -117,8 +117,7 @@ fn rfc3262_an_announcement_is_reliable_if_the_caller_requires_it() {
     busy(&mut w, &format!("Require: 100rel\nSupported: 100rel\n{}", sdp(SDP_A)));
     let progress = w.expect(Who::A, "183");
     let rack = format!("RAck: {} 101 INVITE\n", progress.header(HeaderName::RSeq).unwrap());
-    let prack = a_request(&mut w, &progress, "PRACK", 102, &rack);
-    w.says(Who::A, &prack);
+    w.a_sends(&progress, "PRACK", 102, &rack);
     w.expect(Who::A, "200");
     w.ms(5_000);
     w.nothing(Who::A);

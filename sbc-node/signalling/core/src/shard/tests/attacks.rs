@@ -111,8 +111,7 @@ fn control_characters_inject_nothing() {
         let poisoned = SDP_A
             .replace("s=Secret session of A", &format!("s={poison}"))
             .replace("a=sendrecv", &format!("a=x:{poison}\na=sendrecv"));
-        let text = invite_text(&mut w, &sdp(&poisoned));
-        w.says(Who::A, &text);
+        w.a_invites(&sdp(&poisoned));
         unharmed(&sent_to(&w, Who::B), poison);
     }
 }
@@ -184,9 +183,7 @@ fn a_content_length_that_lies_is_not_believed() {
 #[test]
 fn answers_that_belong_to_nothing_of_the_sender_change_nothing() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     // C answers in B's place. It knows everything except the branch, which cannot be guessed.
     let answer = response_text(Who::C, &invite, 200, "mallory", &sdp(SDP_B));
     let branch = invite.via().unwrap().branch().to_owned();
@@ -258,8 +255,7 @@ fn a_forbidden_refer_is_403_and_never_followed_by_us() {
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
     let refer = "Refer-To: <sip:+1900premium@evil.example>\n";
-    let text = b_request(&mut w, &call.invite, "bobtag", "REFER", 1, refer);
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "REFER", 1, refer);
     w.expect(Who::B, "403");
     w.nothing(Who::A);
     w.nothing(Who::C);
@@ -268,9 +264,7 @@ fn a_forbidden_refer_is_403_and_never_followed_by_us() {
 #[test]
 fn loops_end_by_max_forwards() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     assert_eq!(invite.header(HeaderName::MaxForwards), Some("69"));
     // A request sent to us in a circle loses one hop each time, and ends with 483.
     let mut left = 3;
@@ -309,9 +303,7 @@ fn a_redirection_to_premium_numbers_is_followed_for_no_status_and_no_method() {
         let config = GuardConfig { fraud: vec![premium.clone()], ..GuardConfig::default() };
         settings.guard = Some(Arc::new(Guard::new(config, Instant::now())));
         let mut w = settings.begin();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         let contact = "Contact: <sip:+1900premium@192.0.2.2:5060>\n";
         w.answer(Who::B, &invite, status, "bobtag", contact);
         w.nothing(Who::C);

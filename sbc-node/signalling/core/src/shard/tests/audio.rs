@@ -42,19 +42,23 @@ pub(super) fn with_audio(of_a: AudioPolicy, of_b: AudioPolicy) -> Settings {
     settings
 }
 
+/// The transcodings of the audio that A and B send, as payload types.
+pub(super) fn transcodings(w: &World) -> [Vec<(u8, u8)>; 2] {
+    Side::BOTH.map(|side| {
+        let convert = processing(w, side).convert;
+        convert.iter().map(|c| (c.from.payload_type, c.to.payload_type)).collect()
+    })
+}
+
 /// A calls. Returns the INVITE as B gets it.
 pub(super) fn offer(w: &mut World, offer: &str) -> Message {
-    let text = invite_text(w, offer);
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(offer)
 }
 
 /// B answers the call.
 pub(super) fn answer(w: &mut World, invite: Message, answer: &str) -> UpCall {
     w.answer(Who::B, &invite, 200, "bobtag", answer);
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
@@ -65,13 +69,11 @@ pub(super) fn b_offers(
     seq: u32,
     (offer, answer): (&str, &str),
 ) -> (Message, Message) {
-    let text = b_request(w, &call.invite, "bobtag", "INVITE", seq, offer);
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "INVITE", seq, offer);
     let invite = w.expect(Who::A, "INVITE");
     w.answer(Who::A, &invite, 200, "", answer);
     let ok = w.expect(Who::B, "200");
-    let ack = b_request(w, &call.invite, "bobtag", "ACK", seq, "");
-    w.says(Who::B, &ack);
+    w.b_sends(&call.invite, "bobtag", "ACK", seq, "");
     w.expect(Who::A, "ACK");
     (invite, ok)
 }

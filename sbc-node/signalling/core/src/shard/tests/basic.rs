@@ -73,8 +73,7 @@ Contact: <sip:alice@10.0.0.1:5060>
 
 /// A acknowledges the 2xx to the INVITE that began its call.
 pub(super) fn a_acks(w: &mut World, ok: &Message) {
-    let ack = a_request(w, ok, "ACK", 101, "");
-    w.says(Who::A, &ack);
+    w.a_sends(ok, "ACK", 101, "");
 }
 
 /// A request of B inside the dialog of the INVITE that it got; `tag` is B's.
@@ -113,17 +112,13 @@ pub(super) struct UpCall {
 
 /// Sets a call up: INVITE, 180, 200, ACK. `a` and `b` are further headers of INVITE and 200.
 pub(super) fn set_up(w: &mut World, a: &str, b: &str) -> UpCall {
-    let text = invite_text(w, &format!("{a}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&format!("{a}{}", sdp(SDP_A)));
     w.ms(20);
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.expect(Who::A, "180");
     w.ms(1000);
     w.answer(Who::B, &invite, 200, "bobtag", &format!("{b}{}", sdp(SDP_B)));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
@@ -132,8 +127,7 @@ fn a_call_is_set_up_carried_and_ended() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     w.ms(5000);
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
@@ -189,8 +183,7 @@ fn nothing_of_one_side_shows_on_the_other() {
         "Record-Route: <sip:proxy.inside.example;lr>\n",
         "Server: SecretCarrier/2\n",
     );
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "Reason: Q.850;cause=16\n");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "Reason: Q.850;cause=16\n");
     let all = |who| {
         let seen = w.seen[&who].iter().map(|d| String::from_utf8_lossy(d).into_owned());
         seen.collect::<Vec<_>>().join("\n")
@@ -227,9 +220,7 @@ fn nothing_of_one_side_shows_on_the_other() {
 fn the_2xx_waits_for_its_commit() {
     let mut w = World::new();
     w.hold_stores = true;
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     w.nothing(Who::A);
     assert_eq!(w.records.len(), 1);
@@ -245,9 +236,7 @@ fn the_2xx_waits_for_its_commit() {
 #[test]
 fn the_2xx_is_repeated_until_its_ack_and_then_both_are_hung_up() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     w.ms(31_900);
     for _ in 0..11 {
@@ -348,9 +337,7 @@ fn a_cancel_for_an_answered_call_is_answered_beside_that_of_another_call() {
 #[test]
 fn a_refusal_of_the_callee_reaches_the_caller() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 486, "bobtag", "Reason: Q.850;cause=17\n");
     w.expect(Who::B, "ACK");
     let busy = w.expect(Who::A, "486 Busy Here");
@@ -363,9 +350,7 @@ fn a_refusal_of_the_callee_reaches_the_caller() {
 #[test]
 fn a_target_that_is_down_is_passed_over_without_the_caller_noticing() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &first, 503, "bobtag", "");
     w.expect(Who::B, "ACK");
     let second = w.expect(Who::C, "INVITE");
@@ -376,8 +361,7 @@ fn a_target_that_is_down_is_passed_over_without_the_caller_noticing() {
     let ok = w.expect(Who::A, "200");
     a_acks(&mut w, &ok);
     w.expect(Who::C, "ACK");
-    let bye = a_request(&mut w, &ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&ok, "BYE", 102, "");
     let bye = w.expect(Who::C, "BYE");
     w.answer(Who::C, &bye, 200, "", "");
     let statuses: Vec<u16> = w.cdrs[0].attempts.iter().map(|a| a.status).collect();
@@ -388,9 +372,7 @@ fn a_target_that_is_down_is_passed_over_without_the_caller_noticing() {
 #[test]
 fn a_silent_target_is_passed_over_after_its_time() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE");
+    w.a_calls(&sdp(SDP_A));
     w.ms(6000);
     let second = w.expect(Who::C, "INVITE");
     w.answer(Who::C, &second, 486, "caroltag", "");
@@ -403,8 +385,7 @@ fn a_silent_target_is_passed_over_after_its_time() {
 fn the_callee_hangs_up() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
     w.expect(Who::B, "200");
     let bye = w.expect(Who::A, "BYE sip:alice@10.0.0.1:5060");
     w.answer(Who::A, &bye, 200, "", "");
@@ -416,8 +397,7 @@ fn the_callee_hangs_up() {
 fn no_media_port_is_503_with_retry_after() {
     let mut w = World::new();
     w.anchor.has_free_ports = false;
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let refused = w.expect(Who::A, "503");
     assert!(refused.has(HeaderName::RetryAfter));
     w.nothing(Who::B);

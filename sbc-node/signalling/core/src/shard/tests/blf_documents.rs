@@ -33,9 +33,7 @@ fn with_two_calls_each_document_begins_with_the_state_of_the_user() {
     let mut w = office(Policy::default()).begin();
     register(&mut w, Who::B);
     watches(&mut w, "bob", "Event: dialog\n");
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &first, 200, "one", &sdp(SDP_B));
     let up = w.all(Who::A).pop().unwrap();
     a_acks(&mut w, &up);
@@ -97,9 +95,7 @@ fn an_alias_shows_the_calls_of_its_user_under_its_own_name() {
         let mut w = settings.begin();
         register(&mut w, Who::B);
         watches(&mut w, to, rest);
-        let invite = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &invite);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         w.answer(Who::B, &invite, 180, "bobtag", "");
         let (_, body) = notified(&mut w, Who::C);
         has(&body, &["entity=\"sip:+4930123@example.com\"", "<state>early</state>"]);

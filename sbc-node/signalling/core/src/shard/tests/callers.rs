@@ -270,9 +270,7 @@ fn a_phone_that_demands_srtp_rings_beside_plain_ones() {
     let mut w = settings(false).begin();
     register(&mut w, Who::B, 1, "Contact: <sip:bob@192.0.2.1:5060>\n");
     w.expect(Who::B, "200");
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let plain = w.expect(Who::B, "INVITE");
+    let plain = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &plain, 488, "no", "");
     w.expect(Who::B, "ACK");
     let secure = w.expect(Who::B, "INVITE");
@@ -288,8 +286,7 @@ fn a_phone_that_demands_srtp_rings_beside_plain_ones() {
     let mut w = settings(false).begin();
     register(&mut w, Who::B, 1, "Contact: <sip:bob@192.0.2.1:5060>\n");
     w.expect(Who::B, "200");
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     for _ in 0..2 {
         let offer = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &offer, 488, "no", "");

@@ -34,8 +34,7 @@ fn reply(w: &mut World, id: crate::contract::ResolveId, reply: Reply) {
 #[test]
 fn what_services_find_out_reaches_the_other_side_and_not_the_caller() {
     let mut w = screened();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let (id, question) = asked(&mut w);
     let Question::Screen(subject) = question else { panic!("{question:?}") };
     assert_eq!((&*subject.trunk, &*subject.caller), ("pbx", "+4989555"));
@@ -124,8 +123,7 @@ fn a_caller_without_a_number_stays_anonymous_when_it_is_verified() {
 #[test]
 fn a_caller_that_does_not_prove_its_number_is_refused_as_the_policy_says() {
     let mut w = screened();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let (id, _) = asked(&mut w);
     let refusal = Some((438, "Invalid Identity Header"));
     let identity =
@@ -168,8 +166,7 @@ fn an_application_chooses_the_targets_of_a_route_or_leaves_the_route_as_it_is() 
         let mut settings = Settings::new();
         settings.control = Some("crm".into());
         let mut w = settings.begin();
-        let invite = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &invite);
+        w.a_invites(&sdp(SDP_A));
         let (id, question) = asked(&mut w);
         let Question::Control { application, route, .. } = question else { panic!("{question:?}") };
         assert_eq!((&*application, &*route), ("crm", "out"));
@@ -206,8 +203,7 @@ fn targets_ring_together_and_the_first_to_answer_has_the_call() {
     let mut settings = Settings::new();
     settings.control = Some("crm".into());
     let mut w = settings.begin();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let (id, _) = asked(&mut w);
     let to = |trunk: &str, number: &str, together| Destination {
         to: trunk.into(),
@@ -239,8 +235,7 @@ fn the_other_targets_stop_ringing_when_one_answers() {
     let mut settings = Settings::new();
     settings.control = Some("crm".into());
     let mut w = settings.begin();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let (id, _) = asked(&mut w);
     let to = |trunk: &str, together| Destination {
         to: trunk.into(),

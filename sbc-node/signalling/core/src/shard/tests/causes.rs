@@ -158,8 +158,7 @@ fn options_of_trunks_are_in_the_ladder() {
     w.traces.clear();
     let call = set_up(&mut w, "", "");
     w.traces.clear();
-    let options = a_request(&mut w, &call.ok, "OPTIONS", 102, "");
-    w.says(Who::A, &options);
+    w.a_sends(&call.ok, "OPTIONS", 102, "");
     w.expect(Who::A, "200");
     assert_eq!(ladder(&w), ["A Received OPTIONS", "A Sent SIP/2.0 200 OK"], "only once");
 }
@@ -170,8 +169,7 @@ fn a_tls_failure_is_named_in_the_record_and_at_the_peer() {
     settings.two.enabled = false;
     let mut w = settings.begin();
     w.send_error = Some(SendError::Tls(TlsFault::Expired(Some(7))));
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let cdr = w.cdrs.pop().unwrap();
     assert_eq!(cdr.attempts[0].cause, Some(AttemptCause::Tls(TlsFault::Expired(Some(7)))));
     assert_eq!(cdr.ended_by, EndedBy::Sbc(EndCause::Unreachable));
@@ -229,8 +227,7 @@ fn the_realm_of_a_challenge_that_no_credentials_fit_is_named() {
 fn a_cdr_has_the_media_addresses_of_both_sdps() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     let a = w.cdrs.pop().unwrap().a;
     assert_eq!(a.media.unwrap().to_string(), "10.0.0.77");
     assert_eq!(a.our_media.unwrap().to_string(), "10.0.0.9");

@@ -70,8 +70,7 @@ fn another_party_takes_the_place_of_one_side_once_it_answers() {
     assert_eq!((first.call, first.ended_by), (id, EndedBy::Sbc(EndCause::Transferred)));
     let next = w.core.calls().next().unwrap();
     assert_eq!(next.b.unwrap().leg.trunk, first.b.unwrap().trunk);
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");

@@ -9,9 +9,7 @@ use crate::sip::{HeaderName, Message};
 
 /// A's INVITE as B receives it. `rest` is further headers.
 fn crossed(w: &mut World, rest: &str) -> Message {
-    let text = invite_text(w, &format!("{rest}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&format!("{rest}{}", sdp(SDP_A)))
 }
 
 fn trusted() -> Settings {
@@ -143,9 +141,7 @@ fn a_call_to_the_emergency_service_goes_on() {
         assert_eq!(place, Some("<https://lis.example/loc?token=1>"));
         assert_eq!(invite.header(HeaderName::GeolocationRouting), Some("yes"));
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-        let ok = w.expect(Who::A, "200");
-        a_acks(&mut w, &ok);
-        w.expect(Who::B, "ACK");
+        let ok = w.a_confirms();
         hang_up(&mut w, &UpCall { invite, ok });
     }
 }
@@ -280,18 +276,13 @@ fn a_body_crosses_by_policy_or_with_the_header_that_refers_to_it() {
             (settings.pbx.headers.accept, settings.one.headers.pass) = (geo(), geo());
         }
         let mut w = settings.begin();
-        let text = invite_text(
-            &mut w,
-            &format!("Geolocation: <cid:here@example.com>\n{}", with_place("")),
-        );
-        w.says(Who::A, &text);
+        w.a_invites(&format!("Geolocation: <cid:here@example.com>\n{}", with_place("")));
         let invite = w.expect(Who::B, "INVITE");
         assert_eq!(has_place(&invite), crosses, "{caller:?} {callee:?} {headers}");
         assert_eq!(invite.has(HeaderName::Geolocation), headers);
     }
     let mut w = trusted().begin();
-    let text = invite_text(&mut w, &with_place(""));
-    w.says(Who::A, &text);
+    w.a_invites(&with_place(""));
     assert!(has_place(&w.expect(Who::B, "INVITE")));
 }
 
@@ -300,8 +291,7 @@ fn rfc3261_8_2_3_a_body_that_must_be_understood_and_cannot_cross_is_415() {
     for (handling, refused) in [("required", true), ("optional", false)] {
         let mut w = World::new();
         let said = format!("Content-Disposition: signal;handling={handling}\n");
-        let text = invite_text(&mut w, &with_place(&said));
-        w.says(Who::A, &text);
+        w.a_invites(&with_place(&said));
         if refused {
             let answer = w.expect(Who::A, "415");
             assert_eq!(answer.header(HeaderName::Accept), Some("application/sdp"));
@@ -322,9 +312,7 @@ fn rfc3204_isup_crosses_in_both_directions() {
         )
     };
     let mut w = trusted().begin();
-    let text_a = invite_text(&mut w, &isup(SDP_A));
-    w.says(Who::A, &text_a);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&isup(SDP_A));
     let crossed = format!(
         "Content-Type: application/isup;version=itu-t92+\r\n\
          Content-Disposition: signal;handling=optional\r\n\r\nisup-{}\r\n",
@@ -437,8 +425,7 @@ fn what_a_bye_or_cancel_says_reaches_the_other_side() {
     let mut w = settings().begin();
     let call = set_up(&mut w, "", "");
     let rel = "Content-Type: application/isup;version=itu-t92+\n\nREL";
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, &format!("{said}{rel}"));
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, &format!("{said}{rel}"));
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     check(&bye);
@@ -469,8 +456,7 @@ fn info_carries_what_phones_say_and_by_policy_what_networks_do() {
         let mut w = settings.begin();
         let call = set_up(&mut w, "", "");
         let body = format!("Content-Type: {kind}\n\nSignal=5");
-        let info = a_request(&mut w, &call.ok, "INFO", 102, &body);
-        w.says(Who::A, &info);
+        w.a_sends(&call.ok, "INFO", 102, &body);
         if crosses {
             let info = w.expect(Who::B, "INFO");
             assert_eq!(

@@ -83,8 +83,7 @@ fn a_trunk_that_wants_events_gets_them_from_a_caller_without() {
         let call = answer(&mut w, invite, &audio(Who::B, &format!("{codec} 101"), EVENTS));
         assert_eq!(formats(&call.ok), codec);
         assert_eq!(forms(&w), [form, DtmfForm::Events]);
-        let text = a_request(&mut w, &call.ok, "INFO", 102, &info('7'));
-        w.says(Who::A, &text);
+        w.a_sends(&call.ok, "INFO", 102, &info('7'));
         w.expect(Who::A, "200");
         assert_eq!(w.anchor.keys(), [(Side::B, '7')]);
     }
@@ -100,8 +99,7 @@ fn events_become_one_info_after_the_other_and_info_becomes_events() {
         w.nothing(Who::B);
         w.answer(Who::B, &request, 200, "", "");
     }
-    let text = b_request(&mut w, &call.invite, "bobtag", "INFO", 1, &info('*'));
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "INFO", 1, &info('*'));
     w.expect(Who::B, "200");
     w.nothing(Who::A);
     assert_eq!(w.anchor.keys(), [(Side::A, '*')]);
@@ -116,8 +114,7 @@ fn a_dtmf_digit_in_two_forms_counts_once_and_a_repeated_digit_twice() {
         press(&mut w, Side::A, "5");
         let request = w.expect(Who::B, "INFO");
         w.answer(Who::B, &request, 200, "", "");
-        let text = a_request(&mut w, &call.ok, "INFO", seq, &info('5'));
-        w.says(Who::A, &text);
+        w.a_sends(&call.ok, "INFO", seq, &info('5'));
         w.expect(Who::A, "200");
         w.nothing(Who::B);
     }
@@ -126,8 +123,7 @@ fn a_dtmf_digit_in_two_forms_counts_once_and_a_repeated_digit_twice() {
 #[test]
 fn without_a_setting_info_crosses_as_it_is() {
     let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Auto);
-    let text = a_request(&mut w, &call.ok, "INFO", 102, &info('5'));
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "INFO", 102, &info('5'));
     assert_eq!(body(&w.expect(Who::B, "INFO")), "Signal=5\nDuration=200\n");
     assert_eq!(w.anchor.keys(), []);
 }
@@ -148,8 +144,7 @@ fn gathered_dtmf_reaches_the_application_alone() {
     assert_eq!(gathered(&mut w), [], "the time does not run during the prompt");
     press(&mut w, Side::A, "12");
     assert_eq!(processing(&w, Side::A).play, None, "a digit ends the prompt");
-    let text = a_request(&mut w, &call.ok, "INFO", 102, &info('3'));
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "INFO", 102, &info('3'));
     w.expect(Who::A, "200");
     press(&mut w, Side::A, "4");
     assert!(!format!("{:?}", w.audio).contains("1234"));
@@ -213,12 +208,10 @@ fn audio_that_the_sbc_cannot_read_is_named() {
 /// B sends DTMF digits by INFO and hangs up at once.
 pub(super) fn b_dials_and_hangs_up(w: &mut World, call: &UpCall, keys: &str) {
     for (seq, key) in (1..).zip(keys.chars()) {
-        let text = b_request(w, &call.invite, "bobtag", "INFO", seq, &info(key));
-        w.says(Who::B, &text);
+        w.b_sends(&call.invite, "bobtag", "INFO", seq, &info(key));
         w.expect(Who::B, "200");
     }
-    let bye = b_request(w, &call.invite, "bobtag", "BYE", 100, "Reason: Q.850;cause=16\n");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 100, "Reason: Q.850;cause=16\n");
     w.expect(Who::B, "200");
 }
 
@@ -247,8 +240,7 @@ fn a_bye_waits_for_the_infos_before_it_but_not_for_ever() {
     for answers in [true, false] {
         let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Info);
         press(&mut w, Side::A, "123");
-        let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-        w.says(Who::A, &bye);
+        w.a_sends(&call.ok, "BYE", 102, "");
         w.expect(Who::A, "200");
         if answers {
             for key in ['1', '2', '3'] {
@@ -270,8 +262,7 @@ fn a_request_of_the_other_side_ends_the_wait_for_digits() {
     for (method, status) in [("BYE", "200"), ("INVITE", "481")] {
         let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Info);
         b_dials_and_hangs_up(&mut w, &call, "1");
-        let request = a_request(&mut w, &call.ok, method, 102, "");
-        w.says(Who::A, &request);
+        w.a_sends(&call.ok, method, 102, "");
         w.expect(Who::A, "BYE");
         w.expect(Who::A, status);
         w.nothing(Who::B);

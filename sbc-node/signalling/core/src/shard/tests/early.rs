@@ -8,9 +8,7 @@ use crate::sip::HeaderName;
 const RELIABLE: &str = "Require: 100rel\nRSeq: 7\n";
 
 fn begin(w: &mut World, rest: &str) -> crate::sip::Message {
-    let text = invite_text(w, &format!("{rest}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&format!("{rest}{}", sdp(SDP_A)))
 }
 
 #[test]
@@ -95,8 +93,7 @@ fn rfc3262_prack_end_to_end() {
     w.expect(Who::A, "183");
     w.answer(Who::B, &invite, 183, "bobtag", &format!("{RELIABLE}{}", sdp(SDP_B)));
     w.nothing(Who::B);
-    let prack = a_request(&mut w, &early, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
     let prack = w.expect(Who::B, "PRACK");
     assert_eq!(prack.header(HeaderName::RAck), Some("7 1 INVITE"));
     w.answer(Who::B, &prack, 200, "", "");
@@ -138,11 +135,9 @@ fn rfc3262_we_are_reliable_where_b_is_not_but_a_insists() {
     w.answer(Who::B, &invite, 180, "bobtag", "");
     let ringing = w.expect(Who::A, "180");
     assert_eq!(ringing.header(HeaderName::RSeq), Some("1"));
-    let wrong = a_request(&mut w, &ringing, "PRACK", 102, "RAck: 9 101 INVITE\n");
-    w.says(Who::A, &wrong);
+    w.a_sends(&ringing, "PRACK", 102, "RAck: 9 101 INVITE\n");
     w.expect(Who::A, "481");
-    let prack = a_request(&mut w, &ringing, "PRACK", 103, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&ringing, "PRACK", 103, "RAck: 1 101 INVITE\n");
     w.expect(Who::A, "200");
     w.nothing(Who::B);
     w.answer(Who::B, &invite, 486, "bobtag", "");
@@ -173,20 +168,17 @@ fn rfc3311_update_in_an_early_dialog() {
     let allow = "Allow: INVITE, ACK, BYE, UPDATE, PRACK\n";
     w.answer(Who::B, &invite, 183, "bobtag", &format!("{allow}{RELIABLE}{}", sdp(SDP_B)));
     let early = w.expect(Who::A, "183");
-    let prack = a_request(&mut w, &early, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
     let prack = w.expect(Who::B, "PRACK");
     w.answer(Who::B, &prack, 200, "", "");
     w.expect(Who::A, "200");
-    let update = a_request(&mut w, &early, "UPDATE", 103, &sdp(SDP_A));
-    w.says(Who::A, &update);
+    w.a_sends(&early, "UPDATE", 103, &sdp(SDP_A));
     let update = w.expect(Who::B, "UPDATE");
     assert_eq!(update.to_tag(), Some("bobtag"));
     w.answer(Who::B, &update, 200, "", &sdp(SDP_B));
     assert!(w.expect(Who::A, "200").body().starts_with(b"v=0"));
     // B sends an UPDATE too. A has not announced support for UPDATE, so we answer it ourselves.
-    let theirs = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
-    w.says(Who::B, &theirs);
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
     w.nothing(Who::A);
     assert!(w.expect(Who::B, "200").body().starts_with(b"v=0"));
 }
@@ -254,8 +246,7 @@ fn a_refused_prack_keeps_its_retry_after() {
     w.answer(Who::B, &invite, 183, "bobtag", &format!("{RELIABLE}{}", sdp(SDP_B)));
     let early = w.expect(Who::A, "183");
     let rest = format!("RAck: 1 101 INVITE\n{}", sdp(SDP_A));
-    let prack = a_request(&mut w, &early, "PRACK", 102, &rest);
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, &rest);
     let prack = w.expect(Who::B, "PRACK");
     w.answer(Who::B, &prack, 500, "", "Retry-After: 7\n");
     assert_eq!(w.expect(Who::A, "500").header(HeaderName::RetryAfter), Some("7"));

@@ -256,8 +256,7 @@ fn rfc3262_a_prack_that_was_owed_to_the_dead_node_goes_to_the_phone() {
     w.ms(600);
     let early = w.expect(Who::A, "183");
     assert_eq!(early.as_bytes(), &sent);
-    let prack = a_request(&mut w, &early, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
     let prack = w.expect(Who::B, "PRACK");
     assert_eq!(prack.header(HeaderName::RAck), Some("7 1 INVITE"));
     assert!(prack.cseq().unwrap().number > 1000, "beyond what the dead node may have used");
@@ -280,8 +279,7 @@ fn rfc3262_what_was_pracked_is_not_repeated_by_the_survivor() {
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 183, "bobtag", &format!("{RELIABLE}{}", sdp(SDP_B)));
     let early = w.expect(Who::A, "183");
-    let prack = a_request(&mut w, &early, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
     let prack = w.expect(Who::B, "PRACK");
     w.answer(Who::B, &prack, 200, "", "");
     w.expect(Who::A, "200");
@@ -302,8 +300,7 @@ fn rfc3262_the_survivor_waits_for_no_prack_that_the_dead_node_has_answered_itsel
     let (mut first, mut call) = ring("Require: 100rel\n", None);
     first.answer(Who::B, &call.invite, 180, "bobtag", "");
     let ringing = first.expect(Who::A, "180");
-    let prack = a_request(&mut first, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    first.says(Who::A, &prack);
+    first.a_sends(&ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
     first.expect(Who::A, "200");
     call.record = first.records.last().unwrap().clone();
     let mut w = survivor(&call);
@@ -372,9 +369,7 @@ fn a_ringing_call_of_a_living_node_moves() {
 fn nothing_waits_for_the_write_and_its_loss_is_harmless() {
     let mut w = node(1);
     w.hold_stores = true;
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.expect(Who::A, "180");
     w.answer(Who::B, &invite, 180, "bobtag", "");
@@ -393,9 +388,7 @@ fn nothing_waits_for_the_write_and_its_loss_is_harmless() {
 fn a_call_that_is_too_large_is_counted_and_not_written() {
     let mut w = node(1);
     let long = format!("X-Long: {}\n", "x".repeat(25_000));
-    let text = invite_text(&mut w, &format!("{long}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE");
+    w.a_calls(&format!("{long}{}", sdp(SDP_A)));
     assert!(w.records.is_empty());
     assert_eq!(w.core.stats().early_too_large, 1);
 }

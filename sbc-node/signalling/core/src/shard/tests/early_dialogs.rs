@@ -14,9 +14,7 @@ const RELIABLE: &str =
     "Allow: INVITE, ACK, BYE, CANCEL, PRACK, UPDATE, INFO\nRequire: 100rel\nRSeq: 7\n";
 
 fn begin(w: &mut World, rest: &str) -> Message {
-    let text = invite_text(w, &format!("{rest}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&format!("{rest}{}", sdp(SDP_A)))
 }
 
 fn cancel_of(invite: &str) -> String {
@@ -29,8 +27,7 @@ fn early_session(w: &mut World) -> (Message, Message) {
     let invite = begin(w, REL);
     w.answer(Who::B, &invite, 183, "bobtag", &format!("{RELIABLE}{}", sdp(SDP_B)));
     let early = w.expect(Who::A, "183");
-    let prack = a_request(w, &early, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
     let prack = w.expect(Who::B, "PRACK");
     w.answer(Who::B, &prack, 200, "", "");
     w.expect(Who::A, "200");
@@ -39,9 +36,7 @@ fn early_session(w: &mut World) -> (Message, Message) {
 
 fn answer_and_end(w: &mut World, invite: Message) -> Message {
     w.answer(Who::B, &invite, 200, "bobtag", "");
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     hang_up(w, &UpCall { invite, ok: ok.clone() });
     ok
 }
@@ -51,8 +46,7 @@ fn rfc3311_the_callee_moves_its_media_before_it_answers() {
     let mut w = World::new();
     let (invite, early) = early_session(&mut w);
     let moved = SDP_B.replace("bob 1 1", "bob 1 2").replace("50000", "52000");
-    let update = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, &sdp(&moved));
-    w.says(Who::B, &update);
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, &sdp(&moved));
     let update = w.expect(Who::A, "UPDATE");
     assert_eq!(update.from_tag(), early.to_tag().unwrap(), "the early dialog that A knows");
     w.answer(Who::A, &update, 200, "", &sdp(SDP_A));
@@ -73,8 +67,7 @@ fn the_answer_to_an_update_of_a_target_that_has_failed_leaves_the_next_target_ri
     let mut w = World::new();
     let (invite, _) = early_session(&mut w);
     let moved = SDP_B.replace("bob 1 1", "bob 1 2").replace("50000", "52000");
-    let update = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, &sdp(&moved));
-    w.says(Who::B, &update);
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, &sdp(&moved));
     let update = w.expect(Who::A, "UPDATE");
     w.answer(Who::B, &invite, 503, "bobtag", "");
     w.expect(Who::B, "ACK");
@@ -97,8 +90,7 @@ fn the_callee_moves_its_media_although_the_caller_has_no_update() {
     w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
     let early = w.expect(Who::A, "183");
     let update = |w: &mut World, seq, body: &str| {
-        let update = b_request(w, &invite, "bobtag", "UPDATE", seq, &sdp(body));
-        w.says(Who::B, &update);
+        w.b_sends(&invite, "bobtag", "UPDATE", seq, &sdp(body));
         w.nothing(Who::A);
         w.got(Who::B)
     };
@@ -127,11 +119,9 @@ fn rfc3311_5_2_an_update_before_the_first_answer_waits() {
     let invite = begin(&mut w, REL);
     w.answer(Who::B, &invite, 180, "bobtag", "Allow: UPDATE\n");
     let ringing = w.expect(Who::A, "180");
-    let update = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
-    w.says(Who::B, &update);
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
     w.expect(Who::B, "491");
-    let update = a_request(&mut w, &ringing, "UPDATE", 102, &sdp(SDP_A));
-    w.says(Who::A, &update);
+    w.a_sends(&ringing, "UPDATE", 102, &sdp(SDP_A));
     assert!(w.expect(Who::A, "500").has(HeaderName::RetryAfter));
 }
 
@@ -141,11 +131,9 @@ fn an_update_without_sdp_is_answered_before_the_2xx() {
     let invite = begin(&mut w, "");
     w.answer(Who::B, &invite, 180, "bobtag", "");
     let ringing = w.expect(Who::A, "180");
-    let update = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, "");
-    w.says(Who::B, &update);
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, "");
     w.expect(Who::B, "200");
-    let update = a_request(&mut w, &ringing, "UPDATE", 102, "");
-    w.says(Who::A, &update);
+    w.a_sends(&ringing, "UPDATE", 102, "");
     w.expect(Who::A, "200");
 }
 
@@ -154,14 +142,12 @@ fn info_crosses_both_ways_before_the_2xx() {
     let mut w = World::new();
     let (invite, early) = early_session(&mut w);
     let dtmf = "Content-Type: application/dtmf-relay\n\nSignal=5\n";
-    let info = b_request(&mut w, &invite, "bobtag", "INFO", 1, dtmf);
-    w.says(Who::B, &info);
+    w.b_sends(&invite, "bobtag", "INFO", 1, dtmf);
     let info = w.expect(Who::A, "INFO");
     assert_eq!((info.body(), info.from_tag()), (&b"Signal=5\r\n"[..], early.to_tag().unwrap()));
     w.answer(Who::A, &info, 200, "", "");
     w.expect(Who::B, "200");
-    let info = a_request(&mut w, &early, "INFO", 103, dtmf);
-    w.says(Who::A, &info);
+    w.a_sends(&early, "INFO", 103, dtmf);
     let info = w.expect(Who::B, "INFO");
     assert_eq!(info.to_tag(), Some("bobtag"));
     w.answer(Who::B, &info, 200, "", "");
@@ -179,8 +165,7 @@ fn rfc3261_12_2_2_each_fork_has_its_own_cseq() {
         w.answer(Who::B, &invite, 180, tag, RELIABLE);
         let ring = w.expect(Who::A, "180");
         let rack = format!("RAck: {} 101 INVITE\n", ring.header(HeaderName::RSeq).unwrap());
-        let prack = a_request(&mut w, &ring, "PRACK", 102, &rack);
-        w.says(Who::A, &prack);
+        w.a_sends(&ring, "PRACK", 102, &rack);
         let prack = w.expect(Who::B, "PRACK");
         assert_eq!(prack.to_tag(), Some(tag));
         w.answer(Who::B, &prack, 200, "", "");
@@ -188,8 +173,7 @@ fn rfc3261_12_2_2_each_fork_has_its_own_cseq() {
         rings.push(ring);
     }
     for (seq, ring, tag) in [(103, 0, "one"), (104, 0, "one"), (103, 1, "two")] {
-        let info = a_request(&mut w, &rings[ring], "INFO", seq, "");
-        w.says(Who::A, &info);
+        w.a_sends(&rings[ring], "INFO", seq, "");
         let info = w.expect(Who::B, "INFO");
         assert_eq!(info.to_tag(), Some(tag));
         w.answer(Who::B, &info, 200, "", "");
@@ -217,8 +201,7 @@ fn rfc3262_3_a_prack_that_crosses_the_2xx_gets_200() {
         assert_eq!(prack.header(HeaderName::RAck), Some("7 1 INVITE"));
         w.answer(Who::B, &prack, 481, "", "");
         // A repeated PRACK matches nothing.
-        let again = a_request(&mut w, &ok, "PRACK", 103, "RAck: 1 101 INVITE\n");
-        w.says(Who::A, &again);
+        w.a_sends(&ok, "PRACK", 103, "RAck: 1 101 INVITE\n");
         w.expect(Who::A, "481");
         let ok = match w.held.pop_front() {
             Some(id) => {
@@ -248,8 +231,7 @@ fn rfc3262_3_a_prack_that_crosses_the_2xx_and_a_takeover_gets_200() {
     let mut w = Settings { seed: 2, ..Settings::new() }.begin();
     w.input(Input::Adopt { record, mode: crate::contract::AdoptMode::Address });
     let ok = w.expect(Who::A, "200");
-    let prack = a_request(&mut w, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
     assert_eq!(w.expect(Who::A, "200").cseq().unwrap().method, "PRACK");
     a_acks(&mut w, &ok);
     w.ms(40_000);
@@ -265,16 +247,12 @@ fn the_offer_of_a_late_prack_is_refused_while_that_of_a_reinvite_is_open() {
     w.answer(Who::B, &invite, 180, "bobtag", RELIABLE);
     let ringing = w.expect(Who::A, "180");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-    let ok = w.expect(Who::A, "200");
-    a_acks(&mut w, &ok);
-    w.expect(Who::B, "ACK");
+    w.a_confirms();
     let moved = sdp(&SDP_B.replace("50000", "52000"));
-    let reinvite = b_request(&mut w, &invite, "bobtag", "INVITE", 1, &moved);
-    w.says(Who::B, &reinvite);
+    w.b_sends(&invite, "bobtag", "INVITE", 1, &moved);
     let reinvite = w.expect(Who::A, "INVITE");
     let rest = format!("RAck: 1 101 INVITE\n{}", sdp(SDP_A));
-    let prack = a_request(&mut w, &ringing, "PRACK", 102, &rest);
-    w.says(Who::A, &prack);
+    w.a_sends(&ringing, "PRACK", 102, &rest);
     w.expect(Who::A, "491");
     assert!(w.expect(Who::B, "PRACK").body().is_empty());
     w.answer(Who::A, &reinvite, 200, "", &sdp(SDP_A));
@@ -294,13 +272,11 @@ fn rfc3262_3_a_prack_of_a_fork_that_lost_gets_200() {
     w.answer(Who::B, &invite, 200, "first", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
     assert_ne!(ok.to_tag(), ringing.to_tag());
-    let prack = a_request(&mut w, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
     w.expect(Who::A, "200");
     w.nothing(Who::B);
     // A BYE in that early dialog does not end the call.
-    let bye = a_request(&mut w, &ringing, "BYE", 103, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&ringing, "BYE", 103, "");
     w.expect(Who::A, "200");
     a_acks(&mut w, &ok);
     w.expect(Who::B, "ACK");
@@ -312,8 +288,7 @@ fn rfc3262_3_a_prack_of_a_fork_that_lost_gets_200() {
     let ringing = w.expect(Who::A, "180");
     w.answer(Who::B, &invite, 503, "down", "");
     let second = w.expect(Who::C, "INVITE");
-    let prack = a_request(&mut w, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &prack);
+    w.a_sends(&ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
     w.expect(Who::A, "200");
     w.answer(Who::C, &second, 180, "caroltag", "");
     w.expect(Who::A, "180");
@@ -356,14 +331,11 @@ fn rfc3261_13_2_1_an_answer_that_was_not_reliable_is_in_the_2xx() {
 #[test]
 fn rfc3262_5_a_late_offer_is_settled_before_the_2xx() {
     let mut w = World::new();
-    let text = invite_text(&mut w, REL);
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(REL);
     w.answer(Who::B, &invite, 183, "bobtag", &format!("{RELIABLE}{}", sdp(SDP_B)));
     let early = w.expect(Who::A, "183");
     let rack = format!("RAck: 1 101 INVITE\n{}", sdp(SDP_A));
-    let prack = a_request(&mut w, &early, "PRACK", 102, &rack);
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, &rack);
     let prack = w.expect(Who::B, "PRACK");
     assert!(prack.body().starts_with(b"v=0"));
     w.answer(Who::B, &prack, 200, "", "");
@@ -405,8 +377,7 @@ fn a_callee_that_hangs_up_before_it_answers_leaves_nobody_ringing() {
     let invite = begin(&mut w, "");
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.expect(Who::A, "180");
-    let bye = b_request(&mut w, &invite, "bobtag", "BYE", 1, "Reason: Q.850;cause=17\n");
-    w.says(Who::B, &bye);
+    w.b_sends(&invite, "bobtag", "BYE", 1, "Reason: Q.850;cause=17\n");
     w.expect(Who::B, "200");
     let ended = w.expect(Who::A, "480");
     assert_eq!(ended.header(HeaderName::Reason), Some("Q.850;cause=17"));
@@ -428,14 +399,12 @@ fn a_bye_in_one_of_two_early_dialogs_leaves_the_other() {
         w.expect(Who::A, "180")
     };
     let (_one, two) = (ring(&mut w, "one"), ring(&mut w, "two"));
-    let bye = b_request(&mut w, &invite, "one", "BYE", 1, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&invite, "one", "BYE", 1, "");
     w.expect(Who::B, "200");
     w.nothing(Who::A);
     let three = ring(&mut w, "three");
     assert_ne!(three.to_tag(), two.to_tag());
-    let bye = a_request(&mut w, &two, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&two, "BYE", 102, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     assert_eq!(bye.to_tag(), Some("two"));
@@ -458,8 +427,7 @@ fn an_early_dialog_that_the_caller_has_ended_does_not_ring_again() {
     };
     let one = ring(&mut w, "one");
     ring(&mut w, "two");
-    let bye = a_request(&mut w, &one, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&one, "BYE", 102, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
@@ -487,14 +455,12 @@ fn a_prack_with_an_offer_that_cannot_cross_still_reaches_the_callee() {
     );
     let rack = "RAck: 1 101 INVITE
 ";
-    let prack = a_request(&mut w, &early, "PRACK", 102, &format!("{rack}{}", sdp(&foreign)));
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 102, &format!("{rack}{}", sdp(&foreign)));
     w.expect(Who::A, "488");
     let prack = w.expect(Who::B, "PRACK");
     assert!(prack.body().is_empty());
     w.answer(Who::B, &prack, 200, "", "");
-    let prack = a_request(&mut w, &early, "PRACK", 103, rack);
-    w.says(Who::A, &prack);
+    w.a_sends(&early, "PRACK", 103, rack);
     w.expect(Who::A, "200");
     w.nothing(Who::B);
     answer_and_end(&mut w, invite);
@@ -703,9 +669,7 @@ fn rfc3262_5_a_caller_without_an_offer_gets_no_reliable_response_without_one() {
     for of_caller in ["Require: 100rel\n", "Supported: 100rel\n"] {
         for of_callee in ["", "Require: 100rel\nRSeq: 1\n"] {
             let mut w = World::new();
-            let text = invite_text(&mut w, of_caller);
-            w.says(Who::A, &text);
-            let invite = w.expect(Who::B, "INVITE");
+            let invite = w.a_calls(of_caller);
             w.answer(Who::B, &invite, 180, "bobtag", of_callee);
             if !of_callee.is_empty() {
                 w.expect(Who::B, "PRACK");

@@ -30,9 +30,7 @@ fn second_call(w: &mut World, call_id: &str) -> UpCall {
     w.says(Who::A, &text);
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 200, "caroltag", &sdp(SDP_B));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
@@ -65,8 +63,7 @@ fn rfc5589_a_transfer_names_a_call_of_another_shard_as_its_other_end_knows_it() 
     let first = set_up(&mut here, "", "");
     let id = call_id_of(1);
     let second = second_call(&mut there, &id);
-    let refer = a_request(&mut here, &first.ok, "REFER", 102, &refer_to(&id, &second));
-    here.says(Who::A, &refer);
+    here.a_sends(&first.ok, "REFER", 102, &refer_to(&id, &second));
     here.nothing(Who::B);
     ask(&mut here, &mut there);
     let refer = here.expect(Who::B, "REFER");
@@ -92,8 +89,7 @@ fn a_transfer_to_a_call_that_the_other_shard_does_not_know_is_481() {
     let id = call_id_of(1);
     let refer_to =
         format!("Refer-To: <sip:x@10.0.0.9?Replaces={id}%3Bto-tag%3D1%3Bfrom-tag%3D2>\n");
-    let refer = a_request(&mut here, &first.ok, "REFER", 102, &refer_to);
-    here.says(Who::A, &refer);
+    here.a_sends(&first.ok, "REFER", 102, &refer_to);
     ask(&mut here, &mut there);
     here.expect(Who::A, "481");
     here.nothing(Who::B);
@@ -103,8 +99,7 @@ fn a_transfer_to_a_call_that_the_other_shard_does_not_know_is_481() {
 fn a_question_without_an_answer_holds_a_request_for_a_second() {
     let mut w = shard(0);
     let rest = format!("Replaces: {};to-tag=1;from-tag=2\n{}", call_id_of(1), sdp(SDP_A));
-    let text = invite_text(&mut w, &rest);
-    w.says(Who::A, &text);
+    w.a_invites(&rest);
     w.ms(900);
     assert!(w.all(Who::A).iter().all(|m| m.status() == Some(100)));
     w.ms(200);
@@ -142,8 +137,7 @@ fn a_call_of_another_node_is_found_in_the_replicated_state() {
     w.answer(Who::B, &invite, 200, "dave", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
     let refer_to = refer_to("inside-call-1@10.0.0.1", &lost);
-    let refer = a_request(&mut w, &ok, "REFER", 102, &refer_to);
-    w.says(Who::A, &refer);
+    w.a_sends(&ok, "REFER", 102, &refer_to);
     w.nothing(Who::B);
     // The shards found nothing, so the edge looks in the replicated state.
     let (shard, answer) = w.shards.remove(0);
@@ -169,16 +163,14 @@ fn a_transfer_that_the_other_side_refuses_as_too_early_succeeds_when_it_is_repea
     there.answer(Who::B, &invite, 180, "caroltag", "");
     let ok = there.expect(Who::A, "180");
     let second = UpCall { invite, ok };
-    let refer = a_request(&mut here, &first.ok, "REFER", 102, &refer_to(&id, &second));
-    here.says(Who::A, &refer);
+    here.a_sends(&first.ok, "REFER", 102, &refer_to(&id, &second));
     ask(&mut here, &mut there);
     let early = here.expect(Who::B, "REFER");
     here.answer(Who::B, &early, 481, "", "");
     here.expect(Who::A, "481");
     there.answer(Who::B, &second.invite, 200, "caroltag", &sdp(SDP_B));
     here.ms(2_000);
-    let refer = a_request(&mut here, &first.ok, "REFER", 103, &refer_to(&id, &second));
-    here.says(Who::A, &refer);
+    here.a_sends(&first.ok, "REFER", 103, &refer_to(&id, &second));
     ask(&mut here, &mut there);
     here.expect(Who::B, "REFER");
 }
@@ -209,8 +201,7 @@ fn a_reinvite_that_waits_behind_a_transfer_can_be_cancelled() {
         "Refer-To: <sip:x@10.0.0.9?Replaces={}%3Bto-tag%3D1%3Bfrom-tag%3D2>\n",
         call_id_of(1)
     );
-    let refer = a_request(&mut w, &first.ok, "REFER", 102, &refer_to);
-    w.says(Who::A, &refer);
+    w.a_sends(&first.ok, "REFER", 102, &refer_to);
     let invite = a_request(&mut w, &first.ok, "INVITE", 103, "");
     w.says(Who::A, &invite);
     w.says(Who::A, &invite.replace("INVITE", "CANCEL"));

@@ -42,9 +42,7 @@ fn rfc3261_16_7_each_final_status_as_the_caller_gets_it() {
         (606, 606),
     ] {
         let mut w = World::new();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         w.answer(Who::B, &invite, from_target, "bobtag", "Server: secret\n");
         w.expect(Who::B, "ACK");
         let reported = w.expect(Who::A, &to_caller.to_string());
@@ -68,9 +66,7 @@ fn failover_goes_by_the_codes_of_the_trunk() {
         let mut settings = Settings::new();
         settings.one.failover.codes = codes;
         let mut w = settings.begin();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         w.answer(Who::B, &invite, status, "bobtag", "");
         w.expect(Who::B, "ACK");
         if goes_on {
@@ -115,8 +111,7 @@ fn rfc3261_14_1_our_own_offer_waits_after_a_491() {
 fn subscribe_and_notify_cross_inside_a_call() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let text = a_request(&mut w, &call.ok, "SUBSCRIBE", 102, "Event: kpml\nExpires: 60\n");
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "SUBSCRIBE", 102, "Event: kpml\nExpires: 60\n");
     let subscribe = w.expect(Who::B, "SUBSCRIBE");
     assert_eq!(subscribe.to_tag(), Some("bobtag"));
     assert_eq!(subscribe.header(HeaderName::Event), Some("kpml"));
@@ -124,8 +119,7 @@ fn subscribe_and_notify_cross_inside_a_call() {
     w.answer(Who::B, &subscribe, 202, "", "Expires: 30\n");
     assert_eq!(w.expect(Who::A, "202").header(HeaderName::Expires), Some("30"));
     let rest = "Event: kpml\nSubscription-State: terminated;reason=noresource\n";
-    let text = b_request(&mut w, &call.invite, "bobtag", "NOTIFY", 1, rest);
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "NOTIFY", 1, rest);
     let notify = w.expect(Who::A, "NOTIFY");
     let state = notify.header(HeaderName::SubscriptionState);
     assert_eq!(state, Some("terminated;reason=noresource"));
@@ -155,9 +149,7 @@ m=application 0 TCP/BFCP *
 m=application 40006 udp wb
 a=orient:portrait
 ";
-    let text = invite_text(&mut w, &sdp(offer));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(offer));
     let body = String::from_utf8_lossy(invite.body()).into_owned();
     for line in [
         "b=AS:512",
@@ -216,8 +208,7 @@ fn rfc3264_8_4_every_hold_stops_its_direction() {
             said => SDP_A.replace("a=sendrecv", said),
         };
         let held = held.replace("2353687637", "2353687638");
-        let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&held));
-        w.says(Who::A, &re);
+        w.a_sends(&call.ok, "INVITE", 102, &sdp(&held));
         let re = w.expect(Who::B, "INVITE");
         let body = String::from_utf8_lossy(re.body()).into_owned();
         assert!(body.contains(shown), "{said}: {body}");
@@ -225,8 +216,7 @@ fn rfc3264_8_4_every_hold_stops_its_direction() {
         w.expect(Who::A, "200");
         let side = w.anchor.side(0, Side::A).remote.unwrap();
         assert_eq!((side.sends, side.receives), (sends, receives), "{said}");
-        let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", 102, "");
         w.expect(Who::B, "ACK");
         hang_up(&mut w, &call);
     }
@@ -247,9 +237,7 @@ fn rfc3325_every_identity_header_crosses_by_trust_with_our_host() {
         settings.one.trusted = true;
         let mut w = settings.begin();
         let lines = identities.map(|(name, value)| format!("{name}: {value}\n")).concat();
-        let text = invite_text(&mut w, &format!("{lines}{}", sdp(SDP_A)));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&format!("{lines}{}", sdp(SDP_A)));
         for (name, value) in identities {
             let shown = value.replace("pbx.inside.example", "203.0.113.9");
             let expected = trusted.then_some(shown.as_str());

@@ -21,8 +21,7 @@ fn no_call_gets_a_media_address_of_another_node() {
     let w = Settings { groups: [1, 2], ..Settings::new() };
     w.elsewhere.set(vec![2]);
     let mut w = w.begin();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     w.expect(Who::A, "500");
     assert!(w.all(Who::B).is_empty(), "{}", w.ladder);
 }

@@ -92,16 +92,12 @@ fn world(a: Leg, b: Leg, full_ice: bool) -> World {
 }
 
 fn call(w: &mut World, offer: &str) -> Message {
-    let text = invite_text(w, &sdp(offer));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&sdp(offer))
 }
 
 fn answered(w: &mut World, invite: Message, answer: &str) -> UpCall {
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(answer));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
@@ -183,26 +179,22 @@ fn rfc8839_4_4_a_transfer_may_bring_an_endpoint_with_or_without_ice() {
             let row = format!("{leg:?} {n}: {ice:?}");
             // The trunk sends an offer from another endpoint.
             let offer = description(leg, ice, "actpass", name);
-            let text = b_request(&mut w, &up.invite, "bobtag", "INVITE", n, &sdp(&offer));
-            w.says(Who::B, &text);
+            w.b_sends(&up.invite, "bobtag", "INVITE", n, &sdp(&offer));
             let re = w.expect(Who::A, "INVITE");
             w.answer(Who::A, &re, 200, "", &sdp(SDP_A));
             assert_eq!(has_ice(&w.expect(Who::B, "200")), ice == Full, "{row}");
-            let ack = b_request(&mut w, &up.invite, "bobtag", "ACK", n, "");
-            w.says(Who::B, &ack);
+            w.b_sends(&up.invite, "bobtag", "ACK", n, "");
             w.expect(Who::A, "ACK");
             found_by(&w, Side::B, ice == Full, &row);
             // Yet another endpoint answers our offer.
             let hold = format!("{SDP_A}a=ptime:{}\n", n * 10);
-            let text = a_request(&mut w, &up.ok, "INVITE", 101 + n, &sdp(&hold));
-            w.says(Who::A, &text);
+            w.a_sends(&up.ok, "INVITE", 101 + n, &sdp(&hold));
             let re = w.expect(Who::B, "INVITE");
             assert!(has_ice(&re), "{row}: offered again");
             let (ice, name) = if ice == Full { (Without, "six6") } else { (Full, "seven") };
             w.answer(Who::B, &re, 200, "", &sdp(&description(leg, ice, "active", name)));
             w.expect(Who::A, "200");
-            let ack = a_request(&mut w, &up.ok, "ACK", 101 + n, "");
-            w.says(Who::A, &ack);
+            w.a_sends(&up.ok, "ACK", 101 + n, "");
             w.expect(Who::B, "ACK");
             found_by(&w, Side::B, ice == Full, &row);
         }
@@ -252,29 +244,23 @@ fn browsers_get_a_group_and_a_fallback_for_rtcp() {
 fn an_invite_without_offer_connects_a_browser() {
     // The browser makes the offer, in its 2xx.
     let mut w = world(Plain, Dtls, false);
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     w.answer(Who::B, &invite, 200, "b", &sdp(&description(Dtls, Full, "actpass", "phone")));
     let ok = w.expect(Who::A, "200");
     assert!(String::from_utf8_lossy(ok.body()).contains("RTP/AVP 8\r\n") && !has_ice(&ok));
-    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(SDP_A));
-    w.says(Who::A, &ack);
+    w.a_sends(&ok, "ACK", 101, &sdp(SDP_A));
     let ack = w.expect(Who::B, "ACK");
     assert!(has_ice(&ack) && String::from_utf8_lossy(ack.body()).contains("a=setup:passive"));
     found_by(&w, Side::B, true, "the browser is called");
     assert_eq!(w.anchor.side(0, Side::A).protection, Protection::default());
     // The browser gets our offer in the 2xx.
     let mut w = world(Dtls, Plain, false);
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     w.answer(Who::B, &invite, 200, "b", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
     assert!(has_ice(&ok) && String::from_utf8_lossy(ok.body()).contains("a=setup:actpass"));
     let answer = description(Dtls, Full, "active", "phone");
-    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(&answer));
-    w.says(Who::A, &ack);
+    w.a_sends(&ok, "ACK", 101, &sdp(&answer));
     let ack = w.expect(Who::B, "ACK");
     assert!(String::from_utf8_lossy(ack.body()).contains("RTP/AVP"));
     found_by(&w, Side::A, true, "the browser calls");
@@ -302,8 +288,7 @@ fn rfc8842_4_a_transferred_browser_keeps_its_keys_until_another_endpoint_answers
         let session = *w.anchor.sessions.keys().next().unwrap();
         w.input(Input::MediaSecured { session, stream: 0, side: Side::B, keys: keys.clone() });
         let refer = "Refer-To: <sip:+4940777@pbx.inside.example>\n";
-        let refer = a_request(&mut w, &up.ok, "REFER", 102, refer);
-        w.says(Who::A, &refer);
+        w.a_sends(&up.ok, "REFER", 102, refer);
         let target = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &target, 200, "c", &sdp(&description(Dtls, Without, "active", "target")));
         w.expect(Who::B, "ACK");

@@ -70,7 +70,6 @@ fn the_end_of_a_watch_leaves_a_sampled_call_traced() {
         w.input(Input::Command(Command::Trace { call, on }));
     }
     w.traces.clear();
-    let bye = a_request(&mut w, &up.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&up.ok, "BYE", 102, "");
     assert_eq!(ladder(&w), ["A Received BYE", "A Sent SIP/2.0 200 OK", "B Sent BYE"]);
 }

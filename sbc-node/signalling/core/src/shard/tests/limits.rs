@@ -53,12 +53,9 @@ fn call(w: &mut World, n: u32, number: &str, more: &str) -> Result<Message, Mess
 /// Answers a call and ends it after `seconds`.
 fn talk(w: &mut World, invite: &Message, seconds: u64) {
     w.answer(Who::B, invite, 200, "bobtag", &sdp(SDP_B));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     w.ms(seconds * 1_000);
-    let bye = a_request(w, &ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&ok, "BYE", 102, "");
     let bye = passing(w, Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
 }
@@ -341,8 +338,7 @@ fn rfc3261_26_3_2_4_a_challenge_of_a_stranger_keeps_nothing_and_is_not_repeated(
     w.ms(40_000);
     w.nothing(Who::B);
     // A refused request of a trunk has a transaction.
-    let invite = invite_text(&mut w, "Require: wings\n");
-    w.says(Who::A, &invite);
+    w.a_invites("Require: wings\n");
     w.expect(Who::A, "420");
     assert_eq!(w.core.transaction_stats().servers, 1);
 }

@@ -43,8 +43,7 @@ fn a_phone_is_called_from_the_port_at_which_it_registered() {
     for contact in ["sip:bob@192.0.2.1:5060", "sip:bob@192.168.1.5", "sip:bob@phone.example"] {
         let mut w = with_second_port();
         register(&mut w, contact);
-        let invite = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &invite);
+        w.a_invites(&sdp(SDP_A));
         while let Some((id, _)) = w.resolves.pop_front() {
             let result = Ok(vec![Target::new(Transport::Udp, Who::B.addr())]);
             w.input(Input::Resolved { id, result });
@@ -56,8 +55,7 @@ fn a_phone_is_called_from_the_port_at_which_it_registered() {
         a_acks(&mut w, &ok);
         let ack = w.expect(Who::B, "ACK");
         came_from(&w, &ack, 5080);
-        let bye = a_request(&mut w, &ok, "BYE", 102, "");
-        w.says(Who::A, &bye);
+        w.a_sends(&ok, "BYE", 102, "");
         let bye = w.expect(Who::B, "BYE");
         came_from(&w, &bye, 5080);
     }

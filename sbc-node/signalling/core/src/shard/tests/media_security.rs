@@ -46,17 +46,13 @@ fn browser(setup: &str) -> String {
 
 /// A calls B with `offer`. Returns the INVITE as B gets it.
 fn call(w: &mut World, offer: &str) -> Message {
-    let text = invite_text(w, &sdp(offer));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&sdp(offer))
 }
 
 /// B answers. Returns the call.
 fn answered(w: &mut World, invite: Message, answer: &str) -> UpCall {
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(answer));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
@@ -81,18 +77,15 @@ fn rfc4568_a_plain_pbx_calls_an_encrypted_trunk() {
     assert!(ours.ends_with(&key(&keys.ours)));
 
     // A re-INVITE of A repeats the key, and one of B is answered with it.
-    let text = a_request(&mut w, &up.ok, "INVITE", 102, &sdp(&format!("{SDP_A}a=ptime:30\n")));
-    w.says(Who::A, &text);
+    w.a_sends(&up.ok, "INVITE", 102, &sdp(&format!("{SDP_A}a=ptime:30\n")));
     let re = w.expect(Who::B, "INVITE");
     assert!(body(&re).contains(&ours), "{}", body(&re));
     w.answer(Who::B, &re, 200, "", &sdp(&sdes(KEY)));
     w.expect(Who::A, "200");
-    let ack = a_request(&mut w, &up.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&up.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     for offer in [sdes(KEY), sdes(KEY).replace("audio 50000", "audio 50002")] {
-        let text = b_request(&mut w, &up.invite, "bobtag", "INVITE", 7, &sdp(&offer));
-        w.says(Who::B, &text);
+        w.b_sends(&up.invite, "bobtag", "INVITE", 7, &sdp(&offer));
         if offer != sdes(KEY) {
             let re = w.expect(Who::A, "INVITE");
             w.answer(Who::A, &re, 200, "", &sdp(SDP_A));
@@ -100,8 +93,7 @@ fn rfc4568_a_plain_pbx_calls_an_encrypted_trunk() {
         let ok = w.expect(Who::B, "200");
         assert_eq!(body(&ok).matches("a=crypto").count(), 1, "an answer has one key");
         assert!(body(&ok).contains(&ours), "{}", body(&ok));
-        let ack = b_request(&mut w, &up.invite, "bobtag", "ACK", 7, "");
-        w.says(Who::B, &ack);
+        w.b_sends(&up.invite, "bobtag", "ACK", 7, "");
         w.all(Who::A);
     }
     hang_up(&mut w, &up);
@@ -170,8 +162,7 @@ fn rfc5763_a_browser_calls_a_plain_trunk() {
 
     // ICE restart: the browser sends new credentials, and gets new ones from us.
     let restarted = browser("actpass").replace("brow", "next");
-    let text = a_request(&mut w, &up.ok, "INVITE", 102, &sdp(&restarted));
-    w.says(Who::A, &text);
+    w.a_sends(&up.ok, "INVITE", 102, &sdp(&restarted));
     let re = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &re, 200, "", &sdp(SDP_B));
     let again = body(&w.expect(Who::A, "200"));
@@ -247,8 +238,7 @@ fn nothing_falls_back_to_plain_media() {
         (Plain, &*dtls, "Encrypted Media Not Allowed"),
     ] {
         let mut w = world(Some(setting), None);
-        let text = invite_text(&mut w, &sdp(offer));
-        w.says(Who::A, &text);
+        w.a_invites(&sdp(offer));
         w.expect(Who::A, &format!("488 {reason}"));
         w.nothing(Who::B);
     }
@@ -327,8 +317,7 @@ fn fax_and_other_streams_do_not_cross_an_encrypted_leg_in_the_clear() {
             _ => SDP_B.to_owned(),
         };
         let up = answered(&mut w, invite, &answer);
-        let text = a_request(&mut w, &up.ok, "INVITE", 102, &sdp(&format!("{HEAD}{stream}")));
-        w.says(Who::A, &text);
+        w.a_sends(&up.ok, "INVITE", 102, &sdp(&format!("{HEAD}{stream}")));
         if passes {
             assert!(body(&w.expect(Who::B, "INVITE")).contains(" t38\n"));
         } else {
@@ -338,16 +327,14 @@ fn fax_and_other_streams_do_not_cross_an_encrypted_leg_in_the_clear() {
     }
     // The encrypted trunk itself may not offer T.38 either.
     let mut w = world(Some(Sdes), None);
-    let text = invite_text(&mut w, &sdp(&format!("{HEAD}{fax}")));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(&format!("{HEAD}{fax}")));
     w.expect(Who::A, "488 Stream Cannot Be Encrypted");
     // A browser's leg is encrypted without a setting.
     let mut w = World::new();
     let invite = call(&mut w, &browser("actpass"));
     let up = answered(&mut w, invite, SDP_B);
     let offer = sdp(&format!("{HEAD}{fax}"));
-    let text = b_request(&mut w, &up.invite, "bobtag", "INVITE", 7, &offer);
-    w.says(Who::B, &text);
+    w.b_sends(&up.invite, "bobtag", "INVITE", 7, &offer);
     w.expect(Who::B, "488");
     w.nothing(Who::A);
 }

@@ -72,6 +72,7 @@ mod session;
 mod shared_limits;
 mod signatures;
 mod spirals;
+mod steps;
 mod storm;
 mod subscribe;
 mod teams;

@@ -231,8 +231,7 @@ fn talk(w: &mut World, ok: &Message, callee: Who, invite: &Message) {
     }
     a_acks(w, ok);
     one(&w.all(callee), "ACK");
-    let bye = a_request(w, ok, "BYE", 900, "");
-    w.says(Who::A, &bye);
+    w.a_sends(ok, "BYE", 900, "");
     w.expect(Who::A, "200");
     let bye = w.expect(callee, "BYE");
     w.answer(callee, &bye, 200, "", "");
@@ -417,9 +416,7 @@ fn an_answer_that_is_still_being_committed_is_sent_by_the_next_node() {
 #[test]
 fn rfc3261_13_2_2_4_a_call_whose_sdp_answer_is_still_due_in_the_ack_ends() {
     let mut w = node(1);
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     w.expect(Who::A, "200");
     assert_eq!(w.hand_over(Patient), 1);
@@ -607,9 +604,7 @@ fn an_uncommitted_call_ends_when_another_node_has_its_address_but_not_its_record
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
         let id = w.held.pop_front().unwrap();
         w.input(Input::Stored { id, replicated: false });
-        let ok = w.expect(Who::A, "200");
-        a_acks(&mut w, &ok);
-        w.expect(Who::B, "ACK");
+        w.a_confirms();
         let record = w.records[0].clone();
         w.group_is(if has_record { moved(&[&record]) } else { moved(&[]) });
         let byes = w.all(Who::A).len() + w.all(Who::B).len();

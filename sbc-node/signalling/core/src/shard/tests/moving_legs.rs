@@ -16,8 +16,7 @@ fn transferring() -> (World, UpCall, Message) {
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
     let rest = "Refer-To: <sip:+4940777@pbx.inside.example>\n";
-    let refer = a_request(&mut w, &call.ok, "REFER", 102, rest);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, rest);
     w.expect(Who::A, "202");
     let target = w.expect(Who::B, "INVITE");
     confirm_notifies(&mut w);
@@ -53,8 +52,7 @@ fn ends(w: &mut World, call: &UpCall, seq: u32) {
     while let Some(request) = w.next(Who::A) {
         w.answer(Who::A, &request, 200, "", "");
     }
-    let bye = b_request(w, &call.invite, "bobtag", "BYE", seq, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", seq, "");
     w.expect(Who::B, "200");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
@@ -65,13 +63,11 @@ fn ends(w: &mut World, call: &UpCall, seq: u32) {
 fn rfc3261_14_1_a_leg_moves_after_the_open_reinvite_to_it() {
     for status in [200, 488] {
         let (mut w, call, target) = transferring();
-        let hold = a_request(&mut w, &call.ok, "INVITE", 103, &sdp(&format!("{SDP_A}{HOLD}")));
-        w.says(Who::A, &hold);
+        w.a_sends(&call.ok, "INVITE", 103, &sdp(&format!("{SDP_A}{HOLD}")));
         let open = w.expect(Who::B, "INVITE");
         target_answers(&mut w, &target);
         // No further offer begins.
-        let update = b_request(&mut w, &call.invite, "bobtag", "UPDATE", 6, &sdp(SDP_B));
-        w.says(Who::B, &update);
+        w.b_sends(&call.invite, "bobtag", "UPDATE", 6, &sdp(SDP_B));
         w.expect(Who::B, "491");
         let body = if status == 200 { sdp(SDP_B) } else { String::new() };
         w.answer(Who::B, &open, status, "", &body);
@@ -79,8 +75,7 @@ fn rfc3261_14_1_a_leg_moves_after_the_open_reinvite_to_it() {
         if status == 200 {
             w.nothing(Who::B);
         }
-        let ack = a_request(&mut w, &call.ok, "ACK", 103, "");
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", 103, "");
         let ack = w.expect(Who::B, "ACK");
         assert_eq!(ack.call_id().unwrap(), call.invite.call_id().unwrap());
         connected(&mut w, &call, &target, 3);
@@ -92,15 +87,13 @@ fn rfc3261_14_1_a_leg_moves_after_the_open_reinvite_to_it() {
 fn rfc3261_14_1_a_leg_moves_after_the_open_reinvite_of_its_peer() {
     let (mut w, call, target) = transferring();
     let hold = sdp(&format!("{SDP_B}{HOLD}"));
-    let hold = b_request(&mut w, &call.invite, "bobtag", "INVITE", 6, &hold);
-    w.says(Who::B, &hold);
+    w.b_sends(&call.invite, "bobtag", "INVITE", 6, &hold);
     let open = w.expect(Who::A, "INVITE");
     target_answers(&mut w, &target);
     w.answer(Who::A, &open, 200, "", &sdp(SDP_A));
     w.expect(Who::B, "200");
     w.nothing(Who::B);
-    let ack = b_request(&mut w, &call.invite, "bobtag", "ACK", 6, "");
-    w.says(Who::B, &ack);
+    w.b_sends(&call.invite, "bobtag", "ACK", 6, "");
     w.expect(Who::A, "ACK");
     connected(&mut w, &call, &target, 2);
     ends(&mut w, &call, 7);
@@ -114,8 +107,7 @@ fn rfc3261_14_1_a_leg_that_an_application_connects_moves_after_its_reinvite() {
     let connect = Control::Connect { stays: Side::B, to: "+4930555".into() };
     assert_eq!(w.control(id, &connect), Ok(()));
     let target = w.expect(Who::A, "INVITE");
-    let hold = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&format!("{SDP_A}{HOLD}")));
-    w.says(Who::A, &hold);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&format!("{SDP_A}{HOLD}")));
     let open = w.expect(Who::B, "INVITE");
     w.answer(Who::A, &target, 200, "davetag", &sdp(SDP_A));
     w.nothing(Who::A);
@@ -123,8 +115,7 @@ fn rfc3261_14_1_a_leg_that_an_application_connects_moves_after_its_reinvite() {
     w.answer(Who::B, &open, 200, "", &sdp(SDP_B));
     w.expect(Who::A, "200");
     w.nothing(Who::B);
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     assert_eq!(w.expect(Who::B, "INVITE").cseq().unwrap().number, 3);
 }
@@ -133,8 +124,7 @@ fn rfc3261_14_1_a_leg_that_an_application_connects_moves_after_its_reinvite() {
 fn the_transferring_side_may_leave_its_reinvite_open() {
     for answered in [false, true] {
         let (mut w, call, target) = transferring();
-        let hold = a_request(&mut w, &call.ok, "INVITE", 103, &sdp(&format!("{SDP_A}{HOLD}")));
-        w.says(Who::A, &hold);
+        w.a_sends(&call.ok, "INVITE", 103, &sdp(&format!("{SDP_A}{HOLD}")));
         let open = w.expect(Who::B, "INVITE");
         if answered {
             w.answer(Who::B, &open, 200, "", &sdp(SDP_B));
@@ -142,15 +132,13 @@ fn the_transferring_side_may_leave_its_reinvite_open() {
         }
         w.answer(Who::B, &target, 180, "caroltag", "");
         confirm_notifies(&mut w);
-        let bye = a_request(&mut w, &call.ok, "BYE", 104, "");
-        w.says(Who::A, &bye);
+        w.a_sends(&call.ok, "BYE", 104, "");
         w.expect(Who::A, "200");
         if answered {
             w.expect(Who::B, "ACK");
         } else {
             w.expect(Who::A, "487");
-            let ack = a_request(&mut w, &call.ok, "ACK", 103, "");
-            w.says(Who::A, &ack);
+            w.a_sends(&call.ok, "ACK", 103, "");
             target_answers(&mut w, &target);
             w.answer(Who::B, &open, 487, "", "");
             w.expect(Who::B, "ACK");
@@ -171,14 +159,12 @@ fn the_transferring_side_may_leave_its_reinvite_open() {
 fn a_party_that_leaves_during_the_wait_ends_the_transfer() {
     for target_leaves in [true, false] {
         let (mut w, call, target) = transferring();
-        let hold = a_request(&mut w, &call.ok, "INVITE", 103, &sdp(&format!("{SDP_A}{HOLD}")));
-        w.says(Who::A, &hold);
+        w.a_sends(&call.ok, "INVITE", 103, &sdp(&format!("{SDP_A}{HOLD}")));
         let open = w.expect(Who::B, "INVITE");
         target_answers(&mut w, &target);
         let (invite, tag) =
             if target_leaves { (&target, "caroltag") } else { (&call.invite, "bobtag") };
-        let bye = b_request(&mut w, invite, tag, "BYE", 7, "");
-        w.says(Who::B, &bye);
+        w.b_sends(invite, tag, "BYE", 7, "");
         w.expect(Who::B, "200");
         if target_leaves {
             let notify = w.expect(Who::A, "NOTIFY");
@@ -225,8 +211,7 @@ fn requests_of_a_target_that_has_not_answered_reach_nobody() {
         (4, "UPDATE", renamed, "200"),
         (5, "UPDATE", &moved, "200"),
     ] {
-        let request = b_request(&mut w, &target, "caroltag", method, seq, rest);
-        w.says(Who::B, &request);
+        w.b_sends(&target, "caroltag", method, seq, rest);
         w.expect(Who::B, status);
         w.nothing(Who::B);
         w.nothing(Who::A);

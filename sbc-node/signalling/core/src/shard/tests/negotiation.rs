@@ -10,17 +10,9 @@ use crate::media::{Keys, Processing, Protection, Side};
 use crate::routing::{AudioPolicy, FaxMode, MediaSecurity, Transfers};
 use crate::sip::Message;
 
-/// The payload types that the relay changes in the audio from A and from B.
-fn conversions(w: &World) -> [Vec<(u8, u8)>; 2] {
-    Side::BOTH.map(|side| {
-        let convert = processing(w, side).convert;
-        convert.iter().map(|c| (c.from.payload_type, c.to.payload_type)).collect()
-    })
-}
-
 fn is_in_kernel(w: &World) -> bool {
     let is_plain = |side| w.anchor.side(0, side).protection == Protection::default();
-    Side::BOTH.into_iter().all(is_plain) && conversions(w) == [[], []]
+    Side::BOTH.into_iter().all(is_plain) && transcodings(w) == [[], []]
 }
 
 fn version(message: &Message) -> u64 {
@@ -90,7 +82,7 @@ fn rfc3264_6_1_every_codec_of_an_answer_may_arrive() {
         let mut w = transcoding().begin();
         let call = call(&mut w, &audio(Who::A, "0", ""), &audio(Who::B, answered, ""));
         assert_eq!(formats(&call.ok), "0");
-        assert_eq!(conversions(&w), [vec![], vec![(8, 0)]], "{answered}");
+        assert_eq!(transcodings(&w), [vec![], vec![(8, 0)]], "{answered}");
         hang_up(&mut w, &call);
         assert_eq!(w.cdrs[0].media[0].b.converted.is_some(), answered == "8 0");
     }
@@ -104,7 +96,7 @@ fn a_peer_may_turn_to_a_codec_that_the_sbc_has_added() {
     assert!(is_in_kernel(&w));
     let (invite, ok) = b_offers(&mut w, &call, 1, (&audio(Who::B, "8", ""), &of_a));
     assert_eq!((formats(&invite), formats(&ok)), ("8 0".into(), "8".into()));
-    assert_eq!(conversions(&w), [[(0, 8)], [(8, 0)]]);
+    assert_eq!(transcodings(&w), [[(0, 8)], [(8, 0)]]);
     b_offers(&mut w, &call, 2, (&audio(Who::B, "0", ""), &of_a));
     assert!(is_in_kernel(&w));
 }
@@ -130,7 +122,7 @@ fn a_new_codec_in_the_answer_to_a_refresh_is_absorbed_where_a_trunk_transcodes()
     let mut w = transcoding().begin();
     refreshed_call(&mut w, &audio(Who::A, "0", ""), &audio(Who::B, "0", ""));
     refresh(&mut w, &audio(Who::B, "8", ""));
-    assert_eq!(conversions(&w), [[(0, 8)], [(8, 0)]]);
+    assert_eq!(transcodings(&w), [[(0, 8)], [(8, 0)]]);
     is_quiet(&mut w);
 }
 
@@ -146,7 +138,7 @@ fn a_new_codec_in_the_answer_to_a_refresh_is_offered_to_the_other_leg() {
             // A has had PCMU, so B gets one chance to return to PCMA.
             reinvited(&mut w, Who::B, &audio(Who::B, "0", "a=sendrecv\n"));
         }
-        assert_eq!(conversions(&w), converted);
+        assert_eq!(transcodings(&w), converted);
         is_quiet(&mut w);
     }
 }
@@ -159,7 +151,7 @@ fn the_relay_absorbs_a_change_that_the_other_leg_refuses() {
     let invite = w.expect(Who::A, "INVITE");
     w.answer(Who::A, &invite, 488, "", "");
     w.expect(Who::A, "ACK");
-    assert_eq!(conversions(&w), [vec![(0, 8)], vec![]]);
+    assert_eq!(transcodings(&w), [vec![(0, 8)], vec![]]);
     is_quiet(&mut w);
 }
 
@@ -282,8 +274,7 @@ fn rfc3264_8_the_version_counts_on_after_a_refused_offer() {
     let mut w = World::new();
     let of_b = audio(Who::B, "8", "");
     let call = refreshed_call(&mut w, &audio(Who::A, "8", ""), &of_b);
-    let text = a_request(&mut w, &call.ok, "INVITE", 102, &audio(Who::A, "0", ""));
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "INVITE", 102, &audio(Who::A, "0", ""));
     let refused = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &refused, 488, "", "");
     w.expect(Who::A, "488");
@@ -300,8 +291,7 @@ fn rfc3264_6_1_our_last_offer_becomes_an_answer_for_a_refresh() {
     let keys = format!("{}{}", key("AAA1").replace("_80", "_32"), key("AAA2").replace(":1", ":2"));
     let of_b = audio(Who::B, "8", &format!("{}a=recvonly\n", key("BBBB").replace(":1", ":2")));
     let call = call(&mut w, &audio(Who::A, "8", &keys), &of_b);
-    let text = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &of_b);
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &of_b);
     let ok = w.expect(Who::B, "200");
     assert!(body(&ok).contains("a=sendonly\n") && !body(&ok).contains("AAA1"), "{}", body(&ok));
     assert_eq!(version(&ok), version(&call.invite) + 1);
@@ -324,7 +314,7 @@ fn rfc3264_8_3_2_payload_types_keep_their_meaning_on_a_leg_also_after_a_takeover
         b_offers(&mut w, &call, 2, (&reused, &audio(Who::A, "97", &OPUS.replace("96", "97"))));
     assert_eq!(formats(&invite), "97");
     assert_eq!(formats(&ok), "97");
-    assert_eq!(conversions(&w)[0], [(97, 101)]);
+    assert_eq!(transcodings(&w)[0], [(97, 101)]);
 }
 
 #[test]
@@ -335,8 +325,7 @@ fn a_hold_keeps_payload_types_that_differ_by_direction() {
     let call = call(&mut w, &of_a(""), &of_b(""));
     assert_eq!(formats(&call.ok), "8 96");
 
-    let text = a_request(&mut w, &call.ok, "INVITE", 102, &of_a("a=sendonly\n"));
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "INVITE", 102, &of_a("a=sendonly\n"));
     let invite = w.expect(Who::B, "INVITE");
     assert_eq!(formats(&invite), "96 8 101");
     w.answer(Who::B, &invite, 200, "", &of_b("a=recvonly\n"));
@@ -387,33 +376,27 @@ fn without_t38() -> World {
 fn rfc4028_7_4_a_refresh_during_a_fax_stays_on_its_side_of_the_gateway() {
     let mut w = without_t38();
     let call = set_up(&mut w, "", "");
-    let text = a_request(&mut w, &call.ok, "INVITE", 102, &t38(Who::A));
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "INVITE", 102, &t38(Who::A));
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 200, "", &audio(Who::B, "8", ""));
     w.expect(Who::A, "200");
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     let gateway = processing(&w, Side::A).t38.unwrap();
 
     let all = audio(Who::B, "0 8 101", EVENTS);
     let moved = audio(Who::B, "8", "").replace("40000", "41000");
     for (seq, (offer, answer)) in (1..).zip([(&*all, ""), ("", &*moved)]) {
-        let text = b_request(&mut w, &call.invite, "bobtag", "INVITE", seq, offer);
-        w.says(Who::B, &text);
+        w.b_sends(&call.invite, "bobtag", "INVITE", seq, offer);
         assert_eq!(formats(&w.expect(Who::B, "200")), "8");
-        let ack = b_request(&mut w, &call.invite, "bobtag", "ACK", seq, answer);
-        w.says(Who::B, &ack);
+        w.b_sends(&call.invite, "bobtag", "ACK", seq, answer);
     }
     assert_eq!(w.anchor.side(0, Side::B).remote.unwrap().rtp.unwrap().port(), 41_000);
     let again = t38(Who::A).replace("o=x 1 1", "o=x 1 2");
     for (seq, (offer, answer)) in (103..).zip([(&*again, ""), ("", &*again)]) {
-        let text = a_request(&mut w, &call.ok, "INVITE", seq, offer);
-        w.says(Who::A, &text);
+        w.a_sends(&call.ok, "INVITE", seq, offer);
         assert_eq!(formats(&w.expect(Who::A, "200")), "t38");
-        let ack = a_request(&mut w, &call.ok, "ACK", seq, answer);
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", seq, answer);
     }
     is_quiet(&mut w);
     assert_eq!(processing(&w, Side::A).t38, Some(gateway));
@@ -435,8 +418,7 @@ fn transferring() -> Settings {
 /// A transfers B to a target that answers `of_target`. Returns the INVITE to the target.
 fn transfer(w: &mut World, call: &UpCall, of_target: &str) -> Message {
     let refer_to = "Refer-To: <sip:+4940777@pbx.inside.example>\nRefer-Sub: false\n";
-    let refer = a_request(w, &call.ok, "REFER", 102, refer_to);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, refer_to);
     w.expect(Who::A, "202");
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 200, "caroltag", of_target);
@@ -477,7 +459,7 @@ fn a_callee_that_has_answered_with_one_codec_reaches_a_target_without_it() {
             assert!(is_in_kernel(&w));
         } else {
             reinvited(&mut w, Who::B, &of_target);
-            assert_eq!(conversions(&w), [[(96, 8)], [(8, 96)]]);
+            assert_eq!(transcodings(&w), [[(96, 8)], [(8, 96)]]);
         }
         is_quiet(&mut w);
     }
@@ -515,8 +497,7 @@ fn the_transferees_new_key_reaches_the_target_where_keys_must_pass_end_to_end() 
 #[test]
 fn an_offer_beyond_the_limits_is_refused_with_that_cause() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &audio(Who::A, &["8"; 129].join(" "), ""));
-    w.says(Who::A, &text);
+    w.a_invites(&audio(Who::A, &["8"; 129].join(" "), ""));
     w.expect(Who::A, "488 SDP Too Large");
     w.nothing(Who::B);
 }

@@ -28,8 +28,7 @@ fn running(w: &World) -> String {
 
 /// B sends an offer in a call. Returns the offer as A receives it.
 fn b_offers(w: &mut World, call: &UpCall, seq: u32, offer: &str) -> Message {
-    let text = b_request(w, &call.invite, "bobtag", "INVITE", seq, &sdp(offer));
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "INVITE", seq, &sdp(offer));
     w.expect(Who::A, "INVITE")
 }
 
@@ -56,8 +55,7 @@ fn rfc3261_14_1_a_refused_offer_leaves_ports_kinds_and_endpoints_alone() {
         let moves =
             w.anchor.log[log_len..].iter().filter(|l| l.starts_with("A0") || l.starts_with("B0"));
         assert_eq!(moves.count(), 0, "no endpoint is latched again: {:?}", w.anchor.log);
-        let text = b_request(&mut w, &call.invite, "bobtag", "ACK", 1, "");
-        w.says(Who::B, &text);
+        w.b_sends(&call.invite, "bobtag", "ACK", 1, "");
         hang_up(&mut w, &call);
     }
 }
@@ -74,8 +72,7 @@ fn a_2xx_without_the_answer_leaves_the_session_as_it_was() {
             let re = b_offers(&mut w, &call, seq, &offer);
             w.answer(Who::A, &re, 200, "", "");
             assert!(w.expect(Who::B, "200").body().is_empty());
-            let text = b_request(&mut w, &call.invite, "bobtag", "ACK", seq, "");
-            w.says(Who::B, &text);
+            w.b_sends(&call.invite, "bobtag", "ACK", seq, "");
             w.expect(Who::A, "ACK");
             assert_eq!(running(&w), before, "{offer}");
         }
@@ -96,8 +93,7 @@ fn fax_takes_over_the_ports_of_audio_once_it_is_accepted() {
     assert_eq!(lines(&body(&ok), "m="), ["m=image 30000 udptl t38"]);
     assert_eq!(w.anchor.side(0, Side::A).kind, Some(StreamKind::Image));
     assert_eq!(ports(&w), before);
-    let text = b_request(&mut w, &call.invite, "bobtag", "ACK", 1, "");
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "ACK", 1, "");
     w.expect(Who::A, "ACK");
     hang_up(&mut w, &call);
 }
@@ -160,9 +156,7 @@ fn rfc3264_6_an_answer_gets_the_lines_of_its_offer() {
 #[test]
 fn an_answer_of_nothing_that_was_offered_ends_the_attempt() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     let answer = format!("{HEAD_B}m=video 50002 RTP/AVP 96\n");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(&answer));
     w.expect(Who::A, "488");
@@ -189,13 +183,11 @@ fn a_reinvite_that_nothing_may_pass_of_is_488_and_the_call_goes_on() {
         let mut w = settings.begin();
         let call = set_up(&mut w, "", "");
         let before = running(&w);
-        let text = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&format!("{HEAD_A}{lines}")));
-        w.says(Who::A, &text);
+        w.a_sends(&call.ok, "INVITE", 102, &sdp(&format!("{HEAD_A}{lines}")));
         w.expect(Who::A, "488");
         w.nothing(Who::B);
         assert_eq!(running(&w), before, "{lines}");
-        let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", 102, "");
         hang_up(&mut w, &call);
     }
 }
@@ -234,8 +226,7 @@ fn streams_that_cannot_be_relayed_are_declined_and_the_others_go_on() {
         (format!("{AUDIO}{fingerprint}"), vec!["audio 30000"]),
     ] {
         let mut w = World::new();
-        let text = invite_text(&mut w, &sdp(&format!("{HEAD_A}{offered}")));
-        w.says(Who::A, &text);
+        w.a_invites(&sdp(&format!("{HEAD_A}{offered}")));
         if passed.is_empty() {
             w.expect(Who::A, "488");
             w.nothing(Who::B);
@@ -271,9 +262,7 @@ fn rfc9143_a_bundle_only_stream_is_offered_and_goes_by_its_group() {
         ),
     ] {
         let mut w = World::new();
-        let text = invite_text(&mut w, &sdp(&offer));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(&offer));
         let text = body(&invite);
         assert!(text.contains("a=group:BUNDLE 0 1\n"), "the declined one has left: {text}");
         assert!(text.contains(video), "{text}");
@@ -295,8 +284,7 @@ fn a_reinvite_latches_the_peers_endpoint_again() {
     let call = set_up(&mut w, "", "");
     w.anchor.log.clear();
     let again = SDP_A.replace("2353687637", "2353687638");
-    let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&again));
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&again));
     let re = w.expect(Who::B, "INVITE");
     assert!(w.anchor.log.is_empty(), "nothing before the answer: {:?}", w.anchor.log);
     w.answer(Who::B, &re, 200, "", &sdp(SDP_B));
@@ -308,8 +296,7 @@ fn a_reinvite_latches_the_peers_endpoint_again() {
             "B0 192.0.2.55:50000 sends=true receives=true learn"
         ]
     );
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     hang_up(&mut w, &call);
 }

@@ -35,9 +35,7 @@ fn hangup_of_one_call() {
 #[test]
 fn hangup_of_a_call_that_rings() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.expect(Who::A, "180");
     w.input(Input::Command(Command::HangupAll));
@@ -87,13 +85,11 @@ fn silence_on_hold_does_not_end_the_call() {
     let call = set_up(&mut w, "", "");
     let id = w.core.calls().next().unwrap().id;
     let held = SDP_A.replace("a=sendrecv", "a=inactive");
-    let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&held));
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&held));
     let re = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &re, 200, "", &sdp(&format!("{SDP_B}a=inactive\n")));
     w.expect(Who::A, "200");
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     w.input(Input::MediaTimeout { session: MediaId(id.0) });
     assert_eq!(w.core.stats().media_timeouts, 0);
@@ -135,8 +131,7 @@ fn a_source_latched_after_the_end_does_not_bring_the_record_back() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let id = w.core.calls().next().unwrap().id;
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     assert!(w.records.pop().unwrap().end().is_some());
     w.input(Input::MediaLatched { session: MediaId(id.0) });
     assert_eq!(w.records.len(), 1);
@@ -147,8 +142,7 @@ fn a_trace_is_the_ladder_of_both_legs() {
     let mut w = World::new();
     w.input(Input::Command(Command::Trace { call: None, on: true }));
     let call = set_up(&mut w, "", "");
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     let heads: Vec<&str> =
         w.traces.iter().map(|t| t.split(" sip:").next().unwrap().trim()).collect();
     assert_eq!(
@@ -188,9 +182,7 @@ fn rfc3264_both_legs_show_the_codec_of_the_answer() {
     // The offer has PCMA before PCMU.
     for formats in ["0", "0 8"] {
         let mut w = World::new();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         let answer = SDP_B.replace("RTP/AVP 8", &format!("RTP/AVP {formats}"));
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(&answer));
         let call = w.core.calls().next().unwrap();
@@ -203,9 +195,7 @@ fn summaries_of_a_call_in_each_state() {
     let mut w = World::new();
     let state = |w: &World| w.core.calls().next().map(|c| c.state);
     w.hold_stores = true;
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     assert_eq!(state(&w), Some(CallState::Calling));
     w.answer(Who::B, &invite, 180, "bobtag", "");
     assert_eq!(state(&w), Some(CallState::Ringing));

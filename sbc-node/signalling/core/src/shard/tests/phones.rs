@@ -61,9 +61,7 @@ fn a_phone_is_called_by_udp_however_large_the_invite() {
     register(&mut w, Who::B, 1, "Contact: <sip:bob@192.168.1.5:5062>\n");
     w.expect(Who::B, "200");
     let long = format!("{SDP_A}a=x-long:{}\n", "x".repeat(2_000));
-    let invite = invite_text(&mut w, &sdp(&long));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(&long));
     assert!(invite.as_bytes().len() > 1_300);
     assert_eq!(w.sent_by.last().map(|(_, by)| *by), Some(Transport::Udp));
 }

@@ -30,8 +30,7 @@ fn music_on_hold_becomes_inactive_for_a_trunk_that_knows_no_other_hold() {
         [("a=sendonly", "a=inactive"), ("a=inactive", "a=inactive"), ("a=sendrecv", "a=sendrecv")];
     for (seq, (said, heard)) in (102..).zip(holds) {
         let offer = SDP_A.replace("a=sendrecv", said);
-        let re = a_request(&mut w, &call.ok, "INVITE", seq, &sdp(&offer));
-        w.says(Who::A, &re);
+        w.a_sends(&call.ok, "INVITE", seq, &sdp(&offer));
         let re = w.expect(Who::B, "INVITE");
         let text = body(&re);
         assert!(text.contains(heard) && !text.contains("0.0.0.0"), "{said}: {text}");
@@ -39,14 +38,12 @@ fn music_on_hold_becomes_inactive_for_a_trunk_that_knows_no_other_hold() {
         w.answer(Who::B, &re, 200, "", &sdp(&format!("{SDP_B}{heard}\n")));
         let ok = w.expect(Who::A, "200");
         assert!(body(&ok).contains(heard), "{}", body(&ok));
-        let ack = a_request(&mut w, &call.ok, "ACK", seq, "");
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", seq, "");
         w.expect(Who::B, "ACK");
     }
     // The old form of a hold.
     let offer = SDP_A.replace("c=IN IP4 10.0.0.77", "c=IN IP4 0.0.0.0");
-    let re = a_request(&mut w, &call.ok, "INVITE", 110, &sdp(&offer));
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 110, &sdp(&offer));
     let text = body(&w.expect(Who::B, "INVITE"));
     assert!(text.contains("a=inactive") && !text.contains("0.0.0.0"), "{text}");
 }
@@ -54,9 +51,7 @@ fn music_on_hold_becomes_inactive_for_a_trunk_that_knows_no_other_hold() {
 #[test]
 fn an_invite_without_offer_gets_one_for_a_trunk_that_needs_it() {
     let mut w = early_offer().begin();
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     let offer = body(&invite);
     assert!(offer.contains("m=audio 30000 RTP/AVP 8 0 101\n"), "{offer}");
     assert!(offer.contains("c=IN IP4 203.0.113.9\n"), "{offer}");
@@ -66,8 +61,7 @@ fn an_invite_without_offer_gets_one_for_a_trunk_that_needs_it() {
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
     assert!(body(&ok).contains("m=audio 30002 RTP/AVP 8 101\n"), "{}", body(&ok));
-    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(SDP_A));
-    w.says(Who::A, &ack);
+    w.a_sends(&ok, "ACK", 101, &sdp(SDP_A));
     let ack = w.expect(Who::B, "ACK");
     assert!(ack.body().is_empty(), "its answer was in the 200");
     let remote = |w: &World, side| w.anchor.side(0, side).remote.unwrap();
@@ -77,15 +71,13 @@ fn an_invite_without_offer_gets_one_for_a_trunk_that_needs_it() {
 
     // A re-INVITE without offer resumes the session.
     let call = UpCall { invite, ok };
-    let re = a_request(&mut w, &call.ok, "INVITE", 102, "");
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 102, "");
     let re = w.expect(Who::B, "INVITE");
     assert!(body(&re).contains("m=audio 30000 RTP/AVP 8 0 101\n"), "{}", body(&re));
     w.answer(Who::B, &re, 200, "", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
     assert!(body(&ok).contains("m=audio 30002"), "{}", body(&ok));
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, &sdp(SDP_A));
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, &sdp(SDP_A));
     assert!(w.expect(Who::B, "ACK").body().is_empty());
     hang_up(&mut w, &call);
 }
@@ -98,9 +90,7 @@ fn our_own_offer_follows_the_codec_policies_and_is_encrypted_as_the_trunk_wants(
     settings.one.media_security = Some(MediaSecurity::Sdes);
     settings.pbx.media_security = Some(MediaSecurity::Plain);
     let mut w = settings.begin();
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     let offer = body(&invite);
     assert!(offer.contains("m=audio 30000 RTP/SAVP 9 8 101\n"), "{offer}");
     let key = "d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj";
@@ -116,8 +106,7 @@ fn our_own_offer_follows_the_codec_policies_and_is_encrypted_as_the_trunk_wants(
         "{}",
         body(&ok)
     );
-    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(SDP_A));
-    w.says(Who::A, &ack);
+    w.a_sends(&ok, "ACK", 101, &sdp(SDP_A));
     w.expect(Who::B, "ACK");
     let media_types::Keys::Sdes(keys) = w.anchor.side(0, Side::B).protection.keys else {
         panic!("no keys")
@@ -163,9 +152,7 @@ fn rfc4733_a_browser_with_opus_sends_digits_to_a_phone_that_counts_at_8_khz() {
     settings.pbx.media_security = Some(MediaSecurity::Dtls);
     let mut w = settings.begin();
     let offer = browser("actpass", &[(110, 48_000), (126, 8_000)]);
-    let text = invite_text(&mut w, &sdp(&offer));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(&offer));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(&phone(126)));
     let ok = w.expect(Who::A, "200");
     let answer = body(&ok);
@@ -186,9 +173,7 @@ fn rfc4733_a_phone_that_counts_at_8_khz_calls_a_browser_with_opus() {
     let mut settings = Settings::new();
     settings.one.media_security = Some(MediaSecurity::Dtls);
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(&phone(101)));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(&phone(101)));
     let offer = body(&invite);
     assert!(offer.contains("a=rtpmap:96 telephone-event/48000\n"), "{offer}");
     let answer = browser("active", &[(96, 48_000), (101, 8_000)]).replace("111 8", "111");
@@ -206,9 +191,7 @@ fn digits_pass_unchanged_where_both_sides_count_alike() {
     settings.pbx.media_security = Some(MediaSecurity::Dtls);
     let mut w = settings.begin();
     let offer = browser("actpass", &[(110, 48_000), (126, 8_000)]);
-    let text = invite_text(&mut w, &sdp(&offer));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(&offer));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(&SDP_B.replace("101", "126")));
     let answer = body(&w.expect(Who::A, "200"));
     assert!(answer.contains("SAVPF 8 126\n"), "{answer}");
@@ -219,9 +202,7 @@ fn digits_pass_unchanged_where_both_sides_count_alike() {
 fn a_plain_softphone_with_events_at_48_khz_only_reaches_a_phone() {
     let mut w = World::new();
     let offer = phone(101).replace("telephone-event/8000", "telephone-event/48000");
-    let text = invite_text(&mut w, &sdp(&offer));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(&offer));
     assert!(body(&invite).contains("a=rtpmap:96 telephone-event/8000\n"), "{}", body(&invite));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(&phone(96)));
     let answer = body(&w.expect(Who::A, "200"));

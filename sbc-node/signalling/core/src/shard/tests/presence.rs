@@ -110,9 +110,7 @@ fn rfc4235_blf_follows_the_calls_of_a_user() {
     assert_eq!(first.header(HeaderName::SubscriptionState), Some("active;expires=599"));
     has(&body, &["version=\"0\"", "state=\"full\"", "<state>terminated</state>"]);
 
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.ms(100);
     w.nothing(Who::C);
     w.answer(Who::B, &invite, 180, "bobtag", "");
@@ -126,14 +124,11 @@ fn rfc4235_blf_follows_the_calls_of_a_user() {
     has(&body, &["version=\"1\"", "state=\"full\"", &dialog, "display=\"Alice\">sip:+4989555@"]);
 
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-    let up = w.expect(Who::A, "200");
-    a_acks(&mut w, &up);
-    w.expect(Who::B, "ACK");
+    let up = w.a_confirms();
     let (_, body) = notified(&mut w, Who::C);
     has(&body, &["version=\"2\"", "<state>confirmed</state>"]);
 
-    let bye = a_request(&mut w, &up, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&up, "BYE", 102, "");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
     let (_, body) = notified(&mut w, Who::C);
@@ -162,9 +157,7 @@ fn rfc3891_a_colleague_picks_up_the_call_that_blf_shows() {
     says(&mut w, Who::C, "SUBSCRIBE", "bob", "Event: dialog\n");
     w.expect(Who::C, "200");
     notified(&mut w, Who::C);
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let ringing = w.expect(Who::B, "INVITE");
+    let ringing = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &ringing, 180, "bobtag", "");
     let heard = w.expect(Who::A, "180");
     let (_, body) = notified(&mut w, Who::C);
@@ -196,9 +189,7 @@ fn changes_during_a_notify_go_into_the_next_one() {
     w.expect(Who::C, "200");
     w.ms(20);
     let slow = w.expect(Who::C, "NOTIFY");
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     w.ms(100);
@@ -387,9 +378,7 @@ fn rfc4662_a_phone_watches_a_list_of_users() {
         &["fullState=\"true\"", "uri=\"sip:bob@example.com\"", "uri=\"sip:carol@example.com\""],
     );
     register(&mut w, Who::B);
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 180, "bobtag", "");
     let (_, body) = notified(&mut w, Who::C);
     has(&body, &["fullState=\"false\"", "<state>early</state>"]);
@@ -430,8 +419,7 @@ fn the_watcher_the_call_and_the_user_may_be_on_three_shards() {
     assert_eq!(usize::try_from(hint.shard(3)).unwrap(), owner);
 
     let w = &mut shards[calling];
-    let invite = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     exchange(&mut shards);
     let invite = shards[calling].expect(Who::B, "INVITE");
     shards[calling].answer(Who::B, &invite, 180, "bobtag", "");

@@ -154,9 +154,7 @@ fn blf_shows_calls_of_another_node_and_outlives_its_own() {
     // The second node has a call of the user, and the first one notifies the phone.
     super::users::register(&mut second, Who::B, 1, "Contact: <sip:bob@192.0.2.1:5060>\n");
     second.expect(Who::B, "200");
-    let invite = invite_text(&mut second, &sdp(SDP_A));
-    second.says(Who::A, &invite);
-    let invite = second.expect(Who::B, "INVITE");
+    let invite = second.a_calls(&sdp(SDP_A));
     second.answer(Who::B, &invite, 180, "bobtag", "");
     let calls = |w: &World| w.rows.iter().filter(|r| matches!(r.value, Value::Calls(_))).count();
     assert_eq!(calls(&second), 1);
@@ -184,8 +182,7 @@ fn blf_forgets_the_calls_of_a_dead_node_unless_another_carries_them_on() {
     notified(&mut first, Who::C);
     replicate(&mut first, &mut second, false);
     super::users::register(&mut second, Who::B, 1, "Contact: <sip:bob@192.0.2.1:5060>\n");
-    let invite = invite_text(&mut second, &sdp(SDP_A));
-    second.says(Who::A, &invite);
+    second.a_invites(&sdp(SDP_A));
     second.expect(Who::B, "200");
     let invite = second.expect(Who::B, "INVITE");
     second.answer(Who::B, &invite, 180, "bobtag", "");

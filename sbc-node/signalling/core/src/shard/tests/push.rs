@@ -75,8 +75,7 @@ fn settle(w: &mut World) {
 }
 
 fn call(w: &mut World) {
-    let invite = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     settle(w);
 }
 

@@ -64,8 +64,7 @@ Contact: <{contact}>
 }
 
 fn a_hangs_up(w: &mut World, call: &UpCall) {
-    let bye = a_request(w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     w.expect(Who::A, "200");
 }
 
@@ -220,14 +219,12 @@ fn a_broken_connection_ends_no_call() {
     w.only_conn = Some(ConnId(8));
     let held = sdp(SDP_A).replace("sendrecv", "sendonly");
     let held = if held == sdp(SDP_A) { format!("{held}a=sendonly\n") } else { held };
-    let hold = a_request(&mut w, &call.ok, "INVITE", 102, &held);
-    w.says(Who::A, &hold);
+    w.a_sends(&call.ok, "INVITE", 102, &held);
     w.expect(Who::A, "503");
     assert_eq!((w.core.calls().count(), w.cdrs.len()), (1, 0));
     register(&mut w, 8, PHONE);
     w.ms(8_100);
-    let hold = a_request(&mut w, &call.ok, "INVITE", 103, &held);
-    w.says(Who::A, &hold);
+    w.a_sends(&call.ok, "INVITE", 103, &held);
     let passed = w.expect(Who::B, "INVITE");
     assert_eq!(w.last_conn, Some(ConnId(8)));
     w.answer(Who::B, &passed, 488, "", "");
@@ -323,8 +320,7 @@ fn a_request_that_fails_on_the_former_connection_leaves_the_leg_its_new_one() {
             w.expect(Who::B, "200");
         };
         comes_by(&mut w, 7, 1);
-        let info = a_request(&mut w, &call.ok, "INFO", 102, "");
-        w.says(Who::A, &info);
+        w.a_sends(&call.ok, "INFO", 102, "");
         w.expect(Who::B, "INFO");
         comes_by(&mut w, 9, 2);
         match is_closed {
@@ -332,8 +328,7 @@ fn a_request_that_fails_on_the_former_connection_leaves_the_leg_its_new_one() {
             false => w.ms(33_000),
         }
         w.all(Who::A);
-        let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
-        w.says(Who::A, &bye);
+        w.a_sends(&call.ok, "BYE", 103, "");
         w.expect(Who::A, "200");
         bye_by(&mut w, 9);
     }

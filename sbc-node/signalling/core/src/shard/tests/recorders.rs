@@ -130,8 +130,7 @@ pub(super) fn recorder_says(w: &mut World, invite: &Message, method: &str, seq: 
 
 /// A hangs up. The recorder gets a BYE, and nothing is left.
 pub(super) fn end(w: &mut World, call: &UpCall) {
-    let bye = a_request(w, &call.ok, "BYE", 900, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 900, "");
     for who in [Who::B, Who::C] {
         let bye = w.expect(who, "BYE");
         w.answer(who, &bye, 200, "", "");
@@ -141,9 +140,7 @@ pub(super) fn end(w: &mut World, call: &UpCall) {
 
 /// B answers a call. Returns the INVITE that it got.
 fn callee_answers(w: &mut World) -> Message {
-    let invite = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     invite
 }
@@ -471,8 +468,7 @@ fn a_required_call_that_no_recorder_takes_gets_503() {
     // If the recorder is known to be out of service, the call is refused before a phone rings.
     w.core.routing().table().trunk_by_name("two").unwrap().set_enabled(false);
     [Who::A, Who::B].into_iter().for_each(|who| w.forget(who));
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     w.expect(Who::A, "503 Recording Unavailable");
     w.nothing(Who::B);
 }
@@ -483,8 +479,7 @@ fn a_recorder_that_answers_after_the_call_gets_a_bye() {
     let call = set_up(&mut w, "", "");
     let invite = w.expect(Who::C, "INVITE");
     w.answer(Who::C, &invite, 180, "srstag", "");
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     w.expect(Who::C, "CANCEL");
     accept(&mut w, &invite, SDP_RECORDER);
     w.expect(Who::C, "BYE");

@@ -74,25 +74,19 @@ fn sdes(sdp: &str, key: &str) -> String {
 
 /// Sets a call up with further headers of A and these SDPs.
 fn set_up_with(w: &mut World, headers: &str, offer: &str, answer: &str) -> UpCall {
-    let invite = invite_text(w, &format!("{headers}{}", sdp(offer)));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&format!("{headers}{}", sdp(offer)));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(answer));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
 /// A makes a new offer, which B answers.
 pub(super) fn renegotiate(w: &mut World, call: &UpCall, seq: u32, offer: &str, answer: &str) {
-    let reinvite = a_request(w, &call.ok, "INVITE", seq, offer);
-    w.says(Who::A, &reinvite);
+    w.a_sends(&call.ok, "INVITE", seq, offer);
     let reinvite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &reinvite, 200, "", &sdp(answer));
     w.expect(Who::A, "200");
-    let ack = a_request(w, &call.ok, "ACK", seq, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", seq, "");
     w.expect(Who::B, "ACK");
 }
 
@@ -118,9 +112,7 @@ fn only_the_trunk_that_answers_has_its_calls_recorded() {
     let mut settings = to_files(None);
     settings.one.record = Some(settings.calls.recording.everywhere(RecordMode::Always));
     let mut w = settings.begin();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 503, "x", "");
     let invite = w.expect(Who::C, "INVITE");
     w.answer(Who::C, &invite, 200, "caroltag", &sdp(SDP_B));
@@ -135,8 +127,7 @@ fn a_route_records_also_where_its_application_sends_the_call() {
     config.routes.insert("out".into(), config.everywhere(RecordMode::Always));
     settings.control = Some("crm".into());
     let mut w = settings.begin();
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let (id, _) = w.questions.pop_front().unwrap();
     let decision =
         Decision::Route(vec![Destination { to: "two".into(), ..Destination::default() }]);
@@ -260,8 +251,7 @@ fn a_trunk_that_demands_end_to_end_srtp_is_not_recorded_and_the_cdr_says_so() {
 fn a_required_recording_without_a_disk_refuses_the_call_before_it_rings() {
     let mut w = to_files(Some(RecordMode::Required)).begin();
     w.anchor.can_record = false;
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     assert!(w.expect(Who::A, "503 Recording Unavailable").has(HeaderName::RetryAfter));
     w.nothing(Who::B);
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::NotRecorded));
@@ -325,13 +315,10 @@ fn a_file_begins_once_the_disk_is_back() {
 #[test]
 fn a_late_offer_is_recorded_from_its_answer_in_the_ack() {
     let mut w = to_files(Some(RecordMode::Required)).begin();
-    let invite = invite_text(&mut w, "");
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
-    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(SDP_A));
-    w.says(Who::A, &ack);
+    w.a_sends(&ok, "ACK", 101, &sdp(SDP_A));
     w.expect(Who::B, "ACK");
     assert!(file(&w).is_some());
     hang_up(&mut w, &UpCall { invite, ok });

@@ -16,9 +16,7 @@ use crate::routing::{CallLimits, CallerLimit, CallsBy, LimitKey, Peer, Redirects
 use crate::sip::{HeaderName, Message};
 
 fn call(w: &mut World) -> Message {
-    let text = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE")
+    w.a_calls(&sdp(SDP_A))
 }
 
 fn redirect(w: &mut World, who: Who, invite: &Message, contacts: &str) {
@@ -32,8 +30,7 @@ fn talk(w: &mut World, who: Who, invite: &Message) {
     let ok = w.expect(Who::A, "200");
     a_acks(w, &ok);
     w.expect(who, "ACK");
-    let bye = a_request(w, &ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&ok, "BYE", 102, "");
     let bye = w.expect(who, "BYE");
     w.answer(who, &bye, 200, "", "");
     w.assert_clean();
@@ -248,8 +245,7 @@ fn a_trunk_that_takes_no_connection_is_500_and_says_so_in_the_call_record() {
     settings.one.peers[0].transport = Some(Transport::Tcp);
     let mut w = settings.begin();
     w.only_conn = Some(ConnId(7));
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let no = w.expect(Who::A, "500");
     assert!(!no.has(HeaderName::RetryAfter));
     let cdr = &w.cdrs[0];
@@ -263,8 +259,7 @@ fn a_full_table_on_this_node_is_503_with_retry_after() {
     let mut settings = Settings::new();
     settings.transactions.max_clients = 0;
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     assert!(w.expect(Who::A, "503").has(HeaderName::RetryAfter));
     w.assert_clean();
 }
@@ -276,8 +271,7 @@ fn a_name_that_does_not_resolve_is_in_the_call_record() {
     settings.one.peers =
         vec![Peer { host: "sip.tyypo.example".into(), port: None, transport: None }];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let (id, _) = w.resolves.pop_front().unwrap();
     w.input(Input::Resolved { id, result: Err(ResolveError::NotFound) });
     // Without Retry-After, the 503 is about this call only (RFC 3261 §21.5.4).
@@ -293,8 +287,7 @@ fn a_trunk_whose_codecs_refuse_the_offer_is_passed_over() {
     let mut settings = Settings::new();
     settings.one.codecs.allow = vec!["G729".into()];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     w.nothing(Who::B);
     let invite = w.expect(Who::C, "INVITE");
     talk(&mut w, Who::C, &invite);
@@ -307,8 +300,7 @@ fn a_trunk_whose_codecs_refuse_the_offer_is_passed_over() {
     settings.one.codecs.allow = vec!["G729".into()];
     settings.two.codecs.allow = vec!["G729".into()];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     w.expect(Who::A, "488");
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::Media));
     w.assert_clean();
@@ -356,8 +348,7 @@ fn a_forwarded_call_comes_before_the_rest_of_the_route_whatever_failed_before() 
 fn a_redirection_that_is_not_followed_leaves_the_other_phone_ringing() {
     let mut w = with_phones(false).begin();
     // Bob is offline, so voicemail gets the call and sends it back to him and to a number.
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let voicemail = w.expect(Who::C, "INVITE");
     register(&mut w, Who::B, 1, TWO);
     w.expect(Who::B, "200");
@@ -494,8 +485,7 @@ fn a_contact_beside_a_forwarding_phone_is_called_for_the_caller() {
     settings.two.limits = CallLimits { max_calls: None, max_cps: Some(1.0) };
     let mut w = settings.begin();
     // Bob is offline, so voicemail gets the call.
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let voicemail = w.expect(Who::C, "INVITE");
     register(&mut w, Who::B, 1, BOB);
     w.expect(Who::B, "200");

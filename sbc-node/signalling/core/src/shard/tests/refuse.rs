@@ -181,8 +181,7 @@ fn a_record_says_that_the_sbc_kept_silent() {
         retry_after_s: 7,
     }];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let cdr = &w.cdrs[0];
     assert_eq!((cdr.status, &*cdr.reason), (403, "Forbidden (not sent)"));
     assert_eq!(cdr.hangup(), "refused here: the limit of calls is reached (limit dear)");
@@ -212,8 +211,7 @@ fn a_drain_refuses_the_new_and_keeps_the_old() {
     let options = invite_text(&mut w, "").replace("INVITE", "OPTIONS");
     w.says(Who::A, &options);
     w.expect(Who::A, "503");
-    let info = a_request(&mut w, &call.ok, "INFO", 102, "");
-    w.says(Who::A, &info);
+    w.a_sends(&call.ok, "INFO", 102, "");
     let info = w.expect(Who::B, "INFO");
     w.answer(Who::B, &info, 200, "", "");
     w.expect(Who::A, "200");
@@ -227,17 +225,14 @@ fn codec_policy_decides_what_is_offered() {
     let mut settings = Settings::new();
     settings.one.codecs.allow = vec!["PCMU".into()];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     let body = String::from_utf8_lossy(invite.body()).into_owned();
     assert!(body.contains("RTP/AVP 0 101\r\n"), "{body}");
 
     let mut settings = Settings::new();
     settings.pbx.codecs.allow = vec!["opus".into()];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     w.expect(Who::A, "488");
     w.nothing(Who::B);
     w.assert_clean();
@@ -249,9 +244,7 @@ fn a_multipart_body_yields_its_sdp() {
     let body = format!(
         "Content-Type: multipart/mixed;boundary=b1\n\n--b1\nContent-Type: application/sdp\n\n{SDP_A}\n--b1\nContent-Type: application/isup\n\nsecret\n--b1--\n"
     );
-    let text = invite_text(&mut w, &body);
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&body);
     assert_eq!(invite.header(HeaderName::ContentType), Some("application/sdp"));
     assert!(!String::from_utf8_lossy(invite.body()).contains("secret"));
 }

@@ -26,8 +26,7 @@ fn prack(w: &mut World, status: &str, rseq: u32, seq: u32) -> Message {
     assert_eq!(response.number(HeaderName::RSeq), Ok(Some(rseq)));
     w.nothing(Who::A);
     let rack = format!("RAck: {rseq} 101 INVITE\n");
-    let prack = a_request(w, &response, "PRACK", seq, &rack);
-    w.says(Who::A, &prack);
+    w.a_sends(&response, "PRACK", seq, &rack);
     response
 }
 
@@ -63,8 +62,7 @@ fn rfc3262_3_ringback_follows_a_prack_that_goes_to_the_target() {
         let invite = offer(&mut w, &format!("{option}: 100rel\n{}", sdp(SDP_A)));
         w.answer(Who::B, &invite, 180, "bobtag", "Require: 100rel\nRSeq: 7\n");
         let ringing = w.expect(Who::A, "180");
-        let text = a_request(&mut w, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
-        w.says(Who::A, &text);
+        w.a_sends(&ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
         assert_eq!(w.expect(Who::B, "PRACK").header(HeaderName::RAck), Some("7 1 INVITE"));
         assert_eq!(w.expect(Who::A, "183").has(HeaderName::RSeq), option == "Require");
         assert_eq!(heard(&w), Some(("ring".into(), PlayMode::Until)));
@@ -78,8 +76,7 @@ fn rfc3262_3_an_answer_before_the_prack_takes_the_place_of_ringback() {
     w.answer(Who::B, &invite, 180, "bobtag", "");
     let ringing = w.expect(Who::A, "180");
     let call = answer(&mut w, invite, &sdp(SDP_B));
-    let text = a_request(&mut w, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
-    w.says(Who::A, &text);
+    w.a_sends(&ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
     w.expect(Who::A, "200");
     w.ms(5_000);
     w.nothing(Who::A);

@@ -87,9 +87,7 @@ fn hold() -> String {
 fn the_first_invite_meets_every_demand() {
     for demands in ORDERS {
         let mut w = with_credentials();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let first = w.expect(Who::B, "INVITE");
+        let first = w.a_calls(&sdp(SDP_A));
         let invite = demand(&mut w, Who::B, first, demands);
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
         let ok = w.expect(Who::A, "200");
@@ -97,8 +95,7 @@ fn the_first_invite_meets_every_demand() {
         assert_eq!(w.expect(Who::B, "ACK").cseq().unwrap().number, invite.cseq().unwrap().number);
 
         // RFC 4028 §7.4: later requests keep to the minimum too.
-        let text = a_request(&mut w, &ok, "INVITE", 102, &hold());
-        w.says(Who::A, &text);
+        w.a_sends(&ok, "INVITE", 102, &hold());
         let refresh = w.expect(Who::B, "INVITE");
         for name in [HeaderName::MinSe, HeaderName::SessionExpires] {
             assert!(refresh.header(name).unwrap().starts_with(invite.header(name).unwrap()));
@@ -112,16 +109,14 @@ fn a_relayed_offer_meets_every_demand_and_its_sender_notices_nothing() {
         for demands in ORDERS {
             let mut w = with_credentials();
             let call = set_up(&mut w, "", "Allow: INVITE, ACK, BYE, UPDATE\n");
-            let text = a_request(&mut w, &call.ok, method, 102, &hold());
-            w.says(Who::A, &text);
+            w.a_sends(&call.ok, method, 102, &hold());
             let first = w.expect(Who::B, method);
             let last = demand(&mut w, Who::B, first, demands);
             assert!(last.has(HeaderName::SessionExpires));
             w.answer(Who::B, &last, 200, "", &sdp(&format!("{SDP_B}a=recvonly\n")));
             assert!(!w.expect(Who::A, "200").has(HeaderName::MinSe));
             if method == "INVITE" {
-                let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-                w.says(Who::A, &ack);
+                w.a_sends(&call.ok, "ACK", 102, "");
                 let ack = w.expect(Who::B, "ACK");
                 assert_eq!(ack.cseq().unwrap().number, last.cseq().unwrap().number);
             }
@@ -161,8 +156,7 @@ fn invite_and_bye_to_a_recorder_meet_every_demand() {
         accept(&mut w, &last, SDP_RECORDER);
         assert_eq!(w.core.stats().recording.sessions, 1);
 
-        let text = a_request(&mut w, &call.ok, "BYE", 102, "");
-        w.says(Who::A, &text);
+        w.a_sends(&call.ok, "BYE", 102, "");
         let first = w.expect(Who::C, "BYE");
         let last = demand(&mut w, Who::C, first, &[Proxy("3"), StaleProxy("4")]);
         // The dialog is forgotten with or without a response.
@@ -178,9 +172,7 @@ fn a_trunk_that_only_accepts_session_timers_gets_its_minimum_too() {
     let mut settings = Settings::new();
     settings.one.session_timer.mode = SessionTimerMode::Accept;
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     assert!(!first.has(HeaderName::SessionExpires));
     demand(&mut w, Who::B, first, &[Interval(3600)]);
 }
@@ -196,8 +188,7 @@ fn a_demand_that_cannot_be_met_fails_only_its_transaction() {
     for (demands, status) in cases {
         let mut w = with_credentials();
         let call = set_up(&mut w, "", "Allow: INVITE, ACK, BYE, UPDATE\n");
-        let text = a_request(&mut w, &call.ok, "UPDATE", 102, &hold());
-        w.says(Who::A, &text);
+        w.a_sends(&call.ok, "UPDATE", 102, &hold());
         let first = w.expect(Who::B, "UPDATE");
         let (fatal, met) = demands.split_last().unwrap();
         let last = demand(&mut w, Who::B, first, met);

@@ -42,8 +42,7 @@ fn replacing(ringing: &Message) -> String {
 
 fn refer(w: &mut World, call: &UpCall, second: &Consultation) {
     let rest = format!("Refer-To: <{}>\n", replacing(&second.ringing));
-    let refer = a_request(w, &call.ok, "REFER", 102, &rest);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, &rest);
 }
 
 /// B takes the CANCEL of the second call.
@@ -89,8 +88,7 @@ fn rfc5589_7_6_the_target_is_called_again_for_the_transferee() {
     let again = w.expect(Who::B, "INVITE");
     assert_eq!(again.call_id().unwrap(), call.invite.call_id().unwrap());
     w.answer(Who::B, &again, 200, "", &sdp(SDP_B));
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 7, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 7, "");
     w.assert_clean();
 }
 
@@ -102,8 +100,7 @@ fn the_transferee_hears_ringback_until_the_target_fails() {
         let mut w = settings.begin();
         let (call, invite) = transfer(&mut w);
         if has_left {
-            let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
-            w.says(Who::A, &bye);
+            w.a_sends(&call.ok, "BYE", 103, "");
         }
         let plays = |w: &World| {
             let mut sides = w.anchor.sessions.values().flat_map(|sides| sides.values());
@@ -131,8 +128,7 @@ fn the_target_is_not_called_again_if_the_transferee_hangs_up_first() {
     let second = consult(&mut w, "second");
     refer(&mut w, &call, &second);
     cancelled(&mut w, &second);
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 7, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 7, "");
     w.expect(Who::B, "200");
     w.assert_clean();
     w.nothing(Who::B);

@@ -47,9 +47,7 @@ fn a_trunk_gets_and_gives_messages_as_its_rules_want_them() {
         call: None,
         on: true,
     }));
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     assert_eq!(invite.header(HeaderName::Subject), Some("Alice"));
     assert_eq!(invite.other("X-Tenant"), Some("acme"));
     let body = String::from_utf8_lossy(invite.body()).into_owned();
@@ -59,8 +57,7 @@ fn a_trunk_gets_and_gives_messages_as_its_rules_want_them() {
     assert!(ok.has(HeaderName::Warning));
     a_acks(&mut w, &ok);
     assert_eq!(w.expect(Who::B, "ACK").other("X-Tenant"), Some("acme"));
-    let bye = a_request(&mut w, &ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&ok, "BYE", 102, "");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
     let traced = w.traces.iter().find(|t| t.starts_with("B Sent INVITE")).unwrap();
@@ -79,9 +76,7 @@ fn a_failure_that_a_rule_turns_into_another_leads_to_the_next_trunk() {
         ("one", RuleDirection::In, busy),
         ("pbx", RuleDirection::Out, rule("gone", vec![Kind::Response(404, 404)], status(480))),
     ]);
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 486, "b", "Reason: Q.850;cause=34\n");
     let invite = w.expect(Who::C, "INVITE");
     w.answer(Who::C, &invite, 404, "c", "");

@@ -133,8 +133,7 @@ fn a_script_changes_routes_and_follows_a_call() {
         }
         GO
     });
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let invite = w.expect(Who::C, "INVITE sip:+1@");
     assert_eq!(invite.other("X-Seen"), Some("request"));
     assert_eq!(invite.from().unwrap().display_raw, "\"Boss\"");
@@ -169,9 +168,7 @@ fn a_script_chooses_another_trunk_after_a_failure_and_may_end_the_call() {
         }
         _ => GO,
     });
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 486, "b", "");
     let invite = w.expect(Who::C, "INVITE sip:voicemail@");
     w.answer(Who::C, &invite, 404, "c", "");
@@ -187,8 +184,7 @@ fn a_script_passes_over_a_target() {
         }
         _ => GO,
     });
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     w.expect(Who::C, "INVITE");
     w.nothing(Who::B);
 }
@@ -207,8 +203,7 @@ fn a_call_waits_while_the_script_looks_something_up() {
         }
         _ => GO,
     });
-    let invite = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
     let (id, question) = w.questions.pop_front().unwrap();
     assert_eq!(question, Question::LookUp(LookUp { name: "blocked".into(), arguments: vec![] }));
     w.input(Input::Answered { id, reply: Reply::Found(Ok(Some("spam".into()))) });
@@ -220,8 +215,7 @@ fn a_call_waits_while_the_script_looks_something_up() {
 fn a_script_that_fails_stops_no_call_unless_the_operator_wants_that() {
     for (status, wanted) in [(None, None), (Some(500), Some("500"))] {
         let (mut w, _) = scripted(move |_, _, _| Verdict::Fail(status));
-        let invite = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &invite);
+        w.a_invites(&sdp(SDP_A));
         match wanted {
             Some(answer) => drop(w.expect(Who::A, answer)),
             None => drop(w.expect(Who::B, "INVITE")),
@@ -276,17 +270,14 @@ fn a_script_gives_one_target_its_own_form_of_the_numbers() {
         }
         GO
     });
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let invite = w.expect(Who::B, "INVITE sip:9+4930123@");
     // The repeated INVITE is changed once, not twice.
     w.answer(Who::B, &invite, 422, "b", "Min-SE: 3600\n");
     w.expect(Who::B, "ACK sip:9+4930123@");
     let invite = w.expect(Who::B, "INVITE sip:9+4930123@");
     w.answer(Who::B, &invite, 200, "b", &sdp(SDP_B));
-    let ok = w.expect(Who::A, "200");
-    a_acks(&mut w, &ok);
-    w.expect(Who::B, "ACK");
+    w.a_confirms();
     w.input(Input::Command(crate::contract::Command::HangupAll));
     let bye = w.expect(Who::B, "BYE");
     assert!(bye.from().unwrap().uri_str.starts_with("sip:100@"), "{bye:?}");
@@ -311,8 +302,7 @@ fn rfc3261_22_4_credentials_name_the_request_uri_of_the_script() {
     }));
     let mut w = settings.begin();
     w.core.start_script(w.now);
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let first = w.expect(Who::B, "INVITE sip:030123@");
     w.answer(Who::B, &first, 407, "b", CHALLENGE);
     w.expect(Who::B, "ACK");
@@ -380,9 +370,7 @@ fn a_function_that_fails_leaves_the_variables_of_the_call() {
         }
         _ => Verdict::Fail(None),
     });
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &invite, 503, "b", "");
     w.expect(Who::A, "402");
     assert_eq!(&*w.cdrs[0].billing.fields["account"], "7");

@@ -92,9 +92,7 @@ Contact: <sip:192.0.2.1:5061;transport=tls>
 fn a_call_to_each_platform_is_as_it_demands() {
     for platform in &ALL {
         let mut w = world(platform);
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(&answer("AES_CM_128_HMAC_SHA1_80")));
         let ok = w.expect(Who::A, "200");
         let plain = String::from_utf8_lossy(ok.body()).into_owned();
@@ -110,8 +108,7 @@ fn a_call_to_each_platform_is_as_it_demands() {
 fn an_invite_has_an_offer_where_the_platform_wants_one() {
     for platform in &ALL {
         let mut w = world(platform);
-        let text = invite_text(&mut w, "");
-        w.says(Who::A, &text);
+        w.a_invites("");
         let invite: Message = w.expect(Who::B, "INVITE");
         assert_eq!(invite.body().is_empty(), !platform.early_offer, "{}", platform.name);
         accepts(&w, platform);

@@ -17,8 +17,7 @@ fn hold_reaches_the_other_side_and_the_anchor() {
     let call = set_up(&mut w, "", "");
     w.ladder.clear();
     w.ms(1000);
-    let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&hold(SDP_A)));
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&hold(SDP_A)));
     let re = w.expect(Who::B, "INVITE");
     let text = String::from_utf8_lossy(re.body()).into_owned();
     assert!(text.contains("a=sendonly\r\n"), "{text}");
@@ -32,8 +31,7 @@ fn hold_reaches_the_other_side_and_the_anchor() {
     assert!(w.anchor.side(0, Side::A).remote.unwrap().sends);
     assert!(!w.anchor.side(0, Side::A).remote.unwrap().receives);
     assert!(!w.anchor.side(0, Side::B).remote.unwrap().sends);
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     assert_eq!(
         w.ladder,
@@ -52,8 +50,7 @@ fn hold_reaches_the_other_side_and_the_anchor() {
 
 /// A hangs up, and nothing of the call is left.
 pub(super) fn hang_up(w: &mut World, call: &UpCall) {
-    let bye = a_request(w, &call.ok, "BYE", 900, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 900, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
@@ -64,16 +61,14 @@ pub(super) fn hang_up(w: &mut World, call: &UpCall) {
 fn a_refused_offer_leaves_everything_as_it_was() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&hold(SDP_A)));
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&hold(SDP_A)));
     let re = w.expect(Who::B, "INVITE");
     assert!(w.anchor.side(0, Side::A).remote.unwrap().receives, "not before the answer");
     w.answer(Who::B, &re, 488, "", "");
     w.expect(Who::B, "ACK");
     w.expect(Who::A, "488");
     assert!(w.anchor.side(0, Side::A).remote.unwrap().receives);
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     hang_up(&mut w, &call);
 }
 
@@ -82,14 +77,12 @@ fn the_call_record_has_the_codec_of_an_answer_though_the_callee_offered_last() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let offer = SDP_B.replace("RTP/AVP 8 101", "RTP/AVP 0 8 101").replace("bob 1 1", "bob 1 2");
-    let re = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &sdp(&offer));
-    w.says(Who::B, &re);
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &sdp(&offer));
     let re = w.expect(Who::A, "INVITE");
     let answer = SDP_A.replace("RTP/AVP 8 0 101", "RTP/AVP 8 101");
     w.answer(Who::A, &re, 200, "", &sdp(&answer));
     w.expect(Who::B, "200");
-    let ack = b_request(&mut w, &call.invite, "bobtag", "ACK", 1, "");
-    w.says(Who::B, &ack);
+    w.b_sends(&call.invite, "bobtag", "ACK", 1, "");
     w.expect(Who::A, "ACK");
     hang_up(&mut w, &call);
     assert_eq!(w.cdrs[0].codecs, ["PCMA"]);
@@ -98,9 +91,7 @@ fn the_call_record_has_the_codec_of_an_answer_though_the_callee_offered_last() {
 #[test]
 fn late_offer_crosses_in_the_2xx_and_the_ack() {
     let mut w = World::new();
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls("");
     assert!(invite.body().is_empty());
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
@@ -110,8 +101,7 @@ fn late_offer_crosses_in_the_2xx_and_the_ack() {
     // B repeats its 2xx before A's ACK, so there is nothing to send yet.
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     w.nothing(Who::B);
-    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(SDP_A));
-    w.says(Who::A, &ack);
+    w.a_sends(&ok, "ACK", 101, &sdp(SDP_A));
     let ack = w.expect(Who::B, "ACK");
     let text = String::from_utf8_lossy(ack.body()).into_owned();
     assert!(text.contains("c=IN IP4 203.0.113.9"), "{text}");
@@ -166,8 +156,7 @@ fn ack_branch(text: &str) -> String {
 fn update_crosses_or_becomes_a_reinvite() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "Allow: INVITE, ACK, BYE, UPDATE\n");
-    let update = a_request(&mut w, &call.ok, "UPDATE", 102, &sdp(&hold(SDP_A)));
-    w.says(Who::A, &update);
+    w.a_sends(&call.ok, "UPDATE", 102, &sdp(&hold(SDP_A)));
     let update = w.expect(Who::B, "UPDATE");
     w.answer(Who::B, &update, 200, "", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
@@ -176,8 +165,7 @@ fn update_crosses_or_becomes_a_reinvite() {
 
     let mut w = World::new();
     let call = set_up(&mut w, "", "Allow: INVITE, ACK, BYE\n");
-    let update = a_request(&mut w, &call.ok, "UPDATE", 102, &sdp(&hold(SDP_A)));
-    w.says(Who::A, &update);
+    w.a_sends(&call.ok, "UPDATE", 102, &sdp(&hold(SDP_A)));
     let re = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &re, 200, "", &sdp(SDP_B));
     w.expect(Who::B, "ACK");
@@ -218,8 +206,7 @@ fn rfc4028_a_peer_that_does_not_refresh_loses_its_call() {
     assert!(call.ok.lists(HeaderName::Require, "timer"));
     // We answer A's refresh ourselves, and B gets nothing.
     w.ms(300_000);
-    let update = a_request(&mut w, &call.ok, "UPDATE", 102, timer);
-    w.says(Who::A, &update);
+    w.a_sends(&call.ok, "UPDATE", 102, timer);
     w.expect(Who::A, "200");
     w.nothing(Who::B);
     w.ms(567_000);
@@ -237,9 +224,7 @@ fn rfc4028_a_peer_that_does_not_refresh_loses_its_call() {
 #[test]
 fn rfc4028_9_an_interval_too_small_gets_422() {
     let mut w = World::new();
-    let text =
-        invite_text(&mut w, &format!("Supported: timer\nSession-Expires: 60\n{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
+    w.a_invites(&format!("Supported: timer\nSession-Expires: 60\n{}", sdp(SDP_A)));
     let refused = w.expect(Who::A, "422");
     assert_eq!(refused.header(HeaderName::MinSe), Some("90"));
 }
@@ -249,16 +234,13 @@ fn info_and_message_cross_both_ways() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let dtmf = "Content-Type: application/dtmf-relay\n\nSignal=5\nDuration=160\n";
-    let info = a_request(&mut w, &call.ok, "INFO", 102, dtmf);
-    w.says(Who::A, &info);
+    w.a_sends(&call.ok, "INFO", 102, dtmf);
     let info = w.expect(Who::B, "INFO");
     assert_eq!(info.body(), b"Signal=5\r\nDuration=160\r\n");
     assert_eq!(info.header(HeaderName::ContentType), Some("application/dtmf-relay"));
     w.answer(Who::B, &info, 200, "", "");
     w.expect(Who::A, "200");
-    let text =
-        b_request(&mut w, &call.invite, "bobtag", "MESSAGE", 1, "Content-Type: text/plain\n\nhi");
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "MESSAGE", 1, "Content-Type: text/plain\n\nhi");
     let text = w.expect(Who::A, "MESSAGE");
     assert_eq!(text.body(), b"hi");
     w.answer(Who::A, &text, 415, "", "Accept: text/html\n");
@@ -271,8 +253,7 @@ fn info_and_message_cross_both_ways() {
 fn rfc3261_12_2_2_an_old_cseq_gets_500() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let info = a_request(&mut w, &call.ok, "INFO", 50, "");
-    w.says(Who::A, &info);
+    w.a_sends(&call.ok, "INFO", 50, "");
     w.expect(Who::A, "500");
     w.nothing(Who::B);
     hang_up(&mut w, &call);
@@ -282,8 +263,7 @@ fn rfc3261_12_2_2_an_old_cseq_gets_500() {
 fn a_side_that_forgot_the_dialog_ends_the_call() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let info = a_request(&mut w, &call.ok, "INFO", 102, "");
-    w.says(Who::A, &info);
+    w.a_sends(&call.ok, "INFO", 102, "");
     let info = w.expect(Who::B, "INFO");
     w.answer(Who::B, &info, 481, "", "");
     w.expect(Who::A, "481");
@@ -343,17 +323,14 @@ fn a_2xx_to_a_reinvite_that_crosses_our_bye_is_acked() {
     for from_a in [true, false] {
         let mut w = World::new();
         let call = set_up(&mut w, "", "");
-        let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&hold(SDP_A)));
-        w.says(Who::A, &re);
+        w.a_sends(&call.ok, "INVITE", 102, &sdp(&hold(SDP_A)));
         let re = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &re, 100, "", "");
         if from_a {
-            let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
-            w.says(Who::A, &bye);
+            w.a_sends(&call.ok, "BYE", 103, "");
             w.expect(Who::A, "200");
         } else {
-            let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
-            w.says(Who::B, &bye);
+            w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
             w.expect(Who::B, "200");
         }
         w.expect(Who::A, "487");
@@ -378,14 +355,12 @@ fn a_2xx_to_a_reinvite_that_crosses_our_bye_is_acked() {
 fn rfc3261_13_3_1_4_a_2xx_is_repeated_after_the_bye_that_it_crossed() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let hold = a_request(&mut w, &call.ok, "INVITE", 102, &hold(&sdp(SDP_A)));
-    w.says(Who::A, &hold);
+    w.a_sends(&call.ok, "INVITE", 102, &hold(&sdp(SDP_A)));
     let passed = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &passed, 200, "", &sdp(SDP_B));
     // A has not received this 200 when it hangs up.
     w.expect(Who::A, "200");
-    let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 103, "");
     w.expect(Who::A, "200");
     w.expect(Who::B, "ACK");
     let bye = w.expect(Who::B, "BYE");
@@ -394,8 +369,7 @@ fn rfc3261_13_3_1_4_a_2xx_is_repeated_after_the_bye_that_it_crossed() {
     w.ms(600);
     let again = w.expect(Who::A, "200");
     assert_eq!(again.cseq().unwrap().method, "INVITE");
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     assert_eq!(w.core.calls().count(), 0);
     w.nothing(Who::B);
     w.assert_clean();
@@ -441,8 +415,7 @@ fn a_cancelled_reinvite_changes_nothing() {
 fn options_inside_a_call_is_answered_by_us() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let options = a_request(&mut w, &call.ok, "OPTIONS", 102, "");
-    w.says(Who::A, &options);
+    w.a_sends(&call.ok, "OPTIONS", 102, "");
     w.expect(Who::A, "200");
     w.nothing(Who::B);
     hang_up(&mut w, &call);
@@ -453,8 +426,7 @@ fn a_stream_added_and_removed() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let two = format!("{SDP_A}m=video 40010 RTP/AVP 96\na=rtpmap:96 H264/90000\n");
-    let re = a_request(&mut w, &call.ok, "INVITE", 102, &sdp(&two));
-    w.says(Who::A, &re);
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&two));
     let re = w.expect(Who::B, "INVITE");
     let text = String::from_utf8_lossy(re.body()).into_owned();
     assert!(text.contains("m=video 30004 RTP/AVP 96"), "{text}");
@@ -463,8 +435,7 @@ fn a_stream_added_and_removed() {
     let ok = w.expect(Who::A, "200");
     assert!(String::from_utf8_lossy(ok.body()).contains("m=video 0 RTP/AVP 96"));
     assert!(w.anchor.side(1, Side::B).local.is_none(), "the refused stream gave its ports back");
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     hang_up(&mut w, &call);
 }
@@ -472,9 +443,7 @@ fn a_stream_added_and_removed() {
 #[test]
 fn rfc4028_7_3_a_target_that_wants_longer_intervals_gets_them() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &first, 422, "bobtag", "Min-SE: 3600\n");
     w.expect(Who::B, "ACK");
     let second = w.expect(Who::B, "INVITE");
@@ -501,8 +470,7 @@ t=0 0
 m=image 50010 udptl t38
 a=T38FaxVersion:0
 ";
-    let re = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &sdp(fax));
-    w.says(Who::B, &re);
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &sdp(fax));
     let re = w.expect(Who::A, "INVITE");
     let text = String::from_utf8_lossy(re.body()).into_owned();
     assert!(text.contains("udptl t38\r\na=T38FaxVersion:0"), "{text}");
@@ -514,8 +482,7 @@ a=T38FaxVersion:0
     let remote = w.anchor.side(0, Side::B).remote.unwrap();
     assert_eq!(remote.rtp.unwrap().to_string(), "192.0.2.55:50010");
     assert_eq!(remote.rtcp, None);
-    let ack = b_request(&mut w, &call.invite, "bobtag", "ACK", 1, "");
-    w.says(Who::B, &ack);
+    w.b_sends(&call.invite, "bobtag", "ACK", 1, "");
     w.expect(Who::A, "ACK");
     hang_up(&mut w, &call);
 }
@@ -524,12 +491,10 @@ const UPDATES: &str = "Allow: INVITE, ACK, BYE, UPDATE\n";
 
 /// The PBX has transferred its end of the call to another person.
 fn transferred(w: &mut World, call: &UpCall, seq: u32, method: &str, rest: &str) {
-    let text = a_request(w, &call.ok, method, seq, rest);
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, method, seq, rest);
     assert_eq!(w.expect(Who::A, "200").cseq().unwrap().number, seq, "at once");
     if method == "INVITE" {
-        let ack = a_request(w, &call.ok, "ACK", seq, "");
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", seq, "");
     }
 }
 
@@ -608,8 +573,7 @@ fn the_number_of_another_identity_is_translated_as_in_a_new_call() {
         let mut w = settings.begin();
         let call = set_up(&mut w, "", &format!("{UPDATES}Supported: from-change\n"));
         let carol = "P-Asserted-Identity: \"Carol\" <sip:123@pbx.inside.example>\n";
-        let update = a_request(&mut w, &call.ok, "UPDATE", 102, &format!("{carol}{body}"));
-        w.says(Who::A, &update);
+        w.a_sends(&call.ok, "UPDATE", 102, &format!("{carol}{body}"));
         let relayed = w.expect(Who::B, "UPDATE");
         for name in [HeaderName::From, HeaderName::PAssertedIdentity] {
             let value = relayed.header(name).unwrap();
@@ -628,9 +592,7 @@ fn a_name_that_follows_an_anonymous_one_has_our_host() {
     let invite = w.expect(Who::B, "INVITE");
     let can = format!("{UPDATES}Supported: from-change\n{}", sdp(SDP_B));
     w.answer(Who::B, &invite, 200, "bobtag", &can);
-    let ok = w.expect(Who::A, "200");
-    a_acks(&mut w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     let update = a_request(&mut w, &ok, "UPDATE", 102, "").replace(nobody, alice);
     w.says(Who::A, &update);
     let relayed = w.expect(Who::B, "UPDATE");
@@ -645,14 +607,11 @@ fn rfc4916_another_identity_before_the_answer() {
         let mut settings = Settings::new();
         (settings.pbx.trusted, settings.one.trusted) = (true, true);
         let mut w = settings.begin();
-        let text = invite_text(&mut w, &format!("{allow}{}", sdp(SDP_A)));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&format!("{allow}{}", sdp(SDP_A)));
         w.answer(Who::B, &invite, 180, "bobtag", "");
         let ringing = w.expect(Who::A, "180");
         let carol = "P-Asserted-Identity: \"Carol\" <sip:+4930777@192.0.2.1>\n";
-        let update = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, carol);
-        w.says(Who::B, &update);
+        w.b_sends(&invite, "bobtag", "UPDATE", 1, carol);
         w.expect(Who::B, "200");
         if allow == UPDATES {
             let relayed = w.expect(Who::A, "UPDATE");
@@ -660,9 +619,7 @@ fn rfc4916_another_identity_before_the_answer() {
             w.answer(Who::A, &relayed, 200, "", "");
         }
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-        let ok = w.expect(Who::A, "200");
-        a_acks(&mut w, &ok);
-        w.expect(Who::B, "ACK");
+        let ok = w.a_confirms();
         if allow != UPDATES {
             let relayed = w.expect(Who::A, "INVITE");
             assert!(relayed.header(HeaderName::PAssertedIdentity).unwrap().contains("+4930777"));

@@ -61,8 +61,7 @@ fn rfc3261_16_6_a_proxy_before_us_rings_two_phones_behind_us() {
     assert_ne!(ring_one.to_tag(), ring_two.to_tag());
     // PRACKs with the same CSeq reach their phones by the To tag.
     for (ring, tag) in [(&ring_two, "twotag"), (&ring_one, "onetag")] {
-        let prack = a_request(&mut w, ring, "PRACK", 102, "RAck: 1 101 INVITE\n");
-        w.says(Who::A, &prack);
+        w.a_sends(ring, "PRACK", 102, "RAck: 1 101 INVITE\n");
         let prack = w.expect(Who::B, "PRACK");
         assert_eq!(prack.to_tag(), Some(tag));
         w.answer(Who::B, &prack, 200, "", "");
@@ -101,9 +100,7 @@ fn rfc3261_16_7_a_proxy_before_us_tries_voicemail_after_busy() {
         w.says(Who::A, &text);
         let second = w.expect(Who::B, &format!("INVITE sip:{next}@"));
         w.answer(Who::B, &second, 200, "voice", &sdp(SDP_B));
-        let ok = w.expect(Who::A, "200");
-        a_acks(&mut w, &ok);
-        w.expect(Who::B, "ACK");
+        let ok = w.a_confirms();
         super::session::hang_up(&mut w, &UpCall { invite: second, ok });
     }
 }
@@ -114,9 +111,7 @@ fn rfc3261_16_7_a_proxy_before_us_tries_voicemail_after_busy() {
 fn rfc3261_16_3_a_spiral_is_a_call_of_its_own() {
     for uri in [None, Some("sip:+4930123@core.example;user=phone")] {
         let mut w = World::new();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let out = w.expect(Who::B, "INVITE");
+        let out = w.a_calls(&sdp(SDP_A));
         let back = passed_on(Who::B, &out, "z9hG4bKcore1", uri).replacen(
             "Max-Forwards",
             "Record-Route: <sip:192.0.2.1;lr>\nMax-Forwards",
@@ -138,8 +133,7 @@ fn rfc3261_16_3_a_spiral_is_a_call_of_its_own() {
         // For the proxy both dialogs are the same, and both of their tags are ours.
         for method in ["ACK", "BYE"] {
             if method == "BYE" {
-                let bye = a_request(&mut w, &ok, "BYE", 102, "");
-                w.says(Who::A, &bye);
+                w.a_sends(&ok, "BYE", 102, "");
                 w.expect(Who::A, "200");
             }
             let through = w.expect(Who::B, method);
@@ -160,8 +154,7 @@ fn rfc3261_16_3_a_spiral_is_a_call_of_its_own() {
 #[test]
 fn rfc3261_8_1_1_6_a_loop_ends_by_max_forwards() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let (mut passes, mut at) = (0, Who::B);
     let refused = loop {
         let invite = w.expect(at, "INVITE");
@@ -185,9 +178,7 @@ fn calls_that_share_a_call_id_are_carried_on_apart() {
         w.says(Who::A, &text);
         let invite = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &invite, 200, user, &sdp(SDP_B));
-        let ok = w.expect(Who::A, "200");
-        a_acks(&mut w, &ok);
-        w.expect(Who::B, "ACK");
+        let ok = w.a_confirms();
         oks.push((invite, ok));
     }
     let records = std::mem::take(&mut w.records);
@@ -198,8 +189,7 @@ fn calls_that_share_a_call_id_are_carried_on_apart() {
     }
     w.forget(Who::A);
     for (invite, ok) in oks.into_iter().rev() {
-        let bye = a_request(&mut w, &ok, "BYE", 102, "");
-        w.says(Who::A, &bye);
+        w.a_sends(&ok, "BYE", 102, "");
         assert_eq!(w.expect(Who::A, "200").header(HeaderName::To), ok.header(HeaderName::To));
         let bye = w.expect(Who::B, "BYE");
         assert_eq!(bye.call_id(), invite.call_id());

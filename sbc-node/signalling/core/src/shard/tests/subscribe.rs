@@ -19,8 +19,7 @@ fn subscribe(w: &mut World) -> Message {
 
 fn notify(w: &mut World, subscribe: &Message, tag: &str, seq: u32, state: &str) {
     let rest = format!("Event: presence\nSubscription-State: {state}\n");
-    let text = b_request(w, subscribe, tag, "NOTIFY", seq, &rest);
-    w.says(Who::B, &text);
+    w.b_sends(subscribe, tag, "NOTIFY", seq, &rest);
 }
 
 /// No message of either side names a host, identifier or agent of the other.
@@ -62,8 +61,7 @@ fn rfc6665_a_subscription_lives_in_two_hidden_dialogs() {
     // A subscription that is renewed in time goes on.
     for seq in 102..105 {
         w.ms(400_000);
-        let again = a_request(&mut w, &ok, "SUBSCRIBE", seq, "Event: presence\nExpires: 500\n");
-        w.says(Who::A, &again);
+        w.a_sends(&ok, "SUBSCRIBE", seq, "Event: presence\nExpires: 500\n");
         let again = w.expect(Who::B, "SUBSCRIBE sip:bob@192.0.2.1:5060 SIP/2.0");
         assert_eq!(again.to_tag(), Some("bobtag"));
         w.answer(Who::B, &again, 200, "", "Contact: <sip:bob@192.0.2.1:5060>\nExpires: 500\n");
@@ -71,8 +69,7 @@ fn rfc6665_a_subscription_lives_in_two_hidden_dialogs() {
     }
     assert_eq!(w.core.stats().subscriptions, 1);
     // The subscriber ends it, and the last NOTIFY confirms that.
-    let end = a_request(&mut w, &ok, "SUBSCRIBE", 105, "Event: presence\nExpires: 0\n");
-    w.says(Who::A, &end);
+    w.a_sends(&ok, "SUBSCRIBE", 105, "Event: presence\nExpires: 0\n");
     let end = w.expect(Who::B, "SUBSCRIBE");
     w.answer(Who::B, &end, 200, "", "Expires: 0\n");
     w.expect(Who::A, "200");
@@ -133,8 +130,7 @@ fn a_subscription_that_nobody_renews_is_forgotten() {
     assert_eq!(w.core.stats().subscriptions, 1, "what is on its way still arrives");
     w.ms(15_000);
     assert_eq!(w.core.stats().subscriptions, 0);
-    let late = a_request(&mut w, &ok, "SUBSCRIBE", 102, "Event: presence\nExpires: 60\n");
-    w.says(Who::A, &late);
+    w.a_sends(&ok, "SUBSCRIBE", 102, "Event: presence\nExpires: 60\n");
     w.expect(Who::A, "481");
     w.nothing(Who::B);
     w.assert_clean();
@@ -170,12 +166,9 @@ fn requests_that_do_not_belong_into_a_subscription() {
     w.answer(Who::B, &sub, 200, "bobtag", "Expires: 600\n");
     let ok = w.expect(Who::A, "200");
     // Wrong direction, wrong method.
-    let text =
-        a_request(&mut w, &ok, "NOTIFY", 102, "Event: presence\nSubscription-State: active\n");
-    w.says(Who::A, &text);
+    w.a_sends(&ok, "NOTIFY", 102, "Event: presence\nSubscription-State: active\n");
     assert_eq!(w.expect(Who::A, "405").header(HeaderName::Allow), Some("SUBSCRIBE"));
-    let text = b_request(&mut w, &sub, "bobtag", "INFO", 1, "");
-    w.says(Who::B, &text);
+    w.b_sends(&sub, "bobtag", "INFO", 1, "");
     assert_eq!(w.expect(Who::B, "405").header(HeaderName::Allow), Some("NOTIFY"));
     // Out of order.
     notify(&mut w, &sub, "bobtag", 9, "active");
@@ -265,8 +258,7 @@ fn rfc3515_a_refer_outside_a_call_and_its_notifies() {
             "Event: refer;id={seq}\nSubscription-State: {state}\n\
              Content-Type: message/sipfrag\n\nSIP/2.0 200 OK\nServer: secret\n"
         );
-        let text = b_request(&mut w, &refer, "bobtag", "NOTIFY", n, &rest);
-        w.says(Who::B, &text);
+        w.b_sends(&refer, "bobtag", "NOTIFY", n, &rest);
         let notify = w.expect(Who::A, "NOTIFY");
         assert_eq!(notify.header(HeaderName::Event), Some("refer;id=101"));
         assert_eq!(notify.body(), b"SIP/2.0 200 OK\r\n");
@@ -395,8 +387,7 @@ fn a_challenged_subscribe_is_answered_and_counts_on() {
     assert_eq!(seq, first.cseq().unwrap().number + 1);
     w.answer(Who::B, &second, 200, "bobtag", "Expires: 60\n");
     let ok = w.expect(Who::A, "200");
-    let again = a_request(&mut w, &ok, "SUBSCRIBE", 102, "Event: presence\nExpires: 60\n");
-    w.says(Who::A, &again);
+    w.a_sends(&ok, "SUBSCRIBE", 102, "Event: presence\nExpires: 60\n");
     let third = w.expect(Who::B, "SUBSCRIBE");
     assert_eq!(third.cseq().unwrap().number, seq + 1);
     // A second challenge means that the password is wrong.
@@ -420,8 +411,7 @@ fn a_subscription_at_a_retired_interface_ends_with_its_running_time() {
     assert!(!w.core.interface_used(OUTSIDE, before - 1), "it began after the interface retired");
     // After a renewal, the subscription counts as using the current listeners.
     w.ms(400_000);
-    let again = a_request(&mut w, &ok, "SUBSCRIBE", 102, "Event: presence\nExpires: 600\n");
-    w.says(Who::A, &again);
+    w.a_sends(&ok, "SUBSCRIBE", 102, "Event: presence\nExpires: 600\n");
     let again = w.expect(Who::B, "SUBSCRIBE");
     w.answer(Who::B, &again, 200, "", "Expires: 600\n");
     w.expect(Who::A, "200");
@@ -439,8 +429,7 @@ fn a_subscription_at_a_retired_interface_ends_with_its_running_time() {
     w.answer(Who::A, &passed_on, 200, "", "");
     w.expect(Who::B, "200");
     // It cannot be renewed. The subscriber makes a new one, by the interface that is configured.
-    let again = a_request(&mut w, &ok, "SUBSCRIBE", 103, "Event: presence\nExpires: 600\n");
-    w.says(Who::A, &again);
+    w.a_sends(&ok, "SUBSCRIBE", 103, "Event: presence\nExpires: 600\n");
     w.expect(Who::A, "481");
     w.nothing(Who::B);
     assert!(!w.core.interface_used(OUTSIDE, before));
@@ -457,8 +446,7 @@ fn a_failure_in_a_subscription_keeps_its_retry_after() {
     w.answer(Who::B, &sub, 200, "bobtag", "Expires: 600\n");
     let ok = w.expect(Who::A, "200");
     for (seq, status, passed_on) in [(102, 500, "500"), (103, 503, "500"), (104, 480, "480")] {
-        let again = a_request(&mut w, &ok, "SUBSCRIBE", seq, "Event: presence\nExpires: 600\n");
-        w.says(Who::A, &again);
+        w.a_sends(&ok, "SUBSCRIBE", seq, "Event: presence\nExpires: 600\n");
         let again = w.expect(Who::B, "SUBSCRIBE");
         w.answer(Who::B, &again, status, "", "Retry-After: 7\n");
         assert_eq!(w.expect(Who::A, passed_on).header(HeaderName::RetryAfter), Some("7"));

@@ -86,14 +86,10 @@ fn teams_sdp(ufrag: Option<&str>) -> String {
 
 /// The PBX calls a Teams user.
 fn call(w: &mut World) -> UpCall {
-    let text = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     let answer = teams_sdp(None).replace("crypto:2", "crypto:1").replace("104 8 0", "8");
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(&answer));
-    let ok = w.expect(Who::A, "200");
-    a_acks(w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     UpCall { invite, ok }
 }
 
@@ -141,15 +137,13 @@ fn hold_is_inactive_and_the_media_address_stays() {
     let call = call(&mut w);
     for (seq, direction) in (102..).zip(["sendonly", "sendrecv"]) {
         let offer = SDP_A.replace("sendrecv", direction).replace("40000", "40010");
-        let re = a_request(&mut w, &call.ok, "INVITE", seq, &sdp(&offer));
-        w.says(Who::A, &re);
+        w.a_sends(&call.ok, "INVITE", seq, &sdp(&offer));
         let re = w.expect(Who::B, "INVITE");
         let answer = teams_sdp(None).replace("crypto:2", "crypto:1");
         let inactive = if direction == "sendonly" { "a=inactive\n" } else { "" };
         w.answer(Who::B, &re, 200, "", &sdp(&format!("{answer}{inactive}")));
         w.expect(Who::A, "200");
-        let ack = a_request(&mut w, &call.ok, "ACK", seq, "");
-        w.says(Who::A, &ack);
+        w.a_sends(&call.ok, "ACK", seq, "");
         w.expect(Who::B, "ACK");
     }
     accepts(&w);
@@ -158,9 +152,7 @@ fn hold_is_inactive_and_the_media_address_stays() {
 #[test]
 fn every_invite_has_an_offer() {
     let mut w = settings().begin();
-    let text = invite_text(&mut w, "");
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE");
+    w.a_calls("");
     accepts(&w);
 }
 
@@ -168,9 +160,7 @@ fn every_invite_has_an_offer() {
 fn the_next_datacentre_is_tried_after_503_and_not_after_603() {
     for (status, next) in [(503, true), (603, false)] {
         let mut w = settings().begin();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         w.answer(Who::B, &invite, status, "bobtag", "Retry-After: 1\n");
         w.expect(Who::B, "ACK");
         match next {
@@ -193,8 +183,7 @@ fn a_transfer_to_a_teams_user_goes_back_to_teams_with_its_parameters() {
         "Refer-To: <sip:192.0.2.1:5061;transport=tls;x-m={id};x-t=2d88cb42;x-tt={long}>
 Referred-By: <sip:192.0.2.1:5061;x-m={id};x-ti=9cfa2ad6>\n"
     );
-    let refer = b_request(&mut w, &call.invite, "bobtag", "REFER", 7, &rest);
-    w.says(Who::B, &refer);
+    w.b_sends(&call.invite, "bobtag", "REFER", 7, &rest);
     w.expect(Who::B, "202");
     w.expect(Who::B, "NOTIFY");
     let invite = w.expect(Who::B, "INVITE");
@@ -269,9 +258,7 @@ Contact: <sip:192.0.2.1:5061;transport=tls>
 #[test]
 fn media_bypass_offers_ice_with_one_address() {
     let mut w = bypass().begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     let offer = String::from_utf8_lossy(invite.body()).into_owned();
     let candidates: Vec<&str> = offer.lines().filter(|l| l.starts_with("a=candidate")).collect();
     assert_eq!(candidates.len(), 2, "one for RTP, one for RTCP: {offer}");

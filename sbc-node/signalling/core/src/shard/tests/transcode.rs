@@ -14,14 +14,6 @@ fn settings(transcode: &[AudioCodec]) -> Settings {
     with_audio(AudioPolicy::default(), of_b)
 }
 
-/// The transcodings of the audio that A and B send, as payload types.
-fn transcodings(w: &World) -> [Vec<(u8, u8)>; 2] {
-    Side::BOTH.map(|side| {
-        let convert = processing(w, side).convert;
-        convert.iter().map(|c| (c.from.payload_type, c.to.payload_type)).collect()
-    })
-}
-
 /// A has only Opus, B only G.729.
 fn transcoded(w: &mut World) -> UpCall {
     let invite = offer(w, &audio(Who::A, "96 101", &format!("{OPUS}{EVENTS}")));
@@ -121,8 +113,7 @@ fn rfc3264_8_an_open_or_refused_offer_changes_no_transcoding() {
     let mut w = settings(&[G729]).begin();
     let call = transcoded(&mut w);
     let before = transcodings(&w);
-    let text = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &audio(Who::B, "0", ""));
-    w.says(Who::B, &text);
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &audio(Who::B, "0", ""));
     let invite = w.expect(Who::A, "INVITE");
     let listen = crate::b2bua::Control::Prompt(Side::A, crate::b2bua::Prompt::Listen);
     assert_eq!(w.control(call_id(&w), &listen), Ok(()));
@@ -144,8 +135,7 @@ fn a_fax_ends_transcoding() {
 fn t38_offered(w: &mut World, call: &UpCall) -> crate::sip::Message {
     let t38 = audio(Who::A, "t38", "a=T38MaxBitRate:33600\na=T38FaxMaxDatagram:200\n");
     let t38 = t38.replace("audio 40000 RTP/AVP", "image 40000 udptl");
-    let text = a_request(w, &call.ok, "INVITE", 102, &t38);
-    w.says(Who::A, &text);
+    w.a_sends(&call.ok, "INVITE", 102, &t38);
     w.expect(Who::B, "INVITE")
 }
 
@@ -163,8 +153,7 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     w.answer(Who::B, &invite, 200, "", &audio(Who::B, "0", ""));
     let ok = body(&w.expect(Who::A, "200"));
     assert!(ok.contains(" udptl t38\n") && ok.contains("a=T38MaxBitRate:9600\n"), "{ok}");
-    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
-    w.says(Who::A, &ack);
+    w.a_sends(&call.ok, "ACK", 102, "");
     w.expect(Who::B, "ACK");
     let t38 = media_types::T38 { max_bit_rate: 9_600, max_datagram: 200 };
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
@@ -199,8 +188,7 @@ fn at_the_limit_the_next_trunk_is_tried_or_the_caller_learns_why() {
     settings.one.codecs.allow = vec!["G729".into()];
     let mut w = settings.begin();
     w.anchor.can_transcode = false;
-    let text = invite_text(&mut w, &audio(Who::A, "8", ""));
-    w.says(Who::A, &text);
+    w.a_invites(&audio(Who::A, "8", ""));
     w.nothing(Who::B);
     assert_eq!(formats(&w.expect(Who::C, "INVITE")), "8");
     assert_eq!(w.core.stats().transcoding_limited, 1);
@@ -210,8 +198,7 @@ fn at_the_limit_the_next_trunk_is_tried_or_the_caller_learns_why() {
     settings.two.enabled = false;
     let mut w = settings.begin();
     w.anchor.can_transcode = false;
-    let text = invite_text(&mut w, &audio(Who::A, "8", ""));
-    w.says(Who::A, &text);
+    w.a_invites(&audio(Who::A, "8", ""));
     let refusal = w.expect(Who::A, "488");
     assert!(refusal.as_bytes().starts_with(b"SIP/2.0 488 Transcoding Limit"));
 }

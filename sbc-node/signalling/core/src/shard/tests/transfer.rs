@@ -14,23 +14,18 @@ use crate::sip::{HeaderName, Repeat, percent_decode};
 fn refer_crosses_with_our_host_and_notify_comes_back() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    let refer = a_request(
-        &mut w,
-        &call.ok,
+    w.a_sends(&call.ok,
         "REFER",
         102,
         "Refer-To: <sip:+4940777@pbx.inside.example;transport=tcp>\nReferred-By: <sip:alice@inside.example>\n",
     );
-    w.says(Who::A, &refer);
     let refer = w.expect(Who::B, "REFER");
     assert_eq!(refer.header(HeaderName::ReferTo), Some("<sip:+4940777@203.0.113.9>"));
     assert_eq!(refer.header(HeaderName::ReferredBy), Some("<sip:alice@203.0.113.9>"));
     w.answer(Who::B, &refer, 202, "", "");
     w.expect(Who::A, "202");
     let seq = refer.cseq().unwrap().number;
-    let notify = b_request(
-        &mut w,
-        &call.invite,
+    w.b_sends(&call.invite,
         "bobtag",
         "NOTIFY",
         1,
@@ -38,7 +33,6 @@ fn refer_crosses_with_our_host_and_notify_comes_back() {
             "Event: refer;id={seq}\nSubscription-State: active;expires=60\nContent-Type: message/sipfrag\n\nSIP/2.0 180 Ringing\nServer: secret\n"
         ),
     );
-    w.says(Who::B, &notify);
     let notify = w.expect(Who::A, "NOTIFY");
     assert_eq!(notify.header(HeaderName::Event), Some("refer;id=102"));
     assert_eq!(notify.header(HeaderName::SubscriptionState), Some("active;expires=60"));
@@ -74,8 +68,7 @@ fn rfc3891_an_attended_transfer_names_dialogs_that_the_other_side_knows() {
         second.ok.to_tag().unwrap()
     );
     let refer_to = format!("Refer-To: <sip:+4930999@10.0.0.9?Replaces={replaces}>\n");
-    let refer = a_request(&mut w, &first.ok, "REFER", 102, &refer_to);
-    w.says(Who::A, &refer);
+    w.a_sends(&first.ok, "REFER", 102, &refer_to);
     let refer = w.expect(Who::B, "REFER");
     let refer_to = refer.header(HeaderName::ReferTo).unwrap().to_owned();
     let value = percent_decode(refer_to.split("Replaces=").nth(1).unwrap().trim_end_matches('>'))
@@ -90,8 +83,7 @@ fn rfc3891_an_attended_transfer_names_dialogs_that_the_other_side_knows() {
 
     // An unknown dialog is refused.
     let bad = "Refer-To: <sip:x@10.0.0.9?Replaces=nowhere%3Bto-tag%3D1%3Bfrom-tag%3D2>\n";
-    let refer = a_request(&mut w, &first.ok, "REFER", 103, bad);
-    w.says(Who::A, &refer);
+    w.a_sends(&first.ok, "REFER", 103, bad);
     w.expect(Who::A, "481");
 }
 
@@ -99,8 +91,7 @@ fn rfc3891_an_attended_transfer_names_dialogs_that_the_other_side_knows() {
 fn an_invite_that_replaces_an_unknown_dialog_is_481() {
     let mut w = World::new();
     let rest = format!("Replaces: nowhere;to-tag=1;from-tag=2\n{}", sdp(SDP_A));
-    let text = invite_text(&mut w, &rest);
-    w.says(Who::A, &text);
+    w.a_invites(&rest);
     w.expect(Who::A, "481");
     w.nothing(Who::B);
     w.assert_clean();
@@ -135,8 +126,7 @@ fn rfc3515_headers_for_the_new_call_cross_in_refer_to_as_they_would_in_a_message
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
     let uri = "sip:+4940777@pbx.example?User-to-User=56a390%3Bencoding%3Dhex&X-Secret=1&X-Ticket=7";
-    let refer = a_request(&mut w, &call.ok, "REFER", 102, &format!("Refer-To: <{uri}>\n"));
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, &format!("Refer-To: <{uri}>\n"));
     let refer = w.expect(Who::B, "REFER");
     let wanted = "<sip:+4940777@203.0.113.9?User-to-User=56a390%3Bencoding%3Dhex&X-Ticket=7>";
     assert_eq!(refer.header(HeaderName::ReferTo), Some(wanted));
@@ -148,8 +138,7 @@ fn refer_may_be_forbidden() {
     settings.pbx.transfers = Transfers::Refuse;
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
-    let refer = a_request(&mut w, &call.ok, "REFER", 102, "Refer-To: <sip:x@10.0.0.1>\n");
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, "Refer-To: <sip:x@10.0.0.1>\n");
     w.expect(Who::A, "403");
     w.nothing(Who::B);
 }
@@ -160,8 +149,7 @@ fn a_peer_behind_nat_is_where_it_last_sent_from() {
     settings.one.symmetric = true;
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "Contact: <sip:bob@172.16.0.5:5066>\n");
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     let bye = w.expect(Who::B, "BYE sip:bob@172.16.0.5:5066");
     w.answer(Who::B, &bye, 200, "", "");
     w.assert_clean();
@@ -184,9 +172,7 @@ pub(super) const CHALLENGE: &str =
 #[test]
 fn a_challenge_is_answered_for_our_realm_only_and_once() {
     let mut w = with_credentials();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &first, 407, "bobtag", CHALLENGE);
     w.expect(Who::B, "ACK");
     let second = w.expect(Who::B, "INVITE");
@@ -202,9 +188,7 @@ fn a_challenge_is_answered_for_our_realm_only_and_once() {
     w.nothing(Who::B);
 
     let mut w = with_credentials();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &first, 407, "bobtag", &CHALLENGE.replace("carrier", "another"));
     w.expect(Who::B, "ACK");
     w.expect(Who::A, "403");
@@ -217,8 +201,7 @@ fn an_update_is_answered_in_time_although_its_reinvite_is_challenged() {
     let mut w = with_credentials();
     let call = set_up(&mut w, "", "Allow: INVITE, ACK, BYE\n");
     let moved = SDP_A.replace("40000", "42000").replace("2353687637", "2353687638");
-    let update = a_request(&mut w, &call.ok, "UPDATE", 102, &sdp(&moved));
-    w.says(Who::A, &update);
+    w.a_sends(&call.ok, "UPDATE", 102, &sdp(&moved));
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 407, "", CHALLENGE);
     w.expect(Who::B, "ACK");
@@ -232,8 +215,7 @@ fn an_update_is_answered_in_time_although_its_reinvite_is_challenged() {
 fn a_challenged_bye_is_sent_again_with_credentials() {
     let mut w = with_credentials();
     let call = set_up(&mut w, "", "");
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 407, "", CHALLENGE);
@@ -249,16 +231,13 @@ fn a_challenged_bye_is_sent_again_with_credentials() {
 fn credentials_never_follow_a_dialog_away_from_their_trunk() {
     // The Contact of the trunk leads to a stranger, which sends a challenge for the trunk's realm.
     let mut w = with_credentials();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     let elsewhere = format!("Contact: <sip:bob@192.0.2.2:5060>\n{}", sdp(SDP_B));
     w.answer(Who::B, &invite, 200, "bobtag", &elsewhere);
     let ok = w.expect(Who::A, "200");
     a_acks(&mut w, &ok);
     w.expect(Who::C, "ACK");
-    let bye = a_request(&mut w, &ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&ok, "BYE", 102, "");
     w.expect(Who::A, "200");
     let bye = w.expect(Who::C, "BYE sip:bob@192.0.2.2:5060");
     w.answer(Who::C, &bye, 407, "", CHALLENGE);
@@ -271,9 +250,7 @@ fn credentials_never_follow_a_dialog_away_from_their_trunk() {
 #[test]
 fn a_redirection_draws_no_credentials_to_where_it_points() {
     let mut w = with_credentials();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::B, &first, 302, "bobtag", "Contact: <sip:evil@192.0.2.2>\n");
     w.expect(Who::B, "ACK");
     let next = w.expect(Who::C, "INVITE sip:evil@192.0.2.2");
@@ -287,9 +264,7 @@ fn a_redirection_draws_no_credentials_to_where_it_points() {
 #[test]
 fn a_challenge_from_another_source_is_answered_to_the_trunk_alone() {
     let mut w = with_credentials();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let first = w.expect(Who::B, "INVITE");
+    let first = w.a_calls(&sdp(SDP_A));
     w.answer(Who::C, &first, 407, "bobtag", CHALLENGE);
     w.expect(Who::B, "ACK");
     w.nothing(Who::C);
@@ -300,8 +275,7 @@ fn a_challenge_from_another_source_is_answered_to_the_trunk_alone() {
 #[test]
 fn a_peer_that_calls_every_nonce_stale_is_given_up() {
     let mut w = with_credentials();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let stale = CHALLENGE.replace("nonce=", "stale=true, nonce=");
     let mut sent = 0;
     loop {
@@ -326,9 +300,7 @@ Diversion: <sip:+4989111@pbx.inside.example>;reason=unconditional
 #[test]
 fn rfc3325_identity_crosses_between_trusted_trunks_only() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &format!("{IDENTITY}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&format!("{IDENTITY}{}", sdp(SDP_A)));
     for name in [HeaderName::PAssertedIdentity, HeaderName::Privacy, HeaderName::Diversion] {
         assert!(!invite.has(name), "{name}");
     }
@@ -337,9 +309,7 @@ fn rfc3325_identity_crosses_between_trusted_trunks_only() {
     settings.pbx.trusted = true;
     settings.one.trusted = true;
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &format!("{IDENTITY}{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&format!("{IDENTITY}{}", sdp(SDP_A)));
     let identities: Vec<&str> = invite.values(HeaderName::PAssertedIdentity).collect();
     assert_eq!(identities, ["\"Alice\" <sip:+4989555@203.0.113.9>", "<tel:+4989555>"]);
     assert_eq!(invite.header(HeaderName::Privacy), Some("id"));
@@ -350,9 +320,7 @@ fn rfc3325_identity_crosses_between_trusted_trunks_only() {
 #[test]
 fn rfc3323_a_caller_that_wants_no_name_has_none_outside() {
     let mut w = World::new();
-    let text = invite_text(&mut w, &format!("Privacy: user;id\n{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&format!("Privacy: user;id\n{}", sdp(SDP_A)));
     let from = invite.header(HeaderName::From).unwrap();
     assert!(from.starts_with("\"Anonymous\" <sip:anonymous@anonymous.invalid>;tag="), "{from}");
     let text = String::from_utf8_lossy(invite.as_bytes());
@@ -366,9 +334,7 @@ fn headers_cross_by_policy_of_both_trunks() {
     settings.one.headers.pass = vec!["X-Inside".into()];
     settings.one.headers.set = vec![("X-From-SBC".into(), "yes".into())];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &format!("Alert-Info: <http://pbx/ring>\n{}", sdp(SDP_A)));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&format!("Alert-Info: <http://pbx/ring>\n{}", sdp(SDP_A)));
     assert_eq!(invite.other("X-Inside"), Some("secret-header"));
     assert_eq!(invite.other("X-From-SBC"), Some("yes"));
     assert!(!invite.has(HeaderName::AlertInfo));
@@ -409,8 +375,7 @@ fn a_trunk_given_by_name_is_resolved_and_its_addresses_tried() {
     settings.one.peers =
         vec![Peer { host: "sip.carrier.example".into(), port: None, transport: None }];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     w.nothing(Who::B);
     let (id, host) = w.resolves.pop_front().unwrap();
     assert_eq!(host, "sip.carrier.example");
@@ -429,8 +394,7 @@ fn a_name_that_does_not_resolve_fails_over() {
     settings.one.peers =
         vec![Peer { host: "sip.carrier.example".into(), port: None, transport: None }];
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
+    w.a_invites(&sdp(SDP_A));
     let (id, _) = w.resolves.pop_front().unwrap();
     w.input(Input::Resolved { id, result: Err(ResolveError::NotFound) });
     w.expect(Who::C, "INVITE");
@@ -444,8 +408,7 @@ fn a_contact_that_is_a_name_is_resolved_for_later_requests() {
     assert_eq!(host, "host.carrier.example");
     let target = Target::new(Transport::Udp, Who::C.addr());
     w.input(Input::Resolved { id, result: Ok(vec![target]) });
-    let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
-    w.says(Who::A, &bye);
+    w.a_sends(&call.ok, "BYE", 102, "");
     let bye = w.expect(Who::C, "BYE sip:bob@host.carrier.example SIP/2.0");
     w.answer(Who::C, &bye, 200, "", "");
     w.expect(Who::A, "200");
@@ -478,12 +441,8 @@ fn a_transfer_does_not_name_a_caller_that_withheld_its_number() {
         w.says(Who::A, &text);
         let invite = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-        let ok = w.expect(Who::A, "200");
-        a_acks(&mut w, &ok);
-        w.expect(Who::B, "ACK");
-        let refer =
-            a_request(&mut w, &ok, "REFER", 102, &format!("{later}Subject: Alice\n{REFERRER}"));
-        w.says(Who::A, &refer);
+        let ok = w.a_confirms();
+        w.a_sends(&ok, "REFER", 102, &format!("{later}Subject: Alice\n{REFERRER}"));
         let refer = w.expect(Who::B, "REFER");
         let text = String::from_utf8_lossy(refer.as_bytes()).into_owned();
         assert!(refer.has(HeaderName::ReferTo));
@@ -501,8 +460,7 @@ fn a_transfer_does_not_name_a_callee_that_withheld_its_number() {
     for (privacy, named) in [("", true), ("Privacy: id\n", false)] {
         let mut w = World::new();
         let call = set_up(&mut w, "", privacy);
-        let refer = b_request(&mut w, &call.invite, "bobtag", "REFER", 1, REFERRER);
-        w.says(Who::B, &refer);
+        w.b_sends(&call.invite, "bobtag", "REFER", 1, REFERRER);
         let refer = w.expect(Who::A, "REFER");
         assert_eq!(refer.has(HeaderName::ReferredBy), named);
     }
@@ -537,9 +495,7 @@ fn each_header_that_may_be_set_is_set() {
         let mut settings = Settings::new();
         settings.one.headers.set = vec![(name.as_str().to_lowercase().into(), value.into())];
         let mut w = settings.begin();
-        let text = invite_text(&mut w, &sdp(SDP_A));
-        w.says(Who::A, &text);
-        let invite = w.expect(Who::B, "INVITE");
+        let invite = w.a_calls(&sdp(SDP_A));
         let values: Vec<&str> = invite.lines(name).collect();
         assert!(values.contains(&value), "{name}: {values:?}");
         assert!(name.repeat() != Repeat::Once || values.len() == 1, "{name}: {values:?}");

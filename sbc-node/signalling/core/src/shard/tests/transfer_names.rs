@@ -18,8 +18,7 @@ fn transfer(w: &mut World, of_b: &str, of_target: &str) -> (UpCall, Message) {
 }
 
 fn transfer_of(w: &mut World, call: &UpCall, of_target: &str) -> Message {
-    let refer = a_request(w, &call.ok, "REFER", 102, "Refer-To: <sip:+4940777@10.0.0.9>\n");
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, "Refer-To: <sip:+4940777@10.0.0.9>\n");
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 200, "caroltag", &format!("{of_target}{}", sdp(SDP_B)));
     w.expect(Who::B, "ACK");
@@ -96,8 +95,7 @@ fn the_target_of_a_second_transfer_sees_the_target_of_the_first() {
     w.answer(Who::B, &again, 200, "", &sdp(SDP_B));
     w.forget(Who::A);
     let rest = "Refer-To: <sip:+4930555@203.0.113.9>\n";
-    let refer = b_request(&mut w, &call.invite, "bobtag", "REFER", 7, rest);
-    w.says(Who::B, &refer);
+    w.b_sends(&call.invite, "bobtag", "REFER", 7, rest);
     assert_eq!(from(&w.expect(Who::A, "INVITE sip:+4930555@")).1, "+4940777");
 }
 

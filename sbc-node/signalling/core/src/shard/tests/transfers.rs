@@ -19,8 +19,7 @@ fn world() -> World {
 
 /// A transfers its call. Returns the INVITE to the target, which B gets.
 fn refer(w: &mut World, call: &UpCall, rest: &str) -> Message {
-    let refer = a_request(w, &call.ok, "REFER", 102, rest);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, rest);
     w.expect(Who::A, "202");
     notified(w, "active;expires=300", "100 Trying");
     w.expect(Who::B, "INVITE")
@@ -92,8 +91,7 @@ fn rfc5589_6_a_transfer_is_a_new_call_that_takes_over_the_leg() {
     // Both hear each other, and either may hang up.
     let remote = |side| w.anchor.side(0, side).remote.unwrap().rtp.unwrap().port();
     assert_eq!((remote(Side::A), remote(Side::B)), (50_000, 51_000));
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 7, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 7, "");
     w.expect(Who::B, "200");
     let bye = w.expect(Who::B, "BYE");
     assert_eq!(bye.call_id().unwrap(), invite.call_id().unwrap());
@@ -118,8 +116,7 @@ fn a_transfer_that_fails_leaves_the_call_as_it_was() {
     assert_eq!(format!("{:?}", w.anchor.sessions), format!("{before:?}"));
     assert_eq!(w.cdrs.pop().unwrap().status, BUSY);
     // After a failed transfer, another REFER is accepted.
-    let refer = a_request(&mut w, &call.ok, "REFER", 103, TARGET);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 103, TARGET);
     w.expect(Who::A, "202");
     w.all(Who::A);
     let invite = w.expect(Who::B, "INVITE");
@@ -135,20 +132,17 @@ fn the_transferring_side_may_hang_up_before_the_target_answers() {
         let mut w = world();
         let call = set_up(&mut w, "", "");
         let invite = refer(&mut w, &call, TARGET);
-        let bye = a_request(&mut w, &call.ok, "BYE", 103, "");
-        w.says(Who::A, &bye);
+        w.a_sends(&call.ok, "BYE", 103, "");
         w.expect(Who::A, "200");
         w.nothing(Who::B);
         // The other side cannot change the session now.
-        let hold = b_request(&mut w, &call.invite, "bobtag", "INVITE", 7, &sdp(&hold(SDP_B)));
-        w.says(Who::B, &hold);
+        w.b_sends(&call.invite, "bobtag", "INVITE", 7, &sdp(&hold(SDP_B)));
         w.expect(Who::B, "491");
         if answered {
             w.answer(Who::B, &invite, 200, "caroltag", &sdp(SDP_B));
             w.expect(Who::B, "ACK");
             reconnected(&mut w, &call);
-            let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 8, "");
-            w.says(Who::B, &bye);
+            w.b_sends(&call.invite, "bobtag", "BYE", 8, "");
             w.expect(Who::B, "200");
         } else {
             w.answer(Who::B, &invite, BUSY, "caroltag", "");
@@ -172,8 +166,7 @@ fn the_target_stops_ringing_when_the_other_side_hangs_up() {
     let invite = refer(&mut w, &call, TARGET);
     w.answer(Who::B, &invite, 180, "caroltag", "");
     w.all(Who::A);
-    let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 7, "");
-    w.says(Who::B, &bye);
+    w.b_sends(&call.invite, "bobtag", "BYE", 7, "");
     w.expect(Who::B, "200");
     let cancel = w.expect(Who::B, "CANCEL");
     w.answer(Who::B, &cancel, 200, "", "");
@@ -193,18 +186,15 @@ fn a_transfer_is_refused_with_a_reason() {
         (103, "Refer-To: <sip:x@b?Replaces=nowhere%3Bto-tag%3D1%3Bfrom-tag%3D2>\n", "481"),
         (104, "X-Nothing: 1\n", "400"),
     ] {
-        let refer = a_request(&mut w, &call.ok, "REFER", seq, rest);
-        w.says(Who::A, &refer);
+        w.a_sends(&call.ok, "REFER", seq, rest);
         w.expect(Who::A, status);
     }
     w.nothing(Who::B);
     // A call has only one transfer at a time.
-    let refer = a_request(&mut w, &call.ok, "REFER", 105, TARGET);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 105, TARGET);
     w.expect(Who::A, "202");
     w.expect(Who::A, "NOTIFY");
-    let refer = a_request(&mut w, &call.ok, "REFER", 106, TARGET);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 106, TARGET);
     w.expect(Who::A, "491");
 }
 
@@ -215,15 +205,12 @@ fn the_callee_may_transfer_too() {
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
     // B wants no NOTIFYs (RFC 4488), and its Refer-To tries to inject a Via.
-    let refer = b_request(
-        &mut w,
-        &call.invite,
+    w.b_sends(&call.invite,
         "bobtag",
         "REFER",
         7,
         "Refer-To: <sip:+4930555@203.0.113.9?User-to-User=56a390%0D%0AVia%3A%20x>\nRefer-Sub: false\n",
     );
-    w.says(Who::B, &refer);
     let accepted = w.expect(Who::B, "202");
     assert_eq!(accepted.header(HeaderName::ReferSub), Some("false"));
     let invite = w.expect(Who::A, "INVITE sip:+4930555@10.0.0.1");
@@ -246,9 +233,7 @@ fn rfc3891_the_new_invite_names_the_dialog_that_the_target_knows() {
     w.says(Who::A, &text);
     let consulted = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &consulted, 200, "caroltag", &sdp(SDP_B));
-    let ok = w.expect(Who::A, "200");
-    a_acks(&mut w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     let replaces = format!(
         "inside-call-2%4010.0.0.1%3Bto-tag%3D{}%3Bfrom-tag%3Dalicetag",
         ok.to_tag().unwrap()
@@ -270,15 +255,7 @@ fn an_anonymous_party_stays_anonymous_for_the_target() {
     settings.pbx.trusted = true;
     let mut w = settings.begin();
     let call = set_up(&mut w, "Privacy: id\n", "");
-    let refer = b_request(
-        &mut w,
-        &call.invite,
-        "bobtag",
-        "REFER",
-        7,
-        "Refer-To: <sip:+4930555@203.0.113.9>\n",
-    );
-    w.says(Who::B, &refer);
+    w.b_sends(&call.invite, "bobtag", "REFER", 7, "Refer-To: <sip:+4930555@203.0.113.9>\n");
     w.expect(Who::B, "202");
     let invite = w.expect(Who::A, "INVITE");
     let text = String::from_utf8_lossy(invite.as_bytes()).into_owned();
@@ -293,8 +270,7 @@ fn a_target_without_a_number_is_at_the_trunk_that_names_it() {
     let call = set_up(&mut w, "", "");
     let rest = "Refer-To: <sip:10.0.0.1:5060;transport=udp;x-m=8:orgid:1-2;x-t=3>
 Referred-By: <sip:10.0.0.1;x-m=8:orgid:4;x-ti=5>\n";
-    let refer = a_request(&mut w, &call.ok, "REFER", 102, rest);
-    w.says(Who::A, &refer);
+    w.a_sends(&call.ok, "REFER", 102, rest);
     w.expect(Who::A, "202");
     w.expect(Who::A, "NOTIFY");
     let invite = w.expect(Who::A, "INVITE sip:10.0.0.1:5060;x-m=8:orgid:1-2;x-t=3 ");
@@ -318,14 +294,10 @@ fn an_encrypted_leg_keeps_its_srtp_keys_in_the_new_call() {
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.media_security = Some(crate::routing::MediaSecurity::Sdes);
     let mut w = settings.begin();
-    let text = invite_text(&mut w, &sdp(SDP_A));
-    w.says(Who::A, &text);
-    let invite = w.expect(Who::B, "INVITE");
+    let invite = w.a_calls(&sdp(SDP_A));
     let ours = key_line(&invite);
     w.answer(Who::B, &invite, 200, "bobtag", &sdes(KEYS[0]));
-    let ok = w.expect(Who::A, "200");
-    a_acks(&mut w, &ok);
-    w.expect(Who::B, "ACK");
+    let ok = w.a_confirms();
     let call = UpCall { invite, ok };
     let target = refer(&mut w, &call, TARGET);
     assert_ne!(key_line(&target), ours, "the target gets a key of its own");

@@ -77,8 +77,7 @@ CSeq: {seq} REGISTER
 const CONTACT: &str = "Contact: <sip:bob@192.0.2.1:5060;line=7>\n";
 
 pub(super) fn call(w: &mut World) {
-    let invite = invite_text(w, &sdp(SDP_A));
-    w.says(Who::A, &invite);
+    w.a_invites(&sdp(SDP_A));
 }
 
 #[test]

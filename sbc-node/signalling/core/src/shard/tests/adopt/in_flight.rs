@@ -82,8 +82,7 @@ fn an_offer_and_its_2xx_each_wait_for_a_commit() {
     w.expect(Who::A, "100");
     w.answer(Who::B, &invite, 200, "", &hold_answer());
     w.nothing(Who::A);
-    let crossing = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &sdp(SDP_B));
-    w.says(Who::B, &crossing);
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &sdp(SDP_B));
     w.expect(Who::B, "491");
     end_commit(&mut w, true);
     w.expect(Who::A, "200");
@@ -142,8 +141,7 @@ fn rfc3261_15_1_2_a_bye_completes_a_request_that_waits_for_a_commit() {
             let invite = w.expect(Who::B, "INVITE");
             w.answer(Who::B, &invite, 200, "", &hold_answer());
         }
-        let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
-        w.says(Who::B, &bye);
+        w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
         assert_eq!(seq(&w.expect(Who::A, status)), 102);
         w.expect(Who::A, "BYE");
         end_commit(&mut w, true);
@@ -307,8 +305,7 @@ fn a_refer_that_was_passed_on_keeps_its_numbers_or_gets_its_answer() {
     old.answer(Who::B, &refer, 202, "", "");
     let mut w = take_over(&old);
     let event = format!("Event: refer;id={}\nSubscription-State: terminated\n", seq(&refer));
-    let notify = b_request(&mut w, &call.invite, "bobtag", "NOTIFY", 1, &event);
-    w.says(Who::B, &notify);
+    w.b_sends(&call.invite, "bobtag", "NOTIFY", 1, &event);
     assert_eq!(w.expect(Who::A, "NOTIFY").header(HeaderName::Event), Some("refer;id=102"));
 }
 

@@ -46,11 +46,9 @@ fn the_call_keeps_the_settings_of_its_trunk_and_is_billed_to_it() {
         let mut w = survivor_after(&[later, later, later], Duration::from_secs(3_600));
         let call = adopt(&mut w);
         let rest = "Refer-To: <sip:carol@192.0.2.3>\n";
-        let refer = b_request(&mut w, &call.invite, "bobtag", "REFER", 1, rest);
-        w.says(Who::B, &refer);
+        w.b_sends(&call.invite, "bobtag", "REFER", 1, rest);
         w.expect(Who::B, "403");
-        let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 2, "");
-        w.says(Who::B, &bye);
+        w.b_sends(&call.invite, "bobtag", "BYE", 2, "");
         w.expect(Who::B, "200");
         let bye = w.expect(Who::A, "BYE");
         w.answer(Who::A, &bye, 200, "", "");
