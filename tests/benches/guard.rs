@@ -25,7 +25,9 @@ use std::time::{Duration, Instant};
 
 use sbc_kit::command::{in_namespace, stdout};
 use sbc_kit::node::sbcctl;
-use sbc_tests::load::{cpu, end, env, median, number, outcome, pinned, pinned_node};
+use sbc_tests::load::{
+    calls_in, cpu, end, env, median, number, outcome, pinned, pinned_node, udp_sockets,
+};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::{binary, root, wait_for};
 
@@ -171,18 +173,14 @@ impl Bench {
         Some(pinned_node(Some(&ns), dir, &config))
     }
 
-    fn in_sut(&self, program: &str, args: &[&str]) -> String {
-        stdout(in_namespace(&self.net.ns("sut"), program).args(args))
-    }
-
     fn bound(&self, port: u16) -> bool {
         let needle = format!(":{port:04X} ");
-        self.in_sut("cat", &["/proc/net/udp"]).matches(&needle).count() > 1
+        udp_sockets(&self.net.ns("sut")).matches(&needle).count() > 1
     }
 
     /// `Udp InDatagrams` of the namespace.
     fn datagrams(&self) -> f64 {
-        let text = self.in_sut("cat", &["/proc/net/snmp"]);
+        let text = stdout(in_namespace(&self.net.ns("sut"), "cat").arg("/proc/net/snmp"));
         let line = text.lines().filter(|l| l.starts_with("Udp:")).nth(1).unwrap_or("");
         line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).unwrap_or(0.0)
     }
@@ -195,51 +193,9 @@ impl Bench {
 
     /// Makes calls for the time of a run; returns how many succeeded and how many failed.
     fn calls(&self) -> (u64, u64) {
-        let (ns, dir) = (self.net.ns("sut"), self.dir.path());
-        let scenarios = root().join("tests/scenarios");
-        let sipp = |name: &str, port: &str, more: &[&str]| {
-            let file = scenarios.join(name);
-            let file = file.to_string_lossy();
-            let words = ["netns", "exec", &ns, "sipp", "-sf", &file, "-i", "127.0.0.1", "-p", port];
-            let fixed = ["-nostdin", "-skip_rlimit", "-buff_size", "4194304"];
-            pinned(1, "ip", &[&words[..], &fixed[..], more].concat(), dir)
-        };
-        let mut uas = sipp("uas-answer.xml", "7070", &[]);
-        wait_for("the callee to listen", Duration::from_secs(10), || {
-            self.in_sut("cat", &["/proc/net/udp"]).contains(":1B9E ").then_some(())
-        });
-        let stat = dir.join("stat.csv");
-        drop(std::fs::remove_file(&stat));
-        let (rate, calls) = (self.cps.to_string(), (self.cps * self.seconds).to_string());
-        let limit = format!("{}s", self.seconds + 40);
-        let mut uac = sipp(
-            "uac-load.xml",
-            "6060",
-            &[
-                "-s",
-                "1000",
-                "-r",
-                &rate,
-                "-m",
-                &calls,
-                "-d",
-                "1000",
-                "-default_behaviors",
-                "all,-abortunexp",
-                "-trace_stat",
-                "-stf",
-                "stat.csv",
-                "-fd",
-                "1",
-                "-timeout_error",
-                "-timeout",
-                &limit,
-                "127.0.0.1:5080",
-            ],
-        );
-        uac.wait().expect("sipp");
-        end(&mut uas);
-        outcome(Path::new(&stat))
+        let (done, failed, _) =
+            calls_in(&self.net.ns("sut"), self.dir.path(), self.cps, self.seconds, "");
+        (done, failed)
     }
 }
 

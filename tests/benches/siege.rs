@@ -18,7 +18,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use sbc_kit::command::{in_namespace, stdout};
-use sbc_tests::load::{delays, end, env, find, number, outcome, pinned, pinned_node};
+use sbc_tests::load::{
+    calls_in, delays, end, env, find, number, outcome, pinned, pinned_node, udp_sockets,
+};
 use sbc_tests::net::{Net, inside, ip};
 use sbc_tests::{binary, root, wait_for};
 
@@ -57,7 +59,7 @@ impl Bench {
         let mut node = self.start();
         wait_for("the node to listen", Duration::from_secs(30), || {
             assert!(node.try_wait().expect("wait").is_none(), "the node ended at start");
-            self.in_sut("cat", &["/proc/net/udp"]).contains(":13D8 ").then_some(())
+            udp_sockets(&self.net.ns("sut")).contains(":13D8 ").then_some(())
         });
         let (_, _, quiet) = self.calls();
         let stop = Arc::new(AtomicBool::new(false));
@@ -93,39 +95,14 @@ impl Bench {
         pinned_node(Some(&ns), dir, &config)
     }
 
-    fn in_sut(&self, program: &str, args: &[&str]) -> String {
-        stdout(in_namespace(&self.net.ns("sut"), program).args(args))
-    }
-
     /// Makes calls for the time of a run; returns how many succeeded, how many failed, and the 99th
     /// percentile of their answer time in milliseconds.
     fn calls(&self) -> (u64, u64, f64) {
         let (ns, dir) = (self.net.ns("sut"), self.dir.path());
-        let scenarios = root().join("tests/scenarios");
-        let sipp = |name: &str, port: &str, more: &[&str]| {
-            let file = scenarios.join(name);
-            let file = file.to_string_lossy();
-            let words = ["netns", "exec", &ns, "sipp", "-sf", &file, "-i", "127.0.0.1", "-p", port];
-            let fixed = ["-nostdin", "-skip_rlimit", "-buff_size", "4194304"];
-            pinned(1, "ip", &[&words[..], &fixed[..], more].concat(), dir)
-        };
-        let mut uas = sipp("uas-answer.xml", "7070", &[]);
-        wait_for("the callee to listen", Duration::from_secs(10), || {
-            self.in_sut("cat", &["/proc/net/udp"]).contains(":1B9E ").then_some(())
-        });
-        let (rate, calls) = (self.cps.to_string(), (self.cps * self.seconds).to_string());
-        let limit = format!("{}s", self.seconds + 40);
-        let stat = ["-trace_stat", "-stf", "stat.csv", "-fd", "1", "-trace_rtt", "-rtt_freq", "1"];
-        let much = ["-s", "1000", "-r", &rate, "-m", &calls, "-d", "1000"];
-        let rest = ["-default_behaviors", "all,-abortunexp", "-timeout_error", "-timeout", &limit];
-        let words = [&much[..], &stat, &rest, &["127.0.0.1:5080"]].concat();
-        let mut uac = sipp("uac-load.xml", "6060", &words);
-        let rtt = format!("uac-load_{}_rtt.csv", uac.id());
-        uac.wait().expect("sipp");
-        end(&mut uas);
-        let (done, failed) = outcome(Path::new(&dir.join("stat.csv")));
+        let (done, failed, pid) =
+            calls_in(&ns, dir, self.cps, self.seconds, "-trace_rtt -rtt_freq 1");
+        let rtt = format!("uac-load_{pid}_rtt.csv");
         let (_, p99) = delays(&find(dir, &rtt).unwrap_or_else(|| dir.join(rtt)));
-        drop(std::fs::remove_file(dir.join("stat.csv")));
         (done, failed, p99)
     }
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use sbc_kit::command::{in_namespace, stdout};
 use sbc_kit::node::write_config;
+use sbc_kit::until;
 
 use crate::{binary, root};
 
@@ -47,6 +49,39 @@ pub fn pinned_node(ns: Option<&str>, dir: &Path, config: &str) -> Child {
         Some(ns) => pinned(0, "ip", &["netns", "exec", ns, &node, "run", "--config", &file], dir),
         None => pinned(0, &node, &["run", "--config", &file], dir),
     }
+}
+
+/// The IPv4 UDP sockets of a namespace, as `/proc/net/udp` lists them.
+pub fn udp_sockets(ns: &str) -> String {
+    stdout(in_namespace(ns, "cat").arg("/proc/net/udp"))
+}
+
+/// Makes `cps` calls a second for `seconds` through port 5080 on the loopback of a namespace, from
+/// core 1. `more` are further options of the calling SIPp. Returns how many calls succeeded, how many
+/// failed, and the caller's pid, which names its trace files.
+pub fn calls_in(ns: &str, dir: &Path, cps: u64, seconds: u64, more: &str) -> (u64, u64, u32) {
+    let sipp = |name: &str, words: &str| {
+        let file = root().join("tests/scenarios").join(name);
+        let file = file.to_string_lossy();
+        let mut args = vec!["netns", "exec", ns, "sipp", "-sf", &file];
+        args.extend("-i 127.0.0.1 -nostdin -skip_rlimit -buff_size 4194304".split(' '));
+        args.extend(words.split_whitespace());
+        pinned(1, "ip", &args, dir)
+    };
+    let mut uas = sipp("uas-answer.xml", "-p 7070");
+    until("the callee to listen", Duration::from_secs(10), || udp_sockets(ns).contains(":1B9E "));
+    let stat = dir.join("stat.csv");
+    drop(std::fs::remove_file(&stat));
+    let (calls, limit) = (cps * seconds, seconds + 40);
+    let words = format!(
+        "-p 6060 -s 1000 -r {cps} -m {calls} -d 1000 -default_behaviors all,-abortunexp \
+         -trace_stat -stf stat.csv -fd 1 -timeout_error -timeout {limit}s {more} 127.0.0.1:5080"
+    );
+    let mut uac = sipp("uac-load.xml", &words);
+    uac.wait().expect("sipp");
+    end(&mut uas);
+    let (done, failed) = outcome(&stat);
+    (done, failed, uac.id())
 }
 
 /// Finds a trace file of SIPp, which writes them next to the scenario.

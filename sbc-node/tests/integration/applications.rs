@@ -208,7 +208,7 @@ fn applications_follow_and_change_live_calls() {
 }
 
 /// Reads one request; returns its key and its body.
-fn delivery(stream: &mut TcpStream) -> (String, Value) {
+pub(crate) fn delivery(stream: &mut TcpStream) -> (String, Value) {
     let mut reader = BufReader::new(stream);
     let (mut key, mut length) = (String::new(), 0);
     loop {

@@ -9,6 +9,7 @@ use sbc_base::secret::Secret;
 use sbc_kit::eventually;
 use sbc_sql::{Database, DatabaseConfig};
 
+use crate::applications::delivery;
 use crate::postgres::Postgres;
 use crate::process::register::ctl_with_input;
 use crate::process::{Node, Phone};
@@ -33,7 +34,8 @@ fn answered(node: &Node, caller: &Phone, callee: &Phone, call: &str) -> String {
     id
 }
 
-fn busy(node: &Node, caller: &Phone, callee: &Phone, call: &str) {
+/// Makes a call that is refused, which writes one CDR.
+pub(crate) fn busy(node: &Node, caller: &Phone, callee: &Phone, call: &str) {
     let invite = caller.invite(node.inside, call);
     caller.send(node.inside, &invite);
     let incoming = callee.receive("INVITE ");
@@ -146,25 +148,6 @@ fn a_changed_password_takes_effect_by_a_reload() {
     eventually("the other row", || postgres.sql(&count(2, "true")).success().then_some(()));
 }
 
-/// Reads one request; returns its key.
-fn delivery(stream: &mut TcpStream) -> String {
-    let mut reader = BufReader::new(stream);
-    let (mut key, mut length) = (String::new(), 0);
-    loop {
-        let mut line = String::new();
-        reader.read_line(&mut line).unwrap();
-        let (name, value) = line.trim_end().split_once(": ").unwrap_or_default();
-        match name.to_ascii_lowercase().as_str() {
-            "idempotency-key" => value.clone_into(&mut key),
-            "content-length" => length = value.parse().unwrap(),
-            _ if line == "\r\n" => break,
-            _ => {}
-        }
-    }
-    reader.read_exact(&mut vec![0; length]).unwrap();
-    key
-}
-
 #[test]
 fn a_batch_that_the_system_knows_and_a_long_answer_do_not_stop_the_next_one() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -173,21 +156,21 @@ fn a_batch_that_the_system_knows_and_a_long_answer_do_not_stop_the_next_one() {
     let accept = || server.accept().unwrap().0;
     busy(&node, &caller, &callee, "1");
     // The answer is lost.
-    let first = delivery(&mut accept());
+    let first = delivery(&mut accept()).0;
     for _ in 0..2 {
         let mut stream = accept();
-        assert_eq!(delivery(&mut stream), first);
+        assert_eq!(delivery(&mut stream).0, first);
         stream.write_all(b"HTTP/1.1 409 x\r\nConnection: close\r\n\r\n").unwrap();
     }
     busy(&node, &caller, &callee, "2");
     let mut stream = accept();
-    let second = delivery(&mut stream);
+    let second = delivery(&mut stream).0;
     stream.write_all(b"HTTP/1.1 201 x\r\nConnection: close\r\n\r\n").unwrap();
     // The node closes the connection at some point.
     let _ = stream.write_all(&[b'x'; 200_000]);
     drop(stream);
     busy(&node, &caller, &callee, "3");
-    let third = delivery(&mut accept());
+    let third = delivery(&mut accept()).0;
     assert!(first != second && second != third, "{first} {second} {third}");
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use crate::billing::busy;
 use crate::process::{Answered, Node, Phone, sbcctl};
 use crate::zone::{A, NAPTR, SRV, Zone, naptr, srv};
 use sbc_kit::command::{binary, outcome};
@@ -149,21 +150,11 @@ fn a_reader_that_has_seen_enough_ends_sbcctl_quietly() {
     node.stop();
 }
 
-/// Makes a call that is refused, which writes one CDR.
-fn attempt(node: &Node, caller: &Phone, callee: &Phone, call: &str) {
-    let invite = caller.invite(node.inside, call);
-    caller.send(node.inside, &invite);
-    let incoming = callee.receive("INVITE ");
-    callee.answer(&incoming, 486, "Busy Here", false);
-    caller.receive("SIP/2.0 486");
-    caller.send(node.inside, &caller.ack(&invite));
-}
-
 #[test]
 fn a_standalone_node_exports_the_cdrs_of_a_period() {
     let node = Node::start();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
-    attempt(&node, &caller, &callee, "1");
+    busy(&node, &caller, &callee, "1");
     let written = node.wait_cdrs(1).remove(0);
     let (code, lines) = node.ctl_text("cdr export --since 2020-01-01");
     assert_eq!((code, serde_json::from_str::<Value>(&lines).unwrap()), (0, written.clone()));
@@ -182,13 +173,13 @@ fn a_full_disk_is_logged_and_loses_no_record() {
     let node = Node::start();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let file = node.path("cdr.jsonl");
-    attempt(&node, &caller, &callee, "1");
+    busy(&node, &caller, &callee, "1");
     node.wait_cdrs(1);
     // Replace the file by one that cannot be written.
     std::fs::rename(&file, node.path("before")).unwrap();
     std::os::unix::fs::symlink("/dev/full", &file).unwrap();
     for call in 2..5 {
-        attempt(&node, &caller, &callee, &call.to_string());
+        busy(&node, &caller, &callee, &call.to_string());
     }
     eventually("the alarm", || {
         node.ctl("status")["alarms"].to_string().contains("cdr-write-failing").then_some(())
@@ -211,14 +202,14 @@ fn a_full_disk_is_logged_and_loses_no_record() {
 fn a_removed_file_is_created_again() {
     let node = Node::start_with_cdr("cdr/records.jsonl");
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
-    attempt(&node, &caller, &callee, "1");
+    busy(&node, &caller, &callee, "1");
     let file = node.path("cdr/records.jsonl");
     let lines = || std::fs::read_to_string(&file).unwrap_or_default().lines().count();
     eventually("the first record", || (lines() == 1).then_some(()));
     // A file that appears during the removal would make it fail.
     eventually("the saved alarms", || node.path("cdr/alarms.json").exists().then_some(()));
     std::fs::remove_dir_all(node.path("cdr")).unwrap();
-    attempt(&node, &caller, &callee, "2");
+    busy(&node, &caller, &callee, "2");
     eventually("the second record", || (lines() == 1).then_some(()));
     assert_eq!(stat(&node, "sbc_cdr_errors"), 1.0, "that it was gone is counted");
     assert_eq!(stat(&node, "sbc_cdr_written"), 2.0);
@@ -382,7 +373,7 @@ fn a_call_is_explained_by_every_node_of_its_cluster() {
         nodes.iter().any(|node| node["name"] == "t1" && node["connected"] == true).then_some(())
     });
     let (caller, callee) = (Phone::at(second.pbx), Phone::at(second.carrier));
-    attempt(&second, &caller, &callee, "1");
+    busy(&second, &caller, &callee, "1");
     let cdr = second.wait_cdrs(1).remove(0);
     let call = cdr["call"].as_str().unwrap();
     let (code, story) = first.ctl_text(&format!("calls explain {call}"));
