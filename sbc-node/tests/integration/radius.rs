@@ -176,7 +176,9 @@ fn users_of_freeradius_and_of_a_second_server_when_the_first_is_silent() {
 fn a_wrong_password_is_refused_although_freeradius_delays_its_answer() {
     let reject = format!("Post-Auth-Type REJECT {{\n {PROVE} }}\n");
     let radius = Radius::start_with(" reject_delay = 1\n", &format!("{PROVE}{reject}"));
-    let node = node_with(&bare_lines(&[radius.address], SECRET));
+    // The reject comes after the first timeout, and much later on a busy machine.
+    let times = "attempts = 10\nwait = \"12s\"\n";
+    let node = node_with(&(bare_lines(&[radius.address], SECRET) + times));
     let mut phone = registering(&node);
     assert_eq!(phone.register("radius0", "wrong", 600), "401");
     assert_eq!(phone.register("radius0", "secret", 600), "200");

@@ -1,6 +1,7 @@
 //! `[[user]]`, tenants, feature codes, and phones on several interfaces.
 
 use sbc_core::registrar::Unreached;
+use sbc_policy::users::lookup::LookupConfig;
 
 use super::*;
 
@@ -26,6 +27,16 @@ fn tenants_have_users_of_one_name() {
     assert!(problems(&user("domain = \"c.example\"\n")).contains("\"c.example\" is not served"));
     let twice = user("domain = \"b.example\"\n").repeat(2);
     assert!(problems(&twice).contains("is there twice"));
+}
+
+#[test]
+fn the_default_times_of_radius_outlast_the_reject_delay_of_freeradius() {
+    let servers =
+        "[registrar.radius]\nservers = [{ address = \"192.0.2.8:1812\", secret = \"s\" }]\n";
+    let lookup = good(&format!("{MINIMAL}{PHONES}{servers}")).lookup;
+    let Some(LookupConfig::Radius(radius)) = lookup else { panic!("no RADIUS") };
+    let patience = (radius.timeout * radius.attempts).min(radius.wait);
+    assert!(patience >= Duration::from_secs(2), "FreeRADIUS delays a reject by 1 s");
 }
 
 #[test]
