@@ -10,11 +10,8 @@
 //! FAULTS_SECONDS=1200       duration of the row "false takeovers", which runs only if FAULTS names it
 //! ```
 
-#[path = "faults/cloud.rs"]
 mod cloud;
-#[path = "faults/handover.rs"]
 mod handover;
-#[path = "faults/renewals.rs"]
 mod renewals;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
