@@ -17,7 +17,6 @@
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
-use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,11 +24,9 @@ use std::time::{Duration, Instant};
 
 use sbc_kit::command::{in_namespace, stdout};
 use sbc_kit::node::sbcctl;
-use sbc_tests::load::{
-    calls_in, cpu, end, env, median, number, outcome, pinned, pinned_node, udp_sockets,
-};
+use sbc_tests::load::{calls_in, cpu, end, env, median, number, pinned, pinned_node, udp_sockets};
 use sbc_tests::net::{Net, inside, ip};
-use sbc_tests::{binary, root, wait_for};
+use sbc_tests::{root, wait_for};
 
 /// The measurements of one system.
 struct Row {

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use sbc_kit::mariadb::MariaDb;
 use sbc_kit::node::sbc_node;
-use sbc_tests::binary;
 use sbc_tests::load::number;
 
 const GATEWAYS: u32 = 50;

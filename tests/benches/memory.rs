@@ -14,7 +14,7 @@ use std::time::Duration;
 use sbc_kit::command::stdout;
 use sbc_kit::node::sbcctl;
 use sbc_tests::load::{end, env, pinned, pinned_node, resident_kib, udp_bound};
-use sbc_tests::{binary, root, wait_for};
+use sbc_tests::{root, wait_for};
 
 /// In lane n, the caller at port 6060 + n uses the SBC's port 5080 + n.
 const LANES: u64 = 4;

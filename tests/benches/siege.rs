@@ -11,18 +11,14 @@
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
-use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_kit::command::{in_namespace, stdout};
-use sbc_tests::load::{
-    calls_in, delays, end, env, find, number, outcome, pinned, pinned_node, udp_sockets,
-};
+use sbc_tests::load::{calls_in, delays, end, env, find, number, pinned_node, udp_sockets};
 use sbc_tests::net::{Net, inside, ip};
-use sbc_tests::{binary, root, wait_for};
+use sbc_tests::{root, wait_for};
 
 const TO: &str = "10.7.0.1:5080";
 const ALL: &str = "invite,junk,spoofed,connections,slow-heads,dictionary,scan";

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use sbc_tests::load::{
     cpu, delays, end, env, find, median, outcome, pinned, pinned_node, udp_bound,
 };
-use sbc_tests::{binary, root, wait_for};
+use sbc_tests::{root, wait_for};
 
 /// A small script that runs for each call.
 const SCRIPT: &str = "function on_request(req)\n\

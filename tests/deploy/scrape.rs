@@ -1,10 +1,10 @@
 //! A real Prometheus scrapes a node with the shipped alerts: it reads the metrics, and the alerts
 //! see a lost registration and a certificate that expires.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use sbc_kit::certificates::{Certified, for_names};
@@ -12,8 +12,7 @@ use sbc_kit::command::with_input;
 use sbc_kit::http;
 use sbc_kit::node::{Node, write_config};
 use sbc_kit::proc::Proc;
-use sbc_tests::load::end;
-use sbc_tests::{binary, root, skip, wait_for};
+use sbc_tests::{root, skip, wait_for};
 use serde_json::Value;
 
 use super::have;

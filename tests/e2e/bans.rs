@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -11,7 +11,7 @@ use sbc_kit::command::{in_namespace, try_run};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::net::{exchange, ip, stream_in};
 use sbc_tests::node::Node;
-use sbc_tests::{binary, can_make_namespaces, wait_for};
+use sbc_tests::{can_make_namespaces, wait_for};
 
 const LONG: Duration = Duration::from_secs(60);
 

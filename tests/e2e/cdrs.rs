@@ -1,12 +1,11 @@
 //! The CDRs of a cluster outlast the disks of its nodes.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 
 use sbc_kit::command::try_run;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Load, Plan, Three};
-use sbc_tests::{binary, can_make_namespaces, wait_for};
+use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::Value;
 
 /// The calls in an export, which must not repeat, and its complaint if it has failed.

@@ -7,7 +7,6 @@ mod chromium;
 mod provisioning;
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 
 use sbc_kit::command::is_installed;

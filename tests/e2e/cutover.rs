@@ -1,7 +1,7 @@
 //! The later steps of the migration guide: phones on a Kamailio and on the SBC, and repeated imports.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use sbc_kit::command::try_run;
@@ -10,7 +10,7 @@ use sbc_kit::node::sbc_node;
 use sbc_tests::net::{Net, inside, wait_listening};
 use sbc_tests::node::Node;
 use sbc_tests::three::LONG;
-use sbc_tests::{binary, can_make_namespaces, wait_for};
+use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::causes::party::Party;
 

@@ -2,7 +2,6 @@
 //! slow machine can cause no takeover.
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;

@@ -1,7 +1,6 @@
 //! The HTTP API for portals and pipelines, on a cluster of one. The node has only loopback, so nothing
 //! reaches the peers that `schemathesis` invents.
 
-use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
 use sbc_kit::http;

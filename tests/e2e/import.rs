@@ -1,7 +1,7 @@
 //! `sbc-node import` on a MariaDB with Kamailio's schema, and calls through a node with its result.
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use sbc_kit::mariadb::MariaDb;
 use sbc_kit::node::sbc_node;
@@ -9,7 +9,7 @@ use sbc_sip::digest::{Account, Answerer};
 use sbc_tests::net::Net;
 use sbc_tests::node::Node;
 use sbc_tests::three::LONG;
-use sbc_tests::{binary, can_make_namespaces, wait_for};
+use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::causes::party::Party;
 

@@ -10,13 +10,12 @@ mod shares;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
-use std::process::Command;
 
 use sbc_kit::mariadb::MariaDb;
 use sbc_kit::node::sbc_node;
+use sbc_tests::can_make_namespaces;
 use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::node::Node;
-use sbc_tests::{binary, can_make_namespaces};
 
 use self::calls::{Call, Decision};
 use self::installation::{ALIAS, HOSTS, Installation, PORTS, USERS};

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -15,9 +14,9 @@ use sbc_kit::mariadb::MariaDb;
 use sbc_kit::message::{header, is_final};
 use sbc_kit::node::sbc_node;
 use sbc_kit::phone::Phone;
+use sbc_tests::can_make_namespaces;
 use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::node::Node;
-use sbc_tests::{binary, can_make_namespaces};
 
 const NUMBERS: usize = 1_000;
 /// As many as a 302 of the SBC has Contacts.

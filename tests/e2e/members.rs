@@ -1,12 +1,10 @@
 //! The commands of `sbcctl cluster`: their effects and their error messages.
 
-use std::process::Command;
-
 use nix::sys::signal::Signal;
 use sbc_kit::command::try_run;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Plan, Three};
-use sbc_tests::{binary, can_make_namespaces, wait_for};
+use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::Value;
 
 /// Runs `sbcctl` next to a node; returns whether it succeeded, and its output.

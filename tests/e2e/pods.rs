@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 use nix::sys::signal::Signal;
 use sbc_kit::command::{in_namespace, run};

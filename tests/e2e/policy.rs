@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256};
 use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::message::is_final;
 use sbc_kit::phone::Phone;

@@ -1,8 +1,6 @@
 //! Provisioning on three nodes: a customer, its numbers and blocked callers hold on all of them, also
 //! when one dies or two change the same thing at once.
 
-use std::process::Command;
-
 use sbc_kit::command::{in_namespace, stdout};
 use sbc_tests::node::Node;
 use sbc_tests::sipp::Sipp;

@@ -6,7 +6,6 @@ mod recorder;
 mod storage;
 mod tones;
 
-use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::Command;
 

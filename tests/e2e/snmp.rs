@@ -11,7 +11,7 @@ use sbc_tests::agent::{Agent, Direction};
 use sbc_tests::net::{Net, wait_listening};
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
-use sbc_tests::{binary, can_make_namespaces, root, skip, wait_for};
+use sbc_tests::{can_make_namespaces, root, skip, wait_for};
 use tempfile::TempDir;
 
 const LONG: Duration = Duration::from_secs(60);

@@ -289,8 +289,7 @@ fn message_in(message: wire::KeptMessage, until_ms: u64) -> Option<Box<StoredMes
 mod tests {
     use super::*;
     use sbc_core::dialog::Dialog;
-    use sbc_core::net::{Interface, InterfaceId, Transport};
-    use std::sync::Arc;
+    use sbc_core::net::{InterfaceId, Transport};
 
     fn names() -> Names {
         let interface = |id, name| sbc_core::fixtures::interface(id, name, Vec::new());

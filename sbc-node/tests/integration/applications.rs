@@ -1,10 +1,9 @@
 //! Tests programs beside the SBC: the two examples, the API for live calls, and a billing system.
 
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::path::Path;
+use std::process::Command;
 
 use crate::process::register::ctl_with_input;
 use crate::process::{Answered, Node, Phone};

@@ -1,8 +1,8 @@
 //! Tests billing systems that misbehave, with real servers: a fault of one record or of the system
 //! neither stops nor loses the others.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead, Write};
+use std::net::TcpListener;
 use std::time::Duration;
 
 use sbc_base::secret::Secret;

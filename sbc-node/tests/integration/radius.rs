@@ -4,13 +4,12 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
 use crate::process::Node;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use sbc_kit::PATIENCE;
 use sbc_kit::ports::free_local;
 use sbc_kit::proc::Proc;

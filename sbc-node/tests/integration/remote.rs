@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::process::{Node, sbcctl};
-use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+use rcgen::ExtendedKeyUsagePurpose;
 use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::eventually;
 use sbc_kit::ports::free_local;

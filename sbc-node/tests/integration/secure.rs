@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::common::{Bench, PATIENCE, Running, options, read_until};
 use hashbrown::HashMap;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+use rcgen::{CertificateParams, SanType};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use sbc_core::contract::{ResolveId, ResolveQuery};

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use sbc_kit::certificates::{Authority, for_names};
 use sbc_tests::three::Plan;
 

@@ -30,7 +30,7 @@ mod subscriptions;
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Write as _;
-use std::io::{Read, Write as _};
+use std::io::Write as _;
 use std::net::{TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::Child;
@@ -40,7 +40,7 @@ use std::time::{Duration, Instant};
 use sbc_kit::http;
 use sbc_sip::digest::{Account, Algorithm, Answerer};
 use sbc_tests::load::{cpu, end, env, median, pinned, pinned_node, resident_kib, udp_bound};
-use sbc_tests::{binary, root, wait_for};
+use sbc_tests::{root, wait_for};
 
 const SBC: &str = "127.0.0.1:5080";
 const CORE: &str = "127.0.0.2:5090";

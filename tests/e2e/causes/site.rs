@@ -3,10 +3,9 @@
 use std::cell::Cell;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::KeyPair;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -17,7 +16,7 @@ use sbc_sip::digest::Algorithm;
 use sbc_tests::net::{ip, nft};
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Plan, Three};
-use sbc_tests::{binary, wait_for};
+use sbc_tests::wait_for;
 use serde_json::Value;
 
 use super::faults::{self, PHONE_PASSWORD, PLAYS, Scene, Target};

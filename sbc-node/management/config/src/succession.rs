@@ -72,7 +72,7 @@ pub fn same_socket(a: &Listener, b: &Listener) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_core::net::{Host, Transport};
+    use sbc_core::net::Transport;
 
     fn listener(port: u16) -> Listener {
         sbc_core::fixtures::listener(Transport::Udp, ([192, 0, 2, 1], port).into())

@@ -1,9 +1,7 @@
 //! The notes of CDRs for tests.
 
-use std::sync::Arc;
-
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Billing, Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Written};
+use sbc_core::contract::{Cdr, EndCause, EndedBy};
 pub(crate) use sbc_core::fixtures::cdr;
 
 use crate::journal::Journal;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use sbc_core::fixtures;
 use sbc_core::net::{Flow, InterfaceId, Transport};
 use sbc_core::routing::{
-    Peer, PrefixEntry, PrefixTable, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
-    Routing, RoutingConfig, Source, Table, TrunkConfig,
+    Peer, PrefixEntry, PrefixTable, PrefixTarget, RouteMatch, RouteQuery, RouteTarget, Routing,
+    RoutingConfig, Source, Table, TrunkConfig,
 };
 
 const PREFIXES: u32 = 1_000_000;

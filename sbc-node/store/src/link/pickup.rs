@@ -123,7 +123,7 @@ fn dialog_in(value: &str) -> Result<DialogName, RecordError> {
 
 #[cfg(test)]
 mod tests {
-    use sbc_core::net::{Flow, Interface, InterfaceId, Transport};
+    use sbc_core::net::{Flow, InterfaceId, Transport};
 
     use super::*;
 

@@ -17,7 +17,7 @@ use sbc_core::contract::{
 use sbc_core::fixtures;
 use sbc_core::media::Anchor;
 use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Target, Transmit, Transport};
+use sbc_core::net::{Flow, Interface, InterfaceId, Listener, Target, Transmit, Transport};
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, mailbox_with};

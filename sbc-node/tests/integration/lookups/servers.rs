@@ -8,7 +8,6 @@ use std::process::{Child, Command};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use sbc_kit::certificates::{Authority, for_names};
 use sbc_kit::eventually;
 use sbc_kit::ports::free_local;

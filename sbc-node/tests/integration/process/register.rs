@@ -1,8 +1,6 @@
 //! Phones that register, and a node with a registrar for them.
 
-use std::io::Write;
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
 
 use sbc_kit::command::with_input;
 use sbc_kit::message::credentials;

@@ -1,9 +1,8 @@
 //! Tests the first steps of a new user: `sbc-node init`, then `check`, then a first call.
 
-use std::io::Write;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use sbc_config::template::TEMPLATES;
 use sbc_kit::command::{binary, run, with_input};

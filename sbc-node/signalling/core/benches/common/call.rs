@@ -8,13 +8,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{CallPolicy, Config, Destination, Input, Output};
+use sbc_core::contract::{Config, Destination, Input, Output};
 use sbc_core::fixtures;
 use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
-use sbc_core::routing::{
-    Peer, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Table, TrunkConfig,
-};
+use sbc_core::net::{Flow, InterfaceId, Transmit, Transport};
+use sbc_core::routing::{Peer, RouteMatch, RouteTarget, RoutingConfig, Table, TrunkConfig};
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, HeaderName, Limits, Message};
 

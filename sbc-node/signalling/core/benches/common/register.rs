@@ -7,17 +7,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{CallPolicy, Config, Output, RegistrarConfig};
+use sbc_core::contract::{Config, Output, RegistrarConfig};
 use sbc_core::digest::{Account, Algorithm, Answerer, NonceKey};
 use sbc_core::fixtures;
 use sbc_core::guard::{Guard, GuardConfig};
-use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
+use sbc_core::net::{Flow, InterfaceId, Transmit, Transport};
 use sbc_core::registrar::{
     AuthPolicy, ChangedSettings, Flows, RegistrarPolicy, Replays, User, Users,
 };
 use sbc_core::routing::{RoutingConfig, Table, TrunkConfig};
 use sbc_core::shard::Core;
-use sbc_core::sip::Limits;
 
 use sbc_core::media::fake::FakeAnchor;
 

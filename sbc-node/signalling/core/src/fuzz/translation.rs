@@ -9,12 +9,12 @@ use bytes::Bytes;
 use media_crypto::MasterKey;
 
 use crate::b2bua::WallClock;
-use crate::contract::{CallPolicy, Config, Input, Output};
+use crate::contract::{Config, Input, Output};
 use crate::fixtures;
 use crate::media::fake::FakeAnchor;
-use crate::net::{Flow, Host, Interface, InterfaceId, Listener, Transmit, Transport};
+use crate::net::{Flow, InterfaceId, Transmit, Transport};
 use crate::routing::{
-    MediaSecurity, Peer, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Table, TrunkConfig,
+    MediaSecurity, Peer, RouteMatch, RouteTarget, RoutingConfig, Table, TrunkConfig,
 };
 use crate::sdp::Sdp;
 use crate::shard::Core;

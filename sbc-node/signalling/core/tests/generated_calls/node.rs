@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sbc_base::secret::Secret;
 use sbc_core::contract::{CallPolicy, Config};
 use sbc_core::fixtures;
-use sbc_core::net::{Flow, Host, Interface, InterfaceId, Listener, Transport};
+use sbc_core::net::{Flow, Interface, InterfaceId, Transport};
 use sbc_core::routing::{
     Credential, DtmfMode, FaxMode, MediaSecurity, Peer, RecordMode, RecorderConfig,
     RecordingConfig, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, SessionTimerMode, Table,

@@ -8,9 +8,7 @@ use crate::b2bua::{Control, Prompt};
 use crate::contract::{AdoptMode, AudioEventKind, EndCause, EndedBy, Input, MediaReport};
 use crate::fixtures;
 use crate::media::{Keys, PlayMode, Side, SourceCheckpoint};
-use crate::routing::{
-    Announcements, AudioPolicy, Hold, RejectCause, RouteConfig, RouteMatch, RouteTarget,
-};
+use crate::routing::{Announcements, AudioPolicy, Hold, RejectCause, RouteMatch, RouteTarget};
 use crate::sip::{HeaderName, Message};
 
 fn announcing() -> Settings {

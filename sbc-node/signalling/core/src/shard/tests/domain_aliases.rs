@@ -8,7 +8,7 @@ use super::world::*;
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::fixtures;
 use crate::registrar::{DomainAliases, User, Users};
-use crate::routing::{RouteConfig, RouteMatch, RouteTarget};
+use crate::routing::{RouteMatch, RouteTarget};
 use crate::sip::HeaderName;
 
 /// Bob of `example.com` and, among tenants, another Bob of `other.example`.

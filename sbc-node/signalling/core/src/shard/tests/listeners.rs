@@ -1,6 +1,6 @@
 //! Requests leave from the address at which their peer registered or called.
 
-use super::basic::{SDP_A, SDP_B, a_acks, a_request, invite_text, sdp};
+use super::basic::{SDP_A, SDP_B, a_acks, invite_text, sdp};
 use super::users::settings;
 use super::world::*;
 use crate::contract::{AdoptMode, Input, ReplicatedCall};

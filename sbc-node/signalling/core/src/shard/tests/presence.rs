@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use super::basic::{SDP_A, SDP_B, a_acks, a_request, invite_text, sdp};
+use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::users;
 use super::world::*;
 use crate::contract::Input;
 use crate::fixtures;
 use crate::presence::{Lists, Mwi, Policy, PresenceUpdate};
 use crate::registrar::{SpeedDials, User};
-use crate::routing::{RouteConfig, RouteMatch, RouteTarget, UserMatch};
+use crate::routing::{RouteMatch, RouteTarget, UserMatch};
 use crate::sip::{HeaderName, Message};
 
 /// An office whose phones call each other.

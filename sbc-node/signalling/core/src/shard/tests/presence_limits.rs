@@ -1,6 +1,6 @@
 //! BLF, presence and stored messages at their limits, with bad input and after a takeover.
 
-use super::basic::{SDP_A, invite_text, sdp};
+use super::basic::{SDP_A, sdp};
 use super::presence::{notified, office, says};
 use super::world::*;
 use crate::contract::Input;

@@ -1,6 +1,6 @@
 //! SUBSCRIBE, REFER, PUBLISH, OPTIONS and NOTIFY outside calls, and the subscriptions they make.
 
-use super::basic::{a_request, b_request, invite_text};
+use super::basic::{a_request, invite_text};
 use super::transfer::{CHALLENGE, with_credentials};
 use super::world::*;
 use crate::sip::{HeaderName, Message};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::basic::{SDP_A, SDP_B, invite_text, sdp};
+use super::basic::{SDP_A, SDP_B, sdp};
 use super::world::*;
 use crate::contract::{Input, Locate, RegistrarConfig};
 use crate::digest::{Account, Algorithm, Answerer, NonceKey};

@@ -15,8 +15,8 @@ use crate::guard::OverLimit;
 use crate::net::InterfaceId;
 use crate::routing::{
     CallLimits, Caller, CallerLimit, CallsBy, Capacity, Claimed, Claims, GroupConfig, Member, Peer,
-    Permit, Plan, Reject, RouteConfig, RouteMatch, RouteQuery, RouteTarget, Routing, RoutingConfig,
-    Strategy, Table, TrunkConfig,
+    Permit, Plan, Reject, RouteMatch, RouteQuery, RouteTarget, Routing, RoutingConfig, Strategy,
+    Table, TrunkConfig,
 };
 use crate::shares::{
     ANSWERS_RECALLS, Holdings, Input, Log, Output, Requester, Reservation, Shares, Standing, TICK,

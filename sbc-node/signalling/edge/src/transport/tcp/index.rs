@@ -60,9 +60,8 @@ impl ConnIndex {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
-    use sbc_core::net::{Host, Listener};
+    use sbc_core::net::Listener;
 
     use sbc_core::fixtures;
 
