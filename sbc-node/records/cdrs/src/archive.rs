@@ -14,6 +14,7 @@ use sbc_proto::admin::v1 as pb;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use crate::damage;
 use crate::ended::EndStats;
 use crate::files::CdrFiles;
 use crate::writer::CdrStats;
@@ -102,7 +103,8 @@ impl Archive {
                     // The file was cut or deleted meanwhile.
                     Ok(_) | Err(_) => break,
                 };
-                String::from_utf8_lossy(&piece.data).lines().try_for_each(&mut visit)?;
+                let records = piece.data.strip_suffix(damage::MARK).unwrap_or(&piece.data);
+                String::from_utf8_lossy(records).lines().try_for_each(&mut visit)?;
                 request.offset = piece.next;
             }
         }

@@ -1,6 +1,7 @@
 //! Reads the CDRs of the whole cluster: for an export, and to find out whether a call has one.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::archive::Archive;
+use crate::damage;
 use crate::ended::{HeldCdr, SearchRequest};
-use crate::files::FileId;
+use crate::files::{FileId, filtered};
 use crate::plan::{Instance, instances};
 use crate::record::{RecordKey, lines};
 use crate::survey::Survey;
@@ -37,6 +39,8 @@ struct Scan<'a> {
     /// The files that are left, the next one last. Each has the instances that are not tried yet.
     files: Vec<(FileId, Vec<Instance>)>,
     offset: u64,
+    /// The damage that the last lines had, until it is reported.
+    damage: Option<String>,
 }
 
 impl<'a> Scan<'a> {
@@ -49,11 +53,14 @@ impl<'a> Scan<'a> {
         let since_ms = filter.since_ms.saturating_sub(CLOCKS_APART_MS);
         files.retain(|(_, instances)| instances.iter().any(|file| file.modified_ms >= since_ms));
         files.sort_by_key(|(id, _)| std::cmp::Reverse(id.first_ms));
-        Scan { survey, filter, files, offset: 0 }
+        Scan { survey, filter, files, offset: 0, damage: None }
     }
 
     /// The next lines, or the reason why some may be missing.
     async fn next(&mut self) -> Option<Result<Bytes, String>> {
+        if let Some(why) = self.damage.take() {
+            return Some(Err(why));
+        }
         loop {
             let (id, instances) = self.files.last_mut()?;
             let Some(file) = instances.last().copied().filter(|file| self.offset < file.bytes)
@@ -64,20 +71,60 @@ impl<'a> Scan<'a> {
             };
             let filter = Some(self.filter.clone());
             let request = pb::ReadCdrFileRequest { id: id.wire(), offset: self.offset, filter };
-            match self.survey.read(file.node, request).await {
-                Ok(reply) if reply.next > self.offset => {
-                    self.offset = reply.next;
-                    return Some(Ok(reply.data));
-                }
-                Ok(_) => instances.clear(),
-                Err(why) => {
-                    instances.pop();
-                    if instances.last().is_none_or(|other| other.bytes < file.bytes) {
-                        return Some(Err(why));
+            let why = match self.survey.read(file.node, request).await {
+                Ok(pb::ReadCdrFileReply { mut data, next }) if next > self.offset => {
+                    let part = self.offset..next;
+                    self.offset = next;
+                    if data.ends_with(damage::MARK)
+                        && let Some(text) = mended(self.survey, *id, instances, part).await
+                    {
+                        data = filtered(&text, self.filter).into();
                     }
+                    if data.ends_with(damage::MARK) {
+                        let file = describe(self.survey, *id, file);
+                        self.damage =
+                            Some(format!("{file} is damaged, and no sound copy is found"));
+                    }
+                    return Some(Ok(data));
                 }
+                Ok(_) => format!("{} has become shorter", describe(self.survey, *id, file)),
+                Err(why) => why,
+            };
+            instances.pop();
+            if instances.last().is_none_or(|other| other.bytes < file.bytes) {
+                return Some(Err(why));
             }
         }
+    }
+}
+
+/// A part of the last instance, with its damaged lines taken from the others where they can be.
+/// `None` if that part cannot be read again.
+async fn mended(
+    survey: &Survey,
+    id: FileId,
+    instances: &[Instance],
+    part: Range<u64>,
+) -> Option<Vec<u8>> {
+    let request = pb::ReadCdrFileRequest { id: id.wire(), offset: part.start, filter: None };
+    let (damaged, others) = instances.split_last()?;
+    let reply = survey.read(damaged.node, request.clone()).await.ok()?;
+    let mut text = reply.data.get(..usize::try_from(part.end - part.start).ok()?)?.to_vec();
+    for other in others {
+        if let Ok(reply) = survey.read(other.node, request.clone()).await {
+            text = damage::mend(&text, &reply.data);
+        }
+    }
+    Some(text)
+}
+
+/// Names a file for an operator.
+fn describe(survey: &Survey, id: FileId, file: Instance) -> String {
+    let holder = survey.holders.get(file.node).map_or("", |holder| &holder.name);
+    let kind = if file.is_copy { "a copy" } else { "a CDR file" };
+    match id.first_ms {
+        0 => format!("{kind} on node {holder}"),
+        first_ms => format!("{kind} on node {holder} that begins at {}", Utc(first_ms)),
     }
 }
 
@@ -155,7 +202,7 @@ fn held_ends(tables: &Tables) -> Vec<HeldCdr> {
 /// The reasons why the files of a survey may lack CDRs of the period.
 fn gaps(survey: &Survey, filter: &pb::CdrFilter) -> Vec<String> {
     let mut oldest: BTreeMap<u64, u64> = BTreeMap::new();
-    for id in instances(&survey.lists).into_keys() {
+    for id in instances(&survey.lists).into_keys().filter(|id| id.first_ms > 0) {
         oldest.entry(id.origin).or_insert(id.first_ms);
     }
     let mut gaps = Vec::new();
@@ -276,5 +323,33 @@ mod tests {
         let gap = "node n1 keeps no CDRs from before 1970-01-01T00:00:00.010Z";
         assert_eq!(exported(&archive, 9, 0).await.gaps, [gap]);
         assert!(export(&archive, pb::ExportCdrsRequest { since_ms: 5, until_ms: 5 }).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_damaged_cdr_without_a_copy_is_reported_and_the_others_come() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("cdr.jsonl");
+        let archive = Arc::new(Archive::new("n1", (&file, 1), Arc::default(), None));
+        let sound = [line(1, 10), line(2, 20), line(3, 30)];
+        let mut text = sound.concat().into_bytes();
+        text[sound[0].len() + 5..][..20].fill(0);
+        std::fs::write(&file, &text).unwrap();
+        let found = exported(&archive, 0, 0).await;
+        assert_eq!(found.records, [line(1, 10), line(3, 30)]);
+        let gap = "a CDR file on node n1 that begins at 1970-01-01T00:00:00.010Z is damaged, and no \
+                   sound copy is found";
+        assert_eq!(found.gaps, [gap]);
+    }
+
+    #[tokio::test]
+    async fn a_file_that_has_only_damage_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("cdr.jsonl");
+        let archive = Arc::new(Archive::new("n1", (&file, 9), Arc::default(), None));
+        std::fs::write(&file, "{\"call\":\n").unwrap();
+        assert_eq!(exported(&archive, 0, 0).await, pb::ExportCdrsReply::default());
+        std::fs::write(dir.path().join("cdr.jsonl.2026"), [0; 512]).unwrap();
+        let gap = "a CDR file on node n1 is damaged, and no sound copy is found";
+        assert_eq!(exported(&archive, 0, 0).await.gaps, [gap]);
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -14,6 +14,7 @@ use sbc_edge::cluster::keys::lookup;
 use sbc_files::call_records::rotated;
 use sbc_proto::admin::v1 as pb;
 
+use crate::damage::{self, is_damaged};
 use crate::record::{RecordKey, lines};
 
 /// The most bytes that one request reads. A longer line is skipped by a filter.
@@ -83,7 +84,7 @@ impl CdrFiles {
         }
     }
 
-    /// The files that have a whole record.
+    /// The files that have a whole record, or damage.
     pub(crate) fn list(&self) -> io::Result<pb::ListCdrFilesReply> {
         let (own, rotated) = self.own()?;
         let own = own.into_iter().map(|(id, (_, about))| listed(id, &about, false));
@@ -125,15 +126,19 @@ impl CdrFiles {
         Ok((own, count))
     }
 
+    /// A file in which damage has left no first record gets the time 0, so that an export meets it.
     fn id_of(&self, file: &File) -> io::Result<Option<FileId>> {
+        let mut has_damage = false;
         for line in BufReader::new(file.take(READ_BYTES_MAX)).split(b'\n') {
             let line = line?;
             if let Some(key) = RecordKey::of(&line) {
                 let head = lookup(&String::from_utf8_lossy(&line));
                 return Ok(Some(FileId { origin: self.origin, first_ms: key.ended_ms, head }));
             }
+            has_damage |= is_damaged(&line);
         }
-        Ok(None)
+        let head = file.metadata()?.ino();
+        Ok(has_damage.then_some(FileId { origin: self.origin, first_ms: 0, head }))
     }
 
     fn open(&self, id: FileId) -> io::Result<File> {
@@ -150,6 +155,7 @@ impl CdrFiles {
         File::open(self.copies.join(id.name()))
     }
 
+    /// With a filter, the data ends with [`damage::MARK`] if a line was left out because of damage.
     pub(crate) fn read(
         &self,
         request: &pb::ReadCdrFileRequest,
@@ -166,8 +172,7 @@ impl CdrFiles {
             // The last line may still be being written.
             let whole = data.iter().rposition(|byte| *byte == b'\n').map(|at| at + 1);
             length = whole.unwrap_or(length);
-            let passes = |line: &&[u8]| RecordKey::of(line).is_some_and(|key| key.passes(filter));
-            data = lines(&data[..length]).filter(passes).collect::<Vec<_>>().concat();
+            data = filtered(&data[..length], filter);
         }
         Ok(pb::ReadCdrFileReply { data: data.into(), next: request.offset + length as u64 })
     }
@@ -209,6 +214,23 @@ impl CdrFiles {
     pub(crate) fn delete(&self, id: FileId) -> io::Result<()> {
         unless_missing(fs::remove_file(self.copies.join(id.name()))).map(drop)
     }
+}
+
+/// The records of `text` that pass a filter, and then [`damage::MARK`] if it has a damaged line.
+pub(crate) fn filtered(text: &[u8], filter: &pb::CdrFilter) -> Vec<u8> {
+    let mut passed = Vec::new();
+    let mut has_damage = false;
+    for line in lines(text) {
+        match RecordKey::of(line) {
+            Some(key) if key.passes(filter) => passed.extend_from_slice(line),
+            Some(_) => {}
+            None => has_damage |= is_damaged(line),
+        }
+    }
+    if has_damage {
+        passed.extend_from_slice(damage::MARK);
+    }
+    passed
 }
 
 fn listed(id: FileId, about: &fs::Metadata, copy: bool) -> pb::CdrFile {

@@ -12,6 +12,7 @@
 mod archive;
 mod config;
 mod copier;
+mod damage;
 pub mod ended;
 mod export;
 mod files;

@@ -1,0 +1,81 @@
+//! Finds the damaged lines of a CDR file, and replaces them from another instance of that file.
+
+use crate::record::{RecordKey, lines};
+
+/// The last line of a filtered read that has met damage. An earlier release ignores it, like every
+/// line that is not a CDR.
+pub(crate) const MARK: &[u8] = b"\ndamaged\n";
+
+/// Whether a line is neither a CDR nor the start of one. A crash may leave such a start, which was
+/// never synced, and a read may meet one that is being written.
+pub(crate) fn is_damaged(line: &[u8]) -> bool {
+    if RecordKey::of(line).is_some() {
+        return false;
+    }
+    // A changed quote also leaves the JSON unfinished, but the line then ends like a CDR.
+    let start = line.strip_suffix(b"\n").unwrap_or(line);
+    let parsed = serde_json::from_slice::<serde_json::Value>(start);
+    line.ends_with(b"}\n") || !parsed.is_err_and(|error| error.is_eof())
+}
+
+/// Replaces each run of lines that are not CDRs with the same bytes of `other`, if those are sound.
+pub(crate) fn mend(text: &[u8], other: &[u8]) -> Vec<u8> {
+    let judged: Vec<_> = lines(text).map(|line| (line, RecordKey::of(line).is_some())).collect();
+    let mut mended = text.to_vec();
+    let mut start = 0;
+    for run in judged.chunk_by(|(_, a), (_, b)| a == b) {
+        let end = start + run.iter().map(|(line, _)| line.len()).sum::<usize>();
+        if let [(_, false), ..] = run
+            && let Some(sound) = other.get(start..end)
+            && !lines(sound).any(is_damaged)
+        {
+            mended[start..end].copy_from_slice(sound);
+        }
+        start = end;
+    }
+    mended
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::tests::line;
+
+    #[test]
+    fn the_start_of_a_cdr_is_not_damage() {
+        let mut whole = line(1, 5).replace('}', r#","a":{"name":"Jü\"","mos":-4.5,"b":null}}"#);
+        assert!(!is_damaged(whole.as_bytes()));
+        whole.pop();
+        for length in 0..whole.len() {
+            let start = &whole.as_bytes()[..length];
+            assert!(!is_damaged(start), "{length}");
+            assert_eq!(is_damaged(&[start, b"\n"].concat()), start.ends_with(b"}"), "{length}");
+        }
+    }
+
+    #[test]
+    fn a_changed_byte_that_costs_a_cdr_is_found_and_mended() {
+        let sound = [line(1, 5), line(2, 6), line(3, 7)].concat().into_bytes();
+        for at in 0..sound.len() {
+            let flipped = (0..8).map(|bit| sound[at] ^ (1 << bit));
+            for byte in flipped.chain([0, b'\n']) {
+                let mut text = sound.clone();
+                text[at] = byte;
+                if lines(&text).filter_map(RecordKey::of).count() < 3 {
+                    assert!(lines(&text).any(is_damaged), "{byte} at {at}");
+                    assert_eq!(mend(&text, &sound), sound, "{byte} at {at}");
+                    assert_eq!(mend(&text, &sound[..at]), text, "the copy is too short");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn two_damaged_instances_mend_each_other() {
+        let sound = [line(1, 5), line(2, 6), line(3, 7)].concat().into_bytes();
+        let (mut first, mut second) = (sound.clone(), sound.clone());
+        first[3..9].fill(0);
+        second[sound.len() - 9..].fill(0);
+        assert_eq!((mend(&first, &second), mend(&second, &first)), (sound.clone(), sound));
+    }
+}
