@@ -23,7 +23,7 @@ use crate::priority::raise_priority;
 use crate::raft_node::{LeaseCell, RaftNode, RaftNodeConfig};
 use crate::seal::SealKeys;
 use crate::state::{Node, Position, Tables};
-use crate::store::{self, Identity, Opened, StoreError, Writer};
+use crate::store::{self, Identity, Opened, Room, StoreError, Writer};
 use crate::types::NodeId;
 use crate::{clock, recover};
 
@@ -322,6 +322,9 @@ const FREE_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// process.
 fn reopener(config: Config, lease: LeaseCell, mailbox: Mailbox, boots: Arc<AtomicU64>) -> Reopen {
     Arc::new(move || {
+        if let Some(room) = Room::of(&config.dir) {
+            room.use_reserve();
+        }
         let probe = config.dir.join("room.tmp");
         let written = std::fs::write(&probe, vec![0; FREE_BYTES_MIN]);
         // Delete the file even if it was written only in part. It may not exist at all.

@@ -21,6 +21,7 @@ use raft::eraftpb::Entry;
 use super::files::sync_directory;
 use super::lock::Lock;
 use super::redb_log::RedbLog;
+use super::room::Room;
 use super::segments::{self, End, Replay, SegmentFiles, SegmentLog};
 use super::{Identity, LogState, LogStore, MADE, StoreError, next_boot, remove_if_present};
 use crate::clock;
@@ -34,6 +35,9 @@ pub(super) const FORMER: &str = "former.redb";
 
 /// The time after which a migration that could not begin is tried again.
 const MIGRATE_AGAIN: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 10 });
+
+/// The growth of the log after which it checks its room: a quarter of a segment.
+const CHECK_ROOM_BYTES: u64 = 1 << 20;
 
 /// The bytes that the log of the node in `dir` takes.
 pub fn log_bytes(dir: &Path) -> u64 {
@@ -93,7 +97,9 @@ impl StoredLog {
                 Form::Segments { log, former_last: Some(former_last) }
             }
         };
-        let mut log = Log { form, dir: dir.to_owned(), cluster_id, _lock: self.lock };
+        let check_room_at = CHECK_ROOM_BYTES;
+        let mut log =
+            Log { form, dir: dir.to_owned(), cluster_id, check_room_at, _lock: self.lock };
         log.delete_former();
         Ok(log)
     }
@@ -140,6 +146,8 @@ pub(crate) struct Log {
     form: Form,
     dir: PathBuf,
     cluster_id: Vec<u8>,
+    /// The value of [`SegmentLog::written_bytes`] from which on the room is checked again.
+    check_room_at: u64,
     /// It is released after the files are closed.
     _lock: Lock,
 }
@@ -268,9 +276,15 @@ impl LogStore for Log {
     }
 
     fn take_wants_snapshot(&mut self) -> bool {
-        match &mut self.form {
-            Form::Redb { .. } => false,
-            Form::Segments { log, .. } => log.take_wants_snapshot(),
+        let Form::Segments { log, .. } = &mut self.form else { return false };
+        let is_large = log.take_wants_snapshot();
+        if log.written_bytes() < self.check_room_at {
+            return is_large;
         }
+        self.check_room_at = log.written_bytes() + CHECK_ROOM_BYTES;
+        let Some(room) = Room::of(&self.dir) else { return is_large };
+        room.use_reserve();
+        room.fill_reserve();
+        is_large || (log.has_full_segment() && room.is_short())
     }
 }

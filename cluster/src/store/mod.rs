@@ -6,6 +6,7 @@
 //! <dir>/raft-log/<n>.seg    entries after the last snapshot, hard state, boot number (segments/)
 //! <dir>/log.redb            the same, while a member reads only an earlier format (log.rs)
 //! <dir>/snapshots/<index>   the tables at an index
+//! <dir>/reserve             room that is held back for a full volume (room.rs)
 //! <dir>/pki/                certificates (pki.rs)
 //! <dir>/creating            exists while a node is made
 //! <dir>/cluster-exists      marks an empty directory whose node a cluster has called (founding.rs)
@@ -19,6 +20,7 @@ mod log;
 #[cfg(test)]
 mod migration_tests;
 mod redb_log;
+mod room;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -42,6 +44,7 @@ use lock::Lock;
 pub use log::log_bytes;
 pub(crate) use log::{LOG, Log, REDB_LOG};
 use log::{MIGRATING, StoredLog};
+pub(crate) use room::Room;
 pub use segments::fuzz::{fuzz_log, seed_log};
 pub(crate) use writer::{Done, Job, Writer};
 
@@ -105,7 +108,8 @@ pub(crate) trait LogStore: Send {
     /// the others that it covers may be.
     fn compact(&mut self, snapshot: u64, compact: u64) -> Result<(), StoreError>;
 
-    /// Whether the log has asked for a snapshot since the last call, because its files are large.
+    /// Whether the log has asked for a snapshot since the last call, because its files are large or
+    /// its volume is short of room.
     fn take_wants_snapshot(&mut self) -> bool {
         false
     }
@@ -246,6 +250,9 @@ pub(crate) fn prepare(dir: &Path, reads: u32) -> Result<(), StoreError> {
     let former = redb.exists().then(|| redb_log::lock(&redb)).transpose()?;
     // Delete unfinished files first, as they may have filled the disk.
     Snapshots::open(dir, reads)?.clear_unfinished();
+    if let Some(room) = Room::of(dir) {
+        room.use_reserve();
+    }
     log::finish_migration(dir)?;
     former.map_or(Ok(()), |former| redb_log::write_again(&former, dir, REDB_LOG))
 }

@@ -29,7 +29,7 @@ pub(crate) enum Done {
     Persisted(u64),
     SnapshotTaken(Position),
     SnapshotFailed(StoreError),
-    /// The files of the log are large, however small its entries are.
+    /// The files of the log are large, however small its entries are, or room is short.
     SnapshotWanted,
     /// The log cannot be written, and the thread has ended.
     Failed(StoreError),

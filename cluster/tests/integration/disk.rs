@@ -6,7 +6,10 @@ use std::process::Command as Process;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_cluster::{Cluster, Command, CommandResult, Config, DialogKey, Event, ProposeError};
+use sbc_cluster::{
+    Cluster, Command, CommandResult, Config, DialogKey, Event, Handle, ProposeError,
+};
+use sbc_kit::until;
 
 const WAIT: Duration = Duration::from_secs(30);
 fn mount(dir: &Path, size: &str) {
@@ -124,4 +127,67 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
         }
         node.propose_within(put(written), WAIT).await.expect("commit");
     });
+}
+
+/// Lets the log in `<dir>/node` grow by `mib` MiB, while the tables stay small.
+fn churn(node: &Handle, dir: &Path, mib: u64) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("runtime").block_on(async {
+        for n in 0..mib * 16 {
+            let put =
+                Command::put_dialog(key(0), 0, &[], Bytes::from(n.to_be_bytes().repeat(8_000)));
+            node.propose_within(put, WAIT).await.expect("commit");
+            // On a tmpfs and a busy machine, the log could outrun the thread of the snapshot.
+            until("a short log", WAIT, || sbc_cluster::log_bytes(&dir.join("node")) <= 20 << 20);
+        }
+    });
+}
+
+/// Fills the volume of `dir` with another file.
+fn fill(dir: &Path) {
+    let volume = nix::sys::statvfs::statvfs(dir).expect("a volume");
+    let bytes = volume.blocks_available() * volume.fragment_size();
+    let filler = std::fs::File::create(dir.join("filler")).expect("a file");
+    nix::fcntl::posix_fallocate(&filler, 0, bytes.try_into().expect("a size")).expect("room");
+}
+
+#[test]
+fn a_log_that_is_short_of_room_takes_snapshots_in_time() {
+    if !crate::own::inside("disk::a_log_that_is_short_of_room_takes_snapshots_in_time") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("directory");
+    mount(dir.path(), "32m");
+    let node = Cluster::start(Config::new(dir.path().join("node"), "a")).expect("starts");
+    churn(&node, dir.path(), 40);
+}
+
+#[test]
+fn a_running_log_shrinks_on_a_volume_that_other_files_have_filled() {
+    if !crate::own::inside("disk::a_running_log_shrinks_on_a_volume_that_other_files_have_filled") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("directory");
+    mount(dir.path(), "128m");
+    let node = Cluster::start(Config::new(dir.path().join("node"), "a")).expect("starts");
+    churn(&node, dir.path(), 13);
+    fill(dir.path());
+    churn(&node, dir.path(), 30);
+}
+
+#[test]
+fn a_node_starts_on_a_volume_that_other_files_have_filled() {
+    if !crate::own::inside("disk::a_node_starts_on_a_volume_that_other_files_have_filled") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("directory");
+    mount(dir.path(), "128m");
+    let config = Config::new(dir.path().join("node"), "a");
+    let node = Cluster::start(config.clone()).expect("starts");
+    churn(&node, dir.path(), 13);
+    node.stop();
+    fill(dir.path());
+    let node = Cluster::start(config.clone()).expect("starts again");
+    churn(&node, dir.path(), 1);
+    until("a shorter log", WAIT, || sbc_cluster::log_bytes(&config.dir) <= 8 << 20);
 }

@@ -194,6 +194,16 @@ impl<D: Disk> SegmentLog<D> {
         std::mem::take(&mut self.wants_snapshot)
     }
 
+    /// The bytes of all batches since the log began, including the deleted ones.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.position * SECTOR_BYTES as u64
+    }
+
+    /// Whether a snapshot could free a segment.
+    pub(super) fn has_full_segment(&self) -> bool {
+        self.position / self.disk.segment_sectors() > self.oldest
+    }
+
     fn append(&mut self, writes: &[Persist]) -> Result<(), StoreError> {
         let sectors = self.disk.segment_sectors();
         let first = self.position / sectors;
