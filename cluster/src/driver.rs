@@ -15,12 +15,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::{broadcast, watch};
 
 use crate::channel::Channel;
 use crate::clock;
-use crate::error::StartError;
+use crate::error::{DiskFault, StartError};
 use crate::event::Event;
 use crate::mailbox::{Burst, Inbox, Message, Reply};
 use crate::priority::raise_priority;
@@ -61,6 +62,7 @@ pub(crate) struct Published {
     pub(crate) counters: ArcSwap<Counters>,
     /// Changes when entries have been applied.
     pub(crate) written: watch::Sender<()>,
+    pub(crate) disk_fault: Mutex<Option<DiskFault>>,
     /// The reason why the node has stopped by itself.
     pub(crate) failure: OnceLock<String>,
 }
@@ -136,6 +138,7 @@ impl Driver {
             "writing to the disk failed: this node takes no part in the cluster, and holds no floating \
              address, until the disk takes writes again"
         );
+        *self.published.disk_fault.lock() = Some(error.into());
         self.suspend();
         self.publish_event(Event::QuorumLost);
         // The log can be opened only once.
@@ -296,6 +299,7 @@ impl Driver {
     fn publish_status(&mut self) {
         self.published.status.store(Arc::new(self.core.progress()));
         self.published.counters.store(Arc::new(self.core.counters()));
+        *self.published.disk_fault.lock() = self.core.is_disk_hung().then_some(DiskFault::Hung);
     }
 }
 

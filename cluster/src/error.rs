@@ -1,4 +1,4 @@
-//! Errors at the start of a node.
+//! Errors at the start of a node, and the faults of a running node's disk.
 
 use crate::store::StoreError;
 
@@ -28,4 +28,24 @@ pub enum StartError {
     /// The data directory is a copy, and the original runs.
     #[error("{0}")]
     Copy(String),
+}
+
+/// The reason why the disk of a running node does not take its log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DiskFault {
+    #[error("has no room for the cluster's log")]
+    Full,
+    #[error("does not take the cluster's log: {0}")]
+    Failed(String),
+    #[error("hangs: a write of the cluster's log does not finish in time")]
+    Hung,
+}
+
+impl From<&StoreError> for DiskFault {
+    fn from(error: &StoreError) -> Self {
+        match error {
+            StoreError::DiskFull => DiskFault::Full,
+            other => DiskFault::Failed(other.to_string()),
+        }
+    }
 }

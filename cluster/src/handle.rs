@@ -19,6 +19,7 @@ use crate::clock;
 use crate::command::Command;
 use crate::config::Timing;
 use crate::driver::Published;
+use crate::error::DiskFault;
 use crate::event::Event;
 use crate::mailbox::Mailbox;
 use crate::raft_node::{Committed, Counters, Input, LeaseCell, ProposeError, RaftNodeStatus};
@@ -201,6 +202,11 @@ impl Handle {
             nodes,
             digest,
         }
+    }
+
+    /// The present fault of the disk that has the node's directory.
+    pub fn disk_fault(&self) -> Option<DiskFault> {
+        self.shared.published.disk_fault.lock().clone()
     }
 
     /// Hands the leadership to `to`, if this node leads.

@@ -47,7 +47,7 @@ pub use channel::{Caller, Connection, PeerStatus, RelayError};
 pub use cluster::Cluster;
 pub use command::Command;
 pub use config::{Config, Discovery, Etcd, Limits, Origin, Timing};
-pub use error::StartError;
+pub use error::{DiskFault, StartError};
 pub use event::Event;
 pub use handle::{Events, Handle, JoinTokenError, Relayed, Signals, Status};
 pub use join_key::JoinKey;

@@ -82,6 +82,11 @@ impl Disk {
 }
 
 impl RaftNode {
+    /// Whether the disk hangs, or is not trusted again yet.
+    pub(crate) fn is_disk_hung(&self) -> bool {
+        self.disk.is_suspected()
+    }
+
     /// Whether this node stands aside: its disk hangs and the others commit without it. This lasts
     /// until the disk is trusted again.
     pub(super) fn stands_aside(&self) -> bool {

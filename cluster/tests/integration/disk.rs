@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cluster::{
-    Cluster, Command, CommandResult, Config, DialogKey, Event, Handle, ProposeError,
+    Cluster, Command, CommandResult, Config, DialogKey, DiskFault, Event, Handle, ProposeError,
 };
 use sbc_kit::until;
 
@@ -108,6 +108,7 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
             written += 1;
         }
         assert!(!node.lease_valid(), "it holds nothing");
+        assert_eq!(node.disk_fault(), Some(DiskFault::Full));
         let segment = dir.path().join("node/raft-log/0000000000.seg");
         let log = || std::fs::metadata(&segment).expect("a log").ino();
         let failed = log();
@@ -126,6 +127,7 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
             assert!(node.read(|tables| tables.dialog(&key(n)).is_some()), "{n} of {written}");
         }
         node.propose_within(put(written), WAIT).await.expect("commit");
+        assert_eq!(node.disk_fault(), None);
     });
 }
 

@@ -1,5 +1,6 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -81,6 +82,8 @@ pub struct Replication {
     pub store: Arc<ClusterStore>,
     pub(crate) beat: Beat,
     timing: sbc_cluster::Timing,
+    /// The data directory.
+    data: PathBuf,
     delivery: Arc<Delivery>,
     holders: Arc<Holders>,
     names: Arc<Names>,
@@ -276,6 +279,7 @@ pub fn assemble(
     let replication = Replication {
         beat: Beat::starting_now(),
         timing: config.timing,
+        data: config.data.clone(),
         ended,
         searches: Mutex::new(Some(searches)),
         delivery,
@@ -614,6 +618,10 @@ impl Component for Replication {
         if !self.handle.lease_valid() {
             let problem = "calls are unprotected, floating addresses are given up";
             alarms.push(Alarm::new(AlarmKind::Quorum, "no quorum", problem));
+        }
+        if let Some(fault) = self.handle.disk_fault() {
+            let disk = format!("disk of {}", self.data.display());
+            alarms.push(Alarm::new(AlarmKind::Quorum, disk, fault));
         }
         let status = self.taken.status();
         if status.is_link_lost {
