@@ -150,9 +150,13 @@ fn start(config: &Config) -> Result<Handle, StartError> {
         runtime.spawn(etcd::register(etcd.clone(), config.name.clone(), config.address()));
     }
     let mut seeds = Seeds::new();
-    let opened = match open(config)? {
-        Some(opened) => opened,
-        None => {
+    let opened = match open(config) {
+        Ok(Some(opened)) => opened,
+        Err(StartError::Store(error)) if error.is_damage() => {
+            return Err(StartError::Damaged(error));
+        }
+        Err(error) => return Err(error),
+        Ok(None) => {
             seeds = create_directory(config, &runtime)?;
             store::open(&config.dir, config.format)?.ok_or_else(vanished)?
         }

@@ -9,6 +9,13 @@ pub enum StartError {
     Config(String),
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The log or its snapshot is lost, in part or as a whole.
+    #[error(
+        "{0}. If the other members have a majority, move the files of the data directory away and \
+         join the cluster again. If they have none, or there are no others, keep the files: `sbcctl \
+         cluster recover --data DIR` shows what can be saved"
+    )]
+    Damaged(StoreError),
     #[error("cluster: {0}")]
     RaftNode(String),
     #[error("cluster: {0}")]

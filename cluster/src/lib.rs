@@ -63,5 +63,5 @@ pub use state::{
     Node, NodeState, OperatorPart, PART_BYTES, PATH_BYTES_MAX, ROWS_BYTES_MAX, ROWS_MAX, RowWrite,
     SnapshotError, Tables, Unconfirmed, VERSION_BYTES_MAX, VERSIONS, Version, Versions,
 };
-pub use store::{StoreError, log_bytes};
+pub use store::{Damage, StoreError, log_bytes};
 pub use types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};

@@ -20,7 +20,7 @@ use crate::event::Event;
 use crate::handle::Events;
 use crate::identity;
 use crate::state::{Position, Tables};
-use crate::store::{self, Identity, LOG, REDB_LOG, StoreError, remove_if_present};
+use crate::store::{self, Damage, Identity, LOG, REDB_LOG, StoreError, remove_if_present};
 use crate::types::{NodeId, Table};
 
 /// The state found in a data directory.
@@ -35,6 +35,10 @@ pub struct RecoverableState {
     /// Index of the last entry on this node, and of the last one that it knows to be committed.
     pub last: u64,
     pub committed: u64,
+    /// The cluster's time at the last entry, in Unix milliseconds.
+    pub last_ms: u64,
+    /// If this is set, the state is what the damage has left.
+    pub damage: Option<Damage>,
 }
 
 /// Directory in which the new state is prepared.
@@ -78,7 +82,7 @@ fn is_backup(dir: &Path, clock_ms: u64) -> std::io::Result<bool> {
 
 fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartError> {
     let none = || StartError::Config(format!("{} holds no cluster node", dir.display()));
-    let (identity, recovered) = store::read(dir)?.ok_or_else(none)?;
+    let (identity, recovered, damage) = store::read(dir)?.ok_or_else(none)?;
     let mut tables = recovered.tables;
     let mut last = recovered.snapshot.index;
     // Apply every entry, as each may have been acknowledged.
@@ -98,9 +102,12 @@ fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartEr
         node: identity.node,
         others: others.map(|(id, row)| format!("{} (node {id})", row.name)).collect(),
         dialogs: tables.len(Table::Dialogs),
-        is_backup: is_backup(dir, tables.clock_ms())?,
+        // Lost writes may have ended calls.
+        is_backup: damage.is_some() || is_backup(dir, tables.clock_ms())?,
         last,
         committed: recovered.hard_state.commit,
+        last_ms: tables.clock_ms(),
+        damage,
     };
     Ok((identity, found, tables, recovered.hard_state.term))
 }
@@ -108,7 +115,7 @@ fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartEr
 /// Returns the state that [`recover`] would continue from.
 ///
 /// # Errors
-/// If the directory holds no node, is in use, or is damaged.
+/// If the directory holds no node, is in use, or is so damaged that nothing is left.
 pub fn inspect(dir: &Path) -> Result<RecoverableState, StartError> {
     let _lock = store::lock_directory(dir);
     settle(dir)?;

@@ -148,6 +148,16 @@ impl Snapshots {
         self.dir.join(Snapshots::name(index))
     }
 
+    /// The indexes of the finished snapshots, in ascending order.
+    pub(super) fn indexes(&self) -> Result<Vec<u64>, StoreError> {
+        let files = fs::read_dir(&self.dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let files = files.map_err(|e| StoreError::io(&self.dir, e))?;
+        let mut indexes: Vec<u64> =
+            files.iter().filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
+        indexes.sort_unstable();
+        Ok(indexes)
+    }
+
     /// Names an unfinished file. Each has its own name: a transfer that broke off, or a snapshot
     /// begun before the disk failed, may end after the next one has begun.
     fn unfinished(&self, what: &str) -> PathBuf {

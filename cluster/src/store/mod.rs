@@ -21,6 +21,7 @@ mod log;
 mod migration_tests;
 mod redb_log;
 mod room;
+mod salvage;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use nix::errno::Errno;
 use raft::eraftpb::{Entry, HardState};
 
 use crate::clock;
@@ -45,6 +47,7 @@ pub use log::log_bytes;
 pub(crate) use log::{LOG, Log, REDB_LOG};
 use log::{MIGRATING, StoredLog};
 pub(crate) use room::Room;
+pub use salvage::Damage;
 pub use segments::fuzz::{fuzz_log, seed_log};
 pub(crate) use writer::{Done, Job, Writer};
 
@@ -57,15 +60,15 @@ pub enum StoreError {
     #[error("the disk is full")]
     DiskFull,
     /// The node has an identity, but its log is gone. Its votes are forgotten, so it must not vote
-    /// again under this identity. Empty the directory and join the cluster again.
-    #[error("the log of node {0} is missing: empty the directory and join the cluster again")]
+    /// again under this identity.
+    #[error("the log of node {0} is missing")]
     LogMissing(NodeId),
     /// An earlier run found that the directory was set back, as with a snapshot of its machine.
     #[error(
         "the data directory is an earlier state of this node: empty it and join the cluster again"
     )]
     Outdated,
-    /// The log cannot be read. Empty the directory and join the cluster again.
+    /// The log cannot be read.
     #[error("the log is damaged: {0}")]
     LogDamaged(String),
     /// The snapshot that the log continues from is missing or damaged.
@@ -95,6 +98,22 @@ impl StoreError {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::DiskFull,
             _ => StoreError::Io { path: path.display().to_string(), source },
+        }
+    }
+
+    /// Whether data of the log or of a snapshot is lost, so that no further attempt will read it.
+    pub(crate) fn is_damage(&self) -> bool {
+        let is_bad_sector = |error: &io::Error| error.raw_os_error() == Some(Errno::EIO as i32);
+        match self {
+            StoreError::LogMissing(_)
+            | StoreError::LogDamaged(_)
+            | StoreError::Snapshot { source: SnapshotError::Damaged(_), .. } => true,
+            StoreError::Snapshot { source: SnapshotError::Io(error), .. } => {
+                matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+                    || is_bad_sector(error)
+            }
+            StoreError::Io { source, .. } => is_bad_sector(source),
+            _ => false,
         }
     }
 }
@@ -269,13 +288,22 @@ pub(crate) fn open(dir: &Path, reads: u32) -> Result<Option<Opened>, StoreError>
     Ok(Some(Opened { identity, boot: log.boot(), log, snapshots, recovered }))
 }
 
-/// Reads the directory of a node that does not run; `None` if it holds no node.
-pub(crate) fn read(dir: &Path) -> Result<Option<(Identity, Recovered)>, StoreError> {
+/// Reads the directory of a node that does not run, or what damage has left of it; `None` if it holds
+/// no node.
+pub(crate) fn read(
+    dir: &Path,
+) -> Result<Option<(Identity, Recovered, Option<Damage>)>, StoreError> {
     let Some(identity) = Identity::read(dir)? else {
         return Ok(None);
     };
-    let (_, _, recovered) = load(dir, &identity, FORMAT_VERSION)?;
-    Ok(Some((identity, recovered)))
+    match load(dir, &identity, FORMAT_VERSION) {
+        Ok((_, _, recovered)) => Ok(Some((identity, recovered, None))),
+        Err(cause) if cause.is_damage() => {
+            let (recovered, damage) = salvage::salvage(dir, &identity, cause)?;
+            Ok(Some((identity, recovered, Some(damage))))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 fn load(

@@ -67,3 +67,33 @@ fn the_last_member_goes_on_alone_with_all_calls() {
         until("c has all calls", WAIT, || c.read(|t| t.dialog(&DialogKey([3; 16])).is_some()));
     });
 }
+
+#[test]
+fn a_damaged_log_names_the_recovery_which_saves_the_writes_before_the_damage() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let config = Config::new(dir.path(), "a");
+    let node = Cluster::start(config.clone()).expect("starts");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("runtime");
+    let mut indexes = Vec::new();
+    for (n, value) in [(1, "before"), (2, "this one rots"), (3, "after")] {
+        let put = Command::put_dialog(DialogKey([n; 16]), 0, &[], Bytes::from(value));
+        indexes.push(runtime.block_on(node.propose_within(put, WAIT)).expect("commit").index);
+    }
+    node.stop();
+    let segment = dir.path().join("raft-log/0000000000.seg");
+    let mut bytes = std::fs::read(&segment).expect("a log");
+    let at = bytes.windows(13).position(|bytes| bytes == b"this one rots").expect("the write");
+    bytes[at] ^= 1;
+    std::fs::write(&segment, bytes).expect("written");
+
+    let refusal = Cluster::start(config.clone()).err().expect("no start").to_string();
+    assert!(refusal.starts_with("the log is damaged") && refusal.contains("cluster recover"));
+    let found = sbc_cluster::inspect(dir.path()).expect("readable in part");
+    assert!((indexes[0]..indexes[1]).contains(&found.last) && found.is_backup, "{found:?}");
+    assert!(found.damage.is_some_and(|damage| damage.last_seen >= indexes[2]));
+    sbc_cluster::recover(dir.path(), true).expect("recovered");
+    let node = Cluster::start(config).expect("starts again");
+    let has = |n| node.read(|tables| tables.dialog(&DialogKey([n; 16])).is_some());
+    assert_eq!([1, 2, 3].map(has), [true, false, false]);
+}

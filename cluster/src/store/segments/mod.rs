@@ -4,6 +4,7 @@
 //! - `batch.rs`: the content of a batch
 //! - `sector.rs`: its form on the disk
 //! - `reader.rs`: the replay at a start
+//! - `remains.rs`: the sound batches of a damaged log
 //! - `files.rs`: the files
 //!
 //! No sector is written twice, and no file is used again, so there are no stale records.
@@ -12,6 +13,7 @@ mod batch;
 mod files;
 pub(crate) mod fuzz;
 mod reader;
+mod remains;
 mod sector;
 #[cfg(test)]
 mod tests;
@@ -21,6 +23,7 @@ use std::collections::VecDeque;
 pub(super) use files::SegmentFiles;
 use reader::Reader;
 pub(super) use reader::{End, Replay};
+pub(super) use remains::sound_batches;
 use sector::{Blocks, SECTOR_BYTES};
 
 use super::{LogState, StoreError};

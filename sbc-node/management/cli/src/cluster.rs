@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use sbc_cluster::Origin;
+use sbc_cluster::{Damage, Origin, RecoverableState};
 use sbc_files::owner::{hand_over, write_as_owner};
+use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::words::MemberState;
@@ -204,6 +205,16 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
     })
 }
 
+/// Describes the damage of a directory, and the writes that it costs.
+fn loss(found: &RecoverableState, Damage { cause, last_seen }: &Damage) -> String {
+    let (next, time) = (found.last + 1, Utc(found.last_ms));
+    let lost = match *last_seen >= next {
+        true => format!("writes {next} to {last_seen} are lost, and any later ones"),
+        false => format!("any write from {next} on is lost, but none is known"),
+    };
+    format!("{cause}: the state of {time} is saved; {lost}")
+}
+
 /// Shows what the data directory has. If confirmed, makes the node a cluster of one.
 fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
     let refused = |error: sbc_cluster::StartError| Failure::Refused(error.to_string());
@@ -211,6 +222,9 @@ fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
     let keep_calls = calls.map_or(!found.is_backup, |calls| calls == Calls::Keep);
     if !json {
         println!("node {} knows {} calls, up to write {}", found.node, found.dialogs, found.last);
+        if let Some(damage) = &found.damage {
+            println!("{}", loss(&found, damage));
+        }
         if found.is_backup {
             println!(
                 "this is a copy or an old state: the cluster may have billed these calls since"
@@ -233,10 +247,16 @@ fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
         return Err(Failure::Refused(why.to_owned()));
     }
     let kept = sbc_cluster::recover(data, keep_calls).map_err(refused)?;
+    let damage = found.damage.as_ref().map(|damage| loss(&found, damage));
     match json {
         true => crate::terminal::json(
-            &serde_json::json!({ "node": found.node.0, "kept": kept, "calls_kept": keep_calls })
-                .to_string(),
+            &serde_json::json!({
+                "node": found.node.0,
+                "kept": kept,
+                "calls_kept": keep_calls,
+                "damage": damage,
+            })
+            .to_string(),
         ),
         false => {
             println!(
