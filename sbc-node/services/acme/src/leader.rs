@@ -14,8 +14,7 @@ use crate::order::{self, Action, Moment, StepResult, one_line};
 use crate::port::Answers;
 use crate::record::{Challenges, Record};
 use crate::resolver::Resolver;
-use crate::store::AccountKey;
-use crate::store::{Ledger, Revised, Successor};
+use crate::store::{AccountKey, Ledger, Revised, Successor};
 
 /// The longest time for one step, which may take a request for each of 100 names.
 const STEP_WITHIN: Duration = Duration::from_secs(600);

@@ -12,6 +12,7 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _};
 use sbc_http::HttpResponse;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::transport::{Transport, check_url, nonsense, words};
