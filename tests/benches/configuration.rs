@@ -6,7 +6,6 @@
 //! nodes run the change; for `apply`, without the replay. At last, `plan` replays `REPLAYED` calls.
 
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,6 @@
 //! A real Prometheus scrapes a node with the shipped alerts: it reads the metrics, and the alerts
 //! see a lost registration and a certificate that expires.
 
-use std::io::Write as _;
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::Command;

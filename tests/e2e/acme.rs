@@ -1,6 +1,6 @@
 //! Certificates from Pebble: by HTTP in a cluster whose leader dies, and by DNS on a node alone.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Tests billing systems that misbehave, with real servers: a fault of one record or of the system
 //! neither stops nor loses the others.
 
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::net::TcpListener;
 use std::time::Duration;
 

@@ -13,6 +13,7 @@ use sbc_config::{FailoverMode, Keys};
 use sbc_core::b2bua::WallClock;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Input, Record, StoreId, Written};
+use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{InterfaceId, Transport};
 use sbc_core::registrar::{AorRecord, AorState, BindingRecord, Gone, ReplicatedBinding};
 use sbc_core::shard::Core;
@@ -26,8 +27,6 @@ use sbc_store::cluster::{ClusterStore, Parts};
 use sbc_store::commit::Store;
 use sbc_store::items::ClusterItems;
 use sbc_store::table_follower::TableFollower;
-
-use crate::common::NoMedia;
 
 const CONFIG: &str = r#"
 [[interface]]
@@ -86,7 +85,7 @@ async fn a_contact_deleted_while_changes_were_missed_is_no_longer_called() {
     let aor = "alice@example.com";
     let state =
         AorState { aor: aor.into(), bindings: vec![binding_of_other_node()], deleted: Vec::new() };
-    core.handle(now, Input::Bindings(Box::new(state)), &mut NoMedia);
+    core.handle(now, Input::Bindings(Box::new(state)), &mut FakeAnchor::default());
     assert!(core.registrar().unwrap().registration(now, aor).is_some());
     let (shard, mailbox) = mailbox().unwrap();
     let follow = TableFollower {
@@ -101,8 +100,8 @@ async fn a_contact_deleted_while_changes_were_missed_is_no_longer_called() {
     let task = tokio::spawn(follow.run());
     eventually("the end of the contact", || {
         match mailbox.next_command() {
-            Some(Command::Job(job)) => job(&mut core, now, &mut NoMedia),
-            Some(Command::Input(input)) => core.handle(now, input, &mut NoMedia),
+            Some(Command::Job(job)) => job(&mut core, now, &mut FakeAnchor::default()),
+            Some(Command::Input(input)) => core.handle(now, input, &mut FakeAnchor::default()),
             _ => {}
         }
         core.registrar().unwrap().registration(now, aor).is_none().then_some(())

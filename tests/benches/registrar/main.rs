@@ -30,7 +30,6 @@ mod subscriptions;
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::net::{TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::Child;

@@ -1,7 +1,6 @@
 //! Three nodes with history and consoles, and with a trunk or a route for each fault.
 
 use std::cell::Cell;
-use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 

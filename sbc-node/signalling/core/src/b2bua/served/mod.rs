@@ -18,7 +18,7 @@ mod roaming;
 
 use super::env::Cx;
 use super::setup::users;
-use crate::contract::{Input, Output};
+use crate::contract::Input;
 use crate::presence::PresenceUpdate;
 use crate::registrar::Device;
 use crate::sip::Method;
