@@ -143,6 +143,13 @@ impl InviteDialog {
         (!ok.is_inherited()).then_some(ok.invite)
     }
 
+    /// Repeats our 2xx at once, if it has no ACK.
+    pub(crate) fn repeat_ok_now(&mut self, now: Instant) {
+        if let Some(ok) = &mut self.ok {
+            ok.schedule.send_now(now);
+        }
+    }
+
     /// Stops repeating our 2xx.
     pub(crate) fn forget_ok(&mut self) {
         self.ok = None;

@@ -38,6 +38,11 @@ impl OkRetransmit {
         self.next.min(self.give_up)
     }
 
+    /// Makes the next retransmission due at `now`.
+    pub fn send_now(&mut self, now: Instant) {
+        self.next = now;
+    }
+
     /// The action that is due at `now`. A late caller sends once, not once for each interval
     /// missed.
     pub fn due(&mut self, now: Instant, timers: &TimerConfig) -> OkDue {

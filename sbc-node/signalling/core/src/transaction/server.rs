@@ -242,6 +242,17 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Retransmits at once each failure of an INVITE over UDP that has no ACK.
+    pub fn repeat_failures(&mut self, now: Instant) {
+        let timer = ServerTimer::Invite(ist::Timer::G);
+        for index in self.servers.indexes_where(|server| {
+            matches!(server.machine, Machine::Invite(InviteServer::Completed { .. }))
+                && !is_reliable(&server.dest)
+        }) {
+            self.step_server(now, index, Cause::Timer(timer), &mut Context::default());
+        }
+    }
+
     /// Ends a transaction without a response, to hide from the sender that we exist. A repeated
     /// request counts as new.
     pub fn forget(&mut self, id: ServerId) {

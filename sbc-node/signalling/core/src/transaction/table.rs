@@ -59,6 +59,11 @@ impl<T> Table<T> {
         self.slab.get(index as usize).map(|(_, value)| value)
     }
 
+    pub(super) fn indexes_where(&self, is_wanted: impl Fn(&T) -> bool) -> Vec<u32> {
+        let wanted = self.slab.iter().filter(|(_, (_, value))| is_wanted(value));
+        wanted.filter_map(|(index, _)| u32::try_from(index).ok()).collect()
+    }
+
     /// Returns the index if the entry still has this generation.
     pub(super) fn check(&self, index: u32, generation: u32) -> Option<u32> {
         self.slab.get(index as usize).filter(|entry| entry.0 == generation).map(|_| index)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::CallTable;
 use super::call::Call;
-use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Phase};
+use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Leg, Phase};
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::takeover::hand_over::{
@@ -68,6 +68,9 @@ impl CallTable {
     pub(crate) fn group_changed(&mut self, cx: &mut Cx<'_>, group: u32, change: &GroupChange) {
         match change {
             GroupChange::Held => {
+                if cx.env.node.groups.is_in_transit(group) {
+                    self.repeat_final_responses(cx, group);
+                }
                 end_transit(cx, group, GroupState::Here);
                 self.resume(cx, group, &[]);
                 for key in self.keys_where(|call| withheld(cx, call).is_some()) {
@@ -90,6 +93,23 @@ impl CallTable {
                     self.with(cx, by, Call::leave);
                 }
             }
+        }
+    }
+
+    /// Repeats the responses to INVITEs that may have been lost while a group was away. Their next
+    /// retransmission may be 4 s off. If the group moved before it, no node would send them, and a peer
+    /// that has a 100 does not ask again.
+    fn repeat_final_responses(&mut self, cx: &mut Cx<'_>, group: u32) {
+        cx.env.txn.repeat_failures(cx.now);
+        let is_waiting = |leg: &Leg| leg.group == group && leg.dialog.awaits_ack();
+        for key in self.keys_where(|call| legs(call).any(is_waiting)) {
+            self.with(cx, key, |call, cx| {
+                for side in Side::BOTH {
+                    if let Some(leg) = call.leg_mut(side) {
+                        leg.dialog.repeat_ok_now(cx.now);
+                    }
+                }
+            });
         }
     }
 

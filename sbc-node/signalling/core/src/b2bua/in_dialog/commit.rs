@@ -13,14 +13,15 @@
 //! lose the call, so it refuses the change.
 //!
 //! A commit may succeed while the call's addresses are in transit. The change then stays in the record
-//! for the next node, or is committed again when the addresses are back.
+//! for the next node, or is committed again when the addresses are back. So does a 2xx whose commit
+//! fails then: it could not leave, and later records would lack its request.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::b2bua::call::{DialogRef, HeldChange, HeldStep, PendingRequest, Step, TransferTarget};
-use crate::b2bua::env::Cx;
+use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::replica;
 use crate::b2bua::takeover::hand_over::is_in_transit;
@@ -131,6 +132,15 @@ fn hand_over_write(call: CallView<'_>) -> Option<StoreId> {
     transfer.commit.filter(|_| matches!(transfer.target, TransferTarget::Answered(_)))
 }
 
+/// Whether a 2xx waits for this write at an address that is gone.
+fn has_unsendable_answer(call: &Bridge<'_>, cx: &Cx<'_>, store: StoreId) -> bool {
+    call.exchanges.held.as_ref().is_some_and(|held| {
+        held.store == Some(store)
+            && matches!(held.step, HeldStep::Answer { .. })
+            && cx.group_state(&held.pending.flow) == GroupState::Absent
+    })
+}
+
 /// Takes the result of a write, and goes on with the change that has waited for it.
 pub(crate) fn continue_change(
     call: &mut Bridge<'_>,
@@ -138,7 +148,7 @@ pub(crate) fn continue_change(
     store: StoreId,
     replicated: bool,
 ) {
-    if replicated && is_in_transit(cx, call.view()) {
+    if is_in_transit(cx, call.view()) && (replicated || has_unsendable_answer(call, cx, store)) {
         return;
     }
     let is_refused = !replicated && floats(call);

@@ -89,6 +89,37 @@ fn an_offer_that_is_committed_in_transit_goes_on_when_the_address_is_back() {
 }
 
 #[test]
+fn a_2xx_whose_commit_fails_in_transit_stays_in_the_record_until_the_address_is_back() {
+    let (mut w, call) = call_in_cluster();
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    let invite = w.expect(Who::B, "INVITE");
+    w.hold_stores = true;
+    group_is(&mut w, GroupChange::Lost);
+    w.answer(Who::B, &invite, 200, "", &hold_answer());
+    end_commit(&mut w, false);
+    w.nothing(Who::A);
+    take_over(&w).expect(Who::A, "200");
+    group_is(&mut w, GroupChange::Held);
+    end_commit(&mut w, true);
+    w.expect(Who::A, "200");
+}
+
+#[test]
+fn a_final_response_without_an_ack_is_repeated_as_soon_as_its_address_is_back() {
+    for (status, rest) in [(200, hold_answer()), (488, String::new())] {
+        let (mut w, call) = call_in_cluster();
+        a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+        let invite = w.expect(Who::B, "INVITE");
+        w.answer(Who::B, &invite, status, "", &rest);
+        let first = w.expect(Who::A, &status.to_string());
+        group_is(&mut w, GroupChange::Lost);
+        w.nothing(Who::A);
+        group_is(&mut w, GroupChange::Held);
+        assert_eq!(w.expect(Who::A, &status.to_string()).as_bytes(), first.as_bytes());
+    }
+}
+
+#[test]
 fn the_target_of_a_transfer_gets_its_ack_when_the_address_is_back() {
     let (mut w, call) = call_in_cluster();
     let invite = transfer(&mut w, &call);
