@@ -176,6 +176,13 @@ fn re_invites_of_many_calls_that_came_at_once_are_spread() {
             leg.dialog.local_tag = format!("{}{number}", leg.dialog.local_tag).into();
             leg.dialog.call_id = format!("{}{number}", leg.dialog.call_id).into();
         }
+        // No two calls can have the same port.
+        let local = record.streams[0].a.local.as_mut().unwrap();
+        let (former, port) = (local.rtp.port(), 31_000 + 2 * u16::try_from(number).unwrap());
+        local.rtp.set_port(port);
+        local.rtcp.set_port(port + 1);
+        let said = String::from_utf8(record.a.sdp_local.take().unwrap().to_vec()).unwrap();
+        record.a.sdp_local = Some(said.replace(&former.to_string(), &port.to_string()).into());
         w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
     }
     for number in 1..=3 {
