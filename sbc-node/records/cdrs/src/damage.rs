@@ -12,9 +12,13 @@ pub(crate) fn is_damaged(line: &[u8]) -> bool {
     if RecordKey::of(line).is_some() {
         return false;
     }
-    // A changed quote also leaves the JSON unfinished, but the line then ends like a CDR.
     let start = line.strip_suffix(b"\n").unwrap_or(line);
+    // The closing brace may have become a line end.
+    if start.len() < line.len() && RecordKey::of(&[start, b"}"].concat()).is_some() {
+        return true;
+    }
     let parsed = serde_json::from_slice::<serde_json::Value>(start);
+    // A changed quote also leaves the JSON unfinished, but the line then ends like a CDR.
     line.ends_with(b"}\n") || !parsed.is_err_and(|error| error.is_eof())
 }
 
