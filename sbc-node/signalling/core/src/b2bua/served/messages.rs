@@ -197,7 +197,7 @@ fn write(
         remote: target.addr,
         conn: None,
     };
-    super::notify::send(cx, &way, Sent { method, branch, dest, data, purpose, timeout: None })
+    super::send_by_flow(cx, &way, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
 /// Handles the result of a delivery: the phone gets its next message, or is woken.

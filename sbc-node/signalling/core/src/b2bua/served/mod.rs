@@ -16,9 +16,11 @@ mod push;
 mod requests;
 mod roaming;
 
-use super::env::Cx;
+use super::call::Recipient;
+use super::env::{Cx, Sent, users_trunk};
 use super::setup::users;
 use crate::contract::Input;
+use crate::net::Flow;
 use crate::presence::PresenceUpdate;
 use crate::registrar::Device;
 use crate::sip::Method;
@@ -77,4 +79,11 @@ pub(crate) fn phone_registered(cx: &mut Cx<'_>, aor: &str) {
     if let Some(presence) = &mut cx.users.presence {
         presence.deliver(aor);
     }
+}
+
+/// Sends a request with the rules of the trunk that a flow belongs to.
+fn send_by_flow(cx: &mut Cx<'_>, flow: &Flow, sent: Sent) -> Option<()> {
+    let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
+    let whom = Recipient { trunk: trunk.as_deref() };
+    cx.send(whom, sent).map(drop)
 }

@@ -1,7 +1,7 @@
 //! Requests of the SBC itself to phones: NOTIFYs, and the results of these and of stored messages.
 
-use crate::b2bua::call::{PeerPath, Recipient};
-use crate::b2bua::env::{self, Cx, Purpose, Sent, users_trunk};
+use crate::b2bua::call::PeerPath;
+use crate::b2bua::env::{self, Cx, Purpose, Sent};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
@@ -40,13 +40,7 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
     };
     debug_assert_eq!(way.flow.interface, hop.interface);
     let dest = wire::destination(&hop);
-    send(cx, &way.flow, Sent { method, branch, dest, data, purpose, timeout: None })
-}
-
-pub(super) fn send(cx: &mut Cx<'_>, flow: &Flow, sent: Sent) -> Option<()> {
-    let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
-    let whom = Recipient { trunk: trunk.as_deref() };
-    cx.send(whom, sent).map(drop)
+    super::send_by_flow(cx, &way.flow, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
 /// The path to a watcher: to its Contact, or back where it subscribed from.
