@@ -7,6 +7,7 @@
 # End-to-end tests create network namespaces, as root directly, and as another user in a user
 # namespace if the kernel allows it. A test that lacks a tool or a right fails in CI; elsewhere it is
 # listed at the end as skipped (tests/skip).
+# shellcheck disable=SC2317 # `aside` calls the lanes by their names
 set -uo pipefail
 export PATH="$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin"
 cd "$(dirname "$0")/../.." || exit 1
@@ -53,11 +54,16 @@ virtual=(b2bua:: sim:: generated_calls_ calls_survive_faults a_seed_repeats_itse
 
 computing() {
     run "generated calls and simulations" nice -n 19 "${unit[@]}" "${virtual[@]}"
-    run tidy nice -n 19 "${tidy[@]}"
 }
 
 end_to_end() {
     run "end to end" "${e2e[@]}" --test-threads=4 --skip browser --skip soak
+}
+
+# The end-to-end tests end first of the three lanes.
+waiting() {
+    end_to_end
+    run tidy nice -n 19 "${tidy[@]}"
 }
 
 # The container engines share the machine's networks; the chart's tests need none of them.
@@ -90,9 +96,9 @@ sbc-node) build --workspace --bins --test integration ;;
 esac
 case $part in
 "")
-    aside computing | aside end_to_end | others
+    aside computing | aside waiting | others
     show computing
-    show end_to_end
+    show waiting
     browsers_and_soak
     ;;
 e2e)
