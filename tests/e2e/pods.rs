@@ -40,6 +40,7 @@ fn everyone(three: &Three) {
 
 /// Does the same as `helm test`: one call through the SBC from a caller of its own.
 fn place_call(three: &Three) {
+    let before = three.answered_cdrs().len();
     let callee = three.callee("uas-answer.xml", "-m 1");
     let mut call = in_namespace(&three.net.ns("out"), binary("sbcctl"));
     call.args(["call", "--via", "10.1.0.11:5060", "--from", "sip:test@10.1.0.10"]);
@@ -47,6 +48,8 @@ fn place_call(three: &Three) {
     assert!(text.starts_with("INVITE sip:1234@10.1.0.11: 200\n"), "{text}");
     assert!(text.ends_with("BYE: 200\n"), "{text}");
     callee.expect_success(LONG);
+    // A later load must not count this CDR as one of its own.
+    wait_for("the call's CDR", LONG, || (three.answered_cdrs().len() > before).then_some(()));
 }
 
 /// Runs the chart's `preStop` hook as pod `n-ORDINAL` of a StatefulSet with this number of
