@@ -7,7 +7,6 @@
 # End-to-end tests create network namespaces, as root directly, and as another user in a user
 # namespace if the kernel allows it. A test that lacks a tool or a right fails in CI; elsewhere it is
 # listed at the end as skipped (tests/skip).
-# shellcheck disable=SC2317 # `aside` calls the lanes by their names
 set -uo pipefail
 export PATH="$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin"
 cd "$(dirname "$0")/../.." || exit 1
@@ -52,6 +51,7 @@ deploy=("${inner[@]}" cargo test --workspace --test deploy --no-fail-fast -- --t
 # Tests with these texts in their names run on virtual time. They keep a core busy, and no delay can fail them.
 virtual=(b2bua:: sim:: generated_calls_ calls_survive_faults a_seed_repeats_itself the_checks_find_planted_bugs)
 
+# shellcheck disable=SC2317 # called through `aside`
 computing() {
     run "generated calls and simulations" nice -n 19 "${unit[@]}" "${virtual[@]}"
 }
@@ -61,12 +61,14 @@ end_to_end() {
 }
 
 # The end-to-end tests end first of the three lanes.
+# shellcheck disable=SC2317 # called through `aside`
 waiting() {
     end_to_end
     run tidy nice -n 19 "${tidy[@]}"
 }
 
 # The container engines share the machine's networks; the chart's tests need none of them.
+# shellcheck disable=SC2317 # called through `aside`
 chart() {
     run chart "${deploy[@]}" chart
 }

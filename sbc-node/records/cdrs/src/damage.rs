@@ -12,11 +12,12 @@ pub(crate) fn is_damaged(line: &[u8]) -> bool {
     if RecordKey::of(line).is_some() {
         return false;
     }
-    let start = line.strip_suffix(b"\n").unwrap_or(line);
-    // No node writes an empty line: the last brace of the CDR before it has become a line end.
+    // A closing brace that has become a line end leaves the start of a CDR, and then an empty line.
+    // No node writes an empty line.
     if line == b"\n" {
         return true;
     }
+    let start = line.strip_suffix(b"\n").unwrap_or(line);
     let parsed = serde_json::from_slice::<serde_json::Value>(start);
     // A changed quote also leaves the JSON unfinished, but the line then ends like a CDR.
     line.ends_with(b"}\n") || !parsed.is_err_and(|error| error.is_eof())
@@ -49,6 +50,7 @@ mod tests {
     fn the_start_of_a_cdr_is_not_damage() {
         let mut whole = line(1, 5).replace('}', r#","a":{"name":"Jü\"","mos":-4.5,"b":null}}"#);
         assert!(!is_damaged(whole.as_bytes()));
+        assert!(!is_damaged(b"") && is_damaged(b"\n"));
         whole.pop();
         for length in 1..whole.len() {
             let start = &whole.as_bytes()[..length];

@@ -96,9 +96,11 @@ impl CallTable {
         }
     }
 
-    /// Repeats the responses to INVITEs that may have been lost while a group was away. Their next
-    /// retransmission may be 4 s off. If the group moved before it, no node would send them, and a peer
-    /// that has a 100 does not ask again.
+    /// Repeats at once the final responses to INVITEs that have no ACK.
+    ///
+    /// Those that were sent while the group was away are lost, and a peer that has a 100 does not
+    /// repeat its request. The timer may take 4 s more. If the group moves on in that time, the peer
+    /// never gets its response.
     fn repeat_final_responses(&mut self, cx: &mut Cx<'_>, group: u32) {
         cx.env.txn.repeat_failures(cx.now);
         let is_waiting = |leg: &Leg| leg.group == group && leg.dialog.awaits_ack();

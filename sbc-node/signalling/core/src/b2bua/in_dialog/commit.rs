@@ -13,8 +13,8 @@
 //! lose the call, so it refuses the change.
 //!
 //! A commit may succeed while the call's addresses are in transit. The change then stays in the record
-//! for the next node, or is committed again when the addresses are back. So does a 2xx whose commit
-//! fails then: it could not leave, and later records would lack its request.
+//! for the next node, or is committed again when the addresses are back. A 2xx waits in the same way
+//! if its commit fails while its address is gone, because it could not be sent.
 
 use std::time::Duration;
 
