@@ -13,9 +13,9 @@ use tokio::sync::broadcast;
 use crate::channel::bootstrap::{self, BootstrapResult};
 use crate::channel::join::{self, Seeds};
 use crate::channel::pki::{Ca, Files, PkiError, Request, SECRET};
-use crate::channel::{Channel, Setup, etcd, founding};
+use crate::channel::{Channel, Setup, etcd, founding, rejoin};
 use crate::config::{Config, Discovery, Origin};
-use crate::driver::{Driver, Published, Reopen};
+use crate::driver::{Driver, Published, Reopen, Repair};
 use crate::error::StartError;
 use crate::handle::{Events, Handle, Shared};
 use crate::mailbox::Mailbox;
@@ -23,7 +23,7 @@ use crate::priority::raise_priority;
 use crate::raft_node::{LeaseCell, RaftNode, RaftNodeConfig};
 use crate::seal::SealKeys;
 use crate::state::{Node, Position, Tables};
-use crate::store::{self, Identity, Opened, Room, StoreError, Writer};
+use crate::store::{self, Identity, Log, Opened, Room, Scrubber, Snapshots, StoreError, Writer};
 use crate::types::NodeId;
 use crate::{clock, recover};
 
@@ -153,7 +153,8 @@ fn start(config: &Config) -> Result<Handle, StartError> {
     let opened = match open(config) {
         Ok(Some(opened)) => opened,
         Err(StartError::Store(error)) if error.is_damage() => {
-            return Err(StartError::Damaged(error));
+            seeds = rejoin(config, &runtime, error)?;
+            store::open(&config.dir, config.format)?.ok_or_else(vanished)?
         }
         Err(error) => return Err(error),
         Ok(None) => {
@@ -164,6 +165,29 @@ fn start(config: &Config) -> Result<Handle, StartError> {
     // An earlier process may have ended after it joined and before it deleted the key.
     forget_joining(config)?;
     run(config, opened, runtime, &seeds)
+}
+
+/// Replaces a damaged directory with that of a new member, if the node has a join key. The files stay
+/// in place until the cluster has committed the new id, which proves that a majority has the tables.
+/// The former id is never used again, because its votes may be lost.
+fn rejoin(config: &Config, runtime: &Runtime, damage: StoreError) -> Result<Seeds, StartError> {
+    let refusal = StartError::Damaged(damage);
+    let (Origin::Bootstrap { seeds, .. }, Some(key)) = (&config.origin, &config.key) else {
+        return Err(refusal);
+    };
+    tracing::error!(error = %refusal, "this node joins again by itself if a majority admits it");
+    let (request, answer) = match runtime.block_on(rejoin::ask(config, key, seeds)) {
+        Ok(admitted) => admitted,
+        Err(error) => {
+            tracing::error!(%error, "no majority has admitted this node: its files stay in place");
+            return Err(refusal);
+        }
+    };
+    // With this mark, the next start finishes a move that is interrupted.
+    store::mark_outdated(&config.dir, "the files are damaged, and a new member replaces this one");
+    let kept = recover::set_aside(&config.dir)?;
+    tracing::warn!(former = %kept.display(), "the damaged files are set aside: joined as a new node");
+    join::create_directory(config, &request, answer)
 }
 
 /// Creates the first node of a new cluster, with its CA.
@@ -276,8 +300,7 @@ fn run(
         runtime.spawn(etcd::follow(etcd.clone(), report));
     }
     runtime.spawn(recover::mark_lost_majority(config.dir.clone(), Events(events.subscribe())));
-    let report = mailbox.clone();
-    let writer = Writer::start(opened.log, opened.snapshots, move |done| report.report(done))?;
+    let (writer, scrubber) = start_disk(config, opened.log, opened.snapshots, &mailbox)?;
     let boots = Arc::new(AtomicU64::new(boot));
     let reopen = reopener(config.clone(), lease.clone(), mailbox.clone(), Arc::clone(&boots));
     let driver = Driver {
@@ -285,6 +308,8 @@ fn run(
         dir: config.dir.clone(),
         inbox,
         writer,
+        scrubber,
+        repair: Repair::default(),
         channel: channel.clone(),
         events: events.clone(),
         changes: changes.clone(),
@@ -319,6 +344,20 @@ fn run(
     })
 }
 
+/// Starts the threads that write and check the log.
+fn start_disk(
+    config: &Config,
+    log: Log,
+    snapshots: Snapshots,
+    mailbox: &Mailbox,
+) -> std::io::Result<(Writer, Scrubber)> {
+    let mailbox = mailbox.clone();
+    let report = move |done| mailbox.report(done);
+    let scrubber =
+        Scrubber::start(&config.dir, &log, snapshots.clone(), config.scrub_every, report.clone())?;
+    Ok((Writer::start(log, snapshots, report)?, scrubber))
+}
+
 /// The free bytes needed on a disk that was full before the node uses it again.
 const FREE_BYTES_MIN: usize = 8 * 1024 * 1024;
 
@@ -338,9 +377,8 @@ fn reopener(config: Config, lease: LeaseCell, mailbox: Mailbox, boots: Arc<Atomi
         let made = core_config(&config, opened.identity.node, opened.boot);
         let core = RaftNode::new(made, opened.recovered, lease.clone(), clock::now());
         let core = core.map_err(|e| StartError::RaftNode(e.to_string()))?;
-        let report = mailbox.clone();
-        let writer = Writer::start(opened.log, opened.snapshots, move |done| report.report(done))?;
+        let (writer, scrubber) = start_disk(&config, opened.log, opened.snapshots, &mailbox)?;
         boots.store(opened.boot, Ordering::Relaxed);
-        Ok((core, writer))
+        Ok((core, writer, scrubber))
     })
 }

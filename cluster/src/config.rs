@@ -37,6 +37,8 @@ pub struct Config {
     /// cluster has declared its former id down.
     pub join_within: Duration,
     pub limits: Limits,
+    /// The time between two checks of the log and the snapshot for damage.
+    pub scrub_every: Duration,
     /// The highest format version of commands and snapshots that the node reads. Only tests of
     /// rolling updates override the build's version.
     #[doc(hidden)]
@@ -184,6 +186,7 @@ impl Config {
             balance: false,
             join_within: Duration::from_secs(60),
             limits: Limits::default(),
+            scrub_every: Duration::from_secs(900),
             format: crate::state::FORMAT_VERSION,
         }
     }

@@ -9,6 +9,7 @@
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -29,7 +30,7 @@ use crate::raft_node::{
     Counters, Input, LeaseCell, Output, ProposeError, RaftNode, RaftNodeError, RaftNodeStatus,
     ReplyId, Time,
 };
-use crate::store::{self, Job, StoreError, Writer};
+use crate::store::{self, Job, Scrubber, StoreError, Writer};
 
 /// The driver's state.
 pub(crate) struct Driver {
@@ -37,6 +38,8 @@ pub(crate) struct Driver {
     pub(crate) dir: PathBuf,
     pub(crate) inbox: Inbox,
     pub(crate) writer: Writer,
+    pub(crate) scrubber: Scrubber,
+    pub(crate) repair: Repair,
     pub(crate) channel: Option<Channel>,
     pub(crate) events: broadcast::Sender<Event>,
     /// Changed rows. They have a queue of their own, so that a flood of them cannot displace
@@ -49,8 +52,21 @@ pub(crate) struct Driver {
     pub(crate) reopen: Reopen,
 }
 
-/// Opens the node's directory again and makes a new core and writer from it.
-pub(crate) type Reopen = Arc<dyn Fn() -> Result<(RaftNode, Writer), StartError> + Send + Sync>;
+/// Opens the node's directory again and makes a new core and the threads of its disk.
+pub(crate) type Reopen =
+    Arc<dyn Fn() -> Result<(RaftNode, Writer, Scrubber), StartError> + Send + Sync>;
+
+/// The repair of files that the [`Scrubber`] has found damaged.
+#[derive(Default)]
+pub(crate) struct Repair {
+    /// Whether the log is to be rewritten after the next snapshot, when few entries are left in it.
+    awaits_snapshot: bool,
+    /// The last damage, and the time until which it is reported.
+    fault: Option<(DiskFault, Time)>,
+}
+
+/// The time for which damage is reported after its repair. A disk that loses data will lose more.
+const DAMAGE_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// Time between two attempts to use a disk that failed.
 const DISK_RETRY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 2_000 });
@@ -63,6 +79,7 @@ pub(crate) struct Published {
     /// Changes when entries have been applied.
     pub(crate) written: watch::Sender<()>,
     pub(crate) disk_fault: Mutex<Option<DiskFault>>,
+    pub(crate) damages_found: AtomicU64,
     /// The reason why the node has stopped by itself.
     pub(crate) failure: OnceLock<String>,
 }
@@ -151,7 +168,7 @@ impl Driver {
                     return Some(error.to_string());
                 }
                 Ok(Message::Refused(reason)) => return Some(reason),
-                Ok(Message::Input(_) | Message::StorageFailed(_)) => {}
+                Ok(Message::Input(_) | Message::StorageFailed(_) | Message::Damaged { .. }) => {}
                 Err(TryRecvError::Empty) => {}
             }
             if clock::now() < retry_at {
@@ -169,9 +186,9 @@ impl Driver {
                 }
             };
             match opened {
-                Ok((mut core, writer)) => {
+                Ok((mut core, writer, scrubber)) => {
                     core.continue_from(self.core.tables());
-                    (self.core, self.writer) = (core, writer);
+                    (self.core, self.writer, self.scrubber) = (core, writer, scrubber);
                     tracing::info!("the disk takes writes: the cluster node is back");
                     return None;
                 }
@@ -216,7 +233,16 @@ impl Driver {
 
     fn receive(&mut self, message: Message) -> Option<End> {
         let input = match message {
+            // The peer may have refused the file because it is damaged.
+            Message::Input(input @ Input::SnapshotSent { ok: false, .. }) => {
+                self.scrubber.hasten();
+                input
+            }
             Message::Input(input) => input,
+            Message::Damaged { fault, is_new } => {
+                self.begin_repair(fault, is_new);
+                return None;
+            }
             Message::Propose { command, timeout, reply } => {
                 let id = ReplyId(self.next_reply);
                 self.next_reply += 1;
@@ -231,6 +257,13 @@ impl Driver {
         result.err().map(|e| self.fail(&e))
     }
 
+    fn begin_repair(&mut self, fault: String, is_new: bool) {
+        self.published.damages_found.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        let fault = Some((DiskFault::Damaged(fault), clock::now() + DAMAGE_REPORTED_FOR));
+        self.repair = Repair { awaits_snapshot: true, fault };
+        self.core.renew_snapshot();
+    }
+
     fn fail(&self, error: &RaftNodeError) -> End {
         let reason = error.to_string();
         if matches!(error, RaftNodeError::Outdated(_)) {
@@ -241,6 +274,7 @@ impl Driver {
     }
 
     fn drain(&mut self) {
+        let mut is_rewrite_due = false;
         while let Some(output) = self.core.poll() {
             match output {
                 Output::Send { to, bytes } => {
@@ -259,6 +293,7 @@ impl Driver {
                 }
                 Output::Compact { snapshot, entries } => {
                     self.writer.submit(Job::Compact { snapshot, entries });
+                    is_rewrite_due |= std::mem::take(&mut self.repair.awaits_snapshot);
                 }
                 Output::Reply { id, result } => {
                     if let Some(reply) = self.replies.remove(&id) {
@@ -267,6 +302,10 @@ impl Driver {
                 }
                 Output::Event(event) => self.publish_event(event),
             }
+        }
+        // Only now has the writer got every entry that the core has.
+        if is_rewrite_due {
+            self.writer.submit(Job::Rewrite(self.core.stored_entries()));
         }
     }
 
@@ -299,7 +338,10 @@ impl Driver {
     fn publish_status(&mut self) {
         self.published.status.store(Arc::new(self.core.progress()));
         self.published.counters.store(Arc::new(self.core.counters()));
-        *self.published.disk_fault.lock() = self.core.is_disk_hung().then_some(DiskFault::Hung);
+        self.repair.fault.take_if(|(_, until)| *until <= clock::now());
+        let damaged = self.repair.fault.as_ref().map(|(fault, _)| fault.clone());
+        let fault = if self.core.is_disk_hung() { Some(DiskFault::Hung) } else { damaged };
+        *self.published.disk_fault.lock() = fault;
     }
 }
 
@@ -354,6 +396,9 @@ mod tests {
         // Other parts of a node go on sending while the disk is broken.
         let (mailbox, inbox) = Mailbox::new();
         let report = mailbox.clone();
+        let snapshots = opened.snapshots.clone();
+        let scrubber =
+            Scrubber::start(&config.dir, &opened.log, snapshots, config.scrub_every, drop);
         let writer = Writer::start(Broken, opened.snapshots, move |done| report.report(done));
         let (events, mut received) = broadcast::channel(64);
         let driver = Driver {
@@ -361,6 +406,8 @@ mod tests {
             dir: config.dir,
             inbox,
             writer: writer.expect("a writer"),
+            scrubber: scrubber.expect("a scrubber"),
+            repair: Repair::default(),
             channel: None,
             events,
             changes: broadcast::channel(64).0,

@@ -12,14 +12,15 @@ pub enum StartError {
     /// The log or its snapshot is lost, in part or as a whole.
     #[error(
         "{0}. If the other members have a majority, move the files of the data directory away and \
-         join the cluster again. If they have none, or there are no others, keep the files: `sbcctl \
-         cluster recover --data DIR` shows what can be saved"
+         join the cluster again; a node with a join key does that by itself. If they have none, or \
+         there are no others, keep the files: `sbcctl cluster recover --data DIR` shows what can \
+         be saved"
     )]
     Damaged(StoreError),
     #[error("cluster: {0}")]
     RaftNode(String),
     #[error("cluster: {0}")]
-    Io(#[from] std::io::Error),
+    Io(std::io::Error),
     #[error("certificates: {0}")]
     Pki(String),
     #[error("joining the cluster: {0}")]
@@ -37,7 +38,14 @@ pub enum StartError {
     Copy(String),
 }
 
-/// The reason why the disk of a running node does not take its log.
+// `#[from]` would make the error a source too, and a report would then print it twice.
+impl From<std::io::Error> for StartError {
+    fn from(error: std::io::Error) -> Self {
+        StartError::Io(error)
+    }
+}
+
+/// A fault of the disk that has the log of a running node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskFault {
     #[error("has no room for the cluster's log")]
@@ -46,6 +54,9 @@ pub enum DiskFault {
     Failed(String),
     #[error("hangs: a write of the cluster's log does not finish in time")]
     Hung,
+    /// The node goes on, and writes the files again from its memory.
+    #[error("has lost data, and may be failing: {0}")]
+    Damaged(String),
 }
 
 impl From<&StoreError> for DiskFault {

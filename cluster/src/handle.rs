@@ -209,6 +209,11 @@ impl Handle {
         self.shared.published.disk_fault.lock().clone()
     }
 
+    /// The number of times that this node has found its log or snapshot damaged while it ran.
+    pub fn damages_found(&self) -> u64 {
+        self.shared.published.damages_found.load(Ordering::Relaxed)
+    }
+
     /// Hands the leadership to `to`, if this node leads.
     pub fn transfer_leader(&self, to: NodeId) {
         self.shared.mailbox.input(Input::TransferLeader(to));

@@ -36,6 +36,11 @@ pub(crate) enum Message {
         reply: Reply,
     },
     StorageFailed(StoreError),
+    /// See [`Done::Damaged`].
+    Damaged {
+        fault: String,
+        is_new: bool,
+    },
     /// A peer refuses this process for good, with this reason.
     Refused(String),
     Stop,
@@ -192,6 +197,7 @@ impl Mailbox {
                 Message::Input(Input::SnapshotFailed)
             }
             Done::SnapshotWanted => Message::Input(Input::TakeSnapshot),
+            Done::Damaged { fault, is_new } => Message::Damaged { fault, is_new },
             Done::Failed(e) => Message::StorageFailed(e),
         };
         self.send(message);

@@ -162,7 +162,7 @@ pub fn recover(dir: &Path, keep_calls: bool) -> Result<PathBuf, StartError> {
     replace(dir, rename)
 }
 
-/// Moves the files of a node that was refused as [`StoreError::Outdated`] into a subdirectory, so that
+/// Moves the files of a node that is marked as [`StoreError::Outdated`] into a subdirectory, so that
 /// it can join as a new node. Nothing is deleted: if the other members are lost, these files are the
 /// last copy of the tables. Returns the subdirectory, on which [`recover`] works.
 ///

@@ -41,7 +41,7 @@ pub(crate) async fn join(
 }
 
 /// Creates the node's directory from the answer of a member. Returns the members to expect.
-pub(super) fn create_directory(
+pub(crate) fn create_directory(
     config: &Config,
     request: &Request,
     answer: pb::JoinResponse,
@@ -109,16 +109,21 @@ async fn join_at(
     address: String,
 ) -> Result<pb::JoinResponse, Refusal> {
     let later = |reason: String| Refusal::Later(format!("{address}: {reason}"));
-    let tls = auth::joiner_config(token.ca_hash).map_err(|e| Refusal::Final(e.to_string()))?;
-    // The server name is arbitrary: the token identifies the CA to trust.
-    let name = ServerName::try_from("join.sbc-cluster").map_err(|e| later(e.to_string()))?;
-    let connector = Connector { address: address.clone(), name, config: Arc::new(tls) };
+    let connector = pinned_connector(token.ca_hash, &address).map_err(Refusal::Final)?;
     let channel = peer::dial(connector).await.map_err(later)?;
     let secret = Bytes::copy_from_slice(&token.secret);
     request_join(config, secret, request, channel).await.map_err(|refusal| match refusal {
         Refusal::Later(reason) => later(reason),
         Refusal::Final(reason) => Refusal::Final(reason),
     })
+}
+
+/// Makes a connector that accepts any member of the cluster whose CA has this hash.
+pub(super) fn pinned_connector(ca_hash: [u8; 32], address: &str) -> Result<Connector, String> {
+    let tls = auth::joiner_config(ca_hash).map_err(|e| e.to_string())?;
+    // The server name is arbitrary: the hash identifies the CA to trust.
+    let name = ServerName::try_from("join.sbc-cluster").map_err(|e| e.to_string())?;
+    Ok(Connector { address: address.to_owned(), name, config: Arc::new(tls) })
 }
 
 /// Connects to a node at `address` that must hold the join key.

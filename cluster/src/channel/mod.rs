@@ -9,6 +9,7 @@
 //! - `content.rs`: the permitted content of frames
 //! - `snapshot.rs`: the transfer of snapshots
 //! - `join.rs`: joining a cluster
+//! - `rejoin.rs`: joining again, for a member whose files are damaged
 //! - `discovery.rs`, `etcd.rs`: discovery of members
 //! - `bootstrap.rs`: automatic bootstrap of a cluster by nodes without data
 //! - `founding.rs`: a member that has lost its data founds no second cluster
@@ -32,6 +33,7 @@ pub(crate) mod join;
 pub(crate) mod key;
 mod peer;
 pub(crate) mod pki;
+pub(crate) mod rejoin;
 mod server;
 mod services;
 mod snapshot;

@@ -109,6 +109,10 @@ impl MirrorLog {
         self.snapshot = snapshot;
     }
 
+    pub(super) fn after_snapshot(&self) -> Vec<Entry> {
+        self.entries.iter().filter(|entry| entry.index > self.snapshot.index).cloned().collect()
+    }
+
     /// The entries after `applied` up to `committed`, ending before the first that changes the
     /// membership.
     pub(super) fn normal_between(&self, applied: u64, committed: u64) -> Vec<Entry> {

@@ -384,7 +384,19 @@ impl RaftNode {
     }
 
     pub(super) fn take_snapshot(&mut self) {
-        if self.taking_snapshot || self.applied <= self.raft.store().snapshot_index() {
+        if self.applied > self.raft.store().snapshot_index() {
+            self.renew_snapshot();
+        }
+    }
+
+    /// The entries after the snapshot that have been handed to the disk.
+    pub(crate) fn stored_entries(&self) -> Vec<Entry> {
+        self.raft.store().after_snapshot()
+    }
+
+    /// Takes a snapshot even if the last one has the same index, as its file may be damaged.
+    pub(crate) fn renew_snapshot(&mut self) {
+        if self.taking_snapshot || self.applied == 0 {
             return;
         }
         let Some(term) = self.raft.store().term_of(self.applied) else {

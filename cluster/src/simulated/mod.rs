@@ -225,7 +225,10 @@ impl Member {
                     self.replies.insert(id, reply);
                     self.give(Input::Propose { id, command, timeout });
                 }
-                Message::StorageFailed(_) | Message::Refused(_) | Message::Stop => {
+                Message::StorageFailed(_)
+                | Message::Damaged { .. }
+                | Message::Refused(_)
+                | Message::Stop => {
                     unreachable!("there is no thread")
                 }
             }

@@ -52,7 +52,7 @@ pub use record::{
     Address, Ban, BanKey, Binding, BindingKey, Dialog, Item, ItemKey, Next, Node, NodeState,
 };
 pub use snapshot::SnapshotError;
-pub(crate) use snapshot::{Frozen, Position};
+pub(crate) use snapshot::{Frozen, Position, check_frames};
 pub use tables::{BindingRows, Tables};
 pub use test_tables::TestTables;
 pub use versions::{

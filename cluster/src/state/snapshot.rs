@@ -45,13 +45,20 @@ impl Position {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("reading or writing the snapshot: {0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
     #[error("not a snapshot, or damaged: {0}")]
     Damaged(&'static str),
     #[error("snapshot of format version {version}, this build reads up to {reads}")]
     Unsupported { version: u32, reads: u32 },
     #[error("snapshot of format version {0}, this build reads from {OLDEST_FORMAT} on")]
     Outdated(u32),
+}
+
+// `#[from]` would make the error a source too, and a report would then print it twice.
+impl From<io::Error> for SnapshotError {
+    fn from(error: io::Error) -> Self {
+        SnapshotError::Io(error)
+    }
 }
 
 /// The rows as they were at one index, to be written to a file while the tables go on changing.
@@ -69,11 +76,7 @@ impl Tables {
         input: &mut impl Read,
         reads: u32,
     ) -> Result<(Self, Position), SnapshotError> {
-        let mut magic = [0u8; MAGIC.len()];
-        input.read_exact(&mut magic)?;
-        if magic != *MAGIC {
-            return Err(SnapshotError::Damaged("wrong magic"));
-        }
+        read_magic(input)?;
         let header = read_frame(input)?.ok_or(SnapshotError::Damaged("no header"))?;
         let mut print = Hasher::new(10).bytes(&header);
         let header = pb::SnapshotHeader::decode(header)
@@ -98,13 +101,7 @@ impl Tables {
             let record = record.record.ok_or(SnapshotError::Damaged("unknown row"))?;
             tables.load(record).ok_or(SnapshotError::Damaged("row is malformed"))?;
         }
-        let (mut digest, mut whole) = ([0u8; 16], [0u8; 16]);
-        input.read_exact(&mut digest)?;
-        input.read_exact(&mut whole)?;
-        if u128::from_be_bytes(whole) != print.finish() {
-            return Err(SnapshotError::Damaged("fingerprint differs"));
-        }
-        if u128::from_be_bytes(digest) != tables.digest() {
+        if read_end(input, print)? != tables.digest() {
             return Err(SnapshotError::Damaged("digest differs"));
         }
         Ok((tables, position(header)))
@@ -171,6 +168,10 @@ impl Tables {
 }
 
 impl Frozen {
+    pub(crate) fn digest(&self) -> u128 {
+        self.0.digest()
+    }
+
     /// Writes the whole snapshot; returns its size in bytes.
     pub(crate) fn write(&self, at: &Position, out: &mut impl Write) -> io::Result<u64> {
         let rows = &self.0;
@@ -282,6 +283,33 @@ impl<W: Write> Frames<'_, W> {
     fn row(&mut self, record: Record) -> io::Result<()> {
         self.frame(&pb::SnapshotRecord { record: Some(record) })
     }
+}
+
+/// Checks the fingerprint of a snapshot. Returns the digest in the file, which only its tables can prove.
+pub(crate) fn check_frames(input: &mut impl Read) -> Result<u128, SnapshotError> {
+    read_magic(input)?;
+    let mut print = Hasher::new(10);
+    while let Some(frame) = read_frame(input)? {
+        print = print.bytes(&frame);
+    }
+    read_end(input, print)
+}
+
+fn read_magic(input: &mut impl Read) -> Result<(), SnapshotError> {
+    let mut magic = [0u8; MAGIC.len()];
+    input.read_exact(&mut magic)?;
+    if magic == *MAGIC { Ok(()) } else { Err(SnapshotError::Damaged("wrong magic")) }
+}
+
+/// Compares the fingerprint with that of the frames, and returns the digest.
+fn read_end(input: &mut impl Read, print: Hasher) -> Result<u128, SnapshotError> {
+    let (mut digest, mut whole) = ([0u8; 16], [0u8; 16]);
+    input.read_exact(&mut digest)?;
+    input.read_exact(&mut whole)?;
+    if u128::from_be_bytes(whole) != print.finish() {
+        return Err(SnapshotError::Damaged("fingerprint differs"));
+    }
+    Ok(u128::from_be_bytes(digest))
 }
 
 fn read_frame(input: &mut impl Read) -> Result<Option<Bytes>, SnapshotError> {

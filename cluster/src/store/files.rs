@@ -2,15 +2,17 @@
 //! renamed, and then its directory is synced. So it exists completely or not at all.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use parking_lot::Mutex;
 
 use super::StoreError;
-use crate::state::{Frozen, Position, SnapshotError, Tables};
+use crate::state::{Frozen, Position, SnapshotError, Tables, check_frames};
 use crate::types::NodeId;
 
 pub(super) const IDENTITY: &str = "identity";
@@ -131,13 +133,15 @@ pub(crate) struct Snapshots {
     dir: PathBuf,
     /// The highest format version that is read.
     reads: u32,
+    /// The index of the snapshot that was last written or loaded, and the digest of its tables.
+    latest: Arc<Mutex<(u64, u128)>>,
 }
 
 impl Snapshots {
     pub(super) fn open(dir: &Path, reads: u32) -> Result<Self, StoreError> {
         let path = dir.join(SNAPSHOTS);
         fs::create_dir_all(&path).map_err(|e| StoreError::io(&path, e))?;
-        Ok(Snapshots { dir: path, reads })
+        Ok(Snapshots { dir: path, reads, latest: Arc::default() })
     }
 
     fn name(index: u64) -> String {
@@ -173,24 +177,44 @@ impl Snapshots {
 
     pub(crate) fn save(&self, rows: &Frozen, at: &Position) -> Result<u64, StoreError> {
         let name = Snapshots::name(at.index);
-        write_through(&self.unfinished(&name), &self.dir, &name, |file| rows.write(at, file))
+        let fill = |file: &mut _| rows.write(at, file);
+        let bytes = write_through(&self.unfinished(&name), &self.dir, &name, fill)?;
+        *self.latest.lock() = (at.index, rows.digest());
+        Ok(bytes)
     }
 
     pub(crate) fn load(&self, index: u64) -> Result<(Tables, Position), StoreError> {
-        let fail = |source| StoreError::Snapshot { index, source };
+        let fail = |cause| StoreError::Snapshot { index, cause };
         let file = File::open(self.path(index)).map_err(|e| fail(e.into()))?;
         let mut file = BufReader::with_capacity(256 * 1024, file);
         let (tables, position) = Tables::restore(&mut file, self.reads).map_err(fail)?;
         if position.index != index {
             return Err(fail(SnapshotError::Damaged("it is of another index")));
         }
+        *self.latest.lock() = (index, tables.digest());
         Ok((tables, position))
+    }
+
+    /// Checks a snapshot without the memory that its tables would take.
+    pub(super) fn check<R: Read>(
+        &self,
+        index: u64,
+        open: impl FnOnce(&Path) -> io::Result<R>,
+    ) -> Result<(), StoreError> {
+        let fail = |cause| StoreError::Snapshot { index, cause };
+        let (known_index, known_digest) = *self.latest.lock();
+        let mut file = open(&self.path(index)).map_err(|e| fail(e.into()))?;
+        let digest = check_frames(&mut file).map_err(fail)?;
+        if index == known_index && digest != known_digest {
+            return Err(fail(SnapshotError::Damaged("digest differs")));
+        }
+        Ok(())
     }
 
     /// Checks a collected file and gives it its final name.
     pub(crate) fn accept(&self, incoming: &Incoming) -> Result<(Tables, Position), StoreError> {
         let gathered = incoming.path();
-        let fail = |source| StoreError::Snapshot { index: 0, source };
+        let fail = |cause| StoreError::Snapshot { index: 0, cause };
         let file = File::open(gathered).map_err(|e| fail(e.into()))?;
         file.sync_all().map_err(|e| StoreError::io(gathered, e))?;
         let mut reader = BufReader::with_capacity(256 * 1024, file);
@@ -201,6 +225,7 @@ impl Snapshots {
             sync_directory(&self.dir)
         };
         put().map_err(|e| StoreError::io(&path, e))?;
+        *self.latest.lock() = (position.index, tables.digest());
         Ok((tables, position))
     }
 

@@ -14,14 +14,17 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft::eraftpb::Entry;
 
 use super::files::sync_directory;
 use super::lock::Lock;
 use super::redb_log::RedbLog;
 use super::room::Room;
+use super::scrubber::Extent;
 use super::segments::{self, End, Replay, SegmentFiles, SegmentLog};
 use super::{Identity, LogState, LogStore, MADE, StoreError, next_boot, remove_if_present};
 use crate::clock;
@@ -98,8 +101,9 @@ impl StoredLog {
             }
         };
         let check_room_at = CHECK_ROOM_BYTES;
+        let extent = Arc::new(Mutex::new(form.extent()));
         let mut log =
-            Log { form, dir: dir.to_owned(), cluster_id, check_room_at, _lock: self.lock };
+            Log { form, extent, dir: dir.to_owned(), cluster_id, check_room_at, _lock: self.lock };
         log.delete_former();
         Ok(log)
     }
@@ -144,6 +148,7 @@ fn remove_directory(dir: &Path) -> io::Result<()> {
 /// The log of a running node.
 pub(crate) struct Log {
     form: Form,
+    extent: Arc<Mutex<Extent>>,
     dir: PathBuf,
     cluster_id: Vec<u8>,
     /// The value of [`SegmentLog::written_bytes`] from which on the room is checked again.
@@ -163,6 +168,17 @@ enum Form {
         /// The last entry that [`FORMER`] supplies, while that file may exist.
         former_last: Option<u64>,
     },
+}
+
+impl Form {
+    fn extent(&self) -> Extent {
+        match self {
+            Form::Redb { log, .. } => Extent { snapshot: log.state().snapshot, written: None },
+            Form::Segments { log, .. } => {
+                Extent { snapshot: log.state().snapshot, written: Some(log.written()) }
+            }
+        }
+    }
 }
 
 impl Log {
@@ -194,6 +210,23 @@ impl Log {
             Form::Redb { log, .. } => log.state().boot,
             Form::Segments { log, .. } => log.state().boot,
         }
+    }
+
+    pub(super) fn extent(&self) -> Weak<Mutex<Extent>> {
+        Arc::downgrade(&self.extent)
+    }
+
+    /// Changes the files. The extent is locked meanwhile, so that it never names a deleted one.
+    fn change(
+        &mut self,
+        change: impl FnOnce(&mut Form) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut extent = self.extent.lock();
+        change(&mut self.form)?;
+        *extent = self.form.extent();
+        drop(extent);
+        self.delete_former();
+        Ok(())
     }
 
     /// Goes on in segments if `batch`, or an earlier one, has an entry of [`SEGMENTS`] or later.
@@ -257,22 +290,25 @@ fn begin_migration(
 impl LogStore for Log {
     fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
         self.consider_migration(batch)?;
-        match &mut self.form {
-            Form::Redb { log, .. } => log.write(batch)?,
-            Form::Segments { log, .. } => log.write(batch)?,
-        }
-        self.delete_former();
-        Ok(())
+        self.change(|form| match form {
+            Form::Redb { log, .. } => log.write(batch),
+            Form::Segments { log, .. } => log.write(batch),
+        })
     }
 
     fn compact(&mut self, snapshot: u64, compact: u64) -> Result<(), StoreError> {
-        match &mut self.form {
-            Form::Redb { log, .. } => log.compact(snapshot, compact)?,
+        self.change(|form| match form {
+            Form::Redb { log, .. } => log.compact(snapshot, compact),
             // The entries that are kept for slow followers stay in memory only.
-            Form::Segments { log, .. } => log.compact(snapshot)?,
-        }
-        self.delete_former();
-        Ok(())
+            Form::Segments { log, .. } => log.compact(snapshot),
+        })
+    }
+
+    fn rewrite(&mut self, entries: Vec<Entry>) -> Result<(), StoreError> {
+        self.change(|form| match form {
+            Form::Redb { .. } => Ok(()),
+            Form::Segments { log, .. } => log.rewrite(entries),
+        })
     }
 
     fn take_wants_snapshot(&mut self) -> bool {

@@ -14,6 +14,7 @@
 //! <dir>/no-majority         marks a node that has outlived its majority (recover.rs)
 //! ```
 
+mod direct;
 mod files;
 mod lock;
 mod log;
@@ -22,6 +23,7 @@ mod migration_tests;
 mod redb_log;
 mod room;
 mod salvage;
+mod scrubber;
 mod segments;
 #[cfg(test)]
 mod tests;
@@ -48,14 +50,15 @@ pub(crate) use log::{LOG, Log, REDB_LOG};
 use log::{MIGRATING, StoredLog};
 pub(crate) use room::Room;
 pub use salvage::Damage;
+pub(crate) use scrubber::Scrubber;
 pub use segments::fuzz::{fuzz_log, seed_log};
 pub(crate) use writer::{Done, Job, Writer};
 
 /// A fault of the node's directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    #[error("{path}: {source}")]
-    Io { path: String, source: io::Error },
+    #[error("{path}: {cause}")]
+    Io { path: String, cause: io::Error },
     /// The disk is full (ENOSPC, EDQUOT). Every acknowledged write is on disk.
     #[error("the disk is full")]
     DiskFull,
@@ -72,8 +75,8 @@ pub enum StoreError {
     #[error("the log is damaged: {0}")]
     LogDamaged(String),
     /// The snapshot that the log continues from is missing or damaged.
-    #[error("snapshot {index} cannot be used: {source}")]
-    Snapshot { index: u64, source: SnapshotError },
+    #[error("snapshot {index} cannot be used: {cause}")]
+    Snapshot { index: u64, cause: SnapshotError },
     /// Identity and tables belong to different clusters, as files were mixed. Restore the right
     /// ones, or empty the directory and join the cluster again.
     #[error("the directory holds files of two clusters: empty it and join the cluster again")]
@@ -94,10 +97,10 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    pub(crate) fn io(path: &Path, source: io::Error) -> Self {
-        match source.kind() {
+    pub(crate) fn io(path: &Path, cause: io::Error) -> Self {
+        match cause.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::DiskFull,
-            _ => StoreError::Io { path: path.display().to_string(), source },
+            _ => StoreError::Io { path: path.display().to_string(), cause },
         }
     }
 
@@ -107,12 +110,12 @@ impl StoreError {
         match self {
             StoreError::LogMissing(_)
             | StoreError::LogDamaged(_)
-            | StoreError::Snapshot { source: SnapshotError::Damaged(_), .. } => true,
-            StoreError::Snapshot { source: SnapshotError::Io(error), .. } => {
+            | StoreError::Snapshot { cause: SnapshotError::Damaged(_), .. } => true,
+            StoreError::Snapshot { cause: SnapshotError::Io(error), .. } => {
                 matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
                     || is_bad_sector(error)
             }
-            StoreError::Io { source, .. } => is_bad_sector(source),
+            StoreError::Io { cause, .. } => is_bad_sector(cause),
             _ => false,
         }
     }
@@ -126,6 +129,12 @@ pub(crate) trait LogStore: Send {
     /// Notes that the snapshot at this index is on disk. The entries up to `compact` are dropped, and
     /// the others that it covers may be.
     fn compact(&mut self, snapshot: u64, compact: u64) -> Result<(), StoreError>;
+
+    /// Writes the hard state and `entries`, which are all after the snapshot, to new files, and deletes
+    /// the former ones. A log that is never checked for damage does nothing.
+    fn rewrite(&mut self, _entries: Vec<Entry>) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Whether the log has asked for a snapshot since the last call, because its files are large or
     /// its volume is short of room.

@@ -5,6 +5,8 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{JoinHandle, Scope};
 
+use raft::eraftpb::Entry;
+
 use super::{LogStore, Snapshots, StoreError};
 use crate::priority::{raise_priority, usual_priority};
 use crate::raft_node::Persist;
@@ -22,6 +24,8 @@ pub(crate) enum Job {
         snapshot: u64,
         entries: u64,
     },
+    /// Replace the files of the log. These are all entries after the snapshot.
+    Rewrite(Vec<Entry>),
 }
 
 /// The result of a job.
@@ -31,6 +35,11 @@ pub(crate) enum Done {
     SnapshotFailed(StoreError),
     /// The files of the log are large, however small its entries are, or room is short.
     SnapshotWanted,
+    /// A start would fail for this reason. It is not new if the last check has found it too.
+    Damaged {
+        fault: String,
+        is_new: bool,
+    },
     /// The log cannot be written, and the thread has ended.
     Failed(StoreError),
 }
@@ -123,6 +132,15 @@ fn run<'scope>(
                     // Without a thread, the next snapshot deletes them.
                     let _ = thread.spawn_scoped(scope, move || snapshots.clean(snapshot));
                     next = queue.try_recv().ok();
+                }
+                Job::Rewrite(entries) => {
+                    if !commit(log, &mut batch, &report) {
+                        return;
+                    }
+                    if let Err(e) = log.rewrite(entries) {
+                        report(Done::Failed(e));
+                        return;
+                    }
                 }
             }
         }

@@ -13,13 +13,13 @@ use sbc_kit::ports::free_local;
 use sbc_kit::until;
 
 const WAIT: Duration = Duration::from_secs(30);
-const SECRET: &[u8] = b"a secret of a test, long enough to be believed";
+pub(crate) const SECRET: &[u8] = b"a secret of a test, long enough to be believed";
 
-fn free_ports(count: usize) -> Vec<SocketAddr> {
+pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
     (0..count).map(|_| free_local()).collect()
 }
 
-fn config(dir: &Path, ordinal: usize, ports: &[SocketAddr], secret: &[u8]) -> Config {
+pub(crate) fn config(dir: &Path, ordinal: usize, ports: &[SocketAddr], secret: &[u8]) -> Config {
     let name = format!("sbc-{ordinal}");
     let mut config = Config::new(dir.join(&name), name);
     config.listen = ports.get(ordinal).copied();
@@ -30,7 +30,7 @@ fn config(dir: &Path, ordinal: usize, ports: &[SocketAddr], secret: &[u8]) -> Co
     config
 }
 
-fn start_all(configs: &[Config]) -> Vec<Handle> {
+pub(crate) fn start_all(configs: &[Config]) -> Vec<Handle> {
     let threads: Vec<_> = configs
         .iter()
         .cloned()

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod copies;
+mod damage;
 mod discovery;
 mod disk;
 mod founding;

@@ -643,6 +643,9 @@ impl Source for Replication {
         samples! { out;
             /// 1 while a majority confirms this node within its lease; alert at 0.
             gauge "sbc_cluster_quorum" = self.handle.lease_valid();
+            /// Damage that the running node has found in its log or snapshot. It writes them again;
+            /// replace the disk.
+            counter "sbc_cluster_disk_damages" = self.handle.damages_found();
             /// Calls written to the log and committed.
             counter "sbc_cluster_writes_committed" = &written.committed;
             /// Calls not committed in time; they go on unprotected.

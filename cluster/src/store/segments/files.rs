@@ -155,8 +155,8 @@ fn in_background<T: Send + 'static>(
     std::thread::Builder::new().name("sbc-segments".to_owned()).spawn(work)
 }
 
-/// Opens a file whose writes bypass the page cache, if its file system allows that.
-fn open_direct(options: &OpenOptions, path: &Path) -> io::Result<File> {
+/// Opens a file whose reads and writes bypass the page cache, if its file system allows that.
+pub(in crate::store) fn open_direct(options: &OpenOptions, path: &Path) -> io::Result<File> {
     let file = options.open(path)?;
     // After a refusal the page cache is used.
     let _ = fcntl(&file, FcntlArg::F_SETFL(OFlag::O_DIRECT));

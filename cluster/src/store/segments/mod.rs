@@ -4,12 +4,14 @@
 //! - `batch.rs`: the content of a batch
 //! - `sector.rs`: its form on the disk
 //! - `reader.rs`: the replay at a start
+//! - `check.rs`: the search for damage while the log is written
 //! - `remains.rs`: the sound batches of a damaged log
 //! - `files.rs`: the files
 //!
 //! No sector is written twice, and no file is used again, so there are no stale records.
 
 mod batch;
+mod check;
 mod files;
 pub(crate) mod fuzz;
 mod reader;
@@ -19,12 +21,17 @@ mod sector;
 mod tests;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
-pub(super) use files::SegmentFiles;
+use raft::eraftpb::Entry;
+
+pub(super) use check::{check_segment, segments_of};
+pub(super) use files::{SegmentFiles, open_direct};
 use reader::Reader;
 pub(super) use reader::{End, Replay};
 pub(super) use remains::sound_batches;
-use sector::{Blocks, SECTOR_BYTES};
+pub(super) use sector::Blocks;
+use sector::{CONTENT_BYTES, SECTOR_BYTES};
 
 use super::{LogState, StoreError};
 use crate::raft_node::Persist;
@@ -190,6 +197,26 @@ impl<D: Disk> SegmentLog<D> {
         }
         self.state.snapshot = snapshot;
         self.append(&[])
+    }
+
+    /// Goes on in a new segment, with `entries` as all after the snapshot, and deletes the earlier ones.
+    /// Both steps are ordinary batches, so a crash leaves the log no worse than it was.
+    pub(super) fn rewrite(&mut self, entries: Vec<Entry>) -> Result<(), StoreError> {
+        self.state.check(&entries)?;
+        // A reader takes blank sectors before a later batch for damage, so padding fills the segment.
+        let sectors = self.disk.segment_sectors();
+        let left = usize::try_from(sectors - self.position % sectors).unwrap_or_default();
+        batch::encode(self.cluster, &self.state, &[], &mut self.content);
+        self.content.resize(left * CONTENT_BYTES, 0);
+        self.write_content()?;
+        self.retention = Retention::default();
+        let hard_state = self.state.hard_state.clone();
+        self.append(&[Persist { number: 0, entries, hard_state, snapshot: None }])
+    }
+
+    /// The positions from the first segment that is needed to the end of the last batch.
+    pub(super) fn written(&self) -> Range<u64> {
+        self.oldest * self.disk.segment_sectors()..self.position
     }
 
     /// Whether the log has grown by a segment beyond [`SEGMENTS_MAX`] since the last call.

@@ -20,7 +20,7 @@ pub(super) const BLOCK_SECTORS: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
 pub(super) const BLANK: u8 = 0xb1;
 
 const CHECKSUM_BYTES: usize = 4;
-const CONTENT_BYTES: usize = SECTOR_BYTES - 12;
+pub(super) const CONTENT_BYTES: usize = SECTOR_BYTES - 12;
 
 pub(super) enum Sector<'a> {
     Blank,
@@ -61,11 +61,11 @@ fn checksum(position: u64, bytes: &[u8]) -> u32 {
 
 /// Memory that is aligned to a block, as direct I/O demands.
 #[derive(Default)]
-pub(super) struct Blocks(Vec<u8>);
+pub(in crate::store) struct Blocks(Vec<u8>);
 
 impl Blocks {
     /// Returns `bytes` aligned bytes, whose content is arbitrary.
-    pub(super) fn take(&mut self, bytes: usize) -> &mut [u8] {
+    pub(in crate::store) fn take(&mut self, bytes: usize) -> &mut [u8] {
         if self.0.len() < bytes + BLOCK_BYTES {
             self.0 = vec![0; bytes + BLOCK_BYTES];
         }

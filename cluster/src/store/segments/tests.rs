@@ -153,6 +153,7 @@ enum Step {
     Batch(Vec<Write>),
     /// Takes a snapshot up to so many entries before the last.
     Compact(u64),
+    Rewrite,
     Restart,
 }
 
@@ -166,6 +167,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         5 => prop::collection::vec(write, 1..4).prop_map(Step::Batch),
         1 => (0..4u64).prop_map(Step::Compact),
+        1 => Just(Step::Rewrite),
         1 => Just(Step::Restart),
     ];
     prop::collection::vec(step, 1..12)
@@ -219,6 +221,7 @@ impl Model {
                 self.entries.retain(|entry| entry.index > index);
                 log.compact(index)
             }
+            Step::Rewrite => log.rewrite(self.entries.clone()),
             Step::Restart => resume(&log.disk).map(|resumed| *log = resumed),
         }
     }
