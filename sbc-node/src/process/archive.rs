@@ -1,10 +1,11 @@
-//! Starts the tasks around the files of CDRs: their copies, and the searches for calls in doubt.
+//! Starts the tasks around the files of CDRs: their copies, the check for damage, and the searches for
+//! calls in doubt.
 
 use std::sync::Arc;
 
 use sbc_base::supervisor::supervised;
 use sbc_cdrs::writer::CdrSink;
-use sbc_cdrs::{Archive, Copier, serve_searches};
+use sbc_cdrs::{Archive, Copier, scrub, serve_searches};
 use sbc_config::Config;
 use sbc_runtime::replication::Replication;
 use tokio::runtime::Runtime;
@@ -32,6 +33,7 @@ pub(super) fn start(
     {
         runtime.spawn(supervised("copies of CDRs", copier.run()));
     }
+    runtime.spawn(supervised("checks of CDR files", scrub(Arc::clone(&archive))));
     if let Some(searches) = searches {
         runtime
             .spawn(supervised("searches of CDRs", serve_searches(Arc::clone(&archive), searches)));

@@ -1,5 +1,6 @@
 //! This node's files of CDRs, as the admin service and the tasks of this folder use them.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,11 +17,13 @@ use tonic::Status;
 
 use crate::damage;
 use crate::ended::EndStats;
-use crate::files::CdrFiles;
+use crate::files::{CdrFiles, FileId};
 use crate::writer::CdrStats;
 
 /// The most exports at a time: each keeps the ids of its calls in memory.
 const EXPORTS_MAX: usize = 2;
+/// The most damaged files that have an alarm. The log names all of them.
+const DAMAGE_ALARMS_MAX: usize = 10;
 
 /// The CDRs on this node's disk.
 pub struct Archive {
@@ -30,6 +33,7 @@ pub struct Archive {
     pub(crate) cluster: Option<(Handle, Arc<EndStats>)>,
     pub(crate) exports: Arc<Semaphore>,
     pub(crate) copying: Copying,
+    pub(crate) findings: Findings,
 }
 
 /// The state of the copies.
@@ -40,6 +44,14 @@ pub(crate) struct Copying {
     pub(crate) uncopied_bytes: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) alarms: Mutex<Vec<Alarm>>,
+}
+
+/// The results of the checks for damage.
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub(crate) repairs: AtomicU64,
+    /// The files that are still damaged, each with its alarm.
+    pub(crate) damaged: Mutex<BTreeMap<FileId, Alarm>>,
 }
 
 impl Archive {
@@ -57,6 +69,7 @@ impl Archive {
             cluster,
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             copying: Copying::default(),
+            findings: Findings::default(),
         }
     }
 
@@ -112,7 +125,9 @@ impl Archive {
     }
 
     pub fn alarms(&self) -> Vec<Alarm> {
-        self.copying.alarms.lock().clone()
+        let mut alarms = self.copying.alarms.lock().clone();
+        alarms.extend(self.findings.damaged.lock().values().take(DAMAGE_ALARMS_MAX).cloned());
+        alarms
     }
 
     pub(crate) fn other_members(&self) -> Vec<Member> {
@@ -139,6 +154,9 @@ impl Source for Archive {
             gauge "sbc_cdr_uncopied_bytes" = &self.copying.uncopied_bytes;
             /// Copies of CDR files that could not be fetched, stored or deleted.
             counter "sbc_cdr_copy_errors" = &self.copying.errors;
+            /// Damaged parts of CDR files and copies that were repaired from another node; replace
+            /// the disk.
+            counter "sbc_cdr_repairs" = &self.findings.repairs;
         }
     }
 }

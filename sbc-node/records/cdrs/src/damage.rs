@@ -23,6 +23,10 @@ pub(crate) fn is_damaged(line: &[u8]) -> bool {
     line.ends_with(b"}\n") || !parsed.is_err_and(|error| error.is_eof())
 }
 
+pub(crate) fn has_damage(text: &[u8]) -> bool {
+    lines(text).any(is_damaged)
+}
+
 /// Replaces each run of lines that are not CDRs with the same bytes of `other`, if those are sound.
 pub(crate) fn mend(text: &[u8], other: &[u8]) -> Vec<u8> {
     let judged: Vec<_> = lines(text).map(|line| (line, RecordKey::of(line).is_some())).collect();
@@ -32,13 +36,30 @@ pub(crate) fn mend(text: &[u8], other: &[u8]) -> Vec<u8> {
         let end = start + run.iter().map(|(line, _)| line.len()).sum::<usize>();
         if let [(_, false), ..] = run
             && let Some(sound) = other.get(start..end)
-            && !lines(sound).any(is_damaged)
+            && !has_damage(sound)
         {
             mended[start..end].copy_from_slice(sound);
         }
         start = end;
     }
     mended
+}
+
+/// Whether `other` has the CDRs of `text` at the same places, as far as it goes, and at least one.
+pub(crate) fn has_same_records(text: &[u8], other: &[u8]) -> bool {
+    let mut has_one = false;
+    let mut start = 0;
+    for line in lines(text) {
+        let Some(there) = other.get(start..start + line.len()) else { break };
+        if RecordKey::of(line).is_some() {
+            if there != line {
+                return false;
+            }
+            has_one = true;
+        }
+        start += line.len();
+    }
+    has_one
 }
 
 #[cfg(test)]

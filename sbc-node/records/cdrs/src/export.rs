@@ -17,6 +17,7 @@ use crate::archive::Archive;
 use crate::damage;
 use crate::ended::{HeldCdr, SearchRequest};
 use crate::files::{FileId, filtered};
+use crate::mending::mended;
 use crate::plan::{Instance, instances};
 use crate::record::{RecordKey, lines};
 use crate::survey::Survey;
@@ -76,7 +77,7 @@ impl<'a> Scan<'a> {
                     let part = self.offset..next;
                     self.offset = next;
                     if data.ends_with(damage::MARK)
-                        && let Some(text) = mended(self.survey, *id, instances, part).await
+                        && let Some(text) = read_mended(self.survey, *id, file.node, part).await
                     {
                         data = filtered(&text, self.filter).into();
                     }
@@ -98,24 +99,17 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// A part of the last instance, with its damaged lines taken from the others where they can be.
-/// `None` if that part cannot be read again.
-async fn mended(
+/// A part of a file on the node `holder`, mended as far as possible. `None` if it cannot be read again.
+async fn read_mended(
     survey: &Survey,
     id: FileId,
-    instances: &[Instance],
+    holder: usize,
     part: Range<u64>,
 ) -> Option<Vec<u8>> {
     let request = pb::ReadCdrFileRequest { id: id.wire(), offset: part.start, filter: None };
-    let (damaged, others) = instances.split_last()?;
-    let reply = survey.read(damaged.node, request.clone()).await.ok()?;
-    let mut text = reply.data.get(..usize::try_from(part.end - part.start).ok()?)?.to_vec();
-    for other in others {
-        if let Ok(reply) = survey.read(other.node, request.clone()).await {
-            text = damage::mend(&text, &reply.data);
-        }
-    }
-    Some(text)
+    let reply = survey.read(holder, request).await.ok()?;
+    let text = reply.data.get(..usize::try_from(part.end - part.start).ok()?)?;
+    Some(mended(survey, id, holder, part.start, text.to_vec()).await)
 }
 
 /// Names a file for an operator.

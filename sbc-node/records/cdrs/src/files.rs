@@ -9,9 +9,11 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use parking_lot::Mutex;
 use sbc_edge::cluster::keys::lookup;
 use sbc_files::call_records::rotated;
+use sbc_files::replace::directory;
 use sbc_proto::admin::v1 as pb;
 
 use crate::damage::{self, is_damaged};
@@ -19,6 +21,9 @@ use crate::record::{RecordKey, lines};
 
 /// The most bytes that one request reads. A longer line is skipped by a filter.
 const READ_BYTES_MAX: u64 = 2 << 20;
+/// The number of bytes at the start of a file by which a sink knows it: they contain the id of a call.
+/// Every record is longer.
+pub(crate) const HEAD_BYTES: usize = 64;
 /// The bytes at the end of a copy that are compared with the original before more is appended.
 pub(crate) const OVERLAP_BYTES: u64 = 4_096;
 
@@ -141,18 +146,26 @@ impl CdrFiles {
         Ok(has_damage.then_some(FileId { origin: self.origin, first_ms: 0, head }))
     }
 
-    fn open(&self, id: FileId) -> io::Result<File> {
+    pub(crate) fn open(&self, id: FileId) -> io::Result<(PathBuf, File)> {
         // A second attempt finds a file that was rotated during the first.
         for _ in 0..2 {
             if id.origin == self.origin
                 && let Some((path, _)) = self.own()?.0.get(&id)
                 && let Some(file) = open_regular(path)?
-                && self.id_of(&file)? == Some(id)
             {
-                return Ok(file);
+                if self.id_of(&file)? == Some(id) {
+                    return Ok((path.clone(), file));
+                }
+                // Damage to the first line changes the id of a file, but not its time.
+                self.forget_id(path);
             }
         }
-        File::open(self.copies.join(id.name()))
+        let path = self.copies.join(id.name());
+        File::open(&path).map(|file| (path, file))
+    }
+
+    fn forget_id(&self, path: &Path) {
+        self.ids.lock().retain(|(known, _), _| known != path);
     }
 
     /// With a filter, the data ends with [`damage::MARK`] if a line was left out because of damage.
@@ -160,7 +173,7 @@ impl CdrFiles {
         &self,
         request: &pb::ReadCdrFileRequest,
     ) -> io::Result<pb::ReadCdrFileReply> {
-        let mut file = self.open(FileId::of(request.id))?;
+        let (_, mut file) = self.open(FileId::of(request.id))?;
         let left = file.metadata()?.len().saturating_sub(request.offset).min(READ_BYTES_MAX);
         let mut data = Vec::with_capacity(usize::try_from(left).unwrap_or(0));
         file.seek(SeekFrom::Start(request.offset))?;
@@ -169,12 +182,66 @@ impl CdrFiles {
         file.sync_data()?;
         let mut length = data.len();
         if let Some(filter) = &request.filter {
-            // The last line may still be being written.
-            let whole = data.iter().rposition(|byte| *byte == b'\n').map(|at| at + 1);
-            length = whole.unwrap_or(length);
+            length = whole_lines_bytes(&data);
             data = filtered(&data[..length], filter);
         }
         Ok(pb::ReadCdrFileReply { data: data.into(), next: request.offset + length as u64 })
+    }
+
+    /// Reads lines from the disk itself: the page cache may still have the bytes that it has lost.
+    pub(crate) fn read_from_disk(&self, id: FileId, offset: u64) -> io::Result<Vec<u8>> {
+        let (_, mut file) = self.open(id)?;
+        // The advice may be ignored.
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let mut data = Vec::new();
+        file.seek(SeekFrom::Start(offset))?;
+        file.take(READ_BYTES_MAX).read_to_end(&mut data)?;
+        data.truncate(whole_lines_bytes(&data));
+        Ok(data)
+    }
+
+    /// Replaces the bytes `damaged` at `offset` with as many `sound` ones. Returns false if that has to
+    /// wait until the file is rotated.
+    pub(crate) fn repair(
+        &self,
+        id: FileId,
+        offset: u64,
+        damaged: &[u8],
+        sound: &[u8],
+    ) -> io::Result<bool> {
+        let (path, file) = self.open(id)?;
+        let about = file.metadata()?;
+        let is_current = path == self.current;
+        // Sinks know a file by its first bytes, and would deliver all CDRs again if those changed.
+        if is_current && offset == 0 && damaged.get(..HEAD_BYTES) != sound.get(..HEAD_BYTES) {
+            return Ok(false);
+        }
+        let patch = |path: &Path| {
+            let file = OpenOptions::new().read(true).write(true).open(path)?;
+            let mut found = vec![0; damaged.len()];
+            file.read_exact_at(&mut found, offset)?;
+            if found != damaged {
+                return Err(io::Error::other("the file has changed meanwhile"));
+            }
+            file.write_all_at(sound, offset).map(|()| file)
+        };
+        // Lines may be appended meanwhile. After a crash each byte is either sound or as it was.
+        if is_current || path.starts_with(&self.copies) {
+            return patch(&path)?.sync_data().map(|()| true);
+        }
+        // The times of rotated files give their order, so content and time must change in one step.
+        let draft = self.current.with_file_name(format!(".{:016x}.mending", self.origin));
+        let replace = || {
+            fs::copy(&path, &draft)?;
+            let file = patch(&draft)?;
+            file.set_modified(about.modified()?)?;
+            file.sync_all()?;
+            fs::rename(&draft, &path)
+        };
+        replace().inspect_err(|_| drop(fs::remove_file(&draft)))?;
+        // The first CDR of the file may be another one now.
+        self.forget_id(&path);
+        File::open(directory(&path))?.sync_all().map(|()| true)
     }
 
     /// Extends a copy by the original's bytes from `offset` on, and returns its new size. If the bytes
@@ -231,6 +298,11 @@ pub(crate) fn filtered(text: &[u8], filter: &pb::CdrFilter) -> Vec<u8> {
         passed.extend_from_slice(damage::MARK);
     }
     passed
+}
+
+/// The length of `data` without a last line that may still be being written, unless that is all of it.
+fn whole_lines_bytes(data: &[u8]) -> usize {
+    data.iter().rposition(|byte| *byte == b'\n').map_or(data.len(), |at| at + 1)
 }
 
 fn listed(id: FileId, about: &fs::Metadata, copy: bool) -> pb::CdrFile {

@@ -8,13 +8,12 @@ use sbc_files::call_records::rotated;
 use sbc_files::replace::{Access, replace_file};
 use serde::{Deserialize, Serialize};
 
+use crate::files::HEAD_BYTES;
+
 /// Most bytes of one batch; a longer record makes a batch of its own.
 pub(super) const BATCH_BYTES: u64 = 256 * 1024;
 /// Longest record that is read.
 const RECORD_BYTES_MAX: u64 = 4 << 20;
-/// Number of bytes at the start of a file that identify it: they contain the id of a call. Every
-/// record is longer.
-const HEAD_BYTES: usize = 64;
 
 /// The position up to which a sink has read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
