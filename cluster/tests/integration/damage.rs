@@ -92,6 +92,31 @@ fn files_that_are_written_and_deleted_during_a_check_are_not_damaged() {
 }
 
 #[test]
+fn a_leader_and_its_follower_repair_their_logs_and_start_again() {
+    let dir = tempfile::tempdir().expect("directory");
+    let often = |name| Config { scrub_every: OFTEN, ..config(dir.path(), name, FORMAT_VERSION) };
+    let a_config = often("a");
+    let a = Cluster::start(a_config.clone()).expect("a");
+    put(&a, 1);
+    let b_config = joins(often("b"), &a, &a_config);
+    let b = Cluster::start(b_config.clone()).expect("b");
+    until("two voters", WAIT, || b.status().core.voters.len() == 2);
+    put(&b, 2);
+    until("segments", WAIT, || b_config.dir.join("raft-log").exists());
+    for (node, config) in [(&a, &a_config), (&b, &b_config)] {
+        spoil_and_await_repair(node, &first_file(config, "raft-log"));
+    }
+    put(&b, 3);
+    a.stop();
+    b.stop();
+    let nodes = [a_config, b_config].map(|config| {
+        await_port(&config);
+        Cluster::start(config).expect("starts again")
+    });
+    until("all calls", WAIT, || nodes.iter().all(|node| (1..=3).all(|n| has_call(node, n))));
+}
+
+#[test]
 fn a_node_without_a_majority_writes_the_same_snapshot_again() {
     let dir = tempfile::tempdir().expect("directory");
     let a_config = Config { scrub_every: OFTEN, ..config(dir.path(), "a", FORMAT_VERSION) };
