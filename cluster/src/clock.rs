@@ -13,10 +13,33 @@ pub(crate) fn now() -> Duration {
     time.unwrap_or(Duration::ZERO)
 }
 
-/// Unix time in milliseconds. Used only for certificates and for what people read.
+/// The machine's wall clock in Unix milliseconds. It may be wrong, and may step.
 pub(crate) fn wall_ms() -> u64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// [`wall_ms`] and [`now`] of one moment.
+pub(crate) fn wall_and_uptime_ms() -> (i64, i64) {
+    let signed = |ms: u128| i64::try_from(ms).unwrap_or(i64::MAX);
+    let mut before = now();
+    let mut wall = wall_ms();
+    // A pause of the thread between two readings would look like a step of the wall clock.
+    for _ in 0..3 {
+        let after = now();
+        if after.saturating_sub(before) < Duration::from_millis(2) {
+            break;
+        }
+        before = after;
+        wall = wall_ms();
+    }
+    (signed(wall.into()), signed(before.as_millis()))
+}
+
+/// The wall clock minus [`now`], in milliseconds.
+pub(crate) fn wall_origin_ms() -> i64 {
+    let (wall_ms, uptime_ms) = wall_and_uptime_ms();
+    wall_ms - uptime_ms
 }
 
 /// Random bytes that cannot be predicted.

@@ -222,7 +222,6 @@ pub(crate) fn core_config(config: &Config, id: NodeId, boot: u64) -> RaftNodeCon
         let ticks = duration.as_nanos() / tick.as_nanos().max(1);
         usize::try_from(ticks).unwrap_or(usize::MAX).max(1)
     };
-    let now_ms = u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX);
     RaftNodeConfig {
         id,
         boot,
@@ -233,7 +232,7 @@ pub(crate) fn core_config(config: &Config, id: NodeId, boot: u64) -> RaftNodeCon
         lease: config.timing.lease,
         handover: config.timing.handover,
         balance_after: config.balance.then_some(BALANCE_AFTER),
-        wall_ms_at_zero: clock::wall_ms().saturating_sub(now_ms),
+        wall_origin_ms: clock::wall_origin_ms(),
         snapshot_log_bytes: config.limits.snapshot_log_bytes,
         keep_log_bytes: config.limits.keep_log_bytes,
         pending_max: config.limits.pending,

@@ -31,6 +31,7 @@ use crate::raft_node::{
     ReplyId, Time,
 };
 use crate::store::{self, Job, Scrubber, StoreError, Writer};
+use crate::time_of_day::Clock;
 
 /// The driver's state.
 pub(crate) struct Driver {
@@ -69,13 +70,14 @@ pub(crate) struct Repair {
 const DAMAGE_REPORTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// Time between two attempts to use a disk that failed.
-const DISK_RETRY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 2_000 });
+pub(crate) const DISK_RETRY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 2_000 });
 
 /// State that the driver publishes to other threads.
 #[derive(Default)]
 pub(crate) struct Published {
     pub(crate) status: ArcSwap<RaftNodeStatus>,
     pub(crate) counters: ArcSwap<Counters>,
+    pub(crate) clock: Clock,
     /// Changes when entries have been applied.
     pub(crate) written: watch::Sender<()>,
     pub(crate) disk_fault: Mutex<Option<DiskFault>>,
@@ -206,6 +208,8 @@ impl Driver {
             if let Err(e) = self.core.flush() {
                 return self.fail(&e);
             }
+            // Before the events: a call that is adopted needs the clock.
+            self.published.clock.follow(self.core.origins());
             self.drain();
             if applied.replace(self.core.applied()) != applied {
                 self.published.written.send_replace(());
@@ -213,6 +217,7 @@ impl Driver {
             let now = clock::now();
             if now >= published_at {
                 published_at = now + Duration::from_millis(20);
+                self.core.set_wall_origin(clock::wall_origin_ms());
                 self.publish_status();
             }
             let wait = self.core.deadline().saturating_sub(now);

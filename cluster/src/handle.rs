@@ -25,6 +25,7 @@ use crate::mailbox::Mailbox;
 use crate::raft_node::{Committed, Counters, Input, LeaseCell, ProposeError, RaftNodeStatus};
 use crate::seal::{SealError, SealKeys};
 use crate::state::{Node, SEALED, Tables};
+use crate::time_of_day::Clock;
 use crate::types::{CommandResult, NodeId, Rejection};
 
 /// The running cluster node. It stops when the last clone is dropped, or by [`Handle::stop`].
@@ -161,6 +162,16 @@ impl Handle {
     /// has elapsed. On slow links the delay starts some time after the confirmation was requested.
     pub fn lease_age(&self) -> Option<Duration> {
         self.shared.lease.age(clock::now())
+    }
+
+    /// The source of the time of day, which most members agree on.
+    pub fn clock(&self) -> &Clock {
+        &self.shared.published.clock
+    }
+
+    /// The time of day in Unix milliseconds, by [`Handle::clock`].
+    pub fn unix_ms(&self) -> u64 {
+        self.clock().now().unix_ms
     }
 
     /// Signals each confirmation of the lease from now on.

@@ -41,6 +41,7 @@ mod sim;
 pub mod simulated;
 mod state;
 mod store;
+mod time_of_day;
 mod types;
 
 pub use channel::{Caller, Connection, PeerStatus, RelayError};
@@ -64,4 +65,5 @@ pub use state::{
     SnapshotError, Tables, Unconfirmed, VERSION_BYTES_MAX, VERSIONS, Version, Versions,
 };
 pub use store::{Damage, StoreError, log_bytes};
+pub use time_of_day::{Clock, TimeOfDay};
 pub use types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};

@@ -103,10 +103,10 @@ fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartEr
         others: others.map(|(id, row)| format!("{} (node {id})", row.name)).collect(),
         dialogs: tables.len(Table::Dialogs),
         // Lost writes may have ended calls.
-        is_backup: damage.is_some() || is_backup(dir, tables.clock_ms())?,
+        is_backup: damage.is_some() || is_backup(dir, tables.unix_ms())?,
         last,
         committed: recovered.hard_state.commit,
-        last_ms: tables.clock_ms(),
+        last_ms: tables.unix_ms(),
         damage,
     };
     Ok((identity, found, tables, recovered.hard_state.term))

@@ -1,6 +1,20 @@
 //! Translates the anchor's monotonic time into Unix time.
 
+use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+static SOURCE: OnceLock<fn() -> u64> = OnceLock::new();
+
+/// Makes all anchors of this process read Unix milliseconds from `source` instead of the machine's
+/// clock. Only the first call counts.
+pub fn follow_time(source: fn() -> u64) {
+    SOURCE.get_or_init(|| source);
+}
+
+fn machine_ms() -> u64 {
+    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(unix.as_millis()).unwrap_or(u64::MAX)
+}
 
 /// One moment on both clocks. Times that are computed from it never step back.
 #[derive(Clone, Copy, Debug)]
@@ -11,8 +25,8 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn now() -> Clock {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Clock { at: Instant::now(), unix_ms: u64::try_from(unix.as_millis()).unwrap_or(u64::MAX) }
+        let unix_ms = SOURCE.get().map_or_else(machine_ms, |source| source());
+        Clock { at: Instant::now(), unix_ms }
     }
 
     /// The Unix time of an earlier or later moment.

@@ -69,6 +69,7 @@ pub mod fuzz {
 
 pub use address::TooManyAddresses;
 pub use anchor::{MediaAnchor, StartError, Totals};
+pub use clock::follow_time;
 pub use dormant::{Dormant, SecuredStream};
 pub use engine::{StandbySide, StandbyStream};
 pub use events::{Event, EventSink};

@@ -16,7 +16,6 @@ use crate::event::Event;
 use crate::state::NodeState;
 use crate::types::NodeId;
 
-const CLOCK_EVERY: Duration = Duration::from_secs(1);
 /// A change of a node's state or of the membership that is not applied after this time is proposed
 /// again.
 pub(super) const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
@@ -59,15 +58,6 @@ pub(super) struct Leadership {
     drain_reported: Option<u64>,
 }
 
-/// The cluster's clock as this leader advances it.
-#[derive(Default)]
-pub(super) struct Clock {
-    term: u64,
-    since: Time,
-    base_ms: u64,
-    next_at: Time,
-}
-
 impl Leadership {
     pub(super) fn is_declared_down(&self, node: NodeId) -> bool {
         self.declared_down.contains_key(&node)
@@ -91,30 +81,6 @@ impl RaftNode {
             drain_reported: self.leadership.drain_reported,
             ..Leadership::default()
         };
-    }
-
-    /// A new leader first writes the cluster's clock. Expiry times are relative to that clock,
-    /// which may have been stopped for a long time.
-    pub(super) fn begin_clock(&mut self) {
-        let term = self.raft.raft.term;
-        if !self.is_leader() || self.clock.term == term {
-            return;
-        }
-        let clock_ms = self.tables.read().clock_ms();
-        self.clock = Clock {
-            term,
-            since: self.now,
-            // The wall clock is read once per leadership, and it only ever moves the cluster's
-            // clock forward.
-            base_ms: clock_ms.max(self.wall_ms()),
-            next_at: self.now,
-        };
-        self.move_clock();
-    }
-
-    fn wall_ms(&self) -> u64 {
-        let elapsed = u64::try_from(self.now.as_millis()).unwrap_or(u64::MAX);
-        self.config.wall_ms_at_zero.saturating_add(elapsed)
     }
 
     /// The format version in which this node writes: the highest that every member reads.
@@ -303,17 +269,6 @@ impl RaftNode {
             self.event(Event::DrainRequested { drain });
         }
         self.leadership.drain_reported = drain;
-    }
-
-    fn move_clock(&mut self) {
-        if self.now < self.clock.next_at {
-            return;
-        }
-        self.clock.next_at = self.now + CLOCK_EVERY;
-        let elapsed = self.now.saturating_sub(self.clock.since).as_millis();
-        let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
-        let now_ms = self.clock.base_ms.saturating_add(elapsed);
-        self.propose_system(Op::Clock(pb::Clock { now_ms }));
     }
 
     /// Proposes the next change that brings the Raft membership in line with the nodes table.

@@ -318,6 +318,15 @@ impl RaftNode {
         true
     }
 
+    /// The time at which this node asked for the lease that a message confirms.
+    pub(super) fn lease_asked_at(&self, answer: &Message) -> Option<Time> {
+        let (node, boot, word) = parse(&answer.entries.first()?.data)?;
+        if node != self.config.id || boot != self.config.boot {
+            return None;
+        }
+        self.lease.requests.get(&LeaseRequest::unpack(word).seq).map(|(sent, _)| *sent)
+    }
+
     pub(super) fn note_read(&mut self, index: u64, context: &[u8]) {
         let Some((node, boot, word)) = parse(context) else {
             return;

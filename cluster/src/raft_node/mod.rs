@@ -16,6 +16,7 @@
 //! - `outdated.rs`: detects a disk that was set back to an earlier state
 //! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
+//! - `time.rs`: the cluster's clock, and the wall clocks of the members
 //! - `log.rs`: the log as raft-rs reads it
 //! - `urgent.rs`: the messages that overtake all others
 //!
@@ -36,6 +37,7 @@ mod ready;
 mod session;
 #[cfg(test)]
 pub(crate) mod tests;
+mod time;
 mod urgent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -67,11 +69,12 @@ use fence::Fence;
 pub(crate) use gather::BATCHES_FROM;
 use gather::Gather;
 use handover::Handovers;
-use leadership::{Clock, Leadership};
+use leadership::Leadership;
 use lease::Lease;
 use log::MirrorLog;
 use outdated::Outdated;
 use session::Session;
+use time::Timekeeper;
 
 /// Time since a fixed moment, on a clock that never goes back and runs on while the machine is
 /// suspended.
@@ -99,8 +102,8 @@ pub(crate) struct RaftNodeConfig {
     /// The time for which all nodes must have been up before this node, as a leader, balances the
     /// address groups. `None` if it never does.
     pub(crate) balance_after: Option<Duration>,
-    /// Unix time in milliseconds at [`Time`] zero, read once at start.
-    pub(crate) wall_ms_at_zero: u64,
+    /// The wall clock at [`Time`] zero, in Unix milliseconds, until [`RaftNode::set_wall_origin`].
+    pub(crate) wall_origin_ms: i64,
     /// A snapshot is taken when the log has grown by this much.
     pub(crate) snapshot_log_bytes: u64,
     /// Log kept behind a snapshot, so that a follower that is slightly behind needs no snapshot.
@@ -279,7 +282,7 @@ pub(crate) struct RaftNode {
     earlier_leases: EarlierLeases,
     leadership: Leadership,
     deaths: Deaths,
-    clock: Clock,
+    time: Timekeeper,
     /// The time at which this build next announces the format version that it reads.
     announce_at: Time,
     handovers: Handovers,
@@ -354,7 +357,7 @@ impl RaftNode {
             earlier_leases: EarlierLeases::new(now),
             leadership: Leadership::default(),
             deaths: Deaths::default(),
-            clock: Clock::default(),
+            time: Timekeeper::new(config.wall_origin_ms),
             announce_at: Time::ZERO,
             handovers: Handovers::new(now),
             next_tick: now + config.tick,
@@ -539,6 +542,9 @@ impl RaftNode {
             return Ok(());
         }
         self.check_heartbeat(&message)?;
+        self.read_stamp(&message, bytes);
+        // raft-rs would keep the stamp, and send it on with a message that it forwards.
+        message.unknown_fields = protobuf::UnknownFields::new();
         self.step_message(from, message);
         Ok(())
     }

@@ -65,7 +65,8 @@ impl RaftNode {
     }
 
     pub(super) fn transmit(&mut self, message: &Message) {
-        let Ok(bytes) = message.write_to_bytes() else { return };
+        let Ok(mut bytes) = message.write_to_bytes() else { return };
+        self.stamp(message, &mut bytes);
         let (to, bytes) = (NodeId(message.to), bytes.into());
         self.outputs.push_back(if message.get_msg_type() == MessageType::MsgSnapshot {
             let index = message.get_snapshot().get_metadata().index;

@@ -23,7 +23,7 @@ pub(crate) fn config() -> RaftNodeConfig {
         lease: Timing::DEFAULT.lease,
         handover: Timing::DEFAULT.handover,
         balance_after: None,
-        wall_ms_at_zero: 0,
+        wall_origin_ms: 0,
         snapshot_log_bytes: 1 << 20,
         keep_log_bytes: 1 << 20,
         pending_max: 16,

@@ -381,7 +381,7 @@ impl World {
                 false => host.timing.handover,
             },
             balance_after: Some(super::balance::AFTER),
-            wall_ms_at_zero: host.wall_ms,
+            wall_origin_ms: host.wall_ms.cast_signed(),
             snapshot_log_bytes: log_bytes,
             keep_log_bytes: log_bytes / 4,
             pending_max: 4_096,

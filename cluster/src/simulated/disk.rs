@@ -107,7 +107,6 @@ impl Disk {
     }
 
     /// The disk of a node that joins.
-    #[cfg(test)]
     pub(crate) fn empty() -> Self {
         Disk::default()
     }

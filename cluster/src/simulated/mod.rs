@@ -9,29 +9,33 @@ pub(crate) mod disk;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use bytes::Bytes;
 use disk::{CLUSTER, Disk};
 use parking_lot::Mutex;
-use sbc_proto::cluster::v1::DeathNotice;
+use sbc_proto::cluster::v1::command::Op;
+use sbc_proto::cluster::v1::{self as pb, DeathNotice};
 use tokio::sync::{broadcast, watch};
 
 use crate::channel::pki::SECRET;
 use crate::clock;
 use crate::cluster::core_config;
+use crate::command::Command;
 use crate::config::Config;
+use crate::driver::DISK_RETRY;
 use crate::event::Event;
 use crate::handle::{Handle, Shared};
 use crate::mailbox::{Inbox, Mailbox, Message, Reply};
-use crate::raft_node::{Input, LeaseCell, Output, RaftNode, ReplyId};
+use crate::raft_node::{Input, LeaseCell, Output, ProposeError, RaftNode, ReplyId, Time};
 use crate::state::{FORMAT_VERSION, Node, Position, Tables};
-use crate::types::NodeId;
+use crate::types::{CommandResult, NodeId};
 
 /// The length of each queue. A queue is allocated in full at every start, and simulated loads are
 /// small.
 const QUEUE_MAX: usize = 512;
+const TOKEN_TTL_MS: u64 = 3_600_000;
 
 /// The disk of a member that does not run.
 pub struct Volume {
@@ -50,6 +54,32 @@ impl Volume {
         let position = Position::genesis(&ids);
         ids.iter().map(|id| Volume { id: *id, disk: Disk::first(&tables, &position) }).collect()
     }
+
+    /// Asks a member to admit the node `name`, and returns its empty disk. `None` if the node has to try
+    /// again, with the same `token`.
+    pub async fn of_joining(member: &Handle, name: &str, token: [u8; 32]) -> Option<Volume> {
+        let hash = Bytes::copy_from_slice(&token);
+        if !member.read(|tables| tables.has_token(&token)) {
+            let put = pb::PutToken { hash: hash.clone(), ttl_ms: TOKEN_TTL_MS };
+            member.propose(Command::new(Op::PutToken(put))).await.ok()?;
+        }
+        let add = pb::AddNode {
+            name: name.to_owned(),
+            address: format!("{name}:1"),
+            voter: true,
+            joiner: hash.clone(),
+            token: hash,
+            format: FORMAT_VERSION,
+        };
+        match member.propose(Command::new(Op::AddNode(add))).await.ok()?.outcome {
+            CommandResult::Node(id) => Some(Volume { id, disk: Disk::empty() }),
+            CommandResult::Done { .. } | CommandResult::Rejected(_) => None,
+        }
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
 }
 
 /// A message from one member to another.
@@ -65,7 +95,11 @@ enum Content {
 /// A running member. Its methods panic where a real node would stop.
 pub struct Member {
     core: RaftNode,
+    config: Config,
     disk: Disk,
+    has_room: bool,
+    /// Set while the member waits for its disk to take writes again: the time of the next attempt.
+    retry_at: Option<Time>,
     handle: Handle,
     inbox: Inbox,
     /// The messages of [`Handle::relay`].
@@ -81,15 +115,18 @@ pub struct Member {
     confirmations: watch::Receiver<()>,
 }
 
+fn open(config: &Config, id: NodeId, disk: &mut Disk, lease: &LeaseCell) -> RaftNode {
+    let recovered = disk.recover(config.format);
+    let settings = core_config(config, id, disk.boot);
+    RaftNode::new(settings, recovered, lease.clone(), clock::now()).expect("the log is sound")
+}
+
 impl Member {
     /// Starts a member from its disk. `config` gives the timing and the limits.
     pub fn start(config: &Config, volume: Volume) -> Member {
         let Volume { id, mut disk } = volume;
-        let recovered = disk.recover(config.format);
         let lease = LeaseCell::default();
-        let settings = core_config(config, id, disk.boot);
-        let core = RaftNode::new(settings, recovered, lease.clone(), clock::now());
-        let core = core.expect("the log is sound");
+        let core = open(config, id, &mut disk, &lease);
         let (mailbox, inbox) = Mailbox::with_capacity(QUEUE_MAX);
         let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
         let (relay_queue, relays) = sync_channel(QUEUE_MAX);
@@ -114,7 +151,10 @@ impl Member {
         };
         Member {
             core,
+            config: config.clone(),
             disk,
+            has_room: true,
+            retry_at: None,
             handle: Handle { shared: Arc::new(shared) },
             inbox,
             relays,
@@ -133,6 +173,11 @@ impl Member {
 
     pub fn is_leader(&self) -> bool {
         self.core.progress().is_leader
+    }
+
+    /// Whether the member counts in majorities, as far as it knows, and can write its log.
+    pub fn can_vote(&self) -> bool {
+        self.retry_at.is_none() && self.core.progress().voters.contains(&self.handle.id())
     }
 
     pub fn term(&self) -> u64 {
@@ -176,27 +221,67 @@ impl Member {
         self.disk.has_cached()
     }
 
-    /// Makes all writes durable.
+    /// Without room, every write fails.
+    pub fn set_room(&mut self, has_room: bool) {
+        self.has_room = has_room;
+    }
+
+    /// Makes all writes durable, or fails them.
     pub fn sync(&mut self) {
+        if !self.has_room && self.needs_sync() {
+            return self.wait_for_disk();
+        }
         if let Some(number) = self.disk.sync() {
             self.give(Input::Persisted(number));
         }
     }
 
+    /// As the driver does after a write has failed.
+    fn wait_for_disk(&mut self) {
+        tracing::error!("writing to the disk failed");
+        self.disk.crash(|_| 0);
+        self.retry_at = Some(clock::now() + DISK_RETRY);
+        self.has_input = false;
+        self.handle.shared.lease.revoke();
+        for reply in std::mem::take(&mut self.replies).into_values() {
+            reply(Err(ProposeError::Stopped));
+        }
+        self.publish(Event::QuorumLost);
+    }
+
+    fn retry_disk(&mut self) {
+        if !self.has_room {
+            self.retry_at = Some(clock::now() + DISK_RETRY);
+            return;
+        }
+        let shared = &self.handle.shared;
+        let mut core = open(&self.config, shared.id, &mut self.disk, &shared.lease);
+        shared.boot.store(self.disk.boot, Ordering::Relaxed);
+        core.continue_from(self.core.tables());
+        self.core = core;
+        self.retry_at = None;
+        self.has_input = true;
+    }
+
     /// The time until the member has something to do by itself.
     pub fn due_in(&self) -> std::time::Duration {
-        self.core.deadline().saturating_sub(clock::now())
+        self.retry_at.unwrap_or_else(|| self.core.deadline()).saturating_sub(clock::now())
     }
 
     /// Does all that is due, and adds the packets for other members to `sent`. True if the users of
     /// the handle have got an event, a reply, a confirmation or a relayed message.
     pub fn run(&mut self, sent: &mut Vec<(NodeId, Packet)>) -> bool {
+        if self.retry_at.is_some_and(|at| at <= clock::now()) {
+            self.retry_disk();
+        }
         if self.due_in().is_zero() {
+            self.core.set_wall_origin(clock::wall_origin_ms());
             self.give(Input::Tick);
         }
         self.take_mail();
         while std::mem::take(&mut self.has_input) {
             self.core.flush().expect("the log is sound");
+            self.handle.clock().follow(self.core.origins());
             while let Some(output) = self.core.poll() {
                 self.carry_out(output, sent);
             }
@@ -211,6 +296,9 @@ impl Member {
     }
 
     fn give(&mut self, input: Input) {
+        if self.retry_at.is_some() {
+            return;
+        }
         self.has_input = true;
         self.core.handle(clock::now(), input).expect("the log is sound");
     }
@@ -219,6 +307,10 @@ impl Member {
         while let Ok(message) = self.inbox.try_recv() {
             match message {
                 Message::Input(input) => self.give(input),
+                Message::Propose { reply, .. } if self.retry_at.is_some() => {
+                    self.has_published = true;
+                    reply(Err(ProposeError::Stopped));
+                }
                 Message::Propose { command, timeout, reply } => {
                     self.next_reply += 1;
                     let id = ReplyId(self.next_reply);
@@ -244,6 +336,8 @@ impl Member {
                 sent.extend(file.map(|file| (to, Packet(Content::Snapshot { message, file }))));
             }
             Output::Persist(persist) => self.disk.cache(persist),
+            Output::TakeSnapshot { .. } if !self.has_room => self.give(Input::SnapshotFailed),
+            Output::Compact { .. } if !self.has_room => {}
             Output::TakeSnapshot { rows, position } => {
                 self.disk.save(&rows, &position);
                 self.give(Input::SnapshotTaken(position));

@@ -313,6 +313,7 @@ impl Tables {
         }
         let now_ms = op.now_ms;
         self.rows.clock_ms = now_ms;
+        self.rows.wall_clocks.clone_from(&op.wall_clocks);
         let first = usize::try_from(self.rows.sweep).unwrap_or(0) % CHUNKS;
         for n in (first..first + SWEEP_CHUNKS).map(|n| n % CHUNKS) {
             self.expire_chunk(n, now_ms, effects);

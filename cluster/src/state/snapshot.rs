@@ -90,6 +90,7 @@ impl Tables {
         let mut tables = Tables::new(&header.cluster_id);
         tables.reads = reads;
         tables.rows.clock_ms = header.clock_ms;
+        tables.rows.wall_clocks.clone_from(&header.wall_clocks);
         tables.rows.next_node = header.next_node;
         tables.rows.sweep = header.sweep;
         tables.rows.versions.row_writes = header.row_writes;
@@ -338,6 +339,7 @@ fn header(rows: &Rows, at: &Position) -> pb::SnapshotHeader {
         learners_next: at.conf.learners_next.clone(),
         auto_leave: at.conf.auto_leave,
         clock_ms: rows.clock_ms,
+        wall_clocks: rows.wall_clocks.clone(),
         next_node: rows.next_node,
         cluster_id: Bytes::copy_from_slice(&rows.cluster_id),
         sweep: rows.sweep,

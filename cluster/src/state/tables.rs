@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sbc_proto::cluster::v1 as pb;
+
 use super::OLDEST_FORMAT;
 use super::changes::{ChangePlace, Changes};
 use super::cow::CowMap;
@@ -53,6 +55,8 @@ pub(super) struct Rows {
     pub(super) tokens: Arc<BTreeMap<[u8; 32], Token>>,
     pub(super) versions: Versions,
     pub(super) clock_ms: u64,
+    /// From the last entry of the clock. Earlier releases do not keep them, so the digest leaves them out.
+    pub(super) wall_clocks: Option<pb::WallClocks>,
     pub(super) next_node: u64,
     /// The next chunk to be checked for expired bindings, bans and items.
     pub(super) sweep: u32,
@@ -78,6 +82,7 @@ impl Tables {
                 tokens: Arc::default(),
                 versions: Versions::default(),
                 clock_ms: 0,
+                wall_clocks: None,
                 next_node: 1,
                 sweep: 0,
                 cluster_id: cluster_id.into(),
@@ -232,6 +237,22 @@ impl Tables {
     /// The cluster's own clock in milliseconds. Only log entries advance it.
     pub fn clock_ms(&self) -> u64 {
         self.rows.clock_ms
+    }
+
+    /// The agreed time of day at the last entry of the clock, in Unix milliseconds.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        let agreed_ms = self.wall_clocks().map_or(0, |clocks| clocks.agreed_ms);
+        self.rows.clock_ms.saturating_add_signed(agreed_ms)
+    }
+
+    pub(crate) fn wall_clocks(&self) -> Option<&pb::WallClocks> {
+        self.rows.wall_clocks.as_ref()
+    }
+
+    /// A node's wall clock minus the cluster's clock, as the node has last reported it.
+    pub(crate) fn wall_offset_ms(&self, id: NodeId) -> Option<i64> {
+        let mut nodes = self.wall_clocks()?.nodes.iter();
+        nodes.find(|clock| clock.node == id.0).map(|clock| clock.offset_ms)
     }
 
     pub fn cluster_id(&self) -> &[u8] {

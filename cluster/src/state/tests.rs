@@ -89,7 +89,7 @@ impl Machine {
     }
 
     fn clock(&mut self, now_ms: u64) {
-        self.system(Op::Clock(pb::Clock { now_ms }));
+        self.system(Op::Clock(pb::Clock { now_ms, wall_clocks: None }));
     }
 
     fn asked(&self, address: &str) -> u64 {
@@ -475,7 +475,7 @@ fn any_command() -> impl Strategy<Value = (u64, Command)> {
         1 => (1u64..4, 0u64..4).prop_map(|(id, drain)| {
             Command::new(Op::HandOver(pb::HandOver { id, drain }))
         }),
-        1 => (0u64..200_000).prop_map(|now_ms| Command::new(Op::Clock(pb::Clock { now_ms }))),
+        1 => (0u64..200_000).prop_map(|now_ms| Command::new(Op::Clock(pb::Clock { now_ms, wall_clocks: None }))),
     ];
     (1u64..4, command)
 }

@@ -30,7 +30,7 @@ fn log() -> Vec<u8> {
         entry(2, Op::PutDialog(put)),
         entry(3, Op::PutBinding(bind)),
         entry(4, Op::MoveAddresses(pb::MoveAddresses { group: 1, to: 3 })),
-        entry(5, Op::Clock(pb::Clock { now_ms: 70 })),
+        entry(5, Op::Clock(pb::Clock { now_ms: 70, wall_clocks: None })),
         entry(6, Op::NodeDown(pb::NodeDown { id: 2, epoch: 1 })),
         entry(7, Op::SetFormat(pb::SetFormat { id: 1, format: 4 })),
     ]

@@ -89,6 +89,10 @@ kinds! {
     Shard = "shard", "SbcAlarm";
     /// A task of the node that has ended.
     Task = "task", "SbcAlarm";
+    /// The machine's wall clock differs from those of most nodes.
+    Clock = "clock", "SbcAlarm";
+    /// The disk of the cluster's log has lost data, which the node writes again.
+    Disk = "disk", "SbcAlarm";
 }
 
 impl AlarmKind {

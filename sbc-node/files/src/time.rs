@@ -1,12 +1,30 @@
 //! Wall-clock time for people: RFC 3339 in UTC. Cores never see it.
 
 use std::fmt;
+use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// Milliseconds since the Unix epoch.
+static SOURCE: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>> = OnceLock::new();
+
+/// Milliseconds since the Unix epoch, by the machine's clock or by the source of [`follow`].
 pub fn unix_ms() -> u64 {
+    SOURCE.get().map_or_else(machine_ms, |source| source())
+}
+
+/// Makes `source` the time of day of this process, such as the time on which a cluster agrees. Only
+/// the first call counts.
+pub fn follow(source: impl Fn() -> u64 + Send + Sync + 'static) {
+    SOURCE.get_or_init(|| Box::new(source));
+}
+
+/// The time by which the machine's clock, and so the time of a new file, is behind [`unix_ms`].
+pub fn machine_behind_ms() -> u64 {
+    unix_ms().saturating_sub(machine_ms())
+}
+
+fn machine_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -173,7 +173,9 @@ impl Evidence {
             | AlarmKind::Renewal
             | AlarmKind::Revocation
             | AlarmKind::Shard
-            | AlarmKind::Task => false,
+            | AlarmKind::Task
+            | AlarmKind::Clock
+            | AlarmKind::Disk => false,
             // The service itself knows: `Component::is_undecided`.
             AlarmKind::Service => false,
         }

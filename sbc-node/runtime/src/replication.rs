@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_base::metrics::{Sample, Source, samples};
+use sbc_base::metrics::{Sample, Source, number, samples};
 use sbc_base::supervisor::{SUPERVISOR, supervised};
 use sbc_cdrs::ended::{self, EndedCalls, SearchRequest, Settler};
 use sbc_cdrs::sinks::NasAddress;
@@ -17,7 +17,7 @@ use sbc_cdrs::writer::CdrSink;
 use sbc_cloud::CloudConfig;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
-    Command, Config, Handle as ClusterHandle, JoinKey, NodeId, NodeState, ProposeError,
+    Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeId, NodeState, ProposeError,
 };
 use sbc_config::{ClusterConfig, JoinToken, Keys};
 use sbc_core::contract::{Duties, Input};
@@ -621,7 +621,18 @@ impl Component for Replication {
         }
         if let Some(fault) = self.handle.disk_fault() {
             let disk = format!("disk of {}", self.data.display());
-            alarms.push(Alarm::new(AlarmKind::Quorum, disk, fault));
+            let kind = match fault {
+                DiskFault::Damaged(_) => AlarmKind::Disk,
+                DiskFault::Full | DiskFault::Failed(_) | DiskFault::Hung => AlarmKind::Quorum,
+            };
+            alarms.push(Alarm::new(kind, disk, fault));
+        }
+        let time = self.handle.clock().now();
+        if time.is_corrected() {
+            let way = if time.ahead_ms > 0 { "ahead of" } else { "behind" };
+            let seconds = time.ahead_ms.unsigned_abs().saturating_add(500) / 1_000;
+            let problem = format!("is {seconds} s {way} the cluster's time, which this node uses");
+            alarms.push(Alarm::of_kind(AlarmKind::Clock, problem));
         }
         let status = self.taken.status();
         if status.is_link_lost {
@@ -640,9 +651,14 @@ impl Source for Replication {
         peers::samples(&self.handle, out);
         fence::samples(&self.handle, out);
         let (written, taken, bans) = (&self.written, self.taken.status(), self.bans.stats());
+        let ahead_ms = self.handle.clock().now().ahead_ms;
+        let sign = if ahead_ms < 0 { -1.0 } else { 1.0 };
+        let clock_offset_s = sign * number(ahead_ms.unsigned_abs()) / 1e3;
         samples! { out;
             /// 1 while a majority confirms this node within its lease; alert at 0.
             gauge "sbc_cluster_quorum" = self.handle.lease_valid();
+            /// This machine's wall clock minus the time on which most nodes agree.
+            gauge "sbc_cluster_clock_offset_seconds" = clock_offset_s;
             /// Damage that the running node has found in its log or snapshot. It writes them again;
             /// replace the disk.
             counter "sbc_cluster_disk_damages" = self.handle.damages_found();

@@ -17,12 +17,10 @@ use std::time::{Duration, Instant};
 
 use sbc_base::supervisor::SUPERVISOR;
 use sbc_config as config;
-use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{Command as CoreCommand, Input};
 use sbc_edge::shard::command::Command;
 use sbc_edge::telemetry::log::{self, LogControl};
 use sbc_edge::telemetry::log_lines::print_error;
-use sbc_files::time::unix_ms;
 use sbc_files::{owner, privilege};
 use sbc_runtime::audit::Via;
 use sbc_runtime::history::copies;
@@ -52,8 +50,6 @@ const UPLOAD_TIME: Duration = Duration::from_secs(5);
 const MOVE_TIME: Duration = Duration::from_secs(10);
 /// The time that the shards, history, the cluster node and the CDR writer may take to end.
 const END_TIME: Duration = Duration::from_secs(7);
-/// The interval at which the shards' clocks are synchronised with the system's.
-const CLOCK_EVERY: Duration = Duration::from_secs(60);
 
 /// `sbc-node run`: runs the node until it is asked to stop.
 pub fn run(path: &Path) -> ExitCode {
@@ -226,7 +222,6 @@ async fn supervise(
     systemd: &Systemd,
     mut signals: Signals,
 ) -> ExitCode {
-    let mut clock = tokio::time::interval(CLOCK_EVERY);
     let kind = loop {
         tokio::select! {
             kind = signals.stop.recv() => break kind,
@@ -236,7 +231,6 @@ async fn supervise(
                 context.reloader.reload_for(Via::Signal, "SIGHUP".to_owned()).await;
                 systemd.ready();
             }
-            _ = clock.tick() => set_clocks(&context),
             Some(end) = ends.recv() => return lost_shard(&end),
             reason = cluster_failure(&context) => return lost_cluster(&reason),
         }
@@ -331,18 +325,5 @@ async fn finish_recordings(context: &Context, until: Instant) {
         if is_done || Instant::now() >= until {
             return;
         }
-    }
-}
-
-fn set_clocks(context: &Context) {
-    let clock = WallClock { at: Instant::now(), unix_ms: unix_ms() };
-    for handle in &context.shards.handles {
-        let job = Box::new(
-            move |core: &mut sbc_core::shard::Core,
-                  _: Instant,
-                  _: &mut dyn sbc_core::media::Anchor| core.set_clock(clock),
-        );
-        // If the queue is full, the next synchronisation makes up for this one.
-        let _ = handle.command(Command::Job(job));
     }
 }

@@ -13,7 +13,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
     DialogName, Event, Input, MessageOwner, PickupMessage, Record, RecordingEvent, RefusedRequest,
-    Replaced, ResolveId, ShardAddress, StoreId,
+    Replaced, ResolveId, ShardAddress, StoreId, WallClock,
 };
 use sbc_core::net::Flow;
 use sbc_core::registrar::AskUser;
@@ -255,6 +255,10 @@ impl NodeHandle for ShardNodeHandle {
 
     fn has_lease(&self) -> bool {
         self.store.has_lease()
+    }
+
+    fn clock(&self, now: Instant) -> Option<WallClock> {
+        Some(self.store.clock(now))
     }
 
     fn next_input(&mut self) -> Option<Input> {

@@ -9,7 +9,7 @@ use media_anchor::MediaAnchor;
 use rand::Rng;
 use sbc_cdrs::pending::PendingCdrs;
 use sbc_cdrs::writer::CdrSink;
-use sbc_core::b2bua::WallClock;
+use sbc_core::contract::WallClock;
 use sbc_core::net::Transport;
 use sbc_core::shard::Core;
 use sbc_edge::resolve::Request;

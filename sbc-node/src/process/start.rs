@@ -14,7 +14,7 @@ use sbc_cdrs::sinks::Sinks;
 use sbc_cdrs::writer::CdrWriter;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, Keys};
-use sbc_core::b2bua::WallClock;
+use sbc_core::contract::WallClock;
 use sbc_core::shard::Core;
 use sbc_edge::resolve::{self, DnsAnswer};
 use sbc_edge::shard::command::Command;
@@ -122,6 +122,9 @@ pub(super) fn start(
                 sinks.nas_address(),
                 runtime,
             )?;
+            let clock = cluster.handle.clock().clone();
+            sbc_files::time::follow(move || clock.now().unix_ms);
+            media_anchor::follow_time(unix_ms);
             Some(Arc::new(cluster))
         }
         None => None,
@@ -194,7 +197,7 @@ pub(super) fn start(
     let (settings, changed_settings) = mpsc::channel(SETTINGS_MAX);
     let shared = ShardParts {
         core: Arc::clone(&core),
-        clock: WallClock { at: Instant::now(), unix_ms: unix_ms() },
+        clock: WallClock::new(Instant::now(), unix_ms()),
         transport,
         anchor: Arc::clone(&anchor),
         handles: handles.clone(),

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cdrs::ended::EndedCalls;
@@ -16,7 +16,7 @@ use sbc_cluster::{CommandResult, Dialog, Handle, NodeId, Tables};
 use sbc_config::FailoverMode;
 use sbc_core::contract::{
     AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced, ResolveId,
-    ShardAddress, StoreId, Written,
+    ShardAddress, StoreId, WallClock, Written,
 };
 use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
@@ -361,6 +361,8 @@ impl Store for ClusterStore {
 
     fn send_by_holder(&self, flow: &Flow, data: &Bytes) -> Option<bool> {
         match self.holders.of(flow.local.ip())? {
+            // A node that wakes up from a stall runs the timers of calls that the holder has taken over.
+            Holder::Other(_) if !self.has_lease() && self.holders.was_own(flow.local.ip()) => None,
             Holder::Other(node) => Some(self.send_by(node, flow, data)),
             Holder::Here | Holder::Nobody => None,
         }
@@ -372,6 +374,11 @@ impl Store for ClusterStore {
 
     fn has_lease(&self) -> bool {
         self.handle.lease_valid()
+    }
+
+    fn clock(&self, now: Instant) -> WallClock {
+        let time = self.handle.clock().now();
+        WallClock { at: now, unix_ms: time.unix_ms, offset_ms: time.offset_ms }
     }
 
     fn ending(&self, cdr: &Cdr) {

@@ -4,13 +4,13 @@
 //! waits for a commit learns at once that there will be none.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cdrs::writer::CdrSink;
 use sbc_core::contract::{
     Cdr, DialogName, MessageOwner, PickupMessage, Record, Replaced, ResolveId, ShardAddress,
-    StoreId,
+    StoreId, WallClock,
 };
 use sbc_core::net::Flow;
 use sbc_core::routing::CapacityRequest;
@@ -60,6 +60,11 @@ pub trait Store: Send + Sync {
     /// See [`NodeHandle::has_lease`].
     fn has_lease(&self) -> bool {
         true
+    }
+
+    /// See [`NodeHandle::clock`].
+    fn clock(&self, now: Instant) -> WallClock {
+        WallClock::new(now, sbc_files::time::unix_ms())
     }
 
     /// A call has ended, but its CDR may wait for the relay: [`Store::ended`] follows within seconds.

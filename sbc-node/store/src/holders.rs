@@ -25,6 +25,8 @@ pub type Places = BTreeMap<IpAddr, Holder>;
 #[derive(Default)]
 pub struct Holders {
     places: ArcSwap<Places>,
+    /// The addresses that this node has, and while it lacks a lease also those that it had with its last.
+    last_own: Mutex<BTreeSet<IpAddr>>,
     /// The groups of other nodes, for the core.
     elsewhere: Mutex<Arc<Elsewhere>>,
 }
@@ -33,6 +35,11 @@ impl Holders {
     /// The holder of an address; `None` if the address does not float.
     pub fn of(&self, ip: IpAddr) -> Option<Holder> {
         self.places.load().get(&ip).copied()
+    }
+
+    /// Whether this node had an address under its last lease.
+    pub fn was_own(&self, ip: IpAddr) -> bool {
+        self.last_own.lock().contains(&ip)
     }
 
     /// Sets where the core looks for the groups of other nodes.
@@ -46,7 +53,10 @@ impl Holders {
         let mut events = handle.subscribe();
         self.look(&handle);
         while let Some(event) = events.next().await {
-            if matches!(event, Event::TableChanged(Table::Addresses) | Event::Reloaded) {
+            if matches!(
+                event,
+                Event::TableChanged(Table::Addresses) | Event::Reloaded | Event::QuorumRegained
+            ) {
                 self.look(&handle);
             }
         }
@@ -56,6 +66,12 @@ impl Holders {
         let id = handle.id();
         let (places, groups) =
             handle.read(|tables| (places(tables, id), groups_of_others(tables, id)));
+        let mut last_own = self.last_own.lock();
+        if handle.lease_valid() {
+            last_own.clear();
+        }
+        last_own
+            .extend(places.iter().filter(|(_, place)| **place == Holder::Here).map(|(ip, _)| *ip));
         self.places.store(Arc::new(places));
         let elsewhere = self.elsewhere.lock();
         elsewhere.set(groups.into_iter().collect());

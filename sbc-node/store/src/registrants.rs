@@ -21,7 +21,6 @@ use sbc_core::net::Interface;
 use sbc_core::routing::{Table, Trunk};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::delivery::Delivery;
-use sbc_files::time::unix_ms;
 use sbc_proto::record::v1 as wire;
 
 use crate::beat::Beat;
@@ -152,7 +151,7 @@ impl Registrants {
     /// Updates this node's routing with the accounts that other nodes have registered, and their
     /// registrars. `own` is sorted.
     fn follow(&self, table: &Table, own: &[Name]) {
-        let now_ms = unix_ms();
+        let now_ms = self.handle.unix_ms();
         for trunk in table.trunks() {
             for (config, state) in trunk.registrations() {
                 let name: Name = (Arc::clone(trunk.name()), Arc::clone(&config.aor));

@@ -32,7 +32,7 @@ use sbc_core::net::Transport;
 use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
-pub use lost::{LostAt, cdr_of_lost};
+pub use lost::{LostAt, cdr_of_lost, clock_offset_of};
 
 /// Version of the record of an answered call, and of the other messages encoded in this folder.
 pub const VERSION: u32 = 1;
@@ -114,6 +114,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
         takeovers_ms: call.billing.takeovers.clone(),
         nas: address_out(call.billing.nas.map(|ip| (ip, 0).into())),
         written_ms: call.written_ms.unwrap_or(0),
+        clock_offset_ms: call.clock_offset_ms,
         side_a: side::to_wire(&call.sides[0]),
         side_b: side::to_wire(&call.sides[1]),
     };
@@ -164,6 +165,7 @@ fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
         services: services::services_in(call.services),
         sides: [side::from_wire(call.side_a)?, side::from_wire(call.side_b)?],
         written_ms: Some(call.written_ms).filter(|ms| *ms != 0),
+        clock_offset_ms: call.clock_offset_ms,
     })
 }
 
@@ -656,6 +658,7 @@ pub(crate) mod tests {
                 services: Default::default(),
                 sides: [Default::default(), side::tests::busy()],
                 written_ms: Some(numbers[2]).filter(|ms| *ms != 0),
+                clock_offset_ms: Some(numbers[1].cast_signed()).filter(|ms| ms % 2 == 0),
                 id: CallId(numbers[0]),
                 shard_hash, a, b, streams,
                 started_ms: numbers[1],

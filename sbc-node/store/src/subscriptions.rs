@@ -9,7 +9,6 @@ use prost::Message as _;
 use sbc_cluster::{Command, Handle};
 use sbc_core::contract::ReplicatedSubscription;
 use sbc_core::sip::{Limits, parse};
-use sbc_files::time::unix_ms;
 use sbc_proto::record::v1 as wire;
 
 use crate::replicated_call::{RecordError, VERSION, leg_in, leg_out};
@@ -30,7 +29,7 @@ pub(crate) fn put(
     record: &ReplicatedSubscription,
     unstored: impl FnOnce() + Send + 'static,
 ) {
-    let ttl = Duration::from_millis(record.until_ms.saturating_sub(unix_ms()));
+    let ttl = Duration::from_millis(record.until_ms.saturating_sub(handle.unix_ms()));
     let command = Command::put_item(&key(record.name()), Some(ttl), encode(record));
     submit(handle, stats, command, unstored);
 }

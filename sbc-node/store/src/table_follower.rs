@@ -17,7 +17,6 @@ use sbc_core::net::ConnId;
 use sbc_core::registrar::{AorState, BindingRecord, ReplicatedBinding};
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::transport::remote_flow;
-use sbc_files::time::unix_ms;
 
 use crate::bans::ClusterBans;
 use crate::binding::{self, Names, aor_key};
@@ -83,6 +82,7 @@ impl TableFollower {
         let mut events = self.handle.subscribe();
         let own = self.handle.id();
         let mut live = self.handle.read(|tables| LiveNodes::of(tables, own));
+        let mut has_had_lease = self.handle.lease_valid();
         self.bans.reload();
         self.after_gap(&live).await;
         loop {
@@ -99,6 +99,12 @@ impl TableFollower {
                             live = now;
                             self.everything(&live, UserScope::OfOthers).await;
                         }
+                    }
+                    // Only now does the node know for how long it was down, and so the time that is left.
+                    Some(Event::QuorumRegained) if !has_had_lease => {
+                        has_had_lease = true;
+                        self.bans.reload();
+                        self.everything(&live, UserScope::OfOthers).await;
                     }
                     Some(_) => {}
                     None => return,
@@ -213,11 +219,12 @@ impl TableFollower {
         deleted: Vec<u64>,
         live: &LiveNodes,
     ) {
-        let clock_ms = self.handle.read(Tables::clock_ms);
+        let now = self.handle.clock().now();
+        let clock_ms = now.cluster_ms().unwrap_or_else(|| self.handle.read(Tables::clock_ms));
         let mut bindings = Vec::new();
         for row in rows {
             let left_ms = row.expires_ms.saturating_sub(clock_ms);
-            let good_until_ms = unix_ms().saturating_add(left_ms);
+            let good_until_ms = now.unix_ms.saturating_add(left_ms);
             match binding::decode(row.value(), row.flow, good_until_ms, &self.names) {
                 Ok((_, mut record)) => {
                     let ours = self.is_ours(row);

@@ -4,7 +4,7 @@
 //! read. After [`VersionError::Stale`] it takes all three steps again.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use sbc_cluster::{
@@ -141,8 +141,7 @@ impl ClusterVersions {
     /// Nothing has changed, except perhaps after [`VersionError::Unanswered`].
     pub async fn commit(&self, change: Change) -> Result<u64, VersionError> {
         let parent = change.parent;
-        let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let time_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
+        let time_ms = self.handle.unix_ms();
         let changed = self.write(Command::commit_configuration(change, time_ms)).await?;
         Ok(parent + u64::from(changed))
     }

@@ -10,9 +10,8 @@ use sbc_cluster::{Cluster, Config, Handle, Limits};
 use sbc_config as config;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{FailoverMode, Keys};
-use sbc_core::b2bua::WallClock;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Input, Record, StoreId, Written};
+use sbc_core::contract::{Input, Record, StoreId, WallClock, Written};
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{InterfaceId, Transport};
 use sbc_core::registrar::{AorRecord, AorState, BindingRecord, Gone, ReplicatedBinding};
@@ -81,7 +80,7 @@ async fn a_contact_deleted_while_changes_were_missed_is_no_longer_called() {
     let config = config::check(CONFIG, dir.path()).unwrap();
     let core = core_config(&config, None, &Keys::drawn(), Made::default()).unwrap();
     let hints = core.hint_key;
-    let mut core = Core::new(Arc::new(core), [1; 32], WallClock { at: now, unix_ms: NOW_MS });
+    let mut core = Core::new(Arc::new(core), [1; 32], WallClock::new(now, NOW_MS));
     let aor = "alice@example.com";
     let state =
         AorState { aor: aor.into(), bindings: vec![binding_of_other_node()], deleted: Vec::new() };

@@ -11,7 +11,7 @@ fn put(m: &mut Machine, name: &str, ttl: Option<Duration>) -> CommandResult {
 }
 
 fn clock(m: &mut Machine, now_ms: u64) {
-    m.system(Op::Clock(pb::Clock { now_ms }));
+    m.system(Op::Clock(pb::Clock { now_ms, wall_clocks: None }));
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn a_take_back_keeps_the_customers_however_many_versions_they_made() {
     }
     m.clock(5 * MINUTE_MS - 1);
     assert_eq!(m.in_force(), manifest(2, 130));
-    let applied = m.system(Op::Clock(pb::Clock { now_ms: 5 * MINUTE_MS }));
+    let applied = m.system(Op::Clock(pb::Clock { now_ms: 5 * MINUTE_MS, wall_clocks: None }));
     assert_eq!(applied.effects, [Effect::Versions]);
     assert_eq!(m.in_force(), manifest(1, 130));
     assert!(m.has(&content(1)));

@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use sbc_cdrs::json;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, Keys};
-use sbc_core::b2bua::WallClock;
 use sbc_core::consult::{Findings, Question, Reply};
-use sbc_core::contract::{Cdr, Destination, Event, Input, Output};
+use sbc_core::contract::{Cdr, Destination, Event, Input, Output, WallClock};
 use sbc_core::digest::Algorithm;
 use sbc_core::guard::Guard;
 use sbc_core::media::fake::FakeAnchor;
@@ -117,7 +116,7 @@ impl<'c> Stage<'c> {
             }
             registrar.users = Arc::new(users);
         }
-        let clock = WallClock { at: now, unix_ms: sbc_files::time::unix_ms() };
+        let clock = WallClock::new(now, sbc_files::time::unix_ms());
         let mut stage = Stage {
             config,
             call,

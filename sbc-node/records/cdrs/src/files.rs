@@ -306,7 +306,9 @@ fn whole_lines_bytes(data: &[u8]) -> usize {
 }
 
 fn listed(id: FileId, about: &fs::Metadata, copy: bool) -> pb::CdrFile {
-    pb::CdrFile { id: id.wire(), bytes: about.len(), modified_ms: modified_ms(about), copy }
+    // Readers take no CDR in a file to be later than this, also if the machine's clock is behind.
+    let modified_ms = modified_ms(about) + sbc_files::time::machine_behind_ms();
+    pb::CdrFile { id: id.wire(), bytes: about.len(), modified_ms, copy }
 }
 
 fn modified_ms(about: &fs::Metadata) -> u64 {

@@ -4,6 +4,7 @@
 //! Calls are synchronous because port allocation is a local decision. Media packets never pass
 //! through here.
 
+use std::any::Any;
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -147,7 +148,7 @@ pub struct StreamStats {
 /// The media anchor as seen by a call.
 ///
 /// Streams are numbered by their `m=` line from 0. All calls are cheap and never block on I/O.
-pub trait Anchor {
+pub trait Anchor: Any {
     /// Creates a session without streams. Media silence is reported after `timeout`.
     fn open(&mut self, id: MediaId, timeout: Option<Duration>) -> Result<(), MediaError>;
 

@@ -17,7 +17,6 @@ use sbc_cluster::{
 use sbc_core::contract::{Input, StoreId};
 use sbc_core::registrar::{AorRecord, Gone, contact_key};
 use sbc_edge::shard::delivery::Delivery;
-use sbc_files::time::unix_ms;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{Names, aor_key, encode};
@@ -144,7 +143,7 @@ impl BindingWriter {
     }
 
     fn commands(&self, key: AorKey, record: &AorRecord) -> Vec<Command> {
-        let now_ms = unix_ms();
+        let now_ms = self.handle.unix_ms();
         let puts = record.bindings.iter().map(|contact| {
             let value = encode(&record.aor, contact, &self.names);
             let ttl = Duration::from_millis(contact.good_until_ms.saturating_sub(now_ms));

@@ -21,6 +21,11 @@ pub enum LostAt {
     LastWrite,
 }
 
+/// The offset of the clock that the times in a record are from.
+pub fn clock_offset_of(row: &[u8]) -> Option<i64> {
+    wire::Call::decode(row).ok()?.clock_offset_ms
+}
+
 /// Fields keep their numbers over releases, so a record of a later version has them too. One that is
 /// not protobuf at all leaves only the call's id.
 pub fn cdr_of_lost(call: CallId, row: &[u8], at: LostAt, now_ms: u64) -> Cdr {

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use sbc_cluster::{DialogKey, NodeId, SealError};
 use sbc_config::FailoverMode;
-use sbc_core::contract::AdoptMode;
+use sbc_core::contract::{AdoptMode, ClockStep};
 use sbc_edge::cluster::keys::call_of;
 
 use super::contract::{Host, Output, Settings};
 use super::outage::Outage;
 use super::rate_limit::RateLimit;
 use super::step::Step;
-use crate::replicated_call::{LostAt, RecordError, cdr_of_lost};
+use crate::replicated_call::{LostAt, RecordError, cdr_of_lost, clock_offset_of};
 
 /// Calls adopted before events and the lease are checked again.
 const BATCH: usize = 256;
@@ -149,6 +149,13 @@ impl Adoptions {
 /// Ends a call that cannot be continued. Its peers get no BYE.
 pub(super) fn give_up(step: &mut Step<'_, impl Host>, key: DialogKey, at: LostAt) {
     let Some(row) = step.host.read(|tables| tables.dialog(&key).cloned()) else { return };
-    let cdr = cdr_of_lost(call_of(key), row.value(), at, step.host.unix_ms());
+    let mut now_ms = step.host.unix_ms();
+    // The CDR has the times of the record, so its end must be from the same clock.
+    if let Some(back) =
+        ClockStep::between(step.host.clock_offset_ms(), clock_offset_of(row.value()))
+    {
+        back.apply(&mut now_ms);
+    }
+    let cdr = cdr_of_lost(call_of(key), row.value(), at, now_ms);
     step.push(Output::Lost(Box::new(cdr)));
 }

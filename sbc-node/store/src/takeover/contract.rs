@@ -73,6 +73,10 @@ pub trait Host {
     /// The node's progress with the versions of the configuration.
     fn own_version(&self) -> OwnVersion;
     fn unix_ms(&self) -> u64;
+    /// That time minus the cluster's clock, if it is known.
+    fn clock_offset_ms(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// Something that has happened.

@@ -15,7 +15,6 @@ use sbc_config::{ClusterConfig, JoinToken};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
 use sbc_edge::shard::delivery::Delivery;
-use sbc_files::time::unix_ms;
 use tokio::sync::{Notify, mpsc};
 
 use super::contract::{Host, Input, Output, Settings, Status};
@@ -130,7 +129,11 @@ impl<D: Devices> Host for NodeHost<D> {
     }
 
     fn unix_ms(&self) -> u64 {
-        unix_ms()
+        self.handle.unix_ms()
+    }
+
+    fn clock_offset_ms(&self) -> Option<i64> {
+        self.handle.clock().now().offset_ms
     }
 }
 

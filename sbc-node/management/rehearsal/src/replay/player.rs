@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use sbc_config::Config;
-use sbc_core::b2bua::WallClock;
 use sbc_core::consult::{Question, Reply};
-use sbc_core::contract::{self, Cdr, Command, Destination, Event, Input, Locate, Output};
+use sbc_core::contract::{
+    self, Cdr, Command, Destination, Event, Input, Locate, Output, WallClock,
+};
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
 use sbc_core::registrar::{AskUser, DirectoryReply, LocatedContact, Reach, User, aor_of};
@@ -116,7 +117,7 @@ impl Player {
             }),
         };
         *core.routing() = routing;
-        core.set_clock(WallClock { at: self.now, unix_ms: call.at_ms });
+        core.set_clock(WallClock::new(self.now, call.at_ms));
         let mut run = Run {
             core,
             anchor: &mut self.anchor,
@@ -234,7 +235,7 @@ impl Player {
 }
 
 fn start(config: Arc<contract::Config>, now: Instant) -> Core {
-    let mut core = Core::new(config, [0; 32], WallClock { at: now, unix_ms: 0 });
+    let mut core = Core::new(config, [0; 32], WallClock::new(now, 0));
     // Shard 0 owns all users, and runs the script's timer. So this core asks for the phones of a user.
     core.set_place(1, 1);
     core.start_script(now);

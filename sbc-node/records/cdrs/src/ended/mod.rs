@@ -28,7 +28,6 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::{Cdr, Command as CoreCommand, EndCause, EndedBy, Input, Written};
 use sbc_edge::cluster::keys::{dialog_key, lookup};
 use sbc_edge::shard::delivery::{CallSet, Delivery};
-use sbc_files::time::unix_ms;
 use tokio::sync::mpsc;
 
 pub use self::held::HeldCdr;
@@ -197,7 +196,7 @@ impl EndedCalls {
         }
         let line = if sink.file().is_some() { sink.line(&cdr).into() } else { Bytes::new() };
         let is_final = is_final(cdr.ended_by, had_lease && has_lease);
-        let end = End { call: cdr.call, line, is_final, doubt: doubt(&cdr, unix_ms()) };
+        let end = End { call: cdr.call, line, is_final, doubt: doubt(&cdr, self.handle.unix_ms()) };
         let mut calls = self.calls.write();
         if calls.len() < UNSETTLED_MAX && self.jobs.send(Job::Ended(end)).is_ok() {
             calls.insert(cdr.call);
@@ -348,7 +347,7 @@ impl Settler {
         let (sender, jobs) = channel();
         let stats = EndStats {
             copied_mark: u64::MAX.into(),
-            lease_seen_ms: unix_ms().into(),
+            lease_seen_ms: handle.unix_ms().into(),
             ..EndStats::default()
         };
         let ended = EndedCalls {
@@ -468,7 +467,7 @@ impl Settler {
         }
         let stats = Arc::clone(&self.ended.stats);
         let ends = if self.ended.handle.lease_valid() {
-            stats.lease_seen_ms.store(unix_ms(), Ordering::Relaxed);
+            stats.lease_seen_ms.store(self.ended.handle.unix_ms(), Ordering::Relaxed);
             self.kept.release_overdue(now)
         } else {
             self.kept.release_all()

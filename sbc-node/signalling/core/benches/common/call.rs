@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{Config, Destination, Input, Output};
+use sbc_core::contract::{Config, Destination, Input, Output, WallClock};
 use sbc_core::fixtures;
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, InterfaceId, Transmit, Transport};
@@ -77,7 +76,7 @@ impl<M: Meter> Bench<M> {
     /// A core without calls; `media` says whether calls get a media session.
     pub(crate) fn new(meter: M, media: bool) -> Self {
         let now = Instant::now();
-        let clock = WallClock { at: now, unix_ms: 0 };
+        let clock = WallClock::new(now, 0);
         let mut config = config(now);
         config.calls.anchor_media = media;
         let core = Core::new(Arc::new(config), [1; 32], clock);

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{Config, Output, RegistrarConfig};
+use sbc_core::contract::{Config, Output, RegistrarConfig, WallClock};
 use sbc_core::digest::{Account, Algorithm, Answerer, NonceKey};
 use sbc_core::fixtures;
 use sbc_core::guard::{Guard, GuardConfig};
@@ -103,7 +102,7 @@ pub(crate) struct Bench<M> {
 impl<M: Meter> Bench<M> {
     pub(crate) fn new(meter: M) -> Self {
         let now = Instant::now();
-        let clock = WallClock { at: now, unix_ms: 1_700_000_000_000 };
+        let clock = WallClock::new(now, 1_700_000_000_000);
         let core = Core::new(Arc::new(config(now)), [1; 32], clock);
         Bench { core, anchor: FakeAnchor::stateless(Vec::new()), now, meter }
     }

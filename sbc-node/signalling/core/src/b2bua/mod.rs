@@ -54,7 +54,7 @@ mod waiting;
 
 pub use call::Obstacle;
 pub use calls::Control;
-pub use env::{CacheStats, Stats, WallClock};
+pub use env::{CacheStats, Stats};
 pub use media_services::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;

@@ -16,6 +16,7 @@
 
 mod cdr;
 mod census;
+mod clock;
 mod config;
 mod dialog_name;
 mod io;
@@ -30,6 +31,7 @@ mod sdp_history;
 
 pub use cdr::*;
 pub use census::*;
+pub use clock::*;
 pub use config::*;
 pub use dialog_name::*;
 pub use io::*;

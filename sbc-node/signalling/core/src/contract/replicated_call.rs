@@ -55,6 +55,8 @@ pub struct ReplicatedCall {
     pub revision: u32,
     /// Unix time of this write, milliseconds; `None` in records of earlier releases.
     pub written_ms: Option<u64>,
+    /// The [offset](super::WallClock::offset_ms) of the clock that these times are from.
+    pub clock_offset_ms: Option<i64>,
 }
 
 impl ReplicatedCall {

@@ -8,8 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use media_crypto::MasterKey;
 
-use crate::b2bua::WallClock;
-use crate::contract::{Config, Input, Output};
+use crate::contract::{Config, Input, Output, WallClock};
 use crate::fixtures;
 use crate::media::fake::FakeAnchor;
 use crate::net::{Flow, InterfaceId, Transmit, Transport};
@@ -157,7 +156,7 @@ pub fn fuzz_translation(now: Instant, data: &[u8]) {
     let settings = [choice % 6, choice / 6 % 6].map(|n| SETTINGS[usize::from(n)]);
     let mut parts = data.splitn(2, |byte| *byte == 0);
     let (offer, answered) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    let clock = WallClock { at: now, unix_ms: 0 };
+    let clock = WallClock::new(now, 0);
     let core = Core::new(Arc::new(config(now, settings)), [1; 32], clock);
     let mut call = Call { core, anchor: FakeAnchor::stateless(Vec::new()), now };
     let sent = call.feed(0, invite(offer));

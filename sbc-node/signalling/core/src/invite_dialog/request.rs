@@ -195,6 +195,13 @@ impl SentRequest {
         self.client
     }
 
+    /// The request as it was sent last, with its branch; `None` once it is cancelled.
+    pub(crate) fn sent(&self) -> Option<(Message, Branch)> {
+        let sent = sip::parse(self.data.clone()?, &Limits::NONE).ok()?;
+        let branch = Branch::parse(sent.branch().as_bytes())?;
+        Some((sent, branch))
+    }
+
     /// The repetition that [`InviteDialog::retry`] wrote is sent.
     pub(crate) fn repeated(&mut self, client: ClientId) {
         self.client = client;

@@ -62,6 +62,7 @@ pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Writt
 pub use roaming::Whereabouts;
 pub use stats::Stats;
 
+use crate::contract::ClockStep;
 use crate::ids::HintKey;
 use crate::net::Flow;
 use crate::sip::value::{Event, FromValue};
@@ -421,6 +422,11 @@ impl Presence {
         }
         self.renew_members(now, aor);
         self.tidy(aor);
+    }
+
+    pub(crate) fn step_clock(&mut self, step: ClockStep) {
+        let (_, unix_ms) = &mut self.clock;
+        step.apply(unix_ms);
     }
 
     fn unix_ms(&self, at: Instant) -> u64 {

@@ -20,12 +20,12 @@ use crate::b2bua::served;
 use crate::b2bua::{
     CacheStats, CallSummary, CallTable, CallViews, ClientResult, Control, Cx, Dial, Env,
     InboundRequest, NodeState, NotDialled, Obstacle, Purpose, Recordings, Referral, Settings,
-    Stats, SubKey, Users, WallClock,
+    Stats, SubKey, Users,
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
 use crate::contract::{
-    Census, Command, Config, Destination, Direction, Event, HandOverRound, Input, Output,
+    Census, Command, Config, Destination, Direction, Event, HandOverRound, Input, Output, WallClock,
 };
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
@@ -223,7 +223,7 @@ impl Core {
                     self.calls.stored_without_lease(&mut cx, id);
                 }
             }
-            Input::Adopt { record, mode } => self.calls.adopt(&mut cx, &record, mode),
+            Input::Adopt { record, mode } => self.calls.adopt(&mut cx, record, mode),
             Input::Lost(cdr) => cx.event(Event::Cdr(cdr)),
             Input::AdoptSubscription(record) => {
                 self.calls.relays.subscriptions.adopt(&mut cx, &record);
@@ -378,9 +378,23 @@ impl Core {
         all.into_iter().flatten().min()
     }
 
-    /// Replaces the wall clock reference (after the system clock was stepped).
+    /// Sets the time of day for the next calls of a replay. Nothing that the core keeps changes.
     pub fn set_clock(&mut self, clock: WallClock) {
         self.env.clock = clock;
+    }
+
+    /// Takes a reading of the time of day. If the clock has stepped, the times of calls and
+    /// registrations step with it, so that their durations and lifetimes stay.
+    pub fn follow_clock(&mut self, reading: WallClock) {
+        let Some(step) = self.env.clock.follow(reading) else { return };
+        self.calls.step_clock(step);
+        self.users.cache.renewals.proofs.clear();
+        if let Some(registrar) = &mut self.users.registrar {
+            registrar.step_clock(|time_ms| step.apply(time_ms));
+        }
+        if let Some(presence) = &mut self.users.presence {
+            presence.step_clock(step);
+        }
     }
 
     /// The hint of a raw SIP message or STUN response, which identifies its shard.

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use rand::Rng;
 
-use crate::b2bua::{Env, Running, Transactions, WallClock};
+use crate::b2bua::{Env, Running, Transactions};
+use crate::contract::WallClock;
 use crate::net::Interface;
 use crate::routing::Routing;
 use crate::rules::Rules;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::b2bua::{Transactions, WallClock};
-use crate::contract::{Input, ResolveQuery};
+use crate::b2bua::Transactions;
+use crate::contract::{Input, ResolveQuery, WallClock};
 use crate::fixtures;
 use crate::ids::Ids;
 use crate::media::fake::FakeAnchor;
@@ -93,7 +93,7 @@ impl Bench {
             rules: &rules,
             script: &mut None,
             now: self.now,
-            clock: WallClock { at: self.now, unix_ms: 0 },
+            clock: WallClock::new(self.now, 0),
             txn: &mut self.txn,
             routing: &mut self.routing,
             interfaces: &self.interfaces,
@@ -299,7 +299,7 @@ fn a_reload_forgets_what_was_asked_before() {
 fn a_shard_probes_by_itself_once_it_is_the_prober() {
     let Bench { t0, interfaces, .. } = Bench::new(&[]);
     let config = fixtures::config(interfaces, routing(&["one"]));
-    let clock = WallClock { at: t0, unix_ms: 0 };
+    let clock = WallClock::new(t0, 0);
     let mut core = Core::new(Arc::new(config), [7; 32], clock);
     assert_eq!(core.deadline(), None);
     core.probe_trunks(t0, 0);

@@ -26,8 +26,11 @@ pub(super) fn reply(cx: &mut Cx<'_>, answered: AnsweredRegister) {
 
 /// Sends the responses that waited for a write; false if it is not a write of bindings.
 pub(super) fn committed(cx: &mut Cx<'_>, id: StoreId, commit: Commit) -> bool {
-    let Some(waiting) = cx.users.held_registers.finish(id) else { return false };
-    for answered in waiting {
+    let Some(write) = cx.users.held_registers.finish(id) else { return false };
+    if commit == Commit::NoLease {
+        cx.users.held_registers.expect_repetitions(cx.now, &write);
+    }
+    for answered in write.waiting {
         match commit {
             Commit::Done => send(cx, &answered),
             Commit::NoLease if floats(cx, &answered.flow) => leave_to_next_holder(cx, answered),

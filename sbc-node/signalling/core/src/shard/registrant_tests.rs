@@ -5,8 +5,8 @@ use std::sync::Arc;
 use sbc_base::secret::Secret;
 
 use super::*;
-use crate::b2bua::{Purpose, Transactions, WallClock};
-use crate::contract::{Destination, Duty, Event, Record};
+use crate::b2bua::{Purpose, Transactions};
+use crate::contract::{Destination, Duty, Event, Record, WallClock};
 use crate::digest::{Algorithm, NonceKey, Presented, Server};
 use crate::fixtures;
 use crate::ids::{HintKey, Ids};
@@ -104,7 +104,7 @@ impl Bench {
             rules: &rules,
             script: &mut None,
             now: self.now,
-            clock: WallClock { at: self.t0, unix_ms: 1_000_000 },
+            clock: WallClock::new(self.t0, 1_000_000),
             txn: &mut self.txn,
             routing: &mut self.routing,
             interfaces: &self.interfaces,

@@ -11,11 +11,11 @@ use super::register_replies;
 use super::stun_pings::StunPings;
 use crate::b2bua::users::look_up;
 use crate::b2bua::{
-    AnsweredRegister, ClientResult, Cx, Incoming, Purpose, ReplyPath, WallClock, begin_own_request,
-    refused, served, users_trunk,
+    AnsweredRegister, ClientResult, Cx, Incoming, Purpose, ReplyPath, begin_own_request, refused,
+    served, users_trunk,
 };
 use crate::contract::{
-    Config, Destination, Event, Input, Locate, Output, Record, ResolveId, StoreId,
+    Config, Destination, Event, Input, Locate, Output, Record, ResolveId, StoreId, WallClock,
 };
 use crate::ids::ShardHint;
 use crate::net::{ConnId, Flow, Host, InterfaceId, Target};

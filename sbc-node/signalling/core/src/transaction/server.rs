@@ -76,6 +76,8 @@ pub(super) struct Server<O> {
     tag: Option<Box<str>>,
     timers: Timers<ServerTimer>,
     cancelled: bool,
+    /// The request came over a connection that has ended, so its sender may repeat it by another one.
+    has_lost_connection: bool,
     is_register: bool,
 }
 
@@ -427,6 +429,7 @@ impl<O: Copy> TransactionLayer<O> {
             tag: None,
             timers: Timers::none(),
             cancelled: false,
+            has_lost_connection: false,
             is_register: message.method() == Some(&Method::Register),
         };
         let id = if message.method() == Some(&Method::Invite) {
@@ -477,6 +480,7 @@ impl<O: Copy> TransactionLayer<O> {
             tag: None,
             timers: Timers::none(),
             cancelled: false,
+            has_lost_connection: lost,
             is_register: false,
         };
         if is_invite {
@@ -579,6 +583,7 @@ impl<O: Copy> TransactionLayer<O> {
             return;
         }
         if let Some(dest) = server.fallback.take() {
+            server.has_lost_connection = is_reliable(&server.dest);
             server.dest = *dest;
             let dest = server.dest;
             let response = server.response.clone();
@@ -594,16 +599,19 @@ impl<O: Copy> TransactionLayer<O> {
         let timers = &self.config.timers;
         let Some((_, server)) = self.servers.get(index) else { return };
         let reliable = is_reliable(&server.dest);
+        // Timers I and J keep a transaction that has ended for the repetitions of its request.
+        let is_sent_once = reliable && !server.has_lost_connection;
         match server.machine {
             Machine::Invite(state) => {
                 let Some(input) = invite_input(cause) else { return };
+                let reliable = if input == ist::Input::Ack { is_sent_once } else { reliable };
                 let (state, actions) = state.step(input, timers, reliable);
                 server.machine = Machine::Invite(state);
                 self.perform_server(now, index, &actions, context);
             }
             Machine::NonInvite(state) => {
                 let Some(input) = non_invite_input(cause) else { return };
-                let (state, actions) = state.step(input, timers, reliable);
+                let (state, actions) = state.step(input, timers, is_sent_once);
                 server.machine = Machine::NonInvite(state);
                 self.perform_server(now, index, &actions, context);
             }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{
     AdoptMode, Destination, Direction, Event, Input, Output, Record, ReplicatedCall, Transmit,
+    WallClock,
 };
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::shard::Core;
@@ -69,7 +69,7 @@ pub(crate) struct World {
 
 fn new_core(parties: &[Party], start: Instant, now: u64, node: u8) -> Core {
     let at = start + Duration::from_millis(now);
-    let clock = WallClock { at, unix_ms: 1_800_000_000_000 + now };
+    let clock = WallClock::new(at, 1_800_000_000_000 + now);
     let mut core = Core::new(Arc::new(node::config(parties, at)), [node; 32], clock);
     core.sample(u64::MAX);
     core

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use sbc_core::contract::{Input, Output};
+use sbc_core::contract::{Input, Output, WallClock};
 use sbc_core::media::Anchor;
 use sbc_core::net::Flow;
 use sbc_core::shard::Core;
@@ -34,6 +34,10 @@ impl Machine for Core {
 
     fn deadline(&self) -> Option<Instant> {
         Core::deadline(self)
+    }
+
+    fn follow_clock(&mut self, reading: WallClock) {
+        Core::follow_clock(self, reading);
     }
 
     fn owner(&self, data: &[u8], shards: usize) -> Option<usize> {

@@ -18,7 +18,7 @@ pub mod shards;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_core::contract::{Input, Output};
+use sbc_core::contract::{Input, Output, WallClock};
 use sbc_core::media::Anchor;
 use sbc_core::net::Flow;
 
@@ -41,6 +41,8 @@ pub trait Machine: 'static {
     fn poll(&mut self) -> Option<Output>;
     /// The time at which [`Input::Tick`] is due.
     fn deadline(&self) -> Option<Instant>;
+    /// Takes the time of day, before the inputs of each wake-up.
+    fn follow_clock(&mut self, _: WallClock) {}
     /// The shard, out of `shards`, that a raw message belongs to; `None` if any will do.
     fn owner(&self, data: &[u8], shards: usize) -> Option<usize>;
     /// Whether to accept traffic on a flow. Called for each datagram and each message of a

@@ -10,6 +10,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use media_sockets::{Events, Messages, Poller, Ready};
 use sbc_core::consult::Question;
 use sbc_core::contract::{
     Destination, DialogName, Event, Input, MessageOwner, Output, PickupMessage, Record, Replaced,
-    ResolveId, ShardAddress, StoreId,
+    ResolveId, ShardAddress, StoreId, WallClock,
 };
 use sbc_core::media::Anchor;
 use sbc_core::net::{Flow, Interface, Transmit};
@@ -56,6 +57,9 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// The time for which messages over connections wait after the node's lease has ended. A process that
 /// wakes up from a stall finds them in its sockets before the machine learns which addresses are gone.
 const LEASE_NOTICE: Duration = Duration::from_millis(50);
+/// A reading of the clock that ends later after the start of its turn is dropped: the thread has paused,
+/// which would look like a step.
+const CLOCK_WITHIN: Duration = Duration::from_millis(10);
 
 /// A shard's connection to the rest of the node. The methods run on the shard's thread and must not
 /// block.
@@ -113,6 +117,10 @@ pub trait NodeHandle: Send {
     /// Whether a majority of the cluster confirms this node. A standalone node needs none.
     fn has_lease(&self) -> bool {
         true
+    }
+    /// Reads the time of day, and gives it as that of `now`. `None` leaves the machine's as it is.
+    fn clock(&self, _now: Instant) -> Option<WallClock> {
+        None
     }
     /// The next input from other threads, such as a media event. They wake the shard for it.
     fn next_input(&mut self) -> Option<Input>;
@@ -249,30 +257,56 @@ impl<M: Machine> Shard<M> {
     /// If the poller itself fails.
     pub fn run(mut self) -> io::Result<()> {
         let mut events = Events::new(EVENTS);
-        loop {
-            // Sleep before the wait, not after its first message, which would cost two wake-ups.
-            if self.waiting_since.is_none()
-                && let Some(pause) = self.pace.pause(Instant::now())
-            {
-                std::thread::sleep(pause);
-            }
-            let timeout = self.timeout(Instant::now());
-            self.poller.wait(&mut events, timeout)?;
-            self.stats.turns.add(1);
-            let now = Instant::now();
-            self.follow_lease(now);
-            self.take(&events, now);
-            self.pace.took(now, std::mem::take(&mut self.taken));
-            self.settle(now);
-            let busy = now.elapsed().as_micros();
-            self.stats.busy_us.add(u64::try_from(busy).unwrap_or(0));
-            self.measure_delay(now);
-            if let Some(since) = self.stopping
-                && (self.sent() || now.saturating_duration_since(since) > STOP_GRACE)
-            {
-                self.tcp.close_all(&self.stats);
-                return Ok(());
-            }
+        while self.turn(&mut events)?.is_continue() {}
+        Ok(())
+    }
+
+    /// Waits for work and does it, once. Breaks when the shard has stopped. A simulation calls this
+    /// instead of [`Shard::run`].
+    ///
+    /// # Errors
+    /// If the poller itself fails.
+    pub fn turn(&mut self, events: &mut Events) -> io::Result<ControlFlow<()>> {
+        // Sleep before the wait, not after its first message, which would cost two wake-ups.
+        if self.waiting_since.is_none()
+            && let Some(pause) = self.pace.pause(Instant::now())
+        {
+            std::thread::sleep(pause);
+        }
+        let timeout = self.timeout(Instant::now());
+        self.poller.wait(events, timeout)?;
+        self.stats.turns.add(1);
+        let now = Instant::now();
+        self.follow_clock(now);
+        self.follow_lease(now);
+        self.take(events, now);
+        self.pace.took(now, std::mem::take(&mut self.taken));
+        self.settle(now);
+        let busy = now.elapsed().as_micros();
+        self.stats.busy_us.add(u64::try_from(busy).unwrap_or(0));
+        self.measure_delay(now);
+        if let Some(since) = self.stopping
+            && (self.sent() || now.saturating_duration_since(since) > STOP_GRACE)
+        {
+            self.tcp.close_all(&self.stats);
+            return Ok(ControlFlow::Break(()));
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    pub fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    pub fn anchor(&self) -> &dyn Anchor {
+        &*self.anchor
+    }
+
+    fn follow_clock(&mut self, now: Instant) {
+        if let Some(reading) = self.node.clock(now)
+            && now.elapsed() < CLOCK_WITHIN
+        {
+            self.machine.follow_clock(reading);
         }
     }
 
@@ -299,7 +333,8 @@ impl<M: Machine> Shard<M> {
         self.stats.queue_delay_us.set(u64::try_from(delay).unwrap_or(u64::MAX));
     }
 
-    fn timeout(&self, now: Instant) -> Option<Duration> {
+    /// The time after which the shard has work without any input.
+    pub fn timeout(&self, now: Instant) -> Option<Duration> {
         let stop = self.stopping.map(|_| now + Duration::from_millis(10));
         let next = [self.machine.deadline(), self.tcp.deadline(), self.node.deadline(), stop]
             .into_iter()

@@ -94,6 +94,11 @@ impl Registrar {
         new
     }
 
+    /// The wall clock has stepped: `correct` changes each Unix time that the registrar keeps.
+    pub fn step_clock(&mut self, correct: impl Fn(&mut u64)) {
+        self.bindings.step_clock(correct);
+    }
+
     /// Sets the names and addresses by which phones reach this node.
     pub fn set_hosts(&mut self, hosts: Vec<Box<str>>) {
         if self.hosts != hosts {

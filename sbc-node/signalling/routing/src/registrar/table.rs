@@ -686,6 +686,15 @@ impl Bindings {
         true
     }
 
+    pub(super) fn step_clock(&mut self, correct: impl Fn(&mut u64)) {
+        correct(&mut self.epoch_unix_ms);
+        let bindings = self.aors.iter_mut().flat_map(|(_, entry)| entry.bindings.iter_mut());
+        for upstream in bindings.filter_map(|binding| binding.upstream.as_mut()) {
+            correct(&mut upstream.since_ms);
+            correct(&mut upstream.until_ms);
+        }
+    }
+
     pub(super) fn seconds_of_unix(&self, unix_ms: u64) -> u32 {
         let seconds = unix_ms.saturating_sub(self.epoch_unix_ms) / 1_000;
         u32::try_from(seconds).unwrap_or(SECONDS_MAX).min(SECONDS_MAX)

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::leg::Leg;
 use crate::call_id::CallId;
 use crate::contract::{
-    AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg, EndedBy, Refused, ReplicatedCall,
+    AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg, ClockStep, EndedBy, Refused, ReplicatedCall,
     ReplicatedFailure, ReplicatedSetup, TAKEOVERS_MAX, Written,
 };
 use crate::redact;
@@ -224,6 +224,13 @@ impl Facts {
     /// The answer is passed on, with or without a committed record.
     pub(crate) fn answer_released(&mut self, is_replicated: bool) {
         self.replicated = is_replicated;
+    }
+
+    pub(crate) fn clock_stepped(&mut self, step: ClockStep) {
+        step.apply(&mut self.started_ms);
+        let Facts { ringing_ms, answered_ms, ends_by_ms, hung_up_ms, .. } = self;
+        step.apply_to_all([ringing_ms, answered_ms, ends_by_ms, hung_up_ms].into_iter().flatten());
+        step.apply_to_all(&mut self.billing.takeovers);
     }
 
     pub(crate) fn taken_over(&mut self, now_ms: u64) {

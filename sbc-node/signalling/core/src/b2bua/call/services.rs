@@ -48,7 +48,7 @@ pub(crate) struct SideServices {
 pub(crate) struct HeldBye {
     pub(crate) side: Side,
     pub(crate) request: Message,
-    pub(crate) at_ms: u64,
+    pub(crate) at: Instant,
     pub(crate) timer: Option<TimerKey>,
 }
 

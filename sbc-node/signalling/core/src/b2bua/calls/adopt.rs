@@ -24,7 +24,8 @@ use crate::b2bua::setup::progress::keep_tag;
 use crate::b2bua::takeover::early::{ParsedRecord, restored_setup};
 use crate::b2bua::takeover::successors::LocalRecord;
 use crate::contract::{
-    AdoptMode, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, ReplicatedSetup, Written,
+    AdoptMode, ClockStep, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, ReplicatedSetup,
+    Written,
 };
 use crate::ids::ShardHint;
 use crate::invite_dialog::{InviteResponse, ResponsePath};
@@ -42,7 +43,12 @@ const NO_PORTS: (EndCause, &str) = (EndCause::Media, "SIP;cause=503;text=\"No me
 
 impl CallTable {
     /// Carries on a call of another node.
-    pub(crate) fn adopt(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall, mode: AdoptMode) {
+    pub(crate) fn adopt(
+        &mut self,
+        cx: &mut Cx<'_>,
+        mut record: Box<ReplicatedCall>,
+        mode: AdoptMode,
+    ) {
         let is_here = self.find(record.id).is_some() || cx.env.node.groups.is_suspended(record.id);
         if is_here || self.has_ended(record.id) {
             return;
@@ -50,7 +56,10 @@ impl CallTable {
         if cx.env.wiretap.traces(record.id) {
             cx.event(Event::TakenOver(record.id));
         }
-        let LocalRecord { record, is_cut_off } = LocalRecord::of(cx, record);
+        if let Some(step) = ClockStep::between(record.clock_offset_ms, cx.env.clock.offset_ms) {
+            record.step_clock(step);
+        }
+        let LocalRecord { record, is_cut_off } = LocalRecord::of(cx, &record);
         let obstacle = match (&record.early, mode) {
             (_, AdoptMode::End) => Some(KEYLESS),
             (None, _) if !is_cut_off => None,

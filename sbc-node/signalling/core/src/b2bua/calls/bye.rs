@@ -1,7 +1,7 @@
 //! BYE from a peer (RFC 3261 §15.1.2).
 //!
-//! The call ends at once, but over UDP at a floating address the 200 waits for a commit. So the next
-//! node either finds the end in the record, or gets the retransmission of the BYE.
+//! The call ends at once, but at a floating address the 200 waits for a commit, for longer than a lease.
+//! So the next node either finds the end in the record, or the sender repeats the BYE.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::in_dialog::commit;
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::replica;
-use crate::contract::{StoreId, Written};
+use crate::contract::StoreId;
 use crate::media::Side;
 use crate::sip::Method;
 
@@ -24,7 +24,7 @@ pub(super) fn accept(
     (side, pending): (Side, &PendingRequest),
     act: impl FnOnce(&mut Call, &mut Cx<'_>),
 ) {
-    let Some(wait) = commit_wait(&call.bridge(), cx, pending) else {
+    let Some(wait) = commit_wait(&call.bridge(), cx) else {
         call.bridge().answer(cx, side, pending, 200, &[]);
         return act(call, cx);
     };
@@ -41,20 +41,12 @@ pub(super) fn accept(
 }
 
 /// The longest wait of the 200 to a BYE; `None` if no other node would get a retransmission.
-fn commit_wait(call: &Bridge<'_>, cx: &Cx<'_>, pending: &PendingRequest) -> Option<Duration> {
+fn commit_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
     let waits = commit::is_needed(call, cx)
         && commit::has_floating_address(call)
         && replica::is_writable(call.view(), cx)
-        && !pending.flow.transport.is_reliable()
         && call.exchanges.bye_answer.is_none();
-    if !waits {
-        return None;
-    }
-    // Without the record of a transferred call, the next node continues the call before it.
-    if call.facts.billing().transfer_of.is_some() && call.facts.written() != Written::Committed {
-        return commit::patient_wait(call, cx);
-    }
-    cx.env.config.calls.commit_wait
+    if waits { commit::patient_wait(call, cx) } else { None }
 }
 
 /// Sends the 200 that has waited for a write. If that has failed, the CDR on this node's disk ends the

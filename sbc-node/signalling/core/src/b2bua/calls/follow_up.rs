@@ -9,7 +9,7 @@ use hashbrown::DefaultHashBuilder;
 
 use super::CallTable;
 use super::call::Call;
-use crate::b2bua::call::{Awaited, CallKey, ExchangeKind, Phase, Request};
+use crate::b2bua::call::{Awaited, CallKey, ExchangeKind, Leg, Phase, Request};
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::dtmf_relay;
@@ -113,8 +113,14 @@ impl Call {
             for side in Side::BOTH {
                 let place = (self.key(), side);
                 let is_ending = matches!(self.phase, Phase::Ending(_));
+                let is_due = |leg: &Leg| leg.recovery.search_at.is_some_and(|at| at <= cx.now);
+                let searches = self.view().leg(side).is_some_and(is_due);
                 let flow = self.leg_mut(side).and_then(|leg| leg.search_flow(cx, place, is_ending));
                 self.bridge().rebind(cx, side, |_| flow);
+                // Without a connection of the peer's, a BYE that waits goes to its Contact.
+                if searches && self.view().leg(side).is_some_and(Leg::is_reachable) {
+                    self.bridge().send_held_bye(cx, side);
+                }
                 self.poll_dialog(cx, side);
             }
             deadline = dialogs_deadline(self);

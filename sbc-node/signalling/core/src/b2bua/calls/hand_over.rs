@@ -70,6 +70,14 @@ impl CallTable {
             GroupChange::Held => {
                 if cx.env.node.groups.is_in_transit(group) {
                     self.repeat_final_responses(cx, group);
+                    let is_waiting = |call: CallView<'_>| {
+                        group_of(call) == group
+                            && call.setup().is_none()
+                            && !call.exchanges.is_empty()
+                    };
+                    for key in self.keys_where(is_waiting) {
+                        self.with(cx, key, |call, cx| call.bridge().resend_over_connections(cx));
+                    }
                 }
                 end_transit(cx, group, GroupState::Here);
                 self.resume(cx, group, &[]);

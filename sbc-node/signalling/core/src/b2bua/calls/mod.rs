@@ -31,6 +31,7 @@ use super::parts::Dialer;
 use super::recording::{Recordings, Scope};
 use super::view::{CallView, CallViews};
 use crate::call_id::CallId;
+use crate::contract::ClockStep;
 
 /// Calls of one shard.
 #[derive(Default)]
@@ -49,6 +50,17 @@ pub(crate) struct CallTable {
 impl CallTable {
     pub(crate) fn find(&self, id: CallId) -> Option<CallView<'_>> {
         self.get(self.key_of(id)?)
+    }
+
+    /// Corrects the times of all calls after a step of the clock.
+    pub(crate) fn step_clock(&mut self, step: ClockStep) {
+        for (_, call) in &mut self.slots {
+            call.facts.clock_stepped(step);
+            if let Some(recording) = &mut call.recordings.current {
+                step.apply(&mut recording.answered_ms);
+                step.apply_to_recording(&mut recording.state, &mut recording.parts);
+            }
+        }
     }
 
     fn keys_where(&self, is_wanted: impl Fn(CallView<'_>) -> bool) -> Vec<CallKey> {

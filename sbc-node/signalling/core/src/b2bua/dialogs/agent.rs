@@ -116,16 +116,45 @@ impl<'a> UserAgent<'a> {
             _ => return false,
         }
         let branch = cx.ids().branch(self.hint);
-        let Leg { dialog, trunk, hop, .. } = &mut *self.leg;
+        let Leg { dialog, trunk, .. } = &mut *self.leg;
         let Some(data) = dialog.retry(request, trunk, response, &branch, cx.ids().rng()) else {
             return false;
         };
+        self.repeat(cx, request, (branch, data), purpose)
+    }
+
+    /// Sends a request again by the leg's present path, because its connection has ended. The branch stays,
+    /// so a peer that has the request takes this for a retransmission. Returns `false` if it is not sent.
+    pub(crate) fn resend(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: &mut SentRequest,
+        purpose: Purpose,
+    ) -> bool {
+        let Some((sent, branch)) = request.sent() else { return false };
+        let transport = self.leg.hop.target.transport;
+        let has_same_via =
+            sent.via().is_ok_and(|via| via.transport.eq_ignore_ascii_case(transport.as_str()));
+        if !self.leg.is_reachable() || !has_same_via {
+            return false;
+        }
+        cx.env.txn.leave(request.client());
+        self.repeat(cx, request, (branch, sent.as_bytes().clone()), purpose)
+    }
+
+    fn repeat(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: &mut SentRequest,
+        (branch, data): (Branch, Bytes),
+        purpose: Purpose,
+    ) -> bool {
         let timeout = match request.give_up_at() {
             Some(at) if !request.is_invite() => Some(at.saturating_duration_since(cx.now)),
             Some(_) | None => None,
         };
-        let method = request.method().clone();
-        let sent = Sent { method, branch, dest: wire::destination(hop), data, purpose, timeout };
+        let (method, dest) = (request.method().clone(), wire::destination(&self.leg.hop));
+        let sent = Sent { method, branch, dest, data, purpose, timeout };
         self.start(cx, sent).map(|client| request.repeated(client)).is_some()
     }
 

@@ -56,7 +56,7 @@ use super::call::{
 use crate::call_id::CallId;
 use crate::contract::{
     Destination, Direction, Event, Input, MessageOwner, Output, Record, ResolveId, ResolveQuery,
-    StoreId, Trace, TraceSide,
+    StoreId, Trace, TraceSide, WallClock,
 };
 use crate::ids::{Branch, Ids};
 use crate::media::{Anchor, Side};
@@ -150,25 +150,6 @@ pub(crate) enum ResolveFor {
 pub(crate) struct Timer {
     pub(crate) call: CallKey,
     pub(crate) what: CallTimer,
-}
-
-/// Maps the core's monotonic clock to wall-clock time, for CDRs and records.
-#[derive(Clone, Copy, Debug)]
-pub struct WallClock {
-    /// `at` and `unix_ms` are the same moment; `unix_ms` is in Unix milliseconds.
-    pub at: Instant,
-    pub unix_ms: u64,
-}
-
-impl WallClock {
-    /// Unix time of `now`, milliseconds.
-    pub fn unix_ms(&self, now: Instant) -> u64 {
-        let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-        match now.checked_duration_since(self.at) {
-            Some(after) => self.unix_ms.saturating_add(millis(after)),
-            None => self.unix_ms.saturating_sub(millis(self.at - now)),
-        }
-    }
 }
 
 /// The state that all calls of a shard share.

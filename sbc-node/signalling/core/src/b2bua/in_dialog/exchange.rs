@@ -13,7 +13,8 @@ use crate::b2bua::inbound::demands;
 use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, gate, hide, wire};
 use crate::b2bua::parts::Bridge;
-use crate::contract::EndCause;
+use crate::b2bua::takeover::hand_over::is_in_transit;
+use crate::contract::{EndCause, Written};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -132,13 +133,28 @@ impl Bridge<'_> {
         number: u16,
         status: u16,
     ) -> Option<SessionFailure> {
-        let exchange = self.exchanges.take(number)?;
-        let to = exchange.to;
-        if let Some(pending) = &exchange.pending {
-            self.answer(cx, to.other(), pending, pending.relayed_status(status), &[]);
+        let mut exchange = self.exchanges.take(number)?;
+        if status == 503 && self.reroute(cx, &mut exchange) {
+            self.exchanges.push(exchange);
+            return None;
         }
-        if matches!(exchange.kind, ExchangeKind::Session { .. }) {
+        let to = exchange.to;
+        let is_offer = matches!(exchange.kind, ExchangeKind::Session { .. });
+        if let Some(pending) = &exchange.pending {
+            // RFC 3261 §14.1: the sender tries again, and the address may be back by then.
+            let is_passing = is_offer && status == 503 && is_in_transit(cx, self.view());
+            let status = if is_passing { 491 } else { pending.relayed_status(status) };
+            self.answer(cx, to.other(), pending, status, &[]);
+        }
+        if is_offer {
             self.negotiator(exchange.fork).roll_back(cx);
+        }
+        // The BYE of a call without a record is left to no other node. It goes by the holder of the address.
+        if (exchange.kind, status, self.facts.written()) == (ExchangeKind::Bye, 503, Written::Never)
+            && matches!(*self.phase, Phase::Ending(_))
+            && let Some(leg) = self.leg_mut(to).filter(|leg| leg.group != 0)
+        {
+            leg.recovery.hold_bye(cx.now);
         }
         let is_answered = !matches!(*self.phase, Phase::Setup(_));
         let is_ending = matches!(*self.phase, Phase::Ending(_));
@@ -175,6 +191,40 @@ impl Bridge<'_> {
             self.send_held_bye(cx, to);
         }
         None
+    }
+
+    /// Sends a request by another path, if it has failed because its connection had ended unnoticed.
+    fn reroute(&mut self, cx: &mut Cx<'_>, exchange: &mut Exchange) -> bool {
+        if exchange.conn.is_none() || matches!(*self.phase, Phase::Setup(_)) {
+            return false;
+        }
+        if let Some(mut agent) = self.agent(exchange.to, 0)
+            && agent.leg.connection() == exchange.conn
+        {
+            agent.lose_connection(cx);
+        }
+        self.resend(cx, exchange)
+    }
+
+    fn resend(&mut self, cx: &mut Cx<'_>, exchange: &mut Exchange) -> bool {
+        let purpose = Purpose::Exchange { call: self.key, number: exchange.number };
+        let Some(mut agent) = self.agent(exchange.to, 0) else { return false };
+        let is_sent = agent.resend(cx, &mut exchange.request, purpose);
+        if is_sent {
+            exchange.conn = agent.leg.connection();
+        }
+        is_sent
+    }
+
+    /// Repeats the open requests over connections. A connection that was reset while its address was gone
+    /// may have lost the request or its response, and no timer repeats either (RFC 3261 §17.1).
+    pub(crate) fn resend_over_connections(&mut self, cx: &mut Cx<'_>) {
+        for mut exchange in self.exchanges.take_all() {
+            if self.leg(exchange.to).is_some_and(|leg| leg.hop.target.transport.is_reliable()) {
+                self.resend(cx, &mut exchange);
+            }
+            self.exchanges.push(exchange);
+        }
     }
 
     /// The call ends if a peer has lost its dialog or does not answer (RFC 3261 §12.2.1.2). Any

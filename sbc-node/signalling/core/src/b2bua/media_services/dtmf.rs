@@ -135,13 +135,14 @@ impl Services {
             Some(_) | None => limit,
         };
         let timer = Some(cx.arm(until, call.key, CallTimer::HeldBye));
-        self.bye = Some(HeldBye { side, request: bye.clone(), at_ms: cx.unix_ms(), timer });
+        self.bye = Some(HeldBye { side, request: bye.clone(), at: cx.now, timer });
         true
     }
 
     /// Stops waiting for DTMF. Returns the order that ends the call, if a BYE was held.
     pub(crate) fn release_bye(&mut self, cx: &mut Cx<'_>) -> Option<Order> {
-        let HeldBye { side, request, at_ms, mut timer } = self.bye.take()?;
+        let HeldBye { side, request, at, mut timer } = self.bye.take()?;
+        let at_ms = cx.env.clock.unix_ms(at);
         cx.disarm(&mut timer);
         Some(Order::HangUp { side, bye: request, at_ms })
     }

@@ -37,10 +37,11 @@ impl Leg {
         recovery.attempts = recovery.attempts.saturating_add(1);
         // A call that has ended needs the leg only for its BYE.
         let is_wanted = !is_ending || (recovery.holds_bye && recovery.attempts <= BYE_ATTEMPTS);
-        let Some(host) = self.hop.lost.filter(|_| is_wanted) else {
+        if !is_wanted {
             recovery.holds_bye = false;
             return None;
-        };
+        }
+        let host = self.hop.lost?;
         recovery.search_later(cx.now);
         let peer = match self.trunk.config.users {
             true => None,

@@ -15,6 +15,7 @@ mod caller_id;
 mod callers;
 mod candidates;
 mod causes;
+mod clocks;
 mod control;
 mod crossing;
 mod dial;

@@ -10,8 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::basic::{SDP_A, SDP_B};
 use super::world::{FakeAnchor, INSIDE, OUTSIDE, Settings, Who, response_text, wire_form};
-use crate::b2bua::WallClock;
-use crate::contract::{Cdr, Destination, Event, Input, Output};
+use crate::contract::{Cdr, Destination, Event, Input, Output, WallClock};
 use crate::ids::{Ids, ShardHint};
 use crate::net::Transmit;
 use crate::net::{Flow, Target, Transport};
@@ -464,7 +463,7 @@ fn run(seed: u64, calls: u32, faults: Faults) -> (Vec<Cdr>, String) {
     let config = std::sync::Arc::new(settings.config(now));
     let mut key = [0; 32];
     key[..8].copy_from_slice(&seed.to_le_bytes());
-    let core = Core::new(config, key, WallClock { at: now, unix_ms: 0 });
+    let core = Core::new(config, key, WallClock::new(now, 0));
     let anchor = FakeAnchor::default();
     let sbc = Sbc {
         core,

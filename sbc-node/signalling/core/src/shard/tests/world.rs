@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::b2bua::{Control, NotDialled, Obstacle, WallClock};
+use crate::b2bua::{Control, NotDialled, Obstacle};
 use crate::call_id::CallId;
 use crate::contract::{
     CallPolicy, Cdr, Config, Destination, Event, Input, Output, Record, RefusedRequest,
-    ReplicatedCall, ResolveId, SendError, StoreId,
+    ReplicatedCall, ResolveId, SendError, StoreId, WallClock,
 };
 use crate::fixtures;
 pub(super) use crate::media::fake::FakeAnchor;
@@ -367,7 +367,7 @@ impl Settings {
 
 impl World {
     fn on(config: Arc<Config>, seed: [u8; 32], t0: Instant) -> Self {
-        let clock = WallClock { at: t0, unix_ms: 1_000_000 };
+        let clock = WallClock::new(t0, 1_000_000);
         World {
             anchor: FakeAnchor::default(),
             t0,

@@ -45,7 +45,10 @@ impl Tcp {
         };
         let ends = |conn: &Conn| !is_spared(conn) && addresses.contains(&conn.local_ip());
         let leaving = self.conns.iter().filter(|(_, conn)| ends(conn));
-        for id in leaving.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let mut leaving: Vec<ConnId> = leaving.map(|(id, _)| *id).collect();
+        // Oldest first: a peer's last messages may be spread over several connections.
+        leaving.sort_unstable_by_key(|id| id.0);
+        for id in leaving {
             self.read(id, now, stats);
             match loss {
                 AddressLoss::Planned => self.close_in_order(id, stats),

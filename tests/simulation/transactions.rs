@@ -1,5 +1,4 @@
-//! The transactions of a model phone over UDP (RFC 3261 §17), and its repetition of a 2xx
-//! (§13.3.1.4).
+//! The transactions of a model phone (RFC 3261 §17), and its repetition of a 2xx (§13.3.1.4).
 
 use std::time::Duration;
 
@@ -13,15 +12,15 @@ pub(crate) const TIMEOUT: Duration = ms(64 * 500);
 
 /// The timers of a message that is repeated until it is answered.
 struct Repeat {
-    /// `None` for an INVITE that has a provisional response.
+    /// `None` for an INVITE that has a provisional response, and over TCP.
     at: Option<Duration>,
     interval: Duration,
     ends: Duration,
 }
 
 impl Repeat {
-    fn new() -> Repeat {
-        Repeat { at: Some(now() + T1), interval: T1, ends: now() + TIMEOUT }
+    fn new(is_repeated: bool) -> Repeat {
+        Repeat { at: is_repeated.then(|| now() + T1), interval: T1, ends: now() + TIMEOUT }
     }
 
     fn deadline(&self) -> Duration {
@@ -43,6 +42,7 @@ struct Client {
     request: Message,
     /// `None` after the final response.
     repeat: Option<Repeat>,
+    has_response: bool,
     ack: Option<Message>,
 }
 
@@ -71,6 +71,8 @@ pub(crate) enum Timeout {
 pub(crate) struct Transactions {
     clients: Vec<Client>,
     servers: Vec<Server>,
+    /// Whether the phone uses TCP, by which it repeats only a 2xx.
+    pub(crate) is_reliable: bool,
     /// The messages to send.
     pub(crate) sent: Vec<Message>,
 }
@@ -82,12 +84,25 @@ fn is_same(one: &Message, other: &Message) -> bool {
 impl Transactions {
     pub(crate) fn request(&mut self, request: Message) {
         self.sent.push(request.clone());
-        self.clients.push(Client { request, repeat: Some(Repeat::new()), ack: None });
+        self.clients.push(Client {
+            request,
+            repeat: Some(Repeat::new(!self.is_reliable)),
+            has_response: false,
+            ack: None,
+        });
+    }
+
+    /// Sends the requests again that have no response at all, because their connection has ended.
+    pub(crate) fn repeat_pending(&mut self) {
+        let unanswered =
+            self.clients.iter().filter(|client| !client.has_response && client.repeat.is_some());
+        self.sent.extend(unanswered.map(|client| client.request.clone()));
     }
 
     /// Takes a response. Returns its request, unless that had a final response before.
     pub(crate) fn take_response(&mut self, response: &Message) -> Option<Message> {
         let client = self.clients.iter_mut().find(|client| is_same(&client.request, response))?;
+        client.has_response = true;
         let is_final = response.status() >= Some(200);
         let Some(repeat) = &mut client.repeat else {
             self.sent.extend(client.ack.clone().filter(|_| is_final));
@@ -96,8 +111,9 @@ impl Transactions {
         if is_final {
             client.repeat = None;
         } else if response.method() == "INVITE" {
-            // §17.1.1.2 has no timer from here on. `ends` stays, so that the test sees the loss.
+            // §17.1.1.2 has no timer from here on. The model has one, so that the test sees a loss.
             repeat.at = None;
+            repeat.ends = now() + TIMEOUT;
         } else {
             repeat.interval = T2;
         }
@@ -131,7 +147,7 @@ impl Transactions {
         let server = self.servers.iter_mut().find(|server| is_same(&server.request, &response));
         let server = server.expect("a request that was taken");
         if response.method() == "INVITE" && response.status() >= Some(200) {
-            server.repeat = Some(Repeat::new());
+            server.repeat = Some(Repeat::new(!self.is_reliable || response.status() == Some(200)));
         }
         server.response = Some(response.clone());
         self.sent.push(response);

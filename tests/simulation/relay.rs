@@ -2,49 +2,49 @@
 
 use std::net::SocketAddr;
 
-use sbc_core::media::MediaId;
 use sbc_core::media::fake::{FakeAnchor, Port};
 
-use crate::network::floating;
+use crate::network::{fixed, floating};
 use crate::plan::Bug;
 
-/// The ports of one start of a node. Each start has its own, so no port is ever used twice.
-const PORTS: u16 = 1_000;
+/// The ports of one shard in one start of a node. Each has its own, so no port is ever used twice.
+const PORTS: u16 = 500;
+const SHARDS_MAX: u16 = 2;
 
 pub(crate) struct Relay {
-    pub(crate) anchor: FakeAnchor,
-    bug: Option<Bug>,
+    /// Counts the starts of all nodes in the run.
+    pub(crate) start: u16,
+    /// The node, if its addresses do not float.
+    pub(crate) fixed: Option<usize>,
+    pub(crate) bug: Option<Bug>,
 }
 
 impl Relay {
-    /// `start` counts the starts of all nodes in the run.
-    pub(crate) fn new(start: u16, bug: Option<Bug>) -> Relay {
-        let anchor = FakeAnchor {
-            address: Box::new(|spec, _| floating(spec.interface, spec.group.max(1))),
-            next_port: (start + 10) * PORTS + 2,
+    pub(crate) fn anchor(&self, shard: usize) -> FakeAnchor {
+        let shard = u16::try_from(shard).expect("a few shards");
+        let node = self.fixed;
+        FakeAnchor {
+            address: Box::new(move |spec, _| match node {
+                Some(node) => fixed(spec.interface, node),
+                None => floating(spec.interface, spec.group.max(1)),
+            }),
+            next_port: ((self.start + 10) * SHARDS_MAX + shard) * PORTS + 2,
             can_transcode: false,
             can_record: false,
             ..FakeAnchor::default()
-        };
-        Relay { anchor, bug }
-    }
-
-    /// The sessions that have continued the ports of another node or call.
-    pub(crate) fn continued(&self) -> Vec<MediaId> {
-        let sessions = self.anchor.sessions.iter();
-        let continued = sessions.filter(|(_, ports)| ports.values().any(|port| port.is_rebound));
-        continued.map(|(id, _)| *id).collect()
+        }
     }
 
     /// The source and destination with which a packet from `from` to `to` leaves, or the reason why
     /// it is dropped.
-    pub(crate) fn forward(
+    pub(crate) fn forward<'a>(
         &self,
+        mut anchors: impl Iterator<Item = &'a FakeAnchor>,
         from: SocketAddr,
         to: SocketAddr,
     ) -> Result<(SocketAddr, SocketAddr), &'static str> {
-        let ((id, index, side), inlet) =
-            self.anchor.find(to).ok_or("the relay has no such port")?;
+        let found = anchors.find_map(|anchor| Some((anchor, anchor.find(to)?)));
+        let (anchor, ((id, index, side), inlet)) = found.ok_or("the relay has no such port")?;
         if inlet.is_rebound && self.bug == Some(Bug::BlockedPorts) {
             return Err("the port is blocked");
         }
@@ -53,7 +53,7 @@ impl Relay {
             return Err("the relay takes the sender to be on hold");
         }
         let Some(Port { local: Some(local), remote: Some(receiver), .. }) =
-            self.anchor.port((id, index, side.other()))
+            anchor.port((id, index, side.other()))
         else {
             return Err("the stream has only one side");
         };

@@ -8,21 +8,27 @@ use sbc_cluster::{NodeState, Table};
 use serde_json::Value;
 
 use crate::call::{CALLER, Call, Protection};
-use crate::clock::{ms, now};
+use crate::clock::{self, ms, now};
 use crate::network::{self, GROUPS, OUTSIDE};
 use crate::phone::Phone;
+use crate::registrant::Registrant;
 use crate::report::{Kind, Mark, Report};
 use crate::story::tell;
 use crate::world::{SILENCE, World};
 
 /// The permitted error of a CDR's duration.
 const DURATION_WITHIN: Duration = ms(1_000);
+/// The permitted error of the cluster's clock, and the longest time between two of its entries.
+const CLOCK_WITHIN: Duration = ms(600);
+const CLOCK_EVERY: Duration = ms(1_100);
+/// The permitted error of a node's time of day.
+const TIME_WITHIN: Duration = ms(1_100);
 
 impl World {
     /// Must be called whenever a node may have taken an address.
     pub(crate) fn check_holders(&mut self, node: usize) {
         for address in self.nodes[node].kernel.take_added() {
-            let holders = self.nodes.iter().filter(|other| other.kernel.has(address));
+            let holders = self.nodes.iter().filter(|other| other.kernel.answers(address));
             if holders.count() > 1 {
                 let text = format!("n{} takes {address}, which another machine has", node + 1);
                 self.report.violation(Kind::TwoHolders, None, &text);
@@ -32,6 +38,40 @@ impl World {
             if self.holders.insert(group, node).is_some_and(|before| before != node) {
                 let calls = self.calls.iter_mut().filter(|call| call.group == group);
                 calls.for_each(|call| call.note_takeover(&mut self.report));
+            }
+        }
+    }
+
+    /// Bans, bindings and unconfirmed changes expire by the cluster's clock, so it must keep the true pace.
+    pub(crate) fn check_cluster_clock(&mut self) {
+        let processes = self.nodes.iter().filter_map(|node| node.process());
+        let latest_ms = processes.map(|it| it.handle().read(|tables| tables.clock_ms())).max();
+        let Some(latest) = latest_ms.filter(|ms| *ms > 0).map(ms) else { return };
+        // The first entry that is seen is less than an interval old.
+        let earliest = *self.clock_origin.get_or_insert(latest - now()) + now();
+        let is_ahead = latest > earliest + CLOCK_EVERY + CLOCK_WITHIN;
+        let is_behind = self.must_serve() && latest + CLOCK_EVERY + CLOCK_WITHIN < earliest;
+        if is_ahead || is_behind {
+            let text = format!("the cluster's clock shows {latest:?} instead of {earliest:?}");
+            self.report.violation(Kind::WrongClock, None, &text);
+        }
+    }
+
+    /// Each node goes by the wall clocks in the middle.
+    fn check_time_of_day(&mut self) {
+        let mut errors_ms: Vec<i64> = self.nodes.iter().map(|node| node.wall_error_ms).collect();
+        errors_ms.sort_unstable();
+        let earliest = clock::wall(errors_ms[(errors_ms.len() - 1) / 2]) - TIME_WITHIN;
+        let latest = clock::wall(errors_ms[errors_ms.len() / 2]) + TIME_WITHIN;
+        for node in &mut self.nodes {
+            let Some(time) = node.process_mut().map(|it| it.handle().clock().now()) else {
+                continue;
+            };
+            if !(earliest..=latest).contains(&ms(time.unix_ms)) {
+                let text = format!("{} has the time {time:?}, not {earliest:?}", node.name());
+                self.report.violation(Kind::WrongClock, None, &text);
+            } else if time.is_corrected() {
+                self.report.mark(Mark::CorrectedClock);
             }
         }
     }
@@ -81,8 +121,8 @@ impl World {
         let port = phone.peer_media().ok_or("it has no SDP")?;
         let node = &self.nodes[self.holder_of(port.ip()).ok_or("no machine has the address")?];
         let process = node.process().filter(|process| !process.is_stalled);
-        let relay = process.ok_or("the holder does not run")?.shards.relay();
-        let (from, to) = relay.forward(phone.media, port)?;
+        let shards = &process.ok_or("the holder does not run")?.shards;
+        let (from, to) = shards.relay().forward(shards.anchors(), phone.media, port)?;
         if !node.kernel.has(from.ip()) {
             return Err("the holder lacks the address of the other side");
         }
@@ -93,16 +133,16 @@ impl World {
     pub(crate) fn unfinished(&self) -> Option<(Kind, String)> {
         let mut digests = BTreeSet::new();
         for node in &self.nodes {
-            let found = |kind, what: &str| Some((kind, format!("n{} {what}", node.id)));
+            let found = |kind, what: &str| Some((kind, format!("{} {what}", node.name())));
             let Some(process) = node.process() else { return found(Kind::NotWhole, "is stopped") };
             let handle = process.handle();
             if process.state() != NodeState::Up || !handle.lease_valid() {
                 return found(Kind::NotWhole, "is not up");
             }
-            if process.shards.calls() > 0 {
-                return found(Kind::Leftover, "has calls");
+            if let Some(call) = process.shards.calls().next() {
+                return found(Kind::Leftover, &format!("has the call {call:?}"));
             }
-            if !process.shards.relay().anchor.sessions.is_empty() {
+            if process.shards.anchors().any(|anchor| !anchor.sessions.is_empty()) {
                 return found(Kind::Leftover, "has media sessions");
             }
             if handle.read(|tables| tables.len(Table::Dialogs)) > 0 {
@@ -113,7 +153,9 @@ impl World {
             }
             digests.insert(handle.read(|tables| tables.digest()));
         }
-        if let Some(address) = network::all_floating().find(|a| self.holder_of(*a).is_none()) {
+        if self.plan.floats()
+            && let Some(address) = network::all_floating().find(|a| self.holder_of(*a).is_none())
+        {
             return Some((Kind::NotWhole, format!("no machine has {address}")));
         }
         if let Some(found) = self.unsettled_version() {
@@ -131,13 +173,17 @@ impl World {
         for call in self.calls.iter_mut().filter(|call| !call.is_over()) {
             call.harm(Kind::RequestLost, "the call never comes to rest", &mut self.report);
         }
-        let cdrs: Vec<Value> = self.nodes.iter().flat_map(|node| node.cdrs()).collect();
+        if !self.registrants.iter().all(Registrant::is_over) {
+            self.report.violation(Kind::WrongBinding, None, "a phone never gets its 200");
+        }
+        self.check_time_of_day();
+        let cdrs = self.all_cdrs();
         for call in &self.calls {
             check_cdrs(call, &cdrs, &mut self.report);
         }
         for node in &mut self.nodes {
             if node.process_mut().is_some_and(|process| !process.shards.run_out()) {
-                let text = format!("a core of n{} never becomes idle", node.id);
+                let text = format!("a core of {} never becomes idle", node.name());
                 self.report.violation(Kind::Leftover, None, &text);
             }
         }
@@ -155,11 +201,12 @@ fn check_cdrs(call: &Call, all: &[Value], report: &mut Report) {
         tell(Some(call.number), format!("CDR {}", fields.join(" ")));
         billed.extend(cdr["answered"].is_string().then_some(cdr));
     }
-    let (Protection::Protected { at }, Some(answered), Some(hang_up), true) =
-        (call.protection, call.answered, call.hang_up, call.is_judged())
-    else {
-        return;
-    };
+    // An INVITE that two nodes have taken makes two calls, each with a leg of its own to the PBX.
+    let legs: BTreeSet<_> = billed.iter().map(|cdr| cdr["b"]["call_id"].as_str()).collect();
+    if legs.len() < billed.len() {
+        return report.violation(Kind::TwoCdrs, Some(call), "a leg is billed twice");
+    }
+    let Protection::Protected { at } = call.protection else { return };
     let continued = billed.iter().filter(|cdr| cdr["transfer_of"].is_string()).count();
     let first = billed.len() - continued;
     if first == 0 {
@@ -168,6 +215,10 @@ fn check_cdrs(call: &Call, all: &[Value], report: &mut Report) {
     if first > 1 || continued > 1 {
         return report.violation(Kind::TwoCdrs, Some(call), "the call is billed twice");
     }
+    let (Some(answered), Some(hang_up), true) = (call.answered, call.hang_up, call.is_judged())
+    else {
+        return;
+    };
     if billed.iter().any(|cdr| cdr["cause"] == "media-timeout" || cdr["cause"] == "operator") {
         return report.violation(Kind::ByeForgotten, Some(call), "the call outlives its BYE");
     }

@@ -12,13 +12,15 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The readings of the wall clock and of the other clocks at the start of a run.
+/// The readings of a true wall clock and of the other clocks at the start of a run.
 const UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 const UPTIME: Duration = Duration::from_secs(1_000);
 
 thread_local! {
     /// The time since the start of this thread's run; `None` on other threads.
     static NOW: Cell<Option<Duration>> = const { Cell::new(None) };
+    /// The error of the wall clock of the machine whose code runs.
+    static WALL_ERROR_MS: Cell<i64> = const { Cell::new(0) };
     static ENTROPY: Cell<Dice> = const { Cell::new(Dice(0)) };
 }
 
@@ -38,6 +40,16 @@ pub(crate) fn now() -> Duration {
     NOW.get().expect("the thread of a run")
 }
 
+pub(crate) fn set_wall_error(error_ms: i64) {
+    WALL_ERROR_MS.set(error_ms);
+}
+
+/// The reading of a wall clock with this error.
+pub(crate) fn wall(error_ms: i64) -> Duration {
+    let error = ms(error_ms.unsigned_abs());
+    if error_ms < 0 { UNIX_TIME + now() - error } else { UNIX_TIME + now() + error }
+}
+
 pub(crate) const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
@@ -51,7 +63,7 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
         let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
         return if result == 0 { 0 } else { -1 };
     };
-    let now = now + if clock == libc::CLOCK_REALTIME { UNIX_TIME } else { UPTIME };
+    let now = if clock == libc::CLOCK_REALTIME { wall(WALL_ERROR_MS.get()) } else { UPTIME + now };
     let reading =
         libc::timespec { tv_sec: now.as_secs().cast_signed(), tv_nsec: now.subsec_nanos().into() };
     // SAFETY: the caller passes a writable `timespec`.

@@ -1,61 +1,65 @@
 //! Simulates a cluster with calls under faults, on virtual time. A seed stands for one run, which is
 //! the same each time. `docs/testing.md` says how to run it and what it checks.
 //!
-//! Raft, the tables, all of `sbc_store` and the SIP cores are the shipped code. These parts
-//! are stand-ins:
+//! Raft, the tables, all of `sbc_store`, and the shards with their loops, transports and SIP cores are the
+//! shipped code. These parts are stand-ins:
 //!
 //! ```text
 //! clock                      time and randomness
-//! network, world             devices, and the links to phones and between nodes
-//! shards, node               the threads of a node, and its sockets
+//! system_calls, sockets      the kernel's UDP, TCP and epoll
+//! kernel                     devices, and the fence
+//! network, wire, world       the links to phones and between nodes
+//! node, process, shards      a machine, and the threads of its process
+//! cdr_files                  the copies of CDRs, and the search in them
 //! relay                      the media relay
-//! sbc_cluster::simulated     the disk of the log
+//! sbc_cluster::simulated     the disk of the log, and the admission of a new node
 //! ```
 //!
-//! `plan` draws the faults and `faults` causes them. `call`, `phone` and `transactions` are the
-//! load. They and `checks` find violations, which `report` keeps and `story` explains. `changes`
-//! changes the configuration meanwhile, and has the checks of its versions.
+//! `plan` draws the faults and `faults` causes them. `call`, `phone`, `registrant`, `transactions` and
+//! `connections` are the load. They and `checks` find violations, which `report` keeps and `story`
+//! explains. `changes` changes the configuration meanwhile, and has the checks of its versions.
 
 mod call;
+mod cdr_files;
 mod changes;
 mod checks;
 mod clock;
+mod connections;
 mod faults;
+mod kernel;
 #[expect(dead_code, reason = "the generated calls of the core use more of it")]
-#[path = "../../signalling/core/tests/generated_calls/message.rs"]
+#[path = "../../sbc-node/signalling/core/tests/generated_calls/message.rs"]
 mod message;
 mod network;
 mod node;
 mod phone;
 mod plan;
+mod process;
+mod registrant;
 mod relay;
 mod report;
 mod shards;
+mod sockets;
 mod story;
+mod system_calls;
 mod transactions;
+mod wire;
 mod world;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
+use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, Fault, Plan};
+use plan::{Bug, Plan};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
 
 /// The seeds of `make test`.
 const USUAL_SEEDS: u64 = 200;
-/// From this seed up to the next kind, a process dies first, and all have guardians.
-const GUARDED_SEEDS: u64 = 500_000;
-/// One such seed is played for this many others.
-const SEEDS_PER_GUARDED: u64 = 20;
-/// From this seed on, the configuration changes too.
-const CHANGING_SEEDS: u64 = 1_000_000;
-/// One such seed is played for this many others.
-const SEEDS_PER_CHANGING: u64 = 10;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -72,16 +76,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Run {
         clock::start(seed);
         story::begin();
         let mut dice = Dice(seed);
-        let mut plan = Plan { bug, ..Plan::draw(&mut dice) };
-        if seed >= CHANGING_SEEDS {
-            plan.actions = changes::draw(&plan, &mut dice);
-            if seed % 5 == 4 {
-                changes::begin_with_new_leader(&mut plan);
-            }
-        } else if seed >= GUARDED_SEEDS {
-            plan.has_guardians = true;
-            plan.episodes[0].fault = Fault::Kill;
-        }
+        let plan = Plan { bug, ..Plan::draw(&mut dice) };
         let report = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut world = World::new(plan, dice, &path);
             world.run();
@@ -146,15 +141,12 @@ fn calls_survive_faults() {
     let mut broken: BTreeMap<Kind, u64> = BTreeMap::new();
     let mut first_story = None;
     let mut fingerprint = 0;
+    let mut played = Duration::ZERO;
     let first = variable("FIRST_SEED").unwrap_or(0);
-    let mut seeds = Vec::from_iter(first..first + count);
-    if first < GUARDED_SEEDS {
-        let (guarded, changing) = (GUARDED_SEEDS + first, CHANGING_SEEDS + first);
-        seeds.extend(guarded..guarded + count / SEEDS_PER_GUARDED);
-        seeds.extend(changing..changing + count / SEEDS_PER_CHANGING);
-    }
+    let seeds = Vec::from_iter(first..first + count);
     play_all(&seeds, |seed, Run { report, story }| {
         fingerprint ^= report.fingerprint;
+        played += report.length;
         report.marks.into_iter().for_each(|(mark, n)| *marks.entry(mark).or_default() += n);
         for violation in &report.violations {
             println!("SEED={seed}: {:?}: {}", violation.kind, violation.text);
@@ -162,7 +154,8 @@ fn calls_survive_faults() {
             first_story.get_or_insert_with(|| explain(seed, &story, violation));
         }
     });
-    println!("{} seeds, fingerprint {fingerprint:016x}: {marks:?}", seeds.len());
+    let played_s = played.as_secs();
+    println!("{count} seeds, fingerprint {fingerprint:016x}, {played_s} s played: {marks:?}");
     assert!(broken.is_empty(), "{broken:?}\n{}", first_story.unwrap_or_default());
     if count >= USUAL_SEEDS {
         let missed: Vec<_> = Mark::ALL.iter().filter(|mark| !marks.contains_key(mark)).collect();
@@ -173,7 +166,7 @@ fn calls_survive_faults() {
 
 #[test]
 fn a_seed_repeats_itself() {
-    for seed in [0, 1, 2, CHANGING_SEEDS] {
+    for seed in 0..8 {
         let [one, other] = [(); 2].map(|()| play(seed, None));
         let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
         let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);
@@ -187,11 +180,12 @@ fn a_seed_repeats_itself() {
 fn the_checks_find_planted_bugs() {
     for (bug, kind) in [
         (Bug::LongLifetime, Kind::TwoHolders),
+        (Bug::OpenFence, Kind::TwoHolders),
         (Bug::BlockedPorts, Kind::Silence),
         (Bug::LosesCdrs, Kind::NoCdr),
         (Bug::DoublesCdrs, Kind::TwoCdrs),
     ] {
-        let mut violations = (0..20).flat_map(|seed| play(seed, Some(bug)).report.violations);
+        let mut violations = (0..60).flat_map(|seed| play(seed, Some(bug)).report.violations);
         assert!(violations.any(|violation| violation.kind == kind), "{bug:?} is not found");
     }
 }

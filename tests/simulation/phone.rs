@@ -1,10 +1,11 @@
 //! A model phone with one dialog (RFC 3261, 3264, 3311, 3515). It reports what its user would notice.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::clock::{Dice, now};
 use crate::message::Message;
+use crate::network::SIP_PORT;
 use crate::report::Kind;
 use crate::transactions::{Timeout, Transactions};
 
@@ -45,8 +46,6 @@ pub(crate) struct Phone {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
     pub(crate) media: SocketAddr,
-    /// The address of the SBC at which the dialog began.
-    pub(crate) sbc: SocketAddr,
     pub(crate) call_id: String,
     pub(crate) state: State,
     pub(crate) holds: bool,
@@ -71,11 +70,10 @@ pub(crate) struct Phone {
 }
 
 impl Phone {
-    pub(crate) fn new(name: String, media: SocketAddr, sbc: SocketAddr, dice: Dice) -> Phone {
+    pub(crate) fn new(name: String, media: SocketAddr, dice: Dice) -> Phone {
         Phone {
-            address: SocketAddr::new(media.ip(), 5060),
+            address: SocketAddr::new(media.ip(), SIP_PORT),
             media,
-            sbc,
             call_id: name.clone(),
             state: State::Calling,
             holds: false,
@@ -107,8 +105,8 @@ impl Phone {
         self.state == State::Talking && self.transactions.is_idle()
     }
 
-    pub(crate) fn dial(&mut self, number: &str) {
-        self.target = format!("sip:{number}@{}", self.sbc.ip());
+    pub(crate) fn dial(&mut self, number: &str, sbc: IpAddr) {
+        self.target = format!("sip:{number}@{sbc}");
         self.to = format!("<{}>", self.target);
         self.offer("INVITE", false);
     }
@@ -133,7 +131,7 @@ impl Phone {
     }
 
     pub(crate) fn refer(&mut self, number: &str) {
-        let target = format!("<sip:{number}@{}>", self.sbc.ip());
+        let target = format!("<sip:{number}@sbc.example.com>");
         let request = self.next_request("REFER").with("Refer-To", target);
         self.transactions.request(request);
     }
@@ -399,8 +397,9 @@ impl Phone {
     fn request(&mut self, method: &str, seq: u32) -> Message {
         self.branches += 1;
         let branch = format!("z9hG4bK-{}-{}", self.name, self.branches);
+        let transport = if self.transactions.is_reliable { "TCP" } else { "UDP" };
         let request = Message::request(method, &self.target)
-            .with("Via", format_args!("SIP/2.0/UDP {};branch={branch}", self.address))
+            .with("Via", format_args!("SIP/2.0/{transport} {};branch={branch}", self.address))
             .with("Max-Forwards", 70)
             .with("From", &self.from)
             .with("To", &self.to)
@@ -414,8 +413,9 @@ impl Phone {
     }
 
     fn introduced(&self, message: Message) -> Message {
+        let transport = if self.transactions.is_reliable { ";transport=tcp" } else { "" };
         message
-            .with("Contact", format_args!("<sip:{}@{}>", self.name, self.address))
+            .with("Contact", format_args!("<sip:{}@{}{transport}>", self.name, self.address))
             .with("Allow", "INVITE, ACK, CANCEL, BYE, UPDATE, REFER, NOTIFY")
     }
 }

@@ -1,6 +1,7 @@
 //! The result of a run: the promises that it broke, and the situations that it reached.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::call::Call;
 use crate::story;
@@ -30,6 +31,10 @@ pub(crate) enum Kind {
     NoCdr,
     TwoCdrs,
     WrongDuration,
+    /// A binding is lost, is back after its removal, or has another lifetime.
+    WrongBinding,
+    /// The cluster's clock has stepped, or a node has the wrong time of day.
+    WrongClock,
     /// Calls, media sessions, transactions or rows are left at the end.
     Leftover,
     /// At the end a node is not up, an address has no holder, or the nodes' tables differ.
@@ -63,6 +68,11 @@ pub(crate) enum Mark {
     TakeoverInBye,
     SecondTakeover,
     NoMajority,
+    ConnectionLost,
+    Join,
+    /// A node with a wrong wall clock has the right time of day.
+    CorrectedClock,
+    TrueBinding,
     TrueCdr,
     Confirmed,
     RolledBack,
@@ -74,7 +84,7 @@ pub(crate) enum Mark {
 }
 
 impl Mark {
-    pub(crate) const ALL: [Mark; 23] = [
+    pub(crate) const ALL: [Mark; 27] = [
         Mark::ProtectedCall,
         Mark::UnprotectedCall,
         Mark::AudioAfterTakeover,
@@ -91,6 +101,10 @@ impl Mark {
         Mark::TakeoverInBye,
         Mark::SecondTakeover,
         Mark::NoMajority,
+        Mark::ConnectionLost,
+        Mark::Join,
+        Mark::CorrectedClock,
+        Mark::TrueBinding,
         Mark::TrueCdr,
         Mark::Confirmed,
         Mark::RolledBack,
@@ -114,6 +128,8 @@ pub(crate) struct Report {
     pub(crate) marks: BTreeMap<Mark, u64>,
     /// A hash of all SIP messages.
     pub(crate) fingerprint: u64,
+    /// The virtual time that the run took.
+    pub(crate) length: Duration,
 }
 
 impl Report {

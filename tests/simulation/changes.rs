@@ -183,7 +183,7 @@ impl World {
     pub(crate) fn change(&mut self, id: usize) {
         let action = self.plan.actions[id].1;
         let next_fault = self.plan.episodes.iter().find(|episode| episode.begins > now());
-        let holder = next_fault.and_then(|it| self.holder_of(network::floating(OUTSIDE, it.group)));
+        let holder = next_fault.and_then(|it| self.holder_of(self.plan.entry(it.group)));
         let any = self.dice.index(self.nodes.len());
         let node = holder.filter(|_| self.dice.percent(60)).unwrap_or(any);
         tell(None, format!("=== change {id} at n{}: {action:?}", node + 1));
@@ -293,12 +293,12 @@ impl World {
             if process.versions.read().unconfirmed().is_some() {
                 return Some((
                     Kind::NotTakenBack,
-                    format!("n{} waits for a confirmation", node.id),
+                    format!("{} waits for a confirmation", node.name()),
                 ));
             }
             let runs = process.running_version();
             (runs != last)
-                .then(|| (Kind::VersionLost, format!("n{} runs {runs}, not {last}", node.id)))
+                .then(|| (Kind::VersionLost, format!("{} runs {runs}, not {last}", node.name())))
         })
     }
 

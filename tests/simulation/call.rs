@@ -2,7 +2,7 @@
 //!
 //! The caller is behind the carrier. The callee and the target of a transfer are behind the PBX.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::clock::{Dice, ms, now};
@@ -24,6 +24,8 @@ pub(crate) enum Protection {
     Unanswered,
     /// The call was answered after `commit-wait`. The product promises nothing for it.
     Unprotected,
+    /// The caller had cancelled, or had no response in time.
+    Unwanted,
     /// The callee has answered `at` this time.
     Protected {
         at: Duration,
@@ -72,12 +74,14 @@ pub(crate) struct Call {
     has_rung: bool,
     /// Whether the run has no fault that excuses the loss of a ringing call.
     must_be_answered: bool,
-    /// Whether a node stalls in this run, and whether the caller has then got a 5xx. A node that wakes
-    /// up refuses its ringing calls, though another node may have taken the retransmission of an
-    /// INVITE. That node's answer finds no caller, so the call is not judged.
-    may_be_refused_late: bool,
-    is_refused_late: bool,
+    /// Whether a request of the call has met a long outage, so that its phones may have given up.
+    pub(crate) is_stranded: bool,
+    /// The address that the caller dials.
+    sbc: IpAddr,
+    /// From then on the users send no request until the end, because it might go to the address of a dead node.
+    calm_from: Duration,
     has_cancelled: bool,
+    has_timed_out: bool,
     /// The time of the users' next action.
     acts_at: Duration,
     /// The users begin nothing new from then on: they resume the call and talk.
@@ -94,6 +98,12 @@ impl Call {
             _ => dice.pick(&plan.episodes).begins - dice.ms(0..700),
         };
         let group = dice.pick(&network::GROUPS);
+        let calm_from = if plan.floats() { Duration::MAX } else { plan.first_fault() - ms(1_600) };
+        // Some calls are at rest through all faults.
+        let rests_from = match number % 8 {
+            0 => plan.first_fault() - ms(500),
+            _ => plan.last_fault() + ms(2_000),
+        };
         let mut call = Call {
             number,
             group,
@@ -111,24 +121,28 @@ impl Call {
             dialled: None,
             has_rung: false,
             must_be_answered: plan.is_gentle(),
-            may_be_refused_late: plan.has_stall(),
-            is_refused_late: false,
+            is_stranded: false,
+            sbc: plan.entry(group),
+            calm_from,
             has_cancelled: false,
+            has_timed_out: false,
             acts_at: starts,
-            rests_from: plan.last_fault() + ms(2_000),
+            rests_from,
             must_end: false,
             dice,
         };
-        call.add_phone("caller", SocketAddr::new(network::floating(OUTSIDE, group), 5060));
+        call.add_phone("caller");
+        call.phones[CALLER].transactions.is_reliable =
+            plan.has_connections && call.dice.percent(50);
         call
     }
 
-    fn add_phone(&mut self, role: &str, sbc: SocketAddr) -> usize {
+    fn add_phone(&mut self, role: &str) -> usize {
         let index = self.phones.len();
         let host = network::peer(if index == CALLER { OUTSIDE } else { INSIDE });
         let port = u16::try_from(4_000 + self.number * 100 + index * 2).expect("a few calls");
         let name = format!("{role}{}.{index}", self.number);
-        self.phones.push(Phone::new(name, SocketAddr::new(host, port), sbc, self.dice.fork()));
+        self.phones.push(Phone::new(name, SocketAddr::new(host, port), self.dice.fork()));
         index
     }
 
@@ -139,9 +153,9 @@ impl Call {
     }
 
     /// Lets another phone ring, and returns its index.
-    pub(crate) fn ring(&mut self, invite: &Message, sbc: SocketAddr) -> usize {
+    pub(crate) fn ring(&mut self, invite: &Message) -> usize {
         let is_target = invite.uri().starts_with("sip:2");
-        let index = self.add_phone(if is_target { "target" } else { "callee" }, sbc);
+        let index = self.add_phone(if is_target { "target" } else { "callee" });
         self.targets.extend(is_target.then_some(index));
         self.phones[index].ring(invite);
         index
@@ -149,6 +163,11 @@ impl Call {
 
     /// The SBC answers the caller. `callee` is the Call-ID of the other leg, if the call is committed.
     pub(crate) fn note_answer(&mut self, callee: Option<&str>) {
+        // The caller has given up by itself, so this 200 begins no call.
+        if self.phones[CALLER].state == State::Ended && (self.has_cancelled || self.has_timed_out) {
+            self.protection = Protection::Unwanted;
+            return;
+        }
         self.callee = self.phones.iter().position(|phone| Some(&*phone.call_id) == callee);
         self.protection = match self.callee.and_then(|callee| self.phones[callee].picked_up) {
             Some(at) => Protection::Protected { at },
@@ -179,7 +198,7 @@ impl Call {
     pub(crate) fn is_judged(&self) -> bool {
         matches!(self.protection, Protection::Protected { .. })
             && !self.is_harmed
-            && !self.is_refused_late
+            && !self.is_stranded
     }
 
     /// Whether all phones that matter are on hook, with no transaction under way.
@@ -213,6 +232,21 @@ impl Call {
             (self.takeovers == 2, Mark::SecondTakeover),
         ];
         phases.into_iter().filter(|(is_so, _)| *is_so).for_each(|(_, mark)| report.mark(mark));
+    }
+
+    pub(crate) fn note_long_outage(&mut self) {
+        self.is_stranded |= self.phones.iter().any(|phone| !phone.transactions.is_idle());
+    }
+
+    /// A connection of the carrier to the call's address has ended.
+    pub(crate) fn lose_connection(&mut self, report: &mut Report) {
+        let caller = &mut self.phones[CALLER];
+        if caller.transactions.is_reliable {
+            if caller.state == State::Talking {
+                report.mark(Mark::ConnectionLost);
+            }
+            caller.transactions.repeat_pending();
+        }
     }
 
     /// Lets the users act within `delay`, so that a fault finds a request under way.
@@ -270,9 +304,7 @@ impl Call {
                 let text = format!("{name} gets {status} after it rang, though no node has failed");
                 report.violation(Kind::RingingLost, Some(self), &text);
             }
-            Notice::Failed(status) => {
-                self.is_refused_late |= self.may_be_refused_late && status >= 500;
-            }
+            Notice::Failed(status) => self.has_timed_out = status == 408,
             Notice::GotBye if self.hang_up.is_some() => {}
             Notice::GotBye => {
                 // The SBC may release the callee before its NOTIFY arrives, and may end a transfer.
@@ -323,7 +355,7 @@ impl Call {
     fn act(&mut self, report: &mut Report) {
         let Some(dialled) = self.dialled else {
             self.dialled = Some(now());
-            return self.phones[CALLER].dial(&(100 + self.number).to_string());
+            return self.phones[CALLER].dial(&(100 + self.number).to_string(), self.sbc);
         };
         match (self.phones[CALLER].state, self.hang_up) {
             (State::Calling | State::Ringing, _) => self.wait_for_answer(dialled, report),
@@ -332,15 +364,23 @@ impl Call {
                 self.end_by(CALLER);
             }
             (State::Talking, _) if !self.is_judged() => self.end_by(CALLER),
+            (State::Talking, None) if self.is_calm() => {}
             (State::Talking, None) => self.talk(report),
             (State::Talking, Some(_)) | (State::Ended, _) => {}
         }
     }
 
+    fn is_calm(&self) -> bool {
+        !self.must_end && now() >= self.calm_from
+    }
+
     fn wait_for_answer(&mut self, dialled: Duration, report: &mut Report) {
         let is_overdue = now() > dialled + PATIENCE;
         // RFC 3261 §9.1: no CANCEL before a provisional response.
-        if self.has_rung && !self.has_cancelled && (is_overdue || self.dice.percent(15)) {
+        if self.has_rung
+            && !self.has_cancelled
+            && (is_overdue || (!self.is_calm() && self.dice.percent(15)))
+        {
             if is_overdue && self.must_be_answered {
                 let text = "the call rings without an answer, though no node has failed";
                 report.violation(Kind::RingingLost, Some(self), text);

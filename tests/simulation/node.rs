@@ -1,0 +1,210 @@
+//! A machine: its configuration, its disk and its clock, and the starts and ends of its process.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use sbc_cluster::NodeId;
+use sbc_cluster::simulated::Volume;
+use sbc_config::{self as config, Config};
+
+use crate::cdr_files::{Copying, FileId};
+use crate::clock::{self, Dice};
+use crate::kernel::Kernel;
+use crate::network::{self, GROUPS, INSIDE, OUTSIDE, SIP_PORT};
+use crate::plan::{Failover, Plan};
+use crate::process::Process;
+use crate::relay::Relay;
+use crate::{sockets, story};
+
+pub(crate) struct Node {
+    index: usize,
+    /// Its id as a member; `None` while it has no data.
+    pub(crate) id: Option<NodeId>,
+    pub(crate) kernel: Kernel,
+    pub(crate) wall_error_ms: i64,
+    /// The copies of other nodes' CDR files.
+    pub(crate) copies: BTreeMap<FileId, String>,
+    pub(crate) copying: Copying,
+    lost_disks: u32,
+    file: Arc<File>,
+    /// The disk belongs to the process while there is one.
+    volume: Option<Volume>,
+    process: Option<Process>,
+}
+
+/// The node's own configuration file.
+pub(crate) struct File {
+    pub(crate) text: String,
+    pub(crate) home: PathBuf,
+    pub(crate) config: Config,
+}
+
+/// The machines of a new cluster.
+pub(crate) fn cluster(plan: &Plan, directory: &Path) -> Vec<Node> {
+    let names: Vec<String> = (1..=plan.nodes).map(|number| format!("n{number}")).collect();
+    let mut volumes = Volume::of_new_cluster(&names[..plan.founders()]).into_iter();
+    let node = |(index, name): (usize, &String)| {
+        let home = directory.join(name);
+        std::fs::create_dir_all(home.join("data")).expect("a directory");
+        let text = configuration(plan, index, &home);
+        let config = config::check(&text, &home).unwrap_or_else(|problems| panic!("{problems:?}"));
+        let kernel = Kernel::default();
+        for net in [INSIDE, OUTSIDE] {
+            kernel.add_fixed(network::fixed(net, index));
+        }
+        let volume = volumes.next();
+        Node {
+            index,
+            id: volume.as_ref().map(Volume::id),
+            kernel,
+            wall_error_ms: plan.wall_errors_ms[index],
+            copies: BTreeMap::new(),
+            copying: Copying::default(),
+            lost_disks: 0,
+            file: Arc::new(File { text, home, config }),
+            volume,
+            process: None,
+        }
+    };
+    let nodes: Vec<Node> = names.iter().enumerate().map(node).collect();
+    sockets::start(nodes.iter().map(|node| node.kernel.clone()).collect());
+    nodes
+}
+
+fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
+    let Plan { shards, early_dialogs, .. } = plan;
+    let (number, home) = (index + 1, home.display());
+    let listen = |net| {
+        let addresses = match plan.floats() {
+            true => GROUPS.map(|group| network::floating(net, group)).to_vec(),
+            false => vec![network::fixed(net, index)],
+        };
+        let has_tcp = plan.has_connections && net == OUTSIDE;
+        let transports = if has_tcp { &["udp", "tcp"][..] } else { &["udp"] };
+        let at = |address| transports.iter().map(move |it| format!("{it}://{address}:{SIP_PORT}"));
+        addresses.into_iter().flat_map(at).collect::<Vec<_>>()
+    };
+    let [outside, inside] = [OUTSIDE, INSIDE].map(listen);
+    let [carrier, pbx] = [OUTSIDE, INSIDE].map(network::peer);
+    let mut text = format!(
+        r#"node = {{ name = "n{number}", shards = {shards} }}
+        cdr.file = "{home}/cdr.jsonl"
+        guard.scanners = false
+        interface = [
+          {{ name = "outside", listen = {outside:?}, media = {{ ports = "10000-59999" }} }},
+          {{ name = "inside", listen = {inside:?}, media = {{ ports = "10000-59999" }} }},
+        ]
+        route = [{{ ruri = "1", target = "pbx" }}, {{ ruri = "2", target = "pbx" }}]
+        [[trunk]]
+        name = "carrier"
+        interface = "outside"
+        peers = "{carrier}"
+        [[trunk]]
+        name = "pbx"
+        interface = "inside"
+        peers = "{pbx}"
+        transfers = "carry-out"
+        "#
+    );
+    if plan.registrants > 0 {
+        text += "[[trunk]]\nname = \"phones\"\ninterface = \"outside\"\n[registrar]\n\
+                 trunk = \"phones\"\ndomains = \"example.com\"\nauth = false\nkeepalive = \"off\"\n";
+    }
+    text += &format!("[cluster]\ndata = \"{home}/data\"\nlisten = \"10.3.0.1:7000\"\n");
+    match plan.failover {
+        Failover::Reinvite => return text + "failover = \"reinvite\"\n",
+        Failover::Fence => text += "handover = \"300ms\"\n",
+        Failover::Address => {}
+    }
+    text += &format!("failover = \"address\"\nearly-dialogs = {early_dialogs}\n");
+    for (group, net) in GROUPS.into_iter().flat_map(|group| [(group, OUTSIDE), (group, INSIDE)]) {
+        let (address, device) = (network::floating(net, group), net.0);
+        text += &format!(
+            "[[cluster.address]]\naddress = \"{address}\"\ndevice = \"eth{device}\"\n\
+             group = {group}\nprefer = \"n{group}\"\n"
+        );
+    }
+    text
+}
+
+impl Node {
+    pub(crate) fn name(&self) -> &str {
+        &self.file.config.node.name
+    }
+
+    pub(crate) fn process(&self) -> Option<&Process> {
+        self.process.as_ref()
+    }
+
+    /// The code that runs next is this machine's: it gets its wall clock and its sockets.
+    pub(crate) fn process_mut(&mut self) -> Option<&mut Process> {
+        self.enter();
+        self.process.as_mut()
+    }
+
+    fn enter(&self) {
+        story::enter_node(self.index as u64 + 1);
+        clock::set_wall_error(self.wall_error_ms);
+        sockets::with(|sockets| sockets.machine = self.index);
+    }
+
+    /// `start` counts the starts of all nodes.
+    pub(crate) fn start(&mut self, plan: &Plan, start: u16, dice: Dice) {
+        self.enter();
+        let fixed = (!plan.floats()).then_some(self.index);
+        let relay = Relay { start, fixed, bug: plan.bug };
+        let volume = self.volume.take().expect("it has data, and no process runs");
+        self.copying = Copying::default();
+        self.process = Some(Process::start(&self.file, volume, &self.kernel, relay, dice));
+    }
+
+    /// The process ends at once. `kept` chooses how many unsynced writes of the log survive.
+    pub(crate) fn crash(&mut self, kept: impl FnOnce(u64) -> u64) {
+        self.enter();
+        if let Some(process) = self.process.take() {
+            self.volume = Some(process.crash(kept));
+        }
+    }
+
+    /// The process ends after SIGTERM, with all its writes done.
+    pub(crate) fn exit(&mut self) {
+        if let Some(process) = self.process_mut() {
+            process.write_cdrs();
+        }
+        self.crash(|unsynced| unsynced);
+    }
+
+    /// Empties the data directory of a node that does not run.
+    pub(crate) fn lose_data(&mut self) {
+        self.id = None;
+        self.volume = None;
+        let data = self.file.home.join("data");
+        std::fs::remove_dir_all(&data)
+            .and_then(|()| std::fs::create_dir(&data))
+            .expect("a directory");
+    }
+
+    /// Empties the whole disk of a node that does not run.
+    pub(crate) fn lose_disk(&mut self) {
+        self.lost_disks += 1;
+        self.copies.clear();
+        std::fs::remove_dir_all(&self.file.home).expect("a directory");
+        std::fs::create_dir_all(self.file.home.join("data")).expect("a directory");
+        self.lose_data();
+    }
+
+    /// A member has admitted the node.
+    pub(crate) fn admit(&mut self, volume: Volume) {
+        self.id = Some(volume.id());
+        self.volume = Some(volume);
+    }
+
+    pub(crate) fn file_id(&self) -> FileId {
+        (self.index, self.lost_disks)
+    }
+
+    pub(crate) fn cdr_text(&self) -> String {
+        std::fs::read_to_string(self.file.home.join("cdr.jsonl")).unwrap_or_default()
+    }
+}

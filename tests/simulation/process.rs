@@ -1,0 +1,318 @@
+//! The process of a node. One turn stands for all its threads.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sbc_cdrs::ended::{SearchRequest, Settler};
+use sbc_cdrs::writer::{CdrSink, Writer};
+use sbc_cluster::simulated::{Member, Packet, Volume};
+use sbc_cluster::{Handle, NodeId, NodeState};
+use sbc_config::succession::{Made, core_config};
+use sbc_config::{Config, documents};
+use sbc_edge::cluster::keys::lookup;
+use sbc_edge::shard::queue::mailbox_with;
+use sbc_runtime::replication::{self, Replication};
+use sbc_store::replicated_call;
+use sbc_store::takeover::Driver;
+use sbc_store::versions::ClusterVersions;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, yield_now};
+
+use crate::clock::{Dice, ms, now};
+use crate::kernel::{Kernel, Netlink};
+use crate::network;
+use crate::node::File;
+use crate::relay::Relay;
+use crate::shards::{self, Shards};
+
+/// Tokio does not tell when its next timer is due, so the tasks run at least this often.
+const TASKS_EVERY: Duration = ms(20);
+/// The interval at which CDRs reach the disk. A crash loses those that wait.
+const CDRS_EVERY: Duration = ms(100);
+const QUEUE_MAX: usize = 128;
+/// The time that a node which stops has to move its calls away.
+const MOVE_WITHIN: Duration = ms(5_000);
+/// A turn with more rounds than this has parts that keep each other busy for ever.
+const ROUNDS_MAX: usize = 1_000;
+
+pub(crate) enum Arrival {
+    Packet(NodeId, Packet),
+    Synced,
+}
+
+/// The results of a turn.
+pub(crate) struct Turn {
+    pub(crate) packets: Vec<(NodeId, Packet)>,
+    /// The disk is to report `Arrival::Synced`.
+    pub(crate) begins_sync: bool,
+    /// The time of its next turn, unless something arrives before.
+    pub(crate) next: Duration,
+}
+
+pub(crate) struct Process {
+    pub(crate) shards: Shards,
+    /// The input that waits for the next turn.
+    pub(crate) arrivals: Vec<Arrival>,
+    pub(crate) is_stalled: bool,
+    /// Whether the shards are the first threads to run in the next turn, as they may be after a stall.
+    pub(crate) wakes_shards_first: bool,
+    /// Its requests to look for CDRs in the files of all nodes.
+    pub(crate) searches: mpsc::Receiver<SearchRequest>,
+    pub(crate) versions: ClusterVersions,
+    /// The version that the shards have; 0 for the node's file.
+    running_version: u64,
+    file: Arc<File>,
+    member: Member,
+    replication: Arc<Replication>,
+    settler: Settler,
+    cdr_writer: Writer,
+    cdrs: CdrSink,
+    runtime: Runtime,
+    /// The task that SIGTERM has started.
+    moving_away: Option<JoinHandle<bool>>,
+    is_syncing: bool,
+    /// Whether the last round may have left work.
+    is_busy: bool,
+    tasks_at: Duration,
+    cdrs_at: Duration,
+}
+
+impl Process {
+    /// Starts the parts in the order of `sbc_node::process`. The shards follow when the node has its tables.
+    pub(crate) fn start(
+        file: &Arc<File>,
+        volume: Volume,
+        kernel: &Kernel,
+        relay: Relay,
+        dice: Dice,
+    ) -> Process {
+        let (config, name) = (&file.config, &file.config.node.name);
+        let settings = config.cluster.as_ref().expect("a cluster");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+        let runtime = runtime.expect("a runtime");
+        let inside = runtime.enter();
+        let (cdrs, cdr_writer) = Writer::open(config.cdr_settings(), name).expect("the CDR file");
+        let queues =
+            (0..config.node.shards).map(|_| mailbox_with(QUEUE_MAX, QUEUE_MAX).expect("queues"));
+        let (handles, mailboxes): (Vec<_>, Vec<_>) = queues.unzip();
+        let mut raft = sbc_cluster::Config::new(&settings.data, &**name);
+        raft.timing = settings.timing;
+        raft.limits.keep_log_bytes = 0;
+        let member = Member::start(&raft, volume);
+        let devices = Netlink::new(kernel.clone(), settings.timing.handover, relay.bug);
+        let takeover = |handle, delivery| {
+            let driver = Driver::new(handle, delivery, settings, devices);
+            let shared = driver.handle();
+            runtime.spawn(driver.run());
+            Ok((shared, tokio::sync::oneshot::channel().1))
+        };
+        let (node, nas) = ((&**name, member.handle().clone()), Default::default());
+        let assembled =
+            replication::assemble(node, settings, &handles, cdrs.clone(), nas, &runtime, takeover);
+        let (replication, settler) = assembled.expect("the node starts");
+        drop(inside);
+        replication.ended.stats.copied_mark.store(0, Ordering::Relaxed);
+        let parts = shards::Parts {
+            handles,
+            mailboxes,
+            transport: config.transport_settings(),
+            store: replication.store.clone(),
+            cdrs: cdrs.clone(),
+            relay,
+            dice,
+        };
+        Process {
+            shards: Shards::new(parts),
+            arrivals: Vec::new(),
+            is_stalled: false,
+            wakes_shards_first: false,
+            searches: replication.take_searches().expect("nobody else takes them"),
+            versions: ClusterVersions::new(member.handle().clone()),
+            running_version: 0,
+            file: Arc::clone(file),
+            member,
+            replication: Arc::new(replication),
+            settler,
+            cdr_writer,
+            cdrs,
+            runtime,
+            moving_away: None,
+            is_syncing: false,
+            is_busy: false,
+            tasks_at: now(),
+            cdrs_at: now(),
+        }
+    }
+
+    pub(crate) fn crash(self, kept: impl FnOnce(u64) -> u64) -> Volume {
+        self.member.crash(kept)
+    }
+
+    pub(crate) fn write_cdrs(&mut self) {
+        self.settler.step();
+        self.cdr_writer.step();
+    }
+
+    pub(crate) fn turn(&mut self) -> Turn {
+        if std::mem::take(&mut self.wakes_shards_first) {
+            self.is_busy |= self.shards.run();
+        }
+        for arrival in std::mem::take(&mut self.arrivals) {
+            match arrival {
+                Arrival::Packet(from, packet) => self.member.receive(from, packet),
+                Arrival::Synced => {
+                    self.is_syncing = false;
+                    self.member.sync();
+                }
+            }
+        }
+        if self.cdrs_at <= now() {
+            self.cdrs_at = now() + CDRS_EVERY;
+            self.cdr_writer.step();
+        }
+        let mut packets = Vec::new();
+        let rests = (0..ROUNDS_MAX).any(|_| !self.round(&mut packets));
+        assert!(rests, "the process never comes to rest");
+        let begins_sync = self.member.needs_sync() && !self.is_syncing;
+        self.is_syncing |= begins_sync;
+        let due = (now() + self.member.due_in()).min(self.shards.due());
+        let next = self.tasks_at.min(due.max(now() + Duration::from_micros(100)));
+        Turn { packets, begins_sync, next }
+    }
+
+    /// Runs each part once. True if one may have left work for another.
+    fn round(&mut self, packets: &mut Vec<(NodeId, Packet)>) -> bool {
+        if self.is_busy {
+            self.settler.step();
+        }
+        let runs_tasks = self.member.run(packets) || self.tasks_at <= now();
+        if runs_tasks {
+            self.tasks_at = now() + TASKS_EVERY;
+            self.open_shards();
+            self.run_version_in_force();
+            // The runtime fires its timers in the first pause, and runs their tasks in the second.
+            self.runtime.block_on(async {
+                yield_now().await;
+                yield_now().await;
+            });
+        }
+        self.is_busy = self.shards.run() || runs_tasks;
+        self.is_busy
+    }
+
+    fn open_shards(&mut self) {
+        if self.shards.config().is_some() || self.handle().secret("").is_none() {
+            return;
+        }
+        let core = self.core_config(&self.file.config);
+        let _inside = self.runtime.enter();
+        self.replication.follow(&core, &self.runtime);
+        self.shards.open(&core);
+    }
+
+    fn core_config(&self, config: &Config) -> Arc<sbc_core::contract::Config> {
+        let keys = replication::keys(self.handle()).expect("the tables have the secret");
+        Arc::new(core_config(config, self.shards.config(), &keys, Made::default()).expect("a core"))
+    }
+
+    /// Stands in for the task that follows the versions, which needs the node's sockets and files.
+    fn run_version_in_force(&mut self) {
+        let versions = self.versions.read();
+        let Some(version) = versions.in_force().filter(|it| it.number != self.running_version)
+        else {
+            return;
+        };
+        let bundle = sbc_versions::fetch(&versions, &version.manifest).expect("a whole version");
+        let sbc_versions::Bundle { document, provisioned, files } = &bundle;
+        let contents = documents::Version { document, provisioned, files };
+        let config = documents::load(&self.file.text, &self.file.home, &contents, &[]);
+        let config = config.unwrap_or_else(|problems| panic!("{problems:?}"));
+        let core = self.core_config(&config);
+        self.shards.configure(&core);
+        self.running_version = version.number;
+        tracing::info!(version = version.number, "runs a version");
+    }
+
+    pub(crate) fn running_version(&self) -> u64 {
+        self.running_version
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.member.term()
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        self.member.handle()
+    }
+
+    pub(crate) fn death_notice(&self) -> Option<Packet> {
+        self.member.death_notice(network::all_floating().map(|ip| ip.to_string()).collect())
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.member.is_leader()
+    }
+
+    pub(crate) fn can_vote(&self) -> bool {
+        self.member.can_vote()
+    }
+
+    pub(crate) fn set_room(&mut self, has_room: bool) {
+        self.member.set_room(has_room);
+    }
+
+    /// The state of this node in its own tables.
+    pub(crate) fn state(&self) -> NodeState {
+        let id = self.handle().id();
+        self.handle().read(|tables| tables.node(id).map_or(NodeState::Joining, |row| row.state))
+    }
+
+    pub(crate) fn synced_mark(&self) -> u64 {
+        self.cdrs.stats.synced_mark.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_copied_mark(&self, mark: u64) {
+        self.replication.ended.stats.copied_mark.store(mark, Ordering::Relaxed);
+    }
+
+    /// The Call-ID of the callee's leg, if the tables have the answered call with this Call-ID.
+    pub(crate) fn committed_callee(&self, call_id: &str) -> Option<String> {
+        let row =
+            self.handle().read(|tables| Some(tables.find_dialog(lookup(call_id))?.1.clone()))?;
+        let call = replicated_call::read(self.handle(), row.value()).expect("a readable record");
+        call.early.is_none().then(|| call.b.dialog.call_id.to_string())
+    }
+
+    pub(crate) fn has_pending_cdrs(&self) -> bool {
+        !self.replication.ended.is_settled()
+    }
+
+    pub(crate) fn undo_drain(&mut self) {
+        let replication = Arc::clone(&self.replication);
+        self.runtime.spawn(async move { replication.take_back_drain().await });
+    }
+
+    pub(crate) fn terminate(&mut self) {
+        let replication = Arc::clone(&self.replication);
+        replication.set_closed(true);
+        let moving = self.runtime.spawn(async move { replication.move_away(MOVE_WITHIN).await });
+        self.moving_away = Some(moving);
+    }
+
+    pub(crate) fn is_terminating(&self) -> bool {
+        self.moving_away.is_some()
+    }
+
+    /// Whether the process has done what it does after SIGTERM. If it could not move its calls, a real
+    /// one would hang up. This one is killed instead, so that the calls must survive.
+    pub(crate) fn may_exit(&self) -> bool {
+        let has_tried = self.moving_away.as_ref().is_some_and(JoinHandle::is_finished);
+        has_tried && (self.shards.calls().next().is_none() || self.state() != NodeState::Drained)
+    }
+}

@@ -1,0 +1,218 @@
+//! The shards of a node. They run their own loops, one turn at a time, whenever their pollers would wake
+//! them.
+
+use std::any::Any;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use media_sockets::Events;
+use sbc_cdrs::writer::CdrSink;
+use sbc_core::b2bua::CallSummary;
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{self, Config, Event, Input, MessageOwner, Record, StoreId, WallClock};
+use sbc_core::media::fake::FakeAnchor;
+use sbc_core::net::Flow;
+use sbc_core::shard::Core;
+use sbc_edge::resolve::Request;
+use sbc_edge::shard::command::Command;
+use sbc_edge::shard::queue::{Handle, Mailbox};
+use sbc_edge::shard::run::{self, Forwarding, NodeHandle, Shard};
+use sbc_edge::{shard, transport};
+use sbc_store::commit::Store;
+
+use crate::clock::{self, Dice, ms, now};
+use crate::relay::Relay;
+use crate::sockets;
+
+/// The parts of a node that its shards use.
+pub(crate) struct Parts {
+    pub(crate) handles: Vec<Handle<Core>>,
+    pub(crate) mailboxes: Vec<Mailbox<Core>>,
+    pub(crate) transport: transport::Settings,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) cdrs: CdrSink,
+    pub(crate) relay: Relay,
+    pub(crate) dice: Dice,
+}
+
+pub(crate) struct Shards {
+    loops: Vec<Loop>,
+    /// `None` until the shards are opened.
+    config: Option<Arc<Config>>,
+    parts: Parts,
+    events: Events,
+}
+
+struct Loop {
+    shard: Shard<Core>,
+    poller: i32,
+    /// The time at which its wait ends without an event.
+    due: Duration,
+}
+
+impl Shards {
+    pub(crate) fn new(parts: Parts) -> Shards {
+        Shards { loops: Vec::new(), config: None, parts, events: Events::new(64) }
+    }
+
+    /// Makes the cores, and opens their listeners.
+    pub(crate) fn open(&mut self, config: &Arc<Config>) {
+        let Parts { handles, mailboxes, transport, store, cdrs, relay, dice } = &mut self.parts;
+        let count = u32::try_from(handles.len()).expect("a few shards");
+        for (place, mailbox) in (0..count).zip(std::mem::take(mailboxes)) {
+            let index = place as usize;
+            let seed = std::array::from_fn(|_| dice.next().to_le_bytes()[0]);
+            let mut machine = Core::new(Arc::clone(config), seed, store.clock(Instant::now()));
+            machine.set_place(place, count);
+            let shard = Shard::new(run::Parts {
+                index,
+                machine,
+                anchor: Box::new(relay.anchor(index)),
+                node: Box::new(Link { shard: index, store: Arc::clone(store), cdrs: cdrs.clone() }),
+                mailbox,
+                shards: handles.clone(),
+                interfaces: Arc::from(config.interfaces.clone()),
+                // A shard that gathers messages would sleep in real time.
+                settings: shard::Settings { gather: Duration::ZERO, ..shard::Settings::default() },
+                transport: transport.clone(),
+                stats: Arc::default(),
+                seed: dice.next(),
+            });
+            let poller = sockets::with(|sockets| sockets.newest_poller);
+            self.loops.push(Loop { shard: shard.expect("listeners"), poller, due: now() });
+        }
+        self.config = Some(Arc::clone(config));
+    }
+
+    pub(crate) fn config(&self) -> Option<&Config> {
+        self.config.as_deref()
+    }
+
+    pub(crate) fn configure(&mut self, config: &Arc<Config>) {
+        self.config = Some(Arc::clone(config));
+        self.broadcast(|| Input::Configure(Arc::clone(config)));
+    }
+
+    fn broadcast(&self, input: impl Fn() -> Input) {
+        for handle in &self.parts.handles {
+            assert!(handle.command(Command::Input(input())).is_ok(), "the queue has room");
+        }
+    }
+
+    pub(crate) fn relay(&self) -> &Relay {
+        &self.parts.relay
+    }
+
+    pub(crate) fn anchors(&self) -> impl Iterator<Item = &FakeAnchor> {
+        let anchors = self.loops.iter().map(|own| own.shard.anchor() as &dyn Any);
+        anchors.map(|anchor| anchor.downcast_ref().expect("the anchor of `open`"))
+    }
+
+    pub(crate) fn calls(&self) -> impl Iterator<Item = CallSummary> {
+        self.loops.iter().flat_map(|own| own.shard.machine().calls())
+    }
+
+    pub(crate) fn due(&self) -> Duration {
+        self.loops.iter().map(|own| own.due).min().unwrap_or(Duration::MAX)
+    }
+
+    /// Gives a turn to each shard that has work. True if one had.
+    pub(crate) fn run(&mut self) -> bool {
+        let mut has_run = false;
+        for Loop { shard, poller, due } in &mut self.loops {
+            if *due > now() && !sockets::with(|sockets| sockets.is_ready(*poller)) {
+                continue;
+            }
+            has_run = true;
+            assert!(shard.turn(&mut self.events).expect("a poller").is_continue());
+            // The poller counts whole milliseconds.
+            let wait_ms =
+                shard.timeout(Instant::now()).map(|wait| wait.as_nanos().div_ceil(1_000_000));
+            let wait_ms = wait_ms.and_then(|wait_ms| u64::try_from(wait_ms).ok());
+            *due = wait_ms.map_or(Duration::MAX, |wait_ms| now() + ms(wait_ms));
+        }
+        has_run
+    }
+
+    /// Reports the media timeout of the calls that were taken over, or else of `all`. A call on hold has
+    /// none, so an operator ends it. The CDRs show both causes.
+    pub(crate) fn time_media_out(&mut self, all: bool) {
+        for (session, ports) in self.anchors().flat_map(|anchor| &anchor.sessions) {
+            if all || ports.values().any(|port| port.is_rebound) {
+                self.broadcast(|| Input::MediaTimeout { session: *session });
+                self.broadcast(|| Input::Command(contract::Command::Hangup(CallId(session.0))));
+            }
+        }
+    }
+
+    /// Lets the cores' timers run out, with nothing else running. True if the cores are then empty.
+    pub(crate) fn run_out(&mut self) -> bool {
+        for _ in 0..2_000 {
+            if self.loops.iter().all(|own| own.shard.machine().is_idle()) {
+                return true;
+            }
+            if !self.run() {
+                clock::set(self.due().min(now() + ms(3_600_000)));
+            }
+        }
+        false
+    }
+}
+
+/// Connects a shard to the store, as the process does. It leaves out the telemetry.
+struct Link {
+    shard: usize,
+    store: Arc<dyn Store>,
+    cdrs: CdrSink,
+}
+
+impl NodeHandle for Link {
+    fn event(&mut self, event: Event) {
+        match event {
+            Event::Cdr(cdr) => {
+                self.store.ending(&cdr);
+                self.store.ended(cdr, &self.cdrs);
+            }
+            Event::Refused(refused) => tracing::warn!("refused: {}", refused.why),
+            _ => {}
+        }
+    }
+
+    fn store(&mut self, id: StoreId, wait: Option<Duration>, record: Record) -> bool {
+        self.store.write(self.shard, id, wait, record)
+    }
+
+    fn resolve(&mut self, _: Request) -> bool {
+        panic!("no peer has a name")
+    }
+
+    fn forward(&mut self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
+        self.store.forward(wanted, flow, data)
+    }
+
+    fn send_on_remote_flow(&mut self, flow: &Flow, data: &Bytes) -> bool {
+        self.store.send_on_remote_flow(flow, data)
+    }
+
+    fn send_by_holder(&mut self, flow: &Flow, data: &Bytes) -> Option<bool> {
+        self.store.send_by_holder(flow, data)
+    }
+
+    fn is_held_elsewhere(&self, address: IpAddr) -> bool {
+        self.store.is_held_elsewhere(address)
+    }
+
+    fn has_lease(&self) -> bool {
+        self.store.has_lease()
+    }
+
+    fn clock(&self, now: Instant) -> Option<WallClock> {
+        Some(self.store.clock(now))
+    }
+
+    fn next_input(&mut self) -> Option<Input> {
+        None
+    }
+}
