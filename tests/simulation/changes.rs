@@ -186,6 +186,10 @@ impl World {
         let holder = next_fault.and_then(|it| self.holder_of(self.plan.entry(it.group)));
         let any = self.dice.index(self.nodes.len());
         let node = holder.filter(|_| self.dice.percent(60)).unwrap_or(any);
+        // A node serves no operator before it has its tables.
+        if self.nodes[node].process().is_some_and(|process| !process.shards.is_open()) {
+            return;
+        }
         tell(None, format!("=== change {id} at n{}: {action:?}", node + 1));
         self.changes.open.insert(id);
         let answers = self.changes.answers.0.clone();

@@ -225,11 +225,12 @@ impl World {
     /// Ends a process. Its guardian removes the addresses a little later, and some of its notices are late.
     fn kill(&mut self, from: usize) {
         let guarded = self.nodes[from].process().filter(|_| self.plan.has_guardians);
+        let is_guarded = guarded.is_some();
         let notices: Vec<_> =
             (0..self.nodes.len()).filter_map(|to| Some((to, guarded?.death_notice()?))).collect();
         self.crash(from);
         self.send_frames(from);
-        if notices.is_empty() {
+        if !is_guarded {
             return;
         }
         let cleared_at = now() + self.dice.ms(1..10);

@@ -28,6 +28,8 @@ pub(crate) struct Registrant {
     asked_at: Duration,
     /// The time of the 200 to that request.
     confirmed_at: Option<Duration>,
+    /// The time of its last question for its binding.
+    queried_at: Duration,
     /// The groups that it has yet to ask for its binding.
     unasked: Vec<u32>,
     acts_at: Duration,
@@ -46,6 +48,7 @@ impl Registrant {
             is_registered: true,
             asked_at: Duration::ZERO,
             confirmed_at: None,
+            queried_at: Duration::ZERO,
             unasked: Vec::new(),
             acts_at: READY + dice.ms(0..300),
             // Its last change may be long before the last fault, or meet it.
@@ -92,6 +95,7 @@ impl Registrant {
             self.register();
         } else if let Some(group) = self.unasked.last() {
             self.group = *group;
+            self.queried_at = now();
             let query = self.request();
             self.transactions.request(query);
         } else if now() < self.rests_from {
@@ -146,19 +150,20 @@ impl Registrant {
     fn judge(&self, listing: &Message) -> Result<(), String> {
         let left_s = listing.header("Contact").and_then(|contact| parameter(contact, "expires"));
         let left = left_s.and_then(|left_s| left_s.parse().ok()).map(Duration::from_secs);
-        let ends = match (left, self.is_registered) {
+        let left = match (left, self.is_registered) {
             (None, false) => return Ok(()),
             (None, true) => return Err("has lost its binding".to_owned()),
             (Some(_), false) => return Err("has a binding that it has removed".to_owned()),
-            (Some(left), true) => now() + left,
+            (Some(left), true) => left,
         };
         let earliest = self.asked_at + EXPIRES - EXPIRES_WITHIN;
         let latest = self.confirmed_at.unwrap_or(now()) + EXPIRES + EXPIRES_WITHIN;
-        if (earliest..=latest).contains(&ends) {
+        // The listing may be a retransmission.
+        if now() + left >= earliest && self.queried_at + left <= latest {
             return Ok(());
         }
         Err(format!(
-            "has a binding until {ends:?}, which is not within {earliest:?} and {latest:?}"
+            "has a binding for {left:?}, which should end within {earliest:?} and {latest:?}"
         ))
     }
 }

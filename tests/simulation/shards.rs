@@ -57,6 +57,10 @@ impl Shards {
         Shards { loops: Vec::new(), config: None, parts, events: Events::new(64) }
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        self.config.is_some()
+    }
+
     /// Makes the cores, and opens their listeners.
     pub(crate) fn open(&mut self, config: &Arc<Config>) {
         let Parts { handles, mailboxes, transport, store, cdrs, relay, dice } = &mut self.parts;

@@ -27,8 +27,9 @@ pub(crate) const GRACE: Duration = ms(2_200);
 pub(crate) const PROBE_EVERY: Duration = ms(100);
 /// The time for which a silence must last. A lost ACK, for example, is repeated by then.
 pub(crate) const SILENCE: Duration = ms(600);
-/// The time within which the cluster settles its last CDRs. A node may wait a minute for another one.
-const SETTLE_WITHIN: Duration = ms(70_000);
+/// The time within which the last calls end by themselves. One whose phones have both given up at another node
+/// rings for three minutes.
+const SETTLE_WITHIN: Duration = ms(200_000);
 
 /// The owner of a timer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,7 +15,7 @@ use raft::{Ready, StateRole};
 use super::{Output, Persist, RaftNode, RaftNodeError, Unpersisted};
 use crate::event::Event;
 use crate::state::{Applied, Effect, Position};
-use crate::types::{DialogKey, NodeId, Table};
+use crate::types::{BindingChange, DialogKey, NodeId, Table};
 
 /// The approximate number of entries applied before messages are handled again: one millisecond of
 /// work, or a few on a busy machine.
@@ -91,6 +91,7 @@ impl RaftNode {
         self.owners_since = position.index;
         tables.read_up_to(self.config.format);
         let id = self.config.id;
+        let removed = tables.removed_bindings_of(id, &self.tables.read());
         let mut owned: Vec<DialogKey> = {
             let mut shared = self.tables.write();
             let owned = shared.dialogs_of(id).map(|(key, _)| *key).collect();
@@ -98,6 +99,10 @@ impl RaftNode {
             owned
         };
         self.report_lost(&owned);
+        for (key, last) in removed {
+            let change = BindingChange::Deleted;
+            self.event(Event::BindingChanged { key, change, last: Some(last) });
+        }
         owned.extend(self.settle_session());
         {
             let tables = self.tables.read();

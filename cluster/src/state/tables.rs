@@ -146,6 +146,21 @@ impl Tables {
         BindingRows(self.rows.bindings.clone())
     }
 
+    /// The contacts that `node` has written in the `earlier` tables, and that were removed on purpose since.
+    pub(crate) fn removed_bindings_of(
+        &self,
+        node: NodeId,
+        earlier: &Tables,
+    ) -> Vec<(BindingKey, Binding)> {
+        let is_removed = |(key, row): &(&BindingKey, &Binding)| {
+            row.writer().0 == node
+                && !row.flow
+                && row.expires_ms > self.rows.clock_ms
+                && self.rows.bindings.get(key).is_none()
+        };
+        earlier.all_bindings().filter(is_removed).map(|(key, row)| (*key, row.clone())).collect()
+    }
+
     pub fn all_bindings(&self) -> impl Iterator<Item = (&BindingKey, &Binding)> {
         self.rows.bindings.iter()
     }

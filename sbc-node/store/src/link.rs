@@ -12,6 +12,7 @@
 
 mod pickup;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -150,7 +151,11 @@ impl Link {
         }
     }
 
-    /// Handles one message; false if the shard's queue was full.
+    fn floats(&self, ip: IpAddr) -> bool {
+        self.handle.read(|tables| tables.address(&ip.to_string()).is_some())
+    }
+
+    /// Handles one message; false if it was dropped.
     fn take(&self, from: NodeId, data: Bytes) -> Result<bool, RecordError> {
         let link = wire::Link::decode(data).map_err(|e| RecordError::Malformed(e.to_string()))?;
         if link.version > VERSION || link.version == 0 {
@@ -160,6 +165,10 @@ impl Link {
             Body::Received(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
                 let mut flow = flow_in(&flow, &self.names)?;
+                // The sender's tables are out of date, or this node's: another node may have the call.
+                if !self.handle.lease_valid() && self.floats(flow.local.ip()) {
+                    return Ok(false);
+                }
                 // If the connection has ended, this node opens a new one for the response.
                 if flow.conn.is_some() || !flow.transport.is_reliable() {
                     flow.conn = Some(remote(from, flow.conn));

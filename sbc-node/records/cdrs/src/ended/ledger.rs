@@ -89,7 +89,7 @@ pub(super) enum Output {
     Propose(CallId, Proposal),
     /// The call must not be adopted until [`Output::Settled`].
     Ended(CallId),
-    /// The shards must drop the call, because another node saw its end.
+    /// The shards must end the call without a CDR, because another node saw its end.
     Forget(CallId),
     /// Appends a CDR to the file. Marks ascend; [`Ledger::tick`] learns which are safe.
     Write {

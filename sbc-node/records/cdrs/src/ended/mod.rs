@@ -513,7 +513,7 @@ impl Settler {
                     self.ended.calls.write().remove(&call);
                 }
                 Output::Forget(call) => {
-                    self.delivery.broadcast(|| Input::Command(CoreCommand::Forget(call)));
+                    self.delivery.broadcast(|| Input::Command(CoreCommand::EndedElsewhere(call)));
                 }
                 Output::Write { call, line, mark } => self.unqueued.push_back((call, line, mark)),
                 Output::Search(lines) => {

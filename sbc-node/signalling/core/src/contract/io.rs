@@ -323,6 +323,8 @@ pub enum Command {
     HangupAll,
     /// Another node carries on this call: drop it without a BYE and without a CDR.
     Forget(CallId),
+    /// The call has ended on a node that lost it, and has its CDR. That node's BYEs may not have arrived.
+    EndedElsewhere(CallId),
     /// A group of floating addresses has come to this node or left it.
     Group { group: u32, change: GroupChange },
     /// This node is taking over addresses and calls of another node. For a while an INVITE may

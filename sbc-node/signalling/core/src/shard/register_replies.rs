@@ -27,13 +27,17 @@ pub(super) fn reply(cx: &mut Cx<'_>, answered: AnsweredRegister) {
 /// Sends the responses that waited for a write; false if it is not a write of bindings.
 pub(super) fn committed(cx: &mut Cx<'_>, id: StoreId, commit: Commit) -> bool {
     let Some(write) = cx.users.held_registers.finish(id) else { return false };
-    if commit == Commit::NoLease {
-        cx.users.held_registers.expect_repetitions(cx.now, &write);
-    }
     for answered in write.waiting {
         match commit {
             Commit::Done => send(cx, &answered),
-            Commit::NoLease if floats(cx, &answered.flow) => leave_to_next_holder(cx, answered),
+            Commit::NoLease if floats(cx, &answered.flow) => {
+                if let (Some(registrar), Ok(call_id)) =
+                    (&mut cx.users.registrar, answered.request.call_id())
+                {
+                    registrar.bindings().take_back(cx.now, &write.aor, call_id, &write.contacts);
+                }
+                leave_to_next_holder(cx, answered);
+            }
             Commit::Late | Commit::NoLease => {
                 cx.env.stats.registers_unreplicated += 1;
                 send(cx, &answered);

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::aor::join;
 use super::auth::{Access, Users};
-use super::binding::{Binding, ContactInfo};
+use super::binding::{Binding, ContactInfo, Gone, contact_key};
 use super::gruu::print;
 use super::nat::is_natted;
 use super::phone::Arrival;
@@ -165,6 +165,7 @@ fn carry_out(
     {
         return Ok(Done { aor, leaves: true, arrival: None });
     }
+    let mut unseen = Vec::new();
     let (new, leaves) = match wish {
         Wish::Nothing => return Ok(Done { aor, leaves: false, arrival: None }),
         Wish::Contacts(contacts)
@@ -178,6 +179,7 @@ fn carry_out(
         }
         Wish::Contacts(contacts) => {
             let leaves = contacts.iter().any(|a| a.seconds > 0);
+            unseen = unseen_removals(table, now, &aor, &contacts);
             (merge(table, policy, now, &aor, contacts, granted)?, leaves)
         }
     };
@@ -185,7 +187,24 @@ fn carry_out(
         |_| RegistrarReply::new(503, "Too Many Registrations").with(HeaderName::RetryAfter, 60);
     let arrival = Arrival::of(&aor, flow, table.of(&aor), &new);
     table.replace_for(Some((flow, message)), now, &aor, new).map_err(full)?;
+    table.delete_unseen(&aor, unseen);
     Ok(Done { aor, leaves, arrival })
+}
+
+/// The contacts that a request removes, and of which the table knows no replicated record.
+fn unseen_removals(
+    table: &Bindings,
+    now: Instant,
+    aor: &str,
+    contacts: &[GrantedContact<'_>],
+) -> Vec<Gone> {
+    let now_s = table.seconds(now);
+    let is_unseen = |said: &ContactInfo<'_>| {
+        contacts.iter().all(|other| other.seconds == 0 || other.said.contact != said.contact)
+            && !table.of(aor).iter().any(|b| is_same(b, said) && b.stored_s > now_s)
+    };
+    let removed = contacts.iter().filter(|it| it.seconds == 0 && is_unseen(&it.said));
+    removed.map(|it| Gone { contact: contact_key(it.said.contact), own_only: false }).collect()
 }
 
 /// Steps 1 to 5: finds the address of record and checks that the sender may change it.

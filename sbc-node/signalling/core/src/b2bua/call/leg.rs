@@ -97,6 +97,17 @@ pub(crate) struct FlowRecovery {
     pub(crate) holds_bye: bool,
     /// Our BYE has been held at least once. Since then `attempts` counts the searches for its flow.
     pub(crate) has_held_bye: bool,
+    /// The CSeq of the peer's last request on this node since a connection was lost; 0 before the first.
+    pub(crate) last_seq: Option<u32>,
+}
+
+impl FlowRecovery {
+    /// Whether a request has come before. A node that wakes up passes on what a dead connection had brought,
+    /// though the peer may have repeated it, and no transaction over a connection outlasts its response.
+    pub(crate) fn is_late_copy(&mut self, flow: &Flow, seq: u32) -> bool {
+        let last_seq = self.last_seq.as_mut().filter(|_| flow.transport.is_reliable());
+        last_seq.is_some_and(|last_seq| std::mem::replace(last_seq, seq) == seq && seq > 0)
+    }
 }
 
 impl Leg {

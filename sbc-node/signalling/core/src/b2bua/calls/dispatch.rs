@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::call::Call;
 use super::{CallTable, bye};
 use crate::b2bua::call::{
-    CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, PendingRequest, Phase, Recipient, Referral,
-    SubKey,
+    CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, Leg, PendingRequest, Phase, Recipient,
+    Referral, SubKey,
 };
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
@@ -418,6 +418,12 @@ impl CallTable {
                 }
             }
             Command::Forget(id) => self.forget_call(cx, *id),
+            Command::EndedElsewhere(id) => {
+                if let Some(key) = self.key_of(*id) {
+                    self.with(cx, key, Call::repeat_byes);
+                }
+                self.forget_call(cx, *id);
+            }
             Command::Group { group, change } => {
                 self.group_changed(cx, *group, change);
                 for key in self.keys_where(|call| may_retry(call, cx)) {
@@ -474,7 +480,10 @@ impl Call {
         let DialogRef { side, fork, .. } = dialog;
         let seq = pending.request.cseq().map_or(0, |c| c.number);
         let method = pending.request.method().cloned().unwrap_or(Method::Options);
-        if self.bridge().take_seq(&dialog, seq).is_err() {
+        let is_late_copy = |leg: &mut Leg| leg.recovery.is_late_copy(&pending.flow, seq);
+        if self.bridge().take_seq(&dialog, seq).is_err()
+            || self.bridge().leg_at_mut(side, fork).is_some_and(is_late_copy)
+        {
             return self.bridge().answer(cx, side, &pending, 500, &[]);
         }
         if let Err(refuse) = demands::require(&pending.request) {

@@ -6,7 +6,7 @@ use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Leg, Phase};
 use crate::b2bua::dialogs::hang_up_stray;
-use crate::b2bua::env::{Cx, GroupState};
+use crate::b2bua::env::{Cx, GroupState, Purpose};
 use crate::b2bua::takeover::hand_over::{
     Step, confirming_write, end_transit, group_of, has_media_address, legs, media_group, next_step,
     receive_again, waiting_invites, withheld,
@@ -15,7 +15,7 @@ use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
 use crate::contract::{EndCause, EndedBy, GroupChange, HandOverRound, Record, StoreId, Written};
 use crate::media::Side;
-use crate::sip::Message;
+use crate::sip::{MAX_FORWARDS, Message, Method};
 
 /// The Reason with which a call ends that cannot follow its address.
 const ADDRESS_MOVED: &str = "SIP;cause=503;text=\"Address moved\"";
@@ -205,6 +205,20 @@ impl CallTable {
 }
 
 impl Call {
+    /// Sends a BYE to both peers of a call that is up, and waits for no response.
+    pub(super) fn repeat_byes(&mut self, cx: &mut Cx<'_>) {
+        if self.phase.up().is_none() {
+            return;
+        }
+        for side in Side::BOTH {
+            if let Some(mut agent) = self.agent(side)
+                && let Some((out, bye)) = agent.begin(cx, Method::Bye, MAX_FORWARDS, None)
+            {
+                agent.send(cx, bye, out.finish(), Purpose::Stray, None);
+            }
+        }
+    }
+
     /// Gives up a call that another node carries on, without BYE and CDR. Requests that wait for an
     /// answer are refused, so that no transaction is left.
     pub(super) fn leave(&mut self, cx: &mut Cx<'_>) {

@@ -1,15 +1,15 @@
 //! Holds the 200 to a REGISTER until its bindings are committed, so that a takeover does not undo what
 //! a phone was promised. A refresh that writes nothing does not wait.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hashbrown::HashMap;
 
 use super::Cx;
 use crate::contract::{Output, Record, StoreId};
 use crate::net::Flow;
-use crate::registrar::{AorRecord, AorState, Gone, RegistrarReply, aor_of, contact_key};
-use crate::sip::{HeaderName, Message};
+use crate::registrar::{AorRecord, AorState, RegistrarReply, aor_of, contact_key};
+use crate::sip::Message;
 use crate::transaction::ServerId;
 
 /// The longest wait for a commit. It outlasts an election, and a lease: a node that is cut off must
@@ -17,8 +17,6 @@ use crate::transaction::ServerId;
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
 /// The most responses of a shard that wait. Further ones leave at once.
 const HELD_MAX: usize = 32_768;
-/// The time for which a phone repeats a request (RFC 3261 §17.1.2.2, timer F).
-const REPEATED_FOR: Duration = Duration::from_secs(32);
 
 /// A REGISTER that was carried out, with its answer.
 pub(crate) struct AnsweredRegister {
@@ -60,22 +58,15 @@ struct Write {
     id: StoreId,
     /// The keys of the contacts that it writes or deletes.
     contacts: Vec<u64>,
-    gone: Vec<Gone>,
     waiting: Vec<AnsweredRegister>,
 }
 
 /// The result of a write for those who have waited.
 pub(crate) struct FinishedWrite {
+    pub(crate) aor: Box<str>,
+    /// The keys of its contacts, without those that a later write has too.
+    pub(crate) contacts: Vec<u64>,
     pub(crate) waiting: Vec<AnsweredRegister>,
-    aor: Box<str>,
-    gone: Vec<Gone>,
-}
-
-/// A change that the registrar has made, and that was neither committed nor confirmed. Its repetition
-/// changes nothing there, so it would get a 200 without a write.
-struct Unconfirmed {
-    gone: Vec<Gone>,
-    until: Instant,
 }
 
 /// The responses of one shard that wait.
@@ -85,10 +76,6 @@ pub(crate) struct HeldRegisters {
     writes: HashMap<Box<str>, Vec<Write>>,
     aors: HashMap<StoreId, Box<str>>,
     held: usize,
-    /// By address of record and Call-ID.
-    unconfirmed: HashMap<(Box<str>, Box<str>), Unconfirmed>,
-    /// The time at which the last of them is over.
-    unconfirmed_until: Option<Instant>,
 }
 
 impl HeldRegisters {
@@ -99,7 +86,7 @@ impl HeldRegisters {
     fn begin(&mut self, id: StoreId, record: &AorRecord) {
         let written = record.bindings.iter().map(|binding| contact_key(&binding.contact));
         let contacts = written.chain(record.gone.iter().map(|gone| gone.contact)).collect();
-        let write = Write { id, contacts, gone: record.gone.clone(), waiting: Vec::new() };
+        let write = Write { id, contacts, waiting: Vec::new() };
         self.writes.entry(record.aor.clone()).or_default().push(write);
         self.aors.insert(id, record.aor.clone());
     }
@@ -109,42 +96,14 @@ impl HeldRegisters {
     pub(crate) fn finish(&mut self, id: StoreId) -> Option<FinishedWrite> {
         let aor = self.aors.remove(&id)?;
         let writes = self.writes.get_mut(&aor)?;
-        let write = writes.remove(writes.iter().position(|write| write.id == id)?);
+        let Write { mut contacts, waiting, .. } =
+            writes.remove(writes.iter().position(|write| write.id == id)?);
+        contacts.retain(|key| writes.iter().all(|other| !other.contacts.contains(key)));
         if writes.is_empty() {
             self.writes.remove(&aor);
         }
-        self.held -= write.waiting.len();
-        Some(FinishedWrite { waiting: write.waiting, aor, gone: write.gone })
-    }
-
-    /// Notes that the phones which waited for a write have to ask again.
-    pub(crate) fn expect_repetitions(&mut self, now: Instant, write: &FinishedWrite) {
-        if self.unconfirmed.len() >= HELD_MAX {
-            return;
-        }
-        for call_id in write.waiting.iter().filter_map(|answered| answered.request.call_id().ok()) {
-            let change = Unconfirmed { gone: write.gone.clone(), until: now + REPEATED_FOR };
-            self.unconfirmed.insert((write.aor.clone(), call_id.into()), change);
-        }
-        self.unconfirmed_until = Some(now + REPEATED_FOR);
-    }
-
-    /// Returns the deletions of the change that a request repeats, if it does.
-    fn take_unconfirmed(
-        &mut self,
-        now: Instant,
-        aor: &str,
-        request: &Message,
-    ) -> Option<Vec<Gone>> {
-        if self.unconfirmed_until.take_if(|until| *until < now).is_some() {
-            self.unconfirmed = HashMap::new();
-        }
-        // A request without Contact only asks for the bindings.
-        if self.unconfirmed.is_empty() || request.header(HeaderName::Contact).is_none() {
-            return None;
-        }
-        let change = self.unconfirmed.remove(&(aor.into(), request.call_id().ok()?.into()))?;
-        (now <= change.until).then_some(change.gone)
+        self.held -= waiting.len();
+        Some(FinishedWrite { aor, contacts, waiting })
     }
 
     /// The replicated state of a user without the contacts that are being written: the log will have
@@ -164,12 +123,6 @@ impl Cx<'_> {
     /// copy of it. Returns the response if it must leave now.
     pub(crate) fn hold_register(&mut self, answered: AnsweredRegister) -> Option<AnsweredRegister> {
         let Some(aor) = self.aor_that_may_wait(&answered) else { return Some(answered) };
-        if let Some(gone) =
-            self.users.held_registers.take_unconfirmed(self.now, &aor, &answered.request)
-            && let Some(registrar) = &mut self.users.registrar
-        {
-            registrar.bindings().rewrite(self.now, &aor, gone);
-        }
         while let Some(record) =
             self.users.registrar.as_mut().and_then(|r| r.bindings().take_write(&aor))
         {
@@ -195,9 +148,7 @@ impl Cx<'_> {
     /// The address of record of a 200, unless no bindings at all are being written.
     fn aor_that_may_wait(&mut self, answered: &AnsweredRegister) -> Option<String> {
         let has_writes = self.users.registrar.as_mut()?.bindings().has_writes();
-        let registers = &self.users.held_registers;
-        let is_settled = !has_writes && registers.is_empty() && registers.unconfirmed.is_empty();
-        if answered.reply.status != 200 || is_settled {
+        if answered.reply.status != 200 || (!has_writes && self.users.held_registers.is_empty()) {
             return None;
         }
         let aliases = &self.users.registrar.as_ref()?.policy().domain_aliases;

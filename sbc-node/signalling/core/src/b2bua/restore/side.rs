@@ -36,8 +36,8 @@ use crate::transaction::AdoptedServer;
 
 /// Our CSeq and `o=` version jump by one more for each such time that a record is old. Two nodes that
 /// restore the same record then use different numbers, even if the first could not write.
-const SKIP_EVERY_MS: u64 = 100;
-/// The largest such jump, reached after four months. CSeq must stay below 2^31 (RFC 3261 §8.1.1.5).
+const SKIP_EVERY_MS: u64 = 10;
+/// The largest such jump, reached after eleven days. CSeq must stay below 2^31 (RFC 3261 §8.1.1.5).
 const SKIP_MAX: u32 = 100_000_000;
 
 pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> ReplicatedSide {

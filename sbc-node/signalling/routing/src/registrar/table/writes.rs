@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::{Bindings, Due};
-use crate::registrar::binding::{AorRecord, Gone};
+use crate::registrar::binding::{AorRecord, Binding, Gone};
 
 impl Bindings {
     /// Whether [`Bindings::poll`] has changes to replicate.
@@ -26,6 +26,27 @@ impl Bindings {
         }
     }
 
+    /// Drops the contacts that a phone has registered without a commit and without a response. Its
+    /// repetition is a new request at any node, and no late write undoes what the phone does there.
+    pub fn take_back(&mut self, now: Instant, aor: &str, call_id: &str, contacts: &[u64]) {
+        let stays =
+            |b: &&Binding| !(b.own && b.call_id() == call_id && contacts.contains(&b.key()));
+        let rest = self.of(aor).iter().filter(stays).map(Binding::copy).collect();
+        let now_s = self.seconds(now);
+        if let Ok(Some(index)) = self.swap(now_s, aor, rest) {
+            self.settle(index, now_s);
+        }
+    }
+
+    /// Deletes contacts from the replicated state whose records this node has not seen. It may be behind
+    /// the node at which they have registered.
+    pub(in crate::registrar) fn delete_unseen(&mut self, aor: &str, gone: Vec<Gone>) {
+        if self.replicated && !gone.is_empty() {
+            let record = AorRecord { aor: aor.into(), bindings: Vec::new(), gone };
+            self.due.push_back(Due::Store(record));
+        }
+    }
+
     /// Repeats writes that were not committed: the bindings that this node has now, and the
     /// deletions in `gone` of contacts that have not registered here again.
     pub fn rewrite(&mut self, now: Instant, aor: &str, mut gone: Vec<Gone>) {
@@ -34,9 +55,8 @@ impl Bindings {
         gone.retain(|gone| !bindings.iter().any(|b| b.own && b.key() == gone.contact));
         if let Some(index) = self.find(aor) {
             self.store(index, self.seconds(now), gone);
-        } else if !gone.is_empty() {
-            let record = AorRecord { aor: aor.into(), bindings: Vec::new(), gone };
-            self.due.push_back(Due::Store(record));
+        } else {
+            self.delete_unseen(aor, gone);
         }
     }
 }
