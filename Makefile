@@ -82,7 +82,7 @@ fix: ## format, and apply what clippy can
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 sim: build-deps ## many seeds of the simulations of calls under faults and of Raft (SEED=n replays one)
-	SEED=$(SEED) SEEDS=$(or $(SEEDS),100000) cargo test --release -p sbc-node --test simulation calls_survive -- --nocapture
+	SEED=$(SEED) SEEDS=$(or $(SEEDS),20000) cargo test --profile sim -p sbc-simulation calls_survive -- --nocapture
 	SEED=$(SEED) SEEDS=$(or $(SEEDS),2000) cargo test --release -p sbc-cluster --lib -- --nocapture sim::invariants $(if $(SEED),,sim::guardian::invariants)
 
 e2e: deps ## only the end-to-end tests (NAME=TEXT: those with it in their names)

@@ -14,6 +14,7 @@ mod border;
 mod budgets;
 mod causes;
 mod cdrs;
+mod clocks;
 mod cloud;
 mod cluster;
 mod codecs;

@@ -38,7 +38,7 @@ fn update(three: &mut Three, load: &Load, number: usize, later: u64) {
         gaps.median,
         gaps.longest
     );
-    three.formats[number - 1] = Some(later);
+    three.variables[number - 1] = vec![format!("SBC_TEST_FORMAT={later}")];
     three.restart(number);
     load.heard_again();
     // Meanwhile, both releases accept new calls and replicate them to each other.

@@ -23,7 +23,7 @@ packages=(dpkg-dev)
 containers=(podman runc containernetworking-plugins mmdebstrap python3-venv docker.io docker-compose systemd)
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
-    python3-yaml pebble bind9 bind9-dnsutils bird2
+    python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp)
 # Another build than Debian's will do, and conflicts with its package.
 command -v npm >/dev/null || tests+=(npm)

@@ -81,9 +81,8 @@ pub struct Three {
     plan: Plan,
     /// The last part of each node's addresses.
     hosts: [u32; 3],
-    /// The highest format of the cluster's log that each node reads when it starts;
-    /// `None` for the built-in one.
-    pub formats: [Option<u64>; 3],
+    /// More environment variables for the next start of each node, as `NAME=value`.
+    pub variables: [Vec<String>; 3],
 }
 
 impl Three {
@@ -105,7 +104,14 @@ impl Three {
             net.bridge(switch, &members);
         }
         let dir = tempfile::tempdir().expect("temporary directory");
-        Three { net, dir, nodes: Vec::new(), plan, hosts: [11, 12, 13], formats: [None; 3] }
+        Three {
+            net,
+            dir,
+            nodes: Vec::new(),
+            plan,
+            hosts: [11, 12, 13],
+            variables: Default::default(),
+        }
     }
 
     pub fn with_nodes(mut self) -> Three {
@@ -195,9 +201,8 @@ impl Three {
             std::fs::write(dir.join("join.key"), "a secret of 32 bytes or more, for tests")
                 .expect("key");
         }
-        let format = self.formats[number - 1].map(|n| format!("SBC_TEST_FORMAT={n}"));
-        let more: Vec<String> = format.into_iter().collect();
-        Node::start_as(&self.net.ns(&name), self.dir.path(), &name, &config, &more)
+        let more = &self.variables[number - 1];
+        Node::start_as(&self.net.ns(&name), self.dir.path(), &name, &config, more)
     }
 
     /// Restarts a node that was killed or stopped, and waits until all three are up.

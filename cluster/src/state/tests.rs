@@ -297,6 +297,28 @@ fn bindings_lie_together_and_run_out() {
 }
 
 #[test]
+fn later_tables_show_which_bindings_of_a_node_were_removed_on_purpose() {
+    let aor = AorKey([5; 16]);
+    let [earlier, mut later] = [(); 2].map(|()| {
+        let mut m = Machine::new();
+        m.clock(1_000);
+        let rows =
+            [(1, 600, false), (1, 600, false), (1, 5, false), (1, 600, true), (2, 600, false)];
+        for (contact, (writer, seconds, flow)) in (0..).zip(rows) {
+            let ttl = Duration::from_secs(seconds);
+            m.write(writer, Command::put_binding(aor, contact, ttl, flow, Bytes::new()));
+        }
+        m
+    });
+    for contact in 1..5 {
+        later.write(3, Command::delete_binding(aor, contact));
+    }
+    later.clock(7_000);
+    let removed = later.tables.removed_bindings_of(NodeId(1), &earlier.tables);
+    assert_eq!(removed.iter().map(|(key, _)| key.contact).collect::<Vec<_>>(), [1]);
+}
+
+#[test]
 fn bindings_of_connections_go_with_the_process_that_holds_them() {
     let mut m = Machine::new();
     m.clock(1_000);

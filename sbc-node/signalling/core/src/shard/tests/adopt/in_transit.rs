@@ -148,6 +148,31 @@ fn rfc3261_12_2_2_a_node_that_has_lost_a_call_retransmits_none_of_its_requests()
 }
 
 #[test]
+fn the_200_to_a_bye_over_a_connection_waits_for_its_commit() {
+    let (mut w, call) = call_in_cluster();
+    w.hold_stores = true;
+    b_says_over_tcp(&mut w, &call, "BYE", "");
+    w.expect(Who::A, "BYE");
+    w.nothing(Who::B);
+    end_commit(&mut w, true);
+    w.expect(Who::B, "200");
+}
+
+#[test]
+fn a_request_over_a_connection_is_sent_again_when_its_address_is_back() {
+    let mut w = settings(1).begin();
+    let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
+    a_says(&mut w, &call, "INFO", 102, "");
+    let first = w.expect(Who::B, "INFO");
+    group_is(&mut w, GroupChange::Lost);
+    group_is(&mut w, GroupChange::Held);
+    let again = w.expect(Who::B, "INFO");
+    assert_eq!(again.as_bytes(), first.as_bytes());
+    w.answer(Who::B, &again, 200, "", "");
+    w.expect(Who::A, "200");
+}
+
+#[test]
 fn our_bye_is_sent_again_if_its_connection_ends_without_a_response() {
     let mut w = settings(1).begin();
     let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");

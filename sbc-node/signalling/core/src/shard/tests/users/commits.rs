@@ -93,6 +93,33 @@ fn a_node_that_loses_the_floating_address_confirms_nothing() {
 }
 
 #[test]
+fn a_change_without_a_response_is_written_again_only_if_the_phone_repeats_it() {
+    for contact in [CONTACT, REMOVAL] {
+        let mut w = node(1);
+        w.says(Who::B, &text(contact));
+        lose_lease(&mut w);
+        assert!(!is_registered(&mut w));
+        w.input(Input::RewriteBindings { aor: AOR.into(), gone: Vec::new() });
+        assert_eq!(w.aors.len(), 1, "the phone may have unregistered elsewhere by now");
+        w.says(Who::B, &text(contact));
+        w.nothing(Who::B);
+        commit(&mut w, true);
+        w.expect(Who::B, "200");
+        assert_eq!(is_registered(&mut w), contact == CONTACT);
+    }
+}
+
+#[test]
+fn a_removal_is_written_though_the_node_has_not_seen_the_contact_yet() {
+    let mut w = node(1);
+    register(&mut w, Who::B, 2, REMOVAL);
+    w.nothing(Who::B);
+    assert_eq!(w.aors[0].gone[0].contact, contact_key(URI));
+    commit(&mut w, true);
+    w.expect(Who::B, "200");
+}
+
+#[test]
 fn a_late_commit_or_an_address_that_stays_gets_a_200_that_is_counted() {
     let mut slow = node(1);
     register(&mut slow, Who::B, 1, CONTACT);

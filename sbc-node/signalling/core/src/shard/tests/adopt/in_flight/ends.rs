@@ -78,6 +78,30 @@ fn the_next_node_repeats_our_bye_and_bills_until_the_first_one() {
 }
 
 #[test]
+fn a_call_that_has_ended_on_a_cut_off_node_gets_its_byes_from_the_next_one_and_no_cdr() {
+    let (old, _) = call_with(settings(1));
+    let mut w = take_over(&old);
+    w.input(Input::Command(Command::EndedElsewhere(old.records[0].id)));
+    for who in [Who::A, Who::B] {
+        let bye = w.expect(who, "BYE");
+        w.answer(who, &bye, 200, "", "");
+    }
+    assert_eq!(w.cdrs.len(), 0);
+    w.assert_clean();
+}
+
+#[test]
+fn two_takeovers_in_quick_succession_use_different_cseqs() {
+    let (old, call) = call_with(settings(1));
+    let [first, second] = [1_300, 1_320].map(|ms| {
+        let mut w = successor(&old.records[0], ms);
+        a_says(&mut w, &call, "INFO", 102, "");
+        seq(&w.expect(Who::B, "INFO"))
+    });
+    assert!(first < second);
+}
+
+#[test]
 fn rfc3264_8_an_offer_after_one_that_no_record_has_gets_a_higher_version() {
     let (mut old, call) = call_with(settings(1));
     a_says(&mut old, &call, "INVITE", 102, &hold_offer());
