@@ -297,6 +297,11 @@ impl Sockets {
     /// The packets that have left since the last call.
     pub(crate) fn take_sent(&mut self) -> Vec<Frame> {
         self.flush();
+        // A process that ends closes its connections in the order of a hash table.
+        let is_end = |frame: &Frame| matches!(frame.payload, Payload::End);
+        for ends in self.sent.chunk_by_mut(|one, next| is_end(one) && is_end(next)) {
+            ends.sort_by_key(|frame| (frame.from, frame.to));
+        }
         std::mem::take(&mut self.sent)
     }
 

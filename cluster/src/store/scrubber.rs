@@ -167,8 +167,9 @@ mod tests {
 
     #[test]
     fn a_damaged_segment_is_named_and_a_rewrite_keeps_entries_and_vote() {
+        type Accident<'a> = &'a dyn Fn(&Path);
         let writable = |path: &Path| File::options().write(true).open(path).unwrap();
-        let accidents: [(&dyn Fn(&Path), &str); 3] = [
+        let accidents: [(Accident<'_>, &str); 3] = [
             (
                 &|path| writable(path).write_all_at(b"rot", 8_200).unwrap(),
                 "is unreadable at byte 8192",

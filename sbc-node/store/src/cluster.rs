@@ -176,6 +176,15 @@ impl ClusterStore {
             && self.holders.of(flow.local.ip()).is_some()
     }
 
+    /// Without a lease the message is dropped: a node that has just started may own the call only in its old log.
+    fn adopt_first(&self, adopt: Box<Input>) -> Forwarding {
+        if self.handle.lease_valid() {
+            Forwarding::Local(Some(adopt))
+        } else {
+            Forwarding::Forwarded
+        }
+    }
+
     fn pass_on(&self, to: NodeId, flow: &Flow, data: &Bytes) -> Forwarding {
         let message = link::received(flow, data, &self.names);
         self.linked.note(self.handle.relay(to, message));
@@ -306,8 +315,8 @@ impl Store for ClusterStore {
                         FailoverMode::None | FailoverMode::Reinvite => AdoptMode::Reinvite,
                     };
                     let record = read_to_adopt(&self.handle, row.value()).ok();
-                    let adopt = |record| Input::Adopt { record: Box::new(record), mode };
-                    Forwarding::Local(record.map(adopt).map(Box::new))
+                    let adopt = |record| Box::new(Input::Adopt { record: Box::new(record), mode });
+                    record.map_or(Forwarding::Local(None), |record| self.adopt_first(adopt(record)))
                 }
                 DialogLocation::Nowhere => {
                     let record = subscriptions::find(&self.handle, data);
@@ -316,7 +325,7 @@ impl Store for ClusterStore {
             },
             MessageOwner::Node(number) => {
                 match moved_call::owner(&self.handle, &self.delivery, data) {
-                    Some(CallOwner::Here(adopt)) => return Forwarding::Local(Some(adopt)),
+                    Some(CallOwner::Here(adopt)) => return self.adopt_first(adopt),
                     Some(CallOwner::Other(owner)) => return self.pass_on(owner, flow, data),
                     None => {}
                 }

@@ -22,6 +22,7 @@ use sbc_cluster::{Handle, NodeId, RelayError, Tables};
 use sbc_core::contract::{DialogName, Input, PickupMessage, Replaced, ShardAddress};
 use sbc_core::ids::HintKey;
 use sbc_core::net::{ConnId, Flow};
+use sbc_core::sip::{self, Limits, Message};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::transport::remote_flow::{node_number, remote, split};
@@ -155,6 +156,17 @@ impl Link {
         self.handle.read(|tables| tables.address(&ip.to_string()).is_some())
     }
 
+    /// A datagram that refuses an INVITE, and the hint of the shard to which that INVITE would have come.
+    fn refusal(&self, flow: &Flow, data: &Bytes) -> Option<(u32, Message)> {
+        let class = data.strip_prefix(b"SIP/2.0 ")?.first()?;
+        if *class < b'3' || flow.transport.is_reliable() {
+            return None;
+        }
+        let response = sip::parse(data.clone(), &Limits::default()).ok()?;
+        response.cseq().ok().filter(|cseq| cseq.method == "INVITE")?;
+        Some((self.hints.of_call_id(response.call_id().ok()?.as_bytes()).0, response))
+    }
+
     /// Handles one message; false if it was dropped.
     fn take(&self, from: NodeId, data: Bytes) -> Result<bool, RecordError> {
         let link = wire::Link::decode(data).map_err(|e| RecordError::Malformed(e.to_string()))?;
@@ -176,6 +188,7 @@ impl Link {
                 let shard = self.delivery.shard_of(self.hints.of_message(&message.data).0);
                 let is_ready = match moved_call::owner(&self.handle, &self.delivery, &message.data)
                 {
+                    Some(CallOwner::Here(_)) if !self.handle.lease_valid() => false,
                     Some(CallOwner::Here(adopt)) => self.delivery.offer_now(shard, *adopt),
                     // The two nodes' tables differ for a moment, and the peer repeats its message.
                     Some(CallOwner::Other(_)) => false,
@@ -191,7 +204,11 @@ impl Link {
                 if flow.conn.and_then(split).is_some() {
                     return Err(RecordError::Bad("connection"));
                 }
-                Ok(self.delivery.transmit(flow, message.data))
+                let Some((hint, response)) = self.refusal(&flow, &message.data) else {
+                    return Ok(self.delivery.transmit(flow, message.data));
+                };
+                let input = Input::Refusal { flow, response: Box::new(response) };
+                Ok(self.delivery.offer_now(self.delivery.shard_of(hint), input))
             }
             Body::Pickup(message) => {
                 let to_shard = message.to_shard.and_then(|shard| usize::try_from(shard).ok());

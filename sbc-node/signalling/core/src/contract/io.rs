@@ -28,7 +28,7 @@ use crate::registrar::{
 };
 use crate::routing::{Account, CapacityRequest, PeerProblem};
 use crate::servers::Server;
-use crate::sip::Method;
+use crate::sip::{Message, Method};
 
 /// Identifies a resolution, so that [`Input::Resolved`] can refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,6 +49,9 @@ pub enum Input {
     /// A message as in [`Input::Message`] that must be handled on this node: it came back from
     /// [`Output::FindNode`], or another node received it and passed it on.
     Here { flow: Flow, data: Bytes },
+    /// Another node refuses an INVITE from an address of this node. The response is sent, unless this node has
+    /// taken a retransmission of that INVITE as a new request.
+    Refusal { flow: Flow, response: Box<Message> },
     /// A transmission failed.
     SendFailed { token: SendToken, error: SendError },
     /// A connection closed; transactions that wait for it fail over. `flow` is that of the messages

@@ -169,6 +169,7 @@ impl Core {
                 self.env.node.is_sent_here = false;
                 return;
             }
+            Input::Refusal { flow, response } => cx.env.txn.send_unless_served(flow, &response),
             Input::SendFailed { token, error } => {
                 cx.env.txn.handle_send_failed(now, token, error);
             }

@@ -331,6 +331,17 @@ impl<O: Copy> TransactionLayer<O> {
         self.knows(self.key(request))
     }
 
+    /// Sends another node's response to an INVITE, unless that INVITE has a transaction here.
+    pub fn send_unless_served(&mut self, flow: Flow, response: &Message) {
+        if !self
+            .matcher
+            .server(response)
+            .is_ok_and(|print| self.by_fingerprint.contains_key(&print))
+        {
+            self.transmit(Destination::Flow(flow), response.as_bytes().clone());
+        }
+    }
+
     /// The key of a message, for callers that look its transaction up several times.
     pub fn key(&self, message: &Message) -> RequestKey {
         RequestKey(match message.method() {

@@ -8,6 +8,8 @@ use crate::contract::{AdoptMode, Cdr, Input, WallClock};
 const HOUR_MS: i64 = 3_600_000;
 /// The time of day at which a `World` begins.
 const BEGIN_MS: u64 = 1_000_000;
+/// The time that `set_up` takes until the answer.
+const SET_UP_MS: u64 = 1_020;
 
 /// Lets the clock show `unix_ms`, which is `offset_ms` ahead of the cluster's clock.
 fn set_clock(w: &mut World, unix_ms: u64, offset_ms: Option<i64>) {
@@ -26,13 +28,16 @@ fn a_step_during_a_call_changes_its_times_but_not_its_duration() {
         set_clock(&mut w, begin_ms, None);
         let call = set_up(&mut w, "", "");
         w.ms(2_000);
-        let stepped_ms = (begin_ms + 2_000).saturating_add_signed(step_ms);
+        let stepped_ms = (begin_ms + SET_UP_MS + 2_000).saturating_add_signed(step_ms);
         set_clock(&mut w, stepped_ms, None);
         w.ms(3_000);
         hang_up(&mut w, &call);
         let cdr = &w.cdrs[0];
         assert_eq!(duration_ms(cdr), 5_000);
-        assert_eq!((cdr.started_ms, cdr.ended_ms), (stepped_ms - 2_000, stepped_ms + 3_000));
+        assert_eq!(
+            (cdr.started_ms, cdr.ended_ms),
+            (stepped_ms - 2_000 - SET_UP_MS, stepped_ms + 3_000)
+        );
     }
 }
 
@@ -46,7 +51,7 @@ fn a_call_from_a_node_with_another_time_keeps_its_duration() {
         settings.seed = 2;
         let mut next = settings.begin();
         set_clock(&mut next, BEGIN_MS.saturating_add_signed(next_ms), Some(next_ms));
-        next.ms(40_000);
+        next.ms(SET_UP_MS + 40_000);
         let record = Box::new(first.records[0].clone());
         next.input(Input::Adopt { record, mode: AdoptMode::Address });
         next.ms(3_000);

@@ -321,7 +321,7 @@ fn a_trunk_that_connects_again_is_found_by_all_shards() {
     shards[0].assert_clean();
 }
 
-/// The request fails when its connection is closed, or when its time is up.
+/// The request is sent again when its connection is closed, and fails when its time is up.
 #[test]
 fn a_request_that_fails_on_the_former_connection_leaves_the_leg_its_new_one() {
     for is_closed in [true, false] {
@@ -340,7 +340,12 @@ fn a_request_that_fails_on_the_former_connection_leaves_the_leg_its_new_one() {
         w.expect(Who::B, "INFO");
         comes_by(&mut w, 9, 2);
         match is_closed {
-            true => w.input(Input::ConnClosed { flow: by(7) }),
+            true => {
+                w.input(Input::ConnClosed { flow: by(7) });
+                let again = w.expect(Who::B, "INFO");
+                assert_eq!(w.last_conn, Some(ConnId(9)));
+                w.answer(Who::B, &again, 200, "", "");
+            }
             false => w.ms(33_000),
         }
         w.all(Who::A);

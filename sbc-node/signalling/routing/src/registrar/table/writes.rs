@@ -41,7 +41,9 @@ impl Bindings {
     /// Deletes contacts from the replicated state whose records this node has not seen. It may be behind
     /// the node at which they have registered.
     pub(in crate::registrar) fn delete_unseen(&mut self, aor: &str, gone: Vec<Gone>) {
-        if self.replicated && !gone.is_empty() {
+        let is_queued =
+            |due: &Due| matches!(due, Due::Store(it) if *it.aor == *aor && it.gone == gone);
+        if self.replicated && !gone.is_empty() && !self.due.iter().any(is_queued) {
             let record = AorRecord { aor: aor.into(), bindings: Vec::new(), gone };
             self.due.push_back(Due::Store(record));
         }

@@ -173,6 +173,24 @@ fn a_request_over_a_connection_is_sent_again_when_its_address_is_back() {
 }
 
 #[test]
+fn the_refusal_of_the_former_holder_is_sent_unless_this_node_has_the_invite() {
+    let mut old = settings(1).begin();
+    let invite = invite_text(&mut old, &sdp(SDP_A));
+    old.says(Who::A, &invite);
+    old.input(Input::Command(Command::HangupAll));
+    let refusal = old.all(Who::A).pop().unwrap();
+    for has_invite in [false, true] {
+        let mut w = settings(2).begin();
+        if has_invite {
+            w.says(Who::A, &invite);
+            w.forget(Who::A);
+        }
+        w.input(Input::Refusal { flow: Who::A.flow(), response: Box::new(refusal.clone()) });
+        assert_eq!(w.next(Who::A).and_then(|sent| sent.status()), (!has_invite).then_some(503));
+    }
+}
+
+#[test]
 fn our_bye_is_sent_again_if_its_connection_ends_without_a_response() {
     let mut w = settings(1).begin();
     let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
