@@ -21,7 +21,7 @@ thread_local! {
 }
 
 /// A result of a system call, or its `errno`.
-pub(crate) type Outcome<T> = Result<T, i32>;
+pub(crate) type SystemResult<T> = Result<T, i32>;
 
 /// Makes this thread that of a run with these machines.
 pub(crate) fn start(kernels: Vec<Kernel>) {
@@ -149,7 +149,7 @@ impl Sockets {
         (&self.kernels[machine], local.expect("a bound socket"))
     }
 
-    pub(crate) fn bind(&mut self, fd: i32, mut local: SocketAddr) -> Outcome<()> {
+    pub(crate) fn bind(&mut self, fd: i32, mut local: SocketAddr) -> SystemResult<()> {
         let Socket { machine, is_free, .. } = *self.socket(fd);
         if !is_free && !self.kernels[machine].has(local.ip()) {
             return Err(libc::EADDRNOTAVAIL);
@@ -166,7 +166,7 @@ impl Sockets {
         self.socket(fd).role = Role::Listener(VecDeque::new());
     }
 
-    pub(crate) fn accept(&mut self, fd: i32) -> Outcome<(i32, SocketAddr)> {
+    pub(crate) fn accept(&mut self, fd: i32) -> SystemResult<(i32, SocketAddr)> {
         let Role::Listener(waiting) = &mut self.socket(fd).role else { return Err(libc::EINVAL) };
         let accepted = waiting.pop_front().ok_or(libc::EAGAIN)?;
         Ok((accepted, self.stream(accepted).remote))
@@ -183,7 +183,7 @@ impl Sockets {
         libc::EINPROGRESS
     }
 
-    pub(crate) fn send_to(&mut self, fd: i32, to: SocketAddr, data: &[u8]) -> Outcome<()> {
+    pub(crate) fn send_to(&mut self, fd: i32, to: SocketAddr, data: &[u8]) -> SystemResult<()> {
         let (kernel, from) = self.place(fd);
         if !kernel.answers(from.ip()) {
             return Err(if kernel.has(from.ip()) { libc::EPERM } else { libc::ENETUNREACH });
@@ -198,7 +198,7 @@ impl Sockets {
         waiting.pop_front()
     }
 
-    pub(crate) fn write(&mut self, fd: i32, data: Vec<u8>) -> Outcome<()> {
+    pub(crate) fn write(&mut self, fd: i32, data: Vec<u8>) -> SystemResult<()> {
         if self.stream(fd).has_ended {
             return Err(libc::EPIPE);
         }
@@ -206,7 +206,7 @@ impl Sockets {
         Ok(())
     }
 
-    pub(crate) fn read(&mut self, fd: i32, length_max: usize) -> Outcome<Vec<u8>> {
+    pub(crate) fn read(&mut self, fd: i32, length_max: usize) -> SystemResult<Vec<u8>> {
         let Stream { input, has_ended, .. } = self.stream(fd);
         if input.is_empty() && !*has_ended {
             return Err(libc::EAGAIN);

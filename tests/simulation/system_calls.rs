@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use libc::{epoll_event, mmsghdr, msghdr, sockaddr_in, socklen_t};
 
-use crate::sockets::{Outcome, are_simulated, is_simulated, with};
+use crate::sockets::{SystemResult, are_simulated, is_simulated, with};
 
 /// Defines a function. Unless its condition holds, it makes the system call with the same arguments.
 macro_rules! define {
@@ -32,7 +32,7 @@ macro_rules! define {
     )+};
 }
 
-fn report(outcome: Outcome<usize>) -> c_long {
+fn report(outcome: SystemResult<usize>) -> c_long {
     match outcome {
         Ok(result) => c_long::try_from(result).expect("a small result"),
         Err(errno) => {
@@ -43,7 +43,7 @@ fn report(outcome: Outcome<usize>) -> c_long {
     }
 }
 
-fn descriptor(fd: c_int) -> Outcome<usize> {
+fn descriptor(fd: c_int) -> SystemResult<usize> {
     usize::try_from(fd).map_err(|_| libc::EMFILE)
 }
 

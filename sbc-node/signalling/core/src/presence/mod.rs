@@ -62,7 +62,6 @@ pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Writt
 pub use roaming::Whereabouts;
 pub use stats::Stats;
 
-use crate::contract::ClockStep;
 use crate::ids::HintKey;
 use crate::net::Flow;
 use crate::sip::value::{Event, FromValue};
@@ -424,9 +423,9 @@ impl Presence {
         self.tidy(aor);
     }
 
-    pub(crate) fn step_clock(&mut self, step: ClockStep) {
+    pub(crate) fn step_clock(&mut self, correct: impl Fn(&mut u64)) {
         let (_, unix_ms) = &mut self.clock;
-        step.apply(unix_ms);
+        correct(unix_ms);
     }
 
     fn unix_ms(&self, at: Instant) -> u64 {

@@ -394,7 +394,7 @@ impl Core {
             registrar.step_clock(|time_ms| step.apply(time_ms));
         }
         if let Some(presence) = &mut self.users.presence {
-            presence.step_clock(step);
+            presence.step_clock(|time_ms| step.apply(time_ms));
         }
     }
 

@@ -18,6 +18,8 @@ pub(super) struct ContactInfo<'a> {
     pub(super) contact: &'a str,
     pub(super) call_id: &'a str,
     pub(super) cseq: u32,
+    /// The request has credentials, so a challenged one may have used a CSeq before it.
+    pub(super) is_authorized: bool,
     /// Path values joined by commas (RFC 3327); empty without Path.
     pub(super) path: &'a str,
     /// The URN of `+sip.instance` without `<>`; empty without the parameter.
@@ -179,6 +181,13 @@ impl Binding {
                 == (said.contact, said.call_id, said.instance, said.path)
     }
 
+    /// Whether the phone has sent a REGISTER elsewhere since its last one here (RFC 3261 §10.2.4). That may
+    /// have removed the replicated record, though this node does not know it yet.
+    pub(super) fn has_missed_a_request(&self, said: &ContactInfo<'_>) -> bool {
+        said.cseq.saturating_sub(self.cseq) > 1 + u32::from(said.is_authorized)
+            && self.call_id() == said.call_id
+    }
+
     /// Whether the binding gets keepalives. Connections do not need any: the transport keeps them
     /// open and reports when they close.
     pub(super) fn is_pinged(&self) -> bool {
@@ -288,6 +297,7 @@ impl Binding {
             contact: &b.contact,
             call_id: &b.call_id,
             cseq: b.cseq,
+            is_authorized: false,
             path: &b.path,
             instance: &b.instance,
             reg_id: b.reg_id,

@@ -389,6 +389,7 @@ fn contact_wish<'a>(
             contact: addr.uri_str,
             call_id,
             cseq: cseq.number,
+            is_authorized: message.header(HeaderName::Authorization).is_some(),
             path,
             instance,
             reg_id,
@@ -440,7 +441,7 @@ fn merge(
             if old.call_id() == said.call_id && said.cseq <= old.cseq {
                 return Err(out_of_order());
             }
-            stored_s = old.stored_s;
+            stored_s = if old.has_missed_a_request(&said) { 0 } else { old.stored_s };
             upstream = old.upstream.as_deref().cloned();
             doubted = old.doubted;
         }

@@ -367,6 +367,9 @@ impl Bindings {
             let gap_s = self.learner.refreshed(b.remote.ip(), id, false, now_s);
             b.ping_s = gap_s.map_or(b.ping_s, |gap_s| now_s + gap_s);
         }
+        if b.has_missed_a_request(said) {
+            b.stored_s = 0;
+        }
         b.cseq = said.cseq;
         b.refreshed_s = now_s;
         b.missed = 0;

@@ -167,6 +167,7 @@ fn imported(b: &BindingRecord, now_s: u32, until_s: u32) -> Option<Binding> {
         contact: &b.contact,
         call_id: &b.call_id,
         cseq: b.cseq,
+        is_authorized: false,
         path: &b.path,
         instance: &b.instance,
         reg_id: b.reg_id,

@@ -97,7 +97,7 @@ pub(crate) struct FlowRecovery {
     pub(crate) holds_bye: bool,
     /// Our BYE has been held at least once. Since then `attempts` counts the searches for its flow.
     pub(crate) has_held_bye: bool,
-    /// The CSeq of the peer's last request on this node since a connection was lost; 0 before the first.
+    /// The CSeq of the peer's last request since a takeover; 0 before the first, and `None` without a takeover.
     pub(crate) last_seq: Option<u32>,
 }
 

@@ -112,7 +112,6 @@ impl UserAgent<'_> {
             cx.env.peers.closed(&flow);
         }
         self.follow(cx);
-        self.leg.recovery.last_seq.get_or_insert(0);
         // A leg that is lost again and again does not cause a search each time.
         match self.leg.recovery.attempts {
             0 => self.leg.recovery.search_at = Some(cx.now),

@@ -1,13 +1,19 @@
 //! Our own re-INVITE and UPDATE: they refresh the session (RFC 4028), or tell a peer of a new
 //! address, SDP or identity.
 
+use std::time::Duration;
+
 use crate::b2bua::call::{Exchange, ExchangeKind, Phase, Request, allows, method_bit};
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::body;
+use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::in_dialog::own_offer;
 use crate::b2bua::parts::Bridge;
 use crate::media::Side;
-use crate::sip::{Message, Method};
+use crate::sip::{HeaderName, Message, Method};
+
+/// The limits of the wait after a Retry-After. The call has no audio meanwhile.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 impl Bridge<'_> {
     /// Sends our own refresh, now or once no offer is open: an UPDATE if that is enough and the peer
@@ -98,6 +104,11 @@ impl Bridge<'_> {
             }
             491 if is_up => agent.back_off(cx),
             491 => {}
+            // RFC 3261 §14.2: the peer still works on a re-INVITE of the node before us.
+            500 if is_up && agent.leg.moved && message.header(HeaderName::RetryAfter).is_some() => {
+                let wait = wire::retry_after(message).unwrap_or(RETRY_MAX);
+                agent.leg.dialog.refresh_at(cx.now + wait.clamp(RETRY_MIN, RETRY_MAX));
+            }
             405 | 501 if !is_invite => {
                 agent.leg.peer.allow &= !method_bit(&Method::Update);
                 if is_up {

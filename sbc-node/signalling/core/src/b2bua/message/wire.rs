@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::b2bua::call::{Leg, Peer, PeerPath, method_bit};
 use crate::b2bua::env::Cx;
@@ -399,4 +400,12 @@ pub(crate) fn uac_dialog(
         routes: Vec::new(),
         secure: false,
     }
+}
+
+/// Retry-After of a response, an hour at most.
+pub(crate) fn retry_after(message: &Message) -> Option<Duration> {
+    let value = message.header(HeaderName::RetryAfter)?;
+    let digits: String = value.chars().take_while(char::is_ascii_digit).collect();
+    let seconds: u64 = digits.parse().ok()?;
+    Some(Duration::from_secs(seconds.min(3600)))
 }

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crate::b2bua::call::{Leg, Negotiation, Peer, PeerPath};
+use crate::b2bua::call::{FlowRecovery, Leg, Negotiation, Peer, PeerPath};
 use crate::b2bua::env::Cx;
 use crate::contract::{ReplicatedCall, ReplicatedLeg};
 use crate::dialog::Dialog;
@@ -74,6 +74,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
         sdp: Negotiation::restored(record),
         group: record.group,
         origin: None,
+        recovery: FlowRecovery { last_seq: Some(0), ..FlowRecovery::default() },
         ..Leg::new(trunk, dialog, PeerPath { interface, target, flow: None, lost })
     })
 }

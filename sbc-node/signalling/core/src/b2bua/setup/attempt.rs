@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::failure::{explanation, keep_best, problem_of, retry_after};
+use super::failure::{explanation, keep_best, problem_of};
 use super::forward::unreached;
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
@@ -445,7 +445,7 @@ fn note_server(cx: &Cx<'_>, leg: &Leg, failure: &Failure) {
     if silent && !cx.env.config.elsewhere.was_undelivered(group, cx.now, timeout) {
         servers.note_silence(cx.now, server);
     } else if failure.status == 503
-        && let Some(wait) = retry_after(failure.message.as_ref())
+        && let Some(wait) = failure.message.as_ref().and_then(wire::retry_after)
     {
         servers.close(cx.now, server, cx.now + wait);
     }

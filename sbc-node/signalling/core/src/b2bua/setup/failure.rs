@@ -1,7 +1,5 @@
 //! Failures of targets: their causes, the choice of the best one, and the status for the caller.
 
-use std::time::Duration;
-
 use crate::b2bua::call::Failure;
 use crate::b2bua::message::gate;
 use crate::b2bua::offer_answer::passing::Refusal;
@@ -122,14 +120,6 @@ pub(super) fn problem_of(cause: &AttemptCause) -> Option<PeerProblem> {
         | AttemptCause::NotRecorded(_)
         | AttemptCause::Offline => None,
     }
-}
-
-/// Retry-After of a 503, an hour at most.
-pub(super) fn retry_after(message: Option<&Message>) -> Option<Duration> {
-    let value = message?.header(HeaderName::RetryAfter)?;
-    let digits: String = value.chars().take_while(char::is_ascii_digit).collect();
-    let seconds: u64 = digits.parse().ok()?;
-    Some(Duration::from_secs(seconds.min(3600)))
 }
 
 /// The header of a target's response that is kept from the caller: when the target can be tried

@@ -107,6 +107,19 @@ fn without_its_addresses_both_sides_are_reinvited() {
     hang_up(&mut w, &call);
 }
 
+#[test]
+fn rfc3261_14_2_a_peer_that_is_busy_with_an_earlier_offer_is_asked_again_when_it_says() {
+    let mut w = survivor();
+    w.input(Input::Adopt { record: Box::new(lost_call().0), mode: AdoptMode::Reinvite });
+    let to_b = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &to_b, 500, "", "Retry-After: 2\n");
+    w.expect(Who::B, "ACK");
+    w.ms(1_900);
+    w.nothing(Who::B);
+    w.ms(200);
+    w.expect(Who::B, "INVITE");
+}
+
 /// Changes a record as if its node had used another address on one side.
 fn from_another_address(record: &mut ReplicatedCall, side: Side) {
     let (leg, stream, ours, theirs) = match side {

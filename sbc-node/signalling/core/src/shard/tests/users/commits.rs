@@ -66,6 +66,17 @@ fn a_registration_and_its_removal_are_confirmed_after_their_commit_and_a_refresh
 }
 
 #[test]
+fn a_refresh_after_a_request_to_another_node_is_written() {
+    let mut w = node(1);
+    for seq in [1, 3] {
+        register(&mut w, Who::B, seq, CONTACT);
+        w.nothing(Who::B);
+        commit(&mut w, true);
+        w.expect(Who::B, "200");
+    }
+}
+
+#[test]
 fn a_retransmission_does_not_overtake_the_commit() {
     let mut w = node(1);
     w.says(Who::B, &text(CONTACT));
