@@ -89,8 +89,11 @@ pub(super) enum Output {
     Propose(CallId, Proposal),
     /// The call must not be adopted until [`Output::Settled`].
     Ended(CallId),
-    /// The shards must end the call without a CDR, because another node saw its end.
-    Forget(CallId),
+    /// The shards must drop the call, because it has a CDR. After a final end its peers may lack a BYE.
+    Forget {
+        call: CallId,
+        is_final: bool,
+    },
     /// Appends a CDR to the file. Marks ascend; [`Ledger::tick`] learns which are safe.
     Write {
         call: CallId,
@@ -351,7 +354,7 @@ impl Ledger {
             let ends_call = cdr.is_final() && replica.owner(cdr.call) == DialogOwner::ThisNode;
             if is_own || ends_call {
                 self.insert(now, self.join_earlier_end(replica, end_of(cdr, Doubt::Never)));
-                self.outputs.push_back(Output::Forget(cdr.call));
+                self.outputs.push_back(Output::Forget { call: cdr.call, is_final: cdr.is_final() });
             }
         }
     }

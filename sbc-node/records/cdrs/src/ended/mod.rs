@@ -512,8 +512,10 @@ impl Settler {
                 Output::Settled(call) => {
                     self.ended.calls.write().remove(&call);
                 }
-                Output::Forget(call) => {
-                    self.delivery.broadcast(|| Input::Command(CoreCommand::EndedElsewhere(call)));
+                Output::Forget { call, is_final } => {
+                    let command =
+                        if is_final { CoreCommand::EndedElsewhere } else { CoreCommand::Forget };
+                    self.delivery.broadcast(|| Input::Command(command(call)));
                 }
                 Output::Write { call, line, mark } => self.unqueued.push_back((call, line, mark)),
                 Output::Search(lines) => {

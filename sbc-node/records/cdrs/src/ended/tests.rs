@@ -96,7 +96,7 @@ impl Node {
                 }
                 Output::Note(end) => self.note = Some(end),
                 Output::Unnote(_) => self.note = None,
-                Output::Forget(_) => self.has_dropped_call = true,
+                Output::Forget { .. } => self.has_dropped_call = true,
                 Output::Ended(_) | Output::Elsewhere(_) | Output::Settled(_) => {}
             }
         }

@@ -102,9 +102,9 @@ pub(crate) struct FlowRecovery {
 }
 
 impl FlowRecovery {
-    /// Whether a request has come before. A node that wakes up passes on what a dead connection had brought,
-    /// though the peer may have repeated it, and no transaction over a connection outlasts its response.
-    pub(crate) fn is_late_copy(&mut self, flow: &Flow, seq: u32) -> bool {
+    /// Notes a request over a connection, and says whether it has come before. Its transaction has ended
+    /// with its response.
+    pub(crate) fn is_repeated(&mut self, flow: &Flow, seq: u32) -> bool {
         let last_seq = self.last_seq.as_mut().filter(|_| flow.transport.is_reliable());
         last_seq.is_some_and(|last_seq| std::mem::replace(last_seq, seq) == seq && seq > 0)
     }

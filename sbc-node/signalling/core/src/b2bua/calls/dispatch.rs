@@ -480,7 +480,10 @@ impl Call {
         let DialogRef { side, fork, .. } = dialog;
         let seq = pending.request.cseq().map_or(0, |c| c.number);
         let method = pending.request.method().cloned().unwrap_or(Method::Options);
-        let is_late_copy = |leg: &mut Leg| leg.recovery.is_late_copy(&pending.flow, seq);
+        // A node that wakes up passes on what a dead connection had brought, though the peer has repeated it.
+        let is_passed_on = cx.env.node.is_sent_here;
+        let is_late_copy =
+            |leg: &mut Leg| leg.recovery.is_repeated(&pending.flow, seq) && is_passed_on;
         if self.bridge().take_seq(&dialog, seq).is_err()
             || self.bridge().leg_at_mut(side, fork).is_some_and(is_late_copy)
         {

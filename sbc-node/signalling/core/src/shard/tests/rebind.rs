@@ -198,9 +198,12 @@ fn a_late_copy_of_a_request_from_the_former_connection_is_not_passed_on() {
     w.answer(Who::A, &passed, 200, "", "");
     w.expect(Who::B, "200");
     w.ms(3_000);
-    says_by(&mut w, 1, &info);
+    w.input(Input::Here { flow: by(1), data: wire_form(&info).into() });
     w.expect(Who::B, "500");
     w.nothing(Who::A);
+    // The peer itself repeats a request only if it lacks the response.
+    says_by(&mut w, 10, &info);
+    w.expect(Who::A, "INFO");
 }
 
 /// The peer of this trunk only opens connections itself. Any request by a new one is enough.
