@@ -188,22 +188,26 @@ fn a_request_in_the_dialog_by_a_new_connection_shows_the_way() {
 }
 
 #[test]
-fn a_late_copy_of_a_request_from_the_former_connection_is_not_passed_on() {
-    let (record, call) = lost_phone();
-    let mut w = survivor(true);
-    adopt(&mut w, &record, AdoptMode::Address);
-    let info = b_request(&mut w, &call.invite, "bobtag", "INFO", 1, "");
-    says_by(&mut w, 9, &info);
-    let passed = w.expect(Who::A, "INFO");
-    w.answer(Who::A, &passed, 200, "", "");
-    w.expect(Who::B, "200");
-    w.ms(3_000);
-    w.input(Input::Here { flow: by(1), data: wire_form(&info).into() });
-    w.expect(Who::B, "500");
-    w.nothing(Who::A);
-    // The peer itself repeats a request only if it lacks the response.
-    says_by(&mut w, 10, &info);
-    w.expect(Who::A, "INFO");
+fn a_late_copy_from_the_former_node_is_refused_and_a_repetition_by_the_peer_is_not() {
+    for is_passed_on in [true, false] {
+        let (record, call) = lost_phone();
+        let mut w = survivor(true);
+        adopt(&mut w, &record, AdoptMode::Address);
+        let info = b_request(&mut w, &call.invite, "bobtag", "INFO", 1, "");
+        says_by(&mut w, 9, &info);
+        let passed = w.expect(Who::A, "INFO");
+        w.answer(Who::A, &passed, 200, "", "");
+        w.expect(Who::B, "200");
+        w.ms(3_000);
+        if is_passed_on {
+            w.input(Input::Here { flow: by(1), data: wire_form(&info).into() });
+            w.expect(Who::B, "500");
+            w.nothing(Who::A);
+        } else {
+            says_by(&mut w, 10, &info);
+            w.expect(Who::A, "INFO");
+        }
+    }
 }
 
 /// The peer of this trunk only opens connections itself. Any request by a new one is enough.
