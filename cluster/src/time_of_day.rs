@@ -13,8 +13,8 @@ const UNKNOWN: i64 = i64::MIN;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeOfDay {
     pub unix_ms: u64,
-    /// `unix_ms` minus the cluster's clock, which never steps. Times of different nodes, or from before
-    /// and after a step, are comparable without their offsets. `None` until the node's first lease, and
+    /// `unix_ms` minus the cluster's clock, which never steps. Subtract it to compare times of different
+    /// nodes, or from before and after a step. `None` until the node's first lease, and
     /// while it has known only leaders of earlier releases.
     pub offset_ms: Option<i64>,
     /// The machine's wall clock minus the agreed time.
@@ -24,7 +24,7 @@ pub struct TimeOfDay {
 impl TimeOfDay {
     /// Whether the machine's wall clock is wrong, so that `unix_ms` is the agreed time instead.
     pub fn is_corrected(&self) -> bool {
-        self.ahead_ms.saturating_abs() > APART_MAX_MS
+        is_wrong(self.ahead_ms)
     }
 
     /// The cluster's clock, of which the tables have only the last entry.
@@ -36,10 +36,14 @@ impl TimeOfDay {
         let now_from = |origin_ms: i64| origin_ms.saturating_add(uptime_ms);
         let agreed_ms = origins.and_then(|origins| origins.day_ms).map_or(wall_ms, now_from);
         let ahead_ms = wall_ms.saturating_sub(agreed_ms);
-        let unix_ms = if ahead_ms.saturating_abs() > APART_MAX_MS { agreed_ms } else { wall_ms };
+        let unix_ms = if is_wrong(ahead_ms) { agreed_ms } else { wall_ms };
         let offset_ms = origins.map(|origins| unix_ms.saturating_sub(now_from(origins.cluster_ms)));
         TimeOfDay { unix_ms: u64::try_from(unix_ms).unwrap_or(0), offset_ms, ahead_ms }
     }
+}
+
+fn is_wrong(ahead_ms: i64) -> bool {
+    ahead_ms.saturating_abs() > APART_MAX_MS
 }
 
 /// The readings that two clocks had when this machine booted.

@@ -116,6 +116,16 @@ fn a_leader_and_its_follower_repair_their_logs_and_start_again() {
     until("all calls", WAIT, || nodes.iter().all(|node| (1..=3).all(|n| has_call(node, n))));
 }
 
+/// Waits until a node without a majority has a snapshot of all that it has applied.
+fn await_last_snapshot(node: &Handle, config: &Config) {
+    until("a snapshot of all that is applied", WAIT, || {
+        node.take_snapshot();
+        let core = node.status().core;
+        let newest = format!("{:020}", core.applied);
+        core.leader.is_none() && first_file(config, "snapshots").ends_with(newest)
+    });
+}
+
 #[test]
 fn a_node_without_a_majority_writes_the_same_snapshot_again() {
     let dir = tempfile::tempdir().expect("directory");
@@ -126,12 +136,7 @@ fn a_node_without_a_majority_writes_the_same_snapshot_again() {
     let b = b.expect("b");
     until("two voters", WAIT, || a.status().core.voters.len() == 2);
     b.stop();
-    until("a snapshot of all that is applied", WAIT, || {
-        a.take_snapshot();
-        let core = a.status().core;
-        let newest = format!("{:020}", core.applied);
-        core.leader.is_none() && first_file(&a_config, "snapshots").ends_with(newest)
-    });
+    await_last_snapshot(&a, &a_config);
     spoil_and_await_repair(&a, &first_file(&a_config, "snapshots"));
     a.stop();
     assert_eq!(sbc_cluster::inspect(&a_config.dir).expect("readable").damage, None);
@@ -152,12 +157,7 @@ fn a_leader_whose_snapshot_is_refused_writes_a_sound_one() {
     put(&a, 2);
     // A stall may change the leader, so the node that stays sound must not send entries or a snapshot.
     b.stop();
-    until("a snapshot of all that is applied", WAIT, || {
-        a.take_snapshot();
-        let core = a.status().core;
-        let newest = format!("{:020}", core.applied);
-        core.leader.is_none() && first_file(&a_config, "snapshots").ends_with(newest)
-    });
+    await_last_snapshot(&a, &a_config);
     spoil(&first_file(&a_config, "snapshots"));
     await_port(&configs[1]);
     let c = Cluster::start(configs[1].clone()).expect("c again");

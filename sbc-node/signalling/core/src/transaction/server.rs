@@ -333,11 +333,8 @@ impl<O: Copy> TransactionLayer<O> {
 
     /// Sends another node's response to an INVITE, unless that INVITE has a transaction here.
     pub fn send_unless_served(&mut self, flow: Flow, response: &Message) {
-        if !self
-            .matcher
-            .server(response)
-            .is_ok_and(|print| self.by_fingerprint.contains_key(&print))
-        {
+        let key = RequestKey(self.matcher.server(response).map_or(Key::None, Key::Made));
+        if !self.knows(key) {
             self.transmit(Destination::Flow(flow), response.as_bytes().clone());
         }
     }

@@ -57,8 +57,8 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// The time for which messages over connections wait after the node's lease has ended. A process that
 /// wakes up from a stall finds them in its sockets before the machine learns which addresses are gone.
 const LEASE_NOTICE: Duration = Duration::from_millis(50);
-/// A reading of the clock that ends later after the start of its turn is dropped: the thread has paused,
-/// which would look like a step.
+/// The most time between the start of a turn and its reading of the clock. A longer pause of the thread
+/// would look like a step, so such a reading is dropped.
 const CLOCK_WITHIN: Duration = Duration::from_millis(10);
 
 /// A shard's connection to the rest of the node. The methods run on the shard's thread and must not
@@ -118,7 +118,7 @@ pub trait NodeHandle: Send {
     fn has_lease(&self) -> bool {
         true
     }
-    /// Reads the time of day, and gives it as that of `now`. `None` leaves the machine's as it is.
+    /// The time of day at `now`, which must be the present. With `None`, the shard keeps its last reading.
     fn clock(&self, _now: Instant) -> Option<WallClock> {
         None
     }

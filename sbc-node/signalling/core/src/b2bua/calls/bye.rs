@@ -40,7 +40,7 @@ pub(super) fn accept(
     }
 }
 
-/// The longest wait of the 200 to a BYE; `None` if no other node would get a retransmission.
+/// The longest wait of the 200 to a BYE; `None` if the 200 leaves at once.
 fn commit_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
     let waits = commit::is_needed(call, cx)
         && commit::has_floating_address(call)

@@ -480,7 +480,7 @@ impl Call {
         let DialogRef { side, fork, .. } = dialog;
         let seq = pending.request.cseq().map_or(0, |c| c.number);
         let method = pending.request.method().cloned().unwrap_or(Method::Options);
-        // A node that wakes up passes on what a dead connection had brought, though the peer has repeated it.
+        // After a stall, the former node forwards requests that the peer may already have repeated here.
         let is_passed_on = cx.env.node.is_sent_here;
         let is_late_copy =
             |leg: &mut Leg| leg.recovery.is_repeated(&pending.flow, seq) && is_passed_on;

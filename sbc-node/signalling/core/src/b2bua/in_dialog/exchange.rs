@@ -149,7 +149,7 @@ impl Bridge<'_> {
         if is_offer {
             self.negotiator(exchange.fork).roll_back(cx);
         }
-        // The BYE of a call without a record is left to no other node. It goes by the holder of the address.
+        // No other node knows a call without a record, so this node keeps the BYE and tries again.
         if (exchange.kind, status, self.facts.written()) == (ExchangeKind::Bye, 503, Written::Never)
             && matches!(*self.phase, Phase::Ending(_))
             && let Some(leg) = self.leg_mut(to).filter(|leg| leg.group != 0)
