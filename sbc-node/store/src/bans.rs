@@ -60,7 +60,7 @@ pub struct BanStats {
 }
 
 /// Called on the task that follows the log, so it must return at once.
-type Sink = Arc<dyn Fn(&BanChange) + Send + Sync>;
+type Sink = Box<dyn Fn(&BanChange) + Send + Sync>;
 
 /// The bans of the cluster. Cheap to clone; no method blocks.
 #[derive(Clone)]
@@ -72,6 +72,7 @@ pub struct ClusterBans {
 #[derive(Default)]
 struct Shared {
     trusted: RwLock<Networks>,
+    /// Locked from the reading of a change until its report, so that no older one follows a newer one.
     sinks: Mutex<Vec<Sink>>,
     stats: BanStats,
 }
@@ -133,10 +134,11 @@ impl ClusterBans {
     }
 
     /// Calls `sink` with all current bans, then with every change. `sink` runs on the task that
-    /// follows the log, so it must return at once.
+    /// follows the log, so it must return at once, and must not call `set_trusted`.
     pub fn on_applied(&self, sink: impl Fn(&BanChange) + Send + Sync + 'static) {
+        let mut sinks = self.shared.sinks.lock();
         sink(&BanChange::All(self.current()));
-        self.shared.sinks.lock().push(Arc::new(sink));
+        sinks.push(Box::new(sink));
     }
 
     pub fn stats(&self) -> &BanStats {
@@ -144,28 +146,22 @@ impl ClusterBans {
     }
 
     pub(crate) fn applied(&self, key: &BanKey, added: bool) {
-        if !added {
-            if let Some(net) = net_of(key) {
-                self.notify(&BanChange::Removed(net));
-            }
-            return;
-        }
-        let ban = self
-            .handle
-            .read(|tables| tables.ban(key).and_then(|row| self.ban(key, row, tables.clock_ms())));
-        if let Some(ban) = ban {
-            self.notify(&BanChange::Added(ban));
-        }
+        self.notify(|| match added {
+            true => self.handle.read(|tables| {
+                self.ban(key, tables.ban(key)?, tables.clock_ms()).map(BanChange::Added)
+            }),
+            false => net_of(key).map(BanChange::Removed),
+        });
     }
 
     pub(crate) fn reload(&self) {
-        self.notify(&BanChange::All(self.current()));
+        self.notify(|| Some(BanChange::All(self.current())));
     }
 
-    fn notify(&self, change: &BanChange) {
-        let sinks = self.shared.sinks.lock().clone();
-        for sink in sinks {
-            sink(change);
+    fn notify(&self, read: impl FnOnce() -> Option<BanChange>) {
+        let sinks = self.shared.sinks.lock();
+        if let Some(change) = read() {
+            sinks.iter().for_each(|sink| sink(&change));
         }
     }
 
@@ -229,8 +225,15 @@ mod tests {
         let task = tokio::spawn(follow.run());
         let next = || applied.recv_timeout(Duration::from_secs(60)).expect("a change");
         // `on_applied` and the start of `follow` each report all bans. No change can be missed
-        // after that.
+        // after that, but all bans may be reported again at any time.
         assert_eq!([next(), next()], [BanChange::All(vec![]), BanChange::All(vec![])]);
+        let last_of_all = || {
+            let reports = applied.try_iter().filter_map(|change| match change {
+                BanChange::All(all) => Some(all.iter().map(|ban| ban.net).collect::<Vec<_>>()),
+                BanChange::Added(_) | BanChange::Removed(_) => None,
+            });
+            reports.last()
+        };
         let trusted = Err(BanRefused::Trusted(net("192.0.2.0/28")));
         assert_eq!(bans.propose_ban(net("192.0.2.7"), "flood", "pike", None), trusted);
         assert_eq!(bans.propose_ban(net("192.0.0.0/16"), "flood", "pike", None), trusted);
@@ -246,12 +249,12 @@ mod tests {
         assert!(added.left.is_some_and(|left| left <= Duration::from_secs(60)));
         // Now trusted: the existing ban is no longer reported.
         bans.set_trusted(vec![net("198.51.100.0/24")]);
-        assert_eq!(next(), BanChange::All(vec![]));
+        assert_eq!(last_of_all(), Some(vec![]));
         bans.set_trusted(vec![]);
-        let BanChange::All(all) = next() else { panic!("all bans") };
-        assert_eq!(all.iter().map(|ban| ban.net).collect::<Vec<_>>(), [added.net]);
+        assert_eq!(last_of_all(), Some(vec![added.net]));
         bans.propose_unban(added.net);
-        assert_eq!(next(), BanChange::Removed(added.net));
+        let change = std::iter::repeat_with(next).find(|c| !matches!(c, BanChange::All(_)));
+        assert_eq!(change, Some(BanChange::Removed(added.net)));
         task.abort();
         handle.stop();
     }
