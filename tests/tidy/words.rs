@@ -1,5 +1,6 @@
 //! The words of code and manual: the terms of the RFCs and of other SIP servers, in plain English.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::{files, read, report, walk};
@@ -82,7 +83,15 @@ fn replaced_in(text: &str) -> Vec<String> {
     let words = words(text);
     let mut found = Vec::new();
     let mut at = 0;
-    while let Some((line, _)) = words.get(at) {
+    let phrases = REPLACED.iter().map(|(phrase, _)| phrase).chain(ALLOWED);
+    let firsts = phrases.filter_map(|phrase| phrase.split(' ').next());
+    let firsts: BTreeSet<_> =
+        firsts.flat_map(|word| [word.to_owned(), format!("{word}s")]).collect();
+    while let Some((line, word)) = words.get(at) {
+        if word.is_empty() || !firsts.contains(word) {
+            at += 1;
+            continue;
+        }
         let rest = &words[at..];
         if let Some(length) = ALLOWED.iter().find_map(|phrase| match_length(rest, phrase)) {
             at += length;

@@ -117,6 +117,9 @@ fn scanners(cx: &mut Context<'_>, raw: &raw::Guard) -> Option<Arc<Scanners>> {
     }
     let mut all: Vec<(usize, &str, &str)> = Vec::new();
     if raw.scanners.unwrap_or(true) {
+        if own.is_empty() {
+            return Scanners::usual();
+        }
         all.extend(sbc_core::guard::built_in());
     }
     all.extend(own.iter().map(|(line, field, regex)| (*line, field.as_str(), regex.as_str())));

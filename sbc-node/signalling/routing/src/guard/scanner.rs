@@ -3,9 +3,12 @@
 //! Every node has those in `scanners.txt`; operators add files of the same form. `mod.rs` decides
 //! what happens to a scanner.
 
+use std::sync::{Arc, LazyLock};
+
 use regex::bytes::{RegexSet, RegexSetBuilder};
 
 const BUILT_IN: &str = include_str!("scanners.txt");
+const FIELDS: [&str; 4] = ["user-agent", "from", "to", "call-id"];
 
 /// The texts of a request that are matched; empty if the header is missing.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,28 +45,33 @@ impl Scanners {
     pub fn new<'a>(
         patterns: impl IntoIterator<Item = (usize, &'a str, &'a str)>,
     ) -> Result<Scanners, Vec<ScannerError>> {
-        let mut sets: [Vec<&str>; 4] = Default::default();
+        let patterns = Vec::from_iter(patterns);
+        let set = |field: &str| {
+            let of_field = patterns.iter().filter(|(_, name, _)| name.eq_ignore_ascii_case(field));
+            builder(&Vec::from_iter(of_field.map(|(_, _, pattern)| *pattern))).build()
+        };
+        let [user_agent, from, to, call_id] = FIELDS.map(set);
+        let compiled = user_agent.and_then(|user_agent| {
+            Ok(Scanners { user_agent, from: from?, to: to?, call_id: call_id? })
+        });
+        // Compiling is slow, so patterns are compiled one by one only to find the wrong ones.
         let mut errors = Vec::new();
         for (line, field, pattern) in patterns {
-            if let Err(reason) = sort_in(field, pattern, &mut sets) {
-                errors.push(ScannerError { line, reason });
-            }
+            let syntax = compiled.is_err().then(|| syntax_error(pattern)).flatten();
+            let reason = syntax.or_else(|| field_error(field));
+            errors.extend(reason.map(|reason| ScannerError { line, reason }));
         }
         if !errors.is_empty() {
             return Err(errors);
         }
-        let [user_agent, from, to, call_id] = sets;
-        let set = |patterns: Vec<&str>| {
-            builder(&patterns)
-                .build()
-                .map_err(|e| vec![ScannerError { line: 0, reason: e.to_string() }])
-        };
-        Ok(Scanners {
-            user_agent: set(user_agent)?,
-            from: set(from)?,
-            to: set(to)?,
-            call_id: set(call_id)?,
-        })
+        compiled.map_err(|e| vec![ScannerError { line: 0, reason: e.to_string() }])
+    }
+
+    /// The built-in patterns alone, which a process compiles once.
+    pub fn usual() -> Option<Arc<Scanners>> {
+        static USUAL: LazyLock<Option<Arc<Scanners>>> =
+            LazyLock::new(|| Scanners::new(built_in()).ok().map(Arc::new));
+        USUAL.clone()
     }
 
     /// Whether any pattern fits.
@@ -81,20 +89,14 @@ pub fn built_in<'a>() -> impl Iterator<Item = (usize, &'a str, &'a str)> {
     lines.filter_map(|(line, text)| text.split_once(' ').map(|(field, regex)| (line, field, regex)))
 }
 
-fn sort_in<'a>(field: &str, pattern: &'a str, sets: &mut [Vec<&'a str>; 4]) -> Result<(), String> {
-    builder(&[pattern]).build().map_err(|e| {
-        let text = e.to_string();
-        text.lines().last().unwrap_or("").trim_start_matches("error: ").to_owned()
-    })?;
-    let [user_agent, from, to, call_id] = sets;
-    match field.to_ascii_lowercase().as_str() {
-        "user-agent" => user_agent.push(pattern),
-        "from" => from.push(pattern),
-        "to" => to.push(pattern),
-        "call-id" => call_id.push(pattern),
-        _ => return Err(format!("\"{field}\" is none of user-agent, from, to, call-id")),
-    }
-    Ok(())
+fn syntax_error(pattern: &str) -> Option<String> {
+    let text = builder(&[pattern]).build().err()?.to_string();
+    Some(text.lines().last().unwrap_or("").trim_start_matches("error: ").to_owned())
+}
+
+fn field_error(field: &str) -> Option<String> {
+    let is_known = FIELDS.iter().any(|known| known.eq_ignore_ascii_case(field));
+    (!is_known).then(|| format!("\"{field}\" is none of {}", FIELDS.join(", ")))
 }
 
 fn builder(patterns: &[&str]) -> RegexSetBuilder {
@@ -109,7 +111,7 @@ mod tests {
 
     #[test]
     fn the_built_in_patterns_match_scanners_and_no_phones() {
-        let s = Scanners::new(built_in()).unwrap();
+        let s = Scanners::usual().unwrap();
         let agent = |a: &'static str| {
             s.matches(&Fingerprint { user_agent: a.as_bytes(), ..Fingerprint::default() })
         };

@@ -30,7 +30,7 @@ fn config() -> GuardConfig {
     GuardConfig {
         pike: PikeConfig { density: 30, ..PikeConfig::default() },
         trusted: vec!["10.0.0.0/8".parse().unwrap()],
-        scanners: Some(Arc::new(Scanners::new(built_in()).unwrap())),
+        scanners: Scanners::usual(),
         ..GuardConfig::default()
     }
 }
