@@ -21,6 +21,7 @@ use crate::b2bua::outside::relay::answer_options;
 use crate::b2bua::recording::Recordings;
 use crate::b2bua::replica::is_writable;
 use crate::b2bua::served;
+use crate::b2bua::takeover::hand_over::{confirming_write, is_in_transit};
 use crate::b2bua::takeover::rebind::{flow_of_device, flow_of_peer};
 use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
@@ -334,7 +335,8 @@ impl CallTable {
                 call.stored(cx, id, replicated);
                 continue_change(&mut call.bridge(), cx, id, replicated);
                 bye::answer_stored(call, cx, id);
-                if call.phase.unconfirmed_transfer().is_some_and(|t| t.commit == Some(id)) {
+                // In transit no request can leave. The next holder of the address confirms.
+                if confirming_write(call.view()) == Some(id) && !is_in_transit(cx, call.view()) {
                     cx.env.stats.unreplicated += u64::from(!replicated);
                     transfer::confirm(&mut call.bridge(), cx);
                 }

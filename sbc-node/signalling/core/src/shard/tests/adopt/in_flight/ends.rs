@@ -142,6 +142,20 @@ fn a_transfer_whose_lease_returns_is_confirmed_then() {
 }
 
 #[test]
+fn a_transfer_that_is_committed_while_its_address_is_away_is_confirmed_when_it_is_back() {
+    let mut w = handed_over();
+    group_changes(&mut w, GroupChange::Lost);
+    while !w.held.is_empty() {
+        end_commit(&mut w, true);
+    }
+    w.ms(20_000);
+    w.nothing(Who::A);
+    group_changes(&mut w, GroupChange::Held);
+    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
+    w.expect(Who::A, "BYE");
+}
+
+#[test]
 fn a_transfer_whose_address_has_moved_without_it_ends_only_for_the_target() {
     let mut w = handed_over_without_lease();
     let calls = [w.cdrs[0].call].into();
