@@ -89,6 +89,7 @@ mod tests {
             let mut facts = Facts {
                 lease_age: Some(Duration::ZERO),
                 state: None,
+                epoch: 0,
                 drains: 0,
                 others_serve: true,
                 addresses: [(own, row(moves)), (other, row(next))].into(),

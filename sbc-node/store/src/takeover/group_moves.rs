@@ -57,6 +57,8 @@ pub(super) enum Order {
     Held(u32),
     Lost(u32),
     Moved(u32),
+    /// The group was at another node, and is back before `Moved` was due. `Held` follows.
+    Returned(u32),
     /// The group has not come back, so the peers that wait at its connections must be told.
     Overdue(u32),
     /// Answered with the number of calls that need another round.
@@ -79,6 +81,9 @@ pub(super) struct GroupMoves {
     /// later, because a short lease must not cost connections that the usual one would keep.
     shortened: Duration,
     places: BTreeMap<u32, Place>,
+    epoch: u64,
+    /// The groups that have not `Moved` since they were `Held`, and whether another node may have had them.
+    forfeited: BTreeMap<u32, bool>,
     /// The current step and its deadline. Groups that are asked for meanwhile wait for their turn.
     step: Option<(Step, Instant)>,
     orders: VecDeque<Order>,
@@ -88,6 +93,14 @@ impl GroupMoves {
     pub(super) fn new(handover: Duration) -> GroupMoves {
         let shortened = Timing::DEFAULT.handover.saturating_sub(handover);
         GroupMoves { shortened, ..GroupMoves::default() }
+    }
+
+    /// Takes the node's epoch. A node that was cut off may get a group back without having seen its
+    /// other holder.
+    pub(super) fn note_epoch(&mut self, epoch: u64) {
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.forfeited.values_mut().for_each(|is_forfeited| *is_forfeited = true);
+        }
     }
 
     /// `answer` is the shards' combined answer to the last order that expects one, once all have
@@ -156,6 +169,15 @@ impl GroupMoves {
                 (Place::Moving { until: now + SETTLE }, Some(Order::Lost(group)))
             }
         };
+        match place {
+            Place::Here => {
+                let was_away = self.forfeited.insert(group, false) == Some(true);
+                self.orders.extend(was_away.then_some(Order::Returned(group)));
+            }
+            Place::Moving { .. } => _ = self.forfeited.entry(group).and_modify(|is| *is = true),
+            Place::Elsewhere => _ = self.forfeited.remove(&group),
+            Place::Leaving | Place::Released | Place::Vacant { .. } => {}
+        }
         self.places.insert(group, place);
         self.orders.extend(order);
     }
@@ -263,6 +285,19 @@ mod tests {
             assert!(!b.moves.may_release(2));
         }
         assert_eq!(b.see([Asked, Asked], None), [Order::HandOver(vec![2], Patient)]);
+    }
+
+    #[test]
+    fn a_group_that_another_node_has_had_does_not_come_back_unnoticed() {
+        let mut b = Bench::new();
+        b.see([Elsewhere, Vacant], None);
+        assert_eq!(b.see([Held, Held], None), [Order::Returned(1), Order::Held(1), Order::Held(2)]);
+
+        b.see([Vacant, Elsewhere], None);
+        b.moves.note_epoch(1);
+        b.now += SETTLE;
+        assert_eq!(b.see([Vacant, Elsewhere], None), [Order::Moved(2)]);
+        assert_eq!(b.see([Held, Held], None), [Order::Returned(1), Order::Held(1), Order::Held(2)]);
     }
 
     #[test]

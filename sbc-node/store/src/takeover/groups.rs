@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sbc_cluster::NodeId;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command, GroupChange};
 use sbc_edge::cluster::keys::call_of;
@@ -81,6 +82,7 @@ impl Groups {
             (false, false) => PATIENCE,
         };
         let answer = if step.now >= self.next_at { self.answer.take() } else { None };
+        self.moves.note_epoch(step.facts.epoch);
         self.moves.handle(step.now, &tenures, answer, patience);
         while let Some(order) = self.moves.poll() {
             self.carry_out(step, order);
@@ -95,8 +97,10 @@ impl Groups {
             Order::Lost(group) => {
                 step.broadcast(Command::Group { group, change: GroupChange::Lost })
             }
-            Order::Moved(group) => {
-                let change = GroupChange::Moved { calls: calls_of_others(step, group) };
+            Order::Moved(group) | Order::Returned(group) => {
+                // The calls that come back with a group are adopted like those of another node.
+                let stays = (order == Order::Moved(group)).then_some(step.id);
+                let change = GroupChange::Moved { calls: calls_of(step, group, stays) };
                 step.broadcast(Command::Group { group, change });
                 // Close connections that were opened at the last moment, or whose address left
                 // without a move.
@@ -160,10 +164,11 @@ fn tenure(step: &Step<'_, impl Host>, holding: Holding, addresses: &[IpAddr]) ->
     }
 }
 
-/// The calls of a group that other nodes own, sorted.
-fn calls_of_others(step: &Step<'_, impl Host>, group: u32) -> Arc<[CallId]> {
+/// The calls of a group, sorted, without those of the node `except`.
+fn calls_of(step: &Step<'_, impl Host>, group: u32, except: Option<NodeId>) -> Arc<[CallId]> {
     let mut calls: Vec<CallId> = step.host.read(|tables| {
-        let rows = tables.dialogs().filter(|(_, row)| row.group == group && row.owner != step.id);
+        let rows =
+            tables.dialogs().filter(|(_, row)| row.group == group && Some(row.owner) != except);
         rows.map(|(key, _)| call_of(*key)).collect()
     });
     calls.sort_unstable();

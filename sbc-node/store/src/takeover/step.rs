@@ -19,6 +19,8 @@ pub(super) struct Facts {
     pub(super) lease_age: Option<Duration>,
     /// This node's state; `None` if it is not a member.
     pub(super) state: Option<NodeState>,
+    /// Rises each time this node loses its addresses and calls.
+    pub(super) epoch: u64,
     /// The number of this node's latest drain.
     pub(super) drains: u64,
     /// Whether another node can take over calls and addresses.
@@ -43,6 +45,7 @@ impl Facts {
         host.read(|tables| Facts {
             lease_age,
             state: tables.node(id).map(|node| node.state),
+            epoch: tables.node(id).map_or(0, |node| node.epoch),
             drains: tables.node(id).map_or(0, |node| node.drains),
             others_serve: tables.nodes().any(|(n, node)| n != id && node.state.is_eligible()),
             addresses: addresses(tables),
