@@ -104,6 +104,7 @@ pub(crate) struct StandbyTable {
 struct Entry {
     flow: Flow,
     stage: Stage,
+    is_adopted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -112,7 +113,7 @@ enum Stage {
     Installed,
     /// Refused or evicted; will be tried again.
     Waiting,
-    /// Taken over by the call's session.
+    /// Taken over by the call's session, or left to it.
     TakenOver,
 }
 
@@ -125,7 +126,13 @@ impl StandbyTable {
     /// Appends the kernel changes that are due, about `max` of them.
     pub(crate) fn poll(&mut self, now: Instant, max: usize, changes: &mut Vec<FlowChange>) {
         while let Some((_, id)) = self.retries.pop_front_if(|(at, _)| *at <= now) {
-            if let Some(entry) = self.entry_mut(id).filter(|e| e.stage == Stage::Waiting) {
+            let Some(entry) = self.entry_mut(id).filter(|e| e.stage == Stage::Waiting) else {
+                continue;
+            };
+            // The session installs its own flow, and the call may have ended since.
+            if entry.is_adopted {
+                entry.stage = Stage::TakenOver;
+            } else {
                 entry.stage = Stage::Installed;
                 changes.push(FlowChange::Install(entry.flow));
             }
@@ -139,7 +146,8 @@ impl StandbyTable {
                 Request::Put { call, flows } => self.put(call, &flows, changes),
                 Request::Remove(call) => self.remove(call, changes),
                 Request::Adopted(call) => {
-                    if self.calls.contains_key(&call) {
+                    if let Some(entries) = self.calls.get_mut(&call) {
+                        entries.iter_mut().for_each(|entry| entry.is_adopted = true);
                         self.adopted.push_back((now + ADOPTION, call));
                     }
                 }
@@ -162,7 +170,7 @@ impl StandbyTable {
                 changes.push(FlowChange::Install(*flow));
                 Stage::Installed
             });
-            entries.push(Entry { flow: *flow, stage });
+            entries.push(Entry { flow: *flow, stage, is_adopted: false });
         }
         if !entries.is_empty() {
             self.calls.insert(call, entries);

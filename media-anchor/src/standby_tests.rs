@@ -195,3 +195,17 @@ fn an_adopted_call_keeps_its_flows_until_its_session_takes_them() {
     standby.put(CALL, &[Some(audio())]).expect("taken");
     assert_eq!(polled(&mut book, now + 2 * ADOPTION), []);
 }
+
+#[test]
+fn a_refused_flow_of_an_adopted_call_is_tried_again_only_if_the_call_moves_away() {
+    let (standby, mut book) = standby();
+    let now = Instant::now();
+    standby.put(CALL, &[Some(audio())]).expect("taken");
+    let FlowChange::Install(flow) = polled(&mut book, now)[0] else { panic!("a flow") };
+    book.outcome(now, &FlowOutcome::Refused(flow.id, UserspaceReason::NoRoute));
+    standby.adopted(CALL).expect("taken");
+    assert_eq!(polled(&mut book, now), []);
+    assert_eq!(polled(&mut book, now + RETRY_AFTER), []);
+    standby.put(CALL, &[Some(audio())]).expect("taken");
+    assert_eq!(polled(&mut book, now + RETRY_AFTER), [FlowChange::Install(flow)]);
+}
