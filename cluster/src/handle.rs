@@ -157,6 +157,12 @@ impl Handle {
         self.shared.lease.is_valid(clock::now())
     }
 
+    /// Whether a majority has confirmed this running process yet. Until then the tables may lack
+    /// what the process before it wrote last.
+    pub fn has_had_lease(&self) -> bool {
+        self.shared.lease.was_granted()
+    }
+
     /// An upper bound on the part of the hand-over delay that has elapsed since the latest
     /// confirmation; `None` without a lease. Other nodes take nothing over before the whole delay
     /// has elapsed. On slow links the delay starts some time after the confirmation was requested.

@@ -48,6 +48,11 @@ impl LeaseCell {
         now < Duration::from_nanos(self.0.until.load(Ordering::Acquire))
     }
 
+    /// Whether a lease was granted and not revoked. It may have run out.
+    pub(crate) fn was_granted(&self) -> bool {
+        self.0.until.load(Ordering::Acquire) != 0
+    }
+
     /// The part of the hand-over delay that has passed, if the lease still runs.
     pub(crate) fn age(&self, now: Time) -> Option<Duration> {
         let from = Duration::from_nanos(self.0.counts_from.load(Ordering::Acquire));

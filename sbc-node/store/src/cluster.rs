@@ -168,12 +168,13 @@ impl ClusterStore {
             && moved_call::is_left_behind(&self.handle, node, data)
     }
 
-    /// Whether a datagram has come to a floating address that this node has no lease for. The kernel
-    /// keeps the addresses of a former process for a second.
-    fn must_leave_to_holder(&self, flow: &Flow) -> bool {
+    /// Whether the tables are too old to say that a datagram belongs to no call: this process has had
+    /// no lease yet, or has none for the floating address. The kernel keeps the addresses of a former
+    /// process for a second.
+    fn must_await_repetition(&self, flow: &Flow) -> bool {
         !flow.transport.is_reliable()
             && !self.handle.lease_valid()
-            && self.holders.of(flow.local.ip()).is_some()
+            && (self.holders.of(flow.local.ip()).is_some() || !self.handle.has_had_lease())
     }
 
     /// Without a lease the message is dropped: a node that has just started may own the call only in its old log.
@@ -300,9 +301,8 @@ impl Store for ClusterStore {
     }
 
     fn forward(&self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
-        // The tables may be behind: another node may have the call, or its record may still come. The
-        // sender repeats its message to the next holder of the address.
-        if self.must_leave_to_holder(flow) {
+        // Another node may have the call, or its record may still come.
+        if self.must_await_repetition(flow) {
             return Forwarding::Forwarded;
         }
         match wanted {
