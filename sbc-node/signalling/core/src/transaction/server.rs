@@ -263,6 +263,14 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// [`TransactionLayer::forget`] for the transaction of a request, if it has one.
+    pub fn forget_request(&mut self, request: &Message) {
+        let key = self.matcher.server(request).ok();
+        if let Some(&index) = key.and_then(|key| self.by_fingerprint.get(&key)) {
+            self.remove_server(index);
+        }
+    }
+
     /// Sends one response and ends the transaction (RFC 3261 §8.2.7). A repeated request counts as
     /// new, and an ACK matches nothing.
     pub fn answer_once(&mut self, id: ServerId, data: Bytes) {

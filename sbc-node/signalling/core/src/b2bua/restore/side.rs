@@ -253,7 +253,7 @@ pub(crate) fn restore_transfers(
     }
 }
 
-/// `None` if the transaction cannot be restored, or exists already.
+/// `None` if the transaction cannot be restored.
 fn adopt_request(cx: &mut Cx<'_>, leg: &Leg, record: &ReplicatedRequest) -> Option<PendingRequest> {
     let request = sip::parse(record.head.clone(), &Limits::NONE).ok()?;
     let interface = leg.hop.interface;
@@ -262,6 +262,8 @@ fn adopt_request(cx: &mut Cx<'_>, leg: &Leg, record: &ReplicatedRequest) -> Opti
     let local = same.or_else(|| cx.listener(&leg.hop))?.local;
     let ReplicatedRequest { transport, remote, .. } = *record;
     let flow = Flow { interface, transport, local, remote, conn: None };
+    // This node may have answered the request when it last had the call, and was cut off.
+    cx.env.txn.forget_request(&request);
     let adopted = AdoptedServer { flow, request: request.clone(), provisional: Bytes::new() };
     let server = cx.env.txn.adopt_server(cx.now, adopted)?;
     Some(PendingRequest { server, request, flow })
