@@ -48,8 +48,8 @@ pub(super) struct Call {
     /// the call.
     fraud_entries: SmallVec<[FraudEntry; 1]>,
     pub(super) facts: Box<Facts>,
-    /// The connection that the INVITE came by.
-    conn: Option<ConnId>,
+    /// The peers' connections whose end is reported to this call.
+    conns: [Option<ConnId>; 2],
     pub(super) replica: Replica,
     /// Variables of the script.
     vars: Vars,
@@ -73,7 +73,7 @@ impl Call {
             permits: SmallVec::new(),
             fraud_entries: SmallVec::new(),
             facts: Box::new(facts),
-            conn: None,
+            conns: [None; 2],
             replica: Replica::default(),
             vars: Vars::new(),
         }
@@ -82,12 +82,11 @@ impl Call {
     /// The call of a new INVITE or of a click-to-dial.
     pub(super) fn opened(opening: Opening, cx: &mut Cx<'_>, key: CallKey) -> Call {
         let Opening { hint, setup, a, facts, identity, permit, fraud_entry, vars } = opening;
-        let conn = setup.flow.conn;
         let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
         call.permits.push(permit);
         call.fraud_entries.extend(fraud_entry);
         call.vars = vars;
-        call.caller_connected(cx, conn);
+        call.watch_connections(cx);
         call.party_joined(Side::A, identity);
         call
     }
@@ -214,11 +213,13 @@ impl Call {
         }
     }
 
-    /// The caller has come by this connection, so its end concerns the call.
-    pub(super) fn caller_connected(&mut self, cx: &mut Cx<'_>, conn: Option<ConnId>) {
-        self.conn = conn;
-        if let Some(conn) = conn {
-            cx.env.dialogs.call_came_by(conn, self.key);
+    /// Has the end of each leg's connection reported. An ACK would be lost on it without an error.
+    pub(super) fn watch_connections(&mut self, cx: &mut Cx<'_>) {
+        let conns = [self.a.connection(), self.phase.b().and_then(Leg::connection)];
+        if conns != self.conns {
+            cx.env.dialogs.call_left(self.conns, self.key);
+            cx.env.dialogs.call_uses(conns, self.key);
+            self.conns = conns;
         }
     }
 
@@ -238,9 +239,7 @@ impl Call {
     /// are for another node.
     pub(super) fn forget(&mut self, cx: &mut Cx<'_>) {
         self.arm_dialogs(cx, None);
-        if let Some(conn) = self.conn {
-            cx.env.dialogs.call_left(conn, self.key);
-        }
+        cx.env.dialogs.call_left(self.conns, self.key);
         let legs = [Some(&self.a), self.phase.b()].into_iter().flatten();
         for tag in legs.map(|leg| &leg.dialog.local_tag).chain(&self.early_tags) {
             cx.env.dialogs.ended_in(self.key, tag);

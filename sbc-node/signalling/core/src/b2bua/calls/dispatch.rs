@@ -391,11 +391,13 @@ impl CallTable {
     pub(crate) fn conn_closed(&mut self, cx: &mut Cx<'_>, conn: ConnId) {
         for key in cx.env.dialogs.calls_by(conn) {
             self.with(cx, key, |call, cx| {
-                // If leg A used this connection, its requests now go to its Contact, or wait.
-                if call.a.connection() == Some(conn)
-                    && let Some(mut a) = call.agent(Side::A)
-                {
-                    a.lose_connection(cx);
+                // The requests of a leg that used this connection now go to its Contact, or wait.
+                for side in Side::BOTH {
+                    if let Some(mut agent) = call.agent(side)
+                        && agent.leg.connection() == Some(conn)
+                    {
+                        agent.lose_connection(cx);
+                    }
                 }
             });
         }

@@ -79,6 +79,7 @@ impl Call {
         }
         self.bridge().hand_over_if_free(cx);
         self.update_dialogs(cx);
+        self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
         last_record::release_if_done(&mut self.bridge(), cx);
 

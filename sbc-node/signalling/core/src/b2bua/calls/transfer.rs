@@ -115,7 +115,6 @@ impl Call {
         self.a = Leg { moved: true, ..leg };
         self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
         cx.env.dialogs.begun(self.a.dialog.local_tag.clone(), self.key(), Side::A, 0);
-        self.caller_connected(cx, self.a.connection());
         // The leg was admitted when its call began, so no limit refuses it now.
         self.admitted(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
         self.party_joined(Side::A, identity);

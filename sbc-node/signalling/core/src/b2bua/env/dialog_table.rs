@@ -20,7 +20,7 @@ pub(crate) struct DialogTable {
     recorders: HashMap<RecorderId, CallKey>,
     /// Our BYEs that a recorder may challenge. Each has a client transaction, which bounds them.
     recorder_byes: HashMap<RecorderId, Box<RecorderBye>>,
-    /// Calls whose INVITE came by a connection.
+    /// Calls with a leg on a peer's connection.
     conns: HashMap<ConnId, SmallVec<[CallKey; 1]>>,
     /// Retransmissions and the last responses of a dialog come after its end, so the wiretap takes
     /// these over after each input.
@@ -92,15 +92,19 @@ impl DialogTable {
         self.conns.get(&conn).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn call_came_by(&mut self, conn: ConnId, call: CallKey) {
-        self.conns.entry(conn).or_default().push(call);
+    pub(crate) fn call_uses(&mut self, conns: [Option<ConnId>; 2], call: CallKey) {
+        for conn in conns.into_iter().flatten() {
+            self.conns.entry(conn).or_default().push(call);
+        }
     }
 
-    pub(crate) fn call_left(&mut self, conn: ConnId, call: CallKey) {
-        let Some(calls) = self.conns.get_mut(&conn) else { return };
-        calls.retain(|key| *key != call);
-        if calls.is_empty() {
-            self.conns.remove(&conn);
+    pub(crate) fn call_left(&mut self, conns: [Option<ConnId>; 2], call: CallKey) {
+        for conn in conns.into_iter().flatten() {
+            let Some(calls) = self.conns.get_mut(&conn) else { continue };
+            calls.retain(|key| *key != call);
+            if calls.is_empty() {
+                self.conns.remove(&conn);
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::in_flight::*;
-use crate::contract::{Command, GroupChange, HandOverRound, Input, SendError};
+use crate::contract::{AdoptMode, Command, GroupChange, HandOverRound, Input, SendError};
 use crate::net::{ConnId, Flow, Transport};
 use crate::shard::tests::basic::*;
 use crate::shard::tests::world::*;
@@ -89,6 +89,21 @@ fn an_offer_that_is_committed_in_transit_goes_on_when_the_address_is_back() {
 }
 
 #[test]
+fn a_request_that_was_refused_in_transit_is_answered_again_when_its_call_comes_back() {
+    let (mut w, call) = call_in_cluster();
+    w.hold_stores = true;
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    let record = Box::new(w.records.last().unwrap().clone());
+    group_is(&mut w, GroupChange::Lost);
+    end_commit(&mut w, false);
+    lose_call(&mut w);
+    w.forget(Who::A);
+    group_is(&mut w, GroupChange::Held);
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    w.expect(Who::A, "491");
+}
+
+#[test]
 fn a_2xx_whose_commit_fails_in_transit_stays_in_the_record_until_the_address_is_back() {
     let (mut w, call) = call_in_cluster();
     a_says(&mut w, &call, "INVITE", 102, &hold_offer());
@@ -170,6 +185,27 @@ fn a_request_over_a_connection_is_sent_again_when_its_address_is_back() {
     assert_eq!(again.as_bytes(), first.as_bytes());
     w.answer(Who::B, &again, 200, "", "");
     w.expect(Who::A, "200");
+}
+
+#[test]
+fn an_ack_does_not_go_by_a_connection_that_a_leg_took_later_and_that_has_ended() {
+    let mut settings = settings(1);
+    settings.one.symmetric = true;
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
+    b_says_over_tcp(&mut w, &call, "INFO", "");
+    let info = w.expect(Who::A, "INFO");
+    w.answer(Who::A, &info, 200, "", "");
+    w.forget(Who::B);
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    let invite = w.expect(Who::B, "INVITE");
+    assert_eq!(w.last_conn, Some(ConnId(7)));
+    w.answer(Who::B, &invite, 200, "", &hold_answer());
+    let flow = Flow { transport: Transport::Tcp, conn: Some(ConnId(7)), ..Who::B.flow() };
+    w.input(Input::ConnClosed { flow });
+    a_says(&mut w, &call, "ACK", 102, "");
+    w.expect(Who::B, "ACK");
+    assert_eq!(w.last_conn, None);
 }
 
 #[test]
