@@ -418,9 +418,14 @@ impl RaftNode {
             self.lease.held = wanted;
             self.event(Event::OwnedAddresses { add, remove });
         }
-        if valid && up && !self.lease.resumed {
-            self.lease.resumed = true;
-            self.resume_dialogs();
+        if valid && !self.lease.resumed {
+            // A node that is still down must know of its losses too, or it would end those calls.
+            let carried = std::mem::take(&mut self.lease.carried);
+            self.lease.carried = self.report_lost(&carried);
+            if up {
+                self.lease.resumed = true;
+                self.resume_dialogs();
+            }
         }
         // Report this last, so that a subscriber already knows this node's addresses and calls.
         if valid != self.lease.was_valid {
@@ -433,12 +438,10 @@ impl RaftNode {
         }
     }
 
-    /// At the first lease after a start: reports the calls that this node still owns, and those
-    /// that the process carries but no longer owns.
+    /// After a start: reports the calls that this node still owns, and that the process does not carry.
     fn resume_dialogs(&mut self) {
         let from = self.config.id;
         let carried = std::mem::take(&mut self.lease.carried);
-        self.report_lost(&carried);
         let dialogs: Vec<DialogKey> = {
             let tables = self.tables.read();
             let all = tables.dialogs_of(from).map(|(key, _)| *key);

@@ -6,7 +6,7 @@
 //! - hand new entries and the hard state to the disk, which writes them in its own time
 //! - once they are on disk, send the messages that depend on them
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
@@ -98,7 +98,9 @@ impl RaftNode {
             *shared = *tables;
             owned
         };
-        self.report_lost(&owned);
+        if self.lease.is_resumed() {
+            self.report_lost(&owned);
+        }
         for (key, last) in removed {
             let change = BindingChange::Deleted;
             self.event(Event::BindingChanged { key, change, last: Some(last) });
@@ -114,12 +116,13 @@ impl RaftNode {
     }
 
     /// Reports the calls in `before` that this node no longer owns: another node has taken them
-    /// over, or has ended them.
-    pub(super) fn report_lost<'a>(&mut self, before: impl IntoIterator<Item = &'a DialogKey>) {
-        if !self.lease.is_resumed() {
-            return;
-        }
+    /// over, or has ended them. Returns the others.
+    pub(super) fn report_lost<'a>(
+        &mut self,
+        before: impl IntoIterator<Item = &'a DialogKey>,
+    ) -> BTreeSet<DialogKey> {
         let id = self.config.id;
+        let mut kept = BTreeSet::new();
         let mut lost: BTreeMap<NodeId, Vec<DialogKey>> = BTreeMap::new();
         {
             let tables = self.tables.read();
@@ -127,12 +130,15 @@ impl RaftNode {
                 let to = tables.dialog(key).map_or(self.leader.unwrap_or(id), |row| row.owner);
                 if tables.dialog(key).is_none() || to != id {
                     lost.entry(to).or_default().push(*key);
+                } else {
+                    kept.insert(*key);
                 }
             }
         }
         for (to, dialogs) in lost {
             self.event(Event::DialogsLost { to, dialogs });
         }
+        kept
     }
 
     fn append(&mut self, ready: &mut Ready) {

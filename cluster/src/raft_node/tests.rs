@@ -243,7 +243,7 @@ fn a_removal_is_answered_once_the_new_membership_is_on_disk() {
 
 /// After a failure of the disk a process may carry calls that another node has taken over.
 #[test]
-fn calls_that_are_lost_at_the_first_lease_are_reported_with_their_owner() {
+fn lost_calls_are_reported_with_their_owner_before_the_first_lease_of_a_node_that_is_down() {
     let call = DialogKey([7; 16]);
     let put = Command::put_dialog(call, 0, &[], Bytes::from_static(b"call"));
     let written = pb::Proposal {
@@ -255,10 +255,18 @@ fn calls_that_are_lost_at_the_first_lease_are_reported_with_their_owner() {
         command: Some(put.0),
         ..pb::Proposal::default()
     };
-    let data = written.encode_to_vec().into();
-    let entry = Entry { index: 2, term: 1, data, ..Entry::default() };
+    let command = Some(Command::new(pb::command::Op::NodeDown(pb::NodeDown { id: 1, epoch: 1 })).0);
+    let down = pb::Proposal { version: FORMAT_VERSION, command, ..pb::Proposal::default() };
+    let [written, down] = [(2, written), (3, down)].map(|(index, proposal)| Entry {
+        index,
+        term: 1,
+        data: proposal.encode_to_vec().into(),
+        ..Entry::default()
+    });
+    let mut log = recovered(written);
+    log.entries.push(down);
     let mut now = Time::ZERO;
-    let core = RaftNode::new(config(), recovered(entry), LeaseCell::default(), now);
+    let core = RaftNode::new(config(), log, LeaseCell::default(), now);
     let mut core = core.expect("a core");
     core.lease.carries([call].into());
     let mut noted = Vec::new();
@@ -272,7 +280,9 @@ fn calls_that_are_lost_at_the_first_lease_are_reported_with_their_owner() {
         writes = talk_and_note(&mut core, now, &mut noted);
     }
     assert!(core.progress().is_leader);
-    let lost = noted.into_iter().filter_map(|output| match output {
+    assert_eq!(core.tables().read().node(NodeId(1)).map(|node| node.epoch), Some(2));
+    let has_no_lease = |output: &Output| !matches!(output, Output::Event(Event::QuorumRegained));
+    let lost = noted.into_iter().take_while(has_no_lease).filter_map(|output| match output {
         Output::Event(Event::DialogsLost { to, dialogs }) => Some((to, dialogs)),
         _ => None,
     });
