@@ -79,9 +79,15 @@ others() {
     show chart
 }
 
-# These need the whole machine, or they and the tests beside them miss their time limits.
+# Beside other tests in real time, these and those miss their time limits.
 browsers_and_soak() {
     run "browsers and soak" "${e2e[@]}" --test-threads=1 browser soak
+}
+
+in_real_time() {
+    aside waiting | others
+    show waiting
+    browsers_and_soak
 }
 
 build() {
@@ -98,10 +104,8 @@ sbc-node) build --workspace --bins --test integration ;;
 esac
 case $part in
 "")
-    aside computing | aside waiting | others
+    aside computing | in_real_time
     show computing
-    show waiting
-    browsers_and_soak
     ;;
 e2e)
     if [ -n "$name" ]; then

@@ -6,16 +6,20 @@ use std::time::{Duration, Instant};
 /// The time limit of a test that names none.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Polls `condition` every 20 ms until it returns a value; panics with `what` after `limit`.
+/// Polls `condition` until it returns a value; panics with `what` after `limit`. The pause is 20 ms, and
+/// up to 200 ms for a slow condition: one that starts a program must not take a whole core.
 #[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + limit;
     loop {
+        let began = Instant::now();
         if let Some(value) = condition() {
             return value;
         }
         assert!(Instant::now() < end, "waited {limit:?} in vain for {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(
+            began.elapsed().clamp(Duration::from_millis(20), Duration::from_millis(200)),
+        );
     }
 }
 
