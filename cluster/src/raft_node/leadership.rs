@@ -37,6 +37,8 @@ pub(super) struct Leadership {
     elected: Time,
     /// Start of the hand-over delay of each node: its last contact, plus its slack.
     contacts: BTreeMap<NodeId, Time>,
+    /// The same for leases that did not count as a contact.
+    silent_grants: BTreeMap<NodeId, Time>,
     /// Nodes whose lease requests are marked as lapsed, each with the time at which that began.
     lapsed: BTreeMap<NodeId, Time>,
     /// Nodes that were proposed as down, with their epoch, until that is applied.
@@ -109,6 +111,17 @@ impl RaftNode {
         let last = self.leadership.contacts.entry(node).or_insert(from);
         // A smaller slack must not shorten a delay that was already granted.
         *last = from.max(*last);
+        self.note_confirmation(slack);
+    }
+
+    /// Notes a lease that this leader grants. A node that is down and has had none for long may hear no
+    /// answer, so its request does not bring it up. But it may be on its way up, and use this lease.
+    pub(super) fn note_grant(&mut self, node: NodeId, lapsed: bool, slack: Duration) {
+        if !lapsed || self.is_live(node) {
+            return self.note_contact(node, slack);
+        }
+        let last = self.leadership.silent_grants.entry(node).or_default();
+        *last = (self.now + slack).max(*last);
         self.note_confirmation(slack);
     }
 
@@ -203,7 +216,8 @@ impl RaftNode {
                 if id == self.config.id || self.leadership.declared_down.get(&id) == Some(&epoch) {
                     continue;
                 }
-                let last = contact.unwrap_or(self.leadership.since).max(self.leadership.since);
+                let granted = contact.max(self.leadership.silent_grants.get(&id).copied());
+                let last = granted.unwrap_or_default().max(self.leadership.since);
                 let at = self.down_at(id, last, self.leadership.elected);
                 if self.now < at {
                     let soonest = self.leadership.check_at.map_or(at, |soonest| soonest.min(at));

@@ -316,9 +316,7 @@ impl RaftNode {
         if self.leadership.is_declared_down(node) || !self.still_grants(node, request.lapsed) {
             return false;
         }
-        if !request.lapsed || self.is_live(node) {
-            self.note_contact(node, request.slack);
-        }
+        self.note_grant(node, request.lapsed, request.slack);
         self.note_request(data.unwrap_or_default());
         true
     }

@@ -290,6 +290,25 @@ fn lost_calls_are_reported_with_their_owner_before_the_first_lease_of_a_node_tha
 }
 
 #[test]
+fn a_lease_of_a_node_that_is_on_its_way_up_is_waited_for() {
+    let (mut now, node) = (Time::ZERO, NodeId(2));
+    let mut core = leader(&mut now);
+    (0..30).for_each(|_| settle(&mut core, &mut now));
+    assert!(!core.is_live(node));
+    core.note_grant(node, false, Duration::ZERO);
+    now += Duration::from_millis(200);
+    core.now = now;
+    core.note_grant(node, true, Duration::ZERO);
+    let granted = now;
+    settle(&mut core, &mut now);
+    assert!(core.is_live(node));
+    while core.is_live(node) && now < granted + Duration::from_secs(5) {
+        settle(&mut core, &mut now);
+    }
+    assert!(!core.is_live(node) && now >= granted + Timing::DEFAULT.handover);
+}
+
+#[test]
 fn a_snapshot_that_failed_is_tried_again_after_a_pause() {
     let mut now = Time::ZERO;
     let row = Node::founder("n1".to_owned(), "n1:1".to_owned(), FORMAT_VERSION);
