@@ -79,7 +79,7 @@ others() {
     show chart
 }
 
-# Beside other tests in real time, these and those miss their time limits.
+# No other test in real time may run beside these, or both miss their time limits.
 browsers_and_soak() {
     run "browsers and soak" "${e2e[@]}" --test-threads=1 browser soak
 }

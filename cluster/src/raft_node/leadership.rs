@@ -114,8 +114,9 @@ impl RaftNode {
         self.note_confirmation(slack);
     }
 
-    /// Notes a lease that this leader grants. A node that is down and has had none for long may hear no
-    /// answer, so its request does not bring it up. But it may be on its way up, and use this lease.
+    /// Notes a lease that this leader grants. A lapsed request does not bring a node up, because that
+    /// node may not hear the answer. Its lease must still be waited for: an earlier request may be
+    /// bringing the node up.
     pub(super) fn note_grant(&mut self, node: NodeId, lapsed: bool, slack: Duration) {
         if !lapsed || self.is_live(node) {
             return self.note_contact(node, slack);

@@ -82,7 +82,7 @@ pub(super) struct GroupMoves {
     shortened: Duration,
     places: BTreeMap<u32, Place>,
     epoch: u64,
-    /// The groups that have not `Moved` since they were `Held`, and whether another node may have had them.
+    /// The groups whose calls the shards still have. True if another node may have held the group since.
     forfeited: BTreeMap<u32, bool>,
     /// The current step and its deadline. Groups that are asked for meanwhile wait for their turn.
     step: Option<(Step, Instant)>,

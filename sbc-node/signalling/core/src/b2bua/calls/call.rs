@@ -213,7 +213,8 @@ impl Call {
         }
     }
 
-    /// Has the end of each leg's connection reported. An ACK would be lost on it without an error.
+    /// Registers the legs' connections, so that the call learns when one ends. An ACK on a closed
+    /// connection is lost without an error.
     pub(super) fn watch_connections(&mut self, cx: &mut Cx<'_>) {
         let conns = [self.a.connection(), self.phase.b().and_then(Leg::connection)];
         if conns != self.conns {
