@@ -26,7 +26,8 @@ impl World {
     }
 
     /// At every instant at most one node has an address on its device and may answer for it: its
-    /// process runs, and its lease is valid.
+    /// process runs, and its lease is valid. A new lease does not revive an address that has fallen
+    /// silent and is being removed, because the edge releases addresses before it refreshes any.
     pub(super) fn check_holders(&self) -> Result<(), String> {
         for (address, _) in ADDRESSES {
             let mut holder = None;
@@ -34,7 +35,10 @@ impl World {
                 let Some(core) = &host.core else {
                     continue;
                 };
-                let answers = core.leased(host.local(self.now)) && host.edge.holds(address);
+                let local = host.local(self.now);
+                let is_alive =
+                    host.edge.wanted.contains(address) || host.kernel.answers(local, address);
+                let answers = core.leased(local) && host.edge.holds(address) && is_alive;
                 if host.paused_until > self.now || !answers {
                     continue;
                 }

@@ -30,6 +30,11 @@ impl Kernel {
         self.lease.clone()
     }
 
+    /// Whether it answers for an address at this time of the machine's clock.
+    pub(super) fn answers(&self, local: Duration, address: &str) -> bool {
+        self.answers_until.get(address).is_some_and(|until| local < *until)
+    }
+
     /// The process takes all other addresses off their devices.
     pub(super) fn keep_only(&mut self, addresses: &BTreeSet<String>) {
         self.answers_until.retain(|address, _| addresses.contains(address));
@@ -51,9 +56,8 @@ impl World {
             }
         }
         for (address, _) in ADDRESSES {
-            let mut answering = self.hosts.iter().filter(|(_, host)| {
-                host.kernel.answers_until.get(address).is_some_and(|until| host.local(now) < *until)
-            });
+            let mut answering =
+                self.hosts.iter().filter(|(_, host)| host.kernel.answers(host.local(now), address));
             if let (Some((one, _)), Some((other, _))) = (answering.next(), answering.next()) {
                 return Err(format!("{address} is held by two kernels at {now:?}: {one}, {other}"));
             }
