@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sbc_cdrs::ended::{SearchRequest, Settler};
+use sbc_cdrs::ended::{HeldCdr, SearchRequest, Settler};
 use sbc_cdrs::writer::{CdrSink, Writer};
 use sbc_cluster::simulated::{Member, Packet, Volume};
 use sbc_cluster::{Handle, NodeId, NodeState};
@@ -290,7 +290,7 @@ impl Process {
     }
 
     pub(crate) fn has_pending_cdrs(&self) -> bool {
-        !self.replication.ended.is_settled()
+        !self.replication.ended.is_settled() || !self.handle().read(HeldCdr::all).is_empty()
     }
 
     pub(crate) fn undo_drain(&mut self) {
