@@ -278,9 +278,10 @@ impl Parts {
     }
 
     /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
-    /// processor busy, and no message can reach the calls without the addresses.
+    /// processor busy, and no message can reach the calls without the addresses. The response to an
+    /// inherited request could not leave either, and over a connection it is sent only once.
     fn may_adopt_batch(&self, facts: &Facts) -> bool {
-        self.addresses.is_settled() && facts.fitness != Fitness::Behind
+        facts.has_lease() && self.addresses.is_settled() && facts.fitness != Fitness::Behind
     }
 
     fn deadline(&self, now: Instant, facts: &Facts) -> Instant {

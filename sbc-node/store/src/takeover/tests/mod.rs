@@ -56,6 +56,32 @@ fn a_node_that_is_cut_off_releases_at_the_end_of_its_lease_and_another_takes_ove
 }
 
 #[test]
+fn calls_that_come_before_the_lease_wait_for_their_address() {
+    let mut w = World::new(&[ONE, ONE]);
+    let call = w.answer(1, 7, 1);
+    w.node(1).is_stopped = true;
+    w.node(2).is_cut_off = true;
+    w.run_ms(1_100);
+    let (from, dialogs) = (NodeId(1), vec![dialog_key(call)]);
+    w.log.declare_down(from);
+    w.give(2, Input::Event(Event::AdoptDialogs { from, dialogs }));
+    assert_eq!((w.holder(1), w.carriers(call)), (None, vec![1]));
+    w.node(2).is_cut_off = false;
+    w.run_ms(200);
+    assert_eq!((w.holder(1), w.carriers(call)), (Some(2), vec![1, 2]));
+}
+
+#[test]
+fn a_lease_that_returns_does_not_refresh_an_address_that_has_gone_elsewhere() {
+    let mut w = World::new(&[TWO_GROUPS, ONE]);
+    w.node(1).is_stopped = true;
+    w.run_ms(3_000);
+    w.node(1).is_stopped = false;
+    w.run_ms(500);
+    assert_eq!((w.holder(1), w.holder(2)), (Some(2), Some(1)));
+}
+
+#[test]
 fn a_fence_closes_before_the_short_delay_has_passed_since_the_last_confirmation() {
     let mut w = World::new(&[ONE]);
     assert_eq!(w.node(1).permit, None, "the default delay needs no fence");
