@@ -120,6 +120,22 @@ fn rfc3261_14_2_a_peer_that_is_busy_with_an_earlier_offer_is_asked_again_when_it
     w.expect(Who::B, "INVITE");
 }
 
+#[test]
+fn rfc3261_13_3_1_4_a_2xx_that_goes_to_the_failed_node_gets_its_ack_from_the_next() {
+    let mut second = survivor();
+    second.input(Input::Adopt { record: Box::new(lost_call().0), mode: AdoptMode::Reinvite });
+    let open = second.expect(Who::B, "INVITE").cseq().unwrap().number;
+    let record = second.records.last().unwrap().clone();
+    let mut third = survivor();
+    third.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Reinvite });
+    let acknowledged = [0; 2].map(|_| third.expect(Who::B, "ACK").cseq().unwrap().number);
+    assert!(acknowledged.contains(&open), "{acknowledged:?} for {open}");
+    let to_b = third.expect(Who::B, "INVITE");
+    third.answer(Who::B, &to_b, 200, "", &sdp(SDP_B));
+    third.expect(Who::B, "ACK");
+    third.nothing(Who::B);
+}
+
 /// Changes a record as if its node had used another address on one side.
 fn from_another_address(record: &mut ReplicatedCall, side: Side) {
     let (leg, stream, ours, theirs) = match side {
