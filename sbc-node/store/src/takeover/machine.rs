@@ -267,7 +267,7 @@ impl Parts {
         if self.may_adopt_batch(step.facts) {
             self.adoptions.adopt_batch(step, self.declarations.passing());
         }
-        if step.facts.fitness != Fitness::Behind {
+        if may_adopt(step.facts) {
             self.adoptions.adopt_paced(step, self.declarations.passing());
         }
         self.audit.step(step, &self.adoptions);
@@ -278,17 +278,16 @@ impl Parts {
     }
 
     /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
-    /// processor busy, and no message can reach the calls without the addresses. The response to an
-    /// inherited request could not leave either, and over a connection it is sent only once.
+    /// processor busy, and no message can reach the calls without the addresses.
     fn may_adopt_batch(&self, facts: &Facts) -> bool {
-        facts.has_lease() && self.addresses.is_settled() && facts.fitness != Fitness::Behind
+        self.addresses.is_settled() && may_adopt(facts)
     }
 
     fn deadline(&self, now: Instant, facts: &Facts) -> Instant {
         if self.adoptions.has_batch() && self.may_adopt_batch(facts) {
             return now;
         }
-        let is_pacing = self.adoptions.has_paced() && facts.fitness != Fitness::Behind;
+        let is_pacing = self.adoptions.has_paced() && may_adopt(facts);
         if is_pacing || !self.addresses.is_settled() {
             return now + HURRY;
         }
@@ -376,6 +375,13 @@ impl Parts {
             self.drain.confirm(step);
         }
     }
+}
+
+/// Without a lease this node may be reading an old log, whose calls have moved on, and its re-INVITEs
+/// would take them from their owner. It lacks its addresses too, so no response to an inherited request
+/// could leave.
+fn may_adopt(facts: &Facts) -> bool {
+    facts.has_lease() && facts.fitness != Fitness::Behind
 }
 
 /// The rule that keeps an address on one node: it is on a device only while the tables give it to
