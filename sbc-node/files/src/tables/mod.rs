@@ -18,6 +18,6 @@ mod text;
 pub use codes::{codes, is_list_separator};
 pub use date::period;
 pub use faults::{Fault, Faults};
-pub use number::{dialled, number, unspoiled, whole};
+pub use number::{dialled, narrow, number, unspoiled, whole};
 pub use table::{Form, Row, Table, plain_name, read_rows};
 pub use text::{Text, is_entry, is_invisible, trim};

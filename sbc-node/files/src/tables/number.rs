@@ -78,7 +78,8 @@ fn is_wide(c: char) -> bool {
     matches!(c, '\u{ff01}'..='\u{ff5e}')
 }
 
-fn narrow(c: char) -> char {
+/// The ASCII character for one of full width; any other character stays.
+pub fn narrow(c: char) -> char {
     if is_wide(c) { char::from_u32(u32::from(c) - 0xfee0).unwrap_or(c) } else { c }
 }
 

@@ -13,6 +13,8 @@ const SEPARATORS: [char; 4] = ['\t', ';', '|', ','];
 const SAMPLE_LINES: usize = 200;
 /// Maximum number of rows above a header.
 const TITLE_ROWS: usize = 20;
+/// Maximum number of lines that [`Table::doubtful_lines`] returns.
+const DOUBTFUL_MAX: usize = 10;
 
 /// The form of one kind of file.
 pub struct Form {
@@ -35,6 +37,9 @@ pub struct Table<'t> {
     places: Option<Vec<Option<usize>>>,
     /// The header that has named them.
     names: StringRecord,
+    /// The names that win if a header has several for one column.
+    preferred: &'t [&'t str],
+    doubtful: Vec<usize>,
     /// Title rows that are still to be skipped.
     titles: usize,
     /// A header or an entry has been read.
@@ -70,6 +75,22 @@ impl Row<'_> {
         (0..).zip(self.names).filter(move |(at, _)| !used(*at)).map(|(_, name)| trim(name))
     }
 
+    /// The header's cell at a position of the file. A header that gives only the first column a
+    /// known name counts too.
+    pub fn name_at(&self, position: usize) -> Option<&str> {
+        self.names.get(position).map(trim)
+    }
+
+    /// The cells that are not empty and belong to no column of the form, with their positions.
+    pub fn unread(&self) -> impl Iterator<Item = (usize, &str)> {
+        let is_read = |at: usize| match self.places {
+            Some(places) => places.contains(&Some(at)),
+            None => at < self.columns,
+        };
+        let cells = self.record.iter().map(trim).enumerate();
+        cells.filter(move |(at, cell)| !cell.is_empty() && !is_read(*at))
+    }
+
     /// Every cell that is not empty.
     pub fn all(&self) -> impl Iterator<Item = &str> {
         self.record.iter().map(trim).filter(|cell| !cell.is_empty())
@@ -77,8 +98,7 @@ impl Row<'_> {
 
     /// Whether the row has more than the known columns and no header says what they are.
     pub fn has_unnamed(&self) -> bool {
-        let mut rest = self.record.iter().skip(self.columns);
-        self.places.is_none() && rest.any(|cell| !trim(cell).is_empty())
+        self.places.is_none() && self.unread().next().is_some()
     }
 }
 
@@ -114,10 +134,24 @@ impl<'t> Table<'t> {
             record: StringRecord::new(),
             places: None,
             names: StringRecord::new(),
+            preferred: &[],
+            doubtful: Vec::new(),
             titles,
             begun: false,
             over: false,
         }
+    }
+
+    /// If a header has several names for one column, one of `names` wins, and not the first.
+    #[must_use]
+    pub fn preferring(self, names: &'t [&'t str]) -> Table<'t> {
+        Table { preferred: names, ..self }
+    }
+
+    /// The first lines that were taken for a title, a further header or a comment, although they
+    /// may be entries.
+    pub fn doubtful_lines(&self) -> &[usize] {
+        &self.doubtful
     }
 
     /// The next entry, or the fault of a row that cannot be read; `None` at the end.
@@ -134,19 +168,28 @@ impl<'t> Table<'t> {
             }
             if self.titles > 0 {
                 self.titles -= 1;
+                if !is_passed_over(&self.record, self.form) && self.begins_entry() {
+                    self.doubt(line);
+                }
                 continue;
             }
             if let Some(places) = header(&self.record, self.form)
                 && (places.is_some() || !self.begun || !self.begins_entry())
             {
+                if self.begun && self.record != self.names {
+                    self.doubt(line);
+                }
                 if places.is_some() || !self.begun {
-                    self.places = places;
+                    self.places = places.map(|places| self.with_preferred(places));
                     self.names = self.record.clone();
                 }
                 self.begun = true;
                 continue;
             }
             if is_passed_over(&self.record, self.form) {
+                if self.has_later_key() {
+                    self.doubt(line);
+                }
                 continue;
             }
             self.begun = true;
@@ -158,6 +201,31 @@ impl<'t> Table<'t> {
             let (record, names) = (&self.record, &self.names);
             return Some(Ok(Row { line, record, names, places, columns }));
         }
+    }
+
+    fn doubt(&mut self, line: usize) {
+        if self.doubtful.len() < DOUBTFUL_MAX {
+            self.doubtful.push(line);
+        }
+    }
+
+    /// Moves each column to the cell of the header that has a preferred name for it.
+    fn with_preferred(&self, mut places: Vec<Option<usize>>) -> Vec<Option<usize>> {
+        let names: Vec<String> =
+            self.record.iter().map(|cell| plain_name(&trim(cell).to_lowercase())).collect();
+        for (place, column) in places.iter_mut().zip(self.form.columns) {
+            let wins = |name: &str| self.preferred.contains(&name) && column.contains(&name);
+            *place = names.iter().position(|name| wins(name)).or(*place);
+        }
+        places
+    }
+
+    /// Whether the form's first column comes later in the file and has an entry. A `#` at the
+    /// beginning of the row may then be part of a note or a password.
+    fn has_later_key(&self) -> bool {
+        let place = self.places.as_ref().and_then(|places| *places.first()?);
+        let key = place.filter(|at| *at > 0).and_then(|at| self.record.get(at)).map(trim);
+        key.is_some_and(|key| !key.is_empty() && (self.form.is_entry)(key))
     }
 
     /// Whether the first cell may belong to an entry: an account can be called "user".
@@ -186,13 +254,18 @@ impl<'t> Table<'t> {
             places: self.places.as_deref(),
             columns: self.form.columns.len(),
         };
-        (0..self.form.columns.len()).map(|column| row.get(column)).find_map(|cell| {
+        self.form.columns.iter().enumerate().find_map(|(column, names)| {
+            let cell = row.get(column);
+            let is_secret = names.contains(&"password");
             if cell.contains('\n') {
-                return Some(format!("the cell {cell:?} has several lines"));
+                let shown = if is_secret { "of the password" } else { &format!("{cell:?}") };
+                return Some(format!("the cell {shown} has several lines"));
             }
-            let guessed = self.text.guessed && !cell.is_ascii();
-            guessed
-                .then(|| format!("\"{cell}\" is in an unknown code page: save the file as UTF-8"))
+            if !self.text.guessed || cell.is_ascii() {
+                return None;
+            }
+            let shown = if is_secret { "the password" } else { &format!("\"{cell}\"") };
+            Some(format!("{shown} is in an unknown code page: save the file as UTF-8"))
         })
     }
 }
