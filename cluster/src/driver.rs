@@ -189,7 +189,7 @@ impl Driver {
             };
             match opened {
                 Ok((mut core, writer, scrubber)) => {
-                    core.continue_from(self.core.tables());
+                    core.continue_from(&self.core);
                     (self.core, self.writer, self.scrubber) = (core, writer, scrubber);
                     tracing::info!("the disk takes writes: the cluster node is back");
                     return None;

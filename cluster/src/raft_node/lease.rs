@@ -155,6 +155,8 @@ pub(super) struct Lease {
     resumed: bool,
     /// Dialogs that the process already carries at its first lease.
     carried: BTreeSet<DialogKey>,
+    /// The log index up to which the process had followed them before this core began.
+    carried_until: u64,
     next_seq: u64,
     renew_at: Time,
     /// The time until which to renew every [`FAST_RENEW_EVERY`], because a new address may wait for
@@ -179,6 +181,7 @@ impl Lease {
             compared: 0,
             resumed: false,
             carried: BTreeSet::new(),
+            carried_until: 0,
             next_seq: 1,
             renew_at: Time::ZERO,
             fast_until: Time::ZERO,
@@ -188,8 +191,18 @@ impl Lease {
         }
     }
 
-    pub(super) fn carries(&mut self, dialogs: BTreeSet<DialogKey>) {
-        self.carried = dialogs;
+    pub(super) fn carries(&mut self, dialogs: BTreeSet<DialogKey>, until: u64) {
+        (self.carried, self.carried_until) = (dialogs, until);
+    }
+
+    /// Returns those of `dialogs` that the process has carried, which it does no longer.
+    pub(super) fn drop_carried(&mut self, mut dialogs: Vec<DialogKey>) -> Vec<DialogKey> {
+        dialogs.retain(|key| self.carried.remove(key));
+        dialogs
+    }
+
+    pub(super) fn carried_until(&self) -> u64 {
+        self.carried_until
     }
 
     pub(super) fn is_resumed(&self) -> bool {

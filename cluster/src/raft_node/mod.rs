@@ -399,11 +399,12 @@ impl RaftNode {
     /// Continues from the tables of a core whose disk had failed, in the same process. Readers keep
     /// their reference to the tables, and calls that the process still carries are not handed to it
     /// again.
-    pub(crate) fn continue_from(&mut self, shared: Arc<RwLock<Tables>>) {
-        let id = self.config.id;
+    pub(crate) fn continue_from(&mut self, former: &RaftNode) {
+        let (id, shared) = (self.config.id, former.tables());
         {
             let mut before = shared.write();
-            self.lease.carries(before.dialogs_of(id).map(|(key, _)| *key).collect());
+            let carried = before.dialogs_of(id).map(|(key, _)| *key).collect();
+            self.lease.carries(carried, former.seen_index());
             let mut own = self.tables.write();
             std::mem::swap(&mut *before, &mut *own);
         }

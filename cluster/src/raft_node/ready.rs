@@ -86,6 +86,7 @@ impl RaftNode {
         };
         self.raft.mut_store().install(position.clone());
         self.installing = Some(ready.number());
+        let seen = self.seen_index();
         self.conf = position.conf;
         self.applied = position.index;
         self.owners_since = position.index;
@@ -101,6 +102,7 @@ impl RaftNode {
         if self.lease.is_resumed() {
             self.report_lost(&owned);
         }
+        self.report_rewritten(&owned, seen);
         for (key, last) in removed {
             let change = BindingChange::Deleted;
             self.event(Event::BindingChanged { key, change, last: Some(last) });
@@ -139,6 +141,32 @@ impl RaftNode {
             self.event(Event::DialogsLost { to, dialogs });
         }
         kept
+    }
+
+    /// The log index up to which this process knows what became of its calls.
+    pub(super) fn seen_index(&self) -> u64 {
+        self.applied.max(self.lease.carried_until())
+    }
+
+    /// Reports the calls that another node has written after the index `seen`, and that have come back.
+    /// A snapshot shows neither move, and the process must not go on with its outdated state.
+    pub(super) fn report_rewritten(&mut self, owned: &[DialogKey], seen: u64) {
+        let id = self.config.id;
+        let writing = self.session.dialogs();
+        let mut dialogs: Vec<DialogKey> = {
+            let tables = self.tables.read();
+            let later = tables.dialogs_of(id).filter(|(_, row)| row.index() > seen);
+            later.map(|(key, _)| *key).filter(|key| !writing.contains(key)).collect()
+        };
+        if self.lease.is_resumed() {
+            let owned: BTreeSet<&DialogKey> = owned.iter().collect();
+            dialogs.retain(|key| owned.contains(key));
+        } else {
+            dialogs = self.lease.drop_carried(dialogs);
+        }
+        if !dialogs.is_empty() {
+            self.event(Event::DialogsLost { to: self.leader.unwrap_or(id), dialogs });
+        }
     }
 
     fn append(&mut self, ready: &mut Ready) {
@@ -314,7 +342,7 @@ impl RaftNode {
                 self.owners_since = index;
             }
             match effect {
-                Effect::Moved { from, to, dialogs } => self.note_moved(from, to, dialogs),
+                Effect::Moved { from, to, dialogs } => self.note_moved(index, from, to, dialogs),
                 Effect::Addresses => {
                     self.check_lease();
                     self.note_addresses();
@@ -341,12 +369,24 @@ impl RaftNode {
         }
     }
 
-    fn note_moved(&mut self, from: NodeId, to: NodeId, dialogs: Vec<DialogKey>) {
+    pub(super) fn note_moved(
+        &mut self,
+        index: u64,
+        from: NodeId,
+        to: NodeId,
+        dialogs: Vec<DialogKey>,
+    ) {
         let id = self.config.id;
         self.fence.note_moved(self.now, id, (from, to), &dialogs);
         // Moves before the first lease are not reported one by one: the first lease reports all
-        // calls of this node together.
+        // calls of this node together. A carried call may be back by then, and is outdated all the same.
         if !self.lease.is_resumed() {
+            if from == id && index > self.lease.carried_until() {
+                let dialogs = self.lease.drop_carried(dialogs);
+                if !dialogs.is_empty() {
+                    self.event(Event::DialogsLost { to, dialogs });
+                }
+            }
             return;
         }
         if to == id {

@@ -69,6 +69,11 @@ struct Removal {
 }
 
 impl Session {
+    /// The calls whose writes wait for their answer.
+    pub(super) fn dialogs(&self) -> BTreeSet<DialogKey> {
+        self.pending.values().filter_map(|it| dialog_of(&it.command)).map(|(key, _)| key).collect()
+    }
+
     pub(super) fn new() -> Self {
         Session {
             pending: BTreeMap::new(),

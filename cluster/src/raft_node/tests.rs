@@ -268,7 +268,7 @@ fn lost_calls_are_reported_with_their_owner_before_the_first_lease_of_a_node_tha
     let mut now = Time::ZERO;
     let core = RaftNode::new(config(), log, LeaseCell::default(), now);
     let mut core = core.expect("a core");
-    core.lease.carries([call].into());
+    core.lease.carries([call].into(), 3);
     let mut noted = Vec::new();
     let mut writes = Vec::new();
     while !core.lease.is_resumed() {
@@ -287,6 +287,39 @@ fn lost_calls_are_reported_with_their_owner_before_the_first_lease_of_a_node_tha
         _ => None,
     });
     assert_eq!(lost.collect::<Vec<_>>(), [(NodeId(3), vec![call])]);
+}
+
+/// Such a call is this node's again at its first lease, but the process has its state from before.
+#[test]
+fn a_carried_call_that_another_node_has_had_meanwhile_is_reported_as_lost() {
+    let [old, moved, rewritten] = [1, 2, 3].map(|byte| DialogKey([byte; 16]));
+    let (own, other) = (NodeId(1), NodeId(3));
+    let write = |key, index| {
+        let put = Command::put_dialog(key, 0, &[], Bytes::from_static(b"call"));
+        let (version, command) = (FORMAT_VERSION, Some(put.0));
+        let proposal = pb::Proposal {
+            version,
+            node: 1,
+            boot: 1,
+            seq: index,
+            epoch: 1,
+            command,
+            ..Default::default()
+        };
+        Bytes::from(proposal.encode_to_vec())
+    };
+    let log = recovered(Entry { index: 2, term: 1, data: write(old, 2), ..Entry::default() });
+    let mut core = RaftNode::new(config(), log, LeaseCell::default(), Time::ZERO).expect("a core");
+    core.lease.carries([old, moved, rewritten].into(), 5);
+    core.note_moved(4, own, other, vec![old]);
+    core.note_moved(6, own, other, vec![moved]);
+    core.tables().write().apply(7, write(rewritten, 7)).expect("a write");
+    core.report_rewritten(&[], core.seen_index());
+    let lost = core.outputs.drain(..).filter_map(|output| match output {
+        Output::Event(Event::DialogsLost { dialogs, .. }) => Some(dialogs),
+        _ => None,
+    });
+    assert_eq!(lost.collect::<Vec<_>>(), [[moved], [rewritten]]);
 }
 
 #[test]

@@ -257,7 +257,7 @@ impl Member {
         let shared = &self.handle.shared;
         let mut core = open(&self.config, shared.id, &mut self.disk, &shared.lease);
         shared.boot.store(self.disk.boot, Ordering::Relaxed);
-        core.continue_from(self.core.tables());
+        core.continue_from(&self.core);
         self.core = core;
         self.retry_at = None;
         self.has_input = true;
