@@ -1,6 +1,6 @@
 //! One step of the takeover machine, and the order of its parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -264,8 +264,9 @@ impl Parts {
         }
         self.confirm_releases(step);
         self.declarations.step(step);
-        if self.may_adopt_batch(step.facts) {
-            self.adoptions.adopt_batch(step, self.declarations.passing());
+        if self.adoptions.has_batch() && self.may_adopt_batch(step.facts) {
+            let passing = self.passing(step);
+            self.adoptions.adopt_batch(step, &passing);
         }
         if may_adopt(step.facts) {
             self.adoptions.adopt_paced(step, self.declarations.passing());
@@ -281,6 +282,18 @@ impl Parts {
     /// processor busy, and no message can reach the calls without the addresses.
     fn may_adopt_batch(&self, facts: &Facts) -> bool {
         self.addresses.is_settled() && may_adopt(facts)
+    }
+
+    /// The groups whose calls are left for their next holder. One that is asked away before this node
+    /// has put up its addresses is among them, because nothing that its calls send could leave.
+    fn passing(&self, step: &Step<'_, impl Host>) -> BTreeSet<u32> {
+        let untaken = step.facts.addresses.iter().filter(|(ip, row)| {
+            row.is_asked_of(step.id).is_some() && self.addresses.is_off(step.now, **ip)
+        });
+        untaken
+            .map(|(_, row)| row.group)
+            .chain(self.declarations.passing().iter().copied())
+            .collect()
     }
 
     fn deadline(&self, now: Instant, facts: &Facts) -> Instant {

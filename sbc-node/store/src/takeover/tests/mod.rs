@@ -72,6 +72,21 @@ fn calls_that_come_before_the_lease_wait_for_their_address() {
 }
 
 #[test]
+fn a_group_that_moves_on_before_its_address_is_up_leaves_its_calls_to_the_next_holder() {
+    let mut w = World::new(&[ONE, ONE, ONE]);
+    let call = w.answer(1, 7, 1);
+    w.restart(2, ONE);
+    w.run_ms(20);
+    w.write(1, Command::move_addresses(1, NodeId(2)));
+    w.run_ms(30);
+    assert_eq!(w.holder(1), None, "node 2 probes for the address");
+    w.write(2, Command::move_addresses(1, NodeId(3)));
+    w.run_ms(500);
+    assert_eq!((w.holder(1), w.carriers(call)), (Some(3), vec![3]));
+    assert_eq!(w.node(2).machine.status().adopted, 0);
+}
+
+#[test]
 fn a_lease_that_returns_does_not_refresh_an_address_that_has_gone_elsewhere() {
     let mut w = World::new(&[TWO_GROUPS, ONE]);
     w.node(1).is_stopped = true;

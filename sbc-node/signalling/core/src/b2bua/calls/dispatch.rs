@@ -11,7 +11,7 @@ use crate::b2bua::call::{
     Referral, SubKey,
 };
 use crate::b2bua::dialogs::hang_up_stray;
-use crate::b2bua::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
+use crate::b2bua::env::{Cx, GroupState, Purpose, ResolveFor, TIMER_LEFT, Timer};
 use crate::b2bua::in_dialog::commit::{continue_change, may_retry, retry_withheld_changes};
 use crate::b2bua::in_dialog::transfer;
 use crate::b2bua::inbound::demands;
@@ -197,6 +197,8 @@ impl CallTable {
                 });
             }
             None if self.recorder_ok_again(cx, message) => {}
+            // The call may still be on its way here with that address, and the callee repeats its 2xx.
+            None if flow.is_some_and(|flow| cx.group_state(flow) == GroupState::Absent) => {}
             None => hang_up_stray(cx, message, flow),
         }
     }

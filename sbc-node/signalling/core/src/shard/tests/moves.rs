@@ -500,6 +500,19 @@ fn a_node_that_lost_the_address_answers_no_call() {
     assert_hung_up_unanswered(&mut w);
 }
 
+#[test]
+fn a_2xx_of_an_unknown_call_is_hung_up_only_by_the_holder_of_its_address() {
+    let invite = ringing(&mut node(1));
+    let mut w = node(2);
+    w.group_is(moved(&[]));
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    w.nothing(Who::B);
+    w.group_is(GroupChange::Held);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    w.expect(Who::B, "ACK");
+    w.expect(Who::B, "BYE");
+}
+
 fn assert_hung_up_unanswered(w: &mut World) {
     w.expect(Who::A, "503");
     w.expect(Who::B, "ACK");
