@@ -33,8 +33,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("ImportNumbersRequest.lines", "#[serde(skip)]")
         .field_attribute("ImportBlockedCallersRequest.callers", LENGTH)
         .field_attribute("VersionFile.data", "#[serde(skip)]")
+        .field_attribute("PutAccountRequest.password", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.
-        .skip_debug(["sbc.cluster.v1.SealKey"])
+        .skip_debug(["sbc.cluster.v1.SealKey", "sbc.admin.v1.PutAccountRequest"])
         .compile_protos(&files, &[dir.to_owned()])?;
     Ok(())
 }

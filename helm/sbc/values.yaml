@@ -202,8 +202,8 @@ console:
   # A Secret of the type kubernetes.io/tls, for the name that browsers use; or a name from `certificates`.
   tlsSecret: ""
   certificateName: ""
-  # A Secret with the key `accounts`: the file that `sbc-node account add` writes. Without it, `config` needs
-  # [console.oidc].
+  # A Secret with the key `accounts`: the file that `sbc-node account add` writes. Without it, use
+  # `sbcctl accounts add`, or [console.oidc] in `config`.
   accountsSecret: ""
   # The console's URL behind an Ingress or another proxy, such as https://sbc.example.net.
   url: ""

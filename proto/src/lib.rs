@@ -12,6 +12,14 @@ pub mod words;
 pub mod admin {
     pub mod v1 {
         tonic::include_proto!("sbc.admin.v1");
+
+        impl std::fmt::Debug for PutAccountRequest {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct("PutAccountRequest")
+                    .field("name", &self.name)
+                    .finish_non_exhaustive()
+            }
+        }
     }
 }
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use sbc_console::{Rights, Role, accounts};
 
-const ONE_FILE: &str = "This holds only on nodes that read this file. In a cluster, copy it to all \
-                        other nodes with a console.";
+const ONE_FILE: &str = "This holds only on nodes that read this file. In a cluster, `sbcctl \
+                        accounts` keeps accounts for all nodes.";
 
 /// A subcommand of `sbc-node account`.
 #[derive(Subcommand)]

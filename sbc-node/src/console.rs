@@ -120,6 +120,10 @@ impl sbc_console::Cluster for Host {
         self.context.audit.write(&Change { actor, action, subject }, &outcome);
     }
 
+    fn accounts(&self) -> Vec<sbc_console::accounts::Account> {
+        admin::accounts::of_cluster(&self.context)
+    }
+
     fn session(&self, key: &str) -> Option<String> {
         let value = self.items()?.get(&item_name(key))?;
         String::from_utf8(value.to_vec()).ok()

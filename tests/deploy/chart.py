@@ -568,7 +568,7 @@ def console():
     toml = tomllib.loads(node_file(manifests))
     check("console: in the node's network on one address", toml["console"]["listen"] == "${POD_IP}:8443", toml)
     refused("a console without a certificate", "console.tlsSecret", "--set", "console.enabled=true")
-    refused("a console without accounts", "nobody could sign in", "--set", "console.enabled=true,console.tlsSecret=web")
+    configuration("console with the cluster's accounts", template_of("pod", "--set", "console.enabled=true,console.tlsSecret=web")[1])
     refused("a console at a SIP port", "or the console", "--set", on + ",console.port=5060")
     refused("a console at the port of the metrics", "console.port is", "--set", on + ",console.port=9090")
 

@@ -1,48 +1,13 @@
-//! The HTTP API for portals and pipelines, on a cluster of one. The node has only loopback, so nothing
-//! reaches the peers that `schemathesis` invents.
+//! The HTTP API for portals and pipelines.
 
 use std::time::Duration;
 
-use sbc_kit::http;
-use sbc_tests::net::{Net, stream_in};
-use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
 use sbc_tests::three::LONG;
 use sbc_tests::{can_make_namespaces, root, skip, wait_for};
-use serde_json::{Value, json};
-use tempfile::TempDir;
+use serde_json::json;
 
-const CALLS: &str = "calls-0123456789";
-const PORTAL: &str = "portal-0123456789";
-const PIPELINE: &str = "pipeline-0123456789";
-
-const MACHINE: &str = r#"
-[node]
-name = "one"
-configuration = "cluster"
-
-[admin]
-socket = "@DIR@/sbc.sock"
-
-[cdr]
-file = "@DIR@/cdr.jsonl"
-
-[history]
-
-[cluster]
-data = "@DIR@/raft"
-
-[control]
-listen = "127.0.0.1:8088"
-token = "calls-0123456789"
-provision-token = "portal-0123456789"
-config-token = "pipeline-0123456789"
-
-[[interface]]
-name = "outside"
-listen = ["udp://127.0.0.1:5060"]
-media = { ports = "20000-20999" }
-"#;
+use crate::one::{CALLS, NONE, PHONES, PIPELINE, PORTAL, Server};
 
 const SHARED: &str = r#"
 [[class]]
@@ -62,64 +27,12 @@ numbers = true
 const SPARE: &str =
     "\n[[trunk]]\nname = \"spare\"\ninterface = \"outside\"\npeers = \"127.0.0.3\"\n";
 
-struct Server {
-    node: Node,
-    net: Net,
-    dir: TempDir,
-}
-
-#[derive(Debug)]
-struct Reply {
-    status: u16,
-    etag: String,
-    body: Value,
-}
-
-impl Server {
-    fn start() -> Server {
-        let (net, dir) = (Net::new(&["one"]), tempfile::tempdir().expect("temporary directory"));
-        let node = Node::start(&net.ns("one"), dir.path(), "one", &format!("{MACHINE}{SHARED}"));
-        wait_for("the first version", LONG, || (crate::versions::runs(&node)? == 1).then_some(()));
-        Server { node, net, dir }
-    }
-
-    /// `request` is a method and a path, and may go on with lines of headers. It is repeated while a
-    /// stalled machine costs the node its lease.
-    fn ask(&self, token: &str, request: &str, body: &Value) -> Reply {
-        let (line, headers) = request.split_once('\n').unwrap_or((request, "Accept: */*"));
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        wait_for(line, LONG, || {
-            let stream = stream_in(&self.net.ns("one"), "127.0.0.1:8088");
-            stream.set_read_timeout(Some(LONG)).expect("timeout");
-            let text = http::ask(stream, line, &[headers, &http::bearer(token)], &body);
-            let text = text.expect("a response");
-            assert!(!text.contains("hunter2"), "{line} shows a password: {text}");
-            let (head, body) = text.split_once("\r\n\r\n").expect("a head");
-            let status = http::status(head);
-            let etag =
-                head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap_or_default();
-            let body = serde_json::from_str(body).expect("JSON");
-            (status != 503).then(|| Reply { status, etag: etag.to_owned(), body })
-        })
-    }
-
-    #[track_caller]
-    fn expect(&self, status: u16, request: &str, body: &Value) -> Reply {
-        let token = if request.contains(" /v1/config") { PIPELINE } else { PORTAL };
-        let reply = self.ask(token, request, body);
-        assert_eq!(reply.status, status, "{request}: {}", reply.body);
-        reply
-    }
-}
-
-const NONE: &Value = &Value::Null;
-
 #[test]
 fn a_portal_and_a_pipeline_change_their_own_parts_by_http() {
     if !can_make_namespaces("provisioning by HTTP") {
         return;
     }
-    let server = Server::start();
+    let server = Server::start(SHARED);
     for (path, own) in [("calls", CALLS), ("numbers", PORTAL), ("config", PIPELINE)] {
         for token in [CALLS, PORTAL, PIPELINE] {
             let status = server.ask(token, &format!("GET /v1/{path}"), NONE).status;
@@ -240,7 +153,7 @@ fn the_http_api_does_what_its_description_says() {
     if !can_make_namespaces(TEST) {
         return;
     }
-    let server = Server::start();
+    let server = Server::start(&format!("{SHARED}{PHONES}"));
     let acme = json!({ "class": "customers", "peers": "127.0.0.20" });
     server.expect(201, "PUT /v1/trunks/acme", &acme);
     let settings = root().join("tests/e2e/schemathesis.toml").display().to_string();

@@ -373,7 +373,9 @@ fn write_section(sections: &[Section], path: &str, out: &mut String) {
         *out += &format!("{}\n\n", section.about.join("\n").trim());
     }
     if section.keys.is_empty() {
-        return;
+        // A class has the keys of a trunk, and a table of its own.
+        let own = sections.iter().filter(|inner| inner.path().starts_with(&format!("{path}.")));
+        return own.for_each(|inner| write_section(sections, inner.path(), out));
     }
     *out += "| key | type | default | meaning |\n|---|---|---|---|\n";
     let mut below = Vec::new();

@@ -296,11 +296,6 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- $taken := list -}}
 {{- $ranges := list -}}
 {{- $services := list (printf "%s-peers" (include "sbc.fullname" .)) (printf "%s-metrics" (include "sbc.fullname" .)) -}}
-{{- with include "sbc.console" . | fromJson -}}
-{{- if not (or .accountsSecret (regexMatch `(?m)^[ \t]*(\[[ \t]*console\.oidc[ \t]*\]|oidc[ \t]*[.=]|accounts[ \t]*=)` $.Values.config)) -}}
-{{- fail "console: nobody could sign in: set console.accountsSecret, or [console.oidc] in config" -}}
-{{- end -}}
-{{- end -}}
 {{- range include "sbc.servers" . | fromJsonArray -}}
 {{- $place := printf "pod TCP %d" (int .port) -}}
 {{- if or (has $place $taken) (has (int .port) (list (int $.Values.cluster.port) (int $.Values.metrics.port))) -}}

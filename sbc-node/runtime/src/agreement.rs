@@ -22,6 +22,8 @@ use crate::switches::Switches;
 
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// The name under which the nodes' own rate decks are compared, beside the sections.
+const DECKS: &str = "rate decks";
 
 /// Compares the configurations of the nodes.
 pub struct Agreement {
@@ -87,10 +89,12 @@ impl Agreement {
     async fn compare(self: Arc<Self>, cluster: Arc<Replication>) {
         loop {
             tokio::time::sleep(COMPARE_EVERY).await;
-            let needless = self.switches.needless();
-            let Some(own) = self.renewed_digests(&cluster).await else { continue };
+            let needless = self.switches.needless(&self.running.load().config.portal);
+            let Some(mut own) = self.renewed_digests(&cluster).await else { continue };
+            let decks = self.running.load().config.decks.own_digest();
+            own.insert(DECKS.to_owned(), decks.clone());
             let others = members::others(&cluster.handle);
-            let reports = join_all(others.iter().map(report_of)).await;
+            let reports = join_all(others.iter().map(|other| report_of(other, &decks))).await;
             let agrees = |report: &Report| matches!(report, Report::Runs(other) if *other == own);
             let all_agree = reports.iter().all(agrees);
             let names = others.into_iter().map(|member| member.name);
@@ -103,11 +107,15 @@ impl Agreement {
     }
 }
 
-async fn report_of(member: &Member) -> Report {
+/// A node of an earlier release does not report its decks, and counts as having `own_decks`.
+async fn report_of(member: &Member, own_decks: &str) -> Report {
     let send = |channel| async { MemberClient::new(channel).digests(pb::DigestsRequest {}).await };
     match ask(member, ANSWER_WITHIN, send).await {
         Ok(reply) if reply.changing => Report::Undecided,
-        Ok(reply) => Report::Runs(reply.sections.into_iter().collect()),
+        Ok(reply) => {
+            let decks = (DECKS.to_owned(), reply.decks.unwrap_or_else(|| own_decks.to_owned()));
+            Report::Runs(reply.sections.into_iter().chain([decks]).collect())
+        }
         Err(status) if status.code() == Code::DeadlineExceeded => Report::Undecided,
         Err(_) => Report::Absent,
     }

@@ -10,6 +10,7 @@ use sbc_core::redact;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
+use sbc_store::journal::{Authorship, Origin};
 
 use crate::history::History;
 
@@ -72,6 +73,11 @@ pub async fn on_behalf_of<T>(actor: &Actor, work: impl Future<Output = T>) -> T 
 /// The author of the audited request that this task handles, such as `ann (console)`.
 pub fn author() -> String {
     AUTHOR.try_with(String::clone).unwrap_or_else(|_| "unknown".to_owned())
+}
+
+/// The same for the journal and the versions, with a description of the change.
+pub fn authorship(origin: Origin, message: impl Into<String>) -> Authorship {
+    Authorship { origin, author: author(), message: printable::line(&message.into()).into_owned() }
 }
 
 /// A change that somebody asks for.

@@ -21,6 +21,7 @@ use sbc_edge::telemetry::trace::TraceHub;
 use sbc_edge::telemetry::{media_metrics, routing_metrics};
 use sbc_edge::transport::peer_certificates::PeerCertificates;
 use sbc_policy::script::Shared;
+use sbc_store::journal::Step;
 use sbc_store::rows::ClusterRows;
 use sbc_versions::Bundle;
 use tonic::Status;
@@ -184,7 +185,7 @@ impl Context {
     /// Nothing has changed, except perhaps after [`ChangeError::Unavailable`].
     pub async fn change(
         &self,
-        edit: impl FnMut(&mut Bundle) -> Result<(), Status> + Send + 'static,
+        edit: impl FnMut(&mut Bundle) -> Result<Vec<Step>, Status> + Send + 'static,
         options: ChangeOptions,
     ) -> ChangeResult {
         if !self.running.load().sources.follows_cluster() {

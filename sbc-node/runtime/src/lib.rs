@@ -39,10 +39,10 @@ mod resources;
 mod room;
 pub mod sources;
 mod standby;
-mod switches;
+pub mod switches;
 pub mod users;
 pub mod versions;
 
 pub use context::{Context, NodeState, Parts};
 pub use in_force::Running;
-pub use users::{ChangedByUser, UsersError};
+pub use users::{ChangedByUser, UserChange, UsersError};

@@ -311,7 +311,9 @@ impl Monitor {
         }
         health.traffic.retain(|name| routing.trunk_by_name(name).is_some_and(|t| t.is_enabled()));
         let muted = &running.config.muted_alarms;
-        health.traffic.judge(now_ms, |name, check| {
+        let set = &running.config.alarm_thresholds;
+        let thresholds = |name: &str| set.get(name).copied().unwrap_or_default();
+        health.traffic.judge(now_ms, thresholds, |name, check| {
             muted.get(name).is_some_and(|checks| checks.contains(&check))
         });
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hashbrown::HashSet;
 use sbc_cluster::{ROWS_BYTES_MAX, RowWrite, Versions};
 use sbc_config::Config;
+use sbc_store::journal::{Origin, Step, Subject};
 use sbc_store::rows::bucket::{self, RowTable};
 use sbc_store::rows::plan::{Plan, RowEdit};
 use sbc_store::rows::{self, ClusterRows};
@@ -72,6 +73,31 @@ pub fn check_targets(
     }
 }
 
+/// Refuses the steps of a portal with numbers that are beyond its bounds. The steps lead from the
+/// configuration `before` to `after`.
+pub fn check_portal(
+    origin: Origin,
+    steps: &[Step],
+    before: &Config,
+    after: &Config,
+) -> Result<(), Status> {
+    if origin != Origin::Portal || !after.portal.is_bounded() {
+        return Ok(());
+    }
+    for step in steps.iter().filter(|step| step.subject == Subject::Number) {
+        if let Some((to, _)) = step.old_text().map(bucket::fields) {
+            before.portal.check_former_target(&step.key, to).map_err(Status::permission_denied)?;
+        }
+        if let Some((to, fallback)) = step.new_text().map(bucket::fields) {
+            after
+                .portal
+                .check_number(&step.key, to, fallback)
+                .map_err(Status::permission_denied)?;
+        }
+    }
+    Ok(())
+}
+
 /// The writes of a plan, if one entry of the log holds them.
 pub fn writes_of(plan: &Plan) -> Result<Vec<RowWrite>, Status> {
     let writes = rows::writes(plan);
@@ -87,6 +113,8 @@ pub fn writes_of(plan: &Plan) -> Result<Vec<RowWrite>, Status> {
 pub struct RowCommit {
     pub rows: Vec<RowWrite>,
     pub rows_seen: Option<u64>,
+    /// The rows that change.
+    pub steps: Vec<Step>,
 }
 
 /// A version that is about to be committed.
@@ -117,7 +145,7 @@ pub fn check_version(
     let seen = cluster.versions.read().row_writes();
     check_targets(&named_by(next.edits), next.config, next.versions, next.provisioned)?;
     let plan = Plan::of(next.edits, |table, index| rows.bucket(table, index))?;
-    let mut commit = RowCommit { rows: writes_of(&plan)?, rows_seen: None };
+    let mut commit = RowCommit { rows: writes_of(&plan)?, rows_seen: None, steps: plan.steps() };
     let (before, after) = (next.parent.map(targets), targets(next.config));
     if before.as_ref().is_some_and(|before| before.is_subset(&after)) {
         return Ok(commit);

@@ -39,6 +39,7 @@ use sbc_store::cloud::{self, Cloud};
 use sbc_store::cluster::{ClusterStore, Parts};
 use sbc_store::holders::Holders;
 use sbc_store::items::ClusterItems;
+use sbc_store::journal::Journal;
 use sbc_store::link::{Link, LinkStats};
 use sbc_store::registrants::{PROBING_SHARD, Registrants};
 use sbc_store::shares::{INPUTS_MAX, ShareKeeper, ShareStats};
@@ -108,6 +109,8 @@ pub struct Replication {
     pub items: ClusterItems,
     /// The versions of the configuration.
     pub versions: ClusterVersions,
+    /// The recent changes of operators and portals.
+    pub journal: Journal,
     written: Arc<StoreStats>,
     taken: Arc<TakeoverHandle>,
     cloud: OnceLock<Arc<Cloud>>,
@@ -295,6 +298,7 @@ pub fn assemble(
         leaving: Arc::default(),
         cdrs: Arc::new(CdrSearch::new(handle.clone())),
         versions: ClusterVersions::new(handle.clone()),
+        journal: Journal::new(handle.clone(), items.clone()),
         handle,
         store,
         bans,

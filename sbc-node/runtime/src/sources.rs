@@ -113,6 +113,9 @@ impl FileSections {
                     bundle.files.insert(name, data.into());
                 }
             }
+            for deck in bundle.shed(&split.decks) {
+                tracing::info!(deck, "too large for a version: each node reads its own file");
+            }
         }
         // A section such as `[sip]` stays behind empty if it had only keys of the machine.
         let has_keys =
@@ -126,7 +129,8 @@ fn values(bundle: &Bundle) -> toml::Table {
     bundle.document.parse().unwrap_or_default()
 }
 
-/// Identifies an operator's document by its values and files. Comments and layout do not count.
+/// Identifies an operator's document by its values and files. Comments and layout do not count, and
+/// neither do rate decks, which a version may lack.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OperatorDigest([u8; 32]);
 
@@ -134,7 +138,8 @@ impl OperatorDigest {
     pub(crate) fn of(bundle: &Bundle) -> OperatorDigest {
         let mut digest = Sha256::new();
         digest.update(Sha256::digest(values(bundle).to_string()));
-        for (name, data) in &bundle.files {
+        let decks = documents::deck_names(&bundle.document);
+        for (name, data) in bundle.files.iter().filter(|(name, _)| !decks.contains(*name)) {
             digest.update(Sha256::digest(name));
             digest.update(Sha256::digest(data));
         }

@@ -278,39 +278,25 @@ fn shifted(version: &Version, number: u64, last: &Version) -> Version {
 
 #[cfg(test)]
 mod tests {
-    use sbc_cluster::{Change, Cluster, Config};
+    use sbc_cluster::Change;
     use sbc_versions::{Bundle, fetch};
 
     use super::*;
+    use crate::lone_member::{LoneMember, patiently};
 
     struct Member {
         handle: Handle,
         store: ClusterVersions,
-        _dir: tempfile::TempDir,
-    }
-
-    /// Repeats a write that a stalled machine has left without an answer.
-    async fn patiently<T>(write: impl AsyncFn() -> Result<T, VersionError>) {
-        for _ in 0..20 {
-            match write().await {
-                Ok(_) => return,
-                Err(VersionError::Unanswered(_) | VersionError::Stale) => {}
-                Err(error) => panic!("{error}"),
-            }
-        }
-        panic!("the cluster does not answer");
+        _running: LoneMember,
     }
 
     impl Member {
         /// A cluster of one with a version for each document.
         async fn with(documents: &[&str]) -> Member {
-            let dir = tempfile::tempdir().expect("directory");
-            let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
-            let member = Member { store: ClusterVersions::new(handle.clone()), handle, _dir: dir };
-            // An item that is written before the first tick of the clock expires with that tick.
-            while member.handle.read(|tables| tables.clock_ms()) == 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            let running = LoneMember::start().await;
+            let handle = running.handle.clone();
+            let member =
+                Member { store: ClusterVersions::new(handle.clone()), handle, _running: running };
             for document in documents {
                 member
                     .apply(Bundle { document: (*document).to_owned(), ..Bundle::default() })

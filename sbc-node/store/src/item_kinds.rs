@@ -5,6 +5,8 @@ use crate::users::{self, MESSAGES, OWNERS, SETTINGS, USERS};
 
 /// The item that tells a repeated restore how far it has come.
 pub const RESTORE: &[u8] = b"restore/last";
+/// The names of the console's accounts begin with this.
+pub const ACCOUNTS: &[u8] = b"console/account/";
 
 pub struct ItemKind {
     pub prefix: &'static [u8],
@@ -39,6 +41,8 @@ const fn left_out(prefix: &'static [u8]) -> ItemKind {
 pub const KINDS: &[ItemKind] = &[
     saved(b"acme/account/", "ACME accounts", one, false),
     saved(b"acme/certificate/", "certificates", one, false),
+    saved(ACCOUNTS, "accounts of the console", one, false),
+    saved(b"document/", "", one, false),
     saved(b"switch/", "", one, false),
     saved(b"blocked/b/", "blocked callers", lines, true),
     saved(b"numbers/b/", "numbers", lines, true),

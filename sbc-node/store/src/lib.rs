@@ -11,10 +11,14 @@ pub mod cloud;
 pub mod cluster;
 pub mod commit;
 pub mod events;
+pub mod former_documents;
 pub mod holders;
 pub mod item_kinds;
 pub mod items;
+pub mod journal;
 pub mod link;
+#[cfg(test)]
+mod lone_member;
 mod moved_call;
 pub mod registrants;
 pub mod replicated_call;

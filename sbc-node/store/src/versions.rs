@@ -48,7 +48,7 @@ pub enum VersionError {
 /// Reads and writes versions. Clones share the limit of the rate.
 #[derive(Clone)]
 pub struct ClusterVersions {
-    handle: Handle,
+    pub(crate) handle: Handle,
     /// The time from which the next contents may be written.
     next_write: Arc<Mutex<Instant>>,
 }
@@ -127,7 +127,7 @@ impl ClusterVersions {
     }
 
     /// Waits for the turn of `bytes`.
-    async fn pace(&self, bytes: usize) {
+    pub(crate) async fn pace(&self, bytes: usize) {
         let mut next_write = self.next_write.lock().await;
         sleep_until(*next_write).await;
         let share = Duration::from_micros(bytes as u64 * 1_000_000 / BYTES_PER_SECOND);

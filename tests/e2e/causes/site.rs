@@ -21,7 +21,7 @@ use serde_json::Value;
 use super::faults::{self, PHONE_PASSWORD, PLAYS, Scene, Target};
 use super::party::DOMAIN;
 
-/// The password of the console's accounts `view`, `operate` and `administer`.
+/// The password of the console's accounts: `view` of the cluster, `operate` and `administer` of a file.
 pub(crate) const PASSWORD: &str = "only for this test";
 
 /// The consoles expect a proxy at this address, which shows them below the path.
@@ -56,6 +56,10 @@ impl Site {
         nft(&three.net.ns("in"), faults::FIREWALL_INSIDE);
         nft(&three.net.ns("out"), faults::FIREWALL_OUTSIDE);
         three.holder();
+        wait_for("the cluster's account", LONG, || {
+            let mut add = three.node(2).sbcctl("accounts add view --role view");
+            (with_input(&mut add, &format!("{PASSWORD}\n")).0 == 0).then_some(())
+        });
         Site { three, round: Cell::new(0) }
     }
 
@@ -208,7 +212,7 @@ aliases = ["{numbers}1", "{numbers}2"]
 }
 
 fn add_accounts(file: &Path) {
-    for role in ["view", "operate", "administer"] {
+    for role in ["operate", "administer"] {
         let mut add = sbc_node(&["account", "add", role, "--role", role, "--file"]);
         let (code, said) = with_input(add.arg(file), &format!("{PASSWORD}\n"));
         assert_eq!(code, 0, "{said}");

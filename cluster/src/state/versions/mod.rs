@@ -141,8 +141,25 @@ impl Versions {
         Arc::make_mut(&mut self.kept).push_back(KeptVersion::new(version));
     }
 
+    /// The versions that are dropped when one with this manifest comes into force, oldest first.
+    pub fn displaced_by(&self, manifest: &Manifest) -> impl Iterator<Item = &Version> + use<'_> {
+        let mut after = self.clone();
+        if let Some(parent) = self.in_force() {
+            after.push(Version { manifest: manifest.clone(), ..parent.clone() });
+        }
+        self.iter().take(after.kept.len() - after.within_limits().0)
+    }
+
     /// Drops the oldest versions beyond the limits, and the contents that only they named.
     fn prune(&mut self) {
+        let (count, named) = self.within_limits();
+        let dropped = self.kept.len() - count;
+        Arc::make_mut(&mut self.kept).drain(..dropped);
+        self.parts.name(&named);
+    }
+
+    /// The number of the latest versions that fit the limits, and the contents that stay with them.
+    fn within_limits(&self) -> (usize, BTreeSet<Content>) {
         let fallback = self.unconfirmed.iter().flat_map(|waiting| waiting.fallback.contents());
         let mut named: BTreeSet<Content> = fallback.copied().collect();
         let mut weight: u64 = named.iter().map(parts::weight).sum();
@@ -163,9 +180,7 @@ impl Versions {
             newer = Some(manifest);
             count += 1;
         }
-        let dropped = self.kept.len() - count;
-        Arc::make_mut(&mut self.kept).drain(..dropped);
-        self.parts.name(&named);
+        (count, named)
     }
 
     /// 0 for blank versions, so that the digest equals that of a release without them.

@@ -31,6 +31,7 @@ pub(crate) enum Entrance {
 const SUBJECT_FIELDS: &[&str] = &[
     "id",
     "name",
+    "role",
     "user",
     "aor",
     "net",

@@ -114,7 +114,7 @@ async fn restore(
     if changed && restore.number() != 0 {
         // A change of nothing returns when every living node has tried the version in force.
         let options = ChangeOptions { dry_run: true, ..ChangeOptions::default() };
-        match context.change(|_: &mut Bundle| Ok(()), options).await {
+        match context.change(|_: &mut Bundle| Ok(Vec::new()), options).await {
             Ok(change) => summary.warnings.extend(change.shortfall()),
             Err(error) => summary.warnings.push(format!("the nodes could not be asked: {error}")),
         }
@@ -147,7 +147,7 @@ fn plan(
 async fn check_on_all_nodes(context: &Arc<Context>, restored: Bundle) -> Result<(), Status> {
     let edit = move |bundle: &mut Bundle| {
         bundle.clone_from(&restored);
-        Ok(())
+        Ok(Vec::new())
     };
     let options = ChangeOptions { dry_run: true, is_rollback: true, ..ChangeOptions::default() };
     let change = context.change(edit, options).await?;

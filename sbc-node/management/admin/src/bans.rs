@@ -25,6 +25,8 @@ service! {
         fn list(pb::ListBansRequest) -> pb::ListBansReply = view();
         fn add(pb::AddBansRequest) -> pb::AddBansReply =
             operate(add_outcome, Limited(&[Standalone, NoMajority]));
+        fn plan_add(pb::AddBansRequest) -> pb::AddBansReply =
+            operate(done, Full).only_asks_if(|_| true);
         fn remove(pb::RemoveBansRequest) -> pb::RemoveBansReply =
             operate(remove_outcome, ByRequest(remove_note));
         fn flush(pb::FlushBansRequest) -> pb::FlushBansReply =
@@ -142,6 +144,21 @@ async fn add(
             .map(|(net, reason)| pb::RefusedBan { net: net.to_string(), reason })
             .collect(),
     })
+}
+
+async fn plan_add(
+    context: Arc<Context>,
+    request: pb::AddBansRequest,
+) -> Result<pb::AddBansReply, Status> {
+    let mut reply = pb::AddBansReply::default();
+    for net in nets(&request.nets)? {
+        let Err(error) = context.border.guard.check_ban(&net) else {
+            reply.added += 1;
+            continue;
+        };
+        reply.refused.push(pb::RefusedBan { net: net.to_string(), reason: error.to_string() });
+    }
+    Ok(reply)
 }
 
 async fn remove(

@@ -133,7 +133,7 @@ pub(crate) async fn list(
     let now_ms = unix_ms();
     let answers = context
         .shards
-        .ask(move |core, _, _| {
+        .ask(move |core, _, anchor| {
             let mut total = 0_u64;
             let mut rows = Vec::new();
             // An ending call is over for both peers; only the BYE to a dead one may still be
@@ -143,7 +143,9 @@ pub(crate) async fn list(
                 if rows.len() < limit {
                     let row = convert::call(0, &call, now_ms);
                     if matches(&row, &filter) {
-                        rows.push(row);
+                        let streams = call.media.map(|id| anchor.stats(id)).unwrap_or_default();
+                        let unheard_sides = convert::unheard_sides(&call, &streams);
+                        rows.push(pb::CallSummary { unheard_sides, ..row });
                     }
                 }
             }
@@ -180,8 +182,9 @@ pub(crate) async fn show(
     let (shard, (call, streams)) = found.ok_or_else(|| Status::not_found("no such call"))?;
     let legs = [("A", Some(&call.a)), ("B", call.b.as_ref())];
     let legs = legs.into_iter().filter_map(|(side, l)| Some(convert::leg(side, l?)));
+    let unheard_sides = convert::unheard_sides(&call, &streams);
     Ok(pb::ShowCallReply {
-        summary: Some(convert::call(shard, &call, now_ms)),
+        summary: Some(pb::CallSummary { unheard_sides, ..convert::call(shard, &call, now_ms) }),
         legs: legs.collect(),
         streams: convert::streams(&streams),
         protected: call.replicated,

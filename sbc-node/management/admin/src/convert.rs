@@ -26,7 +26,23 @@ pub(crate) fn call(shard: usize, call: &CallSummary, now_ms: u64) -> pb::CallSum
         answered_ms: call.answered_ms.unwrap_or(0),
         duration_ms: duration,
         shard: u32::try_from(shard).unwrap_or(u32::MAX),
+        unheard_sides: Vec::new(),
     }
+}
+
+/// The sides of an answered call of which none of its `streams` has relayed anything.
+pub(crate) fn unheard_sides(call: &CallSummary, streams: &[StreamStats]) -> Vec<String> {
+    let mut sides = Vec::new();
+    if call.state != CallState::Up || call.is_held || streams.is_empty() {
+        return sides;
+    }
+    if streams.iter().all(|stream| stream.a.packets == 0) {
+        sides.push("A".to_owned());
+    }
+    if streams.iter().all(|stream| stream.b.packets == 0) {
+        sides.push("B".to_owned());
+    }
+    sides
 }
 
 fn state(state: CallState) -> &'static str {
@@ -96,6 +112,7 @@ pub(crate) fn trunk(trunk: &Trunk, interface: String, realm: String) -> pb::Trun
     });
     pb::TrunkStatus {
         name: status.name.to_string(),
+        class: trunk.config.class.as_deref().unwrap_or_default().to_owned(),
         realm,
         interface,
         enabled: status.enabled,

@@ -6,6 +6,7 @@
 //! `server.rs` listens, and `convert.rs` builds messages that several services use.
 
 pub mod access;
+pub mod accounts;
 mod actor;
 mod authority;
 mod backup;
@@ -40,6 +41,7 @@ mod service;
 pub mod snmp;
 mod takeover;
 mod trunks;
+mod undo;
 mod users;
 mod versions;
 pub mod web;

@@ -43,6 +43,7 @@ pub(crate) async fn digests(
     Ok(pb::DigestsReply {
         changing: digests.is_none(),
         sections: digests.into_iter().flatten().collect(),
+        decks: Some(context.running.load().config.decks.own_digest()),
     })
 }
 

@@ -42,13 +42,18 @@ async fn refusals(
     context: Arc<Context>,
     request: pb::RefusalsRequest,
 ) -> Result<pb::RefusalsReply, Status> {
-    let refusals = context.refusals.list(&request.filter).into_iter().map(|refusal| pb::Refusal {
-        at_ms: refusal.at_ms,
-        method: refusal.request.method.into(),
-        from: refusal.request.from.into(),
-        source: refusal.request.source.to_string(),
-        status: refusal.request.status.into(),
-        reason: refusal.request.why.into(),
+    let refusals = context.refusals.list(&request.filter).into_iter().map(|refusal| {
+        let latest = refusal.latest();
+        pb::Refusal {
+            at_ms: latest.at_ms,
+            method: refusal.request.method.into(),
+            from: refusal.request.from.into(),
+            source: refusal.request.source.to_string(),
+            status: refusal.request.status.into(),
+            reason: latest.why.into(),
+            times: latest.times,
+            first_ms: refusal.first_ms,
+        }
     });
     Ok(pb::RefusalsReply { refusals: refusals.collect() })
 }

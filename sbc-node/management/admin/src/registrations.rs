@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use sbc_core::guard::LatestRefusal;
 use sbc_core::media::Anchor;
 use sbc_core::presence::Mwi;
 use sbc_core::registrar::{AorRecord, BindingRecord, Registration};
-use sbc_edge::telemetry::refusals::Refusal;
 use sbc_files::names::Filter;
 use sbc_files::time::{Utc, unix_ms};
 use sbc_proto::admin::v1 as pb;
@@ -35,6 +35,8 @@ service! {
             operate(done, Limited(&[NoMajority]));
         fn import(pb::ImportRegistrationsRequest) -> pb::ImportRegistrationsReply =
             administer(import_outcome, Limited(&[Standalone, NoMajority]));
+        fn plan_import(pb::ImportRegistrationsRequest) -> pb::ImportRegistrationsReply =
+            administer(done, Full).only_asks_if(|_| true);
         fn export(pb::ExportRegistrationsRequest) -> Replies<pb::Registration> =
             administer(done, Full);
         fn set_waiting(pb::SetWaitingRequest) -> pb::SetWaitingReply =
@@ -135,9 +137,11 @@ fn not_registered(context: &Context, user: &str) -> String {
     let last = refusals.iter().find(|refusal| &*refusal.request.method == "REGISTER");
     last.map_or_else(
         || format!("{user} is not registered"),
-        |Refusal { at_ms, request }| {
-            let (at, source) = (Utc(*at_ms), request.source);
-            format!("{user} is not registered; refused at {at} from {source}: {}", request.why)
+        |refusal| {
+            let LatestRefusal { times, at_ms, why } = refusal.latest();
+            let (at, source) = (Utc(at_ms), refusal.request.source);
+            let again = if times > 1 { format!("; {times} times in all") } else { String::new() };
+            format!("{user} is not registered; refused at {at} from {source}: {why}{again}")
         },
     )
 }
@@ -246,11 +250,26 @@ async fn import(
     context: Arc<Context>,
     request: pb::ImportRegistrationsRequest,
 ) -> Result<pb::ImportRegistrationsReply, Status> {
+    Ok(make_import(&context, request, false).await)
+}
+
+async fn plan_import(
+    context: Arc<Context>,
+    request: pb::ImportRegistrationsRequest,
+) -> Result<pb::ImportRegistrationsReply, Status> {
+    Ok(make_import(&context, request, true).await)
+}
+
+async fn make_import(
+    context: &Context,
+    request: pb::ImportRegistrationsRequest,
+    dry_run: bool,
+) -> pb::ImportRegistrationsReply {
     let mut reply = pb::ImportRegistrationsReply::default();
     let now_ms = unix_ms();
     let mut records = Vec::new();
     for registration in request.registrations {
-        match record(&context, &registration, now_ms) {
+        match record(context, &registration, now_ms) {
             Some(record) => records.push(record),
             None => reply.refused += 1,
         }
@@ -262,7 +281,11 @@ async fn import(
         .ask(move |core, now, _| {
             let (mut added, mut refused) = (0, 0);
             for record in records.iter().filter(|r| core.owns_aor(&r.aor)).collect::<Vec<_>>() {
-                match core.registrar().map(|r| r.import(now, record)) {
+                let outcome = core.registrar().map(|registrar| match dry_run {
+                    true => Ok(registrar.plan_import(now, record)),
+                    false => registrar.import(now, record),
+                });
+                match outcome {
                     Some(Ok(count)) => added += count,
                     Some(Err(_)) | None => refused += 1,
                 }
@@ -274,7 +297,7 @@ async fn import(
         reply.added += u32::try_from(added).unwrap_or(u32::MAX);
         reply.refused += refused;
     }
-    Ok(reply)
+    reply
 }
 
 pub(crate) async fn set_waiting(

@@ -14,6 +14,7 @@ use sbc_config::AdminConfig;
 use sbc_files::certificate::CertificateSource;
 use sbc_files::tls;
 use sbc_listen::{Client, Guarded, Limits, Slots};
+use sbc_proto::admin::v1::accounts_server::AccountsServer;
 use sbc_proto::admin::v1::backup_server::BackupServer;
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
@@ -185,6 +186,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(RoutesServer::new(api.clone()))
         .add_service(TrunksServer::new(api.clone()))
         .add_service(RegistrationsServer::new(api.clone()))
+        .add_service(AccountsServer::new(api.clone()))
         .add_service(UsersServer::new(api.clone()))
         .add_service(MemberServer::new(api.clone()))
         .add_service(

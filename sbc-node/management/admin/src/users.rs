@@ -13,7 +13,9 @@ use sbc_policy::users::Source;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use sbc_runtime::audit::ChangeOutcome;
-use sbc_runtime::{Context, UsersError};
+use sbc_runtime::{Context, UserChange, UsersError, audit};
+use sbc_store::journal::{Authorship, Origin, Step, Subject};
+use sbc_store::users::settings_out;
 use tonic::Status;
 
 use crate::outcome::incomplete;
@@ -31,6 +33,7 @@ service! {
         fn put(pb::PutUserRequest) -> pb::PutUserReply = administer(done, Limited(&[NoItems]));
         fn import(pb::ImportUsersRequest) -> pb::ImportUsersReply =
             administer(import_outcome, Limited(&[NoItems]));
+        fn plan_import(pb::ImportUsersRequest) -> pb::ImportUsersReply = administer(done, Full);
         fn export(pb::ExportUsersRequest) -> Replies<pb::PutUserRequest> = administer(done, Full);
         fn change(pb::ChangeUserRequest) -> pb::PutUserReply =
             administer(done, Limited(&[NoItems]));
@@ -62,7 +65,7 @@ fn names_no_setting(request: &pb::SetUserRequest) -> bool {
     *request == pb::SetUserRequest { user: request.user.clone(), ..Default::default() }
 }
 
-fn status(error: &UsersError) -> Status {
+pub(crate) fn status(error: &UsersError) -> Status {
     match error {
         UsersError::Edit(EditError::Taken(_)) => Status::already_exists(error.to_string()),
         UsersError::Edit(EditError::Unknown(_)) => Status::not_found(error.to_string()),
@@ -204,10 +207,31 @@ pub(crate) async fn set(
         after.end_ring_with_forwarding(&before, &context.users.configured_settings(&aor));
     }
     if after != before {
-        context.users.change_settings(&aor, after.clone()).await.map_err(|e| status(&e))?;
+        let message = format!("change the call settings of {aor}");
+        let authorship = audit::authorship(Origin::Operator, message);
+        change_settings(&context, &authorship, &aor, after.clone()).await?;
         tracing::info!(user = %aor, "settings of a user were changed through the API");
     }
     Ok(shown_settings(&after))
+}
+
+/// Records and makes a change of the settings of an address.
+pub(crate) async fn change_settings(
+    context: &Context,
+    authorship: &Authorship,
+    aor: &str,
+    settings: UserSettings,
+) -> Result<(), Status> {
+    let (_, before) = context.users.settings_of(aor).map_err(|e| status(&e))?;
+    let [old, new] = [&before, &settings].map(|it| Some(settings_out(it)));
+    let step = Step::of(Subject::Settings, aor, old, new);
+    let mut change = context.users.begin_change(authorship);
+    change.record(step.as_slice()).await.map_err(|e| status(&e.into()))?;
+    context.users.change_settings(aor, settings).await.map_err(|e| status(&e))
+}
+
+fn begin(context: &Context, message: String) -> UserChange {
+    context.users.begin_change(&audit::authorship(Origin::Operator, message))
 }
 
 async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutUserReply, Status> {
@@ -222,7 +246,9 @@ async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutU
     }
     let name = row.name.clone();
     let edit = if create { Edit::Add(row) } else { Edit::Passwd(row) };
-    context.users.edit_users(edit).await.map_err(|e| status(&e))?;
+    let verb = if create { "add" } else { "change the password of" };
+    let mut change = begin(&context, format!("{verb} user {name}"));
+    context.users.edit_users(edit, &mut change).await.map_err(|e| status(&e))?;
     tracing::info!(user = name, create, "a user was changed by an operator");
     Ok(pb::PutUserReply {})
 }
@@ -230,6 +256,33 @@ async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutU
 async fn import(
     context: Arc<Context>,
     request: pb::ImportUsersRequest,
+) -> Result<pb::ImportUsersReply, Status> {
+    let message = match &request.users[..] {
+        [one] => format!("import user {}", one.name),
+        _ => "import users".to_owned(),
+    };
+    let earlier = context.users.resume_change(&request.continues, &audit::author());
+    let mut change = earlier.unwrap_or_else(|| begin(&context, message));
+    let reply = make_import(&context, request, &mut change).await?;
+    tracing::info!(
+        added = reply.added,
+        replaced = reply.replaced,
+        "users were imported by an operator"
+    );
+    Ok(reply)
+}
+
+async fn plan_import(
+    context: Arc<Context>,
+    request: pb::ImportUsersRequest,
+) -> Result<pb::ImportUsersReply, Status> {
+    make_import(&context, request, &mut UserChange::dry_run()).await
+}
+
+async fn make_import(
+    context: &Context,
+    request: pb::ImportUsersRequest,
+    change: &mut UserChange,
 ) -> Result<pb::ImportUsersReply, Status> {
     let running = context.running.load_full();
     let source = running.config.users.as_ref();
@@ -241,15 +294,20 @@ async fn import(
     }
     let total = rows.len();
     let (added, replaced) = if request.replace {
-        let done = context.users.replace_users(rows).await.map_err(|e| status(&e))?;
+        let done = context.users.replace_users(rows, change).await.map_err(|e| status(&e))?;
         (done.added, Some(done.replaced))
     } else {
-        (context.users.import_users(rows).await.map_err(|e| status(&e))?, None)
+        (context.users.import_users(rows, change).await.map_err(|e| status(&e))?, None)
     };
-    tracing::info!(added, replaced, "users were imported by an operator");
     let count = |users: usize| u32::try_from(users).unwrap_or(u32::MAX);
     let existing = count(total - added - replaced.unwrap_or(0));
-    Ok(pb::ImportUsersReply { added: count(added), existing, replaced: replaced.map(count) })
+    let change = change.id().unwrap_or_default().to_owned();
+    Ok(pb::ImportUsersReply {
+        added: count(added),
+        existing,
+        replaced: replaced.map(count),
+        change,
+    })
 }
 
 async fn export(
@@ -305,7 +363,8 @@ async fn change(
         row.sha256 = given(request.ha1_sha256);
     }
     row.settings = changed(row.settings, &request.settings.unwrap_or_default())?;
-    context.users.replace_users(vec![row]).await.map_err(|e| status(&e))?;
+    let mut change = begin(&context, format!("change user {name}"));
+    context.users.replace_users(vec![row], &mut change).await.map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was changed by an operator");
     Ok(pb::PutUserReply {})
 }
@@ -374,7 +433,12 @@ async fn remove(
     request: pb::RemoveUserRequest,
 ) -> Result<pb::RemoveUserReply, Status> {
     let name = qualified(&context, &request.name)?;
-    context.users.edit_users(Edit::Remove(name.clone())).await.map_err(|e| status(&e))?;
+    let mut change = begin(&context, format!("remove user {name}"));
+    context
+        .users
+        .edit_users(Edit::Remove(name.clone()), &mut change)
+        .await
+        .map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was removed by an operator");
     Ok(pb::RemoveUserReply {})
 }
@@ -386,7 +450,7 @@ mod tests {
     #[test]
     fn an_import_is_done_only_if_all_users_are_added() {
         let outcome = |added, existing| {
-            import_outcome(&pb::ImportUsersReply { added, existing, replaced: None })
+            import_outcome(&pb::ImportUsersReply { added, existing, ..Default::default() })
         };
         assert_eq!(outcome(3, 0), ChangeOutcome::Done);
         assert_eq!(outcome(2, 1), ChangeOutcome::Partly("2 done; 1 exist already".to_owned()));

@@ -13,17 +13,22 @@ use sbc_config::documents::{self, Split};
 use sbc_config::{Document, Problem};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::versions_server::Versions;
+use sbc_proto::record::v1::FormerDocument;
 use sbc_proto::words::{ProblemDocument, VerdictState};
 use sbc_runtime::audit::ChangeOutcome;
 use sbc_runtime::replication::Replication;
 use sbc_runtime::versions::queue::{ChangeError, ChangeOptions, ReplayScope};
 use sbc_runtime::{Context, audit};
-use sbc_store::versions::VersionError;
+use sbc_store::former_documents::document_id;
+use sbc_store::journal::Origin;
+use sbc_store::versions::{ClusterVersions, VersionError};
 use sbc_versions::{Bundle, differences};
 use tonic::Status;
 
 use crate::change::members::{self, ANSWER_TIME};
+use crate::provisioning::{provisioned, some_of};
 use crate::service::service;
+use crate::undo::{changes, undo, undo_outcome};
 
 /// The largest request: a whole version before its compression.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 130 << 20;
@@ -38,6 +43,8 @@ service! {
         fn apply(pb::ApplyConfigRequest) -> pb::ConfigChange = administer(outcome, Full);
         fn confirm(pb::ConfirmVersionRequest) -> pb::ConfirmVersionReply = administer(done, Full);
         fn rollback(pb::RollbackRequest) -> pb::ConfigChange = administer(outcome, Full);
+        fn changes(pb::ListChangesRequest) -> pb::ListChangesReply = view();
+        fn undo(pb::UndoRequest) -> pb::UndoReply = administer(undo_outcome, Full);
         fn list(pb::ListVersionsRequest) -> pb::ListVersionsReply = view();
         // A script may hold secrets.
         fn diff(pb::DiffVersionsRequest) -> pb::DiffVersionsReply = administer(done, Full);
@@ -62,12 +69,12 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-fn cluster(context: &Context) -> Result<&Replication, Status> {
+pub(crate) fn cluster(context: &Context) -> Result<&Replication, Status> {
     context.cluster.as_deref().ok_or_else(|| Status::failed_precondition("the node has no cluster"))
 }
 
 /// The contents of a kept version. Blocks.
-fn kept(versions: &KeptVersions, number: u64) -> Result<Bundle, Status> {
+pub(crate) fn kept(versions: &KeptVersions, number: u64) -> Result<Bundle, Status> {
     let version = versions.get(number).ok_or_else(|| match versions.iter().next() {
         None => Status::not_found("the cluster has no versions"),
         Some(oldest) => {
@@ -77,6 +84,19 @@ fn kept(versions: &KeptVersions, number: u64) -> Result<Bundle, Status> {
     })?;
     let bundle = sbc_versions::fetch(versions, &version.manifest);
     bundle.map_err(|error| Status::data_loss(error.to_string()))
+}
+
+/// Like [`kept`]. Of a version that is no longer kept, the document and its files may still be known.
+/// They come with the provisioned text in force.
+fn kept_or_former(
+    store: &ClusterVersions,
+    versions: &KeptVersions,
+    number: u64,
+) -> Result<Bundle, Status> {
+    let former = versions.get(number).is_none().then(|| store.former_document(number)).flatten();
+    let Some(former) = former else { return kept(versions, number) };
+    let former = former.map_err(|error| Status::data_loss(error.to_string()))?;
+    Ok(Bundle { provisioned: kept(versions, versions.number())?.provisioned, ..former })
 }
 
 fn without_secrets(bundle: &Bundle) -> Bundle {
@@ -93,10 +113,18 @@ async fn named_files(
 ) -> Result<pb::NamedFilesReply, Status> {
     off_thread(move || {
         // `Plan` and `Apply` report the problems of the document.
-        let files =
-            documents::split(&request.document).map(|split| split.files).unwrap_or_default();
-        let paths = files.into_values().map(|path| path.display().to_string());
-        Ok(pb::NamedFilesReply { paths: paths.collect() })
+        let mut reply = pb::NamedFilesReply::default();
+        if let Ok(Split { files, decks, .. }) = documents::split(&request.document) {
+            for (name, path) in files {
+                let list = if decks.contains(&name) {
+                    &mut reply.optional_paths
+                } else {
+                    &mut reply.paths
+                };
+                list.push(path.display().to_string());
+            }
+        }
+        Ok(reply)
     })
     .await
 }
@@ -134,22 +162,22 @@ pub(crate) async fn replace_document(
     let options = ChangeOptions {
         parent: request.parent,
         dry_run,
-        author: audit::author(),
-        message: request.message,
+        authorship: audit::authorship(Origin::Operator, request.message),
         confirm_within: (!confirm_within.is_zero()).then_some(confirm_within),
         accept_losses: request.accept_losses,
         ..ChangeOptions::default()
     };
     let whole: Arc<str> = request.document.into();
     let text = Arc::clone(&whole);
-    let split = match off_thread(move || Ok(documents::split(&text))).await {
-        Ok(Ok(split)) => Arc::new(split),
+    let sent = request.files.into_iter().map(|file| (plain_path(&file.path), file.data)).collect();
+    let parts = move || Ok(documents::split(&text).map(|split| without_excess(split, sent)));
+    let (split, sent, notes) = match off_thread(parts).await {
+        Ok(Ok((split, sent, notes))) => (Arc::new(split), sent, notes),
         Ok(Err(problems)) => return Ok(refused_here(context, &problems)),
         Err(status) => return Err(ChangeError::Edit(status)),
     };
-    let sent = request.files.into_iter().map(|file| (plain_path(&file.path), file.data)).collect();
     let parts = Arc::clone(&split);
-    let edit = move |bundle: &mut Bundle| put_document(bundle, &parts, &sent);
+    let edit = move |bundle: &mut Bundle| put_document(bundle, &parts, &sent).map(|()| Vec::new());
     let mut change = match context.change(edit, options).await {
         Err(ChangeError::Edit(status)) => {
             match status.source().and_then(|source| source.downcast_ref()) {
@@ -160,6 +188,7 @@ pub(crate) async fn replace_document(
         result => result?,
     };
     change.left_out.clone_from(&split.left_out);
+    change.notes.extend(notes);
     let located = off_thread(move || Ok(with_lines_of(change, &split.shared, &whole)));
     located.await.map_err(ChangeError::Edit)
 }
@@ -169,12 +198,21 @@ fn plain_path(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
 }
 
+/// The files of a request, by their paths in the document.
+type Sent = BTreeMap<PathBuf, Bytes>;
+
+/// Leaves the rate decks that no version can hold to the nodes, with a note for each. Blocks.
+fn without_excess(mut split: Split, sent: Sent) -> (Split, Sent, Vec<String>) {
+    let named = split.files.iter();
+    let files = named.filter_map(|(name, path)| Some((name.clone(), sent.get(path)?.clone())));
+    let shed = Bundle { files: files.collect(), ..Bundle::default() }.shed(&split.decks);
+    split.files.retain(|name, _| !shed.contains(name));
+    let note = |name| format!("{name} is too large for a version, so each node reads its own file");
+    (split, sent, shed.iter().map(note).collect())
+}
+
 /// Replaces the operator's part. Hidden secrets and files that were not sent stay as they are.
-fn put_document(
-    bundle: &mut Bundle,
-    split: &Split,
-    sent: &BTreeMap<PathBuf, Bytes>,
-) -> Result<(), Status> {
+fn put_document(bundle: &mut Bundle, split: &Split, sent: &Sent) -> Result<(), Status> {
     bundle.document =
         documents::with_secrets(&split.shared, &bundle.document).map_err(|problems| {
             let mut status = Status::invalid_argument("the document has problems");
@@ -183,7 +221,7 @@ fn put_document(
         })?;
     let stored = std::mem::take(&mut bundle.files);
     for (name, path) in &split.files {
-        // Loading reports a file that is in neither place, with its line.
+        // Loading reports a file that is in neither place, or reads a rate deck from the node.
         if let Some(data) = sent.get(path).or_else(|| stored.get(name)) {
             bundle.files.insert(name.clone(), data.clone());
         }
@@ -267,33 +305,64 @@ pub(crate) async fn rollback(
     let pb::RollbackRequest { version, message, parent, dry_run, accept_losses } = request;
     let versions = cluster(&context)?.versions.read();
     // The way back from a bad change also moves its emergency calls, and nothing may block it.
-    let accept_losses = accept_losses || dry_run || has_last_document(&versions, version);
-    let earlier = off_thread(move || kept(&versions, version)).await?;
+    let accept_losses = accept_losses || has_last_document(&cluster(&context)?.versions, version);
+    let colon = if message.is_empty() { "" } else { ": " };
+    let authorship =
+        audit::authorship(Origin::Operator, format!("rollback to {version}{colon}{message}"));
+    let options =
+        ChangeOptions { parent, dry_run, authorship, accept_losses, ..Default::default() };
+    let mut change = return_to(&context, version, options).await?;
+    change.notes.extend(off_thread(move || provisioned_since(&versions, version)).await?);
+    Ok(change)
+}
+
+/// Makes a new version with the document and the files of an earlier one.
+pub(crate) async fn return_to(
+    context: &Context,
+    version: u64,
+    options: ChangeOptions,
+) -> Result<pb::ConfigChange, Status> {
+    let store = cluster(context)?.versions.clone();
+    let earlier = off_thread(move || kept_or_former(&store, &store.read(), version)).await?;
     let edit = move |bundle: &mut Bundle| {
         bundle.document.clone_from(&earlier.document);
         bundle.files.clone_from(&earlier.files);
-        Ok(())
+        Ok(Vec::new())
     };
-    let colon = if message.is_empty() { "" } else { ": " };
     let options = ChangeOptions {
-        parent,
-        dry_run,
-        author: audit::author(),
-        message: format!("rollback to {version}{colon}{message}"),
-        replay: if dry_run { ReplayScope::All } else { ReplayScope::Emergency },
-        accept_losses,
+        replay: if options.dry_run { ReplayScope::All } else { ReplayScope::Emergency },
+        accept_losses: options.accept_losses || options.dry_run,
         is_rollback: true,
-        ..ChangeOptions::default()
+        ..options
     };
     Ok(context.change(edit, options).await?)
 }
 
+/// A note about the provisioned trunks and groups that differ from those of a kept version. Blocks.
+fn provisioned_since(versions: &KeptVersions, number: u64) -> Result<Option<String>, Status> {
+    let text = |number| versions.get(number).map(|version| version.manifest.provisioned);
+    if text(number).is_none_or(|earlier| Some(earlier) == text(versions.number())) {
+        return Ok(None);
+    }
+    let earlier = provisioned(&kept(versions, number)?)?;
+    let present = provisioned(&kept(versions, versions.number())?)?;
+    let differing = earlier.differing(&present).into_iter();
+    let names = some_of(differing.map(|(kind, name)| format!("{kind} {name}"))).join(", ");
+    Ok(Some(format!(
+        "provisioned since version {number}, and not taken back: {names}. `sbcctl config rollback` \
+         without a version takes back the last change of any kind"
+    )))
+}
+
 /// Whether a version has the document that the one in force has replaced.
-fn has_last_document(versions: &KeptVersions, number: u64) -> bool {
-    let mut documents = versions.iter().rev().map(|version| &version.manifest.operator);
-    let in_force = documents.next();
-    let last = documents.find(|document| Some(*document) != in_force);
-    versions.get(number).is_some_and(|version| Some(&version.manifest.operator) == last)
+fn has_last_document(store: &ClusterVersions, number: u64) -> bool {
+    let versions = store.read();
+    let kept = versions.iter().rev().map(|it| (it.number..=it.number, document_id(&it.manifest)));
+    let former =
+        store.former_documents().into_iter().rev().map(|it| (it.first..=it.last, it.manifest));
+    let all: Vec<_> = kept.chain(former).collect();
+    let last = all.iter().map(|(_, id)| id).find(|id| Some(*id) != all.first().map(|(_, id)| id));
+    all.iter().any(|(numbers, id)| numbers.contains(&number) && Some(id) == last)
 }
 
 pub(crate) async fn list(
@@ -312,19 +381,29 @@ pub(crate) async fn list(
         }
     });
     let running = context.running.load().sources.version();
-    Ok(pb::ListVersionsReply { versions: versions.collect(), running })
+    let former = cluster(&context)?.versions.former_documents().into_iter().rev();
+    let documents = former.map(|FormerDocument { first, at_ms, author, message, .. }| {
+        pb::ConfigVersion { version: first, at_ms, author, message, confirm_by_ms: 0 }
+    });
+    Ok(pb::ListVersionsReply {
+        versions: versions.collect(),
+        running,
+        documents: documents.collect(),
+    })
 }
 
 pub(crate) async fn diff(
     context: Arc<Context>,
     request: pb::DiffVersionsRequest,
 ) -> Result<pb::DiffVersionsReply, Status> {
-    let versions = cluster(&context)?.versions.read();
+    let store = cluster(&context)?.versions.clone();
+    let versions = store.read();
     let to = if request.to == 0 { versions.number() } else { request.to };
     let from = if request.from == 0 { to.saturating_sub(1) } else { request.from };
     off_thread(move || {
-        let new = kept(&versions, to)?;
-        let old = if from == 0 { Bundle::default() } else { kept(&versions, from)? };
+        let read = |number| kept_or_former(&store, &versions, number);
+        let new = read(to)?;
+        let old = if from == 0 { Bundle::default() } else { read(from)? };
         Ok(pb::DiffVersionsReply { from, to, files: compare(&old, &new) })
     })
     .await
@@ -357,10 +436,12 @@ pub(crate) async fn export(
     context: Arc<Context>,
     request: pb::ExportVersionRequest,
 ) -> Result<pb::ExportVersionReply, Status> {
-    let versions = cluster(&context)?.versions.read();
+    let store = cluster(&context)?.versions.clone();
+    let versions = store.read();
     let version = if request.version == 0 { versions.number() } else { request.version };
     off_thread(move || {
-        let Bundle { document, provisioned, files } = without_secrets(&kept(&versions, version)?);
+        let Bundle { document, provisioned, files } =
+            without_secrets(&kept_or_former(&store, &versions, version)?);
         let files = files.into_iter().map(|(path, data)| pb::VersionFile { path, data }).collect();
         Ok(pb::ExportVersionReply { version, document, provisioned, files })
     })

@@ -1,7 +1,7 @@
 //! The HTTP form of the API. It only translates: the handlers of the gRPC services do the work.
 //!
-//! `applications.rs`, `provisioning.rs` and `versions.rs` have the requests of the three tokens, and
-//! `openapi/` describes them. Each request passes `scope.rs`, which checks its token, and `audit.rs`.
+//! `applications.rs`, `provisioning.rs` with `users.rs`, and `versions.rs` have the requests of the three
+//! tokens, and `openapi/` describes them. Each request passes `scope.rs`, which checks its token, and `audit.rs`.
 
 mod applications;
 mod audit;
@@ -10,6 +10,7 @@ mod fault;
 mod openapi;
 mod provisioning;
 mod scope;
+mod users;
 mod versions;
 
 use std::sync::Arc;
@@ -67,6 +68,7 @@ fn router(context: &Arc<Context>) -> Router {
     Router::new()
         .merge(applications::routes())
         .merge(provisioning::routes())
+        .merge(users::routes())
         .merge(versions::routes())
         // The audit layer reads each body, within the limit of its request.
         .layer(DefaultBodyLimit::disable())

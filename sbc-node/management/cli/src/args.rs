@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::accounts::Accounts;
 use super::bans::Bans;
 use super::call::Call;
 use super::cdr::Cdr;
@@ -114,6 +115,9 @@ pub(super) enum Command {
     /// Users who may register.
     #[command(subcommand)]
     Users(Users),
+    /// Accounts of the console, on all nodes.
+    #[command(subcommand)]
+    Accounts(Accounts),
     /// The configuration.
     #[command(subcommand)]
     Config(Config),
@@ -307,7 +311,8 @@ pub(super) enum Config {
     /// Check a local file, or the node's own, without applying it.
     Check { file: Option<PathBuf> },
     /// Show what a reload would change, with the node's own file or with a local one in its place.
-    /// With two numbers, compare these versions of the cluster's configuration.
+    /// With two numbers, compare these versions of the cluster's configuration. With one, compare
+    /// that version with the one in force.
     Diff {
         #[arg(value_name = "FILE|VERSION")]
         file: Option<PathBuf>,

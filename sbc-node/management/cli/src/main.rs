@@ -10,6 +10,7 @@ mod terminal;
 #[macro_use]
 mod client;
 
+mod accounts;
 mod args;
 mod backup;
 mod bans;
@@ -36,7 +37,9 @@ mod registrations;
 mod reload;
 mod replay;
 mod run;
+mod sheet;
 mod shell;
+mod undo;
 mod users;
 mod versions;
 

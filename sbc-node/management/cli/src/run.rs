@@ -103,6 +103,7 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Bans(command) => bans::run(channel, command, json).await,
         Command::Registrations(command) => registrations::run(channel, command, json).await,
         Command::Users(command) => users::run(channel, command, json).await,
+        Command::Accounts(command) => super::accounts::run(channel, command, json).await,
         Command::Config(command) => config(channel, command, json).await,
         Command::Certificates(command) => super::certificates::run(channel, command, json).await,
         Command::Log(Log::Level { level }) => {
@@ -275,7 +276,10 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
         }
         Config::Versions(command) => super::versions::run(channel, command, json).await,
         Config::Diff { file: Some(from), to: Some(to) } => {
-            super::versions::diff(channel, &from, to, json).await
+            super::versions::diff(channel, &from, Some(to), json).await
+        }
+        Config::Diff { file: Some(from), .. } if super::versions::is_version(&from) => {
+            super::versions::diff(channel, &from, None, json).await
         }
         Config::Diff { file, .. } => {
             let pb::CheckConfigRequest { path, toml } = check_request(file)?;

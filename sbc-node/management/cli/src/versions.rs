@@ -16,7 +16,12 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::run::{Done, show};
-use super::{Failure, bans, output, terminal};
+use super::{Failure, bans, output, terminal, undo};
+
+/// The longest message in a list, in characters. JSON has the whole.
+const MESSAGE_SHOWN_MAX: usize = 100;
+/// The rate decks that one request holds.
+const DECK_BYTES_MAX: u64 = 112 << 20;
 
 #[derive(Subcommand)]
 pub(super) enum Versions {
@@ -48,17 +53,27 @@ pub(super) enum Versions {
         #[arg(long)]
         force: bool,
     },
-    /// Make a new version from an earlier one. Provisioned trunks and groups stay as they are.
+    /// The recent changes of every kind that `rollback` can take back, newest first.
+    Changes {
+        /// Maximum number of rows; 0 for all.
+        #[arg(long, default_value_t = 50)]
+        limit: u32,
+    },
+    /// Take back the last change: of the document, a trunk, a group, numbers, blocked callers or users.
     Rollback {
+        /// Return to the document of this version instead. All that is provisioned stays as it is.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-        version: u64,
+        version: Option<u64>,
+        /// Take back this one of `config changes` instead.
+        #[arg(long, value_name = "ID", conflicts_with = "version")]
+        change: Option<String>,
         /// The reason, for the list of versions.
         #[arg(long, short)]
         message: Option<String>,
         /// Only show what would change.
         #[arg(long)]
         dry_run: bool,
-        /// Go back further than the last document although emergency calls would go another way.
+        /// Go back further than the last change although emergency calls would go another way.
         #[arg(long)]
         accept_losses: bool,
     },
@@ -110,7 +125,12 @@ pub(super) async fn run(channel: Channel, command: Versions, json: bool) -> Done
                 println!("version {}: {}", reply.version, document.display())
             })
         }
-        Versions::Rollback { version, message, dry_run, accept_losses } => {
+        Versions::Changes { limit } => undo::changes(channel, limit, json).await,
+        Versions::Rollback { version: None, change, message, dry_run, accept_losses } => {
+            let (id, message) = (change.unwrap_or_default(), message.unwrap_or_default());
+            undo::undo(channel, pb::UndoRequest { id, dry_run, accept_losses, message }, json).await
+        }
+        Versions::Rollback { version: Some(version), message, dry_run, accept_losses, .. } => {
             let message = message.unwrap_or_default();
             let request =
                 pb::RollbackRequest { version, message, parent: None, dry_run, accept_losses };
@@ -135,11 +155,20 @@ pub(super) async fn propose(
     Ok(client.apply(request).await.map_err(failure)?.into_inner())
 }
 
-/// `config diff FROM TO`.
-pub(super) async fn diff(channel: Channel, from: &Path, to: u64, json: bool) -> Done {
-    let from = from.to_str().and_then(|from| from.parse().ok());
-    let from = from.ok_or_else(|| Failure::Refused("give one file, or two versions".to_owned()))?;
-    let request = pb::DiffVersionsRequest { from, to };
+/// True for a number, unless a file has that name.
+pub(super) fn is_version(argument: &Path) -> bool {
+    number(argument).is_some() && !argument.exists()
+}
+
+fn number(argument: &Path) -> Option<u64> {
+    argument.to_str()?.parse().ok()
+}
+
+/// `config diff FROM TO`. Without `to`, it is the version in force.
+pub(super) async fn diff(channel: Channel, from: &Path, to: Option<u64>, json: bool) -> Done {
+    let from = number(from);
+    let from = from.ok_or_else(|| Failure::Refused("give one file, or versions".to_owned()))?;
+    let request = pb::DiffVersionsRequest { from, to: to.unwrap_or(0) };
     let reply = client!(VersionsClient, channel).diff(request).await.map_err(failure)?;
     show(json, &reply.into_inner(), |reply| {
         if reply.files.is_empty() {
@@ -169,7 +198,19 @@ async fn request(
     let bytes = std::fs::read(file).map_err(|error| Failure::of_file(file, error))?;
     let document = Text::certain(bytes).map_err(|error| Failure::of_file(file, error))?;
     let asked = pb::NamedFilesRequest { document: document.clone() };
-    let paths = client.named_files(asked).await.map_err(failure)?.into_inner().paths;
+    let pb::NamedFilesReply { mut paths, optional_paths } =
+        client.named_files(asked).await.map_err(failure)?.into_inner();
+    let mut room = DECK_BYTES_MAX;
+    for deck in optional_paths {
+        match file.with_file_name(&deck).metadata().map(|it| room.checked_sub(it.len())) {
+            Ok(Some(left)) => {
+                room = left;
+                paths.push(deck);
+            }
+            Ok(None) => eprintln!("note: {deck} is too large for a version, and is not sent"),
+            Err(_) => eprintln!("note: {deck} is not beside the document, so its rates stay"),
+        }
+    }
     let within = options.confirm_within.unwrap_or_default();
     Ok(pb::ApplyConfigRequest {
         files: read_named(file, &document, paths)?,
@@ -220,6 +261,10 @@ fn has_path(value: &toml::Value, path: &str) -> bool {
 /// run it. `document` is the name of the operator's document.
 pub(super) fn report(change: &pb::ConfigChange, document: &str, json: bool) -> Done {
     show(json, change, |change| print_change(change, document))?;
+    verdict(change)
+}
+
+pub(super) fn verdict(change: &pb::ConfigChange) -> Done {
     if !change.refusal.is_empty() {
         return Err(Failure::Refused(change.refusal.clone()));
     }
@@ -229,7 +274,7 @@ pub(super) fn report(change: &pb::ConfigChange, document: &str, json: bool) -> D
     }
 }
 
-fn print_change(change: &pb::ConfigChange, document: &str) {
+pub(super) fn print_change(change: &pb::ConfigChange, document: &str) {
     if !change.left_out.is_empty() {
         println!("left to each node's own file: {}", change.left_out.join(", "));
     }
@@ -239,11 +284,17 @@ fn print_change(change: &pb::ConfigChange, document: &str) {
     if change.changed && change.changes.is_empty() && change.refusal.is_empty() {
         println!("the text changes, but no key does");
     }
+    // The node that was asked finds a mistake of the document first, and then it is no node's own.
+    let is_shared = |it: &pb::VersionProblem| {
+        ProblemDocument::named(&it.document) == Some(ProblemDocument::Shared) && it.line > 0
+    };
+    let has_mistakes = change.nodes.iter().flat_map(|node| &node.problems).any(is_shared);
     for verdict in &change.nodes {
         match VerdictState::named(&verdict.state) {
             Some(VerdictState::Down) => {
                 println!("{}: down; it applies the version in force on its return", verdict.node);
             }
+            Some(VerdictState::Prepared) if has_mistakes => {}
             Some(_) | None => println!("{}: {}", verdict.node, verdict.state),
         }
         for problem in &verdict.problems {
@@ -253,6 +304,7 @@ fn print_change(change: &pb::ConfigChange, document: &str) {
     if let Some(report) = &change.replay {
         crate::replay::print(report);
     }
+    change.notes.iter().for_each(|note| eprintln!("note: {note}"));
     if !change.refusal.is_empty() {
         return;
     }
@@ -293,7 +345,11 @@ fn print_versions(reply: &pb::ListVersionsReply) {
             (deadline, _) => format!("to be confirmed by {}", Utc(deadline)),
         };
         let (number, at) = (version.version.to_string(), Utc(version.at_ms).to_string());
-        rows.add_row([&number, &at, &version.author, &version.message, &state]);
+        rows.add_row([&number, &at, &version.author, &short(&version.message), &state]);
+    }
+    for version in &reply.documents {
+        let (number, at) = (version.version.to_string(), Utc(version.at_ms).to_string());
+        rows.add_row([&*number, &at, &version.author, &short(&version.message), "document only"]);
     }
     rows.print();
     match reply.running {
@@ -302,6 +358,14 @@ fn print_versions(reply: &pb::ListVersionsReply) {
             println!("this node runs version {running}");
         }
         _ => {}
+    }
+}
+
+/// The start of a message. A batch of a portal has a long one.
+pub(super) fn short(message: &str) -> String {
+    match message.char_indices().nth(MESSAGE_SHOWN_MAX) {
+        Some((end, _)) => format!("{}…", message.split_at(end).0),
+        None => message.to_owned(),
     }
 }
 

@@ -17,6 +17,8 @@ use super::{Document, raw};
 
 /// Tables whose keys exclude each other, so that a trunk's table replaces that of its class.
 const REPLACED: [&str; 2] = ["rates", "tls-certificate"];
+/// Keys that describe the class itself.
+const OF_CLASS: [&str; 2] = ["name", "portal"];
 
 /// Adds the keys of its class to each trunk that names one.
 pub(super) fn complete(document: &mut DeTable<'_>) {
@@ -28,18 +30,17 @@ pub(super) fn complete(document: &mut DeTable<'_>) {
     for trunk in tables_mut(document, "trunk") {
         let name = trunk.get("class").and_then(|name| name.get_ref().as_str());
         let Some(class) = name.and_then(|name| classes.get(name)) else { continue };
-        let is_named = trunk.contains_key("name");
-        inherit(trunk, class, form);
-        if !is_named {
-            trunk.remove("name");
-        }
+        inherit(trunk, class, form, &OF_CLASS);
     }
 }
 
 /// Tables are joined key by key. Every other value of `own` wins as a whole, also a list.
-fn inherit<'a>(own: &mut DeTable<'a>, class: &DeTable<'a>, form: &Form) {
+fn inherit<'a>(own: &mut DeTable<'a>, class: &DeTable<'a>, form: &Form, except: &[&str]) {
     for (key, value) in class {
         let name: &str = key.get_ref();
+        if except.contains(&name) {
+            continue;
+        }
         match (own.get_mut(name).map(Spanned::get_mut), value.get_ref(), form.key(name)) {
             (None, _, _) => {
                 own.insert(key.clone(), value.clone());
@@ -48,7 +49,7 @@ fn inherit<'a>(own: &mut DeTable<'a>, class: &DeTable<'a>, form: &Form) {
                 Some(DeValue::Table(own)),
                 DeValue::Table(class),
                 Some(form @ (Form::Table(_) | Form::Names(_))),
-            ) if !REPLACED.contains(&name) => inherit(own, class, form),
+            ) if !REPLACED.contains(&name) => inherit(own, class, form, &[]),
             (Some(_), _, _) => {}
         }
     }

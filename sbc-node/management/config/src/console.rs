@@ -32,7 +32,8 @@ pub(super) struct Console {
     /// The URL of the console behind a proxy, such as `"https://sbc.example.net"` or
     /// `"https://example.net/sbc"`. Default: the `Host` of each request.
     url: Option<Spanned<UrlText>>,
-    /// The file of accounts, which `sbc-node account add` writes. A change needs no reload.
+    /// The file of accounts, which `sbc-node account add` writes. A change needs no reload. A cluster
+    /// may have further [accounts](console.md#accounts-and-roles-rbac). Default: none.
     accounts: Option<PathBuf>,
     /// Single sign-on, beside or instead of `accounts`.
     oidc: Option<Spanned<Oidc>>,
@@ -109,7 +110,7 @@ pub(super) fn convert(
     section: &Spanned<Console>,
 ) -> ConsoleConfig {
     let raw = section.get_ref();
-    if raw.accounts.is_none() && raw.oidc.is_none() {
+    if raw.accounts.is_none() && raw.oidc.is_none() && file.cluster.is_none() {
         cx.dependent(section.span(), "nobody can log in: set accounts, or add [console.oidc]");
     }
     let server = WebServer {

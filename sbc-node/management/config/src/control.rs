@@ -27,7 +27,10 @@ pub(super) struct Control {
     /// `Authorization: Bearer`. It has at least 16 characters; `${file:…}` keeps it out of this file.
     token: Option<Spanned<SecretText>>,
     /// The token for provisioned trunks and groups, numbers and blocked callers.
-    provision_token: Option<Spanned<SecretText>>,
+    pub(super) provision_token: Option<Spanned<SecretText>>,
+    /// The `provision-token` may also add, change and remove the users who register. Default: `false`.
+    #[serde(default)]
+    provision_users: bool,
     /// The token for the versions of the configuration: apply, confirm and rollback.
     config_token: Option<Spanned<SecretText>>,
     /// PEM file with the certificate and its chain.
@@ -45,6 +48,7 @@ pub struct ControlConfig {
     /// The tokens differ, and each opens its own part of the API only.
     pub token: Option<Secret>,
     pub provision_token: Option<Secret>,
+    pub provision_users: bool,
     pub config_token: Option<Secret>,
     /// `None` for HTTP on a loopback address.
     pub tls: Option<CertificateSource>,
@@ -78,7 +82,8 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, raw: &Control) -> 
     let tls = server.tls(cx, file);
     let [token, provision_token, config_token] =
         tokens.map(|token| token.as_ref().map(|token| token.get_ref().secret()));
-    ControlConfig { listen: *raw.listen.get_ref(), token, provision_token, config_token, tls }
+    let (listen, provision_users) = (*raw.listen.get_ref(), raw.provision_users);
+    ControlConfig { listen, token, provision_token, provision_users, config_token, tls }
 }
 
 /// The keys of a web server that concern TLS.

@@ -10,6 +10,7 @@ mod telemetry;
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashSet;
@@ -23,9 +24,10 @@ use super::fingerprint::FileDigests;
 use super::parse::texts;
 use super::value::swallowed_port;
 use super::{
-    AdminConfig, Config, NodeConfig, Origin, Problem, Surroundings, TlsFiles, class, console,
-    control, diff, empty_prefix, floating, guard, history, interface, lookup, mentioned, place,
-    presence, raw, reach, registrar, route, rule, secure, services, stir, stun, trunk,
+    AdminConfig, Config, DeckFiles, NodeConfig, Origin, Problem, Surroundings, TlsFiles, class,
+    console, control, diff, empty_prefix, floating, guard, history, interface, lookup, mentioned,
+    place, portal, presence, raw, reach, registrar, route, rule, secure, services, stir, stun,
+    trunk,
 };
 use cluster::cluster;
 pub(super) use context::{Context, name_fault};
@@ -68,6 +70,7 @@ fn convert_with(
         warnings: Vec::new(),
         with_plus: HashSet::new(),
         file_digests: FileDigests::default(),
+        decks: DeckFiles::default(),
         secret_classes: class::with_secrets(&reading.shown),
         files: version.map(|version| version.files),
         travelling: reading.travelling,
@@ -161,6 +164,7 @@ fn file_config(
     let max_subscriptions = presence::relayed_max(node.shards);
     let media = interface::media(cx, file, &interfaces, node.shards);
     let connection_policies = secure::connection_policies(cx, file, &interfaces);
+    let portal = Arc::new(portal::convert(cx, file, &routing));
     let mentioned = mentioned::all(cx, file, &interfaces, &routing);
     let services = services::convert(cx, file, &routing);
     let config = Config {
@@ -170,6 +174,9 @@ fn file_config(
         calls: CallPolicy { recording, max_subscriptions, ..calls(cx, file, cluster.as_ref()) },
         routing,
         muted_alarms: trunk::muted_alarms(file),
+        alarm_thresholds: crate::alarms::convert(cx, file),
+        portal,
+        decks: std::mem::take(&mut cx.decks),
         rules: rule::convert(cx, file),
         script: services::script(cx, file),
         signer: stir::key(cx, file),
@@ -245,7 +252,7 @@ fn node(cx: &mut Context<'_>, node: &raw::Node) -> NodeConfig {
     }
 }
 
-fn product(cx: &mut Context<'_>, node: &raw::Node) -> std::sync::Arc<str> {
+fn product(cx: &mut Context<'_>, node: &raw::Node) -> Arc<str> {
     let Some(product) = &node.user_agent else { return "sbc".into() };
     if !product.get_ref().bytes().all(|b| (b' '..=b'~').contains(&b)) {
         cx.problem(product.span(), "user-agent is not printable ASCII");

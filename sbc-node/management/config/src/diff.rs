@@ -64,6 +64,7 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     }
     changes.extend(files(old, new));
     changes.extend(contents::changes(old, new));
+    changes.extend(new.decks.changes_since(&old.decks));
     changes.extend(users::changes(old, new));
     changes
 }

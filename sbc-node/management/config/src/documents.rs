@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use crate::{Config, Problem, Surroundings, convert, on_this_machine};
 pub use secrets::{with_secrets, without_secrets};
-pub use split::{Split, relocate, shared_changes, split};
+pub use split::{Split, deck_names, relocate, shared_changes, split};
 
 /// The contents of one version.
 #[derive(Clone, Copy)]

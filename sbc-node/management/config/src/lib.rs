@@ -8,6 +8,7 @@
 //! part of [`Config`], in its own types. Applying a configuration never happens here.
 
 mod acme;
+mod alarms;
 mod audio;
 mod captures;
 mod class;
@@ -17,6 +18,7 @@ mod conceal;
 mod console;
 mod control;
 mod convert;
+mod decks;
 mod diff;
 mod directory;
 pub mod documents;
@@ -33,6 +35,7 @@ mod overlap;
 mod parse;
 mod place;
 mod platform;
+pub mod portal;
 mod prefixes;
 mod presence;
 pub mod provisioned;
@@ -75,8 +78,10 @@ use sbc_core::registrar::GruuKey;
 use sbc_core::routing::{BuildError, RouteTarget, Table};
 use sbc_files::tables::Text;
 
+pub use alarms::AlarmThresholds;
 pub use console::{ConsoleConfig, OidcConfig};
 pub use control::ControlConfig;
+pub use decks::DeckFiles;
 pub use diff::{Change, changed_entries, diff};
 pub use history::HistoryConfig;
 pub use mentioned::{Mentioned, warnings};
@@ -108,6 +113,12 @@ pub struct Config {
     pub routing: sbc_core::routing::RoutingConfig,
     /// The checks that raise no alarm, by the name of the trunk.
     pub muted_alarms: hashbrown::HashMap<String, Vec<CallCheck>>,
+    /// The thresholds of alarms that differ from the defaults, by the name of the trunk.
+    pub alarm_thresholds: hashbrown::HashMap<String, AlarmThresholds>,
+    /// The provisioned trunks, and the bounds of a portal.
+    pub portal: Arc<portal::Portal>,
+    /// The origins of the rate decks in files.
+    pub decks: decks::DeckFiles,
     /// Changes of the messages of trunks.
     pub rules: sbc_core::rules::Rules,
     pub script: Option<sbc_policy::script::ScriptConfig>,

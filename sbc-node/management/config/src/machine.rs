@@ -56,6 +56,7 @@ const MACHINE_KEYS: &[(&str, Applied)] = &[
     ("control", Restart),
     ("control.token", Reload),
     ("control.provision-token", Reload),
+    ("control.provision-users", Reload),
     ("control.config-token", Reload),
     ("console", Restart),
     ("history", Restart),

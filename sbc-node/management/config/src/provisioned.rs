@@ -129,6 +129,18 @@ impl Provisioned {
         Ok(is_new)
     }
 
+    /// Puts a former [text](Provisioned::text) of an entry back.
+    pub fn restore(&mut self, kind: Kind, name: &str, text: String) {
+        self.0.insert((kind, name.to_owned()), text);
+    }
+
+    /// The entries that only one of two has, or that differ.
+    pub fn differing<'a>(&'a self, other: &'a Provisioned) -> Vec<(Kind, &'a str)> {
+        let changed = self.0.iter().filter(|(key, text)| other.0.get(key) != Some(text));
+        let added = other.0.iter().filter(|(key, _)| !self.0.contains_key(key));
+        changed.chain(added).map(|((kind, name), _)| (*kind, name.as_str())).collect()
+    }
+
     /// Removes an entry; returns whether it existed.
     pub fn remove(&mut self, kind: Kind, name: &str) -> bool {
         self.0.remove(&(kind, name.to_owned())).is_some()
@@ -208,9 +220,9 @@ fn check(text: &str) -> Result<(), Vec<Problem>> {
 }
 
 /// Whether a key is closed to the API. Besides paths these are the rates, whose database would be
-/// reached with the rights of the node.
+/// reached with the rights of the node, and the bounds of a class.
 pub(crate) fn is_refused(key: &str, form: &Form) -> bool {
-    form.is_path() || (key == "rates" && matches!(form, Form::Table(_)))
+    form.is_path() || (matches!(key, "rates" | "portal") && matches!(form, Form::Table(_)))
 }
 
 /// The entries of a provisioned text that are not data.
@@ -229,7 +241,9 @@ pub(crate) fn refusals(document: &DeTable<'_>) -> Vec<Unfit> {
 fn refuse(key: &str, value: &Spanned<DeValue<'_>>, form: Option<&Form>, found: &mut Vec<Unfit>) {
     match value.get_ref() {
         _ if form.is_some_and(|form| is_refused(key, form)) => {
-            let message = format!("{key} cannot be provisioned: it names a file or a database");
+            let why =
+                if key == "portal" { "is a key of a class" } else { "names a file or a database" };
+            let message = format!("{key} cannot be provisioned: it {why}");
             found.push((value.span(), message));
         }
         DeValue::String(text) if has_reference(text) => {

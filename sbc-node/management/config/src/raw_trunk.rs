@@ -229,6 +229,11 @@ pub(super) struct Trunk {
     /// `"asr"`, `"mos"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
     #[serde(default)]
     pub(super) mute_alarms: Vec<CallCheck>,
+    /// The thresholds of those alarms.
+    #[serde(default)]
+    pub(super) alarms: super::alarms::RawAlarms,
+    /// Only in a class: the [bounds of a portal](#classportal). Default: none.
+    pub(super) portal: Option<Spanned<super::portal::RawBounds>>,
 }
 
 impl Trunk {
@@ -327,8 +332,9 @@ impl Default for Probe {
 ///
 /// The rate deck of the trunk: `file`, or `sql` with `database`. A file has lines
 /// `prefix,price[,from[,until]]`: the price of a minute with up to six places or `blocked`, and its
-/// first and last day in UTC. See [Rate decks](#rate-decks) for the forms that are read. It is read
-/// again once it has changed and then stayed the same for 5 seconds.
+/// first and last day in UTC. See [Rate decks](#rate-decks) for the forms that are read. A deck
+/// may be [part of the cluster's versions](changes.md#rate-decks). Any other is read again once it has
+/// changed and then stayed the same for 5 seconds.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Rates {

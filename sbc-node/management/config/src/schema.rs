@@ -148,9 +148,12 @@ impl Builder {
     /// Adds a table to those of the schema; returns the reference to it.
     fn table(&mut self, path: &mut Vec<Step>, keys: &'static [&'static str]) -> Value {
         let mut names = keys_of(path);
-        // A class has the keys of a trunk.
-        if let Some(section @ &mut "class") = names.first_mut() {
-            *section = "trunk";
+        // A class has the keys of a trunk, and the manual describes its bounds under the class.
+        match &mut names[..] {
+            [section @ "trunk", "portal"] => *section = "class",
+            ["class", "portal"] => {}
+            [section @ "class", ..] => *section = "trunk",
+            _ => {}
         }
         let name = names.join(".");
         let form = names.iter().try_fold(Form::file(), |form, key| form.key(key));
@@ -392,7 +395,7 @@ mod tests {
             "hep" => Some("[hep]\ncollector = \"192.0.2.4\"\n".to_owned()),
             "trace" => Some("[trace]\nendpoint = \"http://192.0.2.4:4317\"\n".to_owned()),
             "trunk" => Some(trunk.to_owned()),
-            "trunk.probe" | "trunk.failover" | "trunk.session-timer" => {
+            "trunk.probe" | "trunk.failover" | "trunk.session-timer" | "trunk.alarms" => {
                 Some(format!("{trunk}[{section}]\n"))
             }
             "registrar" => Some(registrar.to_owned()),

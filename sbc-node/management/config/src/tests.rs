@@ -6,6 +6,7 @@ use sbc_core::routing::{RouteTarget, Strategy};
 use super::*;
 
 mod acme;
+mod alarms;
 mod audio;
 mod changes;
 mod console;
@@ -625,6 +626,7 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[[trunk.credentials]]", "[[trunk]]\n[[trunk.credentials]]\n~"),
         ("[[trunk.register]]", "[[trunk]]\n[[trunk.register]]\n~"),
         ("[trunk.failover]", "[[trunk]]\n[trunk.failover]\n~"),
+        ("[trunk.alarms]", "[[trunk]]\n[trunk.alarms]\n~"),
         ("[trunk.session-timer]", "[[trunk]]\n[trunk.session-timer]\n~"),
         ("[registrar]", "[registrar]\n~"),
         ("[registrar.sql]", "[registrar.sql]\n~"),

@@ -8,16 +8,15 @@ use sbc_base::secret::Secret;
 use sbc_core::media::Latch;
 use sbc_core::net::{Host, InterfaceId, Listener, Transport};
 use sbc_core::routing::{
-    AudioPolicy, CodecPolicy, Credential, Deck, FailoverPolicy, HeaderPolicy, Peer, ProbePolicy,
+    AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, ProbePolicy,
     RegisterConfig, SessionTimerPolicy, Transfers, Translation, TrunkConfig,
 };
 use sbc_core::stir::Attestation;
-use sbc_policy::decks::{self, DeckSource};
 use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
-use super::{CallCheck, captures, lookup, raw, registrar};
+use super::{CallCheck, captures, decks, raw, registrar};
 
 /// All trunks of the file, in its order.
 pub(super) fn convert(
@@ -108,7 +107,7 @@ fn one(
         from_domain: text(&raw.from_domain),
         trusted: raw.trusted,
         foreign_callers: foreign_callers(cx, raw, users.is_some()),
-        deck: raw.rates.as_ref().and_then(|rates| deck(cx, rates)),
+        deck: raw.rates.as_ref().and_then(|rates| decks::convert(cx, rates)),
         codecs: CodecPolicy {
             allow: raw.codecs.allow.clone(),
             deny: raw.codecs.deny.clone(),
@@ -155,32 +154,6 @@ fn foreign_callers(cx: &mut Context<'_>, raw: &raw::Trunk, users: bool) -> bool 
         cx.dependent(raw.name.span(), message);
     }
     raw.foreign_callers
-}
-
-/// The prices of a trunk.
-fn deck(cx: &mut Context<'_>, rates: &Spanned<raw::Rates>) -> Option<Arc<Deck>> {
-    let raw = rates.get_ref();
-    let source = match (&raw.file, &raw.sql, &raw.database) {
-        (Some(file), None, None) => DeckSource::File(cx.path(file.get_ref())),
-        (None, Some(query), Some(address)) => {
-            let wait = Duration::from_secs(10);
-            let database = lookup::database(cx, address, raw.ca.as_ref(), 1, wait);
-            let every = cx.span(raw.every.as_ref(), Duration::from_secs(3_600));
-            DeckSource::Sql { database, query: query.clone(), every }
-        }
-        _ => {
-            cx.problem(rates.span(), "rates have either file, or sql and database");
-            return None;
-        }
-    };
-    let deck = decks::of(&source).unwrap_or_else(|faults| {
-        if let Some(file) = &raw.file {
-            cx.faults(file, &faults);
-        }
-        // An empty deck prevents further errors about a trunk without rates.
-        Arc::default()
-    });
-    Some(deck)
 }
 
 fn attestation(cx: &mut Context<'_>, raw: Option<&Spanned<String>>) -> Attestation {

@@ -58,7 +58,11 @@ impl Account {
         secret::hash("password", &self.hash.to_string())
     }
 
-    fn parse(line: &str) -> Result<Account, String> {
+    /// Reads a [`line`].
+    ///
+    /// # Errors
+    /// Its fault, without its text.
+    pub fn parse(line: &str) -> Result<Account, String> {
         let mut parts = line.splitn(3, ':');
         let (Some(name), Some(role), Some(hash)) = (parts.next(), parts.next(), parts.next())
         else {
@@ -99,14 +103,23 @@ pub fn add(
     rights: impl Into<Rights>,
     password: &str,
 ) -> Result<(), Error> {
+    let line = line(name, rights.into(), password)?;
+    let others = without(&text(path, read_file(path))?, name);
+    write(path, &format!("{others}{line}\n"))
+}
+
+/// The line of an account. Takes tens of milliseconds.
+///
+/// # Errors
+/// The name or the password is not allowed.
+pub fn line(name: &str, rights: Rights, password: &str) -> Result<String, Error> {
     check_name(name)?;
     if password.chars().count() < PASSWORD_CHARS_MIN {
         return Err(Error::ShortPassword);
     }
     let hash = Argon2::default().hash_password(password.as_bytes());
     let hash = hash.map_err(|error| Error::Hash(error.to_string()))?;
-    let others = without(&text(path, read_file(path))?, name);
-    write(path, &format!("{others}{name}:{}:{hash}\n", rights.into()))
+    Ok(format!("{name}:{rights}:{hash}"))
 }
 
 /// Removes an account, and says whether there was one.

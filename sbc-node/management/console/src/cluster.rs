@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use futures_util::future::BoxFuture;
 use tonic::transport::Channel;
 
+use crate::accounts::Account;
+
 /// The gRPC metadata with the role of the person who asks. The node that answers checks it again.
 pub const ROLE_KEY: &str = "sbc-role";
 /// The gRPC metadata that is present if the person who asks has the right `recordings`.
@@ -47,7 +49,7 @@ pub enum Shortfall {
     Unconfirmed(String),
 }
 
-/// The members of the cluster, its table of sessions, and this node's audit log.
+/// The members of the cluster, its accounts and sessions, and this node's audit log.
 ///
 /// The key of a session is the hash of its cookie in 64 hexadecimal digits. Its value is text of
 /// less than 1 KiB.
@@ -57,6 +59,9 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Writes a change to the audit log. It must not wait.
     fn audit(&self, change: UnauditedChange);
+
+    /// The accounts that the cluster keeps, in this node's copy.
+    fn accounts(&self) -> Vec<Account>;
 
     /// Reads a session from this node's copy of the table.
     fn session(&self, key: &str) -> Option<String>;

@@ -67,7 +67,7 @@ pub const COLUMNS: [&[&str]; 13] = [
     &["md5", "ha1-md5", "ha1_md5", "ha1"],
     &["sha256", "ha1-sha256", "ha1_sha256"],
     &["addresses", "address"],
-    &["aliases", "alias", "numbers"],
+    &["aliases", "alias", "numbers", "did", "ddi"],
     &["caller-id", "caller id", "callerid", "caller_id"],
     &["forward", "forward-always", "forward always", "forward_always"],
     &["forward-busy", "forward busy", "forward_busy"],
@@ -134,7 +134,8 @@ fn of_cells(cells: &tables::Row<'_>) -> Result<Row, String> {
     };
     let list = |column| {
         let entries = cells.get(column).split([',', ';', '|', ' ']).filter(|v| !v.is_empty());
-        entries.map(str::to_owned).collect()
+        // An export has an apostrophe before the numbers that a spreadsheet would change.
+        entries.map(|entry| entry.strip_prefix('\'').unwrap_or(entry).to_owned()).collect()
     };
     unspoiled(cells.get(0))?;
     let mut row = Row {
@@ -158,7 +159,11 @@ fn key_of(line: &str) -> Option<(&str, &str)> {
     Some((name, words.next().unwrap_or("")))
 }
 
-fn row(line: &str) -> Result<Row, String> {
+/// The user of a [line](Row::line).
+///
+/// # Errors
+/// The first fault of the line.
+pub fn row(line: &str) -> Result<Row, String> {
     let mut words = line.split_ascii_whitespace();
     let (Some(name), Some(realm)) = (words.next(), words.next()) else {
         return Err("a user has a name and a realm".to_owned());
@@ -280,7 +285,8 @@ impl Row {
         all.try_for_each(|address| whole(address))
     }
 
-    fn line(&self) -> String {
+    /// Its line in a users file.
+    pub fn line(&self) -> String {
         let mut line = format!("{} {}", self.name, self.realm);
         let details = self.details();
         let details = details
@@ -448,6 +454,16 @@ pub fn put(path: &Path, rows: &[Row]) -> Result<usize, EditError> {
     Ok(added)
 }
 
+/// The number of users that [`import`] or [`put`] would add. The file stays as it is.
+///
+/// # Errors
+/// The file cannot be read, or has faults that forbid a change.
+pub fn plan_import(path: &Path, rows: &[Row]) -> Result<usize, EditError> {
+    let text = as_lines(&text_to_edit(path, true)?)?;
+    let mut names: HashSet<(&str, &str)> = text.lines().filter_map(key_of).collect();
+    Ok(rows.iter().filter(|row| names.insert((&row.name, &row.realm))).count())
+}
+
 /// Replaces the text of a file by what `edit` makes of it. `create` accepts a file that does not
 /// exist.
 fn rewrite(
@@ -457,10 +473,16 @@ fn rewrite(
 ) -> Result<(), EditError> {
     let io = |e| EditError::Io(path.to_owned(), e);
     let _alone = alone(path).map_err(io)?;
+    let text = text_to_edit(path, create)?;
+    // An HA1 is as good as the password.
+    replace_file(path, edit(&text)?.as_bytes(), Access::Secret).map_err(io)
+}
+
+fn text_to_edit(path: &Path, create: bool) -> Result<Text, EditError> {
     let bytes = match read_file(path) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == io::ErrorKind::NotFound && create => Vec::new(),
-        Err(e) => return Err(io(e)),
+        Err(e) => return Err(EditError::Io(path.to_owned(), e)),
     };
     let text = Text::of(bytes).map_err(EditError::Bad)?;
     if let Some(line) = text.text.lines().position(|l| text.guessed && !l.is_ascii()) {
@@ -468,8 +490,7 @@ fn rewrite(
         let message = format!("line {} is not UTF-8: save the file as UTF-8", line + 1);
         return Err(EditError::Bad(message));
     }
-    // An HA1 is as good as the password.
-    replace_file(path, edit(&text)?.as_bytes(), Access::Secret).map_err(io)
+    Ok(text)
 }
 
 /// Locks the file's directory, so that concurrent changes do not overwrite each other. A lock file
@@ -576,7 +597,7 @@ mod tests {
             format!("\u{feff}alice example.com md5={one} aliases=+4930,+4931\r\n"),
             format!("alice;example.com;md5={one};aliases=+4930,+4931\n"),
             format!(
-                "Users;;;\nName;Realm;Aliases;Note;MD5\nalice;example.com;\"+4930, +4931\";x;{one}\n"
+                "Users;;;\nName;Realm;Aliases;Note;MD5\nalice;example.com;\"'+4930, +4931\";x;{one}\n"
             ),
             format!("\"alice\"\t\"example.com\"\t\"md5={one}\"\t\"aliases=+4930,+4931\"\n"),
         ] {

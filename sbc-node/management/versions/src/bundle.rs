@@ -1,6 +1,6 @@
 //! A version of the configuration as texts and files, and the limits that every version keeps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
@@ -75,6 +75,35 @@ impl Bundle {
             return Err(BundleError::TooLarge(size));
         }
         Ok(())
+    }
+
+    /// Takes out those of the `optional` files that would leave too little room for provisioning, the
+    /// largest first. Returns their names. Blocks.
+    pub fn shed(&mut self, optional: &BTreeSet<String>) -> Vec<String> {
+        let leaves_room = |bytes: u64, limit: u64| bytes <= limit - limit / 8;
+        let unpacked = |files: &BTreeMap<_, Bytes>| files.values().map(|it| it.len() as u64).sum();
+        if optional.is_empty() || leaves_room(unpacked(&self.files), VERSION_BYTES_MAX) {
+            return Vec::new();
+        }
+        let packed = |data: &Bytes| {
+            zstd::bulk::compress(data, zstd::DEFAULT_COMPRESSION_LEVEL)
+                .map_or(data.len(), |it| it.len())
+        };
+        let mut sizes: Vec<(u64, String)> =
+            self.files.iter().map(|(name, data)| (packed(data) as u64, name.clone())).collect();
+        sizes.sort_unstable();
+        let (mut total, mut shed) = (sizes.iter().map(|(size, _)| size).sum(), Vec::new());
+        for (size, name) in sizes.into_iter().rev().filter(|(_, name)| optional.contains(name)) {
+            if leaves_room(total, VERSION_BYTES_MAX)
+                && leaves_room(unpacked(&self.files), UNPACKED_BYTES_MAX)
+            {
+                break;
+            }
+            total -= size;
+            self.files.remove(&name);
+            shed.push(name);
+        }
+        shed
     }
 
     pub(crate) fn check_paths(&self) -> Result<(), BundleError> {

@@ -21,4 +21,4 @@ mod tests;
 pub use backup::{BACKUP_BYTES_MAX, Backup, BackupError};
 pub use bundle::{Bundle, BundleError, check_path};
 pub use difference::{Difference, differences};
-pub use pack::{Packed, fetch, fingerprint};
+pub use pack::{Packed, assemble, fetch, fingerprint, stored};

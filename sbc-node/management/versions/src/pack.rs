@@ -105,7 +105,10 @@ pub fn fetch(versions: &Versions, manifest: &Manifest) -> Result<Bundle, BundleE
 }
 
 /// The compressed bytes of a content.
-pub(crate) fn stored(versions: &Versions, content: &Content) -> Result<Bytes, BundleError> {
+///
+/// # Errors
+/// No kept version names it, and it is not staged.
+pub fn stored(versions: &Versions, content: &Content) -> Result<Bytes, BundleError> {
     let mut packed = Vec::new();
     for part in 0..content.parts() {
         packed.extend_from_slice(versions.part(content, part).ok_or(BundleError::Missing)?);
@@ -114,7 +117,10 @@ pub(crate) fn stored(versions: &Versions, content: &Content) -> Result<Bytes, Bu
 }
 
 /// Builds a bundle from the compressed bytes that `packed` returns for each content.
-pub(crate) fn assemble(
+///
+/// # Errors
+/// As for [`fetch`].
+pub fn assemble(
     manifest: &Manifest,
     packed: impl Fn(&Content) -> Result<Bytes, BundleError>,
 ) -> Result<Bundle, BundleError> {

@@ -206,6 +206,29 @@ fn bundles() -> impl Strategy<Value = Bundle> {
     )
 }
 
+#[test]
+fn only_optional_files_are_shed_and_only_while_the_rest_has_too_little_room() {
+    let mut state = 1_u64;
+    let mut noise = |mebibytes: usize| -> Bytes {
+        let mut next = || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            state.to_be_bytes()[0]
+        };
+        (0..mebibytes << 20).map(|_| next()).collect()
+    };
+    let files = [
+        ("sound.wav", noise(7)),
+        ("large.csv", noise(6)),
+        ("small.csv", noise(2)),
+        ("regular.csv", vec![b'0'; 20 << 20].into()),
+    ];
+    let files = files.into_iter().map(|(name, data)| (name.to_owned(), data)).collect();
+    let mut bundle = Bundle { files, ..Bundle::default() };
+    let decks = ["large.csv", "small.csv", "regular.csv"].map(str::to_owned).into();
+    assert_eq!(bundle.shed(&decks), ["large.csv"]);
+    assert_eq!((bundle.shed(&decks).len(), bundle.files.len()), (0, 3));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

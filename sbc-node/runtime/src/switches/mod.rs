@@ -17,6 +17,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::Command;
+use sbc_config::portal::Portal;
 use sbc_core::routing::{Table, Trunk};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::member_client::MemberClient;
@@ -110,11 +111,19 @@ impl Switches {
     }
 
     /// The trunks whose item changes nothing in this node's configuration.
-    pub(crate) fn needless(&self) -> Vec<String> {
+    pub(crate) fn needless(&self, portal: &Portal) -> Vec<String> {
         let board = self.board.lock();
         let mut shared = self.shared();
         shared.retain(|(trunk, position)| board.is_needless(trunk, *position));
+        // A portal could otherwise end an operator's switch by setting `enabled` twice.
+        shared
+            .retain(|(trunk, position)| *position != Some(false) || !portal.is_provisioned(trunk));
         shared.into_iter().map(|(trunk, _)| trunk).collect()
+    }
+
+    /// Whether an operator has disabled a trunk.
+    pub fn is_off(&self, trunk: &str) -> bool {
+        self.board.lock().positions().get(trunk) == Some(&false)
     }
 
     fn shared(&self) -> Vec<(String, Option<bool>)> {

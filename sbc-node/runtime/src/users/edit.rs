@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use sbc_cluster::Command;
+use sbc_cluster::Rejection;
 use sbc_config::Config;
 use sbc_core::registrar::{AmbiguousUser, SettingsFull};
 use sbc_core::user_id::UserId;
 use sbc_files::tables::Text;
 use sbc_lists::users as file;
-use sbc_lists::users::{Edit, EditError, Row, change};
+use sbc_lists::users::{Edit, EditError, Row};
 use sbc_policy::users::{Loaded, SharedUser, Source};
 use sbc_store::items::{ItemChange, ItemError};
 use sbc_store::users as stored;
@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Users;
+use super::change::{UserChange, shared, step};
 use crate::in_force::Running;
 use crate::replication::Replication;
 
@@ -52,7 +53,7 @@ pub enum UsersError {
 
 /// Refuses new users that a route with `for-users` would give emergency calls, because users change
 /// without a replay.
-fn check_emergency(config: &Config, rows: &[Row]) -> Result<(), EditError> {
+pub(super) fn check_emergency(config: &Config, rows: &[Row]) -> Result<(), EditError> {
     if !config.routing.routes.iter().any(|route| route.matches.for_users) {
         return Ok(());
     }
@@ -81,31 +82,43 @@ impl Users {
     ///
     /// # Errors
     /// If neither the stored users nor those in force have changed.
-    pub async fn edit_users(&self, edit: Edit) -> Result<(), UsersError> {
+    pub async fn edit_users(&self, edit: Edit, change: &mut UserChange) -> Result<(), UsersError> {
         self.prepare_owners().await;
         if let Edit::Add(row) = &edit {
             check_emergency(&self.running.load().config, std::slice::from_ref(row))?;
         }
-        let Edit::Remove(name) = &edit else { return self.write_edit(edit).await };
+        let Edit::Remove(name) = &edit else { return self.write_edit(edit, change).await };
         let name = name.clone();
         let before = self.running.load_full();
-        self.write_edit(edit).await?;
-        // Only the named user is removed on purpose. Others may be missing from a damaged file.
-        let after = self.running.load_full();
-        let (Some(old), Some(new)) = (&before.config.registrar, &after.config.registrar) else {
-            return Ok(());
-        };
-        let bare = name.split('@').next().unwrap_or_default();
-        let user = old.users.get(&name).or_else(|| old.users.get(bare));
-        let mut aors = user.map(|user| user.aors.clone()).unwrap_or_default();
-        aors.retain(|aor| !new.users.has(aor) && new.needs_entry(&UserId::new(&**aor)));
-        self.forget_users(new, aors).await;
+        self.write_edit(edit, change).await?;
+        self.forget_removed(&before, [name.as_str()]).await;
         Ok(())
     }
 
-    async fn write_edit(&self, edit: Edit) -> Result<(), UsersError> {
+    /// Forgets the settings, messages and contacts of users that `before` had. Only the named ones are
+    /// removed on purpose: others may be missing from a damaged file.
+    pub(super) async fn forget_removed<'a>(
+        &self,
+        before: &Running,
+        names: impl IntoIterator<Item = &'a str>,
+    ) {
+        let after = self.running.load_full();
+        let (Some(old), Some(new)) = (&before.config.registrar, &after.config.registrar) else {
+            return;
+        };
+        let mut aors = Vec::new();
+        for name in names {
+            let bare = name.split('@').next().unwrap_or_default();
+            let user = old.users.get(name).or_else(|| old.users.get(bare));
+            aors.extend(user.iter().flat_map(|user| user.aors.clone()));
+        }
+        aors.retain(|aor| !new.users.has(aor) && new.needs_entry(&UserId::new(&**aor)));
+        self.forget_users(new, aors).await;
+    }
+
+    async fn write_edit(&self, edit: Edit, change: &mut UserChange) -> Result<(), UsersError> {
         if let Some(cluster) = &self.cluster {
-            match self.edit_shared(cluster, &edit).await {
+            match self.edit_shared(cluster, &edit, change).await {
                 // A node that is not updated yet reads only its file.
                 Err(UsersError::Shared(ItemError::NotYet)) => {}
                 result => return result,
@@ -121,7 +134,7 @@ impl Users {
         let used = source.clone();
         let work = move || -> Result<Loaded, EditError> {
             let mut loaded = None;
-            change(&path, &edit, |text| load(&used, text).map(|all| loaded = Some(all)))?;
+            file::change(&path, &edit, |text| load(&used, text).map(|all| loaded = Some(all)))?;
             loaded.ok_or_else(|| EditError::Bad("nothing was loaded".to_owned()))
         };
         let loaded = tokio::task::spawn_blocking(work).await;
@@ -130,7 +143,12 @@ impl Users {
         Ok(())
     }
 
-    async fn edit_shared(&self, cluster: &Replication, edit: &Edit) -> Result<(), UsersError> {
+    async fn edit_shared(
+        &self,
+        cluster: &Replication,
+        edit: &Edit,
+        change: &mut UserChange,
+    ) -> Result<(), UsersError> {
         let source = self.running.load().config.users.clone().ok_or(UsersError::NoRegistrar)?;
         let (name, realm) = match edit {
             Edit::Add(row) | Edit::Passwd(row) => (row.name.clone(), row.realm.clone()),
@@ -140,16 +158,18 @@ impl Users {
                 None => (name.clone(), source.realm.clone().unwrap_or_default()),
             },
         };
-        let before = known(&source, &name, &realm).await?;
+        let mut before = known(&source, &name, &realm).await?;
+        if let Some(row) = &mut before {
+            self.add_changed_settings(&source, row);
+        }
         let taken = || EditError::Taken(name.clone());
-        let row = match (edit, before) {
+        let row = match (edit, before.clone()) {
             (Edit::Add(_), Some(_)) => return Err(taken().into()),
             (Edit::Add(_), None) if source.is_fixed(&name, &realm) => return Err(taken().into()),
             (Edit::Add(new), None) => Some(new.clone()),
             (_, None) if source.is_fixed(&name, &realm) => return Err(UsersError::Fixed(name)),
             (_, None) => return Err(EditError::Unknown(name).into()),
-            (Edit::Passwd(new), Some(mut old)) => {
-                self.add_changed_settings(&source, &mut old);
+            (Edit::Passwd(new), Some(old)) => {
                 Some(Row { md5: new.md5.clone(), sha256: new.sha256.clone(), ..old })
             }
             (Edit::Settings(_, _, settings), Some(old)) => {
@@ -160,10 +180,8 @@ impl Users {
         if let Some(row) = &row {
             row.check().and_then(|()| source.accepts(row)).map_err(EditError::Bad)?;
         }
-        let key = stored::user_key(&name, &realm);
         let user = SharedUser { name, realm, row };
-        cluster.items.write(Command::put_item(&key, None, stored::user_out(&user))).await?;
-        self.take_shared(cluster).await;
+        self.write_shared(cluster, &[(before, user.clone())], change).await?;
         // A user who moves from the file into the cluster keeps the settings of its line.
         self.import_settings(&source, user.row.as_slice()).await
     }
@@ -173,18 +191,23 @@ impl Users {
     ///
     /// # Errors
     /// If a row is invalid, no user is added. If the cluster does not answer, some may be.
-    pub async fn import_users(&self, rows: Vec<Row>) -> Result<usize, UsersError> {
+    pub async fn import_users(
+        &self,
+        rows: Vec<Row>,
+        change: &mut UserChange,
+    ) -> Result<usize, UsersError> {
         self.prepare_owners().await;
         let source = self.running.load().config.users.clone().ok_or(UsersError::NoRegistrar)?;
         let used = source.clone();
         let new = tokio::task::spawn_blocking(move || used.new_users(rows)).await;
         let new = new.map_err(|e| UsersError::Failed(e.to_string()))?.map_err(EditError::Bad)?;
         check_emergency(&self.running.load().config, &new)?;
-        if new.is_empty() {
-            return Ok(0);
+        if new.is_empty() || change.dry_run {
+            return Ok(new.len());
         }
         if let Some(cluster) = &self.cluster {
-            match self.import_shared(cluster, &new).await {
+            let users: Vec<_> = new.iter().map(|row| (None, shared(row))).collect();
+            match self.write_shared(cluster, &users, change).await {
                 // A node that is not updated yet reads only its file.
                 Err(ItemError::NotYet) => {}
                 Err(error) => return Err(error.into()),
@@ -194,24 +217,23 @@ impl Users {
         self.import_to_file(new).await
     }
 
-    pub(super) async fn import_shared(
+    /// Records and writes users of the cluster, each given with its former row.
+    pub(super) async fn write_shared(
         &self,
         cluster: &Replication,
-        rows: &[Row],
+        users: &[(Option<Row>, SharedUser)],
+        change: &mut UserChange,
     ) -> Result<(), ItemError> {
-        for window in rows.chunks(IMPORT_WINDOW) {
-            let mut writes = Vec::with_capacity(window.len());
-            for row in window {
-                let key = stored::user_key(&row.name, &row.realm);
-                let user = SharedUser {
-                    name: row.name.clone(),
-                    realm: row.realm.clone(),
-                    row: Some(row.clone()),
-                };
-                let command = Command::put_item(&key, None, stored::user_out(&user));
-                writes.push(cluster.items.write(command));
+        let steps: Vec<_> =
+            users.iter().filter_map(|(old, user)| step(old.as_ref(), user)).collect();
+        change.record(&steps).await?;
+        for window in users.chunks(IMPORT_WINDOW) {
+            let writes = window.iter().map(|(_, user)| cluster.items.write(change.command(user)));
+            let written = join_all(writes).await.into_iter().collect::<Result<(), _>>();
+            if written == Err(ItemError::Refused(Rejection::Conflict)) {
+                change.retract();
             }
-            join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
+            written?;
         }
         self.take_shared(cluster).await;
         Ok(())

@@ -3,6 +3,7 @@
 //! On a node without a cluster they are in the users file. The nodes of a cluster share them as items
 //! (`sbc_store::users`), which take the place of users of the same name in each node's file.
 
+mod change;
 mod edit;
 mod owners;
 mod settings;
@@ -15,6 +16,7 @@ use sbc_base::supervisor::supervised;
 use sbc_edge::shard::shards::Shards;
 use tokio::sync::mpsc;
 
+pub use self::change::UserChange;
 pub use self::edit::{UsersError, add_shared};
 use self::owners::Absences;
 pub use self::settings::ChangedByUser;

@@ -7,8 +7,9 @@ use sbc_lists::users::{EditError, Row};
 use sbc_policy::users::Source;
 use sbc_store::items::ItemError;
 
-use super::Users;
-use super::UsersError;
+use super::change::{UserChange, shared};
+use super::edit::check_emergency;
+use super::{Users, UsersError};
 
 /// The numbers of users that a table has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,7 +71,11 @@ impl Users {
     ///
     /// # Errors
     /// If a row is invalid, nothing changes. If the cluster does not answer, some users may.
-    pub async fn replace_users(&self, mut rows: Vec<Row>) -> Result<Replacement, UsersError> {
+    pub async fn replace_users(
+        &self,
+        mut rows: Vec<Row>,
+        change: &mut UserChange,
+    ) -> Result<Replacement, UsersError> {
         let present = self.user_rows().await?;
         let source = self.user_source()?;
         let key = |row: &Row| source.key(&row.name, &row.realm);
@@ -81,11 +86,19 @@ impl Users {
         let rows = blocking(move || used.replacing(rows)).await?;
         let replaced = rows.iter().filter(|row| present.contains_key(&key(row))).count();
         let done = Replacement { added: rows.len() - replaced, replaced };
-        if rows.is_empty() {
+        let has_new_names = |row: &&Row| {
+            let old = present.get(&key(row));
+            old.is_none_or(|old| (&old.addresses, &old.aliases) != (&row.addresses, &row.aliases))
+        };
+        for row in rows.iter().filter(has_new_names) {
+            check_emergency(&self.running.load().config, std::slice::from_ref(row))?;
+        }
+        if rows.is_empty() || change.dry_run {
             return Ok(done);
         }
         if let Some(cluster) = &self.cluster {
-            match self.import_shared(cluster, &rows).await {
+            let users = rows.iter().map(|row| (present.get(&key(row)).cloned(), shared(row)));
+            match self.write_shared(cluster, &users.collect::<Vec<_>>(), change).await {
                 // A node that is not updated yet reads only its file.
                 Err(ItemError::NotYet) => {}
                 Err(error) => return Err(error.into()),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_proto::admin::v1 as pb;
+use sbc_store::journal::{Authorship, Step};
 use sbc_store::rows::plan::RowEdit;
 use sbc_store::versions::VersionError;
 use sbc_versions::{Bundle, BundleError};
@@ -17,7 +18,7 @@ use tonic::Status;
 /// The most changes that wait at one node, and the most plans.
 const CHANGES_MAX: usize = 256;
 const PLANS_MAX: usize = 16;
-/// Changes that arrive within this time may share a version.
+/// The shortest time between two versions of changes that may share one.
 const SHARE_WITHIN: Duration = Duration::from_millis(200);
 /// The most changes in one version.
 const SHARED_MAX: usize = 100;
@@ -38,8 +39,7 @@ pub struct ChangeOptions {
     /// Only if this version is in force. Without it, a lost race is repeated.
     pub parent: Option<u64>,
     pub dry_run: bool,
-    pub author: String,
-    pub message: String,
+    pub authorship: Authorship,
     pub confirm_within: Option<Duration>,
     pub replay: ReplayScope,
     /// The losses of the replay are only reported, and do not refuse the change.
@@ -77,6 +77,9 @@ pub enum ChangeError {
     Unavailable(String),
     #[error("too many changes wait at this node")]
     Busy,
+    /// A node cannot load even the version in force, so the change is not at fault.
+    #[error("node {node} cannot load the version in force, so nothing can be provisioned: {cause}")]
+    NodeFault { node: String, cause: String },
     #[error(transparent)]
     TooLarge(BundleError),
 }
@@ -98,7 +101,9 @@ impl From<ChangeError> for Status {
                 Status::failed_precondition(text)
             }
             ChangeError::Stale { .. } => Status::aborted(text),
-            ChangeError::Unavailable(_) => Status::unavailable(text),
+            ChangeError::Unavailable(_) | ChangeError::NodeFault { .. } => {
+                Status::unavailable(text)
+            }
             ChangeError::Busy | ChangeError::TooLarge(_) => Status::resource_exhausted(text),
         }
     }
@@ -130,14 +135,14 @@ impl From<VersionError> for ChangeError {
 }
 
 pub type ChangeResult = Result<pb::ConfigChange, ChangeError>;
-pub(crate) type BundleEdit = Box<dyn FnMut(&mut Bundle) -> Result<(), Status> + Send>;
+/// Changes a bundle, and returns its steps among the trunks and groups.
+pub(crate) type BundleEdit = Box<dyn FnMut(&mut Bundle) -> Result<Vec<Step>, Status> + Send>;
 
 /// A change with the way back to its caller.
 pub struct ChangeJob {
     pub edit: BundleEdit,
     pub options: ChangeOptions,
     pub(crate) reply: oneshot::Sender<ChangeResult>,
-    arrived: Instant,
 }
 
 impl ChangeJob {
@@ -155,6 +160,8 @@ pub struct ChangeJobs {
     receiver: mpsc::Receiver<ChangeJob>,
     /// A job that has ended the last batch.
     held: Option<ChangeJob>,
+    /// The earliest start of the next batch. A change after a pause does not wait.
+    next_batch_at: Instant,
 }
 
 impl ChangeJobs {
@@ -167,7 +174,8 @@ impl ChangeJobs {
         if !first.may_share() {
             return Some(vec![first]);
         }
-        sleep_until(first.arrived + SHARE_WITHIN).await;
+        sleep_until(self.next_batch_at).await;
+        self.next_batch_at = Instant::now() + SHARE_WITHIN;
         let mut batch = vec![first];
         while batch.len() < SHARED_MAX
             && let Ok(job) = self.receiver.try_recv()
@@ -197,7 +205,11 @@ impl Default for ChangeQueue {
     fn default() -> ChangeQueue {
         let (changes, of_changes) = mpsc::channel(CHANGES_MAX);
         let (plans, of_plans) = mpsc::channel(PLANS_MAX);
-        let receivers = [of_changes, of_plans].map(|receiver| ChangeJobs { receiver, held: None });
+        let receivers = [of_changes, of_plans].map(|receiver| ChangeJobs {
+            receiver,
+            held: None,
+            next_batch_at: Instant::now(),
+        });
         ChangeQueue {
             changes,
             plans,
@@ -223,7 +235,7 @@ impl ChangeQueue {
     ) -> Result<oneshot::Receiver<ChangeResult>, ChangeError> {
         let queue = if options.dry_run { &self.plans } else { &self.changes };
         let (reply, result) = oneshot::channel();
-        let job = ChangeJob { edit, options, reply, arrived: Instant::now() };
+        let job = ChangeJob { edit, options, reply };
         queue.try_send(job).map_err(|_| ChangeError::Busy)?;
         Ok(result)
     }
@@ -233,7 +245,7 @@ impl ChangeQueue {
         let counter = match &result {
             Ok(change) if change.applied => &self.applied,
             Ok(change) if change.refusal.is_empty() => &self.unchanged,
-            Err(ChangeError::Unavailable(_)) => &self.failed,
+            Err(ChangeError::Unavailable(_) | ChangeError::NodeFault { .. }) => &self.failed,
             Ok(_) | Err(_) => &self.refused,
         };
         if !job.options.dry_run {
@@ -264,12 +276,18 @@ mod tests {
     use super::*;
 
     fn push(queue: &ChangeQueue, message: &str, options: &ChangeOptions) {
-        let options = ChangeOptions { message: message.to_owned(), ..options.clone() };
-        queue.push(Box::new(|_| Ok(())), options).unwrap();
+        let authorship = Authorship { message: message.to_owned(), ..Authorship::default() };
+        let options = ChangeOptions { authorship, ..options.clone() };
+        queue.push(Box::new(|_| Ok(Vec::new())), options).unwrap();
     }
 
     async fn next(jobs: &mut ChangeJobs) -> String {
-        jobs.next().await.unwrap().iter().map(|job| job.options.message.as_str()).collect()
+        jobs.next()
+            .await
+            .unwrap()
+            .iter()
+            .map(|job| job.options.authorship.message.as_str())
+            .collect()
     }
 
     #[tokio::test]
@@ -278,6 +296,8 @@ mod tests {
         let mut receivers = queue.take_receivers();
         let mut jobs = receivers.remove(0);
         let plain = ChangeOptions { may_share: true, ..ChangeOptions::default() };
+        push(&queue, "0", &plain);
+        assert_eq!(next(&mut jobs).await, "0");
         push(&queue, "a", &plain);
         // These arrive while the first one waits.
         let later = async {
@@ -296,7 +316,7 @@ mod tests {
         let mut jobs = queue.take_receivers().remove(0);
         let plain = ChangeOptions { may_share: true, ..ChangeOptions::default() };
         (0..CHANGES_MAX).for_each(|_| push(&queue, "a", &plain));
-        assert!(matches!(queue.push(Box::new(|_| Ok(())), plain), Err(ChangeError::Busy)));
+        assert!(matches!(queue.push(Box::new(|_| Ok(Vec::new())), plain), Err(ChangeError::Busy)));
         assert_eq!(next(&mut jobs).await.len(), SHARED_MAX);
     }
 }

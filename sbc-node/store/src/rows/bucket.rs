@@ -10,6 +10,8 @@ use std::sync::Arc;
 use sbc_cluster::Tables;
 use sha2::{Digest as _, Sha256};
 
+use crate::journal::Subject;
+
 pub const BUCKETS: usize = 4_096;
 /// With this limit, a table cannot outgrow the 2,000,000 rows that the core takes.
 const BUCKET_ROWS_MAX: usize = 488;
@@ -37,12 +39,21 @@ impl RowTable {
         [self.prefix(), format!("{index:03x}").as_bytes()].concat()
     }
 
+    pub fn subject(self) -> Subject {
+        match self {
+            RowTable::Numbers => Subject::Number,
+            RowTable::BlockedCallers => Subject::BlockedCaller,
+        }
+    }
+
+    /// The table that has the rows of a subject, if any.
+    pub fn of(subject: Subject) -> Option<RowTable> {
+        [RowTable::Numbers, RowTable::BlockedCallers].into_iter().find(|it| it.subject() == subject)
+    }
+
     /// The word for one row, in messages.
     pub fn noun(self) -> &'static str {
-        match self {
-            RowTable::Numbers => "number",
-            RowTable::BlockedCallers => "blocked caller",
-        }
+        self.subject().as_str()
     }
 }
 
@@ -139,17 +150,26 @@ impl Snapshot {
     /// Calls `change` for each row that differs from `earlier`, with `None` for one that is gone.
     pub fn changes_since(&self, earlier: &Snapshot, mut change: impl FnMut(&str, Option<&str>)) {
         for (old, new) in earlier.0.iter().zip(&self.0) {
-            if old.as_ref().map(Arc::as_ptr) == new.as_ref().map(Arc::as_ptr) {
-                continue;
-            }
-            let mut gone: BTreeMap<&str, &str> = rows(old).collect();
-            let differs = |(key, value): &(&str, &str)| gone.remove(*key) != Some(*value);
-            let written: Vec<(&str, &str)> = rows(new).filter(differs).collect();
-            // Removals come first, so that they make room.
-            gone.into_keys().for_each(|key| change(key, None));
-            written.into_iter().for_each(|(key, value)| change(key, Some(value)));
+            differences(old, new, |key, _, value| change(key, value));
         }
     }
+}
+
+/// Calls `change` with the key, the old and the new value of each row in which two buckets differ.
+pub fn differences(
+    old: &Bucket,
+    new: &Bucket,
+    mut change: impl FnMut(&str, Option<&str>, Option<&str>),
+) {
+    if old.as_ref().map(Arc::as_ptr) == new.as_ref().map(Arc::as_ptr) {
+        return;
+    }
+    let mut gone: BTreeMap<&str, &str> = rows(old).collect();
+    let all = rows(new).map(|(key, value)| (key, gone.remove(key), value));
+    let written: Vec<_> = all.filter(|(_, before, value)| *before != Some(*value)).collect();
+    // Removals come first, so that they make room.
+    gone.into_iter().for_each(|(key, before)| change(key, Some(before), None));
+    written.into_iter().for_each(|(key, before, value)| change(key, before, Some(value)));
 }
 
 #[cfg(test)]

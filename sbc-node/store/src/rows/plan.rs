@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tonic::Status;
 
 use super::bucket::{self, BUCKETS, Bucket, BucketFull, RowTable, Snapshot};
+use crate::journal::Step;
 
 /// The state that a row, a trunk or a group must have for an edit to be made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,15 +19,26 @@ pub enum Precondition {
 }
 
 impl Precondition {
+    /// The condition that only this value meets.
+    pub fn of_value(value: Option<&str>) -> Precondition {
+        value.map_or(Precondition::Absent, |value| Precondition::Tagged(vec![bucket::tag(value)]))
+    }
+
     /// The reason why the condition does not hold for a row with this value.
     pub fn failure(&self, value: Option<&str>) -> Option<&'static str> {
-        match (self, value) {
+        let is_tagged = matches!(self, Precondition::Tagged(_));
+        self.failure_by_tag(value.map(|it| if is_tagged { bucket::tag(it) } else { String::new() }))
+    }
+
+    /// The same for a thing with this tag.
+    pub fn failure_by_tag(&self, tag: Option<String>) -> Option<&'static str> {
+        match (self, tag) {
             (Precondition::Any, _) | (Precondition::Absent, None) => None,
             (Precondition::Absent, Some(_)) => Some("exists already"),
             (Precondition::Present | Precondition::Tagged(_), None) => Some("does not exist"),
             (Precondition::Present, Some(_)) => None,
-            (Precondition::Tagged(tags), Some(value)) => {
-                (!tags.contains(&bucket::tag(value))).then_some("has changed meanwhile")
+            (Precondition::Tagged(tags), Some(tag)) => {
+                (!tags.contains(&tag)).then_some("has changed meanwhile")
             }
         }
     }
@@ -40,6 +52,18 @@ pub struct RowEdit {
     /// `None` removes the row.
     pub value: Option<String>,
     pub precondition: Precondition,
+}
+
+impl RowEdit {
+    /// The edit that takes a step back, unless its row has changed since. `None` for another subject.
+    pub fn undoing(step: &Step) -> Option<RowEdit> {
+        Some(RowEdit {
+            table: RowTable::of(step.subject)?,
+            key: step.key.clone(),
+            value: step.old_text().map(str::to_owned),
+            precondition: Precondition::of_value(step.new_text()),
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -146,6 +170,17 @@ impl Plan {
             plan.writes.push(BucketWrite { table, index, old, new });
         }
         Ok(plan)
+    }
+
+    /// The rows that it changes.
+    pub fn steps(&self) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for write in &self.writes {
+            bucket::differences(&write.old, &write.new, |key, old, new| {
+                steps.extend(Step::of(write.table.subject(), key, old, new));
+            });
+        }
+        steps
     }
 
     /// Makes the writes to `table` in its snapshot.

@@ -6,6 +6,7 @@ use sbc_cluster::Versions;
 use sbc_proto::admin::v1 as pb;
 use sbc_runtime::Context;
 use sbc_runtime::versions::queue::{ChangeError, ChangeJob};
+use sbc_store::journal::Step;
 use sbc_store::versions::VersionError;
 use sbc_versions::{Bundle, Packed, fetch};
 use tonic::Status;
@@ -14,11 +15,13 @@ use tonic::Status;
 pub(super) struct EditedJob {
     pub(super) job: ChangeJob,
     pub(super) refusal: Option<Status>,
+    /// The trunks and groups that its edit has changed then.
+    pub(super) steps: Vec<Step>,
 }
 
 impl EditedJob {
     pub(super) fn new(job: ChangeJob) -> EditedJob {
-        EditedJob { job, refusal: None }
+        EditedJob { job, refusal: None, steps: Vec::new() }
     }
 }
 
@@ -61,10 +64,13 @@ impl Draft {
         for edited in jobs.iter_mut() {
             // An edit that fails may have made a part of its change.
             let mut next = bundle.clone();
-            edited.refusal = (edited.job.edit)(&mut next).err();
-            if edited.refusal.is_none() {
-                bundle = next;
-            }
+            (edited.steps, edited.refusal) = match (edited.job.edit)(&mut next) {
+                Ok(steps) => {
+                    bundle = next;
+                    (steps, None)
+                }
+                Err(status) => (Vec::new(), Some(status)),
+            };
         }
         if jobs.iter().all(|edited| edited.refusal.is_some()) {
             return Ok(None);
@@ -81,6 +87,24 @@ impl Draft {
             bundle: Arc::new(bundle),
             unchanged_files,
         }))
+    }
+
+    /// The version in force, as a draft.
+    pub(super) async fn unchanged(versions: &Versions) -> Result<Option<Draft>, ChangeError> {
+        let Some(manifest) = versions.in_force().map(|it| it.manifest.clone()) else {
+            return Ok(None);
+        };
+        let versions = versions.clone();
+        let read = off_thread(move || {
+            let bundle = fetch(&versions, &manifest)?;
+            Ok::<_, VersionError>(Draft {
+                packed: Packed::new(&bundle, &versions)?,
+                is_changed: false,
+                unchanged_files: bundle.files.keys().cloned().collect(),
+                bundle: Arc::new(bundle),
+            })
+        });
+        Ok(Some(read.await??))
     }
 
     /// The version that the cluster would make of this one if the change that waits is not confirmed.

@@ -1,14 +1,15 @@
 //! Carries out every change of the cluster's configuration, whether it comes by gRPC or HTTP:
 //!
 //! ```text
-//! edit the version in force ─▶ all living nodes prepare ─▶ replay ─▶ commit ─▶ all living nodes run it
-//!            ▲                                                         │
-//!            └──────────────── another change came first ──────────────┘
+//! edit the version in force ─▶ all living nodes prepare ─▶ replay ─▶ record, commit ─▶ all living nodes run it
+//!            ▲                                                                  │
+//!            └──────────────────── another change came first ───────────────────┘
 //! ```
 //!
 //! Nothing changes before the commit. After it, each node's follower applies the version, so the
 //! death of this node leaves nothing half done.
 
+mod commit;
 mod draft;
 pub(crate) mod members;
 
@@ -16,13 +17,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use sbc_base::printable;
 use sbc_base::supervisor::supervised;
-use sbc_cluster::{Change, Versions};
+use sbc_cluster::Versions;
+use sbc_config::portal::taken_sources;
 use sbc_proto::admin::v1 as pb;
-use sbc_proto::words::VerdictState;
+use sbc_proto::words::{ProblemDocument, VerdictState};
 use sbc_runtime::Context;
-use sbc_runtime::numbers::{NextVersion, RowCommit};
+use sbc_runtime::numbers::{NextVersion, RowCommit, check_portal};
 use sbc_runtime::replication::Replication;
 use sbc_runtime::versions::Trial;
 use sbc_runtime::versions::queue::{
@@ -65,7 +66,7 @@ async fn carry_out(context: Arc<Context>, batch: Vec<ChangeJob>) {
             batches.extend([later, jobs]);
             continue;
         }
-        for EditedJob { job, refusal } in jobs {
+        for EditedJob { job, refusal, .. } in jobs {
             // An edit may have failed because of an earlier one, which counts only if it was made.
             let own = match (refusal, &result) {
                 (Some(status), Ok(_)) => Err(ChangeError::Edit(status)),
@@ -83,7 +84,7 @@ fn may_be_caused_by_one(result: &ChangeResult) -> bool {
             true
         }
         Err(ChangeError::Off(_) | ChangeError::Unavailable(_) | ChangeError::Busy) => false,
-        Err(ChangeError::Stale { .. }) => false,
+        Err(ChangeError::Stale { .. } | ChangeError::NodeFault { .. }) => false,
     }
 }
 
@@ -162,27 +163,21 @@ impl Attempts<'_> {
         }
         self.check_confirmation(&versions, &draft).await?;
         let (mut change, trial) = self.prepare(parent, &draft).await?;
-        let Some(trial) = trial.filter(|_| change.refusal.is_empty()) else { return Ok(change) };
+        let Some(trial) = trial.filter(|_| change.refusal.is_empty()) else {
+            self.check_nodes(&versions, &change).await?;
+            return Ok(change);
+        };
         self.check_numbers(&versions, &draft, &trial).await?;
         if self.options.dry_run {
             return Ok(change);
         }
         self.cluster.versions.stage_packed(&draft.packed).await?;
+        self.cluster.versions.keep_documents(&versions, &draft.packed.manifest).await?;
         // Staging may take seconds, and a number that is written after this check repeats it all.
-        let RowCommit { rows, rows_seen } = self.check_numbers(&versions, &draft, &trial).await?;
+        let rows = self.check_numbers(&versions, &draft, &trial).await?;
         // The follower would have to copy a configuration that is still shared.
         drop(trial);
-        let (author, message) = authors_and_messages(jobs);
-        let commit = Change {
-            parent,
-            manifest: draft.packed.manifest.clone(),
-            author,
-            message,
-            confirm_within: self.options.confirm_within,
-            rows,
-            rows_seen,
-        };
-        let version = self.cluster.versions.commit(commit).await?;
+        let version = commit::commit(self.cluster, &versions, &draft, jobs, rows).await?;
         change.applied = true;
         Ok(self.in_force(version, change).await)
     }
@@ -264,7 +259,12 @@ impl Attempts<'_> {
         if change.refusal.is_empty() {
             change.replay = self.replay(&trial).await?;
         }
-        let losses = change.replay.as_ref().map_or(&[][..], |report| &report.losses);
+        let mut losses = change.replay.as_ref().map(|it| it.losses.clone()).unwrap_or_default();
+        if self.options.replay == ReplayScope::Provisioned && change.refusal.is_empty() {
+            let taken = taken_sources(&trial.base.config, &trial.config);
+            change.notes.extend(taken.iter().map(|loss| format!("loss: {loss}")));
+            losses.extend(taken);
+        }
         if !self.options.accept_losses && !losses.is_empty() {
             let losses = losses.join("; ");
             change.refusal =
@@ -272,6 +272,34 @@ impl Attempts<'_> {
         }
         change.changes = std::mem::take(&mut trial.changes);
         Ok((change, Some(trial)))
+    }
+
+    /// Tells the fault of a node from that of a provisioned value, after nodes have refused a change: a
+    /// node that lacks a secret refuses the version in force too.
+    async fn check_nodes(
+        &self,
+        versions: &Versions,
+        change: &pb::ConfigChange,
+    ) -> Result<(), Interruption> {
+        let mut problems = change.nodes.iter().flat_map(|node| &node.problems);
+        let is_elsewhere = problems.any(|it| it.document != ProblemDocument::Provisioned.as_str());
+        if self.options.replay != ReplayScope::Provisioned || !is_elsewhere {
+            return Ok(());
+        }
+        let Some(in_force) = Draft::unchanged(versions).await? else { return Ok(()) };
+        let here = self.context.follower.try_bundle(Arc::clone(&in_force.bundle), false);
+        let others =
+            members::prepare(&self.cluster.handle, in_force.request(versions.number(), true));
+        let (here, others) = join(here, others).await;
+        let problems = here.err();
+        let own = members::verdict(self.context, VerdictState::Prepared, problems.as_deref());
+        let mut verdicts = [own].into_iter().chain(others?);
+        let Some(faulty) = verdicts.find(|verdict| verdict.is(VerdictState::Refused)) else {
+            return Ok(());
+        };
+        let cause = faulty.problems.into_iter().next().unwrap_or_default().message;
+        tracing::warn!(node = faulty.node, "nothing can be provisioned: {cause}");
+        Err(ChangeError::NodeFault { node: faulty.node, cause }.into())
     }
 
     /// Refuses a draft that removes a target of numbers. Returns the rows of its commit.
@@ -284,8 +312,9 @@ impl Attempts<'_> {
         let (context, versions) = (Arc::clone(self.context), versions.clone());
         let (base, config) = (Arc::clone(&trial.base), Arc::clone(&trial.config));
         let (bundle, edits) = (Arc::clone(&draft.bundle), self.options.rows.clone());
+        let origin = self.options.authorship.origin;
         let check = move || {
-            sbc_runtime::numbers::check_version(
+            let commit = sbc_runtime::numbers::check_version(
                 context.cluster.as_deref(),
                 context.rows.as_deref(),
                 &NextVersion {
@@ -295,7 +324,9 @@ impl Attempts<'_> {
                     provisioned: &bundle.provisioned,
                     edits: &edits,
                 },
-            )
+            )?;
+            check_portal(origin, &commit.steps, &base.config, &config)?;
+            Ok(commit)
         };
         draft::off_thread(check).await?.map_err(ChangeError::Edit)
     }
@@ -330,23 +361,4 @@ impl Attempts<'_> {
         let confirm_by_ms = versions.unconfirmed().map_or(0, |waiting| waiting.deadline_ms);
         pb::ConfigChange { version, nodes, confirm_by_ms, ..change }
     }
-}
-
-/// The authors and the messages of the edits that were made.
-fn authors_and_messages(jobs: &[EditedJob]) -> (String, String) {
-    let made = jobs.iter().filter(|edited| edited.refusal.is_none());
-    let options = made.map(|edited| &edited.job.options);
-    let authors = joined(options.clone().map(|each| &*each.author), ", ");
-    (authors, joined(options.map(|each| &*each.message), "; "))
-}
-
-/// The different texts as one line.
-fn joined<'a>(texts: impl Iterator<Item = &'a str>, separator: &str) -> String {
-    let mut different = Vec::new();
-    for text in texts {
-        if !text.is_empty() && !different.contains(&text) {
-            different.push(text);
-        }
-    }
-    printable::line(&different.join(separator)).into_owned()
 }

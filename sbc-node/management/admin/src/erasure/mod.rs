@@ -38,12 +38,23 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const ANSWER_TIME: Duration = STEP_TIME.saturating_add(Duration::from_secs(60));
 
 /// The places that no erasure reaches.
-const LEFT: [&str; 8] = [
+const LEFT: [&str; 14] = [
     "The CDR files, their copies and the billing systems keep the CDRs. A call's id still finds its \
      CDR there.",
     "Calls in progress are not touched. Erase again when they have ended.",
     "A user of this number keeps its account, settings and registrations: `sbcctl users remove` \
      deletes them.",
+    "Provisioned numbers, their fallbacks and blocked callers keep the number: `sbcctl numbers remove` \
+     and `sbcctl callers unblock` delete them.",
+    "Other users keep it in their settings, such as a forwarding. So do the tables of the script, and \
+     the databases and directories that the SBC asks.",
+    "The cluster's journal for undo keeps the numbers, blocked callers, users and trunks that a \
+     change has touched, for up to 30 days. This includes the change that removes them.",
+    "The configuration and its files keep the number. The cluster also keeps its recent versions and \
+     its last 20 documents, until newer ones displace them.",
+    "Open alarms and the latest ended ones keep their text, also in each node's `alarms.json`.",
+    "Systems that were sent messages or events keep them: HEP and trace collectors, applications, \
+     and SNMP managers.",
     "Logs, traces, exported files, backups, snapshots and the free blocks of disks are not changed.",
     "Recording servers (SIPREC) keep their recordings, and a bucket with versioning keeps the \
      former versions of its objects.",

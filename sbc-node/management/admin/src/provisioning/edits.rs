@@ -1,5 +1,6 @@
 //! Reads the edits of a request, and makes those of trunks and groups in the text of a version.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use parking_lot::Mutex;
@@ -9,11 +10,14 @@ use sbc_core::routing::{Number, NumberError, NumberPattern};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
 use sbc_runtime::numbers::names_in;
+use sbc_store::journal::{Step, Subject};
 use sbc_store::rows::bucket::{self, RowTable};
 use sbc_store::rows::plan::{Counts, Precondition, RowEdit};
 use sbc_versions::Bundle;
 use serde_json::{Map, Value};
 use tonic::Status;
+
+use super::portal::PortalGate;
 
 const EDITS_MAX: usize = 1_000;
 /// Each row may rewrite a bucket of its own, and all go into one entry of the log.
@@ -43,6 +47,15 @@ enum Operation {
     Replace(Value),
     Merge(Value),
     Remove,
+    /// Takes a step back, unless the entry has changed since.
+    Undo(Box<Step>),
+}
+
+/// The result of edits of trunks and groups.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Made {
+    pub(super) counts: Counts,
+    pub(super) steps: Vec<Step>,
 }
 
 impl Edits {
@@ -68,6 +81,35 @@ impl Edits {
         }
         Ok(edits)
     }
+
+    /// The edits that take steps back; `None` if they have too many rows for one change.
+    pub(super) fn undoing(steps: &[Step]) -> Option<Edits> {
+        let mut edits = Edits::default();
+        for step in steps {
+            edits.rows.extend(RowEdit::undoing(step));
+            if edits.rows.len() > ROW_EDITS_MAX {
+                return None;
+            }
+            edits.entries.extend(kind_of_subject(step.subject).map(|kind| EntryEdit {
+                kind,
+                name: step.key.clone(),
+                operation: Operation::Undo(Box::new(step.clone())),
+                precondition: Precondition::Any,
+            }));
+        }
+        Some(edits)
+    }
+}
+
+fn subject_of(kind: Kind) -> Subject {
+    match kind {
+        Kind::Trunk => Subject::Trunk,
+        Kind::Group => Subject::Group,
+    }
+}
+
+pub(crate) fn kind_of_subject(subject: Subject) -> Option<Kind> {
+    Kind::ALL.into_iter().find(|kind| subject_of(*kind) == subject)
 }
 
 pub(super) fn kind_of(word: &str) -> Result<Provisionable, Status> {
@@ -76,14 +118,23 @@ pub(super) fn kind_of(word: &str) -> Result<Provisionable, Status> {
     })
 }
 
-fn precondition(edit: &pb::ProvisionEdit) -> Result<Precondition, Status> {
-    match (edit.only_new, edit.only_if.as_slice()) {
+/// The condition of a request about `name`.
+pub(crate) fn precondition(
+    name: &str,
+    only_new: bool,
+    only_if: &[String],
+) -> Result<Precondition, Status> {
+    match (only_new, only_if) {
         (false, []) => Ok(Precondition::Any),
         (true, []) => Ok(Precondition::Absent),
-        (true, _) => Err(Status::aborted(format!("{} cannot be both new and present", edit.name))),
+        (true, _) => Err(Status::aborted(format!("{name} cannot be both new and present"))),
         (false, tags) if tags.iter().any(|tag| tag == "*") => Ok(Precondition::Present),
         (false, tags) => Ok(Precondition::Tagged(tags.to_vec())),
     }
+}
+
+fn precondition_of(edit: &pb::ProvisionEdit) -> Result<Precondition, Status> {
+    precondition(&edit.name, edit.only_new, &edit.only_if)
 }
 
 fn entry(kind: Kind, edit: &pb::ProvisionEdit) -> Result<EntryEdit, Status> {
@@ -96,7 +147,7 @@ fn entry(kind: Kind, edit: &pb::ProvisionEdit) -> Result<EntryEdit, Status> {
         (false, true) => Operation::Merge(keys()?),
         (false, false) => Operation::Replace(keys()?),
     };
-    Ok(EntryEdit { kind, name: edit.name.clone(), operation, precondition: precondition(edit)? })
+    Ok(EntryEdit { kind, name: edit.name.clone(), operation, precondition: precondition_of(edit)? })
 }
 
 fn row(table: RowTable, edit: &pb::ProvisionEdit) -> Result<RowEdit, Status> {
@@ -105,7 +156,7 @@ fn row(table: RowTable, edit: &pb::ProvisionEdit) -> Result<RowEdit, Status> {
         RowTable::Numbers => Some(assignment(&edit.to, &edit.fallback)?),
         RowTable::BlockedCallers => Some(note(&edit.note)?),
     };
-    Ok(RowEdit { table, key: key(table, &edit.name)?, value, precondition: precondition(edit)? })
+    Ok(RowEdit { table, key: key(table, &edit.name)?, value, precondition: precondition_of(edit)? })
 }
 
 /// The canonical spelling of a row's number.
@@ -141,7 +192,7 @@ pub(super) fn note(text: &str) -> Result<String, Status> {
     Ok(sbc_files::tables::trim(&printable::line(text)).to_owned())
 }
 
-pub(super) fn provisioned(bundle: &Bundle) -> Result<Provisioned, Status> {
+pub(crate) fn provisioned(bundle: &Bundle) -> Result<Provisioned, Status> {
     Provisioned::parse(&bundle.provisioned).map_err(|problems| {
         let cause = problems.first().map_or("", |problem| &problem.message);
         Status::internal(format!("the provisioned part of the version is damaged: {cause}"))
@@ -153,8 +204,12 @@ pub(super) fn owned_by_operator(name: &str) -> String {
     format!("{name:?} belongs to the operator's document: `sbcctl config apply` changes it")
 }
 
-/// Makes all edits in a bundle, or none.
-pub(super) fn apply(edits: &[EntryEdit], bundle: &mut Bundle) -> Result<Counts, Status> {
+/// Makes all edits in a bundle, or none. `portal` is given if they are a portal's.
+pub(super) fn apply(
+    edits: &[EntryEdit],
+    bundle: &mut Bundle,
+    portal: Option<&PortalGate>,
+) -> Result<Made, Status> {
     let last = LAST_EDITED.lock().take();
     let mut all = match last {
         Some((text, all)) if text == bundle.provisioned => all,
@@ -162,35 +217,69 @@ pub(super) fn apply(edits: &[EntryEdit], bundle: &mut Bundle) -> Result<Counts, 
     };
     let mut counts = Counts::default();
     let mut in_document = None;
-    for EntryEdit { kind, name, operation, precondition } in edits {
-        let old = all.get(*kind, name);
-        if old.is_none()
+    let mut former = BTreeMap::new();
+    for edit in edits {
+        let EntryEdit { kind, name, .. } = edit;
+        let before = all.text(*kind, name);
+        if before.is_none()
             && in_document.get_or_insert_with(|| names_in(&bundle.document)).contains(name)
         {
             return Err(Status::failed_precondition(owned_by_operator(name)));
         }
-        if let Some(reason) = precondition.failure(old.as_ref().map(|_| "")) {
-            return Err(Status::aborted(format!("the {kind} \"{name}\" {reason}")));
-        }
-        let keys = match operation {
-            Operation::Remove if all.remove(*kind, name) => {
-                counts.removed += 1;
-                continue;
-            }
-            Operation::Remove => return Err(Status::not_found(format!("no {kind} {name:?}"))),
-            Operation::Replace(keys) => keys.clone(),
-            Operation::Merge(patch) => merged(old.unwrap_or_default(), patch),
-        };
-        let before = all.text(*kind, name);
-        all.put(*kind, name, &keys).map_err(|faults| {
-            Status::invalid_argument(format!("{kind} {name:?}: {}", faults.join("; ")))
-        })?;
-        counts.note(before, all.text(*kind, name));
+        edit.make(&mut all, portal)?;
+        counts.note(before.as_ref(), all.text(*kind, name).as_ref());
+        former.entry((*kind, name)).or_insert(before);
     }
+    let step = |((kind, name), old): ((Kind, &String), _)| {
+        Step::of(subject_of(kind), name, old, all.text(kind, name))
+    };
+    let steps = former.into_iter().filter_map(step).collect();
     bundle.provisioned = all.to_string();
     let last = Some((bundle.provisioned.clone(), all));
     *LAST_EDITED.lock() = last;
-    Ok(counts)
+    Ok(Made { counts, steps })
+}
+
+impl EntryEdit {
+    fn make(&self, all: &mut Provisioned, portal: Option<&PortalGate>) -> Result<(), Status> {
+        let EntryEdit { kind, name, operation, precondition } = self;
+        let old = all.get(*kind, name);
+        if let Some(reason) = precondition.failure(old.as_ref().map(|_| "")) {
+            return Err(Status::aborted(format!("the {kind} \"{name}\" {reason}")));
+        }
+        let mut keys = match operation {
+            Operation::Undo(step) => return undo(all, *kind, step),
+            Operation::Remove if old.is_none() => {
+                return Err(Status::not_found(format!("no {kind} {name:?}")));
+            }
+            Operation::Remove => None,
+            Operation::Replace(keys) => Some(keys.clone()),
+            Operation::Merge(patch) => Some(merged(old.clone().unwrap_or_default(), patch)),
+        };
+        if let Some(portal) = portal {
+            keys = portal.admit(all, (*kind, name), old.as_ref(), keys)?;
+        }
+        match keys {
+            Some(keys) => all.put(*kind, name, &keys).map(drop).map_err(|faults| {
+                Status::invalid_argument(format!("{kind} {name:?}: {}", faults.join("; ")))
+            }),
+            None => {
+                all.remove(*kind, name);
+                Ok(())
+            }
+        }
+    }
+}
+
+fn undo(all: &mut Provisioned, kind: Kind, step: &Step) -> Result<(), Status> {
+    if all.text(kind, &step.key).as_deref() != step.new_text() {
+        return Err(Status::aborted(format!("the {kind} \"{}\" has changed meanwhile", step.key)));
+    }
+    match step.old_text() {
+        Some(text) => all.restore(kind, &step.key, text.to_owned()),
+        None => _ = all.remove(kind, &step.key),
+    }
+    Ok(())
 }
 
 /// RFC 7396 §2. As in the file, a list of one table stands for that table.
@@ -223,7 +312,7 @@ mod tests {
 
     fn make(bundle: &mut Bundle, edits: &[pb::ProvisionEdit]) -> Result<Counts, Code> {
         let edits = Edits::read(edits).map_err(|status| status.code())?;
-        apply(&edits.entries, bundle).map_err(|status| status.code())
+        apply(&edits.entries, bundle, None).map(|made| made.counts).map_err(|status| status.code())
     }
 
     #[test]

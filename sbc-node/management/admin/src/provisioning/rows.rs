@@ -1,6 +1,6 @@
 //! Writes numbers and blocked callers, and waits until every living node routes by them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +12,23 @@ use sbc_config::Config;
 use sbc_files::tables::Faults;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
-use sbc_runtime::Context;
-use sbc_runtime::numbers::{check_targets, named_by, no_target, targets, writes_of};
+use sbc_runtime::numbers::{check_portal, check_targets, named_by, no_target, targets, writes_of};
 use sbc_runtime::replication::Replication;
 use sbc_runtime::sources::Shared;
-use sbc_runtime::versions::queue::ChangeError;
+use sbc_runtime::versions::queue::{ChangeError, ChangeOptions};
+use sbc_runtime::{Context, audit};
+use sbc_store::journal::{Entry, Origin, Step};
 use sbc_store::members::{self, why_unanswered};
 use sbc_store::rows::ClusterRows;
-use sbc_store::rows::bucket::{BUCKETS, RowTable};
+use sbc_store::rows::bucket::{self, BUCKETS, RowTable};
 use sbc_store::rows::plan::{Counts, Import, Plan, RowEdit, RowError};
 use sbc_store::versions::VersionError;
+use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::edits;
+use super::replaced::replaced;
 use crate::change::members::await_majority;
 use crate::outcome::after_a_part;
 use crate::versions::off_thread;
@@ -40,11 +43,18 @@ const BATCH_BYTES: usize = 128 * 1024;
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// The time that a living node has to route by new rows.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(15);
+/// The buckets in one batch of an undo. So many of the largest size fit into an entry of the log.
+const UNDO_BUCKETS: usize = 12;
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-pub(super) fn reply(version: u64, counts: Counts, notes: Vec<String>) -> pb::ProvisionReply {
+pub(super) fn reply(
+    version: u64,
+    counts: Counts,
+    replaced: Vec<String>,
+    notes: Vec<String>,
+) -> pb::ProvisionReply {
     let Counts { added, changed, removed, unchanged } = counts;
-    pb::ProvisionReply { version, added, changed, removed, unchanged, notes }
+    pb::ProvisionReply { version, added, changed, removed, unchanged, notes, replaced }
 }
 
 /// Writes the rows of one request.
@@ -59,14 +69,35 @@ struct Writer<'a> {
     checked: Option<u64>,
     /// An index of the log that is not before its last write.
     written: u64,
+    origin: Origin,
+    entry: Entry,
 }
 
 impl<'a> Writer<'a> {
-    fn new(context: &'a Arc<Context>, named: BTreeSet<String>) -> Result<Writer<'a>, Status> {
+    fn new(
+        context: &'a Arc<Context>,
+        named: BTreeSet<String>,
+        options: &ChangeOptions,
+    ) -> Result<Writer<'a>, Status> {
         let store = context.cluster_rows()?;
         let cluster = context.cluster.as_deref().ok_or_else(|| Status::internal("no cluster"))?;
-        let named = Arc::new(named);
-        Ok(Writer { context, cluster, store, named, parent: None, checked: None, written: 0 })
+        Ok(Writer {
+            context,
+            cluster,
+            store,
+            named: Arc::new(named),
+            parent: options.parent,
+            checked: None,
+            written: 0,
+            origin: options.authorship.origin,
+            entry: cluster.journal.begin(&options.authorship),
+        })
+    }
+
+    /// Refuses the steps of a portal that are beyond its bounds.
+    fn admit(&self, steps: &[Step]) -> Result<(), Status> {
+        let running = self.context.running.load();
+        check_portal(self.origin, steps, &running.config, &running.config)
     }
 
     /// The version in force, if the rows may be written while it is.
@@ -102,27 +133,33 @@ impl<'a> Writer<'a> {
         Ok(in_force)
     }
 
-    /// Makes a plan and writes it, again and again until no other change has come between.
+    /// Makes a plan, records it and writes it, again and again until no other change has come between.
     async fn write<T>(
         &mut self,
         plan: impl Fn(&ClusterRows) -> Result<(Plan, T), RowError>,
-    ) -> Result<(Counts, T), Status> {
+    ) -> Result<(Plan, T), Status> {
         let until = Instant::now() + RACE_FOR;
         while Instant::now() < until {
             let version = self.version().await?;
             let (plan, rest) = plan(self.store)?;
             if plan.writes.is_empty() {
-                return Ok((plan.counts, rest));
+                return Ok((plan, rest));
             }
             let depends = !self.named.is_empty() || self.parent.is_some();
-            let writes = writes_of(&plan)?;
+            let (writes, steps) = (writes_of(&plan)?, plan.steps());
+            self.admit(&steps)?;
+            self.entry.record(&steps).await.map_err(|e| Status::unavailable(e.to_string()))?;
             match self.cluster.versions.write_rows(depends.then_some(version), writes).await {
                 Ok(index) => {
                     self.written = index;
-                    return Ok((plan.counts, rest));
+                    return Ok((plan, rest));
                 }
-                Err(VersionError::Stale) => {}
-                Err(error) => return Err(refusal(error)),
+                Err(VersionError::Stale) => self.entry.retract(),
+                Err(error @ VersionError::Unanswered(_)) => return Err(refusal(error)),
+                Err(error) => {
+                    self.entry.retract();
+                    return Err(refusal(error));
+                }
             }
             let pause_ms = rand::rng().random_range(1..=RACE_PAUSE_MS_MAX);
             sleep(Duration::from_millis(pause_ms)).await;
@@ -130,9 +167,41 @@ impl<'a> Writer<'a> {
         Err(Status::unavailable("other changes keep coming first"))
     }
 
-    async fn finish(self, counts: Counts) -> pb::ProvisionReply {
+    /// Writes one batch after the other. `batch` makes the one that begins at a place, and returns the
+    /// next place with it.
+    async fn write_batches(
+        &mut self,
+        end: usize,
+        batch: impl Fn(&ClusterRows, usize) -> Result<(Plan, usize), RowError>,
+    ) -> Result<Counts, Status> {
+        let (mut counts, mut next) = (Counts::default(), 0);
+        while next < end {
+            let before = self.written;
+            match self.write(|store| batch(store, next)).await {
+                Ok((written, following)) => {
+                    counts += written.counts;
+                    next = following;
+                }
+                Err(status) if self.written == 0 => return Err(status),
+                Err(status) => {
+                    let done = counts.added + counts.changed + counts.removed;
+                    let message =
+                        format!("{}; {done} rows are written: repeat it", status.message());
+                    return Err(after_a_part(Status::new(status.code(), message)));
+                }
+            }
+            if self.written > before {
+                sleep(BATCH_PAUSE).await;
+            } else {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(counts)
+    }
+
+    async fn finish(self, counts: Counts, replaced: Vec<String>) -> pb::ProvisionReply {
         let notes = in_force(self.context, self.written).await;
-        reply(self.cluster.versions.read().number(), counts, notes)
+        reply(self.cluster.versions.read().number(), counts, replaced, notes)
     }
 }
 
@@ -150,34 +219,86 @@ fn refusal(error: VersionError) -> Status {
 pub(super) async fn edit(
     context: &Arc<Context>,
     edits: Vec<RowEdit>,
-    parent: Option<u64>,
-    dry_run: bool,
+    options: &ChangeOptions,
 ) -> Result<pb::ProvisionReply, Status> {
-    let mut writer = Writer { parent, ..Writer::new(context, named_by(&edits))? };
+    let mut writer = Writer::new(context, named_by(&edits), options)?;
     let plan = |store: &ClusterRows| {
         Plan::of(&edits, |table, index| store.bucket(table, index)).map(|plan| (plan, ()))
     };
-    if dry_run {
+    if options.dry_run {
         let version = writer.version().await?;
         let (plan, ()) = plan(writer.store)?;
         writes_of(&plan)?;
-        return Ok(reply(version, plan.counts, Vec::new()));
+        let steps = plan.steps();
+        writer.admit(&steps)?;
+        return Ok(reply(version, plan.counts, replaced(&steps), Vec::new()));
     }
     // An edit that changes nothing is written too: only the log knows that this node is not behind.
-    let (counts, ()) = writer.write(plan).await?;
-    Ok(writer.finish(counts).await)
+    let (plan, ()) = writer.write(plan).await?;
+    Ok(writer.finish(plan.counts, replaced(&plan.steps())).await)
 }
 
-pub(crate) async fn import_numbers(
+/// Takes back the steps of an import. A row that has changed meanwhile stays.
+pub(super) async fn take_back(
+    context: &Arc<Context>,
+    steps: Vec<Step>,
+    options: &ChangeOptions,
+) -> Result<pb::ProvisionReply, Status> {
+    let _turn = import_turn(context)?;
+    let (buckets, named) = off_thread(move || {
+        let edits: Vec<RowEdit> = steps.iter().filter_map(RowEdit::undoing).collect();
+        let named = named_by(&edits);
+        let mut buckets: BTreeMap<_, Vec<RowEdit>> = BTreeMap::new();
+        for edit in edits {
+            buckets.entry((edit.table, bucket::index_of(&edit.key))).or_default().push(edit);
+        }
+        Ok((Vec::from_iter(buckets), named))
+    })
+    .await?;
+    let mut writer = Writer::new(context, named, options)?;
+    let version = writer.version().await?;
+    if options.dry_run {
+        return Ok(reply(version, Counts::default(), Vec::new(), Vec::new()));
+    }
+    let batch = |store: &ClusterRows, first: usize| {
+        let mut due = Vec::new();
+        for ((table, index), edits) in buckets.iter().skip(first).take(UNDO_BUCKETS) {
+            let present = store.bucket(*table, *index);
+            let rows: BTreeMap<&str, &str> = bucket::rows(&present).collect();
+            let holds =
+                |it: &&RowEdit| it.precondition.failure(rows.get(&*it.key).copied()).is_none();
+            due.extend(edits.iter().filter(holds).cloned());
+        }
+        Ok((Plan::of(&due, |table, index| store.bucket(table, index))?, first + UNDO_BUCKETS))
+    };
+    let counts = writer.write_batches(buckets.len(), batch).await?;
+    Ok(writer.finish(counts, Vec::new()).await)
+}
+
+fn import_turn(context: &Context) -> Result<MutexGuard<'_, ()>, Status> {
+    let turn = context.cluster_rows()?.importing.try_lock();
+    turn.map_err(|_| Status::resource_exhausted("another import is under way"))
+}
+
+fn import_options(origin: Origin, rows: usize, table: RowTable, replace: bool) -> ChangeOptions {
+    let verb = if replace { "replace all by" } else { "import" };
+    let plural = if rows == 1 { "" } else { "s" };
+    let message = format!("{verb} {rows} {}{plural}", table.noun());
+    ChangeOptions { authorship: audit::authorship(origin, message), ..ChangeOptions::default() }
+}
+
+pub(crate) async fn import_numbers_of(
     context: Arc<Context>,
     request: pb::ImportNumbersRequest,
+    origin: Origin,
 ) -> Result<pb::ProvisionReply, Status> {
     let pb::ImportNumbersRequest { numbers, replace, dry_run, lines } = request;
     let running = context.running.load_full();
     let in_force = context.cluster.as_ref().map(|cluster| cluster.versions.read().number());
     // A node that is behind may lack a target. The writer checks again when it has caught up.
     let is_current = in_force == Some(running.sources.version());
-    import(&context, dry_run, move || {
+    let options = import_options(origin, numbers.len(), RowTable::Numbers, replace);
+    import(&context, ChangeOptions { dry_run, ..options }, move || {
         if is_current {
             check_lines(&numbers, &lines, &running.config)?;
         }
@@ -207,12 +328,14 @@ fn check_lines(
     faults.or(()).map_err(|faults| Status::invalid_argument(faults.to_string()))
 }
 
-pub(crate) async fn import_blocked_callers(
+pub(crate) async fn import_callers_of(
     context: Arc<Context>,
     request: pb::ImportBlockedCallersRequest,
+    origin: Origin,
 ) -> Result<pb::ProvisionReply, Status> {
     let pb::ImportBlockedCallersRequest { callers, replace, dry_run } = request;
-    import(&context, dry_run, move || {
+    let options = import_options(origin, callers.len(), RowTable::BlockedCallers, replace);
+    import(&context, ChangeOptions { dry_run, ..options }, move || {
         let mut import = Import::new(RowTable::BlockedCallers, replace);
         for pb::BlockedCaller { number, note } in callers {
             let key = edits::key(RowTable::BlockedCallers, &number)?;
@@ -231,53 +354,35 @@ fn in_row(key: &str, error: &Status) -> Status {
 /// `read` gives the rows, and the targets that they name.
 async fn import(
     context: &Arc<Context>,
-    dry_run: bool,
+    options: ChangeOptions,
     read: impl FnOnce() -> Result<(Import, BTreeSet<String>), Status> + Send + 'static,
 ) -> Result<pb::ProvisionReply, Status> {
     let store = Arc::clone(context.cluster_rows()?);
-    let turn = context.cluster_rows()?.importing.try_lock();
-    let _turn = turn.map_err(|_| Status::resource_exhausted("another import is under way"))?;
+    let _turn = import_turn(context)?;
+    let (running, origin) = (context.running.load_full(), options.authorship.origin);
     // All that can be refused is found before the first write.
-    let (import, named, expected) = off_thread(move || {
+    let (import, named, expected, replaced) = off_thread(move || {
         let (import, named) = read()?;
         let (whole, _) = import.batch(0, usize::MAX, |table, index| store.bucket(table, index))?;
-        Ok((import, named, whole.counts))
+        let steps = whole.steps();
+        check_portal(origin, &steps, &running.config, &running.config)?;
+        Ok((import, named, whole.counts, replaced(&steps)))
     })
     .await?;
-    // Rows have no versions, so a file that was cut off after its header would lose them for good.
+    // A file that was cut off after its header looks like this.
     if expected.removed > 0 && expected.added + expected.changed + expected.unchanged == 0 {
         return Err(Status::invalid_argument("an import without rows does not replace a table"));
     }
-    let mut writer = Writer::new(context, named)?;
+    let mut writer = Writer::new(context, named, &options)?;
     let version = writer.version().await?;
-    if dry_run {
-        return Ok(reply(version, expected, Vec::new()));
+    if options.dry_run {
+        return Ok(reply(version, expected, replaced, Vec::new()));
     }
-    let (mut counts, mut next) = (Counts::default(), 0);
-    while next < BUCKETS {
-        let batch = |store: &ClusterRows| {
-            import.batch(next, BATCH_BYTES, |table, index| store.bucket(table, index))
-        };
-        let before = writer.written;
-        match writer.write(batch).await {
-            Ok((written, following)) => {
-                counts += written;
-                next = following;
-            }
-            Err(status) if writer.written == 0 => return Err(status),
-            Err(status) => {
-                let done = counts.added + counts.changed + counts.removed;
-                let message = format!("{}; {done} rows are written: repeat it", status.message());
-                return Err(after_a_part(Status::new(status.code(), message)));
-            }
-        }
-        if writer.written > before {
-            sleep(BATCH_PAUSE).await;
-        } else {
-            tokio::task::yield_now().await;
-        }
-    }
-    let reply = writer.finish(counts).await;
+    let batch = |store: &ClusterRows, first: usize| {
+        import.batch(first, BATCH_BYTES, |table, index| store.bucket(table, index))
+    };
+    let counts = writer.write_batches(BUCKETS, batch).await?;
+    let reply = writer.finish(counts, replaced).await;
     // A million rows take a while to free.
     tokio::task::spawn_blocking(move || drop(import));
     Ok(reply)
@@ -330,7 +435,7 @@ pub(super) async fn await_rows(
     context: Arc<Context>,
     request: pb::AwaitRowsRequest,
 ) -> Result<pb::AwaitRowsReply, Status> {
-    let writer = Writer::new(&context, BTreeSet::new())?;
+    let writer = Writer::new(&context, BTreeSet::new(), &ChangeOptions::default())?;
     let applied = async {
         while writer.cluster.handle.status().core.applied < request.index {
             sleep(LOOK_EVERY).await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
 use sbc_runtime::Context;
+use sbc_store::journal::Origin;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -76,7 +77,7 @@ async fn entry(
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Page {
+pub(super) struct Page {
     filter: String,
     to: String,
     after: String,
@@ -197,7 +198,7 @@ async fn change(
     let edits = vec![pb::ProvisionEdit { only_if, only_new, ..edit(kind, name, value)? }];
     let request = pb::ProvisionRequest { edits, dry_run, parent, message, accept_losses };
     let subject = Subject::of(&request);
-    let result = service::change(context, request).await;
+    let result = service::change(context, request, Origin::Portal).await;
     let is_created = !dry_run && result.as_ref().is_ok_and(|reply| reply.added > 0);
     let has_version = matches!(kind, Provisionable::Trunk | Provisionable::Group);
     let mut response = respond(subject, result, has_version);
@@ -242,7 +243,11 @@ async fn changes(
     let edits = edits.collect::<Result<_, _>>()?;
     let parent = Conditions::parent_of(&headers)?;
     let request = pb::ProvisionRequest { edits, dry_run, parent, message, accept_losses };
-    Ok(respond(Subject::of(&request), service::change(context, request).await, true))
+    Ok(respond(
+        Subject::of(&request),
+        service::change(context, request, Origin::Portal).await,
+        true,
+    ))
 }
 
 #[derive(Default, Deserialize)]
@@ -275,7 +280,7 @@ async fn import_numbers(
     let request =
         pb::ImportNumbersRequest { numbers: rows.collect(), replace, dry_run, lines: Vec::new() };
     let subject = Subject::of(&request);
-    let result = service::import_numbers(context, request).await;
+    let result = service::import_numbers_of(context, request, Origin::Portal).await;
     Ok(respond(subject, result.map_err(ProvisionError::from), false))
 }
 
@@ -295,7 +300,7 @@ async fn import_callers(
     let rows = rows.map(|CallerBody { number, note }| pb::BlockedCaller { number, note });
     let request = pb::ImportBlockedCallersRequest { callers: rows.collect(), replace, dry_run };
     let subject = Subject::of(&request);
-    let result = service::import_blocked_callers(context, request).await;
+    let result = service::import_callers_of(context, request, Origin::Portal).await;
     Ok(respond(subject, result.map_err(ProvisionError::from), false))
 }
 

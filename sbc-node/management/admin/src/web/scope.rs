@@ -20,9 +20,10 @@ impl Scope {
     /// The router matches the same text, without decoding or normalising it.
     pub(super) fn of_path(path: &str) -> Scope {
         match path.split('/').nth(2) {
-            Some("trunks" | "groups" | "numbers" | "blocked-callers" | "changes") => {
-                Scope::Provisioning
-            }
+            Some(
+                "trunks" | "groups" | "numbers" | "blocked-callers" | "provisioned-users"
+                | "changes",
+            ) => Scope::Provisioning,
             Some("config") => Scope::Configuration,
             Some(_) | None => Scope::Applications,
         }

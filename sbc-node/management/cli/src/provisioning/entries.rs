@@ -13,6 +13,9 @@ use super::request::{self, DryRun};
 use crate::Failure;
 use crate::run::Done;
 
+/// The keys whose value may be a list with commas, as in the forms of the console.
+const LISTS: [&str; 3] = ["peers", "sources", "trunks"];
+
 #[derive(Subcommand)]
 pub(crate) enum Entries {
     /// The keys of those that are provisioned, or of one, without passwords.
@@ -30,7 +33,7 @@ pub(crate) enum Entries {
 #[derive(Args)]
 pub(crate) struct Set {
     name: String,
-    /// Keys of the configuration file: max-calls=10, codecs.allow=PCMA, 'peers=["192.0.2.1", "192.0.2.2"]'.
+    /// Keys of the configuration file: max-calls=10, codecs.allow=PCMA, peers=192.0.2.1,192.0.2.2.
     #[arg(value_name = "KEY=VALUE", value_parser = assignment)]
     keys: Vec<(String, Value)>,
     /// Read keys from a TOML or JSON file first; - is standard input. Use it for passwords.
@@ -140,6 +143,13 @@ fn keys_of(text: &str, kind: Provisionable) -> Result<Value, String> {
 fn assignment(text: &str) -> Result<(String, Value), String> {
     let (key, value) = text.split_once('=').ok_or("write KEY=VALUE")?;
     let (key, value) = (key.trim().to_owned(), value.trim());
+    if LISTS.contains(&&*key) && value.contains(',') && !value.contains(['{', '"', '\'']) {
+        let items: Vec<&str> = value.split(',').map(str::trim).collect();
+        // Brackets around the whole are no part of an address.
+        if items.iter().all(|item| item.contains('[') == item.contains(']')) {
+            return Ok((key, items.into()));
+        }
+    }
     if value.starts_with(['[', '{', '"', '\'']) {
         return match toml::from_str::<Value>(&format!("value = {value}")) {
             Ok(mut table) => Ok((key, table["value"].take())),
@@ -190,6 +200,8 @@ mod tests {
         ] {
             assert_eq!(assignment(&format!("key={typed}")), Ok(("key".to_owned(), meant)));
         }
+        let peers = assignment("peers=[2001:db8::1]:5060, 192.0.2.1").unwrap().1;
+        assert_eq!(peers, json!(["[2001:db8::1]:5060", "192.0.2.1"]));
         assert!(assignment("peers=[a, b]").is_err() && assignment("peers").is_err());
     }
 

@@ -81,6 +81,7 @@ pub(super) async fn provision(channel: Channel, request: pb::ProvisionRequest, j
 pub(super) fn report(reply: &pb::ProvisionReply, dry_run: bool, json: bool) -> Done {
     reply.notes.iter().for_each(|note| eprintln!("sbcctl: {note}"));
     show(json, reply, |reply| {
+        reply.replaced.iter().for_each(|line| println!("{line}"));
         let counts = [
             (reply.added, "added"),
             (reply.changed, "changed"),

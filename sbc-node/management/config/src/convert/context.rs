@@ -15,7 +15,7 @@ use crate::documents::files::stored_name;
 use crate::fingerprint::FileDigests;
 use crate::parse::Lines;
 use crate::value::Span;
-use crate::{Document, Problem, Surroundings};
+use crate::{DeckFiles, Document, Problem, Surroundings};
 
 /// Collects the problems of one conversion. Every converter gets it.
 pub(crate) struct Context<'a> {
@@ -33,6 +33,7 @@ pub(crate) struct Context<'a> {
     /// The offsets of the paths that name such a file.
     pub(super) travelling: HashSet<usize>,
     pub(super) file_digests: FileDigests,
+    pub(crate) decks: DeckFiles,
     /// Wrong entries were taken out of the raw form, so a name that is missing may be one of
     /// theirs.
     pub(super) incomplete: bool,
@@ -137,6 +138,14 @@ impl Context<'_> {
         }
         let read = bytes.and_then(decode);
         read.map_err(|e| self.problem(path.span(), format!("cannot read {name}: {e}"))).ok()
+    }
+
+    /// The name and the content of a file that the version may have, if it has it.
+    pub(crate) fn version_file(&self, path: &Spanned<PathBuf>) -> Option<(String, Bytes)> {
+        let files = self.files.filter(|_| self.travelling.contains(&path.span().start))?;
+        let name = stored_name(path.get_ref());
+        let content = files.get(&name)?.clone();
+        Some((name, content))
     }
 
     /// Reports the faults of a file that the configuration names.

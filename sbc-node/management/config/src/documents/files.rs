@@ -1,7 +1,7 @@
 //! The files that travel in a version, and their names there.
 //!
 //! Every other path of the shared document names a file of each node: keys, certificates, secrets,
-//! rate decks, the users file. So does a path with `${…}`, which each node resolves for itself.
+//! the users file. So does a path with `${…}`, which each node resolves for itself.
 
 use std::ops::Range;
 use std::path::{Component, Path};
@@ -34,6 +34,16 @@ pub(crate) fn travelling<'d>(document: &'d DeTable<'_>) -> Vec<(Range<usize>, &'
         found.extend(paths.filter(|(_, path)| !has_reference(path)));
     }
     found
+}
+
+/// The paths of the rate decks that travel if they are at hand. A deck outside the document's directory
+/// stays on the nodes, where other programs may keep it up to date.
+pub(crate) fn decks<'d>(document: &'d DeTable<'_>) -> Vec<(Range<usize>, &'d str)> {
+    let sections = ["trunk", "class"].into_iter().filter_map(|section| document.get(section));
+    let rates = sections.flat_map(items).filter_map(|trunk| trunk.get_ref().get("rates"));
+    let files = rates.filter_map(|rates| rates.get_ref().get("file"));
+    let paths = files.filter_map(|file| Some((file.span(), file.get_ref().as_str()?)));
+    paths.filter(|(_, path)| !has_reference(path) && !is_outside(Path::new(path))).collect()
 }
 
 /// Whether a path may lead out of the directory at which it starts.

@@ -63,7 +63,8 @@ impl Texts {
             return Ok(Joined { document: own, unfit, travelling: HashSet::new() });
         };
         let mut document = shared_part(parse::document(shared, lines)?);
-        let travelling = files::travelling(&document).iter().map(|(span, _)| span.start).collect();
+        let travelling = files::travelling(&document).into_iter().chain(files::decks(&document));
+        let travelling = travelling.map(|(span, _)| span.start).collect();
         add_machine_part(&mut document, own);
         let mut unfit = parse::fill_in(&mut document, fill);
         // Provisioned values join only now, so that nothing in them is ever filled in.

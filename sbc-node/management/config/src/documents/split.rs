@@ -1,6 +1,6 @@
 //! Takes the shared document out of a whole file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use hashbrown::HashMap;
@@ -8,7 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use toml_edit::{DocumentMut, Item, Table};
 
-use super::files::{is_outside, stored_name, travelling};
+use super::files::{decks, is_outside, stored_name, travelling};
 use super::join::shared_part;
 use super::secrets::spliced;
 use crate::machine::{Owner, below, owner};
@@ -24,6 +24,8 @@ pub struct Split {
     pub left_out: Vec<String>,
     /// The files that travel: their names in the version, and their paths as the file has them.
     pub files: BTreeMap<String, PathBuf>,
+    /// The names of those that are rate decks. Without one, each node reads its own file.
+    pub decks: BTreeSet<String>,
 }
 
 /// Takes the shared document out of a whole file, without reading any other file. A shared
@@ -37,7 +39,7 @@ pub fn split(whole: &str) -> Result<Split, Vec<Problem>> {
     let parsed = parse::document(whole, &lines)?;
     let mut files: BTreeMap<String, PathBuf> = BTreeMap::new();
     let mut renamed = Vec::new();
-    for (span, written) in travelling(&parsed) {
+    for (span, written) in travelling(&parsed).into_iter().chain(decks(&parsed)) {
         let path: PathBuf =
             Path::new(written).components().filter(|part| *part != Component::CurDir).collect();
         let name = stored_name(&path);
@@ -63,7 +65,13 @@ pub fn split(whole: &str) -> Result<Split, Vec<Problem>> {
         true => text,
         false => document.to_string().trim_start_matches(['\r', '\n']).to_owned(),
     };
-    Ok(Split { shared, left_out, files })
+    Ok(Split { shared, left_out, files, decks: deck_names(whole) })
+}
+
+/// The names that the rate decks of a document have in a version.
+pub fn deck_names(document: &str) -> BTreeSet<String> {
+    let document = DeTable::parse_recoverable(document).0.into_inner();
+    decks(&document).into_iter().map(|(_, path)| stored_name(Path::new(path))).collect()
 }
 
 fn remove_machine_keys(document: &mut DocumentMut) -> Vec<String> {

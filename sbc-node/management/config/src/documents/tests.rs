@@ -101,7 +101,7 @@ fn with_trunk(name: &str, json: &serde_json::Value) -> String {
 
 #[test]
 fn a_file_is_split_with_its_comments_and_joined_to_the_same_configuration() {
-    let Split { shared, left_out, files } = split(WHOLE).unwrap();
+    let Split { shared, left_out, files, .. } = split(WHOLE).unwrap();
     assert!(shared.starts_with(SHARED), "{shared}");
     assert_eq!(left_out, ["node", "sip.t1", "interface", "cluster"]);
     assert!(files.is_empty());

@@ -58,7 +58,19 @@ impl Gate {
         })
     }
 
+    /// The accounts of this node's file, and then those of the cluster.
     pub(super) async fn accounts(&self) -> Result<Vec<Account>, String> {
+        let mut accounts = self.own_accounts().await?;
+        accounts.extend(self.cluster.accounts());
+        Ok(accounts)
+    }
+
+    /// The cluster's account with this name, if it still has the password with this mark.
+    pub(super) fn shared_account(&self, name: &str, mark: &str) -> Option<Account> {
+        self.cluster.accounts().into_iter().find(|it| it.name == name && it.password_mark() == mark)
+    }
+
+    async fn own_accounts(&self) -> Result<Vec<Account>, String> {
         let Some(path) = self.accounts.clone() else { return Ok(Vec::new()) };
         let read = tokio::task::spawn_blocking(move || accounts::list(&path)).await;
         read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
@@ -86,6 +98,9 @@ impl Gate {
         let Some(password) = &session.password else {
             return self.sign_on.as_ref().map(|_| session.rights);
         };
+        if password.is_shared {
+            return self.shared_account(&session.account, &password.mark).map(|it| it.rights);
+        }
         match self.passwords().await?.validity(session, password, &self.node_name()) {
             // An account of this name may have more rights here than where its password was checked.
             Validity::Valid(rights) => Some(rights.common(session.rights)),
@@ -113,7 +128,9 @@ impl Gate {
         let Some(passwords) = self.passwords().await else { return Ok(()) };
         let here = self.node_name();
         for (key, session) in sessions {
-            let Some(password) = &session.password else { continue };
+            let Some(password) = session.password.as_ref().filter(|it| !it.is_shared) else {
+                continue;
+            };
             if passwords.validity(&session, password, &here) == Validity::Revoked {
                 self.sessions.remove(key).await?;
                 let account = session.account;

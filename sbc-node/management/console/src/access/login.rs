@@ -32,8 +32,8 @@ pub(crate) const CALLBACK: &str = "/login/sso/done";
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 const WRONG: &str = "The name or the password is wrong.";
 const UNREADABLE: &str = "The file of accounts cannot be read. The log of this node says why.";
-const NO_ACCOUNTS: &str = "This node has no accounts yet. Set `accounts` in `[console]`, and make \
-                           one with `sbc-node account add`.";
+const NO_ACCOUNTS: &str = "This node has no accounts yet. Make one with `sbcctl accounts add`, or \
+                           set `accounts` in `[console]` and use `sbc-node account add`.";
 const NO_SIGN_ON: &str = "Single sign-on is not configured on this node.";
 
 #[derive(Template)]
@@ -122,7 +122,9 @@ pub(crate) async fn with_password(
     };
     match check_password(&gate, name.trim(), password, remote.ip()).await {
         Ok(account) => {
-            let checked = CheckedPassword { node: gate.node_name(), mark: account.password_mark() };
+            let mark = account.password_mark();
+            let is_shared = gate.shared_account(&account.name, &mark).is_some();
+            let checked = CheckedPassword { node: gate.node_name(), mark, is_shared };
             admit(&gate, &entrance, account.name, account.rights, Some(checked), remote, &next)
                 .await
         }

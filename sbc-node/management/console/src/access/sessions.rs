@@ -41,6 +41,9 @@ pub(crate) struct Session {
 pub(crate) struct CheckedPassword {
     pub(crate) node: String,
     pub(crate) mark: String,
+    /// The account is the cluster's, and so has the same hash on all nodes.
+    #[serde(default)]
+    pub(crate) is_shared: bool,
 }
 
 impl Session {

@@ -136,6 +136,25 @@ async fn a_session_ends_with_its_account_or_password_and_loses_its_role() {
     demoted.submit("/change/configuration", &[]).await.says(403, "yours is view");
 }
 
+#[tokio::test]
+async fn an_account_of_the_cluster_holds_on_every_node_until_it_changes() {
+    let site = Site::start().await;
+    let set = |password: &str| {
+        let line = accounts::line("ada", Role::View.into(), password).unwrap();
+        *site.cluster.accounts.lock() = vec![accounts::Account::parse(&line).unwrap()];
+    };
+    set(PASSWORD);
+    let without_file = || Settings { accounts: None, ..site.settings() };
+    let mut first = site.console(0, without_file()).await;
+    let mut second = site.console(1, without_file()).await;
+    assert_eq!(first.sign_in("ada", "a wrong guess").await.status, 403);
+    assert_eq!(first.sign_in("ada", PASSWORD).await.status, 303);
+    second.cookies = first.cookies.clone();
+    assert_eq!(second.get("/").await.status, 200);
+    set("another password");
+    assert_eq!((first.get("/").await.status, second.get("/").await.status), (303, 303));
+}
+
 /// One session at two nodes whose files have the same password with different hashes. The second
 /// node's file is returned too.
 async fn session_at_two_nodes(site: &Site) -> ([Browser; 2], PathBuf) {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http;
 use parking_lot::Mutex;
+use sbc_console::accounts::Account;
 use sbc_console::{ACCOUNT_KEY, BoxFuture, Cluster, Node, ROLE_KEY, UnauditedChange};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -113,6 +114,7 @@ impl FakeNode {
 #[derive(Default)]
 pub(crate) struct FakeCluster {
     pub(crate) nodes: Vec<FakeNode>,
+    pub(crate) accounts: Mutex<Vec<Account>>,
     pub(crate) sessions: Mutex<HashMap<String, String>>,
     pub(crate) lacks_majority: AtomicBool,
     pub(crate) audited: Mutex<Vec<UnauditedChange>>,
@@ -135,6 +137,10 @@ impl Member {
 }
 
 impl Cluster for Member {
+    fn accounts(&self) -> Vec<Account> {
+        self.0.accounts.lock().clone()
+    }
+
     fn nodes(&self) -> Vec<Node> {
         let node = |(index, node): (usize, &FakeNode)| Node {
             name: node.name.to_owned(),

@@ -6,6 +6,7 @@ use sbc_core::routing::{Price, Rate, RateTable};
 use sbc_files::tables::{Faults, Form, Row, Text, number, period, plain_name, read_rows, whole};
 
 use super::codes::{codes, without_dialled};
+use super::{Digest, digest};
 
 const FORM: Form = Form {
     columns: &[
@@ -72,10 +73,14 @@ const CURRENCIES: [&str; 9] = ["€", "$", "£", "eur", "usd", "gbp", "chf", "us
 const BLOCKED: [&str; 5] = ["blocked", "block", "reject", "closed", "n/a"];
 
 /// Reads a file of rates.
-pub(super) fn read(path: &Path) -> Result<RateTable, Faults> {
-    let text = std::fs::read(path).map_err(|e| e.to_string()).and_then(Text::of);
-    let text = text.map_err(|e| Faults::whole(format!("cannot read {}: {e}", path.display())))?;
-    parse(&text)
+pub(super) fn read(path: &Path) -> Result<(Digest, RateTable), Faults> {
+    let content = std::fs::read(path);
+    decode(content.map_err(|e| Faults::whole(format!("cannot read {}: {e}", path.display())))?)
+}
+
+pub(super) fn decode(content: Vec<u8>) -> Result<(Digest, RateTable), Faults> {
+    let digest = digest(&content);
+    Ok((digest, parse(&Text::of(content).map_err(Faults::whole)?)?))
 }
 
 pub(crate) fn parse(text: &Text) -> Result<RateTable, Faults> {

@@ -3,6 +3,8 @@
 //! A deck comes from a file or from a database. It is loaded in the background: a file once it has
 //! changed and is whole, a database after each interval. A deck with mistakes never replaces a good
 //! one; the mistakes are an alarm. A reload keeps the decks whose source is unchanged.
+//!
+//! A deck in a version of the configuration changes only with that version.
 
 mod codes;
 pub(crate) mod file;
@@ -34,7 +36,25 @@ const SHOWN_MAX: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeckSource {
     File(PathBuf),
-    Sql { database: DatabaseConfig, query: String, every: Duration },
+    Sql {
+        database: DatabaseConfig,
+        query: String,
+        every: Duration,
+    },
+    /// A file of a version. `own` is the node's file of that name, which is not used.
+    Version {
+        digest: Digest,
+        own: PathBuf,
+    },
+}
+
+/// The SHA-256 of a file.
+pub type Digest = [u8; 32];
+
+fn digest(content: &[u8]) -> Digest {
+    let mut digest = Digest::default();
+    digest.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, content).as_ref());
+    digest
 }
 
 /// Modification time and size of a file, which show whether it has changed.
@@ -46,6 +66,8 @@ struct Loaded {
     deck: Weak<Deck>,
     /// The file that was read last.
     version: Version,
+    /// The file whose rates are in force.
+    digest: Digest,
     /// A file that is not read yet, and since when it has not changed.
     changing: Option<(Version, Instant)>,
     /// The time of the last query of a database.
@@ -84,6 +106,7 @@ static DECKS: LazyLock<Mutex<HashMap<String, Loaded>>> = LazyLock::new(Mutex::de
 fn key(source: &DeckSource) -> String {
     match source {
         DeckSource::File(path) => format!("file {}", path.display()),
+        DeckSource::Version { digest, own } => format!("version {digest:x?} {}", own.display()),
         DeckSource::Sql { database, query, .. } => {
             format!("sql {} {query}", database.address.expose())
         }
@@ -101,26 +124,58 @@ fn version(path: &Path) -> Version {
 /// # Errors
 /// The mistakes in the file.
 pub fn of(source: &DeckSource) -> Result<Arc<Deck>, Faults> {
+    known_or(source, || match source {
+        DeckSource::File(path) => file::read(path),
+        DeckSource::Sql { .. } | DeckSource::Version { .. } => Ok(Default::default()),
+    })
+}
+
+/// The deck in a file of a version, and its digest. `own` is the place of the node's file of that name.
+///
+/// # Errors
+/// The mistakes in the file.
+pub fn of_version(own: PathBuf, content: &[u8]) -> Result<(Digest, Arc<Deck>), Faults> {
+    let digest = digest(content);
+    let deck = known_or(&DeckSource::Version { digest, own }, || file::decode(content.to_vec()))?;
+    Ok((digest, deck))
+}
+
+fn known_or(
+    source: &DeckSource,
+    read: impl FnOnce() -> Result<(Digest, RateTable), Faults>,
+) -> Result<Arc<Deck>, Faults> {
     let key = key(source);
     if let Some(known) = DECKS.lock().get(&key).and_then(|loaded| loaded.deck.upgrade()) {
         return Ok(known);
     }
     let version = match source {
-        DeckSource::File(path) => version(path),
+        DeckSource::File(path) | DeckSource::Version { own: path, .. } => version(path),
         DeckSource::Sql { .. } => None,
     };
-    let table = match source {
-        DeckSource::File(path) => file::read(path)?,
-        DeckSource::Sql { .. } => RateTable::default(),
-    };
+    let (digest, table) = read()?;
     let deck = Arc::new(Deck::new(table));
-    let (source, handle) = (source.clone(), Arc::downgrade(&deck));
-    let loaded =
-        Loaded { source, deck: handle, version, changing: None, queried: None, problem: None };
+    let loaded = Loaded {
+        source: source.clone(),
+        deck: Arc::downgrade(&deck),
+        version,
+        digest,
+        changing: None,
+        queried: None,
+        problem: None,
+    };
     let mut all = DECKS.lock();
     all.retain(|_, loaded| loaded.deck.strong_count() > 0);
     all.insert(key, loaded);
     Ok(deck)
+}
+
+/// A text that follows the contents that were last loaded from these files, wherever the files are.
+pub fn digest_of_files<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> String {
+    let all = DECKS.lock();
+    let loaded = paths.filter_map(|path| all.get(&key(&DeckSource::File(path.clone()))));
+    let mut digests: Vec<Digest> = loaded.map(|loaded| loaded.digest).collect();
+    digests.sort_unstable();
+    digest(digests.as_flattened()).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Problems that an operator should know about.
@@ -136,42 +191,61 @@ pub async fn watch() {
     loop {
         tick.tick().await;
         for (key, source, deck) in due() {
-            let began = Instant::now();
-            let result = match &source {
-                DeckSource::File(path) => {
-                    let path = path.clone();
-                    let read = tokio::task::spawn_blocking(move || {
-                        file::read(&path).map_err(|faults| {
-                            let lines: Vec<_> = faults.lines().take(SHOWN_MAX).collect();
-                            anyhow::anyhow!("{}: {}", path.display(), lines.join("; "))
-                        })
-                    });
-                    read.await.unwrap_or_else(|error| Err(error.into()))
-                }
-                DeckSource::Sql { database, query, .. } => from_database(database, query).await,
-            };
-            let problem = match result {
-                Ok(table) => {
-                    let (prefixes, ms) = (table.len(), began.elapsed().as_millis());
-                    deck.replace(table);
-                    tracing::info!(prefixes, ms, "rates loaded");
+            let loaded = load(source, &deck).await;
+            let mut all = DECKS.lock();
+            let Some(state) = all.get_mut(&key) else { continue };
+            state.problem = match loaded {
+                Ok(digest) => {
+                    state.digest = digest;
                     None
                 }
                 Err(error) => {
-                    let problem = Alarm::new(
-                        AlarmKind::Rates,
-                        "rates",
-                        format!("{error:#}; the ones before stay in force"),
-                    );
+                    let problem = Alarm::new(AlarmKind::Rates, "rates", format!("{error:#}"));
                     tracing::error!("{}", problem.text);
                     Some(problem)
                 }
             };
-            if let Some(loaded) = DECKS.lock().get_mut(&key) {
-                loaded.problem = problem;
-            }
         }
     }
+}
+
+/// Puts the present rates of a source in force, and returns the digest of their file.
+async fn load(source: DeckSource, deck: &Deck) -> anyhow::Result<Digest> {
+    let began = Instant::now();
+    let read = match source {
+        DeckSource::File(path) => {
+            let read = tokio::task::spawn_blocking(move || {
+                file::read(&path).map_err(|faults| {
+                    let lines: Vec<_> = faults.lines().take(SHOWN_MAX).collect();
+                    anyhow::anyhow!("{}: {}", path.display(), lines.join("; "))
+                })
+            });
+            read.await?
+        }
+        DeckSource::Sql { database, query, .. } => {
+            from_database(&database, &query).await.map(|table| (Digest::default(), table))
+        }
+        DeckSource::Version { digest, own } => {
+            return tokio::task::spawn_blocking(move || check_own_file(&own, digest)).await?;
+        }
+    };
+    let (digest, table) =
+        read.map_err(|error| anyhow::anyhow!("{error:#}; the ones before stay in force"))?;
+    let (prefixes, ms) = (table.len(), began.elapsed().as_millis());
+    deck.replace(table);
+    tracing::info!(prefixes, ms, "rates loaded");
+    Ok(digest)
+}
+
+/// Somebody who copies a deck onto a node expects it to take effect, and must learn that it does not.
+fn check_own_file(path: &Path, in_force: Digest) -> anyhow::Result<Digest> {
+    anyhow::ensure!(
+        digest(&std::fs::read(path)?) == in_force,
+        "{} has changed, but the deck of the cluster's version stays in force: `sbcctl config apply` \
+         changes that",
+        path.display()
+    );
+    Ok(in_force)
 }
 
 /// The decks whose source has changed, or is to be queried again.
@@ -180,7 +254,9 @@ fn due() -> Vec<(String, DeckSource, Arc<Deck>)> {
     for (key, loaded) in &mut *DECKS.lock() {
         let Some(deck) = loaded.deck.upgrade() else { continue };
         let is_due = match &loaded.source {
-            DeckSource::File(path) => loaded.is_whole(version(path), Instant::now()),
+            DeckSource::File(path) | DeckSource::Version { own: path, .. } => {
+                loaded.is_whole(version(path), Instant::now())
+            }
             DeckSource::Sql { every, .. } => {
                 let is_due = loaded.queried.is_none_or(|at| at.elapsed() >= *every);
                 if is_due {
@@ -227,9 +303,15 @@ mod tests {
     fn a_file_is_read_once_it_has_stopped_changing() {
         let version = |size| Some((SystemTime::UNIX_EPOCH, size));
         let source = DeckSource::File("rates.csv".into());
-        let (deck, problem) = (Weak::new(), None);
-        let mut loaded =
-            Loaded { source, deck, version: version(9), changing: None, queried: None, problem };
+        let mut loaded = Loaded {
+            source,
+            deck: Weak::new(),
+            version: version(9),
+            digest: Digest::default(),
+            changing: None,
+            queried: None,
+            problem: None,
+        };
         let begun = Instant::now();
         let mut look =
             |seconds, found| loaded.is_whole(found, begun + Duration::from_secs(seconds));

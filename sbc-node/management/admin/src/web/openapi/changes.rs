@@ -43,11 +43,17 @@ pub(super) fn schemas() -> Map<String, Value> {
         "problems": list(object(&["node", "document", "line", "message"], problem)),
         "replay": reference("ReplayReport"),
     });
+    let secret = json!({ "type": "string", "minLength": 1, "writeOnly": true });
+    let user = json!({
+        "name": string(), "password": secret, "ha1-md5": secret, "ha1-sha256": secret,
+        "addresses": list(string()), "aliases": list(string()), "caller-id": string(),
+    });
     let schemas = [
         ("Trunk", provisioned::schema(Kind::Trunk)),
         ("Group", provisioned::schema(Kind::Group)),
         ("Assignment", object(&["to"], assignment)),
         ("Blocking", object(&[], json!({ "number": string(), "note": note }))),
+        ("User", object(&[], user)),
         ("Documents", object(&["document"], documents)),
         ("Error", object(&["error"], error)),
     ];
@@ -63,8 +69,15 @@ fn number() -> Value {
 }
 
 pub(super) fn operations() -> Vec<Operation> {
-    let parts =
-        [entries("Trunk"), entries("Group"), numbers(), callers(), vec![changes()], versions()];
+    let parts = [
+        entries("Trunk"),
+        entries("Group"),
+        numbers(),
+        callers(),
+        users(),
+        vec![changes()],
+        versions(),
+    ];
     parts.into_iter().flatten().collect()
 }
 
@@ -74,11 +87,18 @@ fn dry_run(operation: Operation) -> Operation {
 
 /// A change that may name the state that it is made from.
 fn conditional(operation: Operation) -> Operation {
-    dry_run(operation)
+    if_match(dry_run(operation))
         .switch("accept-losses", "Also if the replay finds that calls would be lost.")
         .query("message", string(), "The text for the list of versions.")
-        .header("If-Match", string(), "Only if this is still the ETag; * if it exists at all.")
-        .errors(&[412])
+}
+
+fn if_match(operation: Operation) -> Operation {
+    let text = "Only if this is still the ETag; * if it exists at all.";
+    operation.header("If-Match", string(), text).errors(&[412])
+}
+
+fn if_none_match(operation: Operation) -> Operation {
+    operation.header("If-None-Match", json!({ "enum": ["*"] }), "Only if it is new.")
 }
 
 /// GET, PUT and DELETE of one trunk, group or row. `place` adds the parameter of the path.
@@ -96,9 +116,7 @@ fn resource(
     let put = body(conditional(new("PUT", "Add or replace it")));
     [
         new("GET", "Read it, without secrets").reply(200, reference(shown)).etag("For If-Match."),
-        put.header("If-None-Match", json!({ "enum": ["*"] }), "Only if it is new.")
-            .reply(200, done())
-            .reply(201, done()),
+        if_none_match(put).reply(200, done()).reply(201, done()),
         conditional(new("DELETE", "Remove it")).reply(200, done()),
     ]
 }
@@ -115,22 +133,27 @@ fn entries(what: &str) -> Vec<Operation> {
     [all].into_iter().chain(one).map(|operation| operation.etag(VERSION)).collect()
 }
 
-/// The list and the import of a table of rows.
-fn table((what, path): (&str, &str), key: &str, shown: &str, body: &str) -> [Operation; 2] {
+/// A list in pages.
+fn pages(id: &str, path: &str, key: &str, shown: &str) -> Operation {
     let page = json!({
         "total": whole(u64::MAX),
         key: list(reference(shown)),
         "next": { "type": "string", "description": "For after; empty on the last page." },
     });
     let limit = json!({ "type": "integer", "minimum": 1, "maximum": PAGE_ROWS_MAX });
+    Operation::new(id, &format!("GET {path}"), "One page, in order")
+        .query("filter", string(), "Only rows that contain this.")
+        .query("after", string(), "The next of the page before.")
+        .query("limit", limit, "The most rows of the page; 1,000 unless given.")
+        .reply(200, object(&["total", key, "next"], page))
+}
+
+/// The list and the import of a table of rows.
+fn table((what, path): (&str, &str), key: &str, shown: &str, body: &str) -> [Operation; 2] {
     let numbered = json!({ "required": ["number"], "properties": { "number": number() } });
     let rows = json!({ key: list(json!({ "allOf": [reference(body), numbered] })) });
     [
-        Operation::new(&format!("list{what}s"), &format!("GET {path}"), "One page, by number")
-            .query("filter", string(), "Only rows that contain this.")
-            .query("after", string(), "The next of the page before.")
-            .query("limit", limit, "The most rows of the page; 1,000 unless given.")
-            .reply(200, object(&["total", key, "next"], page)),
+        pages(&format!("list{what}s"), path, key, shown),
         dry_run(Operation::new(&format!("import{what}s"), &format!("POST {path}"), "Set many"))
             .switch("replace", "Also remove all other rows.")
             .body(object(&[key], rows))
@@ -155,6 +178,23 @@ fn callers() -> Vec<Operation> {
     let body = |operation: Operation| operation.body_of("application/json", reference("Blocking"));
     let one = resource((WHAT, "/v1/blocked-callers/{number}"), place, WHAT, body);
     all.into_iter().chain(one).collect()
+}
+
+fn users() -> Vec<Operation> {
+    const PATH: &str = "/v1/provisioned-users";
+    let one = |method: &str, summary| {
+        let id = format!("{}ProvisionedUser", method.to_lowercase());
+        let operation = Operation::new(&id, &format!("{method} {PATH}/{{name}}"), summary);
+        operation.segment("name", string(), "Its name; with tenants NAME@DOMAIN.")
+    };
+    let change = |operation| if_match(dry_run(operation)).reply(200, reference("ProvisionReply"));
+    let put = if_none_match(change(one("PUT", "Add or replace it")).body(reference("User")));
+    vec![
+        pages("listProvisionedUsers", PATH, "users", "User"),
+        one("GET", "Read it, without secrets").reply(200, reference("User")).etag("For If-Match."),
+        put.reply(201, reference("ProvisionReply")),
+        change(one("DELETE", "Remove it")),
+    ]
 }
 
 fn changes() -> Operation {

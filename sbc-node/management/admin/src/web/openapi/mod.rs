@@ -59,7 +59,10 @@ mod tests {
         let document = document();
         for (scope, source) in [
             (Scope::Applications, include_str!("../applications.rs")),
-            (Scope::Provisioning, include_str!("../provisioning.rs")),
+            (
+                Scope::Provisioning,
+                concat!(include_str!("../provisioning.rs"), include_str!("../users.rs")),
+            ),
             (Scope::Configuration, include_str!("../versions.rs")),
         ] {
             let routes = source.split(".route(").skip(1);

@@ -119,7 +119,7 @@ pub(super) fn errors() -> Map<String, Value> {
     let errors = [
         (400, "The request is malformed."),
         (401, "The token is missing or wrong."),
-        (403, "The token is that of another part of the API."),
+        (403, "The token is that of another part of the API, or the change is beyond its bounds."),
         (404, "There is nothing of that name."),
         (408, "The body did not arrive in time."),
         (409, "The present state does not allow it."),
@@ -129,7 +129,10 @@ pub(super) fn errors() -> Map<String, Value> {
         (429, "Too many such requests are under way, or a limit is reached."),
         (500, "The node has failed."),
         (501, "The node cannot do this."),
-        (503, "The cluster has no majority, or has not answered. Repeat the request."),
+        (
+            503,
+            "The cluster has no majority or has not answered, or a node has a fault. Repeat the request.",
+        ),
     ];
     let content = json!({ "application/json": { "schema": reference("Error") } });
     let response = |text| json!({ "description": text, "content": content });

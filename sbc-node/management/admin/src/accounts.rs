@@ -1,0 +1,96 @@
+//! `Accounts`: the accounts of the console that the cluster keeps.
+
+use std::sync::Arc;
+
+use data_encoding::HEXLOWER;
+use sbc_cluster::Command;
+use sbc_console::accounts::{self, Account};
+use sbc_console::{Rights, UnknownRole};
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::accounts_server::Accounts;
+use sbc_runtime::Context;
+use sbc_store::item_kinds::ACCOUNTS;
+use sbc_store::items::{ClusterItems, ItemError};
+use sha2::{Digest as _, Sha256};
+use tonic::Status;
+
+use crate::service::service;
+use crate::versions::off_thread;
+
+const ACCOUNTS_MAX: usize = 1_000;
+
+service! {
+    Accounts {
+        fn list(pb::ListAccountsRequest) -> pb::ListAccountsReply = administer(done, Full);
+        fn put(pb::PutAccountRequest) -> pb::PutAccountReply = administer(done, Full);
+        fn remove(pb::RemoveAccountRequest) -> pb::RemoveAccountReply = administer(done, Full);
+    }
+}
+
+/// The cluster's accounts as this node has applied them. An item has the line of a file of accounts.
+pub fn of_cluster(context: &Context) -> Vec<Account> {
+    let all = items(context).map(|items| items.list(ACCOUNTS)).unwrap_or_default();
+    all.iter().filter_map(|(_, line)| Account::parse(str::from_utf8(line).ok()?).ok()).collect()
+}
+
+fn items(context: &Context) -> Result<&ClusterItems, Status> {
+    let alone = "the node has no cluster: `sbc-node account` maintains its file of accounts";
+    let cluster = context.cluster.as_deref().ok_or_else(|| Status::failed_precondition(alone))?;
+    Ok(&cluster.items)
+}
+
+/// A name may be longer than that of an item.
+fn item_name(name: &str) -> Vec<u8> {
+    [ACCOUNTS, HEXLOWER.encode(&Sha256::digest(name)).as_bytes()].concat()
+}
+
+fn unwritten(error: ItemError) -> Status {
+    match error {
+        ItemError::NotYet | ItemError::Refused(_) => Status::failed_precondition(error.to_string()),
+        ItemError::Unanswered(_) => Status::unavailable(error.to_string()),
+    }
+}
+
+async fn list(
+    context: Arc<Context>,
+    _: pb::ListAccountsRequest,
+) -> Result<pb::ListAccountsReply, Status> {
+    items(&context)?;
+    let shown = |it: Account| pb::ConsoleAccount { role: it.rights.to_string(), name: it.name };
+    let mut accounts: Vec<_> = of_cluster(&context).into_iter().map(shown).collect();
+    accounts.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(pb::ListAccountsReply { accounts })
+}
+
+async fn put(
+    context: Arc<Context>,
+    request: pb::PutAccountRequest,
+) -> Result<pb::PutAccountReply, Status> {
+    let pb::PutAccountRequest { name, role, password } = request;
+    let items = items(&context)?;
+    let rights: Rights =
+        role.parse().map_err(|e: UnknownRole| Status::invalid_argument(e.to_string()))?;
+    let item = item_name(&name);
+    let replaced = items.get(&item).is_some();
+    if !replaced && items.list(ACCOUNTS).len() >= ACCOUNTS_MAX {
+        return Err(Status::resource_exhausted(format!("the cluster has {ACCOUNTS_MAX} accounts")));
+    }
+    let line = off_thread(move || {
+        accounts::line(&name, rights, &password)
+            .map_err(|e| Status::invalid_argument(e.to_string()))
+    });
+    items.write(Command::put_item(&item, None, line.await?.into())).await.map_err(unwritten)?;
+    Ok(pb::PutAccountReply { replaced })
+}
+
+async fn remove(
+    context: Arc<Context>,
+    request: pb::RemoveAccountRequest,
+) -> Result<pb::RemoveAccountReply, Status> {
+    let (items, item) = (items(&context)?, item_name(&request.name));
+    if items.get(&item).is_none() {
+        return Err(Status::not_found(format!("the cluster has no account {:?}", request.name)));
+    }
+    items.write(Command::delete_item(&item)).await.map_err(unwritten)?;
+    Ok(pb::RemoveAccountReply {})
+}

@@ -1,0 +1,160 @@
+//! The users that a portal keeps: reads and changes one at a time, on a condition.
+
+use std::sync::Arc;
+
+use data_encoding::HEXLOWER;
+use sbc_base::secret::Secret;
+use sbc_cluster::Rejection;
+use sbc_core::digest::{Algorithm, NonceKey};
+use sbc_files::names::Filter;
+use sbc_lists::users::{Edit, Row};
+use sbc_policy::users::Source;
+use sbc_runtime::{Context, UserChange, UsersError, audit};
+use sbc_store::items::ItemError;
+use sbc_store::journal::Origin;
+use sbc_store::rows::plan::Precondition;
+use tokio::sync::Mutex;
+use tonic::Status;
+
+use crate::users::status;
+
+/// The attempts at a change while other nodes write the same user.
+const ATTEMPTS: usize = 5;
+
+/// A condition must hold until its change is made. Between nodes, the log sees to that.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+
+/// A user as a portal sets it. Without any credentials, the stored ones stay.
+#[derive(Default)]
+pub(crate) struct WantedUser {
+    pub(crate) password: Option<Secret>,
+    pub(crate) md5: Option<String>,
+    pub(crate) sha256: Option<String>,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) caller_id: Option<String>,
+}
+
+/// The users of the node, for the holder of the `provision-token`.
+pub(crate) struct PortalUsers {
+    context: Arc<Context>,
+    source: Source,
+    algorithms: Vec<Algorithm>,
+    tag_key: NonceKey,
+}
+
+impl PortalUsers {
+    pub(crate) fn of(context: Arc<Context>) -> Result<PortalUsers, Status> {
+        let running = context.running.load_full();
+        if !running.config.control.as_ref().is_some_and(|control| control.provision_users) {
+            return Err(Status::permission_denied("this needs provision-users in [control]"));
+        }
+        let auth = running.core.registrar.as_ref().and_then(|it| it.policy.auth.as_ref());
+        let (Some(auth), Some(source)) = (auth, running.config.users.clone()) else {
+            return Err(Status::failed_precondition("no [registrar] asks for passwords"));
+        };
+        let (algorithms, tag_key) = (auth.algorithms.clone(), auth.key.clone());
+        Ok(PortalUsers { context, source, algorithms, tag_key })
+    }
+
+    /// The name in paths and bodies: with tenants `name@domain`.
+    pub(crate) fn name_of(&self, row: &Row) -> String {
+        self.source.key(&row.name, &row.realm)
+    }
+
+    /// A text that changes with all that a portal sets. It has a key, so that it reveals no password.
+    pub(crate) fn tag(&self, row: &Row) -> String {
+        let line = Row { settings: Default::default(), ..row.clone() }.line();
+        let NonceKey(digest) = NonceKey::derive(&[&self.tag_key.0, line.as_bytes()].concat());
+        format!("u{}", HEXLOWER.encode(&digest[..8]))
+    }
+
+    /// The users whose name or alias fits, by name.
+    pub(crate) async fn list(&self, filter: &str) -> Result<Vec<Row>, Status> {
+        let filter = Filter::new(filter);
+        let mut rows = self.context.users.user_rows().await.map_err(|e| status(&e))?;
+        rows.retain(|row| row.aliases.iter().chain([&self.name_of(row)]).any(|it| filter.fits(it)));
+        rows.sort_by_cached_key(|row| self.name_of(row));
+        Ok(rows)
+    }
+
+    pub(crate) async fn get(&self, name: &str) -> Result<Option<Row>, Status> {
+        let (name, realm) = self.name_and_realm(name)?;
+        match self.context.users.user_row(&self.source.key(&name, &realm)).await {
+            Ok(row) => Ok(Some(row)),
+            Err(UsersError::Unknown(_)) => Ok(None),
+            Err(error) => Err(status(&error)),
+        }
+    }
+
+    fn name_and_realm(&self, name: &str) -> Result<(String, String), Status> {
+        if !self.source.tenants {
+            return Ok((name.to_owned(), self.source.realm.clone().unwrap_or_default()));
+        }
+        let of_tenant = name.rsplit_once('@').and_then(|(name, domain)| {
+            let known = self.source.domains.iter().find(|own| own.eq_ignore_ascii_case(domain))?;
+            Some((name.to_owned(), known.to_string()))
+        });
+        of_tenant
+            .ok_or_else(|| Status::not_found("write the user as NAME@DOMAIN, with a served domain"))
+    }
+
+    /// Sets a user, or removes it without `wanted`. Returns its rows before and after.
+    pub(crate) async fn change(
+        &self,
+        path_name: &str,
+        wanted: Option<WantedUser>,
+        precondition: &Precondition,
+        dry_run: bool,
+    ) -> Result<(Option<Row>, Option<Row>), Status> {
+        let _turn = ONE_AT_A_TIME.lock().await;
+        let (users, (name, realm)) = (&self.context.users, self.name_and_realm(path_name)?);
+        let verb = if wanted.is_some() { "set" } else { "remove" };
+        let authorship = audit::authorship(Origin::Portal, format!("{verb} user {path_name}"));
+        for _ in 0..ATTEMPTS {
+            let mut change =
+                if dry_run { UserChange::dry_run() } else { users.begin_change(&authorship) };
+            users.pin(&mut change, &name, &realm);
+            let old = self.get(path_name).await?;
+            if let Some(reason) = precondition.failure_by_tag(old.as_ref().map(|row| self.tag(row)))
+            {
+                return Err(Status::aborted(format!("the user {path_name:?} {reason}")));
+            }
+            let named = Row { name: name.clone(), realm: realm.clone(), ..Row::default() };
+            let new = wanted.as_ref().map(|it| self.row_of(it, old.clone().unwrap_or(named)));
+            let made = match (&old, &new) {
+                (_, Some(row)) => {
+                    users.replace_users(vec![row.clone()], &mut change).await.map(drop)
+                }
+                (None, None) => Err(UsersError::Unknown(path_name.to_owned())),
+                (Some(_), None) if dry_run => Ok(()),
+                (Some(_), None) => {
+                    users.edit_users(Edit::Remove(format!("{name}@{realm}")), &mut change).await
+                }
+            };
+            match made {
+                Ok(()) => return Ok((old, new)),
+                Err(UsersError::Shared(ItemError::Refused(Rejection::Conflict))) => {}
+                Err(error) => return Err(status(&error)),
+            }
+        }
+        Err(Status::unavailable("other changes keep coming first"))
+    }
+
+    /// A password gets the algorithms that the other users have. A further one would change the
+    /// challenges of all.
+    fn row_of(&self, wanted: &WantedUser, mut row: Row) -> Row {
+        if let Some(password) = &wanted.password {
+            let ha1 = |algorithm: Algorithm| {
+                let is_offered = self.algorithms.is_empty() || self.algorithms.contains(&algorithm);
+                is_offered.then(|| algorithm.ha1(&row.name, &row.realm, password.expose()))
+            };
+            (row.md5, row.sha256) = (ha1(Algorithm::Md5), ha1(Algorithm::Sha256));
+        } else if wanted.md5.is_some() || wanted.sha256.is_some() {
+            let lower = |hex: &Option<String>| hex.as_deref().map(str::to_ascii_lowercase);
+            (row.md5, row.sha256) = (lower(&wanted.md5), lower(&wanted.sha256));
+        }
+        let (addresses, aliases) = (wanted.addresses.clone(), wanted.aliases.clone());
+        Row { addresses, aliases, caller_id: wanted.caller_id.clone(), ..row }
+    }
+}

@@ -1,0 +1,63 @@
+//! `sbcctl accounts`: the accounts of the console that the cluster keeps.
+
+use clap::Subcommand;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::accounts_client::AccountsClient;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::run::{Done, show};
+use super::{Failure, output, users};
+
+#[derive(Subcommand)]
+pub(super) enum Accounts {
+    /// The names and roles.
+    List,
+    /// Add an account, or replace the one of this name. The password is asked for, or is the first
+    /// line of standard input.
+    Add {
+        name: String,
+        #[arg(long, value_parser = ["view", "operate", "administer"])]
+        role: String,
+        /// May also play and download recordings, which no role includes.
+        #[arg(long)]
+        recordings: bool,
+    },
+    /// Remove an account and end its sessions.
+    Remove { name: String },
+}
+
+pub(super) async fn run(channel: Channel, command: Accounts, json: bool) -> Done {
+    let mut client = client!(AccountsClient, channel);
+    match command {
+        Accounts::List => {
+            let reply = client.list(pb::ListAccountsRequest {}).await.map_err(failure)?;
+            show(json, &reply.into_inner(), |reply| {
+                let mut rows = output::table(&["name", "role"]);
+                reply.accounts.iter().for_each(|it| rows.add_row([&it.name, &it.role]));
+                if rows.is_empty() { println!("no accounts") } else { rows.print() }
+            })
+        }
+        Accounts::Add { name, role, recordings } => {
+            let password = users::password(&name)?.expose().to_owned();
+            let role = if recordings { format!("{role}+recordings") } else { role };
+            let request = pb::PutAccountRequest { name, role, password };
+            show(json, &client.put(request).await.map_err(failure)?.into_inner(), |reply| {
+                println!("{}", if reply.replaced { "replaced" } else { "added" });
+            })
+        }
+        Accounts::Remove { name } => {
+            let reply = client.remove(pb::RemoveAccountRequest { name }).await.map_err(failure)?;
+            show(json, &reply.into_inner(), |_| println!("removed"))
+        }
+    }
+}
+
+fn failure(status: Status) -> Failure {
+    match status.code() {
+        Code::Unimplemented => Failure::Refused(
+            "the node runs an earlier release, which has its accounts only in a file".to_owned(),
+        ),
+        _ => status.into(),
+    }
+}

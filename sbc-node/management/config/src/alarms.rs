@@ -1,0 +1,86 @@
+//! The thresholds of the alarms about a trunk's calls.
+
+use std::time::Duration;
+
+use hashbrown::HashMap;
+use serde::Deserialize;
+use toml::Spanned;
+
+use crate::convert::Context;
+use crate::raw;
+use crate::value::Span;
+
+/// `[trunk.alarms]`
+///
+/// The thresholds of the [alarms about its calls](metrics.md#alarms-about-calls).
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub(super) struct RawAlarms {
+    /// Fewer failed calls than this among the last 40, or fewer with bad audio, are not an alarm.
+    /// Default: `10`.
+    bad_calls: Option<Spanned<u32>>,
+    /// They also have to be this percentage of the calls. The alarm ends at half of it. Default: `50`.
+    bad_percent: Option<Spanned<u32>>,
+    /// This many calls in a row that reach nobody are an alarm; 40 at most. Default: `30`.
+    fruitless_calls: Option<Spanned<u32>>,
+    /// The ASR has fallen if it is below this percentage of the usual one, from 10 to 90. The alarm
+    /// ends halfway between this and 100. Default: `50`.
+    asr_percent: Option<Spanned<u32>>,
+    /// The time for which a threshold has to be passed before its alarm begins. Default: `"10s"`.
+    after: Option<Span>,
+}
+
+/// The points at which the calls of a trunk raise an alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AlarmThresholds {
+    /// The least number and share of bad calls among the latest ones.
+    pub bad_calls: u32,
+    pub bad_percent: u32,
+    /// The least number of calls in a row without a good one.
+    pub fruitless_calls: u32,
+    /// The share of the usual ASR below which the ASR has fallen.
+    pub asr_percent: u32,
+    /// The time for which the calls must be bad.
+    pub after: Duration,
+}
+
+impl AlarmThresholds {
+    /// The number of the latest calls that are judged.
+    pub const CALLS: u32 = 40;
+}
+
+impl Default for AlarmThresholds {
+    fn default() -> AlarmThresholds {
+        AlarmThresholds {
+            bad_calls: 10,
+            bad_percent: 50,
+            fruitless_calls: 30,
+            asr_percent: 50,
+            after: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The thresholds that differ from the defaults, by the name of their trunk.
+pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> HashMap<String, AlarmThresholds> {
+    let mut all = HashMap::new();
+    for trunk in file.trunk.iter().map(Spanned::get_ref) {
+        let own = thresholds(cx, &trunk.alarms);
+        if own != AlarmThresholds::default() {
+            all.insert(trunk.name.get_ref().clone(), own);
+        }
+    }
+    all
+}
+
+fn thresholds(cx: &mut Context<'_>, raw: &RawAlarms) -> AlarmThresholds {
+    let default = AlarmThresholds::default();
+    let calls = 1..=AlarmThresholds::CALLS;
+    AlarmThresholds {
+        bad_calls: cx.bounded(raw.bad_calls.as_ref(), default.bad_calls, calls.clone()),
+        bad_percent: cx.bounded(raw.bad_percent.as_ref(), default.bad_percent, 1..=100),
+        fruitless_calls: cx.bounded(raw.fruitless_calls.as_ref(), default.fruitless_calls, calls),
+        asr_percent: cx.bounded(raw.asr_percent.as_ref(), default.asr_percent, 10..=90),
+        after: raw.after.map_or(default.after, |after| after.0),
+    }
+}

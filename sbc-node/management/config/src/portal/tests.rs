@@ -1,0 +1,151 @@
+//! Tests of the bounds of a portal.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::json;
+
+use super::*;
+use crate::Config;
+use crate::documents::{Version, load};
+
+const NODE: &str = r#"
+interface = [{ name = "out", listen = "udp://192.0.2.1" }, { name = "in", listen = "udp://10.0.0.1" }]
+control = { listen = "127.0.0.1:8088", provision-token = "sixteen characters" }
+"#;
+const OPEN: &str = r#"
+admission.emergency = "112"
+trunk = { name = "pbx", interface = "in", peers = "10.0.0.2" }
+[[class]]
+name = "customers"
+interface = "out"
+max-calls = 10
+"#;
+const BOUNDS: &str = r#"
+[class.portal]
+keys = ["peers", "sources", "max-calls", "attestation"]
+max-calls = 50
+values = { attestation = ["B", "C"] }
+networks = "198.51.0.0/16"
+numbers = "+4930555"
+fallbacks = ["+4917", "11"]
+[[class]]
+name = "small"
+interface = "out"
+portal = {}
+"#;
+
+fn loaded(document: &str, provisioned: &str) -> Result<Config, Vec<crate::Problem>> {
+    let version = Version { document, provisioned, files: &BTreeMap::new() };
+    load(NODE, Path::new("/"), &version, &[])
+}
+
+fn customer(name: &str, sources: &str) -> String {
+    format!(
+        "[[trunk]]\nname = '{name}'\nclass = 'customers'\npeers = '198.51.100.1'\nsources = '{sources}'\n"
+    )
+}
+
+fn bounded() -> std::sync::Arc<Portal> {
+    let groups = "[[group]]\nname = 'own'\ntrunks = 'acme'\n[[group]]\nname = 'mixed'\ntrunks = ['acme', 'pbx']\n";
+    loaded(&format!("{OPEN}{BOUNDS}"), &(customer("acme", "198.51.100.1") + groups)).unwrap().portal
+}
+
+#[test]
+fn check_warns_of_a_class_without_bounds_and_refuses_bounds_that_mean_nothing() {
+    let warnings = |document: &str| loaded(document, "").unwrap().mentioned.doubts;
+    assert!(warnings(OPEN)[0].message.contains("class \"customers\" has no [class.portal]"));
+    assert_eq!(warnings(&format!("{OPEN}{BOUNDS}")), []);
+    for (keys, fault) in [
+        ("keys = 'max-cals'", "not a key"),
+        ("keys = 'rates'", "not a key"),
+        ("max-calls = 5", "not among its keys"),
+        ("networks = 'anywhere'", "not a network"),
+        ("numbers = ''", "not the beginning"),
+    ] {
+        let problems = loaded(&format!("{OPEN}[class.portal]\n{keys}"), "").unwrap_err();
+        assert!(problems[0].message.contains(fault), "{keys}: {problems:?}");
+    }
+    let own = loaded(OPEN, &(customer("acme", "198.51.100.1") + "portal = {}\n"));
+    assert!(own.unwrap_err()[0].message.contains("portal"));
+}
+
+#[test]
+fn a_portal_sets_only_the_keys_of_its_class_within_their_bounds() {
+    let portal = bounded();
+    let admit = |key: &str, value: Json| {
+        portal.admit_trunk(None, json!({ "class": "customers", key: value })).map(drop)
+    };
+    for (key, within, beyond) in [
+        ("max-calls", json!(50), json!(51)),
+        ("attestation", json!("B"), json!("A")),
+        ("peers", json!("tcp://198.51.100.7:5070"), json!(["198.51.100.7", "203.0.113.7"])),
+        ("peers", json!([]), json!("sip.example.net")),
+        ("sources", json!("198.51.100.0/24"), json!(["198.51.100.0/24", "198.51.101.1"])),
+        ("sources", json!("198.51.100.7:5070"), json!("128.0.0.0/1")),
+        ("class", json!("small"), json!("gold")),
+    ] {
+        assert_eq!(admit(key, within), Ok(()), "{key}");
+        assert!(admit(key, beyond).is_err(), "{key}");
+    }
+    for (key, value) in [("trusted", json!(true)), ("interface", json!("in"))] {
+        assert!(admit(key, value).unwrap_err().contains(key));
+    }
+    assert!(portal.admit_trunk(None, json!({ "interface": "out" })).is_err());
+}
+
+#[test]
+fn the_keys_of_an_operator_outlast_the_changes_of_a_portal() {
+    let portal = bounded();
+    let old = json!({ "class": "customers", "enabled": false, "max-calls": 500 });
+    let admit = |wanted| portal.admit_trunk(Some(&old), wanted);
+    assert_eq!(admit(old.clone()), Ok(old.clone()));
+    for class in ["customers", "small"] {
+        assert_eq!(
+            admit(json!({ "class": class })),
+            Ok(json!({ "class": class, "enabled": false }))
+        );
+    }
+    assert!(admit(json!({ "class": "customers", "enabled": true })).is_err());
+    assert!(admit(json!({ "class": "small", "max-calls": 500 })).is_err());
+    let operators = json!({ "interface": "in" });
+    assert!(portal.admit_trunk(Some(&operators), json!({ "class": "customers" })).is_err());
+}
+
+#[test]
+fn a_portal_gives_numbers_of_its_ranges_to_its_own_trunks_and_groups() {
+    let portal = bounded();
+    for target in ["acme", "own"] {
+        assert_eq!(portal.check_number("+4930555*", target, "+49170"), Ok(()));
+        assert_eq!(portal.check_former_target("+4930555*", target), Ok(()));
+    }
+    for (number, target, fallback) in [
+        ("+493055*", "acme", ""),
+        ("+49305551", "pbx", ""),
+        ("+49305551", "mixed", ""),
+        ("+49305551", "acme", "+49900"),
+        ("+49305551", "acme", "112"),
+    ] {
+        assert!(
+            portal.check_number(number, target, fallback).is_err(),
+            "{number} {target} {fallback}"
+        );
+    }
+    assert!(portal.check_former_target("+49305551", "pbx").is_err());
+}
+
+#[test]
+fn only_a_new_source_that_wins_over_a_neighbour_takes_its_calls() {
+    let takes = |theirs, ours| {
+        let old = loaded(OPEN, &customer("acme", theirs)).unwrap();
+        let new = loaded(OPEN, &(customer("acme", theirs) + &customer("other", ours))).unwrap();
+        assert_eq!(taken_sources(&new, &new), [""; 0]);
+        taken_sources(&old, &new).iter().any(|text| text.contains("calls of trunk \"acme\""))
+    };
+    assert!(takes("198.51.100.4", "198.51.100.4:5060"));
+    assert!(takes("198.51.100.4", "tcp://198.51.100.4"));
+    assert!(takes("198.51.100.0/24:5060", "198.51.100.4"));
+    assert!(!takes("198.51.100.4:5062", "198.51.100.4:5060"));
+    assert!(!takes("198.51.100.4:5060", "198.51.100.4"));
+    assert!(!takes("0.0.0.0/0", "198.51.100.4"));
+}
