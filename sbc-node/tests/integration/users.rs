@@ -148,6 +148,9 @@ fn registrations_are_watched_exported_removed_and_imported() {
     assert_eq!(node.ctl("registrations show sip:alice@EXAMPLE.com")["aor"], "alice@example.com");
     assert_eq!(node.ctl_text("registrations remove alice@example.com").0, 0);
     assert_eq!(node.ctl_text("registrations export"), (0, String::new()));
+    let (code, out) = ctl_with_input(&node, "registrations import - --dry-run", &export);
+    assert!(code == 0 && out.contains("1 added, 0 refused (dry run"), "{out}");
+    assert_eq!(node.ctl_text("registrations export"), (0, String::new()));
     let (code, out) = ctl_with_input(&node, "registrations import -", &export);
     assert!(code == 0 && out.contains("1 added, 0 refused"), "{out}");
     let again: Value = serde_json::from_str(&node.ctl_text("registrations export").1).unwrap();
@@ -187,6 +190,36 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
     let import = format!("users import - --file {file} --realm example.com");
     assert!(ctl_with_input(&node, &import, &export).1.contains("2 added"));
     assert_eq!(node.ctl_text(&format!("users export --file {file}")).1.lines().count(), 3);
+    node.stop();
+}
+
+#[test]
+fn a_dry_run_counts_as_the_import_does_and_writes_nothing() {
+    let node = node();
+    let file = node.path("others");
+    let to_file = format!("--file {} --realm example.com", file.display());
+    let table = "name,password\nalice,x\nbob,x\n";
+    for place in ["", to_file.as_str()] {
+        let import = |options: &str, table: &str| {
+            let words = format!("users import - {place} {options}");
+            let (code, out) = ctl_with_input(&node, words.replace("  ", " ").trim(), table);
+            assert_eq!(code, 0, "{out}");
+            out
+        };
+        assert!(import("--dry-run", table).contains("2 added, 0 were there already (dry run"));
+        assert!(!file.exists());
+        assert!(import("", "name,password\nalice,y\n").contains("1 added"));
+        let replaced = import("--replace --dry-run", table);
+        assert!(replaced.contains("1 added, 1 replaced, 0 unchanged (dry run"), "{replaced}");
+        assert_eq!(registering(&node).register("alice", "y", 600), "200");
+        assert!(import("", table).contains("1 added, 1 were there already"));
+    }
+
+    let list = node.path("bans.txt");
+    std::fs::write(&list, "192.0.2.0/24\n198.51.100.7\n").unwrap();
+    let (code, out) = node.ctl_text(&format!("bans import {} --dry-run", list.display()));
+    assert!(code == 0 && out.contains("2 bans (dry run"), "{out}");
+    assert_eq!(node.ctl("bans list")["total"], 0);
     node.stop();
 }
 

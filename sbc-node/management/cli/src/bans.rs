@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use sbc_files::tables::Text;
+use sbc_files::tables::{Faults, Text};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::bans_client::BansClient;
 use tonic::Response;
 use tonic::transport::Channel;
 
-use super::change::show_change;
+use super::change::{dry_run_mark, planned, show_change};
 use super::run::{Done, show};
-use super::{Failure, output};
+use super::{Failure, output, sheet};
 
 /// Maximum number of networks in one request.
 const CHUNK: usize = 10_000;
@@ -45,6 +45,9 @@ pub(super) enum Bans {
         file: PathBuf,
         #[arg(long = "for", value_parser = span)]
         lasts: Option<std::time::Duration>,
+        /// Only check, and say what would change.
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -94,24 +97,25 @@ pub(super) async fn run(channel: Channel, command: Bans, json: bool) -> Done {
             let reply = client.flush(pb::FlushBansRequest {}).await?;
             show_change(json, &reply, |reply| println!("{} bans lifted", reply.removed))
         }
-        Bans::Import { file, lasts } => {
-            let shown = file.display();
-            let read = std::fs::read(&file).map_err(|e| e.to_string()).and_then(Text::of);
-            let text = read.map_err(|e| Failure::Refused(format!("{shown}: {e}")))?;
-            let nets = sbc_lists::bans::parse(&text).map_err(|faults| {
-                let lines: Vec<String> = faults.lines().map(|l| format!("{shown}: {l}")).collect();
-                Failure::Refused(lines.join("\n"))
+        Bans::Import { file, lasts, dry_run } => {
+            let nets = sheet::parse(&file, |bytes| {
+                sbc_lists::bans::parse(&Text::of(bytes).map_err(Faults::whole)?)
             })?;
             let by = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let mut sum = Response::new(pb::AddBansReply::default());
             for chunk in nets.chunks(CHUNK) {
                 let nets = chunk.iter().map(ToString::to_string).collect();
-                let (metadata, reply, _) = client.add(add(nets, lasts, &by)).await?.into_parts();
+                let request = add(nets, lasts, &by);
+                let reply = match dry_run {
+                    true => planned(client.plan_add(request).await)?,
+                    false => client.add(request).await?,
+                };
+                let (metadata, reply, _) = reply.into_parts();
                 sum.get_mut().added += reply.added;
                 sum.get_mut().refused.extend(reply.refused);
                 *sum.metadata_mut() = metadata;
             }
-            show_change(json, &sum, |sum| println!("{} bans", sum.added))?;
+            show_change(json, &sum, |sum| println!("{} bans{}", sum.added, dry_run_mark(dry_run)))?;
             refused(&sum.get_ref().refused)
         }
     }

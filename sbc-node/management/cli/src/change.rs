@@ -2,10 +2,10 @@
 
 use sbc_proto::NOTE_KEY;
 use serde::Serialize;
-use tonic::Response;
+use tonic::{Code, Response, Status};
 
-use super::output;
 use super::run::Done;
+use super::{Failure, output};
 
 #[derive(Serialize)]
 struct ReplyWithNote<'a, T> {
@@ -31,4 +31,20 @@ pub(super) fn show_change<T: Serialize>(
         eprintln!("note: {note}");
     }
     Ok(())
+}
+
+/// The words that end the result of a dry run.
+pub(super) fn dry_run_mark(dry_run: bool) -> &'static str {
+    if dry_run { " (dry run: nothing is written)" } else { "" }
+}
+
+/// The reply to a dry run. It has a method of its own, because a node of an earlier release would
+/// ignore a flag and make the change.
+pub(super) fn planned<T>(reply: Result<T, Status>) -> Result<T, Failure> {
+    reply.map_err(|status| match status.code() {
+        Code::Unimplemented => {
+            Failure::Refused("the node runs a release without this dry run: update it".to_owned())
+        }
+        _ => status.into(),
+    })
 }

@@ -1,7 +1,6 @@
 //! `sbcctl registrations`: the registered users and their contacts.
 
-use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use sbc_files::tables::{Faults, Text};
@@ -11,9 +10,9 @@ use serde::Deserialize;
 use tonic::Response;
 use tonic::transport::Channel;
 
-use super::change::show_change;
+use super::change::{dry_run_mark, planned, show_change};
 use super::run::{Done, EventFilter, events, show};
-use super::{Failure, output};
+use super::{output, sheet};
 
 /// Maximum number of users in one request.
 const BATCH: usize = 1_000;
@@ -39,7 +38,12 @@ pub(super) enum Registrations {
         contact: String,
     },
     /// Add the registrations that `export` wrote, on this node or another ("-": standard input).
-    Import { file: PathBuf },
+    Import {
+        file: PathBuf,
+        /// Only check, and say what would change.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Write every user's registrations, one JSON document a line.
     Export,
     /// Set the MWI of a user: the number of voice messages that its phones show.
@@ -89,17 +93,27 @@ pub(super) async fn run(channel: Channel, command: Registrations, json: bool) ->
             }
             Ok(())
         }
-        Registrations::Import { file } => {
+        Registrations::Import { file, dry_run } => {
+            let all = sheet::parse(&file, |bytes| {
+                registrations(&Text::certain(bytes).map_err(Faults::whole)?)
+            })?;
             let mut total = Response::new(pb::ImportRegistrationsReply::default());
-            for registrations in read(&file)?.chunks(BATCH) {
+            for registrations in all.chunks(BATCH) {
                 let registrations = registrations.to_vec();
                 let request = pb::ImportRegistrationsRequest { registrations };
-                let (metadata, reply, _) = client.import(request).await?.into_parts();
+                let reply = match dry_run {
+                    true => planned(client.plan_import(request).await)?,
+                    false => client.import(request).await?,
+                };
+                let (metadata, reply, _) = reply.into_parts();
                 total.get_mut().added += reply.added;
                 total.get_mut().refused += reply.refused;
                 *total.metadata_mut() = metadata;
             }
-            show_change(json, &total, |t| println!("{} added, {} refused", t.added, t.refused))
+            let mark = dry_run_mark(dry_run);
+            show_change(json, &total, |t| {
+                println!("{} added, {} refused{mark}", t.added, t.refused)
+            })
         }
         Registrations::Watch { filter, count } => {
             let kinds = vec!["registration.".to_owned()];
@@ -145,21 +159,6 @@ fn one(user: &pb::Registration) {
 }
 
 /// Reads an export: one JSON document per line, or a single one that another tool made of them.
-fn read(file: &Path) -> Result<Vec<pb::Registration>, Failure> {
-    let shown = file.display();
-    let mut bytes = Vec::new();
-    let read = match file == Path::new("-") {
-        true => std::io::stdin().read_to_end(&mut bytes).map(drop),
-        false => std::fs::read(file).map(|read| bytes = read),
-    };
-    let text = read.map_err(|e| e.to_string()).and_then(|()| Text::certain(bytes));
-    let text = text.map_err(|e| Failure::Refused(format!("{shown}: {e}")))?;
-    registrations(&text).map_err(|faults| {
-        let lines: Vec<String> = faults.lines().map(|line| format!("{shown}: {line}")).collect();
-        Failure::Refused(lines.join("\n"))
-    })
-}
-
 fn registrations(text: &str) -> Result<Vec<pb::Registration>, Faults> {
     if let Ok(Document::Users(users) | Document::Listed { registrations: users }) =
         serde_json::from_str::<Document>(text)

@@ -1,21 +1,21 @@
 //! `sbcctl users`: the users who may register. Passwords become HA1 values here and are never sent.
 
+mod import;
 mod sheet;
 
-use std::io::{BufRead, IsTerminal, Read};
-use std::path::{Path, PathBuf};
+use std::io::{BufRead, IsTerminal};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use nix::sys::termios::{self, LocalFlags, SetArg};
 use sbc_base::secret::Secret;
 use sbc_files::tables::Text;
-use sbc_lists::users::{Edit, Row, change, import, rows};
+use sbc_lists::users::{Edit, Row, change, rows};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_client::UsersClient;
 use sbc_routing::registrar::UserSettings;
 use sbc_sip::digest::Algorithm;
-use tonic::Response;
 use tonic::transport::Channel;
 
 use super::change::show_change;
@@ -75,15 +75,7 @@ pub(super) enum Users {
     /// Add the users of a table (CSV): columns `name` and `password`, or `md5` and `sha256` as in
     /// an export. Further columns are `addresses`, `aliases` and `realm`. Existing users stay
     /// unchanged, unless `--replace` is given.
-    Import {
-        /// The table; `-` for standard input.
-        table: PathBuf,
-        /// Replace existing users by their rows, in all columns: for an export that was edited.
-        #[arg(long)]
-        replace: bool,
-        #[command(flatten)]
-        how: How,
-    },
+    Import(import::Import),
     /// Print the users of the cluster and of the users file as a table (CSV), with their HA1: keep
     /// it like passwords.
     Export {
@@ -208,9 +200,8 @@ enum Hash {
 impl Users {
     fn file(&self) -> Option<&PathBuf> {
         match self {
-            Users::Add { how, .. } | Users::Passwd { how, .. } | Users::Import { how, .. } => {
-                how.place.file.as_ref()
-            }
+            Users::Add { how, .. } | Users::Passwd { how, .. } => how.place.file.as_ref(),
+            Users::Import(import) => import.how.place.file.as_ref(),
             Users::Remove { place, .. } | Users::List { place, .. } | Users::Export { place } => {
                 place.file.as_ref()
             }
@@ -239,20 +230,7 @@ pub(super) fn local(command: &Users, json: bool) -> Option<Done> {
         Users::List { filter, limit, .. } => list_file(file, filter, *limit, json),
         Users::Set { .. } => return None,
         Users::Export { .. } => sheet::export(file),
-        Users::Import { table, how, replace } => {
-            let own = how.realm.clone();
-            let realms = own.map(|own| Realms { own, tenants: Vec::new() });
-            rows_to_import(table, how, realms.as_ref()).and_then(|rows| {
-                let write = if *replace { sbc_lists::users::put } else { import };
-                let added = write(file, &rows).map_err(|e| refused(&e))?;
-                let others = rows.len() - added;
-                let count = match replace {
-                    true => Count { added, there: 0, replaced: Some(others) },
-                    false => Count { added, there: others, replaced: None },
-                };
-                show(json, &count, Count::print)
-            })
-        }
+        Users::Import(import) => import.to_file(file, json),
     })
 }
 
@@ -289,17 +267,7 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
             })?;
             show_change(json, &reply, |_| println!("changed"))
         }
-        Users::Import { table, how, replace } => {
-            let realms = Realms::of(&mut client).await?;
-            let mut count = Response::new(Count::default());
-            for users in batches(rows_to_import(&table, &how, Some(&realms))?) {
-                let reply = import_batch(&mut client, pb::ImportUsersRequest { users, replace });
-                let (metadata, reply, _) = reply.await?.into_parts();
-                count.get_mut().add(&reply);
-                *count.metadata_mut() = metadata;
-            }
-            show_change(json, &count, Count::print)
-        }
+        Users::Import(import) => import.to_node(&mut client, json).await,
         Users::Export { .. } => export(channel).await,
     }
 }
@@ -323,114 +291,6 @@ async fn export(channel: Channel) -> Done {
         rows.push(row_of(user));
     }
     sheet::print(&rows)
-}
-
-/// The result of an import.
-#[derive(Default, serde::Serialize)]
-struct Count {
-    added: usize,
-    there: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    replaced: Option<usize>,
-}
-
-impl Count {
-    fn add(&mut self, reply: &pb::ImportUsersReply) {
-        self.added += reply.added as usize;
-        self.there += reply.existing as usize;
-        if let Some(replaced) = reply.replaced {
-            *self.replaced.get_or_insert(0) += replaced as usize;
-        }
-    }
-
-    fn print(&self) {
-        let Count { added, there, replaced } = self;
-        match replaced {
-            Some(replaced) => println!("{added} added, {replaced} replaced, {there} unchanged"),
-            None => println!("{added} added, {there} were there already"),
-        }
-    }
-}
-
-async fn import_batch(
-    client: &mut UsersClient<Channel>,
-    request: pb::ImportUsersRequest,
-) -> Result<Response<pb::ImportUsersReply>, Failure> {
-    let reply = match client.import(request.clone()).await {
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            Response::new(add_each(client, request.users).await?)
-        }
-        reply => reply?,
-    };
-    if request.replace && reply.get_ref().replaced.is_none() {
-        return Err(refused(&format!("{} added: {NOT_IN_PLACE}", reply.get_ref().added)));
-    }
-    Ok(reply)
-}
-
-/// A node of an earlier release takes one user at a time.
-async fn add_each(
-    client: &mut UsersClient<Channel>,
-    users: Vec<pb::PutUserRequest>,
-) -> Result<pb::ImportUsersReply, Failure> {
-    let mut count = pb::ImportUsersReply::default();
-    for user in users {
-        match client.put(user).await {
-            Ok(_) => count.added += 1,
-            Err(status) if status.code() == tonic::Code::AlreadyExists => count.existing += 1,
-            Err(status) => return Err(status.into()),
-        }
-    }
-    Ok(count)
-}
-
-/// Splits users into requests that a node accepts.
-fn batches(rows: Vec<Row>) -> Vec<Vec<pb::PutUserRequest>> {
-    /// Half of the largest message of gRPC.
-    const BATCH_BYTES: usize = 2 * 1024 * 1024;
-    /// The HA1 values and the caller ID of a user.
-    const FIXED_BYTES: usize = 128;
-    let mut batches = Vec::new();
-    let mut batch = Vec::new();
-    let mut bytes = 0;
-    for row in rows {
-        let texts = row.addresses.iter().chain(&row.aliases).chain([&row.name, &row.realm]);
-        let UserSettings { always, busy, no_answer, offline, .. } = &row.settings;
-        let targets = [always, busy, no_answer, offline].into_iter().flatten();
-        bytes += FIXED_BYTES + texts.map(String::len).sum::<usize>();
-        bytes += targets.map(|target| target.len()).sum::<usize>();
-        batch.push(request(row, true));
-        if bytes >= BATCH_BYTES {
-            batches.push(std::mem::take(&mut batch));
-            bytes = 0;
-        }
-    }
-    if !batch.is_empty() {
-        batches.push(batch);
-    }
-    batches
-}
-
-/// Reads the users of a table. Fails if any row is invalid.
-fn rows_to_import(table: &Path, how: &How, realms: Option<&Realms>) -> Result<Vec<Row>, Failure> {
-    let realms = realms.ok_or_else(|| refused(&"--file needs --realm"))?;
-    let failed = |e: String| refused(&format!("{}: {e}", table.display()));
-    let mut bytes = Vec::new();
-    let read = match table == Path::new("-") {
-        true => std::io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes),
-        false => std::fs::read(table),
-    };
-    let text = read.map_err(|e| e.to_string()).and_then(Text::of).map_err(failed)?;
-    let ha1 = |name: &str, realm: &str, password: &str| {
-        let of = |hash, algorithm: Algorithm| {
-            how.algorithms.contains(&hash).then(|| algorithm.ha1(name, realm, password))
-        };
-        (of(Hash::Md5, Algorithm::Md5), of(Hash::Sha256, Algorithm::Sha256))
-    };
-    sheet::rows(&text, realms, &ha1).map_err(|faults| {
-        let lines: Vec<String> = faults.lines().collect();
-        failed(format!("nothing was added\n{}", lines.join("\n")))
-    })
 }
 
 /// The realms of a node's users.
@@ -565,7 +425,7 @@ fn user(name: &str, how: &How, realm: Option<&str>) -> Result<Row, Failure> {
 
 /// Reads a password: twice and without echo from a terminal, or else the first line of standard
 /// input.
-fn password(name: &str) -> Result<Secret, Failure> {
+pub(crate) fn password(name: &str) -> Result<Secret, Failure> {
     if !std::io::stdin().is_terminal() {
         return line();
     }

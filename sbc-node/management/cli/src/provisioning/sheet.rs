@@ -1,73 +1,42 @@
 //! Numbers and blocked callers as tables (CSV): reads them as spreadsheets save them, and writes them so
 //! that no spreadsheet changes or runs a cell.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
-use std::io::Read as _;
-use std::path::Path;
-use std::str::FromStr;
-
 use sbc_export::sheet::{self, BYTE_ORDER_MARK, Cell};
-use sbc_files::tables::{self, Faults, Form, Row, Text};
+use sbc_files::tables::{Faults, Form, Row, Text};
 use sbc_proto::admin::v1 as pb;
-use sbc_routing::routing::{Number, NumberError, NumberPattern};
+use sbc_routing::routing::{Number, NumberPattern};
 
-use crate::Failure;
+use crate::sheet::{Layout, Notes, is_entry, read};
+pub(super) use crate::sheet::{Sheet, bytes, load};
 
 const NUMBER: &[&str] =
     &["number", "numbers", "phone number", "phone", "did", "ddi", "caller", "caller id"];
-const NUMBERS: Form = Form {
-    columns: &[NUMBER, &["to", "trunk", "group", "target"], &["fallback"]],
-    is_entry,
-    needs: 1,
+const NUMBERS: Layout = Layout {
+    form: Form {
+        columns: &[NUMBER, &["to", "trunk", "group", "target"], &["fallback"]],
+        is_entry,
+        needs: 1,
+    },
+    preferred: &[],
+    proposed: &[0, 1, 2],
+    needs_header: false,
 };
-const CALLERS: Form =
-    Form { columns: &[NUMBER, &["note", "reason", "comment", "name"]], is_entry, needs: 1 };
+const CALLERS: Layout = Layout {
+    form: Form { columns: &[NUMBER, &["note", "reason", "comment", "name"]], is_entry, needs: 1 },
+    proposed: &[0, 1],
+    ..NUMBERS
+};
 
-/// A shorter number without `+` is an extension or a service, and not one that has lost its `+`.
-const INTERNATIONAL_DIGITS_MIN: usize = 9;
-
-/// The content of a file, or of standard input for `-`.
-pub(super) fn bytes(file: &Path) -> Result<Vec<u8>, String> {
-    if file != Path::new("-") {
-        return std::fs::read(file).map_err(|error| error.to_string());
-    }
-    let mut bytes = Vec::new();
-    std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    Ok(bytes)
-}
-
-/// The rows of a table, and remarks for the operator.
-#[derive(Debug)]
-pub(super) struct Sheet<T> {
-    pub(super) rows: Vec<T>,
-    /// The line of each row.
-    pub(super) lines: Vec<u32>,
-    remarks: Vec<String>,
-}
-
-/// Reads a file, and prints the remarks about it.
-pub(super) fn load<T>(
-    file: &Path,
-    read: impl FnOnce(&Text) -> Result<Sheet<T>, Faults>,
-) -> Result<Sheet<T>, Failure> {
-    let shown = file.display();
-    let text = bytes(file).and_then(Text::of).map_err(Faults::whole);
-    let sheet = text.and_then(|text| read(&text)).map_err(|faults| {
-        let lines: Vec<String> = faults.lines().map(|line| format!("{shown}: {line}")).collect();
-        Failure::Refused(lines.join("\n"))
-    })?;
-    sheet.remarks.iter().for_each(|remark| eprintln!("sbcctl: {shown}: {remark}"));
-    Ok(sheet)
-}
+/// Dates and postal codes, which may begin with 0 too, are shorter.
+const NATIONAL_DIGITS_MIN: usize = 9;
 
 /// `to` is the target of the rows that name none.
 pub(super) fn numbers(
     text: &Text,
     to: Option<&str>,
 ) -> Result<Sheet<pb::ProvisionedNumber>, Faults> {
-    read(text, &NUMBERS, |row, doubts| {
-        let number = doubts.number::<NumberPattern>(row, 0)?;
+    read(text, &NUMBERS, |row, notes| {
+        let number = notes.number::<NumberPattern>(row.get(0))?;
         let to = match (unmarked(row.get(1)), to) {
             (named, _) if !named.is_empty() => named,
             (_, Some(to)) => to.to_owned(),
@@ -75,121 +44,43 @@ pub(super) fn numbers(
                 return Err(format!("{number} has no trunk or group: add the column to, or --to"));
             }
         };
-        let fallback = match row.get(2) {
-            "" => String::new(),
-            _ => doubts.number::<Number>(row, 2)?,
-        };
+        let fallback = fallback(row, &number, notes)?;
         Ok((number.clone(), pb::ProvisionedNumber { number, to, fallback }))
     })
 }
 
+/// The fallback of a number; empty if its row has none.
+fn fallback(row: &Row<'_>, number: &str, notes: &mut Notes) -> Result<String, String> {
+    let cell = row.get(2);
+    if cell.is_empty() {
+        return Ok(String::new());
+    }
+    if row.has_header() {
+        return notes.number::<Number>(cell);
+    }
+    // Calls go to a fallback, so a fax or a customer's ID must not become one by its position.
+    let unnamed = || format!("the third column is not named fallback; {}", NUMBERS.advice());
+    if row.name_at(0).is_some() {
+        return Err(unnamed());
+    }
+    let fallback = notes.number::<Number>(cell)?;
+    let is_national = fallback.starts_with('0') && fallback.len() >= NATIONAL_DIGITS_MIN;
+    if number.starts_with('+') && !fallback.starts_with('+') && !is_national {
+        return Err(unnamed());
+    }
+    notes.remark("the table has no header, so the third column is read as the fallback");
+    Ok(fallback)
+}
+
 pub(super) fn callers(text: &Text) -> Result<Sheet<pb::BlockedCaller>, Faults> {
-    read(text, &CALLERS, |row, doubts| {
-        let number = doubts.number::<Number>(row, 0)?;
+    read(text, &CALLERS, |row, notes| {
+        let number = notes.number::<Number>(row.get(0))?;
         let note = unmarked(row.get(1));
         if !row.has_header() && is_entry(&note) {
             return Err("write each number in a line of its own".to_owned());
         }
         Ok((number.clone(), pb::BlockedCaller { number, note }))
     })
-}
-
-/// Reads the rows by `entry`, which also returns their key. A row may be repeated, but not contradicted.
-fn read<T: PartialEq>(
-    text: &Text,
-    form: &Form,
-    entry: impl Fn(&Row<'_>, &mut Doubts) -> Result<(String, T), String>,
-) -> Result<Sheet<T>, Faults> {
-    let mut sheet = Sheet { rows: Vec::new(), lines: Vec::new(), remarks: Vec::new() };
-    let mut doubts = Doubts::default();
-    // The line and the index of each key.
-    let mut places: HashMap<String, (usize, usize)> = HashMap::new();
-    let mut faults = tables::read_rows(text, form, |row| {
-        if row.has_unnamed() {
-            let names: Vec<&str> = form.columns.iter().map(|names| names[0]).collect();
-            return Err(format!("with other columns than {}, name them all", names.join(",")));
-        }
-        if sheet.rows.is_empty() {
-            let unused = row.unused().filter(|name| !name.is_empty());
-            sheet.remarks = unused.map(|name| format!("the column {name} is not used")).collect();
-        }
-        let (key, entry) = entry(row, &mut doubts)?;
-        match places.entry(key) {
-            Entry::Vacant(place) => {
-                place.insert((row.line, sheet.rows.len()));
-                sheet.rows.push(entry);
-                sheet.lines.push(u32::try_from(row.line).unwrap_or(u32::MAX));
-            }
-            Entry::Occupied(place) if sheet.rows.get(place.get().1) == Some(&entry) => {}
-            Entry::Occupied(place) => {
-                return Err(format!("line {} has {} too, otherwise", place.get().0, place.key()));
-            }
-        }
-        Ok(())
-    });
-    sheet.remarks.extend(doubts.settle(&mut faults));
-    // The export of an empty table has a header. A file with nothing in it is a mistake.
-    if sheet.rows.is_empty() && faults.is_empty() && !text.text.lines().any(tables::is_entry) {
-        faults.add(0, "the file is empty");
-    }
-    faults.or(sheet)
-}
-
-/// The numbers from which a spreadsheet may have removed the `+`.
-#[derive(Default)]
-struct Doubts {
-    bare: Vec<(usize, String)>,
-    has_plus: bool,
-}
-
-impl Doubts {
-    /// The canonical form of the number in a cell.
-    fn number<T>(&mut self, row: &Row<'_>, column: usize) -> Result<String, String>
-    where
-        T: FromStr<Err = NumberError> + ToString,
-    {
-        let cell = row.get(column);
-        let number = parsed::<T>(cell)?.to_string();
-        self.has_plus |= number.starts_with('+');
-        let is_bare = cell.bytes().all(|byte| byte.is_ascii_digit()) && !cell.starts_with('0');
-        if is_bare && cell.len() >= INTERNATIONAL_DIGITS_MIN {
-            self.bare.push((row.line, number.clone()));
-        }
-        Ok(number)
-    }
-
-    /// Bare numbers among others with `+` are faults. If all are bare, it returns a remark.
-    fn settle(self, faults: &mut Faults) -> Option<String> {
-        if !self.has_plus {
-            let (_, first) = self.bare.first()?;
-            return Some(format!("no number has a +: check that {first} has not lost it"));
-        }
-        for (line, number) in self.bare {
-            let fix = format!("write +{number}, or '{number} if it has none");
-            faults.add(line, format!("{number} seems to have lost its +: {fix}"));
-        }
-        None
-    }
-}
-
-fn parsed<T: FromStr<Err = NumberError>>(cell: &str) -> Result<T, String> {
-    let wrong = |error: NumberError| format!("\"{cell}\": {error}");
-    // A URI and `+49 (0)30` are no work of a spreadsheet.
-    if cell.contains(':') || cell.contains("(0)") {
-        return cell.parse().map_err(wrong);
-    }
-    let plain = tables::number(cell)?;
-    if plain.contains(tables::is_list_separator) {
-        return Err(format!("\"{cell}\": write each number in a line of its own"));
-    }
-    plain.parse().map_err(wrong)
-}
-
-/// Whether a cell has a number, valid or damaged, and not a title.
-fn is_entry(cell: &str) -> bool {
-    let start = cell.trim_start_matches(['\'', '’', '=', '"', '(', '+']);
-    let is_damaged = start.starts_with(char::is_numeric) && !cell.contains(char::is_alphabetic);
-    is_damaged || tables::whole(cell).is_err() || parsed::<NumberPattern>(cell).is_ok()
 }
 
 /// A text without the apostrophes that [`text`] has added.
@@ -259,11 +150,15 @@ mod tests {
         for (row, fault) in [
             ("4.93056E+11,acme", "what a spreadsheet made"),
             ("4930555123,acme", "lost its +"),
-            ("+4930,acme,4917012345", "lost its +"),
+            ("30555123,acme", "lost its + or 0"),
+            ("49 40 555123,acme", "lost its + or 0"),
+            ("+49 30 555100 - 555199,acme", "range"),
+            ("+4930,acme,4917012345", "not named fallback"),
+            ("+4930,acme,01067", "not named fallback"),
             ("004940777,acme", "line 1 has +4940777 too"),
             ("+4930", "no trunk or group"),
             ("+4930,acme,+49170*", "not a block"),
-            ("+4930,acme,,Berlin", "name them all"),
+            ("+4930,acme,,Berlin", "name the columns"),
             ("030;040,acme", "a line of its own"),
             ("Total,2", "consists of digits"),
         ] {
@@ -277,10 +172,67 @@ mod tests {
         assert!(block.contains("not a block"), "{block}");
     }
 
+    #[test]
+    fn a_column_counts_by_its_name_and_the_others_are_named() {
+        for (table, fault) in [
+            (
+                "Rufnummer;Kunde\n+4930;acme",
+                "known header; name the columns in a header: number (or",
+            ),
+            ("DID;Kunde;Fax\n+4930;acme;+4940", "line 2: the third column is not named fallback"),
+            ("DID\n+4930;acme;+4940\n+4931;acme", "line 2: the third column is not named fallback"),
+            ("DID;To\n+4930;acme;+4940", "line 2: the row has more cells than the header"),
+            (
+                "DID;To;Fallback\n+4930;acme;4917012345",
+                "line 2: 4917012345 seems to have lost its +",
+            ),
+        ] {
+            let faults = read(table).unwrap_err();
+            assert!(faults.contains(fault), "{table}: {faults}");
+        }
+        for (table, remark) in [
+            ("DID;Kunde\n+4930;acme", "the column Kunde is read as \"to\""),
+            ("DID;To;Fax\n+4930;acme;+4940", "the column Fax is not used"),
+            ("DID;To;\n+4930;acme;+4940", "line 2: column 3 has no name and is not used"),
+            ("DID;To\n+4930;acme;new", "line 2: column 3 has no name and is not used"),
+            ("+4930;acme;+4940", "line 1: the table has no header, so the third column"),
+            ("+4940\nDID;To\n+4930;acme", "line 1: this is read as a title"),
+            (
+                "+49 30 555100-150;acme",
+                "line 1: the digits after the dash are read as an extension",
+            ),
+            (
+                "4930555100;acme\n4930555101;acme",
+                "line 1 and 1 more: the number has neither + nor 0",
+            ),
+            ("+4930;acme\n(212) 555-0100;acme", "line 2: the number has neither + nor 0"),
+        ] {
+            let remarks = numbers(&text_of(table), None).unwrap().remarks;
+            assert!(remarks.len() == 1 && remarks[0].starts_with(remark), "{table}: {remarks:?}");
+        }
+    }
+
     const NUMBER: &str = "(\\+[1-9]|0[1-9]|[1-9])[0-9]{0,14}";
     const WORDS: &str = "[a0ü=+@'\",;|#-]([a0 ü=+@'\",;|#-]{0,5}[a0ü=+@'\",;|#-])?";
 
     proptest! {
+        #[test]
+        fn each_row_of_any_table_is_read_or_named(
+            lines in prop::collection::vec("[+0']?[0-9][0-9 .–/()E-]{0,18},[a1]{0,2}(,[+0-9a]{0,9}){0,2}", 1..5),
+        ) {
+            let table = format!("number,to,fallback\n{}", lines.join("\n"));
+            match numbers(&text_of(&table), Some("acme")) {
+                Ok(sheet) => {
+                    for line in &lines {
+                        let alone = numbers(&text_of(&format!("number,to,fallback\n{line}")), Some("acme"));
+                        prop_assert!(sheet.rows.contains(&alone.unwrap().rows[0]), "{line}");
+                    }
+                    prop_assert!(sheet.rows.iter().all(|row| row.number.parse::<NumberPattern>().is_ok()));
+                }
+                Err(faults) => prop_assert!(faults.lines().all(|fault| fault.starts_with("line "))),
+            }
+        }
+
         #[test]
         fn an_export_has_no_formula_and_is_imported_unchanged(
             rows in btree_map(NUMBER, (WORDS, prop::option::of(NUMBER), "\\*?"), 0..5),

@@ -106,13 +106,19 @@ impl Bans {
         self.allowed(&Cidr::host(addr)).is_some()
     }
 
+    /// Checks that a network may be banned.
+    ///
+    /// # Errors
+    /// It overlaps the allow list.
+    pub fn check(&self, net: &Cidr) -> Result<(), BanError> {
+        self.allowed(net).map_or(Ok(()), |allowed| Err(BanError::Allowed(allowed)))
+    }
+
     /// Adds a ban. It replaces a ban of the same network, unless the new one is automatic and would
     /// end sooner. If the table is full, this node evicts the ban that ends soonest, but never a
     /// permanent one.
     pub fn add(&mut self, ban: Ban) -> Result<(), BanError> {
-        if let Some(net) = self.allowed(&ban.net) {
-            return Err(BanError::Allowed(net));
-        }
+        self.check(&ban.net)?;
         if let Some(old) = self.bans.get(&ban.net) {
             let outlives = match (old.until, ban.until) {
                 (None, _) => true,

@@ -141,6 +141,20 @@ impl Registrar {
     /// # Errors
     /// [`super::Full`]: nothing changed.
     pub fn import(&mut self, now: Instant, record: &AorRecord) -> Result<usize, super::Full> {
+        let (all, added) = self.with_imported(now, record);
+        if added > 0 {
+            self.bindings.replace(now, &record.aor, all)?;
+        }
+        Ok(added)
+    }
+
+    /// The number of contacts that an import of the record would add, if there is room for them.
+    pub fn plan_import(&self, now: Instant, record: &AorRecord) -> usize {
+        self.with_imported(now, record).1
+    }
+
+    /// The bindings of a user after an import, and the number of new ones.
+    fn with_imported(&self, now: Instant, record: &AorRecord) -> (Vec<Binding>, usize) {
         let now_s = self.bindings.seconds(now);
         let mut all: Vec<Binding> =
             self.bindings.of(&record.aor).iter().map(Binding::copy).collect();
@@ -155,10 +169,7 @@ impl Registrar {
             all.extend(imported(b, now_s, until_s));
         }
         let added = all.len() - before;
-        if added > 0 {
-            self.bindings.replace(now, &record.aor, all)?;
-        }
-        Ok(added)
+        (all, added)
     }
 }
 
