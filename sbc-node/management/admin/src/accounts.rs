@@ -14,8 +14,8 @@ use sbc_store::items::{ClusterItems, ItemError};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
+use crate::blocking::off_thread;
 use crate::service::service;
-use crate::versions::off_thread;
 
 const ACCOUNTS_MAX: usize = 1_000;
 

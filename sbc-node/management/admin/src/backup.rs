@@ -14,9 +14,9 @@ use sbc_store::backup::{self, Remaining, Restore, RestoreRefusal, State};
 use sbc_versions::Bundle;
 use tonic::Status;
 
+use crate::blocking::off_thread;
 use crate::outcome;
 use crate::service::{Replies, service};
-use crate::versions::off_thread;
 
 /// The largest request: a file, and the fields around it.
 pub(crate) const REQUEST_BYTES_MAX: usize = sbc_versions::BACKUP_BYTES_MAX + 1024;

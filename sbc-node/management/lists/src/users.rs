@@ -67,7 +67,7 @@ pub const COLUMNS: [&[&str]; 13] = [
     &["md5", "ha1-md5", "ha1_md5", "ha1"],
     &["sha256", "ha1-sha256", "ha1_sha256"],
     &["addresses", "address"],
-    &["aliases", "alias", "numbers", "did", "ddi"],
+    &["aliases", "alias", "numbers"],
     &["caller-id", "caller id", "callerid", "caller_id"],
     &["forward", "forward-always", "forward always", "forward_always"],
     &["forward-busy", "forward busy", "forward_busy"],

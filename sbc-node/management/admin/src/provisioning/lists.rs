@@ -12,8 +12,8 @@ use sbc_store::rows::bucket::{self, RowTable, Snapshot};
 use tonic::Status;
 
 use super::edits;
+use crate::blocking::off_thread;
 use crate::paging::page;
-use crate::versions::off_thread;
 
 /// The most rows of a page.
 const ROWS_MAX: u32 = 10_000;

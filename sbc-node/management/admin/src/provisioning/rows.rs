@@ -29,9 +29,9 @@ use tonic::Status;
 
 use super::edits;
 use super::replaced::replaced;
+use crate::blocking::off_thread;
 use crate::change::members::await_majority;
 use crate::outcome::after_a_part;
-use crate::versions::off_thread;
 
 /// The time for which a write is repeated while other changes come first.
 const RACE_FOR: Duration = Duration::from_secs(30);

@@ -1,6 +1,8 @@
 //! `Versions`: plan, apply, confirm, roll back, list, compare and export the versions of the
 //! cluster's configuration. `change/` carries the changes out.
 
+mod undo;
+
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::path::{Component, Path, PathBuf};
@@ -25,10 +27,11 @@ use sbc_store::versions::{ClusterVersions, VersionError};
 use sbc_versions::{Bundle, differences};
 use tonic::Status;
 
+use self::undo::{changes, undo, undo_outcome};
+use crate::blocking::off_thread;
 use crate::change::members::{self, ANSWER_TIME};
 use crate::provisioning::{provisioned, some_of};
 use crate::service::service;
-use crate::undo::{changes, undo, undo_outcome};
 
 /// The largest request: a whole version before its compression.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 130 << 20;
@@ -62,19 +65,12 @@ pub(crate) fn outcome(change: &pb::ConfigChange) -> ChangeOutcome {
     }
 }
 
-/// Parsing and decompressing a version may take a second.
-pub(crate) async fn off_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
-) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
-}
-
-pub(crate) fn cluster(context: &Context) -> Result<&Replication, Status> {
+fn cluster(context: &Context) -> Result<&Replication, Status> {
     context.cluster.as_deref().ok_or_else(|| Status::failed_precondition("the node has no cluster"))
 }
 
 /// The contents of a kept version. Blocks.
-pub(crate) fn kept(versions: &KeptVersions, number: u64) -> Result<Bundle, Status> {
+fn kept(versions: &KeptVersions, number: u64) -> Result<Bundle, Status> {
     let version = versions.get(number).ok_or_else(|| match versions.iter().next() {
         None => Status::not_found("the cluster has no versions"),
         Some(oldest) => {
@@ -317,7 +313,7 @@ pub(crate) async fn rollback(
 }
 
 /// Makes a new version with the document and the files of an earlier one.
-pub(crate) async fn return_to(
+async fn return_to(
     context: &Context,
     version: u64,
     options: ChangeOptions,

@@ -19,14 +19,15 @@ use sbc_store::rows::bucket::{self, RowTable};
 use sbc_store::users::{settings_in, settings_out};
 use tonic::Status;
 
+use super::{cluster, kept, outcome, return_to};
+use crate::blocking::off_thread;
 use crate::change::members::await_majority;
 use crate::provisioning::{self, kind_of_subject, provisioned, some_of};
 use crate::users::status;
-use crate::versions::{self, cluster, kept, off_thread};
 
-pub(crate) fn undo_outcome(reply: &pb::UndoReply) -> ChangeOutcome {
+pub(super) fn undo_outcome(reply: &pb::UndoReply) -> ChangeOutcome {
     match &reply.document {
-        Some(document) => versions::outcome(document),
+        Some(document) => outcome(document),
         None if reply.notes.is_empty() => ChangeOutcome::Done,
         None => ChangeOutcome::Partly(reply.notes.join("; ")),
     }
@@ -46,7 +47,7 @@ fn shown(recorded: &Recorded) -> pb::RecordedChange {
     }
 }
 
-pub(crate) async fn changes(
+pub(super) async fn changes(
     context: Arc<Context>,
     request: pb::ListChangesRequest,
 ) -> Result<pb::ListChangesReply, Status> {
@@ -62,7 +63,7 @@ struct Remains {
     superseded: Vec<Step>,
 }
 
-pub(crate) async fn undo(
+pub(super) async fn undo(
     context: Arc<Context>,
     request: pb::UndoRequest,
 ) -> Result<pb::UndoReply, Status> {
@@ -197,7 +198,7 @@ async fn take_back(
         Subject::Document => {
             let version =
                 first.key.parse().map_err(|_| Status::data_loss("the change is damaged"))?;
-            reply.document = Some(versions::return_to(context, version, how).await?);
+            reply.document = Some(return_to(context, version, how).await?);
         }
         Subject::Trunk | Subject::Group | Subject::Number | Subject::BlockedCaller => {
             reply
