@@ -226,7 +226,7 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
 }
 
 pub(super) fn refusals(reply: &pb::RefusalsReply) {
-    let mut rows = table(&["at", "request", "from", "source", "answer", "why"]);
+    let mut rows = table(&["at", "request", "from", "source", "answer", "times", "why"]);
     for r in &reply.refusals {
         let status = if r.status == 0 { "none".to_owned() } else { r.status.to_string() };
         rows.add_row([
@@ -235,6 +235,8 @@ pub(super) fn refusals(reply: &pb::RefusalsReply) {
             &r.from,
             &r.source,
             &status,
+            // A node of an earlier release does not count.
+            &if r.times == 0 { String::new() } else { r.times.to_string() },
             &r.reason,
         ]);
     }

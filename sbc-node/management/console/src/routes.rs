@@ -16,7 +16,7 @@ use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
     self, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers, overview,
-    quality, registrations, routing, search, trunks, users, versions,
+    quality, registrations, routing, search, trunk_list, trunks, users, versions,
 };
 use crate::role::Role;
 
@@ -35,7 +35,7 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/search", get(search::show))
         .route("/calls", get(live::show))
         .route("/calls/{id}", get(call::show))
-        .route("/trunks", get(trunks::list))
+        .route("/trunks", get(trunk_list::show))
         .route("/trunks/{name}", get(trunks::show))
         .route("/routes", get(routing::show))
         .route("/users", get(users::show))

@@ -53,6 +53,7 @@ impl Meter {
         for (trunk, calls) in &sample.calls {
             let sums = self.totals.trunks.entry(Arc::clone(trunk)).or_default();
             sums.samples += 1;
+            sums.until_ms = at_ms + TOTALS_EVERY_MS;
             sums.call_ms += calls.concurrent * sample.lasted_ms;
             sums.peak_calls = sums.peak_calls.max(calls.concurrent);
             let rate = (calls.new * 1_000 + lasted_ms / 2) / lasted_ms;
@@ -97,8 +98,13 @@ mod tests {
         let rates = [meter.calls_per_second("t"), meter.calls_per_second("other"), meter.cpu()];
         assert_eq!(rates, [2.5, 0.0, 0.25]);
         let totals = meter.add(70_000, LoadSample::default()).unwrap();
-        let sums =
-            pb::LoadSums { samples: 2, call_ms: 16_000, peak_calls: 10, peak_calls_per_second: 4 };
+        let sums = pb::LoadSums {
+            samples: 2,
+            call_ms: 16_000,
+            peak_calls: 10,
+            peak_calls_per_second: 4,
+            until_ms: 70_000,
+        };
         assert_eq!(totals, LoadTotals { at_ms: 60_000, trunks: [("t".into(), sums)].into() });
         assert_eq!(meter.add(80_000, LoadSample::default()), None);
     }

@@ -14,7 +14,7 @@ use sbc_core::contract::{
     AttemptCause, Cdr, CdrAttempt, CdrContact, CdrLeg, EndedBy, Gap, RecordingFailure,
     RecordingPart, RecordingTarget,
 };
-use sbc_core::grounds::LimitReached;
+use sbc_core::grounds::{Grounds, LimitReached};
 use sbc_core::media::{FaxReport, Mos, SideStats, StreamStats};
 use sbc_core::net::TlsFault;
 use sbc_core::text::Dotted;
@@ -105,6 +105,10 @@ use sbc_files::time::Utc;
 /// - `limit`: The limit behind `refusal`: its key (`setting`), its `value` at that time, its owner
 ///   (`of`), and this node's `share` if the cluster had given it less than the value. Absent if no
 ///   limit was reached.
+/// - `unusable_trunks`: With the refusal `no-trunk`, each `trunk` of the route with its `state`:
+///   `disabled`, `down`, or `full` if it or its group was at its limit. Otherwise absent.
+/// - `barred`: With the refusal `blocked`: `caller` if the route blocks all calls of this caller,
+///   and `caller-and-number` if it blocks those to some numbers. Absent if it takes any caller.
 /// - `end_reason`: The `Reason` header of the BYE or CANCEL.
 ///
 /// ## Media
@@ -253,7 +257,7 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
     if let Some(refused) = cdr.refused.as_ref().filter(|refused| !refused.about.is_empty()) {
         json.raw(",\"refusal_detail\":");
         json.text(&refused.about.to_string());
-        json.limit(refused.about.limit.as_ref());
+        json.grounds(&refused.about);
     }
     json.raw("}");
 }
@@ -385,6 +389,25 @@ impl Json<'_> {
             Some(_) | None => {}
         }
         self.raw("}");
+    }
+
+    /// Adds the typed facts behind a refusal to an open object.
+    fn grounds(&mut self, grounds: &Grounds) {
+        self.limit(grounds.limit.as_ref());
+        if !grounds.unusable_trunks.is_empty() {
+            self.raw(",\"unusable_trunks\":");
+            self.list(&grounds.unusable_trunks, |json, (trunk, state)| {
+                json.raw("{\"trunk\":");
+                json.text(trunk);
+                json.raw(",\"state\":");
+                json.text(state.as_str());
+                json.raw("}");
+            });
+        }
+        if let Some(barred) = grounds.barred {
+            self.raw(",\"barred\":");
+            self.text(barred.as_str());
+        }
     }
 
     /// Adds the field `limit` to an open object, if there is one.

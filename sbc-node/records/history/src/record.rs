@@ -6,7 +6,9 @@ use sbc_base::printable;
 use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
 use sbc_record::story::{self, Finding};
-use sbc_record::{Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media, Refusal, Side};
+use sbc_record::{
+    Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media, Refusal, Side, Unusable,
+};
 
 use crate::key::Key;
 use crate::pack::UNPACKED_MAX;
@@ -97,7 +99,8 @@ impl<'a> Record<'a> {
 
     pub(crate) fn shape(&self) -> Shape {
         let cdr = &self.cdr;
-        let trunks = cdr.ends().map(|(trunk, _)| trunk);
+        let refused = cdr.refused_targets().into_iter().map(|(trunk, _)| trunk);
+        let trunks = cdr.ends().map(|(trunk, _)| trunk).chain(refused);
         let causes = cdr.attempts.iter().filter_map(|attempt| attempt.cause.as_ref());
         let causes = causes
             .map(AttemptCause::as_str)
@@ -139,6 +142,7 @@ impl<'a> Record<'a> {
             None => CallPath::new(self.cdr.is_answered(), way).term(),
         });
         terms.extend(self.failed_attempts().map(|attempt| term::error_at(&attempt.trunk)));
+        terms.extend(self.cdr.refused_targets().iter().map(|(trunk, _)| term::error_at(trunk)));
         terms
     }
 
@@ -150,7 +154,8 @@ impl<'a> Record<'a> {
 
     /// The last failure of this call on its way to `trunk`.
     pub(crate) fn error_at(&self, trunk: &str) -> Option<pb::TrunkError> {
-        let attempt = self.failed_attempts().filter(|attempt| attempt.trunk == trunk).last()?;
+        let attempt = self.failed_attempts().filter(|attempt| attempt.trunk == trunk).last();
+        let Some(attempt) = attempt else { return self.refusal_at(trunk) };
         let failure = text(&attempt.failure);
         Some(pb::TrunkError {
             at_ms: self.key.started_ms,
@@ -164,19 +169,42 @@ impl<'a> Record<'a> {
         })
     }
 
+    /// The refusal of this call, if `trunk` could not take it.
+    fn refusal_at(&self, trunk: &str) -> Option<pb::TrunkError> {
+        let (_, state) = self.cdr.refused_targets().into_iter().find(|(own, _)| *own == trunk)?;
+        Some(pb::TrunkError {
+            at_ms: self.key.started_ms,
+            call: self.cdr.call.clone(),
+            status: self.cdr.status.into(),
+            peer: String::new(),
+            text: format!("refused here: the trunk was {}", state.as_str()),
+        })
+    }
+
     /// The call's share of the totals of all calls and of its trunks, by trunk and direction.
     pub(crate) fn sums(&self) -> BTreeMap<(&str, &'static str), pb::CallSums> {
-        let mut sums = BTreeMap::from([(("", ""), self.sums_with_media(&Side::BOTH))]);
+        let limited = u64::from(self.is_over_own_limit() || self.has_met_full_target());
+        let all = pb::CallSums { limited, ..self.sums_with_media(&Side::BOTH) };
+        let mut sums = BTreeMap::from([(("", ""), all)]);
         let source = self.cdr.a.trunk.as_str();
         if !source.is_empty() {
-            sums.insert((source, INBOUND), self.sums_with_media(&[Side::Caller]));
+            let limited = u64::from(self.is_over_own_limit());
+            let from = pb::CallSums { limited, ..self.sums_with_media(&[Side::Caller]) };
+            sums.insert((source, INBOUND), from);
+        }
+        for (trunk, state) in self.cdr.refused_targets() {
+            let limited = u64::from(state == Unusable::Full);
+            let failed = counted(Disposition::Failed, self.cdr.status);
+            sums.insert((trunk, OUTBOUND), pb::CallSums { limited, ..failed });
         }
         // A trunk counts a call once, however many of its peers were tried: the last one decides.
         for attempt in &self.cdr.attempts {
             let trunk = attempt.trunk.as_str();
             if !trunk.is_empty() && attempt.cause != Some(AttemptCause::Forwarded) {
                 let outcome = attempt.unanswered_disposition();
-                sums.insert((trunk, OUTBOUND), counted(outcome, attempt.status));
+                let limited = u64::from(attempt.cause == Some(AttemptCause::Full));
+                let tried = pb::CallSums { limited, ..counted(outcome, attempt.status) };
+                sums.insert((trunk, OUTBOUND), tried);
             }
         }
         let target = self.target();
@@ -191,6 +219,19 @@ impl<'a> Record<'a> {
             }
         }
         sums
+    }
+
+    /// Whether a limit has refused the call as it came in.
+    fn is_over_own_limit(&self) -> bool {
+        matches!(self.cdr.refusal, Some(Refusal::MaxCalls | Refusal::MaxCps))
+    }
+
+    /// Whether the call has failed because its last target was at its limit.
+    fn has_met_full_target(&self) -> bool {
+        let last = self.cdr.attempts.last().and_then(|attempt| attempt.cause.as_ref());
+        let is_full = last == Some(&AttemptCause::Full)
+            || self.cdr.refused_targets().iter().any(|(_, state)| *state == Unusable::Full);
+        is_full && self.outcome == Disposition::Failed
     }
 
     /// The totals of the call as its caller saw it, with the media that came from `sides`.

@@ -24,7 +24,7 @@ pub(crate) fn add(total: &mut pb::CallSums, more: &pb::CallSums) {
     each! {
         attempts, answered, effective, status_3xx, status_4xx, status_5xx, status_6xx, delay_ms,
         delays, duration_ms, score_hundredths, scores, bad_scores, packets, lost, jitter_us,
-        jitters, omitted
+        jitters, omitted, limited
     }
 }
 
@@ -36,6 +36,7 @@ pub(crate) fn add_load(total: &mut pb::CallSums, more: &pb::LoadSums, peak: fn(u
         call_ms: load.call_ms.saturating_add(more.call_ms),
         peak_calls: peak(load.peak_calls, more.peak_calls),
         peak_calls_per_second: peak(load.peak_calls_per_second, more.peak_calls_per_second),
+        until_ms: load.until_ms.max(more.until_ms),
     };
 }
 

@@ -12,5 +12,6 @@ mod words;
 pub use disposition::Disposition;
 pub use record::{
     Attempt, CallRecord, Contact, Fax, Gap, Leg, Limit, Media, Recording, Side, Stream, Unknown,
+    UnusableTrunk,
 };
-pub use words::{AttemptCause, EndCause, EndedBy, Refusal, TlsFault};
+pub use words::{AttemptCause, Barred, EndCause, EndedBy, Refusal, TlsFault, Unusable};

@@ -11,7 +11,8 @@ use sbc_files::time::Utc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::words::{AttemptCause, EndCause, EndedBy, Refusal, TlsFault};
+use crate::story::legacy;
+use crate::words::{AttemptCause, Barred, EndCause, EndedBy, Refusal, TlsFault, Unusable};
 
 /// Fields of a later release, as they were written.
 pub type Unknown = Map<String, Value>;
@@ -36,6 +37,14 @@ impl Side {
 
     pub fn from_letter(letter: &str) -> Option<Side> {
         Side::BOTH.into_iter().find(|side| side.letter() == letter)
+    }
+
+    #[must_use]
+    pub fn other(self) -> Side {
+        match self {
+            Side::Caller => Side::Callee,
+            Side::Callee => Side::Caller,
+        }
     }
 
     /// The side inside a sentence.
@@ -84,6 +93,9 @@ pub struct CallRecord {
     pub refusal: Option<Refusal>,
     pub refusal_detail: Option<String>,
     pub limit: Option<Limit>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unusable_trunks: Vec<UnusableTrunk>,
+    pub barred: Option<Barred>,
     pub hangup: Option<String>,
     pub end_reason: Option<String>,
     pub codecs: Vec<String>,
@@ -126,6 +138,7 @@ impl CallRecord {
             .chain(self.legs().map(|leg| &leg.unknown))
             .chain(self.attempts.iter().map(|attempt| &attempt.unknown))
             .chain(self.contacts.iter().map(|contact| &contact.unknown))
+            .chain(self.unusable_trunks.iter().map(|trunk| &trunk.unknown))
             .chain(limits.map(|limit| &limit.unknown))
             .chain(self.media.iter().map(|stream| &stream.unknown))
             .chain(sent().map(|sent| &sent.unknown))
@@ -136,6 +149,8 @@ impl CallRecord {
             && self.ended_by.iter().all(EndedBy::is_known)
             && self.cause.iter().all(EndCause::is_known)
             && self.refusal.iter().all(Refusal::is_known)
+            && self.barred.iter().all(Barred::is_known)
+            && self.unusable_trunks.iter().flat_map(|trunk| &trunk.state).all(Unusable::is_known)
             && self.attempts.iter().all(|attempt| {
                 attempt.cause.iter().all(AttemptCause::is_known)
                     && attempt.tls_fault.iter().all(TlsFault::is_known)
@@ -175,6 +190,15 @@ impl CallRecord {
     pub fn ends(&self) -> impl Iterator<Item = (&str, Option<SocketAddr>)> {
         let legs = self.legs().map(|leg| (leg.trunk.as_str(), leg.peer));
         legs.chain(self.attempts.iter().map(|attempt| (attempt.trunk.as_str(), attempt.peer)))
+    }
+
+    /// The trunks for which the call was meant, if it was refused because none could take it.
+    pub fn refused_targets(&self) -> Vec<(&str, Unusable)> {
+        if self.unusable_trunks.is_empty() {
+            return Vec::from_iter(legacy::full_target(self).map(|trunk| (trunk, Unusable::Full)));
+        }
+        let trunks = self.unusable_trunks.iter();
+        trunks.filter_map(|own| Some((own.trunk.as_str(), own.state.clone()?))).collect()
     }
 
     /// The id of the call, and the Call-IDs of its legs.
@@ -223,6 +247,16 @@ pub struct Attempt {
     pub limit: Option<Limit>,
     pub tls_fault: Option<TlsFault>,
     pub certificate_time: Option<Utc>,
+    #[serde(flatten)]
+    pub unknown: Unknown,
+}
+
+/// A trunk of the route that could not take a refused call.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct UnusableTrunk {
+    pub trunk: String,
+    pub state: Option<Unusable>,
     #[serde(flatten)]
     pub unknown: Unknown,
 }
@@ -297,6 +331,12 @@ pub struct Media {
 }
 
 impl Media {
+    /// Whether media came from the side, even if none was relayed. `packets` counts only relayed
+    /// ones, but the SSRC is that of any packet that was accepted as the side's.
+    pub fn has_arrived(&self) -> bool {
+        self.packets > 0 || (self.dropped > 0 && self.ssrc != 0)
+    }
+
     /// The packets that the side has sent, whether or not they arrived.
     pub fn expected(&self) -> u64 {
         self.packets.saturating_add(self.lost)

@@ -124,3 +124,20 @@ words! {
         NotConfigured = "not-configured",
     }
 }
+
+words! {
+    /// The reason why a trunk of a route could not take a call.
+    Unusable {
+        Disabled = "disabled",
+        Full = "full",
+        Down = "down",
+    }
+}
+
+words! {
+    /// The calls that a route blocks, if it takes only those of some callers.
+    Barred {
+        Caller = "caller",
+        CallerAndNumber = "caller-and-number",
+    }
+}

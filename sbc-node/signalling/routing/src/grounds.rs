@@ -21,6 +21,49 @@ impl LimitReached {
     }
 }
 
+/// The reason why a trunk of a route cannot take a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unusable {
+    Disabled,
+    /// The trunk or its group is at its limit.
+    Full,
+    Down,
+}
+
+impl Unusable {
+    pub const ALL: [Unusable; 3] = [Unusable::Disabled, Unusable::Full, Unusable::Down];
+
+    /// The reason as a stable word for CDRs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Unusable::Disabled => "disabled",
+            Unusable::Full => "full",
+            Unusable::Down => "down",
+        }
+    }
+}
+
+/// The calls that a route blocks, if it takes only those of some callers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Barred {
+    /// Their calls to any number.
+    Caller,
+    /// Their calls to some numbers.
+    CallerAndNumber,
+}
+
+impl Barred {
+    pub const ALL: [Barred; 2] = [Barred::Caller, Barred::CallerAndNumber];
+
+    /// The kind as a stable word for CDRs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Barred::Caller => "caller",
+            Barred::CallerAndNumber => "caller-and-number",
+        }
+    }
+}
+
 /// The facts behind a refusal. `Display` lists the route and the notes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grounds {
@@ -29,6 +72,9 @@ pub struct Grounds {
     /// Phrases for operators: `trunk alpha is down`.
     pub notes: Vec<String>,
     pub limit: Option<LimitReached>,
+    /// The trunks of the route, if none of them could take the call.
+    pub unusable_trunks: Vec<(Arc<str>, Unusable)>,
+    pub barred: Option<Barred>,
 }
 
 impl Grounds {
@@ -45,7 +91,7 @@ impl Grounds {
     }
 
     pub fn of_limit(note: String, limit: Option<LimitReached>) -> Box<Grounds> {
-        Box::new(Grounds { route: None, notes: vec![note], limit })
+        Box::new(Grounds { notes: vec![note], limit, ..Grounds::default() })
     }
 
     /// Whether `Display` shows nothing.

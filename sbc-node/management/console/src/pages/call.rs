@@ -156,6 +156,9 @@ fn live_page<'a>(
     }
     let mut facts = Facts::default();
     facts.add("State", state(&call.state) + format!(" for {}", words::span(calls::live_ms(&call))));
+    if calls::lacks_audio(&call) {
+        facts.add("Audio", calls::live_state(&call));
+    }
     facts.add("Began", Time::full(call.started_ms));
     facts.add("Caller", record::caller(&call.from, &call.from_name));
     facts.add("Called", party_link(&call.dialled));

@@ -5,13 +5,15 @@ use sbc_files::names;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
-use sbc_record::Disposition;
+use sbc_record::story::NO_MEDIA_AFTER_MS;
+use sbc_record::{Disposition, Side};
 
 use super::totals;
 use crate::ask::{Ask, rpc};
-use crate::show::inline::{Inline, join, prose, state, text};
+use crate::show::inline::{Inline, badge, join, prose, state, text};
 use crate::show::table::Table;
 use crate::show::time::Time;
+use crate::show::tone::Tone;
 use crate::show::{address, words};
 use crate::visit::Visit;
 
@@ -74,7 +76,7 @@ pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> 
             caller(&names::user(&call.from), &call.from_name),
             text(names::user(&call.dialled)),
             trunks(&call.trunk_a, &call.trunk_b),
-            state(&call.state),
+            live_state(call),
             text(node),
             text(words::span(live_ms(call))),
             hang_up(visit, node, call),
@@ -82,6 +84,25 @@ pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> 
         table.linked_row(address::call(&call.id), cells);
     }
     table
+}
+
+/// Whether a side of a call is not heard, although it has had the time to send.
+pub(super) fn lacks_audio(call: &pb::CallSummary) -> bool {
+    !call.unheard_sides.is_empty() && call.duration_ms >= NO_MEDIA_AFTER_MS
+}
+
+/// The state of a call. One that lacks audio is not shown as good.
+pub(super) fn live_state(call: &pb::CallSummary) -> Inline {
+    if !lacks_audio(call) {
+        return state(&call.state);
+    }
+    match call.unheard_sides.as_slice() {
+        [letter] => {
+            let who = Side::from_letter(letter).map_or("one side", Side::words);
+            badge(Tone::Bad, "one-way audio").detail(format!("{who} is not heard"))
+        }
+        _ => badge(Tone::Bad, "no audio"),
+    }
 }
 
 /// The time for which a call has been up, or has been waiting for its answer.

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals::{self, counts, series};
-use super::trunks;
+use super::{marks, trunks};
 use crate::show::chart::Chart;
 use crate::show::respond;
 use crate::show::table::{Choices, Figure, Figures};
@@ -49,19 +49,24 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         direction: direction.to_owned(),
         ..Default::default()
     };
-    let (points, trunks) = tokio::join!(period.points(ask, request), trunks::names(ask, trunk));
+    let (points, trunks, marks) = tokio::join!(
+        period.points(ask, request),
+        trunks::names(ask, trunk),
+        marks::of_period(ask, &period, trunk)
+    );
     let curve = period.curve(&points, "");
     let mut figures = figures(&period, trunk, &totals::total(&curve));
     if ask.lacks_history() {
         figures.forget(0..figures.0.len());
     }
+    let charts = charts(&period, trunk, direction, &curve);
     let page = Page {
         filter: &filter,
         trunks,
         periods: period.choices("/curves", &[("trunk", trunk), ("direction", direction)]),
         range: period.fields(),
         figures,
-        charts: charts(&period, trunk, direction, &curve),
+        charts: charts.into_iter().map(|chart| chart.marked(&marks)).collect(),
         frame: visit.frame("/curves", "Charts"),
     };
     respond(StatusCode::OK, &page)

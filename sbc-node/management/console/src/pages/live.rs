@@ -41,6 +41,10 @@ pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Respons
     if live.is_cut {
         summary += &format!("; at most {} of each node are shown", calls::LIVE_MAX);
     }
+    let silent = live.calls.iter().filter(|(_, call)| calls::lacks_audio(call)).count();
+    if silent > 0 {
+        summary += &format!("; audio is missing in {} of those shown", words::count(silent as u64));
+    }
     let calls = calls::live_table(&visit, &live.calls);
     let calls = if live.is_known { calls } else { calls.unknown() };
     let frame = visit.frame("/calls", "Live calls");

@@ -1,6 +1,6 @@
 //! The views, one file for each. A handler asks the nodes, and then fills its template.
 //!
-//! `calls`, `listing`, `period` and `totals` hold the parts that several views share. `edit` has
+//! `calls`, `listing`, `marks`, `period` and `totals` hold the parts that several views share. `edit` has
 //! the forms.
 
 pub(crate) mod alarms;
@@ -14,6 +14,7 @@ pub(crate) mod erase;
 pub(crate) mod export;
 mod listing;
 pub(crate) mod live;
+mod marks;
 pub(crate) mod nodes;
 pub(crate) mod numbers;
 pub(crate) mod overview;
@@ -25,6 +26,7 @@ pub(crate) mod registrations;
 pub(crate) mod routing;
 pub(crate) mod search;
 mod totals;
+pub(crate) mod trunk_list;
 pub(crate) mod trunks;
 pub(crate) mod users;
 pub(crate) mod versions;

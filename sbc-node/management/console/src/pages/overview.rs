@@ -11,10 +11,10 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use super::nodes::{Members, Usage};
 use super::period::Period;
 use super::trunks::{self, Trunk};
-use super::{alarms, totals, versions};
+use super::{alarms, marks, totals, versions};
 use crate::ask::{Ask, Gap, rpc};
 use crate::show::chart::Chart;
-use crate::show::inline::{link, prose, text};
+use crate::show::inline::{Inline, link, prose, text};
 use crate::show::table::{Figure, Figures, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -66,11 +66,20 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         Some(failed) if !failed.next_page.is_empty() => format!("the last {}", failed.calls.len()),
         _ => "last hour".to_owned(),
     };
-    let mut figures = figures(&period, &members, &curve);
+    let total = totals::total(&curve);
+    let (charts, worst_audio) =
+        tokio::join!(charts(ask, &period, &points), worst_audio(ask, &period, &total));
+    let mut figures = figures(&period, &members, &total, worst_audio.as_deref());
     if ask.lacks_history() {
         figures.forget(1..4);
     }
-    let mut troubles = troubles(ask, (&period, &totals::total(&curve)), &members, &alarms, &trunks);
+    let mut troubles = troubles(&period, &members, &alarms, &trunks);
+    if troubles.is_empty() {
+        troubles.extend(poor_calls(&period, &total, worst_audio.as_deref()));
+    }
+    if troubles.is_empty() {
+        troubles.push(all_clear(ask, &members));
+    }
     if let Some(unconfirmed) = unconfirmed {
         troubles.retain(|note| note.tone != Tone::Good);
         troubles.insert(0, unconfirmed);
@@ -78,7 +87,7 @@ pub(crate) async fn show(visit: Visitor) -> Response {
     let page = Page {
         troubles,
         figures,
-        charts: charts(&period, &points),
+        charts,
         causes: failed.map_or(causes(&period, &[]).unknown(), |own| causes(&period, &own.calls)),
         counted,
         failed_calls: period.search(&[("outcome", "failed")]),
@@ -90,19 +99,31 @@ pub(crate) async fn show(visit: Visitor) -> Response {
 }
 
 /// The last hour, or only its last quarter if that has all the calls, as on a new cluster.
-fn charts(hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
+async fn charts(ask: &Ask, hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
     let quarter = Period::new("15m");
     let is_young = points.iter().all(|point| point.at_ms >= quarter.from_ms);
     let period = if is_young { &quarter } else { hour };
     let curve = period.curve(points, "");
     let [concurrent, rate] = totals::load_charts(|| period.steps(&[]), &period.spans(), &curve);
-    [totals::calls_chart(period.step_name(), period.steps(&[]), &curve), concurrent, rate]
+    let calls = totals::calls_chart(period.step_name(), period.steps(&[]), &curve);
+    let marks = marks::of_period(ask, period, "").await;
+    [calls, concurrent, rate].map(|chart| chart.marked(&marks))
+}
+
+/// The trunk from which the most calls had bad audio.
+async fn worst_audio(ask: &Ask, period: &Period, total: &pb::CallSums) -> Option<String> {
+    if total.bad_scores == 0 {
+        return None;
+    }
+    let bad_calls = |own: &pb::TrunkSums| totals::of_trunk(own).bad_scores;
+    let trunks = period.trunk_sums(ask, "").await?.trunks;
+    let worst = trunks.into_iter().filter(|own| bad_calls(own) > 0).max_by_key(bad_calls)?;
+    Some(worst.trunk)
 }
 
 /// The worst first.
 fn troubles(
-    ask: &Ask,
-    (period, total): (&Period, &pb::CallSums),
+    period: &Period,
     members: &Members<'_>,
     alarms: &[pb::AlarmEntry],
     trunks: &BTreeMap<String, Trunk<'_>>,
@@ -129,27 +150,35 @@ fn troubles(
         let see = text("See ") + link("/alarms", "alarms") + " and " + link("/trunks", "trunks");
         notes.push(Note::new(Tone::Plain, format!("And {more} more.")).advice(see + "."));
     }
-    if notes.is_empty() {
-        notes.extend(poor_calls(period, total));
-    }
-    if notes.is_empty() {
-        notes.push(all_clear(ask, members));
-    }
     notes
 }
 
 /// Notes about an hour with many failed or bad calls. Alarms look at one trunk and a few minutes, so
 /// they miss trouble that is spread thinly or has just ended.
-fn poor_calls(period: &Period, total: &pb::CallSums) -> impl Iterator<Item = Note> {
+fn poor_calls(
+    period: &Period,
+    total: &pb::CallSums,
+    worst_audio: Option<&str>,
+) -> impl Iterator<Item = Note> {
+    let source = worst_audio.map(|name| {
+        text("Bad audio came most often from trunk ") + link(address::trunk(name), name) + ". "
+    });
+    let failed = period.search(&[("outcome", "failed")]);
     let kinds = [
-        (totals::failed(total), total.attempts, "failed", period.search(&[("outcome", "failed")])),
-        (total.bad_scores, total.scores, "had bad audio", "/quality".to_owned()),
+        (totals::failed(total), total.attempts, "failed", Inline::default(), failed),
+        (
+            total.bad_scores,
+            total.scores,
+            "had bad audio",
+            source.unwrap_or_default(),
+            "/quality".to_owned(),
+        ),
     ];
     let many = kinds.into_iter().filter(|(part, all, ..)| *part >= POOR_CALLS_MIN.max(all / 4));
-    many.map(|(part, all, what, address)| {
+    many.map(|(part, all, what, source, address)| {
         let (part, all) = (words::count(part), words::count(all));
         Note::new(Tone::Warn, format!("{part} of {all} calls {what} in the last hour."))
-            .advice(text("No alarm is active. See ") + link(address, "these calls") + ".")
+            .advice(source + "No alarm is active. See " + link(address, "these calls") + ".")
     })
 }
 
@@ -235,8 +264,13 @@ fn cluster_troubles(members: &Members<'_>) -> Vec<Note> {
     notes
 }
 
-fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Figures {
-    let total = totals::total(curve);
+fn figures(
+    period: &Period,
+    members: &Members<'_>,
+    total: &pb::CallSums,
+    worst_audio: Option<&str>,
+) -> Figures {
+    let bad_calls = words::several(total.bad_scores, "call");
     let calls = members.statuses.iter().map(|(_, status)| status.calls).sum();
     let up = members.names.iter().filter(|name| members.state(name) == "up").count();
     let figure = |name, value, detail, address: &str| Figure {
@@ -254,22 +288,23 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
         ),
         figure(
             "Answered",
-            measure(totals::asr(&total), 0, "%"),
+            measure(totals::asr(total), 0, "%"),
             format!("of {} in the last hour", words::count(total.attempts)),
             "/curves",
         ),
         figure(
             "Failed",
-            words::count(totals::failed(&total)),
+            words::count(totals::failed(total)),
             "in the last hour".to_owned(),
             &period.search(&[("outcome", "failed")]),
         ),
         figure(
             "MOS",
-            measure(totals::mos(&total), 1, ""),
-            match total.scores {
-                0 => "no call has one yet".to_owned(),
-                _ => format!("{} with bad audio", words::several(total.bad_scores, "call")),
+            measure(totals::mos(total), 1, ""),
+            match (total.scores, worst_audio) {
+                (0, _) => "no call has one yet".to_owned(),
+                (_, None) => format!("{bad_calls} with bad audio"),
+                (_, Some(trunk)) => format!("{bad_calls} with bad audio, most from {trunk}"),
             },
             "/quality",
         ),
@@ -288,27 +323,34 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
 
 /// The most frequent causes, each with its latest call. `calls` has the latest first.
 fn causes(period: &Period, calls: &[pb::PastCall]) -> Table {
-    let mut causes: Vec<(&pb::PastCall, u64)> = Vec::new();
+    // The latest call, the time of the first, and their number.
+    let mut causes: Vec<(&pb::PastCall, u64, u64)> = Vec::new();
     for call in calls {
-        match causes.iter_mut().find(|(latest, _)| latest.cause == call.cause) {
-            Some((_, count)) => *count += 1,
-            None => causes.push((call, 1)),
+        match causes.iter_mut().find(|(latest, ..)| latest.cause == call.cause) {
+            Some((_, since_ms, count)) => {
+                *since_ms = call.started_ms;
+                *count += 1;
+            }
+            None => causes.push((call, call.started_ms, 1)),
         }
     }
-    causes.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let titles = ["Cause", "Latest example", "At", "Calls"];
+    causes.sort_by_key(|(.., count)| std::cmp::Reverse(*count));
+    let titles = ["Cause", "Latest example", "Since", "Latest", "Calls"];
     let mut table = Table::new(&titles, "No call failed in the last hour.")
         .wide(1)
-        .numbers(2..4)
-        .narrow(&[0, 2, 3], &[1]);
-    for (latest, count) in causes.into_iter().take(CAUSES_SHOWN) {
+        .numbers(2..5)
+        .narrow(&[0, 3, 4], &[1, 2]);
+    for (latest, since_ms, count) in causes.into_iter().take(CAUSES_SHOWN) {
         let (cause, example) = match latest.cause.as_str() {
             "" => ("other", text(words::sentence(&latest.hangup))),
             cause => (cause, prose(&words::sentence(&latest.finding))),
         };
         let at = Time::short(latest.started_ms).into();
         let search = period.search(&[("outcome", "failed"), ("cause", &latest.cause)]);
-        table.linked_row(search, [text(cause), example, at, text(words::count(count))]);
+        table.linked_row(
+            search,
+            [text(cause), example, Time::short(since_ms).into(), at, text(words::count(count))],
+        );
     }
     table
 }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals::{self, BAD_MOS, series};
-use super::{calls, trunks};
+use super::{calls, marks, trunks};
 use crate::ask::rpc;
 use crate::show::chart::{Chart, Strip};
 use crate::show::inline::text;
@@ -57,16 +57,18 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         limit: BAD_CALLS_SHOWN,
         ..Default::default()
     };
-    let (chosen, each, bad, trunks) = tokio::join!(
+    let (chosen, each, bad, trunks, marks) = tokio::join!(
         period.points(ask, pb::CurvesRequest { trunk: trunk.clone(), ..Default::default() }),
         period.points(ask, pb::CurvesRequest { each_trunk: true, ..Default::default() }),
         ask.history(rpc!(HistoryClient.search(bad))),
-        trunks::names(ask, trunk)
+        trunks::names(ask, trunk),
+        marks::of_period(ask, &period, trunk)
     );
     let curve = period.curve(&chosen, "");
     let chart = |title, unit, top, tone, value: fn(&pb::CallSums) -> Option<f64>| {
         let steps = period.steps(&[("trunk", trunk), ("outcome", "answered")]);
         Chart::lines(title, unit, top, steps, vec![series("mean", tone, &curve, value)])
+            .marked(&marks)
     };
     let by_trunk = by_trunk(&period, &each);
     let (by_trunk, bad_calls) = match bad {

@@ -109,16 +109,17 @@ pub(super) fn ladder(record: &CallRecord, events: &[pb::TraceEvent]) -> Ladder {
     let callee = shown(record.b.as_ref().and_then(|leg| leg.peer));
     for (index, stream) in record.media.iter().enumerate() {
         let codec = record.codec(index).unwrap_or("media");
-        let silent = story::silent_sides(record, stream);
+        let unheard = story::unheard_sides(record, stream);
         for side in Side::BOTH {
             let sent = stream.sent_by(side);
             let label = match (sent.packets, sent.lost) {
+                (0, _) if sent.has_arrived() => format!("{codec}: came, but was dropped"),
                 (0, _) => format!("{codec}: nothing came"),
                 (packets, 0) => format!("{codec}, {}", words::several(packets, "packet")),
                 (packets, lost) => format!("{codec}, {} lost", loss(packets, lost)),
             };
             let tone = match sent.packets {
-                0 if silent.contains(&side) => Tone::Bad,
+                0 if unheard.contains(&side) => Tone::Bad,
                 0 => Tone::Plain,
                 _ => sent.mos.map_or(Tone::Good, totals::mos_tone),
             };

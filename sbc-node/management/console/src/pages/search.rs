@@ -20,7 +20,7 @@ use super::bans::lift_button;
 use super::{calls, trunks};
 use crate::ask::{Ask, rpc};
 use crate::role::Role;
-use crate::show::inline::{code, prose, text};
+use crate::show::inline::{Inline, code, prose, text};
 use crate::show::table::{Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -315,15 +315,22 @@ pub(super) async fn refused(ask: &Ask, filter: &str) -> Vec<pb::Refusal> {
 
 pub(super) fn refusals_table(mut refusals: Vec<pb::Refusal>) -> Table {
     refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.at_ms));
-    let mut table = Table::new(&["Last time", "Request", "From", "Source", "Why"], "")
-        .wide(4)
-        .narrow(&[0, 1, 2], &[3, 4]);
+    let mut table = Table::new(&["Last time", "Request", "From", "Source", "Times", "Why"], "")
+        .wide(5)
+        .narrow(&[0, 1, 2], &[3, 4, 5]);
     for refusal in refusals.into_iter().take(REFUSALS_SHOWN) {
+        let times = match refusal.times {
+            // A node of an earlier release does not count.
+            0 => Inline::default(),
+            1 => text("1"),
+            times => text(words::count(times)) + " since " + Time::short(refusal.first_ms),
+        };
         table.row([
             Time::short(refusal.at_ms).into(),
             text(refusal.method),
             text(refusal.from),
             code(refusal.source),
+            times,
             text(words::sentence(&refusal.reason)),
         ]);
     }

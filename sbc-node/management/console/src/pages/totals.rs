@@ -1,12 +1,12 @@
 //! Ratios and means of call totals, and the charts that show them.
 
 use sbc_files::time::unix_ms;
-use sbc_proto::admin::v1::{CallSums, LoadSums};
+use sbc_proto::admin::v1::{CallSums, LoadSums, TrunkSums};
 
 use crate::show::chart::{Chart, Series, Step};
 use crate::show::inline::{Inline, badge};
 use crate::show::tone::Tone;
-use crate::show::words::{measure, quotient};
+use crate::show::words::{self, measure, quotient};
 
 /// The load reaches the history in periods of this length, and this long after their end.
 const LOAD_PERIOD_MS: u64 = 10_000;
@@ -24,15 +24,21 @@ pub(super) fn total<'a>(all: impl IntoIterator<Item = &'a CallSums>) -> CallSums
         }
         add!(attempts, answered, effective, status_3xx, status_4xx, status_5xx, status_6xx);
         add!(delay_ms, delays, duration_ms, score_hundredths, scores, bad_scores);
-        add!(packets, lost, jitter_us, jitters, omitted);
+        add!(packets, lost, jitter_us, jitters, omitted, limited);
         if let Some(more) = sums.load {
             let load = total.load.get_or_insert_default();
             load.call_ms = load.call_ms.saturating_add(more.call_ms);
+            load.until_ms = load.until_ms.max(more.until_ms);
             load.peak_calls = load.peak_calls.max(more.peak_calls);
             load.peak_calls_per_second = load.peak_calls_per_second.max(more.peak_calls_per_second);
         }
     }
     total
+}
+
+/// The totals of both directions of a trunk.
+pub(super) fn of_trunk(trunk: &TrunkSums) -> CallSums {
+    total(trunk.inbound.iter().chain(&trunk.outbound))
 }
 
 fn percent(part: u64, whole: u64) -> Option<f64> {
@@ -83,6 +89,14 @@ pub(super) fn mos_badge(score: Option<f64>) -> Inline {
     score.map(|own| badge(mos_tone(own), measure(score, 1, ""))).unwrap_or_default()
 }
 
+/// The number of the calls that a limit has refused, before `suffix`; empty if there are none.
+pub(super) fn limited_badge(sums: &CallSums, suffix: &str) -> Inline {
+    if sums.limited == 0 {
+        return Inline::default();
+    }
+    badge(Tone::Warn, words::count(sums.limited) + suffix)
+}
+
 pub(super) fn series(
     name: &'static str,
     tone: Tone,
@@ -129,36 +143,95 @@ pub(super) fn load_charts(
     curve: &[CallSums],
 ) -> [Chart; 2] {
     let now_ms = unix_ms();
-    let stored_ms = now_ms.saturating_sub(LOAD_DELAY_MS) / LOAD_PERIOD_MS * LOAD_PERIOD_MS;
     // The lines begin with the first call, because the history may be younger than the period.
     let first = curve.iter().position(|sums| sums.attempts > 0 || sums.load.is_some());
-    let line = |name, tone, until_ms: u64, value: fn(&CallSums, u64) -> Option<f64>| {
-        let values =
-            curve.iter().zip(spans).enumerate().map(|(index, (sums, (from_ms, to_ms)))| {
-                let ms = until_ms.min(*to_ms).saturating_sub(*from_ms);
-                value(sums, ms).filter(|_| ms > 0 && first.is_some_and(|first| index >= first))
-            });
-        Series { name, tone, values: values.collect() }
+    let chart = |title, of_step: fn(&CallSums, (u64, u64), u64) -> Option<StepLoad>| {
+        let mut loads = Vec::new();
+        for (index, (sums, span)) in curve.iter().zip(spans).enumerate() {
+            let has_begun = first.is_some_and(|first| index >= first);
+            loads.push(if has_begun { of_step(sums, *span, now_ms) } else { None });
+        }
+        let peaks = loads.iter().map(|load| load.as_ref()?.peak).collect();
+        let means = loads.iter().map(|load| Some(load.as_ref()?.mean)).collect();
+        let series = vec![
+            Series { name: "peak", tone: Tone::Plain, values: peaks },
+            Series { name: "mean", tone: Tone::Info, values: means },
+        ];
+        Chart::lines(title, "", 2.0, steps(), series)
     };
-    let concurrent = vec![
-        line("peak", Tone::Plain, stored_ms, |sums, _| Some(load(sums)?.peak_calls as f64)),
-        line("mean", Tone::Info, stored_ms, |sums, ms| quotient(load(sums)?.call_ms, ms)),
-    ];
-    let rate = vec![
-        line("peak", Tone::Plain, stored_ms, |sums, _| {
-            Some(load(sums)?.peak_calls_per_second as f64)
-        }),
-        line("mean", Tone::Info, now_ms, |sums, ms| {
-            quotient(sums.attempts.saturating_mul(1_000), ms)
-        }),
-    ];
-    [
-        Chart::lines("Concurrent calls", "", 2.0, steps(), concurrent),
-        Chart::lines("Calls a second", "", 2.0, steps(), rate),
-    ]
+    [chart("Concurrent calls", concurrent_calls), chart("Calls a second", call_rate)]
+}
+
+/// The load in one step of time. Its mean is never above its peak.
+#[derive(Debug, PartialEq)]
+struct StepLoad {
+    peak: Option<f64>,
+    mean: f64,
+}
+
+/// The length of the part of a step whose samples are in the history; `None` if there is none yet.
+fn sampled_ms(load: &LoadSums, (from_ms, to_ms): (u64, u64), now_ms: u64) -> Option<u64> {
+    let due_ms = now_ms.saturating_sub(LOAD_DELAY_MS) / LOAD_PERIOD_MS * LOAD_PERIOD_MS;
+    // Samples may arrive before they are due, and a period without calls has none.
+    due_ms.max(load.until_ms).min(to_ms).checked_sub(from_ms).filter(|ms| *ms > 0)
+}
+
+fn concurrent_calls(sums: &CallSums, span: (u64, u64), now_ms: u64) -> Option<StepLoad> {
+    let load = load(sums)?;
+    let mean = quotient(load.call_ms, sampled_ms(&load, span, now_ms)?)?;
+    let peak = load.peak_calls as f64;
+    // The first sample of a step also covers the end of the step before.
+    Some(StepLoad { peak: Some(peak), mean: mean.min(peak) })
+}
+
+fn call_rate(sums: &CallSums, span: (u64, u64), now_ms: u64) -> Option<StepLoad> {
+    let (from_ms, to_ms) = span;
+    // One call in the first moment of a step is not many calls a second.
+    let lasted_ms = now_ms.min(to_ms).checked_sub(from_ms)?.max(1_000);
+    let mean = quotient(sums.attempts.saturating_mul(1_000), lasted_ms)?;
+    let sampled = load(sums).filter(|load| sampled_ms(load, span, now_ms).is_some());
+    // Calls are counted before their samples arrive, and some second had at least the mean.
+    let peak = sampled.map(|load| mean.max(load.peak_calls_per_second as f64));
+    Some(StepLoad { peak, mean })
 }
 
 /// `None` for calls that an earlier release has counted without their load.
 fn load(sums: &CallSums) -> Option<LoadSums> {
     sums.load.or_else(|| (sums.attempts == 0).then(LoadSums::default))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const MINUTE: (u64, u64) = (60_000, 120_000);
+
+    #[test]
+    fn steady_calls_are_their_own_mean_also_when_samples_arrive_early() {
+        for now_ms in (70_000..130_000).step_by(250) {
+            let until_ms = (now_ms - now_ms % LOAD_PERIOD_MS).min(MINUTE.1);
+            let call_ms = 5 * (until_ms - MINUTE.0);
+            let load = LoadSums { call_ms, peak_calls: 9, until_ms, ..LoadSums::default() };
+            let sums = CallSums { load: Some(load), ..CallSums::default() };
+            let expected = StepLoad { peak: Some(9.0), mean: 5.0 };
+            assert_eq!(concurrent_calls(&sums, MINUTE, now_ms), Some(expected), "at {now_ms}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_mean_is_above_its_peak(
+            (attempts, call_ms, peak) in (0..500_u64, 0..900_000_u64, 0..9_u64),
+            (until_ms, now_ms) in (0..130_000_u64, 50_000..130_000_u64),
+        ) {
+            let load = LoadSums { samples: 1, call_ms, peak_calls: peak, peak_calls_per_second: peak, until_ms };
+            let sums = CallSums { attempts, load: Some(load), ..CallSums::default() };
+            let both = [concurrent_calls(&sums, MINUTE, now_ms), call_rate(&sums, MINUTE, now_ms)];
+            for own in both.into_iter().flatten() {
+                prop_assert!(own.peak.is_none_or(|peak| own.mean <= peak), "{own:?}");
+            }
+        }
+    }
 }

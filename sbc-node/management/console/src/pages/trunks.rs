@@ -1,4 +1,4 @@
-//! The trunks as all nodes see them, with their ratios and last errors.
+//! A trunk as all nodes see it, with its ratios and last errors.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,17 @@ use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::node_client::NodeClient;
+use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use serde::Deserialize;
+use tonic::Code;
 
-use super::edit;
+use super::edit::{self, Subject as _, rows::Number};
 use super::period::{Period, PeriodQuery, RangeFields};
-use super::totals;
+use super::{marks, totals};
 use crate::ask::{Ask, rpc};
-use crate::show::chart::{Chart, Strip};
-use crate::show::inline::{Inline, badge, code, join, state, text};
-use crate::show::pager::{PAGE_ROWS, Pager};
+use crate::show::chart::Chart;
+use crate::show::inline::{Inline, badge, code, join, link, state, text};
 use crate::show::table::{Choices, Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -28,9 +29,9 @@ use crate::show::words::{self, measure};
 use crate::show::{address, respond};
 use crate::visit::{Frame, Visit, Visitor, back_to};
 
-/// A step of a strip is red if more than this share of its calls failed, and yellow above the second.
-const FAILED_BAD: f64 = 0.5;
-const FAILED_WARN: f64 = 0.1;
+const NUMBERS_SHOWN: u32 = 8;
+/// With more trunks than this, a form has a field for the name instead of a list.
+pub(super) const LISTED_MAX: usize = 200;
 const NOT_PROBED: &str = "not probed";
 const CERTIFICATE_METRIC: &str = "sbc_trunk_certificate_expiry_seconds";
 const CERTIFICATE_WARN_DAYS: f64 = 30.0;
@@ -43,14 +44,19 @@ pub(super) struct Trunk<'a> {
 impl Trunk<'_> {
     /// Each state, and the nodes that see it if they do not agree. A node that has no calls of
     /// the trunk does not contradict one that has.
-    fn state(&self) -> Inline {
+    pub(super) fn state(&self) -> Inline {
         let seen = || self.views.iter().map(|(node, trunk)| (*node, state_word(trunk)));
         let is_judged = seen().any(|(_, word)| matches!(word, "up" | "failing"));
         states(seen().filter(|(_, word)| !is_judged || *word != NOT_PROBED))
     }
 
+    /// Whether it is down or failing on any node.
+    pub(super) fn is_broken(&self) -> bool {
+        self.views.iter().any(|(_, trunk)| Tone::of_state(state_word(trunk)) == Tone::Bad)
+    }
+
     /// Whether its name or a peer fits.
-    fn fits(&self, name: &str, filter: &Filter) -> bool {
+    pub(super) fn fits(&self, name: &str, filter: &Filter) -> bool {
         let mut peers = self.views.iter().take(1).flat_map(|(_, trunk)| &trunk.peers);
         filter.fits(name) || peers.any(|peer| filter.fits(&peer.address))
     }
@@ -60,7 +66,7 @@ impl Trunk<'_> {
     }
 
     /// Empty if no node measures it, and unknown if only some do.
-    fn calls_per_second(&self) -> String {
+    pub(super) fn calls_per_second(&self) -> String {
         let rates = || self.views.iter().map(|(_, trunk)| trunk.calls_per_second);
         if rates().any(|rate| rate.is_some()) {
             measure(rates().sum(), 1, "")
@@ -77,7 +83,7 @@ impl Trunk<'_> {
         each.collect::<Vec<_>>().join(", ")
     }
 
-    fn calls(&self) -> String {
+    pub(super) fn calls(&self) -> String {
         let calls = words::count(self.views.iter().map(|(_, trunk)| trunk.calls).sum());
         match self.views.iter().map(|(_, trunk)| trunk.max_calls).max() {
             None | Some(0) => calls,
@@ -136,107 +142,6 @@ pub(super) async fn names(ask: &Ask, chosen: &str) -> Vec<String> {
 }
 
 #[derive(Template)]
-#[template(path = "trunks.html")]
-struct ListPage {
-    frame: Frame,
-    periods: Choices,
-    range: RangeFields,
-    filter: String,
-    summary: String,
-    add: Inline,
-    trunks: Table,
-    pager: Pager,
-}
-
-/// The part of the list that an address asks for.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Part {
-    filter: String,
-    page: String,
-}
-
-pub(crate) async fn list(
-    visit: Visitor,
-    Query(query): Query<PeriodQuery>,
-    Query(part): Query<Part>,
-) -> Response {
-    let ask = &visit.ask;
-    let period = Period::of(&query, "1h");
-    let each_trunk = pb::CurvesRequest { each_trunk: true, ..Default::default() };
-    let (trunks, past, points) =
-        tokio::join!(all(ask), period.trunk_sums(ask, ""), period.points(ask, each_trunk));
-    let is_known = past.is_some();
-    let count = |calls| if is_known { text(words::count(calls)) } else { text(words::UNKNOWN) };
-    let past = past.unwrap_or_default().trunks;
-    let titles = [
-        "Trunk",
-        "State",
-        "Traffic",
-        "Now",
-        "CPS",
-        "In",
-        "Out",
-        "ASR",
-        "NER",
-        "Delay",
-        "Last error",
-    ];
-    let mut table = Table::new(&titles, "There is no such trunk.")
-        .numbers(3..10)
-        .wide(10)
-        .narrow(&[0, 1, 2], &[3, 4, 7, 8]);
-    let (filter, offset) = (Filter::new(part.filter.trim()), Pager::offset(&part.page));
-    let found: Vec<_> = trunks.iter().filter(|(name, trunk)| trunk.fits(name, &filter)).collect();
-    for &(name, trunk) in found.iter().skip(offset as usize).take(PAGE_ROWS as usize) {
-        let own = past.iter().find(|sums| sums.trunk == *name).cloned().unwrap_or_default();
-        let inbound = own.inbound.unwrap_or_default();
-        let outbound = own.outbound.unwrap_or_default();
-        let both = totals::total([&inbound, &outbound]);
-        let cells = [
-            text(name),
-            trunk.state(),
-            traffic(&period.curve(&points, name)).into(),
-            text(trunk.calls()),
-            text(trunk.calls_per_second()),
-            count(inbound.attempts),
-            count(outbound.attempts),
-            text(measure(totals::asr(&both), 0, "%")),
-            text(measure(totals::ner(&both), 0, "%")),
-            text(measure(totals::delay_ms(&both), 0, "ms")),
-            own.errors.first().map(|error| text(words::sentence(&error.text))).unwrap_or_default(),
-        ];
-        table.linked_row(period.link(&address::trunk(name), &[]), cells);
-    }
-    let filters = [("filter", part.filter.as_str())];
-    let total = found.len() as u64;
-    let page = ListPage {
-        frame: visit.frame("/trunks", "Trunks"),
-        periods: period.choices("/trunks", &filters),
-        range: period.fields(),
-        summary: words::several(total, "trunk"),
-        add: visit.link_to_add::<edit::trunk::Trunk>(),
-        trunks: table,
-        pager: Pager::new(&period.link("/trunks", &filters), &[], offset, total),
-        filter: part.filter,
-    };
-    respond(StatusCode::OK, &page)
-}
-
-fn traffic(curve: &[pb::CallSums]) -> Strip {
-    let most = curve.iter().map(|sums| sums.attempts).max().unwrap_or(0);
-    let bar = |sums: &pb::CallSums| {
-        let tone = match words::quotient(totals::failed(sums), sums.attempts)? {
-            FAILED_BAD.. => Tone::Bad,
-            FAILED_WARN.. => Tone::Warn,
-            _ => Tone::Good,
-        };
-        Some((words::quotient(sums.attempts, most)?, tone))
-    };
-    Strip::new("Calls over the period", &curve.iter().map(bar).collect::<Vec<_>>())
-}
-
-#[derive(Template)]
 #[template(path = "trunk.html")]
 struct TrunkPage {
     frame: Frame,
@@ -262,11 +167,13 @@ pub(crate) async fn show(
     let period = Period::of(&query, "1h");
     let own = pb::CurvesRequest { trunk: name.clone(), ..Default::default() };
     let expiries = pb::StatsRequest { filter: CERTIFICATE_METRIC.to_owned() };
-    let (trunks, past, points, expiries) = tokio::join!(
+    let (trunks, past, points, expiries, numbers, marks) = tokio::join!(
         all(ask),
         period.trunk_sums(ask, &name),
         period.points(ask, own),
-        ask.each(rpc!(NodeClient.stats(expiries)))
+        ask.each(rpc!(NodeClient.stats(expiries))),
+        numbers(ask, &name),
+        marks::of_period(ask, &period, &name)
     );
     let expiries: Vec<_> = expiries.into_iter().flat_map(|(_, reply)| reply.stats).collect();
     let Some(trunk) = trunks.get(&name) else {
@@ -284,7 +191,7 @@ pub(crate) async fn show(
         range: period.fields(),
         periods: period.choices(&address::trunk(&name), &[]),
         buttons: buttons(&visit, &name, trunk),
-        facts: facts(trunk),
+        facts: facts(trunk, numbers),
         peers: peers(&name, trunk, &expiries),
         registrations: registrations(trunk),
         ratios: if is_known { ratios(&past) } else { Table::new(&[], "").unknown() },
@@ -293,7 +200,8 @@ pub(crate) async fn show(
             totals::ratios_chart(period.steps(&by_trunk), &curve),
             concurrent,
             rate,
-        ],
+        ]
+        .map(|chart| chart.marked(&marks)),
         errors: if is_known { errors } else { errors.unknown() },
         failed_calls: period.search(&[("trunk", &name), ("outcome", "failed")]),
         curves: period.link("/curves", &by_trunk),
@@ -318,7 +226,26 @@ fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
     buttons + visit.link_to_change::<edit::trunk::Trunk>(name)
 }
 
-fn facts(trunk: &Trunk<'_>) -> Facts {
+/// The first of the numbers that are provisioned for a trunk, and a link to all of them.
+async fn numbers(ask: &Ask, name: &str) -> Inline {
+    let request =
+        pb::ListRowsRequest { to: name.to_owned(), limit: NUMBERS_SHOWN, ..Default::default() };
+    let reply = match ask.read(rpc!(ProvisioningClient.list_numbers(request))).await {
+        Ok(reply) => reply,
+        // A node without a cluster has no table of numbers.
+        Err(status) if status.code() == Code::FailedPrecondition => return Inline::default(),
+        Err(status) => return text("not known").detail(words::sentence(status.message())),
+    };
+    if reply.total == 0 {
+        return Inline::default();
+    }
+    let first = join(reply.numbers.iter().map(|row| code(&row.number)), ", ");
+    let rest = if reply.next.is_empty() { "" } else { ", …" };
+    let all = address::with_query(Number::LIST, &[("to", name)]);
+    link(all, words::several(reply.total, "number")).detail(first + rest)
+}
+
+fn facts(trunk: &Trunk<'_>, numbers: Inline) -> Facts {
     let mut facts = Facts::default();
     facts.add("State", trunk.state());
     facts.add("Calls now", trunk.calls());
@@ -328,9 +255,11 @@ fn facts(trunk: &Trunk<'_>) -> Facts {
         if status.max_calls_per_second > 0.0 {
             facts.add("New calls", format!("at most {} a second", status.max_calls_per_second));
         }
+        facts.add("Class", status.class.as_str());
         facts.add("Interface", status.interface.as_str());
         facts.add("Realm", status.realm.as_str());
     }
+    facts.add("Numbers", numbers);
     facts
 }
 
@@ -387,8 +316,9 @@ fn registrations(trunk: &Trunk<'_>) -> Table {
 }
 
 fn ratios(past: &pb::TrunkSums) -> Table {
-    let titles = ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "Mean duration", "MOS"];
-    let mut table = Table::new(&titles, "").numbers(1..8).narrow(&[0, 1, 2], &[3, 4, 5, 7]);
+    let titles =
+        ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "ACD", "MOS", "Over limit"];
+    let mut table = Table::new(&titles, "").numbers(1..9).narrow(&[0, 1, 2], &[3, 4, 6, 7, 8]);
     for (direction, own) in [("From the trunk", past.inbound), ("To the trunk", past.outbound)] {
         let own = own.unwrap_or_default();
         table.row([
@@ -400,6 +330,7 @@ fn ratios(past: &pb::TrunkSums) -> Table {
             text(measure(totals::delay_ms(&own), 0, "ms")),
             text(measure(totals::duration_s(&own), 0, "s")),
             totals::mos_badge(totals::mos(&own)),
+            totals::limited_badge(&own, ""),
         ]);
     }
     table

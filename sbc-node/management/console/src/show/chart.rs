@@ -32,6 +32,23 @@ pub(crate) struct Series {
     pub(crate) values: Vec<Option<f64>>,
 }
 
+/// The kind of an event that may explain a turn in a chart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MarkKind {
+    Version,
+    Alarm,
+}
+
+/// The events of one kind in one step.
+#[derive(Clone)]
+pub(crate) struct Mark {
+    pub(crate) kind: MarkKind,
+    /// The index of the step.
+    pub(crate) step: usize,
+    pub(crate) text: String,
+    pub(crate) address: String,
+}
+
 #[derive(Template)]
 #[template(path = "parts/chart.html")]
 pub(crate) struct Chart {
@@ -43,6 +60,8 @@ pub(crate) struct Chart {
     top: f64,
     bars: Vec<Bar>,
     points: Vec<Point>,
+    /// Each with its horizontal place.
+    marks: Vec<(f64, Mark)>,
 }
 
 struct Column {
@@ -133,7 +152,28 @@ impl Chart {
                 values: values.collect::<Vec<_>>().join(", "),
             });
         }
-        Chart { title, unit, series, columns, top, bars: Vec::new(), points: Vec::new() }
+        Chart {
+            title,
+            unit,
+            series,
+            columns,
+            top,
+            bars: Vec::new(),
+            points: Vec::new(),
+            marks: Vec::new(),
+        }
+    }
+
+    pub(crate) fn marked(mut self, marks: &[Mark]) -> Chart {
+        let place = |mark: &Mark| Some((self.columns.get(mark.step)?.middle(), mark.clone()));
+        self.marks = marks.iter().filter_map(place).collect();
+        self
+    }
+
+    /// The kinds of its marks, for the legend.
+    fn mark_kinds(&self) -> Vec<MarkKind> {
+        let is_used = |kind: &MarkKind| self.marks.iter().any(|(_, mark)| mark.kind == *kind);
+        [MarkKind::Version, MarkKind::Alarm].into_iter().filter(is_used).collect()
     }
 
     /// The horizontal lines: height and label.
@@ -143,6 +183,31 @@ impl Chart {
 
     fn is_empty(&self) -> bool {
         self.bars.is_empty() && self.points.is_empty()
+    }
+}
+
+impl MarkKind {
+    /// Its name in the legend, and its class.
+    fn name(self) -> &'static str {
+        match self {
+            MarkKind::Version => "version",
+            MarkKind::Alarm => "alarm",
+        }
+    }
+
+    fn sign(self) -> char {
+        match self {
+            MarkKind::Version => '★',
+            MarkKind::Alarm => '▼',
+        }
+    }
+
+    /// The height of its sign. The kinds differ, because one step may have both.
+    fn y(self) -> f64 {
+        match self {
+            MarkKind::Version => 0.0,
+            MarkKind::Alarm => 12.0,
+        }
     }
 }
 

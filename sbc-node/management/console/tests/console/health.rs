@@ -117,8 +117,13 @@ async fn a_range_reaches_the_history_and_its_charts_have_the_load() {
     let site = Site::start().await;
     site.node(0).on("History/Curves", |request: pb::CurvesRequest| {
         assert_eq!((request.from_ms, request.to_ms), (60_000, 600_000));
-        let load =
-            pb::LoadSums { samples: 60, call_ms: 420_000, peak_calls: 9, peak_calls_per_second: 5 };
+        let load = pb::LoadSums {
+            samples: 60,
+            call_ms: 420_000,
+            peak_calls: 9,
+            peak_calls_per_second: 5,
+            until_ms: 180_000,
+        };
         let sums = pb::CallSums { attempts: 120, load: Some(load), ..Default::default() };
         let point = pb::CurvePoint { at_ms: 120_000, trunk: request.trunk, sums: Some(sums) };
         Ok(pb::CurvesReply { points: vec![point], ..Default::default() })

@@ -11,5 +11,6 @@ mod oidc;
 mod provider;
 mod proxy;
 mod sample;
+mod troubles;
 mod versions;
 mod views;

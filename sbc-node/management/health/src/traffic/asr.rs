@@ -1,15 +1,13 @@
 //! Compares the ASR of a trunk with its usual one.
 //!
 //! Calls are judged in batches. The lower the usual ASR, the more calls a batch needs before a fall
-//! to half of it cannot be chance. Only batches without a fall become part of the usual ASR.
+//! to the threshold cannot be chance. Only batches without a fall become part of the usual ASR.
 
+use sbc_config::AlarmThresholds;
 use serde::{Deserialize, Serialize};
 
 use super::latch::Verdict;
 
-/// A batch below this share of the usual ASR is low. From the second share on it is good.
-const LOW: f64 = 0.5;
-const GOOD: f64 = 0.75;
 /// A low batch is at least this many standard deviations below the usual ASR.
 const DEVIATIONS: f64 = 4.0;
 const BATCH_CALLS_MIN: f64 = 30.0;
@@ -73,8 +71,8 @@ impl Asr {
     }
 
     /// The usual share of answered calls, once it is known.
-    pub(super) fn usual(&self) -> Option<f64> {
-        let size = self.batch_size()?;
+    pub(super) fn usual(&self, thresholds: &AlarmThresholds) -> Option<f64> {
+        let size = self.batch_size(thresholds)?;
         (self.usual.calls >= KNOWN_AFTER_BATCHES * size).then(|| self.usual.asr())
     }
 
@@ -83,14 +81,20 @@ impl Asr {
     }
 
     /// Judges the batch if it is complete.
-    pub(super) fn verdict(&mut self, now_ms: u64, is_raised: bool) -> Verdict {
+    pub(super) fn verdict(
+        &mut self,
+        now_ms: u64,
+        is_raised: bool,
+        thresholds: &AlarmThresholds,
+    ) -> Verdict {
         let lasted_ms = now_ms.abs_diff(self.batch_began_ms);
-        let size = self.usual().and(self.batch_size()).unwrap_or(BATCH_CALLS_MIN);
+        let size = self.usual(thresholds).and(self.batch_size(thresholds));
+        let size = size.unwrap_or(BATCH_CALLS_MIN);
         if self.batch.calls > 0.0 && lasted_ms > BATCH_MAX_MS && !is_raised {
             self.reset();
         } else if self.batch.calls >= size && lasted_ms >= BATCH_MIN_MS {
             let batch = std::mem::take(&mut self.batch);
-            self.verdict = self.judge(now_ms, batch);
+            self.verdict = self.judge(now_ms, batch, thresholds);
             if self.low_since_ms.is_none() && !is_raised {
                 self.learn(batch, lasted_ms);
             }
@@ -98,11 +102,13 @@ impl Asr {
         self.verdict.clone()
     }
 
-    fn judge(&mut self, now_ms: u64, batch: Counts) -> Verdict {
-        let Some(usual) = self.usual() else { return Verdict::Unclear };
-        if batch.asr() >= usual * LOW {
+    fn judge(&mut self, now_ms: u64, batch: Counts, thresholds: &AlarmThresholds) -> Verdict {
+        let Some(usual) = self.usual(thresholds) else { return Verdict::Unclear };
+        let low = low_share(thresholds);
+        if batch.asr() >= usual * low {
+            let good = f64::midpoint(low, 1.0);
             self.low_since_ms = None;
-            return if batch.asr() >= usual * GOOD { Verdict::Good } else { Verdict::Unclear };
+            return if batch.asr() >= usual * good { Verdict::Good } else { Verdict::Unclear };
         }
         if now_ms.abs_diff(*self.low_since_ms.get_or_insert(now_ms)) < LOW_FOR_MS {
             return Verdict::Unclear;
@@ -121,9 +127,14 @@ impl Asr {
     }
 
     /// The calls that a batch needs, by the variance of the binomial distribution.
-    fn batch_size(&self) -> Option<f64> {
+    fn batch_size(&self, thresholds: &AlarmThresholds) -> Option<f64> {
         let usual = self.usual.asr();
-        let size = (DEVIATIONS / (1.0 - LOW)).powi(2) * (1.0 - usual) / usual;
+        let size = (DEVIATIONS / (1.0 - low_share(thresholds))).powi(2) * (1.0 - usual) / usual;
         (size <= BATCH_CALLS_MAX).then(|| size.max(BATCH_CALLS_MIN))
     }
+}
+
+/// A batch below this share of the usual ASR is low.
+fn low_share(thresholds: &AlarmThresholds) -> f64 {
+    f64::from(thresholds.asr_percent) / 100.0
 }

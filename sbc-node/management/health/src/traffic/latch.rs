@@ -1,9 +1,9 @@
 //! Turns verdicts into an alarm that does not flap.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-/// The time for which the calls must be bad before the alarm is raised.
-const RAISE_AFTER_MS: u64 = 10_000;
 /// The time from good calls to the end of the alarm, by the number of relapses before it.
 const END_AFTER_MS: [u64; 4] = [15_000, 120_000, 600_000, 1_800_000];
 /// An alarm that returns within this time is a relapse.
@@ -41,10 +41,12 @@ impl Latch {
         self.raised.is_some() || self.turning_ms.is_some()
     }
 
-    pub(super) fn follow(&mut self, now_ms: u64, verdict: Verdict) {
+    /// The calls must be bad for `raise_after` before the alarm is raised.
+    pub(super) fn follow(&mut self, now_ms: u64, verdict: Verdict, raise_after: Duration) {
         match (self.raised.is_some(), verdict) {
             (false, Verdict::Bad(facts)) => {
-                if self.has_turned(now_ms, RAISE_AFTER_MS) {
+                let wait_ms = u64::try_from(raise_after.as_millis()).unwrap_or(u64::MAX);
+                if self.has_turned(now_ms, wait_ms) {
                     self.raise(now_ms, facts);
                 }
             }

@@ -15,7 +15,7 @@ use asr::Asr;
 use latch::Latch;
 use recent::RecentCalls;
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_config::CallCheck;
+use sbc_config::{AlarmThresholds, CallCheck};
 use sbc_core::media::Mos;
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +65,9 @@ struct TrunkTraffic {
     audio: RecentCalls,
     /// In the order of [`CallCheck::ALL`].
     checks: [CheckState; 4],
+    /// Those of the latest judgement.
+    #[serde(skip)]
+    thresholds: AlarmThresholds,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -89,8 +92,14 @@ impl Traffic {
     }
 
     /// Raises and ends alarms. Must be called about once a second.
-    pub fn judge(&mut self, now_ms: u64, is_muted: impl Fn(&str, CallCheck) -> bool) {
+    pub fn judge(
+        &mut self,
+        now_ms: u64,
+        thresholds: impl Fn(&str) -> AlarmThresholds,
+        is_muted: impl Fn(&str, CallCheck) -> bool,
+    ) {
         for (name, trunk) in &mut self.0 {
+            trunk.thresholds = thresholds(name);
             trunk.judge(now_ms, |check| is_muted(name.as_str(), check));
         }
     }
@@ -127,7 +136,8 @@ impl Traffic {
     }
 
     pub fn usual_asr(&self, trunk: &str) -> Option<f64> {
-        self.0.get(trunk)?.asr.usual()
+        let trunk = self.0.get(trunk)?;
+        trunk.asr.usual(&trunk.thresholds)
     }
 
     /// The checks that the trunk passes by recent calls of this node.
@@ -195,35 +205,36 @@ impl TrunkTraffic {
     }
 
     fn judge(&mut self, now_ms: u64, is_muted: impl Fn(CallCheck) -> bool) {
+        let thresholds = self.thresholds;
         for check in CallCheck::ALL {
             let verdict = match check {
-                CallCheck::CallsTo => self.calls_to.verdict(),
-                CallCheck::CallsFrom => self.calls_from.verdict(),
-                CallCheck::Mos => self.audio.verdict(),
+                CallCheck::CallsTo => self.calls_to.verdict(&thresholds),
+                CallCheck::CallsFrom => self.calls_from.verdict(&thresholds),
+                CallCheck::Mos => self.audio.verdict(&thresholds),
                 CallCheck::Asr => {
                     // Failing calls have an alarm of their own, and must not become usual.
                     if self.check(CallCheck::CallsTo).latch.is_troubled() {
                         self.asr.drop_batch();
                     }
                     let is_raised = self.check(check).latch.raised().is_some();
-                    self.asr.verdict(now_ms, is_raised)
+                    self.asr.verdict(now_ms, is_raised, &thresholds)
                 }
             };
             let latch = &mut self.check_mut(check).latch;
             if is_muted(check) {
                 *latch = Latch::default();
             } else {
-                latch.follow(now_ms, verdict);
+                latch.follow(now_ms, verdict, thresholds.after);
             }
         }
     }
 
     fn passes(&self, now_ms: u64, check: CallCheck) -> bool {
         let is_good = match check {
-            CallCheck::CallsTo => self.calls_to.is_good(),
-            CallCheck::CallsFrom => self.calls_from.is_good(),
+            CallCheck::CallsTo => self.calls_to.is_good(&self.thresholds),
+            CallCheck::CallsFrom => self.calls_from.is_good(&self.thresholds),
             CallCheck::Asr => self.asr.is_good(),
-            CallCheck::Mos => self.audio.is_good(),
+            CallCheck::Mos => self.audio.is_good(&self.thresholds),
         };
         let state = self.check(check);
         is_good && !state.latch.is_troubled() && state.has_call_within(now_ms, IDLE_AFTER_MS)

@@ -3,15 +3,12 @@
 
 use std::collections::VecDeque;
 
+use sbc_config::AlarmThresholds;
 use serde::{Deserialize, Serialize};
 
 use super::latch::Verdict;
 
-const CALLS_MAX: usize = 40;
-/// Fewer bad calls than this are not an alarm.
-const BAD_MIN: usize = 10;
-/// This many calls in a row without a good one are an alarm, even if they were only doubtful.
-const FRUITLESS_MIN: usize = 30;
+const CALLS_MAX: usize = AlarmThresholds::CALLS as usize;
 /// Fewer good calls than this do not end an alarm.
 const GOOD_MIN: usize = 5;
 /// After this many good calls in a row, the earlier ones no longer count.
@@ -59,19 +56,20 @@ impl RecentCalls {
     }
 
     /// Whether the verdict is good, and the latest call too.
-    pub(super) fn is_good(&self) -> bool {
-        self.marks.front() == Some(&Mark::Good) && self.verdict() == Verdict::Good
+    pub(super) fn is_good(&self, thresholds: &AlarmThresholds) -> bool {
+        self.marks.front() == Some(&Mark::Good) && self.verdict(thresholds) == Verdict::Good
     }
 
-    /// Bad from a half of the calls on, and good up to a quarter.
-    pub(super) fn verdict(&self) -> Verdict {
+    /// Bad from the threshold's share of the calls on, and good up to half of that share.
+    pub(super) fn verdict(&self, thresholds: &AlarmThresholds) -> Verdict {
+        let percent = thresholds.bad_percent as usize;
         let (all, bad) = (self.marks.len(), self.count(CALLS_MAX, Mark::Bad));
         let fruitless = self.marks.iter().take_while(|mark| **mark != Mark::Good).count();
-        if bad >= BAD_MIN && bad * 2 >= all {
+        if bad >= thresholds.bad_calls as usize && bad * 100 >= all * percent {
             Verdict::Bad(format!("{bad} of the last {all}, the latest: {}", self.bad_reason))
-        } else if fruitless >= FRUITLESS_MIN {
+        } else if fruitless >= thresholds.fruitless_calls as usize {
             Verdict::Bad(format!("the last {fruitless}, the latest: {}", self.reason))
-        } else if self.count(CALLS_MAX, Mark::Good) >= GOOD_MIN && bad * 4 <= all {
+        } else if self.count(CALLS_MAX, Mark::Good) >= GOOD_MIN && bad * 200 <= all * percent {
             Verdict::Good
         } else {
             Verdict::Unclear

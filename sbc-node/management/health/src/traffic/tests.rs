@@ -1,5 +1,7 @@
 //! Generated traffic on virtual time. The seeds are fixed, because the rules are statistical.
 
+use std::time::Duration;
+
 use proptest::prelude::*;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -29,12 +31,21 @@ struct Bench {
     raised: Vec<AlarmKind>,
     open: Vec<AlarmKind>,
     muted: Vec<CallCheck>,
+    thresholds: AlarmThresholds,
 }
 
 impl Bench {
     fn new(seed: u64) -> Bench {
-        let (traffic, raised, open, muted) = Default::default();
-        Bench { traffic, now_ms: 1 << 40, random: StdRng::seed_from_u64(seed), raised, open, muted }
+        let (traffic, raised, open, muted, thresholds) = Default::default();
+        Bench {
+            traffic,
+            now_ms: 1 << 40,
+            random: StdRng::seed_from_u64(seed),
+            raised,
+            open,
+            muted,
+            thresholds,
+        }
     }
 
     fn see(&mut self, calls: usize, seen: &Observation) {
@@ -57,7 +68,11 @@ impl Bench {
                 self.see(1, &Observation::CallTo(fate));
             }
             self.now_ms += 1_000;
-            self.traffic.judge(self.now_ms, |_, check| self.muted.contains(&check));
+            self.traffic.judge(
+                self.now_ms,
+                |_| self.thresholds,
+                |_, check| self.muted.contains(&check),
+            );
             let open: Vec<_> = self.traffic.alarms().iter().map(|alarm| alarm.kind).collect();
             self.raised.extend(open.iter().filter(|kind| !self.open.contains(kind)));
             self.open = open;
@@ -190,6 +205,43 @@ fn the_alarm_states_the_count_and_the_latest_reason() {
         bench.see(30, &seen);
         bench.idle(11);
         assert_eq!(bench.text(), format!("trunk t: {text}"));
+    }
+}
+
+#[test]
+fn each_threshold_of_the_latest_calls_can_be_set() {
+    let default = AlarmThresholds::default();
+    let doubtful = Fate::Doubtful("404".into());
+    for (thresholds, good, bad, fate, wait_s) in [
+        (AlarmThresholds { bad_calls: 3, ..default }, 0, 3, failed(), 11),
+        (AlarmThresholds { bad_calls: 2, bad_percent: 20, ..default }, 8, 2, failed(), 11),
+        (AlarmThresholds { bad_percent: 90, ..default }, 2, 18, failed(), 11),
+        (AlarmThresholds { fruitless_calls: 5, ..default }, 1, 5, doubtful, 11),
+        (AlarmThresholds { after: Duration::from_secs(300), ..default }, 0, 10, failed(), 301),
+    ] {
+        let mut bench = Bench { thresholds, ..Bench::new(1) };
+        bench.see(good, &Observation::CallTo(Fate::Answered));
+        bench.see(bad - 1, &Observation::CallTo(fate.clone()));
+        bench.idle(HOUR);
+        bench.see(1, &Observation::CallTo(fate));
+        bench.idle(wait_s - 1);
+        assert_eq!(bench.raised, [], "{thresholds:?}");
+        bench.idle(1);
+        assert_eq!(bench.open, [AlarmKind::Calls], "{thresholds:?}");
+        bench.run(MINUTE, 1.0, Mix(100, 0, 0));
+        assert_eq!(bench.open, [], "{thresholds:?}");
+    }
+}
+
+#[test]
+fn a_higher_threshold_of_the_asr_notices_a_smaller_fall() {
+    for (asr_percent, expected) in [(30, &[][..]), (80, &[AlarmKind::Asr][..])] {
+        let thresholds = AlarmThresholds { asr_percent, ..AlarmThresholds::default() };
+        let mut bench = Bench { thresholds, ..Bench::new(1) };
+        bench.run(HOUR, 5.0, OFFICE);
+        assert_eq!(bench.raised, []);
+        bench.run(10 * MINUTE, 5.0, Mix(42, 2, 3));
+        assert_eq!(bench.raised, expected);
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use proptest::prelude::*;
 use proptest::sample::select;
 use sbc_core::contract::{EndCause, Refused};
-use sbc_core::grounds::Grounds;
+use sbc_core::grounds::{Barred, Grounds, Unusable};
 use sbc_core::media::{Encryption, Interval, Quality, Suite};
 use sbc_core::routing::RejectCause;
 use sbc_record::CallRecord;
@@ -160,7 +160,10 @@ prop_compose! {
         cdr.recordings = recordings;
         cdr.ended_by = ended_by;
         cdr.refused = refused.map(|(cause, limit)| {
-            Refused { cause, about: Box::new(Grounds { route: None, notes: vec![text], limit }) }
+            let unusable_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();
+            let barred = Barred::ALL.get(text.len() % 3).copied();
+            let about = Grounds { route: None, notes: vec![text], limit, unusable_trunks, barred };
+            Refused { cause, about: Box::new(about) }
         });
         cdr
     }

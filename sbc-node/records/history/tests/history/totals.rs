@@ -2,6 +2,7 @@
 
 use sbc_history::Error;
 use sbc_proto::admin::v1 as pb;
+use serde_json::json;
 
 use crate::node::*;
 
@@ -45,6 +46,38 @@ fn a_trunk_that_was_passed_over_counts_one_failure_and_has_the_error() {
     let from_pbx = pb::CallSums { score_hundredths: 441, packets: 3_000, lost: 0, ..expected };
     assert_eq!(pbx.inbound, Some(pb::CallSums { jitter_us: 500, ..from_pbx }));
     assert_eq!(reply.total, Some(pb::CallSums { packets: 5_990, ..expected }));
+}
+
+#[test]
+fn a_call_that_no_trunk_could_take_counts_at_each_of_them() {
+    let refused_here = |id: &str, changes| {
+        let base = json!({
+            "b": null, "trunk": null, "attempts": [], "cause": "refused", "refusal": "no-trunk",
+        });
+        with(with(refused(id, NOW, 503), base), changes)
+    };
+    let limit = |of: &str| json!({ "setting": "max-calls", "value": "1", "of": of });
+    let both = json!([{ "trunk": "acme", "state": "full" }, { "trunk": "spare", "state": "down" }]);
+    let late = json!([{ "trunk": "acme", "status": 503, "cause": "full", "failure": "full" }]);
+    let mut node = Node::new("sbc1");
+    node.add(&[
+        refused_here("group", json!({ "unusable_trunks": both, "limit": limit("group g") })),
+        refused_here("earlier-release", json!({ "limit": limit("trunk acme") })),
+        refused_here("late", json!({ "attempts": late, "cause": null, "refusal": null })),
+        refused_here("own", json!({ "refusal": "max-calls", "limit": limit("trunk pbx") })),
+    ]);
+    let reply = trunks(&[&node], &pb::TrunkSumsRequest::default());
+    let [acme, pbx, spare] = &reply.trunks[..] else { panic!("{reply:?}") };
+    let counts = |sums: Option<pb::CallSums>| sums.map(|s| (s.attempts, s.effective, s.limited));
+    assert_eq!(counts(acme.outbound), Some((3, 0, 3)));
+    assert_eq!(counts(spare.outbound), Some((1, 0, 0)));
+    assert_eq!([pbx.inbound, pbx.outbound].map(counts), [Some((4, 0, 1)), Some((0, 0, 0))]);
+    assert_eq!(counts(reply.total), Some((4, 0, 4)));
+    assert_eq!(
+        (acme.errors.len(), &*spare.errors[0].text),
+        (3, "refused here: the trunk was down")
+    );
+    assert_eq!(found(&[&node], |search| search.trunk = "spare".into()), ["group"]);
 }
 
 #[test]
@@ -109,6 +142,7 @@ fn peaks_of_load_are_added_over_nodes_but_not_over_time_and_copies_count_once() 
     let load = |samples, call_ms, peak_calls| pb::LoadSums {
         samples,
         call_ms,
+        until_ms: 0,
         peak_calls,
         peak_calls_per_second: peak_calls,
     };

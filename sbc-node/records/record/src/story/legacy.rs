@@ -2,7 +2,7 @@
 //! a sentence of a CDR.
 
 use crate::record::{Attempt, CallRecord};
-use crate::words::TlsFault;
+use crate::words::{Refusal, TlsFault};
 
 /// The route, trunks or rule behind a refusal. Earlier releases have them in parentheses at the end of
 /// `hangup`.
@@ -12,6 +12,14 @@ pub(super) fn refusal_detail(record: &CallRecord) -> Option<&str> {
     }
     let (_, detail) = record.hangup.as_deref()?.split_once(" (")?;
     detail.strip_suffix(')')
+}
+
+/// The trunk whose limit has refused a call to it. Earlier releases name it only as the limit's owner.
+pub(crate) fn full_target(record: &CallRecord) -> Option<&str> {
+    if record.refusal != Some(Refusal::NoTrunk) {
+        return None;
+    }
+    record.limit.as_ref()?.of.strip_prefix("trunk ")
 }
 
 pub(super) fn tls_fault(attempt: &Attempt) -> Option<TlsFault> {

@@ -2,7 +2,7 @@
 
 mod circumstances;
 mod finding;
-mod legacy;
+pub(crate) mod legacy;
 
 use std::net::SocketAddr;
 
@@ -182,15 +182,15 @@ fn end(record: &CallRecord) -> String {
     text
 }
 
-/// The sides from which nothing came, although the call lasted long enough to expect it.
-pub fn silent_sides(record: &CallRecord, stream: &Stream) -> Vec<Side> {
-    let silent: Vec<Side> =
+/// The sides of which nothing was relayed, although the call lasted long enough to expect it.
+pub fn unheard_sides(record: &CallRecord, stream: &Stream) -> Vec<Side> {
+    let unheard: Vec<Side> =
         Side::BOTH.into_iter().filter(|side| stream.sent_by(*side).packets == 0).collect();
-    let expected_after_ms = if silent.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
+    let expected_after_ms = if unheard.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
     if !record.is_answered() || record.duration_ms < expected_after_ms {
         return Vec::new();
     }
-    silent
+    unheard
 }
 
 /// The codecs, and the problems of the media.
@@ -200,7 +200,7 @@ fn media(record: &CallRecord, story: &mut Story) {
     }
     for (index, stream) in record.media.iter().enumerate() {
         let name = if index == 0 { String::new() } else { format!(" in stream {}", index + 1) };
-        let silent = silent_sides(record, stream);
+        let unheard = unheard_sides(record, stream);
         for side in Side::BOTH {
             let who = side.words();
             let sent = stream.sent_by(side);
@@ -209,7 +209,9 @@ fn media(record: &CallRecord, story: &mut Story) {
                     .more(format!("The audio from {who} was transcoded from {transcoding}{name}."));
             }
             let percent = sent.loss_percent();
-            if silent.contains(&side) {
+            if unheard.contains(&side) && sent.has_arrived() {
+                story.more(format!("The SBC dropped all media from {who}{name}."));
+            } else if unheard.contains(&side) {
                 story.more(format!("No media came from {who}{name}."));
             } else if percent >= LOSS_PERCENT {
                 story.more(format!("{percent} % of the media from {who} was lost{name}."));

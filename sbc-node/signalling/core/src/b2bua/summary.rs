@@ -58,6 +58,7 @@ pub struct CallSummary {
     pub b: Option<LegSummary>,
     /// Names the session whose counters the anchor has; `None` without media.
     pub media: Option<MediaId>,
+    pub is_held: bool,
     pub replicated: bool,
     pub recording: RecordingState,
     /// The encryption of each stream on both legs; empty until the call is answered.
@@ -95,6 +96,7 @@ impl CallSummary {
             a: leg(call.a, &answered),
             b: call.phase.b().or(trying).map(|b| leg(b, &answered)),
             media: call.media.is_open().then_some(call.media.id()),
+            is_held: call.media.is_held(),
             replicated: call.facts.is_replicated(),
             recording: call.recordings.state(),
             encryptions: call.encryptions(),

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use crate::guard::RefusalCount;
 use crate::net::Transport;
 
 /// One of the refusals that are reported; [`Guard::reports_refused`] limits them.
@@ -23,4 +24,6 @@ pub struct RefusedRequest {
     pub why: Box<str>,
     /// Refusals of the minute before that were not reported, because there were too many.
     pub left_out: u64,
+    /// It goes on rising after the report, while the request is refused again within the minute.
+    pub count: RefusalCount,
 }

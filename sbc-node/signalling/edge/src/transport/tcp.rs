@@ -567,7 +567,8 @@ impl Tcp {
     /// Whether a refused connection is logged. Anybody can open one, so few lines a minute are
     /// written.
     fn may_log(&self, remote: SocketAddr, what: impl std::hash::Hash) -> bool {
-        self.settings.refusals.should_report(Instant::now(), remote.ip(), what).is_some()
+        let reporting = self.settings.refusals.reporting(Instant::now(), remote.ip(), what);
+        matches!(reporting, sbc_core::guard::Reporting::First { .. })
     }
 
     fn log_tls_failure(&self, remote: SocketAddr, accepted: bool, fault: TlsFault, why: &str) {

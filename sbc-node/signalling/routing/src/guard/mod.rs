@@ -51,6 +51,7 @@ pub use overload::{Overload, OverloadConfig, Work};
 pub use pike::{Hit, Pike, PikeConfig};
 pub use rate::{Algorithm, Exceeded, OverLimit, RateFacts, RateKey, RateLimit, Rates};
 pub use refusal_log::RefusalLog;
+pub use refusal_log::{LatestRefusal, RefusalCount, Reporting};
 pub use scanner::{Fingerprint, ScannerError, Scanners, built_in};
 
 /// The traffic that pike counts.
@@ -271,10 +272,15 @@ impl Guard {
         let _ = self.notify.set(notify);
     }
 
-    /// Whether a refused request of `source` is to be reported, and how many refusals were left out
-    /// in the minute before. `what` distinguishes the refusals of one source.
-    pub fn reports_refused(&self, now: Instant, source: IpAddr, what: impl Hash) -> Option<u64> {
-        self.refusals.should_report(now, source, what)
+    /// Whether a refused request of `source` is reported, or only counted. `what` distinguishes the
+    /// refusals of one source.
+    pub fn reports_refused(&self, now: Instant, source: IpAddr, what: impl Hash) -> Reporting {
+        self.refusals.reporting(now, source, what)
+    }
+
+    /// Takes back the count of a refusal that was given to [`Guard::reports_refused`].
+    pub fn withdraw_refusal(&self, now: Instant, source: IpAddr, what: impl Hash) {
+        self.refusals.withdraw(now, source, what);
     }
 
     /// Whether a user has registered over this flow.
@@ -517,6 +523,14 @@ impl Guard {
     /// If it overlaps a trusted network, or the table is full.
     pub fn ban(&self, ban: Ban) -> Result<(), BanError> {
         self.change(|front| front.bans.add(ban))
+    }
+
+    /// Checks that [`Guard::ban`] takes a network, if the table has room.
+    ///
+    /// # Errors
+    /// It overlaps a trusted network.
+    pub fn check_ban(&self, net: &Cidr) -> Result<(), BanError> {
+        self.front().bans.check(net)
     }
 
     /// Lifts the ban of exactly this network; false if there is none.

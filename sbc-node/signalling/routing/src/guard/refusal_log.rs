@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher, Hash};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hashbrown::{DefaultHashBuilder, HashMap};
@@ -19,6 +20,51 @@ const REFUSALS: usize = 3;
 /// Maximum number of refused calls of one source that leave a CDR.
 const CALLS: u32 = 5;
 
+/// The latest of the equal refusals that one report stands for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LatestRefusal {
+    /// The number of the refusals, with the reported one; 0 if they were withdrawn.
+    pub times: u64,
+    pub at_ms: u64,
+    pub why: Box<str>,
+}
+
+/// Counts a reported refusal and its repetitions, which are not reported. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct RefusalCount(Arc<Mutex<LatestRefusal>>);
+
+impl RefusalCount {
+    pub fn add(&self, at_ms: u64, why: Box<str>) {
+        let mut latest = self.0.lock();
+        *latest = LatestRefusal { times: latest.times.saturating_add(1), at_ms, why };
+    }
+
+    pub fn latest(&self) -> LatestRefusal {
+        self.0.lock().clone()
+    }
+}
+
+impl PartialEq for RefusalCount {
+    fn eq(&self, other: &RefusalCount) -> bool {
+        self.latest() == other.latest()
+    }
+}
+
+impl Eq for RefusalCount {}
+
+/// The way in which a refusal becomes known.
+#[derive(Debug)]
+pub enum Reporting {
+    /// It is reported, with the number of the refusals that were left out in the period before.
+    First {
+        count: RefusalCount,
+        left_out: u64,
+    },
+    /// It repeats a reported one, and is added to the count of that.
+    Repeated(RefusalCount),
+    LeftOut,
+}
+
 /// Decides which refusals are reported, and which refused calls leave a CDR.
 #[derive(Debug, Default)]
 pub struct RefusalLog {
@@ -33,32 +79,43 @@ struct Period {
     /// Refusals that were not reported in the period before.
     left_out: u64,
     /// The refusals reported for each source.
-    reported: HashMap<IpAddr, SmallVec<[u64; REFUSALS]>>,
+    reported: HashMap<IpAddr, SmallVec<[(u64, RefusalCount); REFUSALS]>>,
     others: u64,
     calls: HashMap<IpAddr, u32>,
 }
 
 impl RefusalLog {
-    /// `Some` if this refusal of `source` is to be reported, with the number of refusals left out
-    /// in the period before. `what` distinguishes the refusals of one source.
-    pub fn should_report(&self, now: Instant, source: IpAddr, what: impl Hash) -> Option<u64> {
+    /// Decides how a refusal of `source` becomes known. `what` distinguishes the refusals of one
+    /// source.
+    pub fn reporting(&self, now: Instant, source: IpAddr, what: impl Hash) -> Reporting {
         let what = self.hasher.hash_one(what);
         let mut period = self.period(now);
         let is_new = !period.reported.contains_key(&source);
         if is_new && period.reported.len() >= SOURCES {
             period.others += 1;
-            return None;
+            return Reporting::LeftOut;
         }
         let reported = period.reported.entry(source).or_default();
-        if reported.contains(&what) {
-            return None;
+        if let Some((_, count)) = reported.iter().find(|(known, _)| *known == what) {
+            return Reporting::Repeated(count.clone());
         }
         if reported.len() >= REFUSALS {
             period.others += 1;
-            return None;
+            return Reporting::LeftOut;
         }
-        reported.push(what);
-        Some(std::mem::take(&mut period.left_out))
+        let count = RefusalCount::default();
+        reported.push((what, count.clone()));
+        Reporting::First { count, left_out: std::mem::take(&mut period.left_out) }
+    }
+
+    /// Takes back the count of a refusal that has turned out to be none.
+    pub(super) fn withdraw(&self, now: Instant, source: IpAddr, what: impl Hash) {
+        let what = self.hasher.hash_one(what);
+        let period = self.period(now);
+        let mut reported = period.reported.get(&source).into_iter().flatten();
+        if let Some((_, count)) = reported.find(|(known, _)| *known == what) {
+            count.0.lock().times = 0;
+        }
     }
 
     /// Whether a refused call of `source` leaves a CDR.
@@ -92,7 +149,10 @@ mod tests {
         let refusals = RefusalLog::default();
         let t0 = Instant::now();
         let source = |n: u8| IpAddr::from([192, 0, 2, n]);
-        let report = |at: Instant, n: u8, what: u64| refusals.should_report(at, source(n), what);
+        let report = |at: Instant, n: u8, what: u64| match refusals.reporting(at, source(n), what) {
+            Reporting::First { left_out, .. } => Some(left_out),
+            Reporting::Repeated(_) | Reporting::LeftOut => None,
+        };
         assert_eq!(report(t0, 1, 7), Some(0));
         assert_eq!(report(t0, 1, 7), None, "the phone tries again every few seconds");
         assert_eq!(report(t0, 1, 8), Some(0), "another phone of the same office");
@@ -101,6 +161,22 @@ mod tests {
         let reported = (2..=100).filter(|n| report(t0, *n, 7).is_some()).count();
         assert_eq!(reported, SOURCES - 1);
         assert_eq!(report(t0 + EVERY, 1, 7), Some(99 + 80));
+    }
+
+    #[test]
+    fn repetitions_reach_the_count_of_their_report() {
+        let (refusals, now) = (RefusalLog::default(), Instant::now());
+        let refuse = |what: u8| refusals.reporting(now, [192, 0, 2, 1].into(), what);
+        let Reporting::First { count, .. } = refuse(1) else { panic!("not reported") };
+        assert!(matches!(refuse(2), Reporting::First { .. }));
+        for at_ms in 1..=3 {
+            let Reporting::Repeated(same) = refuse(1) else { panic!("not a repetition") };
+            same.add(at_ms, "wrong password".into());
+        }
+        assert_eq!(
+            count.latest(),
+            LatestRefusal { times: 3, at_ms: 3, why: "wrong password".into() }
+        );
     }
 
     #[test]

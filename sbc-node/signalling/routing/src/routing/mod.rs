@@ -319,7 +319,7 @@ pub enum RejectCause {
     TrunkDisabled,
     /// No route fits the call.
     NoRoute,
-    /// A route refuses the number on purpose.
+    /// A route refuses the number or the caller on purpose.
     Blocked,
     /// The caller's number is among the blocked callers.
     BlockedCaller,

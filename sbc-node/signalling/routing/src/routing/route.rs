@@ -10,6 +10,7 @@ use regex::Regex;
 use super::prefix::PrefixTable;
 use super::schedule::Schedule;
 use super::{Field, FromNames, Numbers, RedirectWith, RouteQuery, Trunk, translate_number};
+use crate::grounds::Barred;
 use crate::sip::{Method, percent_decode};
 use crate::user_id::UserId;
 use crate::zone::Zone;
@@ -256,5 +257,20 @@ impl RouteConfig {
             }
         }
         self.matches.obstacle(source, query, numbers, zone)
+    }
+
+    /// The calls that the route blocks when it refuses one; `None` if it takes those of any caller.
+    pub(super) fn barred(&self) -> Option<Barred> {
+        let RouteMatch { from, from_domains, users, tenants, .. } = &self.matches;
+        if from.is_none() && from_domains.is_empty() && users.is_empty() && tenants.is_empty() {
+            return None;
+        }
+        let RouteMatch { ruri, to, domains, for_users, .. } = &self.matches;
+        let takes_any_number = ruri.is_none() && to.is_none() && domains.is_empty() && !for_users;
+        if takes_any_number && matches!(self.target, RouteTarget::Reject(_)) {
+            Some(Barred::Caller)
+        } else {
+            Some(Barred::CallerAndNumber)
+        }
     }
 }

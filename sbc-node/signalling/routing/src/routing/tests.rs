@@ -5,6 +5,7 @@ use std::time::Duration;
 use regex::Regex;
 
 use super::*;
+use crate::grounds::{Barred, Unusable};
 use crate::net::{InterfaceId, Transport};
 use crate::servers::Server;
 
@@ -190,6 +191,44 @@ fn conditions_on_users_and_domains() {
     assert_eq!(by(RouteQuery { ruri_host: "other", ..query("112") }).unwrap_err().status, 404);
     assert_eq!(by(query("0012125551234")).as_deref(), Ok("prefix"));
     assert_eq!(by(RouteQuery { from_user: "2", ..query("+1212") }).unwrap_err().status, 404);
+}
+
+#[test]
+fn a_blocking_route_says_whether_it_bars_the_caller() {
+    let any = RouteMatch::default;
+    let prefix = |digits: &str| Some(UserMatch::Prefix(vec![digits.into()]));
+    for (matches, barred) in [
+        (RouteMatch { from: prefix("10"), ..any() }, Some(Barred::Caller)),
+        (
+            RouteMatch { from: prefix("10"), ruri: prefix("9"), ..any() },
+            Some(Barred::CallerAndNumber),
+        ),
+        (
+            RouteMatch { from: prefix("10"), to: prefix("9"), ..any() },
+            Some(Barred::CallerAndNumber),
+        ),
+        (RouteMatch { ruri: prefix("9"), ..any() }, None),
+        (RouteMatch { to: prefix("9"), ..from("pbx") }, None),
+    ] {
+        let barring = RouteConfig { target: RouteTarget::Reject(603), ..route("r", matches, "") };
+        let mut c = config();
+        c.routes.insert(0, barring);
+        let mut routing = build(c);
+        let pbx = get(&routing, "pbx");
+        let reject = routing.route(Instant::now(), &pbx, &query("900")).unwrap_err();
+        assert_eq!((reject.cause, reject.about.barred), (RejectCause::Blocked, barred));
+    }
+}
+
+#[test]
+fn the_trunks_of_a_full_group_are_named_as_full() {
+    let mut c = config();
+    c.groups[0].limits.max_calls = Some(0);
+    let mut routing = build(c);
+    let pbx = get(&routing, "pbx");
+    let reject = routing.route(Instant::now(), &pbx, &query("900")).unwrap_err();
+    let full = ["one", "two"].map(|trunk| (trunk.into(), Unusable::Full));
+    assert_eq!(reject.about.unusable_trunks, full);
 }
 
 #[test]

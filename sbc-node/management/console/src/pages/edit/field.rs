@@ -16,6 +16,10 @@ pub(crate) enum Kind {
     Password,
     Json,
     Checkbox,
+    /// Text, for which the browser suggests the classes that trunks have.
+    Class,
+    /// Text, for which the browser suggests the names of trunks.
+    Trunk,
 }
 
 pub(crate) struct Field {
@@ -69,6 +73,7 @@ pub(super) struct Input {
     pub(super) value: String,
     pub(super) hint: Inline,
     pub(super) error: Inline,
+    pub(super) suggestions: Vec<String>,
 }
 
 impl Input {
@@ -78,6 +83,7 @@ impl Input {
             value: values.get(field.name).to_owned(),
             hint: prose(field.hint),
             error: Inline::default(),
+            suggestions: Vec::new(),
         };
         if field.kind == Kind::Password && !std::mem::take(&mut input.value).is_empty() {
             input.error = text("Type the password again: no page shows it.");
@@ -129,7 +135,7 @@ fn mention(field: &Field, typed: &Values, message: &str) -> Option<Mention> {
     let mut keys = vec![field.name.to_owned()];
     let mut values = Vec::new();
     match field.kind {
-        Kind::Text => {
+        Kind::Text | Kind::Class | Kind::Trunk => {
             values = typed.list(field.name);
             values.push(typed.get(field.name).to_owned());
         }

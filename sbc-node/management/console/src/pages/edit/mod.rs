@@ -8,6 +8,7 @@ pub(crate) mod rows;
 pub(crate) mod trunk;
 pub(crate) mod user;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use askama::Template;
@@ -17,6 +18,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
+use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use tonic::{Code, Status};
 
 use super::refusal::{explanation, http_status};
@@ -127,6 +129,24 @@ impl Page {
         }
     }
 
+    /// Adds the names that fields suggest. A form works without them, so a failure is not shown.
+    async fn with_suggestions(mut self, ask: &Ask) -> Page {
+        for input in &mut self.inputs {
+            let name: fn(pb::TrunkStatus) -> String = match input.field.kind {
+                Kind::Class => |trunk| trunk.class,
+                Kind::Trunk => |trunk| trunk.name,
+                Kind::Text | Kind::Password | Kind::Json | Kind::Checkbox => continue,
+            };
+            let reply = ask.read(rpc!(TrunksClient.list(pb::ListTrunksRequest {}))).await;
+            let names = reply.unwrap_or_default().trunks.into_iter().map(name);
+            let names: BTreeSet<String> = names.filter(|name| !name.is_empty()).collect();
+            if names.len() <= super::trunks::LISTED_MAX {
+                input.suggestions = names.into_iter().collect();
+            }
+        }
+        self
+    }
+
     /// Shows a message at its field and above the form.
     fn refuse(&mut self, field: Option<&str>, message: &str) {
         let input = self.inputs.iter_mut().find(|input| Some(input.field.name) == field);
@@ -187,7 +207,7 @@ pub(crate) async fn show<S: Subject>(visit: Visitor, Query(query): Query<Values>
         }
     };
     match page {
-        Ok(page) => respond(StatusCode::OK, &page),
+        Ok(page) => respond(StatusCode::OK, &page.with_suggestions(&visit.ask).await),
         Err(status) => {
             let title = format!("No form for this {}", S::NOUN);
             visit.problem(http_status(&status), &title, explanation(&status))
@@ -239,7 +259,7 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
             StatusCode::CONFLICT
         }
     };
-    respond(status, &page)
+    respond(status, &page.with_suggestions(&visit.ask).await)
 }
 
 async fn change<S: Subject>(

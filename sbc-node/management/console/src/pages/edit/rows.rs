@@ -5,7 +5,7 @@ use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
 use sbc_proto::words::Provisionable;
 use tonic::Status;
 
-use super::field::{Field, NAME, Values};
+use super::field::{Field, Kind, NAME, Values};
 use super::{Original, Refusal, Subject, provision};
 use crate::ask::{Ask, rpc};
 
@@ -40,7 +40,8 @@ impl Subject for Number {
             "target",
             "Trunk or group",
             "It gets the calls of routes with `numbers = true`.",
-        ),
+        )
+        .of(Kind::Trunk),
         Field::text(
             "fallback",
             "Fallback",

@@ -25,7 +25,8 @@ impl Subject for Trunk {
     const LIST: &'static str = "/trunks";
     const FIELDS: &'static [Field] = &[
         Field::text(NAME, "Name", "Routes, numbers and CDRs name the trunk by it."),
-        Field::text("class", "Class", "It gives the trunk its other keys, and its routes."),
+        Field::text("class", "Class", "It gives the trunk its other keys, and its routes.")
+            .of(Kind::Class),
         Field::text("interface", "Interface", "Needed unless the class names one."),
         Field::text("peers", "Peers", "Calls go there: `198.51.100.20, tls://pbx.example.net`"),
         Field::text(

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use sbc_base::cidr::is_private;
 
 use super::Finding;
-use crate::record::{CallRecord, Media, Side};
-use crate::story::{side_place, silent_sides, span};
+use crate::record::{CallRecord, Media, Side, Stream};
+use crate::story::{side_place, span, unheard_sides};
 
 /// Above these, people complain about the audio.
 const LOSS_PERCENT: u64 = 3;
@@ -22,30 +22,67 @@ const PACKETS_MIN: u64 = 25;
 /// One-way audio, or no audio at all.
 pub(super) fn side_is_silent(record: &CallRecord) -> Option<Finding> {
     let stream = record.media.first()?;
-    let silent = silent_sides(record, stream);
-    let first = *silent.first()?;
-    let kind = if silent.len() > 1 { "no-audio" } else { "one-way-audio" };
+    let unheard = unheard_sides(record, stream);
+    let kind = if unheard.len() > 1 { "no-audio" } else { "one-way-audio" };
+    let (unrelayed, silent): (Vec<Side>, Vec<Side>) =
+        unheard.into_iter().partition(|side| stream.sent_by(*side).has_arrived());
     if let Some((what, advice)) = silent.iter().find_map(|side| wrong_address(record, *side)) {
         return Finding::new(kind, what, advice);
     }
-    let mut what = format!("{}.", no_audio(record, first));
-    if silent.len() > 1 {
-        what.push_str(" None came from the called side either.");
+    let mut facts = silence(record, stream, &silent);
+    for side in &unrelayed {
+        let dropped = stream.sent_by(*side).dropped;
+        let who = side.words();
+        facts
+            .push(format!("The audio from {who} came, but the SBC dropped all {dropped} packets."));
     }
-    let dropped = stream.sent_by(first).dropped;
-    if dropped >= PACKETS_MIN {
-        return Finding::new(
-            kind,
-            format!(
-                "{what} The SBC dropped {dropped} packets that came to the port for that side."
-            ),
-            "`sbcctl stats dropped` has the reasons. If they come from another address than the SDP says, \
-             check `latch` of the trunk.",
-        );
+    if facts.is_empty() {
+        return None;
     }
-    let advice = "Either that side sent none, or it was lost on the way. Check that firewalls let in the \
-                  `ports` of the interface by UDP.";
-    Finding::new(kind, what, advice)
+    let advice = if let Some(side) = unrelayed.first() {
+        unrelayed_advice(record, side.other())
+    } else if silent.iter().any(|side| stream.sent_by(*side).dropped >= PACKETS_MIN) {
+        "`sbcctl stats dropped` has the reasons. If they come from another address than the SDP says, \
+         check `latch` of the trunk."
+            .to_owned()
+    } else {
+        "Either that side sent none, or it was lost on the way. Check that firewalls let in the \
+         `ports` of the interface by UDP."
+            .to_owned()
+    };
+    Finding::new(kind, facts.join(" "), advice)
+}
+
+/// Sentences about the sides from which no audio came.
+fn silence(record: &CallRecord, stream: &Stream, silent: &[Side]) -> Vec<String> {
+    let mut facts = Vec::new();
+    for side in silent {
+        if facts.is_empty() {
+            facts.push(format!("{}.", no_audio(record, *side)));
+        } else {
+            facts.push(format!("None came from {} either.", side.words()));
+        }
+        let dropped = stream.sent_by(*side).dropped;
+        if dropped >= PACKETS_MIN {
+            facts.push(format!(
+                "The SBC dropped {dropped} packets that came to the port for that side."
+            ));
+        }
+    }
+    facts
+}
+
+/// The remedy for audio that came, and was not sent on to `receiver`.
+fn unrelayed_advice(record: &CallRecord, receiver: Side) -> String {
+    let reasons = "`sbcctl stats dropped` has the reasons.";
+    match record.leg(receiver).and_then(|leg| leg.media_address) {
+        Some(address) => format!(
+            "Check that this node has a route to {address}, which {} gave for its audio. Behind NAT, \
+             that side has to announce its public address, or to send first. {reasons}",
+            receiver.words()
+        ),
+        None => reasons.to_owned(),
+    }
 }
 
 fn no_audio(record: &CallRecord, side: Side) -> String {

@@ -191,6 +191,45 @@ mod tests {
     }
 
     #[test]
+    fn a_side_whose_audio_came_is_never_called_silent() {
+        let states = [
+            ("silent", json!({})),
+            ("foreign", json!({ "dropped": 88 })),
+            ("unrelayed", json!({ "dropped": 400, "ssrc": 7 })),
+            ("heard", json!({ "packets": 400, "ssrc": 7 })),
+        ];
+        for ((of_a, a), (of_b, b)) in states.iter().flat_map(|a| states.iter().map(move |b| (a, b)))
+        {
+            let found = finding(&record(json!({ "media": [{ "a": a, "b": b }] })));
+            let what = found.map(|found| found.what).unwrap_or_default();
+            for (state, who) in [(*of_a, "the caller"), (*of_b, "the called side")] {
+                let is_silent = what.contains(&format!("came from {who}"));
+                let is_unrelayed = what.contains(&format!("from {who} came, but"));
+                assert_eq!(is_silent, matches!(state, "silent" | "foreign"), "{what}");
+                assert_eq!(is_unrelayed, state == "unrelayed", "{what}");
+            }
+            let foreign = [of_a, of_b].into_iter().filter(|state| **state == "foreign").count();
+            assert_eq!(what.matches("dropped 88").count(), foreign, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_blocking_route_is_explained_by_what_it_blocks() {
+        for (barred, what) in [
+            (json!("caller"), "A route blocks the caller 12 (route out)."),
+            (
+                json!("caller-and-number"),
+                "A route forbids calls to 0049301234 from the caller 12 (route out).",
+            ),
+            (Value::Null, "A route or prefix forbids calls to 0049301234 (route out)."),
+        ] {
+            let mut record = refused("blocked");
+            record["barred"] = barred;
+            assert_eq!(finding(&record).unwrap().what, what);
+        }
+    }
+
+    #[test]
     fn every_refusal_has_a_finding() {
         for cause in RejectCause::ALL {
             assert_eq!(

@@ -3,7 +3,7 @@
 use super::{Finding, limit_advice, limit_fact};
 use crate::record::CallRecord;
 use crate::story::{called, caller_number, legacy};
-use crate::words::Refusal;
+use crate::words::{Barred, Refusal};
 
 pub(super) fn refused_here(record: &CallRecord) -> Option<Finding> {
     let refusal = record.refusal.as_ref()?;
@@ -41,10 +41,7 @@ fn explain(record: &CallRecord, refusal: &Refusal) -> Option<(String, String)> {
             format!("No route leads from trunk {trunk} to the number {number}."),
             format!("`sbcctl route explain` shows why each route does not fit {number}."),
         ),
-        Refusal::Blocked => (
-            format!("A route or prefix forbids calls to {number}{detail}."),
-            "This is on purpose. To allow the number, put a route for it before that one.".to_owned(),
-        ),
+        Refusal::Blocked => blocked(record, &detail),
         Refusal::BlockedCaller => (
             format!("The caller {caller} is blocked{detail}."),
             "This is on purpose. To allow its calls, remove it from the blocked callers.".to_owned(),
@@ -102,4 +99,22 @@ fn explain(record: &CallRecord, refusal: &Refusal) -> Option<(String, String)> {
         ),
         Refusal::Other(_) => return None,
     })
+}
+
+/// The fault and the remedy for a call that a route has blocked.
+fn blocked(record: &CallRecord, detail: &str) -> (String, String) {
+    let caller = caller_number(record);
+    let number = called(record);
+    let (what, allowed) = match record.barred {
+        Some(Barred::Caller) => (format!("A route blocks the caller {caller}"), "the caller"),
+        Some(Barred::CallerAndNumber) => {
+            (format!("A route forbids calls to {number} from the caller {caller}"), "this call")
+        }
+        Some(Barred::Other(_)) | None => {
+            (format!("A route or prefix forbids calls to {number}"), "the number")
+        }
+    };
+    let advice =
+        format!("This is on purpose. To allow {allowed}, put a route for it before that one.");
+    (format!("{what}{detail}."), advice)
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::b2bua::env::{Cx, Refuse, Sighting, new_call_id, users_trunk};
 use crate::contract::{Destination, Direction, Event, RefusedRequest};
+use crate::guard::Reporting;
 use crate::net::Flow;
 use crate::registrar::RegistrarReply;
 use crate::routing::RejectCause;
@@ -18,6 +19,12 @@ pub(crate) struct Answered<'a> {
     pub(crate) data: Option<&'a Bytes>,
 }
 
+/// The method, the status and the URI in From, which distinguish the refusals of one source.
+fn identity(message: &Message, status: u16) -> (&str, u16, &str) {
+    let from = message.from().map_or("", |from| from.uri_str);
+    (message.method().map_or("", Method::as_str), status, from)
+}
+
 /// Reports a refused request, unless too many were reported lately.
 pub(crate) fn report(
     cx: &mut Cx<'_>,
@@ -27,11 +34,15 @@ pub(crate) fn report(
     why: impl FnOnce(&Cx<'_>) -> String,
 ) {
     let Some(guard) = &cx.env.config.guard else { return };
-    let from = message.from().map_or("", |from| from.uri_str);
-    let method = message.method().map_or("", Method::as_str);
     let source: IpAddr = flow.remote.ip();
-    let what = (method, answer.status, from);
-    let Some(left_out) = guard.reports_refused(cx.now, source, what) else { return };
+    let what @ (method, _, from) = identity(message, answer.status);
+    let (count, left_out) = match guard.reports_refused(cx.now, source, what) {
+        Reporting::First { count, left_out } => (count, left_out),
+        Reporting::Repeated(count) => return count.add(cx.unix_ms(), why(cx).into()),
+        Reporting::LeftOut => return,
+    };
+    let why: Box<str> = why(cx).into();
+    count.add(cx.unix_ms(), why.clone());
     let from = crate::redact::uri(from);
     let from = from.split_once(':').map_or(&*from, |(_, rest)| rest);
     let refused = RefusedRequest {
@@ -41,8 +52,9 @@ pub(crate) fn report(
         transport: flow.transport,
         status: answer.status,
         user_agent: crate::registrar::user_agent(message),
-        why: why(cx).into(),
+        why,
         left_out,
+        count,
     };
     cx.event(Event::Refused(Box::new(refused)));
     // A refused call has its ladder already.
@@ -95,6 +107,21 @@ pub(crate) fn challenged(cx: &mut Cx<'_>, flow: &Flow, message: &Message, data: 
              PBX, add it to the `sources` of its trunk"
         )
     });
+}
+
+/// Withdraws the report of [`challenged`]: the caller has answered the challenge, so it is a phone.
+pub(crate) fn challenge_answered(cx: &Cx<'_>, flow: &Flow, message: &Message) {
+    let Some(guard) = &cx.env.config.guard else { return };
+    if message.method() == Some(&Method::Invite) && !guard.is_users(cx.now, flow) {
+        guard.withdraw_refusal(cx.now, flow.remote.ip(), identity(message, 407));
+    }
+}
+
+/// Reports a request of a phone that our registrar forbids although its password is not wrong.
+pub(crate) fn forbidden(cx: &mut Cx<'_>, flow: &Flow, message: &Message, answer: &RegistrarReply) {
+    challenge_answered(cx, flow, message);
+    let answered = Answered { status: answer.status, data: None };
+    report(cx, flow, message, &answered, |_| answer.reason.to_owned());
 }
 
 /// Reports a REGISTER that was refused by our registrar.

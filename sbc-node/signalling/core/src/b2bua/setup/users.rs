@@ -14,6 +14,7 @@ use crate::b2bua::env::{
 };
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{identity, secure};
+use crate::b2bua::refused;
 use crate::contract::{Input, Locate};
 use crate::dialog::Dialog;
 use crate::grounds::Grounds;
@@ -59,6 +60,7 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
     let foreign = trunk.config.foreign_callers;
     match registrar.authenticate_sender(&incoming.flow, message, cx.now, fresh, foreign) {
         Ok(access) => {
+            refused::challenge_answered(cx, &incoming.flow, message);
             let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
             let user = users.and_then(|u| identity::proven(u, &access, message));
             let own_name = users.and_then(|u| identity::own_name(registrar, u, &access, message));
@@ -67,6 +69,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             let sender = Sender { trunk, user, own_name, caller_id: None, domain_aliases };
             let caller_id = shown.and_then(|users| sender.find_caller_id(users, &access, message));
             Ok(Sender { caller_id, ..sender })
+        }
+        Err(answer) if answer.status == 403 && !answer.wrong_password => {
+            refused::forbidden(cx, &incoming.flow, message, &answer);
+            Err(answer.into())
         }
         Err(answer) => {
             let Some(guard) = cx.env.config.guard.as_ref().filter(|_| answer.wrong_password) else {

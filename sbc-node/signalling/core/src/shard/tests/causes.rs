@@ -134,6 +134,42 @@ fn a_carrier_that_is_taken_for_a_phone_is_reported_and_a_phone_is_not() {
 }
 
 #[test]
+fn repeated_wrong_passwords_are_reported_once_and_all_counted() {
+    let mut w = guarded(settings(true)).begin();
+    for _ in 0..7 {
+        log_in(&mut w, "wrong", str::to_owned);
+        w.expect(Who::B, "401");
+    }
+    let [refused] = &w.refused[..] else { panic!("{:?}", w.refused) };
+    let latest = refused.count.latest();
+    assert_eq!(latest.times, 7);
+    assert!(latest.why.ends_with("(wrong password 7 of 20 from this address)"), "{}", latest.why);
+}
+
+#[test]
+fn a_phone_that_answers_its_challenge_counts_as_refused_only_if_it_is_forbidden() {
+    for (user, expected) in [("bob", &[(407, 0)][..]), ("eve", &[(407, 0), (403, 1)][..])] {
+        let mut w = guarded(settings(true)).begin();
+        let invite = |w: &mut World, cseq: u32, more: &str| {
+            let branch = w.branch();
+            let head = format!(
+                "INVITE sip:4711@example.com SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.1:5060;branch={branch}\n\
+                 Max-Forwards: 70\nFrom: <sip:{user}@example.com>;tag=p\nTo: <sip:4711@example.com>\n\
+                 Call-ID: phone-1\nCSeq: {cseq} INVITE\nContact: <sip:bob@192.0.2.1:5060>\n"
+            );
+            w.says(Who::B, &format!("{head}{more}{}", sdp(SDP_B)));
+        };
+        invite(&mut w, 1, "");
+        let challenge = w.expect(Who::B, "407");
+        let mut answerer = challenged(&challenge, HeaderName::ProxyAuthenticate, "secret");
+        let value = answerer.authorize("INVITE", "sip:4711@example.com", b"", "cn");
+        invite(&mut w, 2, &format!("Proxy-Authorization: {value}\n"));
+        let counts: Vec<_> = w.refused.iter().map(|r| (r.status, r.count.latest().times)).collect();
+        assert_eq!(counts, expected, "{:?}", w.refused);
+    }
+}
+
+#[test]
 fn a_call_from_a_source_that_no_trunk_has_is_reported() {
     let mut w = guarded(Settings::new()).begin();
     let invite = invite_text(&mut w, &sdp(SDP_A));

@@ -96,6 +96,8 @@ fn the_cdr_of_a_refused_call_names_the_limit_and_its_value() {
     let mut w = settings.begin();
     assert_eq!(status(call(&mut w, 1, "+4930", "")), 503);
     assert_eq!(limit_reached(&w), "max-calls of trunk one: 0");
+    let full = ["one", "two"].map(|trunk| (trunk.into(), crate::grounds::Unusable::Full));
+    assert_eq!(w.cdrs[0].refused.as_ref().unwrap().about.unusable_trunks, full);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use rand::Rng;
 use smallvec::SmallVec;
 
 use super::{CHOSEN, Group, MAX_HOPS, Route, Table, Target};
-use crate::grounds::Grounds;
+use crate::grounds::{Grounds, Unusable};
 use crate::routing::destination::Destination;
 use crate::routing::group::{Choice, Strategy, order};
 use crate::routing::{
@@ -122,7 +122,9 @@ impl Table {
     ) -> Reject {
         let now_ns = self.ns(now);
         let mut about = Grounds::of_route(&route.config.name);
-        if let Some(denial) = group.gate.obstacle(&group.limits, full, now_ns) {
+        let group_denial = group.gate.obstacle(&group.limits, full, now_ns);
+        let is_group_full = group_denial.is_some();
+        if let Some(denial) = group_denial {
             about.notes.push("the limit of its group is reached".to_owned());
             about.limit = group.limits.describe(denial, format!("group {}", group.name));
         }
@@ -130,18 +132,23 @@ impl Table {
             let owner = format!("trunk {}", trunk.config.name);
             let gate = &trunk.state.gate;
             let state = if !trunk.is_enabled() {
-                "disabled"
+                Unusable::Disabled
             } else if let Some(denial) = gate.obstacle(&trunk.config.limits, full, now_ns) {
                 if about.limit.is_none() {
                     about.limit = trunk.config.limits.describe(denial, owner.clone());
                 }
-                "full"
+                Unusable::Full
             } else if self.peers(now, trunk).is_empty() {
-                "down"
+                Unusable::Down
             } else {
+                // The note about the group stands for its trunks.
+                if is_group_full {
+                    about.unusable_trunks.push((Arc::clone(trunk.name()), Unusable::Full));
+                }
                 continue;
             };
-            about.notes.push(format!("{owner} is {state}"));
+            about.notes.push(format!("{owner} is {}", state.as_str()));
+            about.unusable_trunks.push((Arc::clone(trunk.name()), state));
         }
         let (status, reason) = match about.limit {
             Some(_) => (503, "Service Unavailable"),

@@ -120,6 +120,9 @@ impl Table {
         let refusal = |status: u16, cause: RejectCause, note: Option<String>| {
             let mut about = Grounds::of_route(&route.config.name);
             about.notes.extend(note);
+            if cause == RejectCause::Blocked {
+                about.barred = route.config.barred();
+            }
             Some(Err(Reject { about, ..Reject::new(status, reason_phrase(status), cause) }))
         };
         let mut row = None;
