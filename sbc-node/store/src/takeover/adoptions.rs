@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use sbc_cluster::{DialogKey, NodeId, SealError};
+use sbc_cluster::{Dialog, DialogKey, NodeId, SealError};
 use sbc_config::FailoverMode;
 use sbc_core::contract::{AdoptMode, ClockStep};
 use sbc_edge::cluster::keys::call_of;
@@ -22,8 +22,8 @@ const KEYS_WITHIN: Duration = Duration::from_secs(2);
 /// The calls on their way to the shards. The dialogs table bounds the queues.
 pub(super) struct Adoptions {
     mode: AdoptMode,
-    /// Oldest first.
-    queue: VecDeque<DialogKey>,
+    /// Oldest first, each with the row that it came with, unless it had ended here by then.
+    queue: VecDeque<(DialogKey, Option<Dialog>)>,
     reinvite_rate: RateLimit,
     /// Dialogs whose record cannot be opened, each with the deadline for another member to bring
     /// the key.
@@ -55,7 +55,10 @@ impl Adoptions {
         dialogs: Vec<DialogKey>,
     ) {
         self.outage.begin(step, from);
-        self.queue.extend(dialogs);
+        for key in dialogs {
+            let row = step.host.read(|tables| tables.dialog(&key).cloned());
+            self.queue.push_back((key, row.filter(|_| !step.host.has_ended(call_of(key)))));
+        }
     }
 
     /// Notes that the process of a node has just died.
@@ -101,8 +104,22 @@ impl Adoptions {
         max: usize,
     ) {
         for _ in 0..max {
-            let Some(key) = self.queue.pop_front() else { return };
-            self.adopt(step, passing, key, step.now + KEYS_WITHIN);
+            let Some((key, first)) = self.queue.pop_front() else { return };
+            let is_settled = step.host.has_ended(call_of(key))
+                || step.host.read(|tables| tables.dialog(&key).is_none());
+            match first.filter(|row| is_settled && !passing.contains(&row.group)) {
+                Some(row) => self.send_owed_bye(step, &row),
+                None => self.adopt(step, passing, key, step.now + KEYS_WITHIN),
+            }
+        }
+    }
+
+    /// The CDR of a call may be settled while its last record waits for the address, and a peer still
+    /// lacks its BYE then. The shard's own CDR is not written, because its delete finds no dialog.
+    fn send_owed_bye(&self, step: &mut Step<'_, impl Host>, row: &Dialog) {
+        if let Some(record) = step.host.read_call(row.value()).ok().filter(|it| it.end().is_some())
+        {
+            step.push(Output::Adopt { record: Box::new(record), mode: self.mode });
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use sbc_cluster::{Change, Command, Event, NodeId, NodeState, Table};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Command as CoreCommand, GroupChange};
+use sbc_core::contract::{Command as CoreCommand, GroupChange, ReplicatedEnd};
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_versions::{Bundle, Packed};
 
@@ -60,10 +60,14 @@ fn calls_that_come_before_the_lease_wait_for_their_address() {
     let mut w = World::new(&[ONE, ONE]);
     let call = w.answer(1, 7, 1);
     w.node(1).is_stopped = true;
+    w.run_ms(100);
     w.node(2).is_cut_off = true;
-    w.run_ms(1_100);
+    for _ in 0..300 {
+        if w.state(1) != NodeState::Down {
+            w.run_ms(5);
+        }
+    }
     let (from, dialogs) = (NodeId(1), vec![dialog_key(call)]);
-    w.log.declare_down(from);
     w.give(2, Input::Event(Event::AdoptDialogs { from, dialogs }));
     assert_eq!((w.holder(1), w.carriers(call)), (None, vec![1]));
     w.node(2).is_cut_off = false;
@@ -71,15 +75,25 @@ fn calls_that_come_before_the_lease_wait_for_their_address() {
     assert_eq!((w.holder(1), w.carriers(call)), (Some(2), vec![1, 2]));
 }
 
+/// Returns when node 2 owns the call, and has not put up its address yet.
+fn move_to_a_node_that_probes(w: &mut World, call: CallId) {
+    w.restart(2, ONE);
+    w.write(1, Command::move_addresses(1, NodeId(2)));
+    let owner = |w: &World| w.log.tables().dialog(&dialog_key(call)).map(|row| row.owner);
+    for _ in 0..200 {
+        if owner(w) != Some(NodeId(2)) {
+            w.run_ms(1);
+        }
+    }
+    w.run_ms(10);
+    assert_eq!((owner(w), w.holder(1)), (Some(NodeId(2)), None));
+}
+
 #[test]
 fn a_group_that_moves_on_before_its_address_is_up_leaves_its_calls_to_the_next_holder() {
     let mut w = World::new(&[ONE, ONE, ONE]);
     let call = w.answer(1, 7, 1);
-    w.restart(2, ONE);
-    w.run_ms(20);
-    w.write(1, Command::move_addresses(1, NodeId(2)));
-    w.run_ms(30);
-    assert_eq!(w.holder(1), None, "node 2 probes for the address");
+    move_to_a_node_that_probes(&mut w, call);
     w.write(2, Command::move_addresses(1, NodeId(3)));
     w.run_ms(500);
     assert_eq!((w.holder(1), w.carriers(call)), (Some(3), vec![3]));
@@ -365,6 +379,20 @@ fn a_call_that_has_ended_is_not_adopted_while_its_row_waits() {
     w.run_ms(2 * REPAIR_MS);
     assert!(w.carriers(call).is_empty());
     assert!(w.log.tables().dialog(&dialog_key(call)).is_some());
+}
+
+#[test]
+fn a_last_record_gets_its_bye_although_its_cdr_was_settled_before_the_address_came() {
+    for has_end in [true, false] {
+        let mut w = World::new(&[ONE, ONE]);
+        let call = w.answer(1, 7, 1);
+        let end = ReplicatedEnd { at_ms: 1, is_handed_over: false };
+        w.record.sides.iter_mut().for_each(|side| side.end = has_end.then_some(end));
+        move_to_a_node_that_probes(&mut w, call);
+        w.write(2, Command::delete_dialog(dialog_key(call)));
+        w.run_ms(200);
+        assert_eq!(w.carriers(call).contains(&2), has_end);
+    }
 }
 
 #[test]

@@ -132,7 +132,7 @@ pub(super) struct World {
     pub(super) now: Instant,
     pub(super) log: TestTables,
     pub(super) nodes: Vec<Node>,
-    record: ReplicatedCall,
+    pub(super) record: ReplicatedCall,
     has_cloud: bool,
     /// The addresses that a machine outside the cluster answers for.
     pub(super) foreign: BTreeSet<IpAddr>,
