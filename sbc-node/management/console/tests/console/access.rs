@@ -43,7 +43,7 @@ async fn the_login_page_says_why_it_refuses() {
     std::fs::write(site.accounts(), "broken\n").unwrap();
     browser.sign_in("view", PASSWORD).await.says(503, "The file of accounts cannot be read.");
     std::fs::remove_file(site.accounts()).unwrap();
-    browser.get("/login").await.says(200, "make one with sbc-node account add");
+    browser.get("/login").await.says(200, "Make one with sbcctl accounts add");
     assert_eq!(browser.sign_in("admin", "admin").await.status, 403);
     assert!(browser.cookies.is_empty());
 }

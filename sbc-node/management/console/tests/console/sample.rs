@@ -352,6 +352,7 @@ pub(crate) fn versions(confirm_by_ms: u64) -> pb::ListVersionsReply {
     pb::ListVersionsReply {
         versions: vec![version(42, confirm_by_ms), version(41, 0)],
         running: 42,
+        documents: Vec::new(),
     }
 }
 

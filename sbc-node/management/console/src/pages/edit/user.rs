@@ -174,7 +174,8 @@ async fn add(ask: &Ask, typed: &Values) -> Result<(), Refusal> {
         settings: Some(settings_of(typed)?),
         ..credentials
     };
-    let request = pb::ImportUsersRequest { users: vec![user], replace: false };
+    let request =
+        pb::ImportUsersRequest { users: vec![user], continues: String::new(), replace: false };
     match ask.patiently(rpc!(UsersClient.import(request)), SAVE_WITHIN).await?.added {
         0 => Err(Refusal::Field(NAME, "this user exists already".to_owned())),
         _ => Ok(()),

@@ -120,22 +120,6 @@ fn rfc3261_14_2_a_peer_that_is_busy_with_an_earlier_offer_is_asked_again_when_it
     w.expect(Who::B, "INVITE");
 }
 
-#[test]
-fn rfc3261_13_3_1_4_a_2xx_that_goes_to_the_failed_node_gets_its_ack_from_the_next() {
-    let mut second = survivor();
-    second.input(Input::Adopt { record: Box::new(lost_call().0), mode: AdoptMode::Reinvite });
-    let open = second.expect(Who::B, "INVITE").cseq().unwrap().number;
-    let record = second.records.last().unwrap().clone();
-    let mut third = survivor();
-    third.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Reinvite });
-    let acknowledged = [0; 2].map(|_| third.expect(Who::B, "ACK").cseq().unwrap().number);
-    assert!(acknowledged.contains(&open), "{acknowledged:?} for {open}");
-    let to_b = third.expect(Who::B, "INVITE");
-    third.answer(Who::B, &to_b, 200, "", &sdp(SDP_B));
-    third.expect(Who::B, "ACK");
-    third.nothing(Who::B);
-}
-
 /// Changes a record as if its node had used another address on one side.
 fn from_another_address(record: &mut ReplicatedCall, side: Side) {
     let (leg, stream, ours, theirs) = match side {
@@ -229,13 +213,13 @@ fn re_invites_of_many_calls_that_came_at_once_are_spread() {
 
 /// The second node dies after one peer has answered its re-INVITE and the other has not.
 #[test]
-fn a_peer_that_has_not_moved_yet_gets_a_reinvite_from_the_next_node() {
+fn a_peer_that_has_not_moved_yet_gets_its_ack_and_a_reinvite_from_the_next_node() {
     let (mut record, _) = lost_call();
     from_another_address(&mut record, Side::A);
     from_another_address(&mut record, Side::B);
     let mut w = survivor();
     w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
-    w.expect(Who::B, "INVITE");
+    let open = w.expect(Who::B, "INVITE").cseq().unwrap().number;
     let invite = w.expect(Who::A, "INVITE");
     w.answer(Who::A, &invite, 200, "", &sdp(SDP_A));
     w.expect(Who::A, "ACK");
@@ -243,6 +227,9 @@ fn a_peer_that_has_not_moved_yet_gets_a_reinvite_from_the_next_node() {
     let mut next = survivor();
     next.input(Input::Adopt { record: Box::new(written), mode: AdoptMode::Address });
     next.nothing(Who::A);
+    // RFC 3261 §13.3.1.4: its 2xx may be going to the failed node.
+    let acknowledged = [0; 2].map(|_| next.expect(Who::B, "ACK").cseq().unwrap().number);
+    assert!(acknowledged.contains(&open), "{acknowledged:?} for {open}");
     next.expect(Who::B, "INVITE");
 }
 

@@ -506,9 +506,11 @@ fn a_2xx_of_an_unknown_call_is_hung_up_only_by_the_holder_of_its_address() {
     let mut w = node(2);
     w.group_is(moved(&[]));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let (_, flow, data) = w.elsewhere.remove(0);
+    w.input(Input::Here { flow, data: data.clone() });
     w.nothing(Who::B);
     w.group_is(GroupChange::Held);
-    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    w.input(Input::Here { flow, data });
     w.expect(Who::B, "ACK");
     w.expect(Who::B, "BYE");
 }
