@@ -479,7 +479,7 @@ fn type_name(rust: &str) -> &'static str {
         ("Span" | "SpanOrOff", _) => "duration",
         ("PathBuf", false) => "path",
         ("PathBuf", true) => "paths",
-        ("Certificate" | "Etcd", false) => "table",
+        ("Certificate" | "Etcd" | "RawBounds", false) => "table",
         ("Certificate" | "ServerText" | "Translate", true) => "tables",
         (pair, _) if pair.starts_with('[') => "two integers",
         _ if rust.starts_with("BTreeMap") => "table",
