@@ -167,13 +167,24 @@ pub(crate) async fn replace_document(
     let text = Arc::clone(&whole);
     let sent = request.files.into_iter().map(|file| (plain_path(&file.path), file.data)).collect();
     let parts = move || Ok(documents::split(&text).map(|split| without_excess(split, sent)));
-    let (split, sent, notes) = match off_thread(parts).await {
-        Ok(Ok((split, sent, notes))) => (Arc::new(split), sent, notes),
+    let (split, sent, shed) = match off_thread(parts).await {
+        Ok(Ok((split, sent, shed))) => (Arc::new(split), sent, shed),
         Ok(Err(problems)) => return Ok(refused_here(context, &problems)),
         Err(status) => return Err(ChangeError::Edit(status)),
     };
     let parts = Arc::clone(&split);
-    let edit = move |bundle: &mut Bundle| put_document(bundle, &parts, &sent).map(|()| Vec::new());
+    let note = |name| format!("{name} is too large for a version, so each node reads its own file");
+    let notes: Vec<String> = shed.iter().map(note).collect();
+    let edit = move |bundle: &mut Bundle| {
+        // The nodes' own files would come into force, and may be long outdated.
+        if let Some(name) = shed.iter().find(|name| bundle.files.contains_key(*name)) {
+            return Err(Status::resource_exhausted(format!(
+                "{name} has become too large for a version: copy it to each node, and name it by an \
+                 absolute path"
+            )));
+        }
+        put_document(bundle, &parts, &sent).map(|()| Vec::new())
+    };
     let mut change = match context.change(edit, options).await {
         Err(ChangeError::Edit(status)) => {
             match status.source().and_then(|source| source.downcast_ref()) {
@@ -197,14 +208,13 @@ fn plain_path(path: &str) -> PathBuf {
 /// The files of a request, by their paths in the document.
 type Sent = BTreeMap<PathBuf, Bytes>;
 
-/// Leaves the rate decks that no version can hold to the nodes, with a note for each. Blocks.
+/// Leaves the rate decks that no version can hold to the nodes, and returns their names too. Blocks.
 fn without_excess(mut split: Split, sent: Sent) -> (Split, Sent, Vec<String>) {
     let named = split.files.iter();
     let files = named.filter_map(|(name, path)| Some((name.clone(), sent.get(path)?.clone())));
     let shed = Bundle { files: files.collect(), ..Bundle::default() }.shed(&split.decks);
     split.files.retain(|name, _| !shed.contains(name));
-    let note = |name| format!("{name} is too large for a version, so each node reads its own file");
-    (split, sent, shed.iter().map(note).collect())
+    (split, sent, shed)
 }
 
 /// Replaces the operator's part. Hidden secrets and files that were not sent stay as they are.
