@@ -60,18 +60,11 @@ pub(super) struct InheritedInvites {
     offerless_seq: Option<u32>,
     /// The number of times that this INVITE may have been repeated, each time with the next CSeq.
     repetitions_max: u8,
-    /// That node may have sent an INVITE whose 2xx goes to an address that has stayed with it.
-    may_lack_ack: bool,
 }
 
 impl InheritedInvites {
     pub(super) fn after(recorded_seq: u32) -> Self {
-        InheritedInvites {
-            recorded_seq,
-            offerless_seq: None,
-            repetitions_max: RETRIES_MAX,
-            may_lack_ack: false,
-        }
+        InheritedInvites { recorded_seq, offerless_seq: None, repetitions_max: RETRIES_MAX }
     }
 }
 
@@ -91,21 +84,6 @@ impl InviteDialog {
         if let Some(inherited) = &mut self.inherited {
             inherited.repetitions_max = 0;
         }
-    }
-
-    /// An INVITE of the other node may be open, and its 2xx does not come to this one.
-    pub(crate) fn note_inherited_unreachable(&mut self) {
-        if let Some(inherited) = &mut self.inherited {
-            inherited.may_lack_ack = true;
-        }
-    }
-
-    /// The CSeqs that such an INVITE may have: its record was written before or after it was sent.
-    pub(crate) fn unacknowledged_seqs(&self) -> impl Iterator<Item = u32> + use<> {
-        let open = self.inherited.filter(|inherited| inherited.may_lack_ack);
-        let seqs =
-            open.into_iter().flat_map(|i| [i.recorded_seq, i.recorded_seq.saturating_add(1)]);
-        seqs.filter(|seq| *seq > 0)
     }
 
     /// The CSeq of our last INVITE, if its ACK had the SDP answer. That ACK may be lost.

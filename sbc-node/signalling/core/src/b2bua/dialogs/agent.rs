@@ -198,15 +198,6 @@ impl<'a> UserAgent<'a> {
         true
     }
 
-    /// Acknowledges a 2xx that the peer may be repeating to the address of a failed node. Without its ACK
-    /// the peer would refuse our re-INVITE, and end the call (RFC 3261 §13.3.1.4). A peer that waits for
-    /// none ignores it.
-    pub(crate) fn acknowledge_unseen(&mut self, cx: &mut Cx<'_>) {
-        for seq in self.leg.dialog.unacknowledged_seqs() {
-            self.acknowledge(cx, seq, None);
-        }
-    }
-
     /// Sends the ACK that has waited for that of the other side, which will not come any more.
     pub(crate) fn acknowledge_alone(&mut self, cx: &mut Cx<'_>) {
         let Some(owed) = self.leg.dialog.owed_ack() else { return };

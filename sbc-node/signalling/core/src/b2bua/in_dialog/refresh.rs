@@ -25,7 +25,6 @@ impl Bridge<'_> {
         if is_blocked {
             return agent.back_off(cx);
         }
-        agent.acknowledge_unseen(cx);
         agent.leg.dialog.begin_refresh();
         let by_update = allows(agent.leg, &Method::Update) && !agent.leg.moved;
         self.send_refresh(cx, side, fork, if by_update { Method::Update } else { Method::Invite });

@@ -219,8 +219,6 @@ pub(crate) fn restore_dialog(
     agent.leg.dialog.inherit_session(age, cx.now);
     if [&whole.a, &whole.b][slot(side)].contact != UNANNOUNCED {
         agent.leg.dialog.note_inherited_settled();
-    } else if agent.leg.group == 0 {
-        agent.leg.dialog.note_inherited_unreachable();
     }
     agent.leg.sdp.skip_versions(step);
     for request in &record.requests {
