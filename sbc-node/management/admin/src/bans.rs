@@ -26,7 +26,7 @@ service! {
         fn add(pb::AddBansRequest) -> pb::AddBansReply =
             operate(add_outcome, Limited(&[Standalone, NoMajority]));
         fn plan_add(pb::AddBansRequest) -> pb::AddBansReply =
-            operate(done, Full).only_asks_if(|_| true);
+            operate(done, Full);
         fn remove(pb::RemoveBansRequest) -> pb::RemoveBansReply =
             operate(remove_outcome, ByRequest(remove_note));
         fn flush(pb::FlushBansRequest) -> pb::FlushBansReply =

@@ -36,7 +36,7 @@ service! {
         fn import(pb::ImportRegistrationsRequest) -> pb::ImportRegistrationsReply =
             administer(import_outcome, Limited(&[Standalone, NoMajority]));
         fn plan_import(pb::ImportRegistrationsRequest) -> pb::ImportRegistrationsReply =
-            administer(done, Full).only_asks_if(|_| true);
+            administer(done, Full);
         fn export(pb::ExportRegistrationsRequest) -> Replies<pb::Registration> =
             administer(done, Full);
         fn set_waiting(pb::SetWaitingRequest) -> pb::SetWaitingReply =
