@@ -23,6 +23,11 @@ const MESSAGE_SHOWN_MAX: usize = 100;
 /// The rate decks that one request holds.
 const DECK_BYTES_MAX: u64 = 112 << 20;
 
+const ROLLBACK_FORMS: &str = "Forms:
+  (no argument)  the last change of any kind, which may be a portal's
+  --change <ID>  one earlier change, where it still holds
+  <VERSION>      the document and the files of that version";
+
 #[derive(Subcommand)]
 pub(super) enum Versions {
     /// Show what `apply` would change, whether each node can run it, and which past calls would
@@ -60,6 +65,7 @@ pub(super) enum Versions {
         limit: u32,
     },
     /// Take back the last change: of the document, a trunk, a group, numbers, blocked callers or users.
+    #[command(after_help = ROLLBACK_FORMS)]
     Rollback {
         /// Return to the document of this version instead. All that is provisioned stays as it is.
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
