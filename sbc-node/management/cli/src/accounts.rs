@@ -3,8 +3,8 @@
 use clap::Subcommand;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::accounts_client::AccountsClient;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::run::{Done, show};
 use super::{Failure, output, users};
@@ -54,10 +54,8 @@ pub(super) async fn run(channel: Channel, command: Accounts, json: bool) -> Done
 }
 
 fn failure(status: Status) -> Failure {
-    match status.code() {
-        Code::Unimplemented => Failure::Refused(
-            "the node runs an earlier release, which has its accounts only in a file".to_owned(),
-        ),
-        _ => status.into(),
-    }
+    Failure::of_new_method(
+        status,
+        "the node runs an earlier release, which has its accounts only in a file",
+    )
 }

@@ -8,7 +8,6 @@ use sbc_files::replace::{Access, replace_file};
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_client::BackupClient;
-use tonic::Code;
 use tonic::transport::Channel;
 
 use super::run::{Done, show};
@@ -20,13 +19,7 @@ const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const PIPE: &str = "-";
 
 fn failure(status: tonic::Status) -> Failure {
-    match status.code() {
-        // A node of an earlier release answers without a reason.
-        Code::Unimplemented => {
-            Failure::Refused("this release of the node has no backups".to_owned())
-        }
-        _ => status.into(),
-    }
+    Failure::of_new_method(status, "this release of the node has no backups")
 }
 
 pub(super) async fn create(channel: Channel, path: &Path, json: bool) -> Done {

@@ -105,12 +105,8 @@ pub(super) async fn run(channel: Channel, Cdr::Export { since, until, format }: 
     check_gaps(&gaps)
 }
 
-/// A node of an earlier release answers without a reason.
 fn failure(status: tonic::Status) -> Failure {
-    if status.code() == tonic::Code::Unimplemented {
-        return Failure::Refused("this release of the node cannot export CDRs".to_owned());
-    }
-    status.into()
+    Failure::of_new_method(status, "this release of the node cannot export CDRs")
 }
 
 fn row(line: &str, format: CdrFormat) -> Result<[Cell; COLUMNS.len()], Failure> {

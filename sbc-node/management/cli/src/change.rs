@@ -2,7 +2,7 @@
 
 use sbc_proto::NOTE_KEY;
 use serde::Serialize;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::run::Done;
 use super::{Failure, output};
@@ -41,10 +41,7 @@ pub(super) fn dry_run_mark(dry_run: bool) -> &'static str {
 /// The reply to a dry run. It has a method of its own, because a node of an earlier release would
 /// ignore a flag and make the change.
 pub(super) fn planned<T>(reply: Result<T, Status>) -> Result<T, Failure> {
-    reply.map_err(|status| match status.code() {
-        Code::Unimplemented => {
-            Failure::Refused("the node runs a release without this dry run: update it".to_owned())
-        }
-        _ => status.into(),
+    reply.map_err(|status| {
+        Failure::of_new_method(status, "the node runs a release without this dry run: update it")
     })
 }

@@ -37,12 +37,8 @@ enum Format {
     Wav,
 }
 
-/// A node of an earlier release answers without a reason.
 fn failure(status: tonic::Status) -> Failure {
-    if status.code() == tonic::Code::Unimplemented {
-        return Failure::Refused("this release of the node cannot export calls".to_owned());
-    }
-    status.into()
+    Failure::of_new_method(status, "this release of the node cannot export calls")
 }
 
 /// Fails with the reasons why an export may be incomplete, if there are any.

@@ -67,6 +67,14 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// The failure of a method that an earlier release lacks. Such a node gives no reason, so `lack` does.
+    fn of_new_method(status: tonic::Status, lack: &str) -> Failure {
+        match status.code() {
+            tonic::Code::Unimplemented => Failure::Refused(lack.to_owned()),
+            _ => status.into(),
+        }
+    }
+
     fn of_file(path: &std::path::Path, error: impl std::fmt::Display) -> Failure {
         Failure::Refused(format!("{}: {error}", path.display()))
     }

@@ -4,8 +4,8 @@ use sbc_files::time::Utc;
 use sbc_proto::SHARED_DOCUMENT;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::versions_client::VersionsClient;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::run::{Done, show};
 use super::{Failure, output, versions};
@@ -44,10 +44,8 @@ pub(super) async fn undo(channel: Channel, request: pb::UndoRequest, json: bool)
 }
 
 fn failure(status: Status) -> Failure {
-    match status.code() {
-        Code::Unimplemented => Failure::Refused(
-            "the node runs an earlier release, which records no changes: name a version".to_owned(),
-        ),
-        _ => status.into(),
-    }
+    Failure::of_new_method(
+        status,
+        "the node runs an earlier release, which records no changes: name a version",
+    )
 }

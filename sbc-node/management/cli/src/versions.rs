@@ -12,8 +12,8 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::versions_client::VersionsClient;
 use sbc_proto::words::{ProblemDocument, VerdictState};
 use sbc_proto::{PROVISIONED_DOCUMENT, SHARED_DOCUMENT};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::run::{Done, show};
 use super::{Failure, bans, output, terminal, undo};
@@ -187,12 +187,7 @@ pub(super) async fn diff(channel: Channel, from: &Path, to: Option<u64>, json: b
 }
 
 fn failure(status: Status) -> Failure {
-    match status.code() {
-        Code::Unimplemented => {
-            Failure::Refused("the node has no versions yet: it runs an earlier release".to_owned())
-        }
-        _ => status.into(),
-    }
+    Failure::of_new_method(status, "the node has no versions yet: it runs an earlier release")
 }
 
 /// Reads a document and the files that it names. The node knows which keys name such files.

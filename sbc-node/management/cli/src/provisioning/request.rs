@@ -4,9 +4,10 @@ use clap::Args;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::Failure;
+use crate::change::dry_run_mark;
 use crate::run::{Done, show};
 
 /// The most rows that a node puts on one page.
@@ -18,11 +19,8 @@ pub(super) fn client(channel: Channel) -> ProvisioningClient<Channel> {
 
 /// The message of a response, or the cause of a refusal.
 pub(super) fn reply<T>(response: Result<Response<T>, Status>) -> Result<T, Failure> {
-    response.map(Response::into_inner).map_err(|status| match status.code() {
-        Code::Unimplemented => {
-            Failure::Refused("the node runs a release without provisioning: update it".to_owned())
-        }
-        _ => status.into(),
+    response.map(Response::into_inner).map_err(|status| {
+        Failure::of_new_method(status, "the node runs a release without provisioning: update it")
     })
 }
 
@@ -91,6 +89,6 @@ pub(super) fn report(reply: &pb::ProvisionReply, dry_run: bool, json: bool) -> D
         let counts = counts.iter().filter(|(count, _)| *count > 0);
         let words: Vec<String> = counts.map(|(count, word)| format!("{count} {word}")).collect();
         let words = if words.is_empty() { "nothing to do".to_owned() } else { words.join(", ") };
-        println!("{words}{}", if dry_run { " (dry run: nothing is written)" } else { "" });
+        println!("{words}{}", dry_run_mark(dry_run));
     })
 }
