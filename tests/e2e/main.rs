@@ -20,6 +20,7 @@ mod cluster;
 mod codecs;
 mod console;
 mod cutover;
+mod decks;
 mod edge;
 mod encrypted_failover;
 mod features;
