@@ -155,7 +155,7 @@ pub(super) struct Lease {
     resumed: bool,
     /// Dialogs that the process already carries at its first lease.
     carried: BTreeSet<DialogKey>,
-    /// The log index up to which the process had followed them before this core began.
+    /// The last log index that the former core of this process had applied.
     carried_until: u64,
     next_seq: u64,
     renew_at: Time,
@@ -195,7 +195,7 @@ impl Lease {
         (self.carried, self.carried_until) = (dialogs, until);
     }
 
-    /// Returns those of `dialogs` that the process has carried, which it does no longer.
+    /// Removes `dialogs` from the carried ones, and returns those that were among them.
     pub(super) fn drop_carried(&mut self, mut dialogs: Vec<DialogKey>) -> Vec<DialogKey> {
         dialogs.retain(|key| self.carried.remove(key));
         dialogs

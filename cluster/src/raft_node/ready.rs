@@ -379,7 +379,8 @@ impl RaftNode {
         let id = self.config.id;
         self.fence.note_moved(self.now, id, (from, to), &dialogs);
         // Moves before the first lease are not reported one by one: the first lease reports all
-        // calls of this node together. A carried call may be back by then, and is outdated all the same.
+        // calls of this node together. But a carried call that leaves may be back by then, so its loss
+        // is reported now.
         if !self.lease.is_resumed() {
             if from == id && index > self.lease.carried_until() {
                 let dialogs = self.lease.drop_carried(dialogs);

@@ -22,7 +22,7 @@ const KEYS_WITHIN: Duration = Duration::from_secs(2);
 /// The calls on their way to the shards. The dialogs table bounds the queues.
 pub(super) struct Adoptions {
     mode: AdoptMode,
-    /// Oldest first, each with the row that it came with, unless it had ended here by then.
+    /// Oldest first. Each call that had not ended on arrival has a copy of its row, for an owed BYE.
     queue: VecDeque<(DialogKey, Option<Dialog>)>,
     reinvite_rate: RateLimit,
     /// Dialogs whose record cannot be opened, each with the deadline for another member to bring
@@ -114,8 +114,8 @@ impl Adoptions {
         }
     }
 
-    /// The CDR of a call may be settled while its last record waits for the address, and a peer still
-    /// lacks its BYE then. The shard's own CDR is not written, because its delete finds no dialog.
+    /// Adopts a last record whose CDR was settled while it waited, because a peer may lack its BYE.
+    /// This makes no second CDR: only the node whose delete finds the dialog writes one.
     fn send_owed_bye(&self, step: &mut Step<'_, impl Host>, row: &Dialog) {
         if let Some(record) = step.host.read_call(row.value()).ok().filter(|it| it.end().is_some())
         {
