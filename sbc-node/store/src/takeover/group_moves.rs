@@ -191,8 +191,9 @@ impl GroupMoves {
         self.step.is_some()
     }
 
+    /// Whether the addresses of a group may be gone, and no other node has been seen to hold it.
     pub(super) fn is_vacant(&self, group: u32) -> bool {
-        matches!(self.places.get(&group), Some(Place::Vacant { .. }))
+        matches!(self.places.get(&group), Some(Place::Vacant { .. } | Place::Released))
     }
 
     /// Whether no call needs the addresses of a group on this node any more.

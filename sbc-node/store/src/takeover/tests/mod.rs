@@ -174,6 +174,24 @@ fn the_shards_get_a_group_back_only_when_its_address_can_be_taken() {
 }
 
 #[test]
+fn the_shards_get_a_released_group_back_only_with_its_address() {
+    let held = CoreCommand::Group { group: 1, change: GroupChange::Held };
+    for wait_ms in (100..200).step_by(10) {
+        let mut w = World::new(&[ONE, ONE]);
+        w.node(1).latency = Duration::from_secs(5);
+        w.write(2, Command::move_addresses(1, NodeId(2)));
+        w.run_ms(wait_ms);
+        w.node(1).commands.clear();
+        w.write(2, Command::move_addresses(1, NodeId(1)));
+        for _ in 0..500 {
+            w.run_ms(1);
+            assert_eq!(w.node(1).commands.contains(&held), w.holder(1) == Some(1));
+        }
+        assert_eq!(w.holder(1), Some(1));
+    }
+}
+
+#[test]
 fn a_shard_that_refuses_calls_for_no_reason_is_reopened() {
     let mut w = World::new(&[ONE]);
     w.node(1).is_draining = true;
