@@ -35,7 +35,7 @@ pub(crate) struct SuspendedCalls {
     pub(crate) parked: Vec<(Flow, Bytes)>,
 }
 
-/// A request that came over a connection at an address in transit.
+/// A request that came to an address in transit.
 #[derive(Debug)]
 pub(crate) struct StrandedRequest {
     pub(crate) flow: Flow,
@@ -44,13 +44,21 @@ pub(crate) struct StrandedRequest {
     pub(crate) until: Instant,
 }
 
+/// The time in which the next holder of an absent group is not known.
+#[derive(Debug)]
+struct Transit {
+    /// It has begun with the process, so an earlier process may have left the addresses.
+    is_first: bool,
+    /// Oldest first.
+    requests: Vec<StrandedRequest>,
+}
+
 /// One shard's view of the address groups. A group without an entry is here.
 #[derive(Debug, Default)]
 pub(crate) struct AddressGroups {
     states: HashMap<u32, GroupState>,
     suspended: BTreeMap<u32, SuspendedCalls>,
-    /// The absent groups whose next holder is not known yet, each with its requests, oldest first.
-    in_transit: BTreeMap<u32, Vec<StrandedRequest>>,
+    in_transit: BTreeMap<u32, Transit>,
 }
 
 impl AddressGroups {
@@ -64,8 +72,13 @@ impl AddressGroups {
 
     /// The addresses of a group are gone, and may yet come back.
     pub(crate) fn begin_transit(&mut self, group: u32) {
-        self.set(group, GroupState::Absent);
-        self.in_transit.entry(group).or_default();
+        let is_first = self.states.insert(group, GroupState::Absent).is_none();
+        self.in_transit.entry(group).or_insert(Transit { is_first, requests: Vec::new() });
+    }
+
+    /// Whether this process has not learnt yet who holds a group.
+    pub(crate) fn is_inherited(&self, group: u32) -> bool {
+        self.in_transit.get(&group).is_some_and(|transit| transit.is_first)
     }
 
     pub(crate) fn is_in_transit(&self, group: u32) -> bool {
@@ -74,7 +87,7 @@ impl AddressGroups {
 
     /// Keeps a request until the end of its group's transit.
     pub(crate) fn strand(&mut self, group: u32, request: StrandedRequest) {
-        if let Some(requests) = self.in_transit.get_mut(&group)
+        if let Some(Transit { requests, .. }) = self.in_transit.get_mut(&group)
             && requests.len() < PARKED_MAX
         {
             requests.push(request);
@@ -84,7 +97,7 @@ impl AddressGroups {
     /// The group has a holder again. Returns the requests that have waited.
     pub(crate) fn end_transit(&mut self, group: u32, state: GroupState) -> Vec<StrandedRequest> {
         self.set(group, state);
-        self.in_transit.remove(&group).unwrap_or_default()
+        self.in_transit.remove(&group).map(|transit| transit.requests).unwrap_or_default()
     }
 
     pub(crate) fn suspend(&mut self, record: ReplicatedCall) {
@@ -110,7 +123,7 @@ impl AddressGroups {
     /// The number of suspended calls, including those that only wait to pass their messages on.
     pub(crate) fn suspended_calls(&self) -> usize {
         let ringing = self.suspended.values().map(|suspended| suspended.records.len().max(1));
-        ringing.chain(self.in_transit.values().map(|requests| requests.len().min(1))).sum()
+        ringing.chain(self.in_transit.values().map(|transit| transit.requests.len().min(1))).sum()
     }
 
     /// The groups that have suspended calls.

@@ -19,6 +19,7 @@ use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::{body, numbers, wire};
 use crate::b2bua::parts::{Dialer, Replicator};
+use crate::b2bua::replica::is_writable;
 use crate::b2bua::restore::{leg_record, restored_leg};
 use crate::contract::{
     CdrAttempt, Destination, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure, ReplicatedFork,
@@ -47,6 +48,12 @@ impl Replicator<'_> {
         let has_record = self.call.facts.written() != Written::Never;
         let wanted = (policy.early_records || has_record) && policy.commit_wait.is_some();
         if !wanted || setup.early_writes >= WRITES_MAX || setup.referred.is_some() {
+            return None;
+        }
+        // The peers may meet another node meanwhile. A first commit would hide that from this one.
+        self.replica.is_unconfirmed =
+            self.call.facts.written() != Written::Committed && !is_writable(self.call, cx);
+        if self.replica.is_unconfirmed {
             return None;
         }
         let record = self.early_record(cx)?;

@@ -11,7 +11,8 @@
 //! still here.
 //!
 //! From the last round or the loss of the lease until one of these two changes, the group is *in
-//! transit*. Requests over its connections wait then, because no peer repeats them.
+//! transit*. Requests over its connections wait then, because no peer repeats them. A BYE waits too,
+//! because the end of its call could not be written.
 
 use std::time::Duration;
 
@@ -65,25 +66,37 @@ pub(crate) fn is_in_transit(cx: &Cx<'_>, call: CallView<'_>) -> bool {
     cx.env.node.groups.is_in_transit(group_of(call))
 }
 
-/// Keeps a request in a dialog that no response from this node would reach, and that its sender does
-/// not retransmit (RFC 3261 §17.1.2.2). Returns true if it did.
+/// Keeps a request until the end of its group's transit. Returns true if it did.
 fn strands(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
-    if !flow.transport.is_reliable()
-        || cx.env.node.is_sent_here
-        || cx.group_state(flow) != GroupState::Absent
-    {
+    if cx.env.node.is_sent_here || cx.group_state(flow) != GroupState::Absent {
         return false;
     }
     let group = cx.group_of_flow(flow);
-    let is_in_dialog = message.is_request() && message.to_tag().is_some();
-    if !is_in_dialog || !cx.env.node.groups.is_in_transit(group) {
-        return false;
-    }
-    let is_bye = message.method() == Some(&Method::Bye);
-    let wait = if is_bye { cx.env.txn.config().timers.f } else { STRANDED_WAIT };
+    let Some(wait) = wait_in_transit(cx, group, flow, message) else { return false };
     let data = message.as_bytes().clone();
     cx.env.node.groups.strand(group, StrandedRequest { flow: *flow, data, until: cx.now + wait });
     true
+}
+
+/// The longest wait of a message at an absent address; `None` if it is handled at once.
+fn wait_in_transit(cx: &Cx<'_>, group: u32, flow: &Flow, message: &Message) -> Option<Duration> {
+    let groups = &cx.env.node.groups;
+    if !message.is_request() || !groups.is_in_transit(group) {
+        return None;
+    }
+    // No peer retransmits over a connection (RFC 3261 §17.1.2.2).
+    let is_sent_once = flow.transport.is_reliable();
+    let waits = match (message.method()?, message.to_tag()) {
+        // Without a last record, nobody would repeat our BYE to the other side.
+        (Method::Bye, Some(_)) if is_sent_once || !cx.env.txn.is_retransmission(message) => {
+            return Some(cx.env.txn.config().timers.f);
+        }
+        (_, Some(_)) => is_sent_once,
+        // The caller may repeat the INVITE of a call that the process before this one has written.
+        (Method::Invite, None) => is_sent_once && groups.is_inherited(group),
+        (_, None) => false,
+    };
+    waits.then_some(STRANDED_WAIT)
 }
 
 /// Parks or drops a message while its address group moves. Returns true if it did.

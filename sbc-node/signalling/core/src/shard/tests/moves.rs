@@ -657,3 +657,53 @@ fn a_bye_that_waits_for_dtmf_is_sent_before_the_address_leaves() {
     w.answer(Who::A, &bye, 200, "", "");
     assert_eq!((w.cdrs[0].ended_by, w.ended), (EndedBy::Callee, 1));
 }
+
+#[test]
+fn a_bye_at_an_address_in_transit_waits_until_its_end_can_be_written() {
+    let mut w = node(1);
+    let invite = ringing(&mut w);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let ok = w.a_confirms();
+    w.forget(Who::B);
+    w.group_is(GroupChange::Lost);
+    w.a_sends(&ok, "BYE", 900, "");
+    w.nothing(Who::A);
+    w.nothing(Who::B);
+    w.group_is(GroupChange::Held);
+    w.expect(Who::B, "BYE");
+    w.expect(Who::A, "200");
+    assert!(w.records.last().unwrap().end().is_some());
+}
+
+#[test]
+fn an_invite_over_a_connection_waits_for_the_first_holder_of_its_address() {
+    for has_just_started in [true, false] {
+        let mut w = node_with(1, Settings { tcp: true, ..Settings::new() });
+        if !has_just_started {
+            w.group_is(GroupChange::Held);
+        }
+        w.group_is(GroupChange::Lost);
+        let text = invite_text(&mut w, &sdp(SDP_B)).replace("UDP 10.0.0.1", "TCP 192.0.2.1");
+        let flow = Flow { transport: Transport::Tcp, conn: Some(ConnId(5)), ..Who::B.flow() };
+        w.input(Input::Message { flow, data: wire_form(&text).into() });
+        let is_refused = w.all(Who::B).iter().any(|message| message.status() == Some(503));
+        w.group_is(GroupChange::Held);
+        assert_eq!((is_refused, w.all(Who::A).len()), (!has_just_started, has_just_started.into()));
+    }
+}
+
+#[test]
+fn a_ringing_call_gets_no_first_commit_while_its_address_is_away() {
+    let mut settings = Settings::new();
+    settings.calls.early_records = true;
+    let mut w = node_with(1, settings);
+    w.hold_stores = true;
+    let text = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &text);
+    let invite = w.expect(Who::B, "INVITE");
+    w.group_is(GroupChange::Lost);
+    w.answer(Who::B, &invite, 180, "bobtag", "");
+    assert_eq!(w.records.len(), 1);
+    w.group_is(GroupChange::Held);
+    assert_eq!(w.records.len(), 2);
+}
