@@ -14,7 +14,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
 use sbc_edge::shard::shards::Shards;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 pub use self::change::UserChange;
 pub use self::edit::{UsersError, add_shared};
@@ -33,6 +33,8 @@ pub struct Users {
     absences: Absences,
     /// The settings that users change by feature codes, until the start.
     changed_settings: Mutex<Option<mpsc::Receiver<ChangedByUser>>>,
+    /// Signals each change of the settings in force, which BLF may have to show.
+    settings_changed: Arc<Notify>,
 }
 
 impl Users {
@@ -43,7 +45,14 @@ impl Users {
         changed_settings: mpsc::Receiver<ChangedByUser>,
     ) -> Users {
         let changed_settings = Mutex::new(Some(changed_settings));
-        Users { running, cluster, shards, absences: Absences::default(), changed_settings }
+        Users {
+            running,
+            cluster,
+            shards,
+            absences: Absences::default(),
+            changed_settings,
+            settings_changed: Arc::default(),
+        }
     }
 }
 
@@ -52,8 +61,9 @@ impl Component for Users {
         if let Some(changes) = self.changed_settings.lock().take() {
             tokio::spawn(supervised("user settings", Arc::clone(&self).follow_settings(changes)));
         }
+        tokio::spawn(supervised("settings for BLF", Arc::clone(&self).announce_settings()));
         let Some(cluster) = self.cluster.clone() else { return };
-        settings::follow_shared_settings(&cluster);
+        settings::follow_shared_settings(&cluster, Arc::clone(&self.settings_changed));
         let owners = Arc::clone(&self).follow_owners(Arc::clone(&cluster));
         tokio::spawn(supervised("owners of addresses", owners));
         tokio::spawn(supervised("users", self.follow_shared(cluster)));

@@ -136,7 +136,10 @@ impl Users {
             };
             match fate {
                 Fate::Waits => {}
-                Fate::Restored => registrar.settings.set_absent(aor, false),
+                Fate::Restored => {
+                    registrar.settings.set_absent(aor, false);
+                    self.settings_changed.notify_one();
+                }
                 Fate::Forgotten => forgotten.push(aor.clone()),
             }
             fate == Fate::Waits

@@ -1,20 +1,25 @@
 //! Users' settings for their incoming calls: forwarding, do not disturb, ring time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hashbrown::HashSet;
 use sbc_cluster::Command;
-use sbc_core::contract::RegistrarConfig;
+use sbc_core::contract::{Input, RegistrarConfig};
+use sbc_core::presence::PresenceUpdate;
 use sbc_core::registrar::{ChangedSettings, UserSettings};
 use sbc_lists::users::Edit;
 use sbc_store::items::{ItemChange, ItemError};
 use sbc_store::users as stored;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::Users;
 use super::UsersError;
 use super::owners::record_owner;
 use crate::replication::Replication;
+
+/// The pause after the shards were asked to read the settings, so that an import causes few rounds.
+const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The settings that a user has changed, with its address of record.
 pub type ChangedByUser = (Box<str>, Box<UserSettings>);
@@ -64,10 +69,12 @@ impl Users {
         let registrar = running.config.registrar.as_ref().ok_or(UsersError::NoRegistrar)?;
         let before = registrar.settings.get(aor);
         registrar.settings.set(aor, Some(settings.clone()))?;
+        self.settings_changed.notify_one();
         let kept = self.keep_settings(aor, settings.clone()).await;
         // Settings that are not stored would hold on this node alone, and only until it stops.
         if kept.is_err() && registrar.settings.get(aor).is_some_and(|now| *now == settings) {
             registrar.settings.set(aor, before.map(Arc::unwrap_or_clone))?;
+            self.settings_changed.notify_one();
         }
         kept
     }
@@ -101,6 +108,7 @@ impl Users {
         self.edit_file(Edit::Settings(name, realm, settings)).await?;
         // From now on the settings in the file apply, which an operator may edit.
         registrar.settings.set(aor, None)?;
+        self.settings_changed.notify_one();
         Ok(())
     }
 
@@ -109,6 +117,7 @@ impl Users {
         if registrar.settings.get(aor).is_none() || registrar.settings.set(aor, None).is_err() {
             return;
         }
+        self.settings_changed.notify_one();
         let Some(cluster) = &self.cluster else { return };
         match cluster.items.write(Command::delete_item(&stored::settings_key(aor))).await {
             Ok(()) | Err(ItemError::NotYet) => {}
@@ -118,12 +127,26 @@ impl Users {
         }
     }
 
+    /// Lets the shards show changed settings to the watchers of their users.
+    pub(super) async fn announce_settings(self: Arc<Self>) {
+        loop {
+            self.settings_changed.notified().await;
+            let input = || Input::PresenceUpdate {
+                aor: "".into(),
+                update: Box::new(PresenceUpdate::SettingsChanged),
+            };
+            self.shards.broadcast(input).await;
+            tokio::time::sleep(ANNOUNCEMENT_PAUSE).await;
+        }
+    }
+
     /// Stores the settings that users change by feature codes.
     pub(super) async fn follow_settings(
         self: Arc<Self>,
         mut changes: mpsc::Receiver<ChangedByUser>,
     ) {
         while let Some((aor, settings)) = changes.recv().await {
+            self.settings_changed.notify_one();
             if let Err(error) = self.keep_settings(&aor, *settings).await {
                 tracing::warn!(user = %aor, %error, "settings of a user are lost at the next restart");
             }
@@ -133,9 +156,12 @@ impl Users {
 
 /// Applies the settings that users change at any node of the cluster. A node without a registrar
 /// follows them too, because a later configuration may bring one.
-pub(super) fn follow_shared_settings(cluster: &Replication) {
+pub(super) fn follow_shared_settings(cluster: &Replication, changed: Arc<Notify>) {
     let settings = sbc_config::changed_settings();
-    cluster.items.on_change(stored::SETTINGS, move |change| apply(&settings, change));
+    cluster.items.on_change(stored::SETTINGS, move |change| {
+        apply(&settings, change);
+        changed.notify_one();
+    });
 }
 
 fn apply(settings: &ChangedSettings, change: ItemChange) {

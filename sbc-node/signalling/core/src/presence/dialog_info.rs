@@ -45,6 +45,22 @@ pub struct UserCall {
     pub party: Box<str>,
 }
 
+impl UserCall {
+    /// RFC 4235 has no state for do not disturb. Phones show a user with a confirmed dialog as busy.
+    pub(super) fn do_not_disturb() -> UserCall {
+        UserCall {
+            id: "do-not-disturb".into(),
+            phase: CallPhase::Confirmed,
+            initiator: false,
+            call_id: "".into(),
+            local_tag: "".into(),
+            remote_tag: "".into(),
+            party_name: "".into(),
+            party: "".into(),
+        }
+    }
+}
+
 /// The content of a document. It always has the full state: many phones keep no table of dialogs
 /// (RFC 4235 §4.3), and show the first dialog of each document.
 pub(super) struct DialogInfo<'a> {
@@ -86,7 +102,9 @@ impl DialogInfo<'_> {
 fn push_call(out: &mut String, view: &View<'_>, call: &UserCall) {
     out.push_str("<dialog");
     xml::attribute(out, "id", &call.id);
-    xml::attribute(out, "call-id", &view.call_id(&call.call_id));
+    if !call.call_id.is_empty() {
+        xml::attribute(out, "call-id", &view.call_id(&call.call_id));
+    }
     for (name, tag) in [("local-tag", &call.local_tag), ("remote-tag", &call.remote_tag)] {
         if !tag.is_empty() {
             xml::attribute(out, name, tag);

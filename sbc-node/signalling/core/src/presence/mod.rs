@@ -164,6 +164,8 @@ pub enum Due {
     FindPhones {
         aor: Box<str>,
     },
+    /// Pass the settings of all watched users to [`Presence::set_do_not_disturb`].
+    ReadSettings,
     /// Send an update to every shard.
     Broadcast(PresenceUpdate),
     /// Send the stored messages of a user to the phones that have registered at this node.
@@ -196,6 +198,8 @@ pub enum PresenceUpdate {
     Mwi(Mwi),
     /// The user is removed for good: its stored messages and MWI are deleted.
     Forget,
+    /// The settings of any users may have changed.
+    SettingsChanged,
     /// Another node has written a row.
     Written(Box<Written>),
     /// The row of the subscription with this tag was not written.
@@ -281,6 +285,7 @@ impl Presence {
         self.outside.domains = policy.public_domains.clone();
         let before = std::mem::replace(&mut self.policy, policy);
         self.lists_changed(now, &before.lists);
+        self.due.push_back(Due::ReadSettings);
     }
 
     pub fn policy(&self) -> &Arc<Policy> {
@@ -336,6 +341,7 @@ impl Presence {
             }
             PresenceUpdate::Mwi(waiting) => self.mailbox_reported(now, aor, waiting),
             PresenceUpdate::Forget => self.forget_user(now, aor),
+            PresenceUpdate::SettingsChanged => self.due.push_back(Due::ReadSettings),
             PresenceUpdate::Written(written) => self.written(now, *written),
             PresenceUpdate::Unstored { tag } => self.watcher_unstored(&tag),
             PresenceUpdate::Seek => self.due.push_back(Due::FindPhones { aor: aor.into() }),

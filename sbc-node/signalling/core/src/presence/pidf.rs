@@ -112,16 +112,28 @@ impl Document {
 impl Document {
     /// The document as a watcher gets it if no other device publishes.
     pub fn write(&self, aor: &str) -> String {
-        write(aor, UserStatus { registered: true, on_the_phone: false }, &[self])
+        write(aor, UserStatus { registered: true, ..UserStatus::default() }, &[self])
     }
 }
 
 /// The state of a user as the SBC itself observes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct UserStatus {
     /// A phone is registered.
     pub(super) registered: bool,
     pub(super) on_the_phone: bool,
+    pub(super) do_not_disturb: bool,
+}
+
+impl UserStatus {
+    /// The text for phones that read no activities.
+    fn note(self) -> &'static str {
+        match (self.on_the_phone, self.do_not_disturb) {
+            (true, _) => "On the phone",
+            (false, true) => "Do not disturb",
+            (false, false) => "",
+        }
+    }
 }
 
 /// Writes the presence of a user from the documents of its devices, the newest first.
@@ -130,7 +142,7 @@ pub(super) struct UserStatus {
 ///   used.
 /// - Activities and the note about the person come from the newest document that has them.
 /// - If no device has published a tuple, a generated one says whether a phone is registered.
-/// - During a call, `on-the-phone` is added.
+/// - During a call, `on-the-phone` is added, and with do not disturb `busy`.
 pub(super) fn write(aor: &str, user_status: UserStatus, published: &[&Document]) -> String {
     let entity = uri_of(aor);
     let mut tuples: Vec<&Tuple> = Vec::new();
@@ -144,7 +156,7 @@ pub(super) fn write(aor: &str, user_status: UserStatus, published: &[&Document])
         id: "registration".into(),
         open: user_status.registered,
         contact: entity.as_str().into(),
-        note: if user_status.on_the_phone { "On the phone".into() } else { "".into() },
+        note: user_status.note().into(),
     };
     if tuples.is_empty() {
         tuples.push(&registration);
@@ -164,6 +176,9 @@ pub(super) fn write(aor: &str, user_status: UserStatus, published: &[&Document])
         active.iter().flat_map(|document| &document.activities).map(|a| &**a).collect();
     if user_status.on_the_phone && !activities.contains(&"on-the-phone") {
         activities.push("on-the-phone");
+    }
+    if user_status.do_not_disturb && !activities.contains(&"busy") {
+        activities.push("busy");
     }
     let note = published.iter().map(|document| &*document.note).find(|note| !note.is_empty());
     push_person(&mut out, &activities, note.unwrap_or_default());
@@ -230,7 +245,8 @@ xmlns:dm=\"urn:ietf:params:xml:ns:pidf:data-model\" xmlns:rpid=\"urn:ietf:params
             "<presence xmlns='urn:ietf:params:xml:ns:pidf'><tuple id='d'><status><basic>closed</basic></status>\
              </tuple><note>At my desk</note></presence>",
         );
-        let user_status = UserStatus { registered: true, on_the_phone: true };
+        let user_status =
+            UserStatus { registered: true, on_the_phone: true, do_not_disturb: false };
         let written = write("bob@example.com", user_status, &[&desk, &away]);
         let again = read(&written);
         assert_eq!(again.tuples.iter().map(|t| t.open).collect::<Vec<_>>(), [true, false]);
@@ -238,7 +254,7 @@ xmlns:dm=\"urn:ietf:params:xml:ns:pidf:data-model\" xmlns:rpid=\"urn:ietf:params
         assert_eq!(&*again.note, "At my desk");
         // A newer document of the same device replaces its tuple.
         let closed = read(&AWAY.replace("open", "closed"));
-        let user_status = UserStatus { registered: true, on_the_phone: false };
+        let user_status = UserStatus { registered: true, ..UserStatus::default() };
         let written = write("bob@example.com", user_status, &[&closed, &away]);
         assert_eq!(read(&written).tuples.len(), 1);
         assert!(!read(&written).tuples[0].open);
@@ -247,7 +263,7 @@ xmlns:dm=\"urn:ietf:params:xml:ns:pidf:data-model\" xmlns:rpid=\"urn:ietf:params
     #[test]
     fn without_a_device_that_publishes_the_registration_counts() {
         for (registered, basic) in [(true, "open"), (false, "closed")] {
-            let user_status = UserStatus { registered, on_the_phone: false };
+            let user_status = UserStatus { registered, ..UserStatus::default() };
             let written = write("bob@example.com", user_status, &[]);
             assert!(written.contains(&format!("<basic>{basic}</basic>")), "{written}");
             assert!(!written.contains("person"), "{written}");

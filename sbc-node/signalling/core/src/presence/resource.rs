@@ -8,7 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::calls::Calls;
-use super::dialog_info::{CallPhase, DialogInfo};
+use super::dialog_info::{CallPhase, DialogInfo, UserCall};
 use super::inbox::Inbox;
 use super::list::{Follower, Member};
 use super::mwi::Mailbox;
@@ -21,6 +21,7 @@ use super::{Package, Presence};
 #[derive(Debug, Default)]
 pub(super) struct Resource {
     pub(super) registered: bool,
+    pub(super) do_not_disturb: bool,
     pub(super) calls: Calls,
     /// The newest first.
     pub(super) publications: Vec<Publication>,
@@ -85,7 +86,9 @@ impl Resource {
         version: u32,
         notified: Option<&NotifiedState>,
     ) -> (String, NotifiedState) {
+        let do_not_disturb = self.do_not_disturb.then(UserCall::do_not_disturb);
         let mut calls = self.calls.all();
+        calls.extend(&do_not_disturb);
         // A call that moves between nodes keeps its place.
         calls.sort_by_key(|call| &call.id);
         let now = calls.iter().map(|call| (Arc::from(&*call.id), fingerprint(call))).collect();
@@ -96,7 +99,8 @@ impl Resource {
 
     fn presence(&self, view: &View<'_>) -> String {
         let on_the_phone = self.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed);
-        let user_status = UserStatus { registered: self.registered, on_the_phone };
+        let Resource { registered, do_not_disturb, .. } = *self;
+        let user_status = UserStatus { registered, on_the_phone, do_not_disturb };
         let mut shown: Vec<Document> =
             self.publications.iter().map(|p| p.document.clone()).collect();
         for tuple in shown.iter_mut().flat_map(|document| &mut document.tuples) {
@@ -119,6 +123,25 @@ pub(super) fn fingerprint(of: impl Hash) -> u64 {
 }
 
 impl Presence {
+    /// The users of whom this shard has any state.
+    pub fn users(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.resources.keys()
+    }
+
+    /// Whether a subscription or a list watches a user.
+    pub fn is_watched(&self, aor: &str) -> bool {
+        self.resources.get(aor).is_some_and(|r| !r.watchers.is_empty() || !r.followers.is_empty())
+    }
+
+    /// Shows the watchers of a user whether it has turned on do not disturb.
+    pub fn set_do_not_disturb(&mut self, now: Instant, aor: &str, is_on: bool) {
+        let Some(resource) = self.resources.get_mut(aor) else { return };
+        if std::mem::replace(&mut resource.do_not_disturb, is_on) != is_on {
+            self.changed(now, aor, Package::Dialog);
+            self.changed(now, aor, Package::Presence);
+        }
+    }
+
     /// Notifies all watchers of a user.
     pub(super) fn changed(&mut self, now: Instant, aor: &str, package: Package) {
         let Some(resource) = self.resources.get(aor) else { return };

@@ -18,6 +18,7 @@ mod roaming;
 
 use super::call::Recipient;
 use super::env::{Cx, Sent, users_trunk};
+use super::setup::forward::settings_of;
 use super::setup::users;
 use crate::contract::Input;
 use crate::net::Flow;
@@ -53,13 +54,32 @@ pub(crate) fn apply_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {
     note_registration(cx, aor);
 }
 
-/// Reports to presence whether a user has a phone. Call this when that may have changed.
+/// Reports to presence whether a user has a phone and takes calls. Call this when that may have changed,
+/// or the user may have got its first watcher.
 pub(crate) fn note_registration(cx: &mut Cx<'_>, aor: &str) {
     let (Some(presence), Some(registrar)) = (&mut cx.users.presence, &cx.users.registrar) else {
         return;
     };
     let found = registrar.locate_aor(cx.now, aor, &Method::Other("".into()), &Device::Any);
     presence.registered(cx.now, aor, !found.is_empty());
+    note_settings(cx, aor);
+}
+
+fn note_settings(cx: &mut Cx<'_>, aor: &str) {
+    if !cx.users.presence.as_ref().is_some_and(|presence| presence.is_watched(aor)) {
+        return;
+    }
+    let is_on = settings_of(cx, aor).is_some_and(|settings| settings.do_not_disturb);
+    if let Some(presence) = &mut cx.users.presence {
+        presence.set_do_not_disturb(cx.now, aor, is_on);
+    }
+}
+
+fn note_all_settings(cx: &mut Cx<'_>) {
+    let Some(presence) = &cx.users.presence else { return };
+    for aor in presence.users().cloned().collect::<Vec<_>>() {
+        note_settings(cx, &aor);
+    }
 }
 
 /// A phone has registered at another node, which delivers its messages.
