@@ -18,8 +18,8 @@ const TARGET_MAX: usize = 128;
 const RING: Duration = Duration::from_secs(20);
 const STRIPES: usize = 64;
 
-/// The reason why the phones of a user did not take a call. Later variants take precedence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The reason why a phone of a user did not take a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreached {
     /// No phone is registered, or none can be reached.
     Offline,

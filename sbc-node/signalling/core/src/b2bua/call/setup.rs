@@ -85,8 +85,8 @@ pub(crate) struct Trying {
     pub(crate) users: SmallVec<[CalledUser; 1]>,
     /// The ring timeout of the user's phones, if the user has set one.
     pub(crate) ring: Option<Duration>,
-    /// The reason why the user's phones did not take the call.
-    pub(crate) unreached: Option<Unreached>,
+    /// The reasons why the user's phones did not take the call, each once.
+    pub(crate) unreached: SmallVec<[Unreached; 3]>,
     /// The push tokens of the phones that were woken. A call wakes each phone once.
     pub(crate) woken: Vec<Box<str>>,
 }

@@ -5,7 +5,6 @@
 use bytes::Bytes;
 
 use super::failure::{explanation, keep_best, problem_of};
-use super::forward::unreached;
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
 use super::users;
@@ -315,7 +314,7 @@ impl Dialer<'_> {
         let Failure { status, followed, .. } = failure;
         let fails_over = hop.trunk.config.failover.applies(status);
         trying.hop = attempt.hop;
-        trying.unreached = trying.unreached.max(unreached(&failure, !attempt.forks.is_empty()));
+        trying.note_unreached(&failure, !attempt.forks.is_empty());
         trying.over |= fails_over || failure.message.is_none() || status == 503;
         failure.trunk = Some(hop.trunk.clone());
         let successor = attempt.successor(&failure);

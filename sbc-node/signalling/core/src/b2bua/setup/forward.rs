@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{CalledUser, Facts, Failure, Search, Setup, Trying};
+use super::clearance::target_uri;
+use super::loops;
+use crate::b2bua::call::{CallAccount, CalledUser, Failure, Search, Setup, Trying};
 use crate::b2bua::env::{Cx, users_trunk_on};
 use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Replaced};
@@ -20,7 +22,7 @@ pub(crate) fn settings_of(cx: &Cx<'_>, aor: &str) -> Option<Arc<UserSettings>> {
 
 /// The reason why the phones of a user did not take a call; `None` if the call is not forwarded for
 /// it. `rang` says whether the phone has rung.
-pub(super) fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
+fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
     if failure.followed {
         return None;
     }
@@ -42,6 +44,24 @@ pub(super) fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
             _,
         ) => Some(Unreached::Offline),
         (Some(_) | None, _) => None,
+    }
+}
+
+impl Trying {
+    /// Remembers the failure of a phone for the forwarding. `rang` says whether the phone has rung.
+    pub(super) fn note_unreached(&mut self, failure: &Failure, rang: bool) {
+        if let Some(why) = unreached(failure, rang).filter(|why| !self.unreached.contains(why)) {
+            self.unreached.push(why);
+        }
+    }
+
+    /// The conditions of forwarding that hold, the best first. A phone that is silenced or offline does
+    /// not speak for one that has rung.
+    fn conditions(&self) -> impl Iterator<Item = Unreached> {
+        let is_offline = *self.unreached == [Unreached::Offline];
+        let of_reached = [Unreached::NoAnswer, Unreached::Busy].into_iter();
+        let of_reached = of_reached.filter(|why| self.unreached.contains(why));
+        of_reached.chain(is_offline.then_some(Unreached::Offline))
     }
 }
 
@@ -84,7 +104,9 @@ impl Dialer<'_> {
         // call.
         let is_alone = trying.attempts.len() == 1 && trying.users.len() == 1;
         trying.ring = settings.ring();
-        if let Some(to) = &settings.always {
+        if let Some(to) = &settings.always
+            && !self.is_from_target(cx, &called, to)
+        {
             let followed = is_alone
                 && self.setup.search.forward(cx, self.account.facts, &called, to, "unconditional");
             let failure = Failure::own(480, AttemptCause::Forwarded);
@@ -96,6 +118,19 @@ impl Dialer<'_> {
             return true;
         }
         false
+    }
+
+    /// Whether the party to which a user forwards its calls has made or transferred this one. A secretary
+    /// puts calls through in this way.
+    fn is_from_target(&self, cx: &Cx<'_>, called: &CalledUser, to: &str) -> bool {
+        let target = target_uri(&called.user, to);
+        let redirections = &self.setup.search.redirections;
+        let is_transfer = self.setup.referred.is_some() && redirections.diverted.is_empty();
+        let sender = redirections.forwarder.as_ref().and_then(|by| by.user.as_ref());
+        if is_transfer && sender.is_some_and(|by| loops::is_user(cx, by, &called.user, &target)) {
+            return true;
+        }
+        loops::is_caller(cx, self.account.a, self.setup.invite(), &called.user, &target)
     }
 }
 
@@ -119,15 +154,25 @@ impl Setup {
 impl Search {
     /// Forwards a call that the phones of a user did not take, as the user's settings say. If
     /// several users ring together, they cover for one another and none of them forwards the call.
-    pub(super) fn forward_unreached(&mut self, cx: &Cx<'_>, facts: &Facts, tried: &Trying) {
-        let ([called], Some(why)) = (&*tried.users, tried.unreached) else { return };
-        let settings = settings_of(cx, called.user.aor());
-        let Some(to) = settings.as_ref().and_then(|settings| settings.target(why)) else { return };
+    pub(super) fn forward_unreached(
+        &mut self,
+        cx: &Cx<'_>,
+        account: &CallAccount<'_>,
+        tried: &Trying,
+    ) {
+        let [called] = &*tried.users else { return };
+        let Some(settings) = settings_of(cx, called.user.aor()) else { return };
+        let mut targets = tried.conditions().filter_map(|why| Some((why, settings.target(why)?)));
+        let found = targets.find(|(_, to)| {
+            let target = target_uri(&called.user, to);
+            !loops::is_caller(cx, account.a, &self.invite, &called.user, &target)
+        });
+        let Some((why, to)) = found else { return };
         let reason = match why {
             Unreached::Busy => "user-busy",
             Unreached::NoAnswer => "no-answer",
             Unreached::Offline => "unavailable",
         };
-        self.forward(cx, facts, called, to, reason);
+        self.forward(cx, account.facts, called, to, reason);
     }
 }

@@ -1,15 +1,16 @@
-//! Detects forwarding loops that lead through another network.
+//! Detects forwarding loops: back to the caller, and through another network.
 //!
 //! A call that a carrier brings back is a new call, often with a fresh Max-Forwards. Only Diversion
 //! (RFC 5806) and History-Info (RFC 7044) tell where it has been. Without them, the rounds are counted.
 
 use smallvec::SmallVec;
 
+use crate::b2bua::call::Leg;
 use crate::b2bua::env::{Cx, Refuse};
 use crate::b2bua::message::identity;
 use crate::routing::{Forwarding, Plan};
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
+use crate::sip::{HeaderName, MAX_FORWARDS, Message, NameAddr, UriRef, bare_user};
 use crate::user_id::UserId;
 
 /// Shorter numbers are extensions, which mean somebody else in every network.
@@ -19,19 +20,42 @@ const DIGITS_MIN: usize = 6;
 pub(super) fn returns(invite: &Message, diverting: &str, target: &str) -> bool {
     let diverting = UriRef::parse(diverting).ok().and_then(digits);
     let target = UriRef::parse(target).ok().and_then(digits);
-    let is = |own: &Option<String>, party: &Option<String>| match (own, party) {
-        // A carrier may write a number in national form.
-        (Some(own), Some(party)) => own.ends_with(party) || party.ends_with(own),
-        (None, _) | (_, None) => false,
-    };
     // The latest diverting party, which sent the call here, is not compared with the user: it may
     // be the user's own number, hosted by another carrier. A call that the user forwards to itself
     // is caught in the next round.
     let repeats = |parties: Parties| {
-        parties.iter().any(|party| is(&target, party))
-            || parties.iter().skip(1).any(|party| is(&diverting, party))
+        parties.iter().any(|party| is_same(target.as_deref(), party.as_deref()))
+            || parties.iter().skip(1).any(|party| is_same(diverting.as_deref(), party.as_deref()))
     };
     repeats(diversions(invite)) || repeats(history(invite))
+}
+
+/// Whether `target`, to which the user `by` forwards a call, is the caller on leg `a`.
+pub(super) fn is_caller(cx: &Cx<'_>, a: &Leg, invite: &Message, by: &UserId, target: &str) -> bool {
+    if let Some(caller) = &a.user {
+        return is_user(cx, caller, by, target);
+    }
+    let caller = invite.from().ok().and_then(|from| digits(from.uri().ok()?));
+    let target = UriRef::parse(target).ok().and_then(digits);
+    is_same(caller.as_deref(), target.as_deref())
+}
+
+/// Whether `target`, to which the user `by` forwards a call, is a name or a number of `user`.
+pub(super) fn is_user(cx: &Cx<'_>, user: &UserId, by: &UserId, target: &str) -> bool {
+    let (Some(registrar), Some(config), Ok(uri)) =
+        (&cx.users.registrar, &cx.env.config.registrar, UriRef::parse(target))
+    else {
+        return false;
+    };
+    let tenant = registrar.policy().tenant_of(Some(by));
+    let main = |aor| config.users.main_address(aor);
+    let named = registrar.in_tenant(tenant, &uri.user_decoded(), &uri).map(|(aor, _)| aor);
+    named.as_deref().is_ok_and(|aor| main(aor) == main(user.aor()))
+}
+
+/// Compares two results of [`digits`]. A carrier may write a number in national form.
+fn is_same(one: Option<&str>, other: Option<&str>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one.ends_with(other) || other.ends_with(one))
 }
 
 /// Counts a call that `user` forwards by `plan`, if it leaves for another network.
@@ -49,7 +73,8 @@ pub(super) fn count(
     }
     let from = invite.from().ok().filter(|from| !identity::is_nobody(from));
     let caller = from.and_then(|from| from.uri().ok()?.user());
-    let forwarding = cx.env.routing.table().forwardings.enter(user, caller);
+    let max_forwards = invite.max_forwards().ok().flatten().unwrap_or(MAX_FORWARDS);
+    let forwarding = cx.env.routing.table().forwardings.enter(user, caller, max_forwards);
     forwarding.map(Some).ok_or_else(|| Refuse::new(480, ""))
 }
 

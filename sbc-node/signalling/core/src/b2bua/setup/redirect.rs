@@ -165,9 +165,10 @@ impl Search {
             return true;
         }
         let diverting = diverting_uri(cx, &self.invite, user.as_ref());
-        let is_phone = user.is_some();
-        let forwarder = match user {
-            Some(_) => Some(Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user)),
+        let forwarder = match &user {
+            Some(_) => {
+                Some(Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user.clone()))
+            }
             // If a server redirects a call that a phone has forwarded, the phone's user remains the
             // forwarder.
             None => self.redirections.forwarder.clone(),
@@ -182,7 +183,10 @@ impl Search {
             // A call to a `sips:` URI does not go on without TLS.
             let clear = secure::wants_tls(&self.invite) && !secure::is_sips(uri);
             let known = is_ours(cx, &trunk, parsed) || trunk_of(cx, &trunk, parsed).is_some();
-            let returns = is_phone && loops::returns(&self.invite, &diverting, uri);
+            let returns = user.as_ref().is_some_and(|user| {
+                loops::returns(&self.invite, &diverting, uri)
+                    || loops::is_caller(cx, account.a, &self.invite, user, uri)
+            });
             if clear || !known || returns || !self.redirections.is_new(parsed) {
                 continue;
             }

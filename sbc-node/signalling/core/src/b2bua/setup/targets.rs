@@ -97,7 +97,7 @@ impl Dialer<'_> {
         let trunk = self.setup.current_hop().map(|hop| hop.trunk.name().clone());
         let Some(tried) = self.setup.take_trying() else { return };
         let search = &mut self.setup.search;
-        search.forward_unreached(cx, self.account.facts, &tried);
+        search.forward_unreached(cx, &self.account, &tried);
         let verdict = match trunk {
             Some(trunk) => search.on_failure(cx, &mut self.account, &trunk, tried.over),
             None => Verdict::Usual,

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::basic::{SDP_A, sdp};
+use super::basic::{SDP_A, invite_text, sdp};
+use super::hoster::{A100, A101, Hoster, hoster, last_status};
 use super::interfaces::both;
+use super::presence::{has, notified, office, says};
 use super::users::{call, register, settings};
 use super::world::*;
-use crate::contract::{AttemptCause, EndCause, EndedBy};
+use crate::contract::{AttemptCause, EndCause, EndedBy, Input};
+use crate::presence::{Policy, PresenceUpdate};
 use crate::registrar::{FeatureCodes, UserSettings};
 use crate::routing::Diversions;
 use crate::sip::HeaderName;
@@ -101,6 +104,100 @@ fn calls_that_the_phones_do_not_take_are_forwarded() {
     let mut w = with("bob", all).begin();
     call(&mut w);
     assert_eq!(forwarded(&mut w), "3");
+}
+
+#[test]
+fn a_phone_that_refuses_does_not_speak_for_one_that_rings_out() {
+    for (status, busy, no_answer, number) in [
+        (480, None, to("2"), "2"),
+        (486, None, to("2"), "2"),
+        (404, None, to("2"), "2"),
+        (486, to("1"), to("2"), "2"),
+        (486, to("1"), None, "1"),
+    ] {
+        let ring = Some(Duration::from_secs(5));
+        let wanted = UserSettings { busy, no_answer, offline: to("3"), ring, ..Default::default() };
+        let mut w = with("bob", wanted).begin();
+        register(
+            &mut w,
+            Who::B,
+            1,
+            "Contact: <sip:bob@192.0.2.1;line=1>, <sip:bob@192.0.2.1;line=2>\n",
+        );
+        w.expect(Who::B, "200");
+        call(&mut w);
+        let invites = w.all(Who::B);
+        w.answer(Who::B, &invites[0], status, "x", "");
+        w.answer(Who::B, &invites[1], 180, "y", "");
+        w.ms(5_100);
+        assert_eq!(forwarded(&mut w), number, "{status}");
+    }
+}
+
+#[test]
+fn a_loop_ends_in_its_fourth_round_if_the_carrier_counts_max_forwards_down() {
+    for (step, forwarded) in [(0, 10), (3, 3)] {
+        let mut w = with("bob", UserSettings { always: to(TARGET), ..Default::default() }).begin();
+        for round in 0..12 {
+            let invite = invite_text(&mut w, &sdp(SDP_A))
+                .replace("inside-call-1", &format!("round-{round}"))
+                .replace("Max-Forwards: 70", &format!("Max-Forwards: {}", 70 - step * round));
+            w.says(Who::A, &invite);
+        }
+        assert_eq!(w.all(Who::A).iter().filter(|m| m.is_request()).count(), forwarded);
+    }
+}
+
+#[test]
+fn the_target_of_a_forwarding_rings_the_user_and_never_itself() {
+    for secretary in ["101", "200", "+4930111101", "101@a.example"] {
+        let mut h = Hoster::begin(hoster());
+        h.set(
+            A100,
+            UserSettings { always: to(secretary), busy: to(secretary), ..Default::default() },
+        );
+        for status in [486, 302] {
+            A101.calls(&mut h.w, "sip:100@a.example");
+            let invite = A100.got(&h.w).unwrap_or_else(|| panic!("{secretary}\n{}", h.w.ladder));
+            h.w.answer(Who::B, &invite, status, "x", "Contact: <sip:101@a.example>\n");
+            assert!(A101.got(&h.w).is_none(), "{secretary} {status}");
+        }
+        assert_eq!(last_status(&h.w, Who::B), Some(480));
+    }
+}
+
+#[test]
+fn the_target_of_a_forwarding_may_call_from_outside_or_transfer_a_call() {
+    let mut h = Hoster::begin(hoster());
+    h.set(A100, UserSettings { always: to("+4989555"), ..Default::default() });
+    h.carrier_calls(A100, "");
+    assert!(A100.got(&h.w).is_some() && h.carrier_got().is_none());
+
+    let mut h = Hoster::begin(hoster());
+    h.set(A100, UserSettings { always: to("101"), ..Default::default() });
+    let invite = h.talks(A101);
+    A101.refers(&mut h.w, &invite, "sip:100@a.example");
+    assert!(A100.got(&h.w).is_some(), "{}", h.w.ladder);
+}
+
+#[test]
+fn blf_and_presence_show_do_not_disturb() {
+    for (event, busy) in [("dialog", "<state>confirmed</state>"), ("presence", "<rpid:busy/>")] {
+        let settings = office(Policy::default());
+        set(&settings, "bob", UserSettings { do_not_disturb: true, ..Default::default() });
+        let changed = settings.registrar.as_ref().unwrap().settings.clone();
+        let mut w = settings.begin();
+        says(&mut w, Who::C, "SUBSCRIBE", "bob", &format!("Event: {event}\nExpires: 600\n"));
+        w.expect(Who::C, "200");
+        has(&notified(&mut w, Who::C).1, &[busy]);
+        for do_not_disturb in [false, true] {
+            let wanted = UserSettings { do_not_disturb, ..Default::default() };
+            changed.set("bob@example.com", Some(wanted)).unwrap();
+            let update = Box::new(PresenceUpdate::SettingsChanged);
+            w.input(Input::PresenceUpdate { aor: "".into(), update });
+            assert_eq!(notified(&mut w, Who::C).1.contains(busy), do_not_disturb, "{event}");
+        }
+    }
 }
 
 #[test]

@@ -172,7 +172,7 @@ fn a_fallback_that_another_network_brings_back_ends() {
     call(&mut w, &[("Subject: hello", "Diversion: <sip:+4917012345@mobile.example>")]);
     assert_eq!(outcome(&mut w), Some(500));
     // Without Diversion, the rounds are counted.
-    for _ in 0..3 {
+    for _ in 0..10 {
         call(&mut w, &[]);
         w.expect(Who::C, "INVITE");
     }

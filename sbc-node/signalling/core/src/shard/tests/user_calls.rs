@@ -182,18 +182,18 @@ fn a_loop_ends_although_the_carrier_removes_diversion_and_history_info() {
     for cause in [Cause::Forward, Cause::ForwardBusy, Cause::Redirect] {
         let mut h = Hoster::begin(hoster());
         let calls = |h: &Hoster| received(&h.w, Who::A).iter().filter(|m| m.is_request()).count();
-        for round in 1..=4 {
+        for round in 1..=11 {
             h.causes(B100, cause, "sip:+4915112345@b.example");
-            assert_eq!(calls(&h), round.min(3), "{cause:?}\n{}", h.w.ladder);
+            assert_eq!(calls(&h), round.min(10), "{cause:?}\n{}", h.w.ladder);
         }
         assert!(last_status(&h.w, Who::A).is_some_and(|status| status >= 400), "{cause:?}");
         // Other users count for themselves, and so do calls that are answered.
-        let third = h.carrier_got().unwrap();
+        let last = h.carrier_got().unwrap();
         h.causes(B101, cause, "sip:+4915112345@b.example");
-        assert_eq!(calls(&h), 4, "{cause:?}");
-        h.w.answer(Who::A, &third, 200, "carrier", &sdp(SDP_B));
+        assert_eq!(calls(&h), 11, "{cause:?}");
+        h.w.answer(Who::A, &last, 200, "carrier", &sdp(SDP_B));
         h.causes(B100, cause, "sip:+4915112345@b.example");
-        assert_eq!(calls(&h), 5, "{cause:?}");
+        assert_eq!(calls(&h), 12, "{cause:?}");
     }
 }
 
