@@ -13,8 +13,8 @@
 //! | `reported.rs` | fixed scripts of faults from the field |
 //! | `coverage.rs` | the pairings of steps and features that must happen |
 //!
-//! `CALL_SEED=n` plays one call and prints its ladder. `CALL_SEEDS=n` plays n calls, and prints the
-//! counts of all pairings.
+//! `CALL_SEED=n` plays one call and prints its ladder. `CALL_SEEDS=n` plays n calls on all cores, from
+//! `CALL_FIRST_SEED` on, and prints the counts of all pairings.
 
 mod coverage;
 mod dialog;
@@ -35,10 +35,14 @@ mod session_timer;
 mod transactions;
 mod world;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZero;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc;
+use std::thread;
 
 use coverage::Coverage;
-use play::{Ending, play};
+use play::{Ending, Run, play};
 use script::{Action, Script};
 
 /// These scripts make about 2,000 calls, with their consultations and transfers.
@@ -72,22 +76,49 @@ fn replay(generate: Generator, seed: u64) {
     }
 }
 
-/// Plays the scripts of the first `seeds` seeds, none of which may break a rule.
+/// Plays the scripts of `seeds` seeds, and passes each run to `take`, in any order.
+fn play_each(generate: Generator, seeds: u64, mut take: impl FnMut(u64, Script, Run)) {
+    let first = variable("CALL_FIRST_SEED").unwrap_or(0);
+    // The usual run shares the machine with the other tests.
+    let threads = match variable("CALL_SEEDS") {
+        Some(_) => thread::available_parallelism().map_or(1, NonZero::get),
+        None => 1,
+    };
+    let next = &AtomicU64::new(first);
+    let (sender, runs) = mpsc::sync_channel(threads * 16);
+    thread::scope(|scope| {
+        for sender in vec![sender; threads] {
+            scope.spawn(move || {
+                loop {
+                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    if seed >= first + seeds {
+                        return;
+                    }
+                    let script = generate(seed);
+                    let run = play(&script, false);
+                    sender.send((seed, script, run)).expect("the test takes every run");
+                }
+            });
+        }
+        runs.into_iter().for_each(|(seed, script, run)| take(seed, script, run));
+    });
+}
+
+/// Plays the scripts of `seeds` seeds, none of which may break a rule.
 fn play_all(generate: Generator, seeds: u64) -> Coverage {
     let mut coverage = Coverage::default();
-    let mut failures: BTreeMap<&str, BTreeMap<Action, Vec<u64>>> = BTreeMap::new();
-    for seed in 0..seeds {
-        let script = generate(seed);
-        let run = play(&script, false);
+    let mut failures: BTreeMap<&str, BTreeMap<Action, BTreeSet<u64>>> = BTreeMap::new();
+    play_each(generate, seeds, |seed, script, run| {
         coverage.add(&script, &run);
         if let Some((fault, action)) = run.fault {
-            failures.entry(fault.rule).or_default().entry(action).or_default().push(seed);
+            failures.entry(fault.rule).or_default().entry(action).or_default().insert(seed);
         }
-    }
+    });
     for (rule, actions) in &failures {
         println!("\n### {rule}");
         for (action, seeds) in actions {
-            println!("{} in {action:?}, seeds {:?}", seeds.len(), &seeds[..seeds.len().min(4)]);
+            let some: Vec<_> = seeds.iter().take(8).collect();
+            println!("{} in {action:?}, seeds {some:?}", seeds.len());
         }
         let first = actions.values().flatten().min().expect("a seed for each rule");
         println!("{}", explain(generate, *first, rule));
