@@ -226,7 +226,8 @@ pub(crate) struct RecorderRequest {
     pub(crate) offer: Option<RecorderOffer>,
 }
 
-/// Our BYE to a recorder until its final response, with all that is left of the dialog.
+/// All that is left of a dialog with a recorder until the final response to our BYE, or to our
+/// cancelled INVITE.
 #[derive(Debug)]
 pub(crate) struct RecorderBye {
     pub(crate) leg: Leg,

@@ -33,8 +33,8 @@ pub(crate) trait Recordings: CallViews {
 
     /// A response to a request to a recorder.
     fn recorder_response(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
-        if message.cseq().is_ok_and(|cseq| cseq.method == "BYE") {
-            return RecorderBye::response(cx, id, message);
+        if RecorderBye::response(cx, id, message) {
+            return;
         }
         let is_found = self.with_recorder(
             cx,

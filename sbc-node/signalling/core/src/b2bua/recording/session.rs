@@ -16,7 +16,7 @@ use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::message::{body, wire};
 use crate::contract::RecordingFailure;
-use crate::invite_dialog::{DialogDue, DialogState, OpenOffer, earlier};
+use crate::invite_dialog::{DialogDue, DialogState, OpenOffer, SentRequest, earlier};
 use crate::routing::Permit;
 use crate::sdp::Sdp;
 use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
@@ -120,8 +120,7 @@ impl RecorderSession {
         finish: impl FnOnce(&Cx<'_>, &Leg, Builder) -> Bytes,
     ) -> Result<(), Failed> {
         let purpose = Purpose::Recorder(self.id);
-        // Nothing waits for a BYE, so it may take its time.
-        let limit = (method != Method::Bye).then_some(cx.env.config.calls.recording.timeout);
+        let limit = Some(cx.env.config.calls.recording.timeout);
         let mut agent = self.agent(scope);
         let sent = agent.begin(cx, method, MAX_FORWARDS, None).and_then(|(out, unsent)| {
             let data = finish(cx, agent.leg, out);
@@ -327,16 +326,20 @@ impl RecorderSession {
 
     /// Ends the dialog by CANCEL or BYE, and frees its ports.
     pub(super) fn hang_up(&mut self, cx: &mut Cx<'_>, scope: Scope, place: u8) {
-        if let Some(mut request) = self.request.take_if(|request| request.sent.is_invite()) {
-            cx.cancel(Some(request.sent.cancel()), Lines::default());
+        let id = self.id;
+        let mut last =
+            self.request.take().map(|request| request.sent).filter(SentRequest::is_invite);
+        if let Some(invite) = &mut last {
+            cx.cancel(Some(invite.cancel()), Lines::default());
         }
-        if self.confirmed_at.is_some()
-            && self.send(cx, scope, Method::Bye, None, |_, _, out| out.finish()).is_ok()
+        if self.confirmed_at.is_some() {
+            last = send_bye(cx, &mut self.agent(scope), id);
+        }
+        if let Some(sent) = last
             && !self.leg.trunk.config.credentials.is_empty()
-            && let Some(RecorderRequest { sent, .. }) = self.request.take()
         {
             let bye = RecorderBye { leg: self.leg.clone(), hint: scope.hint, sent };
-            cx.env.dialogs.keep_bye(self.id, Box::new(bye));
+            cx.env.dialogs.keep_bye(id, Box::new(bye));
         }
         cx.env.dialogs.recorder_ended(self.id);
         for track in 0..self.streams.len() {
@@ -346,15 +349,45 @@ impl RecorderSession {
 }
 
 impl RecorderBye {
-    /// Handles a response. A recorder that challenges the BYE would otherwise go on recording.
-    pub(super) fn response(cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
-        let Some(mut bye) = cx.env.dialogs.take_bye(id) else { return };
-        let mut agent = UserAgent::of_recorder(&mut bye.leg, bye.hint);
-        let is_provisional = message.status().is_some_and(|status| status < 200);
-        if is_provisional || agent.retry(cx, &mut bye.sent, message, Purpose::Recorder(id)) {
+    /// Handles a response if it is to the last request of a dialog, and returns whether it is. A
+    /// recorder that challenges the BYE would otherwise go on recording.
+    pub(super) fn response(cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
+        let Some(mut bye) = cx.env.dialogs.take_bye(id) else { return false };
+        let is_its = message.cseq().is_ok_and(|cseq| cseq.number == bye.sent.seq());
+        if !is_its || bye.goes_on(cx, id, message) {
             cx.env.dialogs.keep_bye(id, bye);
         }
+        is_its
     }
+
+    /// Takes a response to the last request. Returns whether a request is open after it.
+    fn goes_on(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
+        let mut agent = UserAgent::of_recorder(&mut self.leg, self.hint);
+        match message.status().unwrap_or(500) {
+            ..200 => true,
+            _ if !self.sent.is_invite() => {
+                agent.retry(cx, &mut self.sent, message, Purpose::Recorder(id))
+            }
+            // The 2xx has crossed our CANCEL (RFC 3261 §9.1).
+            200..300 => {
+                let tag = message.to_tag().unwrap_or("");
+                agent.leg.dialog.establish(tag.into(), wire::route_set(message, true));
+                wire::refresh_target(message, agent.leg);
+                agent.follow(cx);
+                agent.acknowledge(cx, self.sent.seq(), None);
+                let Some(bye) = send_bye(cx, &mut agent, id) else { return false };
+                self.sent = bye;
+                true
+            }
+            300.. => false,
+        }
+    }
+}
+
+/// Nothing waits for a BYE, so it has no time limit of its own.
+fn send_bye(cx: &mut Cx<'_>, agent: &mut UserAgent<'_>, id: RecorderId) -> Option<SentRequest> {
+    let (out, unsent) = agent.begin(cx, Method::Bye, MAX_FORWARDS, None)?;
+    agent.send(cx, unsent, out.finish(), Purpose::Recorder(id), None)
 }
 
 /// Writes Allow, and our Contact with the feature tag of a recording client (RFC 7866 §6.1.1).

@@ -487,6 +487,23 @@ fn a_recorder_that_answers_after_the_call_gets_a_bye() {
 }
 
 #[test]
+fn a_recorder_that_answers_after_the_call_may_challenge_the_bye() {
+    let mut settings = to_recorder(RecordMode::Always);
+    let password = Secret::new("secret");
+    settings.two.credentials =
+        vec![Credential { realm: "srs".into(), username: "sbc".into(), password, is_ha1: false }];
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "");
+    let invite = w.expect(Who::C, "INVITE");
+    w.a_sends(&call.ok, "BYE", 102, "");
+    accept(&mut w, &invite, SDP_RECORDER);
+    let bye = w.expect(Who::C, "BYE");
+    w.answer(Who::C, &bye, 401, "", "WWW-Authenticate: Digest realm=\"srs\", nonce=\"1\"\n");
+    assert!(w.expect(Who::C, "BYE").has(HeaderName::Authorization));
+    w.assert_clean();
+}
+
+#[test]
 fn a_recorder_whose_trunk_demands_srtp_gets_nothing_else() {
     let secured = secured_answer();
     for (answer, accepted) in [(&*secured, true), (SDP_RECORDER, false)] {
