@@ -94,9 +94,13 @@ impl CallRecording {
             let leg = leg_record(cx, &session.leg);
             // The SDP has the formats that the recorder takes. With SRTP it is agreed again.
             let sdp_remote = leg.sdp_remote.clone().filter(|sdp| !has_keys(sdp));
+            // Our own SDP stays out of the record, so the history has to name its payload types.
+            let mut sdp = session.leg.sdp.clone();
+            sdp.remember();
+            let sdp_history = Some(sdp.history().clone());
             Some(ReplicatedRecorder {
                 name: recorder.name.to_string(),
-                leg: ReplicatedLeg { sdp_local: None, sdp_remote, ..leg },
+                leg: ReplicatedLeg { sdp_local: None, sdp_remote, sdp_history, ..leg },
                 streams: session.stream_records(cx),
                 known: session.known.unwrap_or(0),
             })
