@@ -69,6 +69,8 @@ impl Responder<'_> {
         if self.a.sdp.local().is_none() {
             let Some(answer) = self.own_answer(cx) else { return };
             let tag = self.new_early_tag(cx);
+            // Callers listen to their newest early dialog, so a later target must not get an older one.
+            self.setup.a_tag_spent = true;
             cx.env.dialogs.begun(tag.clone(), self.key, Side::A, FORK_OVER);
             self.send_early_media(cx, &tag, &answer);
         }
