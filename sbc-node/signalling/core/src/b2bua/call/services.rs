@@ -13,6 +13,8 @@ use crate::timer::TimerKey;
 #[derive(Debug, Default)]
 pub(crate) struct Services {
     sides: [SideServices; 2],
+    /// An application has used the services. A peer's DTMF by INFO alone does not set this.
+    pub(crate) has_application: bool,
     pub(crate) bye: Option<HeldBye>,
 }
 

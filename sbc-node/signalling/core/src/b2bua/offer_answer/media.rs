@@ -107,14 +107,16 @@ impl Media {
 
     /// An application is about to use the services, so the relay has to read the audio.
     pub(crate) fn services_expected(&mut self) {
-        self.services.get_or_insert_default();
+        self.services.get_or_insert_default().has_application = true;
     }
 
     pub(crate) fn playback_began(&mut self, side: Side, play: Play) {
+        self.services_expected();
         self.services.get_or_insert_default().of_mut(side).play = Some(play);
     }
 
     pub(crate) fn listening_began(&mut self, side: Side) {
+        self.services_expected();
         self.services.get_or_insert_default().of_mut(side).listens = true;
     }
 

@@ -79,7 +79,8 @@ impl Media {
         }
         let services = AudioServices {
             reads_audio,
-            serves_dtmf: self.services.is_some() && phase.up().is_some(),
+            serves_dtmf: self.services.as_ref().is_some_and(|s| s.has_application)
+                && phase.up().is_some(),
             sides: [(Side::A, Some(a)), (Side::B, b)]
                 .map(|(side, leg)| wishes(self, phase, facts, side, leg)),
             taps: self.taps.as_deref(),
