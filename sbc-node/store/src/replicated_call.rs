@@ -245,6 +245,7 @@ pub(crate) fn leg_out(leg: &ReplicatedLeg) -> wire::Leg {
         sdp_local: leg.sdp_local.clone(),
         sdp_remote: leg.sdp_remote.clone(),
         sdp_history: leg.sdp_history.as_ref().map(sdp_history::history_out),
+        moving_seq: leg.moving_seq,
         ..dialog_out(&leg.dialog)
     }
 }
@@ -271,6 +272,7 @@ pub(crate) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
         sdp_local: leg.sdp_local,
         sdp_remote: leg.sdp_remote,
         sdp_history: leg.sdp_history.map(sdp_history::history_in),
+        moving_seq: leg.moving_seq,
     })
 }
 
@@ -501,6 +503,7 @@ pub(crate) mod tests {
             sdp_local in sdp(),
             sdp_remote in sdp(),
             sdp_history in proptest::option::of(history()),
+            moving_seq in any::<Option<u32>>(),
         ) -> ReplicatedLeg {
             ReplicatedLeg {
                 trunk: words[0].clone(),
@@ -533,6 +536,7 @@ pub(crate) mod tests {
                 sdp_local,
                 sdp_remote,
                 sdp_history,
+                moving_seq,
             }
         }
     }

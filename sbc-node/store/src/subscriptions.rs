@@ -139,6 +139,7 @@ mod tests {
             sdp_local: None,
             sdp_remote: None,
             sdp_history: None,
+            moving_seq: None,
         }
     }
 

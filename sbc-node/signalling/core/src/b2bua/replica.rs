@@ -89,15 +89,14 @@ impl Replicator<'_> {
             Progress::Up => is_outdated |= self.replica.is_unconfirmed && is_writable(call, cx),
         }
         // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
-        // moves is written with the answer to its re-INVITE.
+        // moves is written with the answer to its re-INVITE, unless the next node would not see that.
         let legs = [Some(call.a), call.phase.b_at(call.media.fork())];
         let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
         let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));
         let limits = *self.replica.seq_limits.get_or_insert(next_limits);
-        let is_beyond = legs
-            .iter()
-            .zip(limits)
-            .any(|(leg, limit)| leg.is_some_and(|leg| !leg.moved && leg.dialog.local_seq > limit));
+        let is_beyond = legs.iter().zip(limits).any(|(leg, limit)| {
+            leg.is_some_and(|leg| (!leg.moved || leg.group == 0) && leg.dialog.local_seq > limit)
+        });
         is_outdated |= is_beyond;
         // The set-up, a change, a transfer or a takeover has just made the record.
         let is_new = self.replica.is_new;
@@ -156,7 +155,7 @@ fn digest(call: CallView<'_>, mut hasher: impl Hasher) -> u64 {
 fn hash_leg(leg: &Leg, hasher: &mut impl Hasher) {
     let dialog = &leg.dialog;
     (&dialog.target, &dialog.local, &dialog.remote).hash(hasher);
-    (leg.hop.target, leg.moved, leg.peer.allow, leg.peer.bits()).hash(hasher);
+    (leg.hop.target, leg.moved, dialog.moving_seq(), leg.peer.allow, leg.peer.bits()).hash(hasher);
     dialog.session_record().map(|timer| (timer.expires_s, timer.we_refresh)).hash(hasher);
     (leg.sdp.version(), leg.sdp.in_force()).hash(hasher);
 }

@@ -287,6 +287,8 @@ pub struct ReplicatedLeg {
     pub sdp_remote: Option<Bytes>,
     /// `None` in records of earlier releases.
     pub sdp_history: Option<SdpHistory>,
+    /// CSeq of our re-INVITE from a fixed address after a takeover, until its ACK.
+    pub moving_seq: Option<u32>,
 }
 
 /// A negotiated session timer (RFC 4028).

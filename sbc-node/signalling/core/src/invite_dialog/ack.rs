@@ -68,7 +68,40 @@ impl InheritedInvites {
     }
 }
 
+/// The CSeqs of re-INVITEs that announce a fixed address after a takeover, until one is acknowledged.
+/// The 2xx goes to that address, so a further node never sees it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct MovingInvites {
+    /// That of the node before us.
+    former: Option<u32>,
+    own: Option<u32>,
+}
+
 impl InviteDialog {
+    /// The node before us has failed during its re-INVITE `seq`.
+    pub(crate) fn inherit_move(&mut self, seq: Option<u32>) {
+        self.moving = seq.map(|seq| Box::new(MovingInvites { former: Some(seq), own: None }));
+    }
+
+    /// Our re-INVITE `seq` announces a fixed address. Returns the INVITE of the node before us, whose
+    /// 2xx may lack its ACK.
+    pub(crate) fn begin_move(&mut self, seq: u32) -> Option<u32> {
+        let moving = self.moving.get_or_insert_default();
+        moving.own = Some(seq);
+        moving.former
+    }
+
+    /// The 2xx to the INVITE `seq` is acknowledged. If that completes a move, returns the same as
+    /// [`InviteDialog::begin_move`].
+    pub(crate) fn end_move(&mut self, seq: u32) -> Option<u32> {
+        self.moving.take_if(|moving| moving.own.is_some_and(|own| own <= seq))?.former
+    }
+
+    /// The INVITE that a further node would have to acknowledge.
+    pub(crate) fn moving_seq(&self) -> Option<u32> {
+        self.moving.as_ref().and_then(|moving| moving.own.or(moving.former))
+    }
+
     /// Adds to a restored dialog: our CSeq jumps by a further `step`, and the other node's INVITE
     /// `offerless_seq` has asked for an offer.
     pub(crate) fn inherit(&mut self, step: u32, offerless_seq: Option<u32>) {

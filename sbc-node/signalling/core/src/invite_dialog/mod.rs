@@ -49,6 +49,7 @@ pub(crate) struct InviteDialog {
     owed_ack: Option<OwedAck>,
     last_ack: Option<ack::SentAck>,
     inherited: Option<ack::InheritedInvites>,
+    moving: Option<Box<ack::MovingInvites>>,
     provisionals: Option<Box<reliable::Provisionals>>,
     /// The last RSeq that the peer sent in order.
     remote_rseq: Option<u32>,
@@ -131,6 +132,7 @@ impl From<Dialog> for InviteDialog {
             owed_ack: None,
             last_ack: None,
             inherited: None,
+            moving: None,
             provisionals: None,
             remote_rseq: None,
         }

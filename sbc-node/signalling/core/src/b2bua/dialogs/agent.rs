@@ -61,12 +61,26 @@ impl<'a> UserAgent<'a> {
         early_tag: Option<Arc<str>>,
     ) -> Option<(Builder, UnsentRequest)> {
         let seq = self.leg.dialog.next_seq();
+        if method == Method::Invite {
+            self.note_invite(cx, seq);
+        }
         let Leg { dialog, hop, .. } = &*self.leg;
         let early = early_tag.map(|local_tag| Dialog { local_tag, ..Dialog::clone(dialog) });
         let dialog = early.as_ref().unwrap_or(dialog);
         let (out, branch) =
             wire::begin_request(cx, self.hint, dialog, hop, &method, seq, max_forwards)?;
         Some((out, UnsentRequest { method, seq, branch }))
+    }
+
+    /// Notes a re-INVITE that announces a fixed address. The node before us may have failed during
+    /// its own, and the peer ends the call without an ACK for that one (RFC 3261 §13.3.1.4).
+    fn note_invite(&mut self, cx: &mut Cx<'_>, seq: u32) {
+        if self.leg.moved
+            && self.leg.group == 0
+            && let Some(former) = self.leg.dialog.begin_move(seq)
+        {
+            self.acknowledge(cx, former, None);
+        }
     }
 
     /// Sends a request, and waits at most `limit` for its final response. `None` if the table of
@@ -120,6 +134,9 @@ impl<'a> UserAgent<'a> {
         let Some(data) = dialog.retry(request, trunk, response, &branch, cx.ids().rng()) else {
             return false;
         };
+        if request.is_invite() {
+            self.note_invite(cx, request.seq());
+        }
         self.repeat(cx, request, (branch, data), purpose)
     }
 
@@ -166,6 +183,10 @@ impl<'a> UserAgent<'a> {
 
     /// Sends the ACK for the 2xx to our INVITE `seq`.
     pub(crate) fn acknowledge(&mut self, cx: &mut Cx<'_>, seq: u32, sdp: Option<Bytes>) {
+        // The peer may have answered the former node's INVITE only after our first ACK for it.
+        if let Some(former) = self.leg.dialog.end_move(seq) {
+            self.acknowledge(cx, former, None);
+        }
         let Leg { dialog, hop, .. } = &mut *self.leg;
         dialog.ack_sent(seq, sdp.is_some());
         let dest = wire::destination(hop);

@@ -51,6 +51,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         sdp_local: leg.sdp.in_force().0.cloned(),
         sdp_remote: leg.sdp.in_force().1.cloned(),
         sdp_history: Some(leg.sdp.history().clone()),
+        moving_seq: leg.dialog.moving_seq(),
     }
 }
 
@@ -67,7 +68,8 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
     let target = Target { local, ..Target::new(transport, record.next_hop.unwrap_or(unknown)) };
     let lost = record.connection.then(|| target.addr.ip());
     let step = cx.env.config.calls.adopt_cseq_step;
-    let dialog = InviteDialog::restored(&record.dialog, step, record.session_timer, cx.now);
+    let mut dialog = InviteDialog::restored(&record.dialog, step, record.session_timer, cx.now);
+    dialog.inherit_move(record.moving_seq);
     Some(Leg {
         user: record.user.clone(),
         peer: Peer::from_bits(record.allow, record.supported),

@@ -120,6 +120,24 @@ fn rfc3261_14_2_a_peer_that_is_busy_with_an_earlier_offer_is_asked_again_when_it
     w.expect(Who::B, "INVITE");
 }
 
+#[test]
+fn rfc3261_13_3_1_4_the_reinvite_of_a_node_that_has_failed_too_gets_its_ack() {
+    let seq = |message: crate::sip::Message| message.cseq().unwrap().number;
+    let mut second = survivor();
+    second.input(Input::Adopt { record: Box::new(lost_call().0), mode: AdoptMode::Reinvite });
+    let lost = seq(second.expect(Who::B, "INVITE"));
+
+    let mut w = survivor();
+    let record = Box::new(second.records.pop().unwrap());
+    w.input(Input::Adopt { record, mode: AdoptMode::Reinvite });
+    assert_eq!(seq(w.expect(Who::B, "ACK")), lost);
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "", &sdp(SDP_B));
+    assert_eq!(seq(w.expect(Who::B, "ACK")), lost, "the peer may have answered late");
+    assert_eq!(seq(w.expect(Who::B, "ACK")), seq(invite));
+    assert_eq!(w.records.last().unwrap().b.moving_seq, None);
+}
+
 /// Changes a record as if its node had used another address on one side.
 fn from_another_address(record: &mut ReplicatedCall, side: Side) {
     let (leg, stream, ours, theirs) = match side {
@@ -227,6 +245,7 @@ fn a_peer_that_has_not_moved_yet_gets_a_reinvite_from_the_next_node() {
     let mut next = survivor();
     next.input(Input::Adopt { record: Box::new(written), mode: AdoptMode::Address });
     next.nothing(Who::A);
+    next.expect(Who::B, "ACK");
     next.expect(Who::B, "INVITE");
 }
 
