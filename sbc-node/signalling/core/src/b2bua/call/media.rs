@@ -17,6 +17,14 @@ pub(crate) enum Round {
 }
 
 impl Round {
+    pub(crate) fn offer(&self) -> Option<&Offer> {
+        match self {
+            Round::Idle => None,
+            Round::Initial(offer) => Some(offer),
+            Round::InDialog(renegotiation) => renegotiation.offer.as_deref(),
+        }
+    }
+
     pub(crate) fn take_offer(&mut self) -> Option<Box<Offer>> {
         match std::mem::replace(self, Round::Idle) {
             Round::Idle => None,
@@ -44,6 +52,17 @@ pub(crate) struct Renegotiation {
     pub(crate) streams: SmallVec<[StreamState; 1]>,
     /// `None` while a re-INVITE without SDP waits for the offer.
     pub(crate) offer: Option<Box<Offer>>,
+}
+
+/// The state of a review of the session: see `offer_answer/review.rs`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Review {
+    /// A side was offered codecs that the other side had not agreed on.
+    pub(crate) has_guessed: bool,
+    /// The caller has got a second answer in its dialog, which differs from the first.
+    pub(crate) has_replaced_answer: bool,
+    pub(crate) has_asked_a: bool,
+    pub(crate) has_asked_b: bool,
 }
 
 /// The facts that the relay's orders follow from, besides the services of the call.
@@ -79,6 +98,13 @@ impl StreamState {
     pub(crate) fn is_running(&self) -> bool {
         let known = |side: &StreamSide| side.local.is_some() && side.remote.is_some();
         known(&self.a) && known(&self.b)
+    }
+
+    /// The number of peers that neither send nor receive. Of several audio streams, the one with the
+    /// fewest is in use.
+    pub(crate) fn inactive_peers(&self) -> usize {
+        let remotes = [self.a.remote, self.b.remote].into_iter().flatten();
+        remotes.filter(|remote| !remote.sends && !remote.receives).count()
     }
 
     pub(crate) fn of(&self, side: Side) -> &StreamSide {
@@ -139,6 +165,8 @@ pub(crate) struct Offer {
     pub(crate) is_plain: bool,
     /// We have added declined streams for the reader, which the maker of the offer does not know.
     pub(crate) is_padded: bool,
+    /// Its maker wrote it as the answer to our own offer, so we have guessed its further codecs.
+    pub(crate) is_guess: bool,
 }
 
 /// One `m=` line of an offer, as it was sent on.
@@ -148,6 +176,8 @@ pub(crate) struct Offered {
     pub(crate) anchor: StreamAnchor,
     /// The stream has no ports of its own and uses those of its BUNDLE group.
     pub(crate) bundled: bool,
+    /// A bit for each static payload type. It spares most answers the comparison of their codecs.
+    pub(crate) static_codecs: u32,
     /// The security state before the offer, needed for our answer to the offerer.
     pub(crate) before: FormerSecurity,
     /// The offerer's new address, if the previous SDP stays in force until the answer.

@@ -36,6 +36,8 @@ pub(crate) struct Negotiation {
     revision: u32,
     /// This is the copy of a transferee's leg in the call to the target: no SDP reaches the peer.
     is_stand_in: bool,
+    /// The offer for our next re-INVITE. Any change of `state` outdates it.
+    trial: Option<Box<Bytes>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -330,8 +332,36 @@ impl Negotiation {
         self.revise(ours, revision);
     }
 
-    /// The peer has refused our own offer. Returns whether that was a proposal, which is dropped.
+    /// Plans an offer that, unlike a revision, changes nothing until the peer accepts it.
+    pub(crate) fn plan_trial(&mut self, offer: Bytes) {
+        self.trial = Some(Box::new(offer));
+    }
+
+    pub(crate) fn has_trial(&self) -> bool {
+        self.trial.is_some()
+    }
+
+    /// Opens the planned offer, which leaves now.
+    pub(crate) fn send_trial(&mut self) -> Option<Bytes> {
+        let planned = self.trial.take()?;
+        let offer = self.redraft(&mut Sdp::parse(&planned).ok()?);
+        self.remember();
+        self.send_offer(offer.clone());
+        Some(offer)
+    }
+
+    /// Whether our last SDP is an offer without an answer.
+    pub(crate) fn awaits_answer(&self) -> bool {
+        matches!(self.open_offer(), Some(OpenOffer::Ours(_)))
+    }
+
+    /// The peer has refused our own offer. Returns whether that was a proposal or a trial, which is
+    /// dropped.
     pub(crate) fn withdraw(&mut self) -> bool {
+        if self.awaits_answer() && self.agreed().is_some() {
+            self.roll_back();
+            return true;
+        }
         let State::Revised(agreed, Revision::Proposal(former)) = &self.state else { return false };
         let agreed = Agreed { ours: former.clone(), theirs: agreed.theirs.clone() };
         self.remember();
@@ -448,6 +478,7 @@ impl Negotiation {
 
     fn set(&mut self, state: State) {
         self.state = state;
+        self.trial = None;
         self.revision = self.revision.wrapping_add(1);
     }
 

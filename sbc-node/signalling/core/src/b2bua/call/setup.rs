@@ -47,6 +47,8 @@ pub(crate) struct OfferAnswer {
     /// An UPDATE or PRACK has changed the session since, so SDPs in further responses to the INVITE
     /// are outdated.
     pub(crate) changed: bool,
+    /// The SBC has answered all those offers of A itself.
+    pub(crate) is_callee_unaware: bool,
 }
 
 /// A reliable provisional response whose PRACK had not come when the INVITE was answered.
@@ -56,7 +58,7 @@ pub(crate) struct OwedPrack {
     pub(crate) a: (u32, u32),
     /// RSeq and CSeq of the INVITE on leg B, if B's response was reliable too.
     pub(crate) b: Option<(u32, u32)>,
-    /// The INVITE had the offer.
+    /// An SDP in the PRACK is an offer, not an answer.
     pub(crate) offered: bool,
 }
 

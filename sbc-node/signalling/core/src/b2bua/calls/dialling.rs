@@ -277,6 +277,11 @@ impl Call {
     fn answered(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> Result<(), Refusal> {
         let fork = self.responder().ok_or(LOST)?.fork_of(cx, number, message).ok_or(LOST)?;
         self.bridge().refuse_pending(cx, |exchange| exchange.fork != fork);
+        // An offer that is open in another early dialog ends with it.
+        let described = self.media.fork();
+        if described != fork {
+            self.bridge().negotiator(described).roll_back(cx);
+        }
         let mut responder = self.responder().ok_or(LOST)?;
         let mut winner = responder.settle_on(cx, number, fork, message).ok_or(LOST)?;
         responder.stop_ringback();

@@ -66,6 +66,8 @@ impl Call {
             let reason = "SIP;cause=500;text=\"Internal error\"";
             self.end(cx, EndedBy::Sbc(EndCause::InternalError), None, Some(reason));
         }
+        let failure = self.bridge().review_if_due(cx);
+        self.end_if_failed(cx, failure);
         // The features need to know which audio the relay can read.
         self.process_media(cx);
         if self.media.may_be_recorded() {

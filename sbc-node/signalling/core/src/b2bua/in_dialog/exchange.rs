@@ -114,15 +114,28 @@ impl Bridge<'_> {
                 return failure.or_else(|| self.check_alive(&exchange, status));
             }
             ExchangeKind::Refresh => self.refresh_final(cx, &exchange, message),
-            ExchangeKind::Prack { offered } => {
-                let sdp = self.prack_answer(cx, &exchange, offered, message);
-                self.relay_final(cx, &exchange, message, sdp);
-                if exchange.pending.is_some() {
-                    self.replica.outdate();
-                }
-            }
+            ExchangeKind::Prack { offered } => self.prack_final(cx, &exchange, offered, message),
         }
         self.check_alive(&exchange, status)
+    }
+
+    /// Handles the final response to a PRACK, which with `has_sdp` had an offer or an answer.
+    fn prack_final(
+        &mut self,
+        cx: &mut Cx<'_>,
+        exchange: &Exchange,
+        has_sdp: bool,
+        message: &Message,
+    ) {
+        let Some(pending) = &exchange.pending else { return };
+        let had_offer = has_sdp && self.media.is_renegotiating();
+        let answer = if had_offer { self.prack_answer(cx, exchange.fork, message) } else { None };
+        if had_offer && answer.is_none() && message.status().is_some_and(|status| status < 300) {
+            self.complete_prack(cx, exchange.fork, pending);
+        } else {
+            self.relay_final(cx, exchange, message, answer);
+        }
+        self.replica.outdate();
     }
 
     /// The request of an exchange got no answer or could not be sent.
@@ -146,7 +159,7 @@ impl Bridge<'_> {
             let status = if is_passing { 491 } else { pending.relayed_status(status) };
             self.answer(cx, to.other(), pending, status, &[]);
         }
-        if is_offer {
+        if is_offer || exchange.kind == (ExchangeKind::Prack { offered: true }) {
             self.negotiator(exchange.fork).roll_back(cx);
         }
         // No other node knows a call without a record, so this node keeps the BYE and tries again.
@@ -320,8 +333,16 @@ impl Bridge<'_> {
             (true, None) => Err(()),
             (false, _) => Ok(None),
         };
-        self.media.settle();
-        self.media.free_spares(cx);
+        // The offer of a PRACK or an early UPDATE may still be open.
+        let has_offer = |exchange: &Exchange| {
+            use ExchangeKind::{Prack, Session};
+            matches!(exchange.kind, Prack { offered: true } | Session { offered: true })
+                && exchange.pending.is_some()
+        };
+        if !(self.media.is_renegotiating() && self.exchanges.iter().any(has_offer)) {
+            self.media.settle();
+            self.media.free_spares(cx);
+        }
         let is_complete = answer.is_ok();
         if let Some(mut agent) = self.agent(side.other(), 0) {
             agent.acknowledge(cx, owed.seq, answer.unwrap_or(None));

@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
-use crate::b2bua::call::{Exchange, ExchangeKind, Phase, Request, allows, method_bit};
+use crate::b2bua::call::{
+    Exchange, ExchangeKind, Phase, Request, SessionFailure, allows, method_bit,
+};
 use crate::b2bua::env::Cx;
+use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::in_dialog::own_offer;
 use crate::b2bua::parts::Bridge;
+use crate::contract::EndCause;
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -26,8 +30,22 @@ impl Bridge<'_> {
             return agent.back_off(cx);
         }
         agent.leg.dialog.begin_refresh();
-        let by_update = allows(agent.leg, &Method::Update) && !agent.leg.moved;
+        let has_offer = agent.leg.moved || agent.leg.sdp.has_trial();
+        let by_update = allows(agent.leg, &Method::Update) && !has_offer;
         self.send_refresh(cx, side, fork, if by_update { Method::Update } else { Method::Invite });
+    }
+
+    /// Reviews the session once no offer is open.
+    #[must_use]
+    pub(crate) fn review_if_due(&mut self, cx: &Cx<'_>) -> Option<SessionFailure> {
+        if !self.media.needs_review() || self.phase.up().is_none_or(|up| up.transfer.is_some()) {
+            return None;
+        }
+        if Side::BOTH.into_iter().any(|side| self.pending_offer(side, true).is_some()) {
+            return None;
+        }
+        let refusal = self.negotiator(0).review_session(cx).err()?;
+        Some(SessionFailure { cause: EndCause::Media, reason: cause(refusal.status) })
     }
 
     /// Announces a new identity to the other side.

@@ -73,16 +73,10 @@ impl Bridge<'_> {
         if by_update || is_up {
             return self.pass_offer(cx, dialog, method, pending, offer);
         }
-        // The other side of an early dialog cannot get the offer. Its last SDP suffices if the sender
-        // has only moved its media or removed codecs.
-        let Some(answer) =
-            offer.and_then(|sdp| self.negotiator(fork).answer_with_known_sdp(cx, side, &sdp))
-        else {
+        // The other side of an early dialog cannot get a re-INVITE.
+        let Some(answer) = offer.and_then(|sdp| self.answer_for_other(cx, side, fork, &sdp)) else {
             return self.answer(cx, side, &pending, 488, &[]);
         };
-        if let Some(fork) = self.phase.fork_mut(fork) {
-            fork.offer_answer.changed = true;
-        }
         self.accept_alone(cx, dialog, &pending, Some(answer));
     }
 
@@ -189,10 +183,7 @@ impl Bridge<'_> {
         }
         self.relay_final(cx, exchange, message, sdp);
         if !awaits_ack {
-            if let Some(fork) = self.phase.fork_mut(fork) {
-                fork.offer_answer.changed = true;
-            }
-            self.media.settle();
+            self.offer_answered(fork);
         }
         None
     }

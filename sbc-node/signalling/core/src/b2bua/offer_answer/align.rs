@@ -15,12 +15,13 @@ use bytes::Bytes;
 
 use super::dtmf::Stream;
 use super::encryption::{self, LegSdp};
+use super::formats::has;
 use super::media::Media;
 use super::passing::{Refusal, not_acceptable};
 use super::streams::remote_of;
 use super::transcode::may_transcode;
 use super::{formats, hold_music, payload_types};
-use crate::b2bua::call::{Leg, Revision, StreamState};
+use crate::b2bua::call::{Leg, Review, Revision, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Side, StreamKind};
 use crate::routing::Hold;
@@ -64,11 +65,15 @@ impl Media {
         legs: &mut Answering<'_>,
         answer: &[u8],
     ) -> Result<(), Refusal> {
+        let sdp = Sdp::parse(answer).map_err(|_| not_acceptable(""))?;
+        // Some peers repeat their last SDP instead of refusing an offer.
+        if self.open && formats::lacks_offered_codec(&sdp, legs.leg.sdp.local()) {
+            legs.leg.sdp.withdraw();
+        }
         if legs.leg.sdp.remote().is_some_and(|known| known == answer) {
             legs.leg.sdp.receive_answer(Bytes::copy_from_slice(answer));
             return Ok(());
         }
-        let sdp = Sdp::parse(answer).map_err(|_| not_acceptable(""))?;
         let former = Former::of(self, legs);
         if self.open {
             encryption::check_own_answer(legs.leg, &sdp)?;
@@ -80,6 +85,10 @@ impl Media {
             return Ok(());
         }
         self.align(cx, legs, &former);
+        // Without `transcode`, a leg with further codecs has its proposal already.
+        let has_asked = !may_transcode(legs.leg, legs.other);
+        let review = Review { has_asked_a: has_asked, has_asked_b: has_asked, ..Review::default() };
+        self.review.get_or_insert(review);
         let sdps = LegSdp::new(&legs.leg.sdp);
         for (index, stream) in sdp.streams().enumerate() {
             if stream.active && self.streams.get(index).is_some_and(StreamState::is_running) {
@@ -148,7 +157,10 @@ impl Media {
                 }
             }
             let is_convertible = !is_end_to_end && formats::is_convertible(answered, other);
-            if !(transcodes && is_convertible) {
+            // `review.rs` takes back the codecs that were guessed, after the ACK has arrived.
+            let has_guessed = self.review.is_some_and(|review| review.has_guessed);
+            let is_reviewed = has_guessed && is_convertible && formats::is_shared(answered, other);
+            if !(is_reviewed || (transcodes && is_convertible)) {
                 let before = was.as_ref().and_then(|was| was.media().get(index));
                 let change = CodecChange { index, before, answered, other, is_convertible };
                 change.revise(legs.other, to_near, to_far);
@@ -212,10 +224,6 @@ fn direction_for(leg: &Leg, media: &sdp::Media<'_>, way: Direction) -> Direction
     }
 }
 
-fn has(codecs: &[Codec<'_>], codec: &Codec<'_>) -> bool {
-    codecs.iter().any(|known| known.is_same(codec))
-}
-
 fn is_same_set(one: &[Codec<'_>], other: &[Codec<'_>]) -> bool {
     one.iter().all(|codec| has(other, codec)) && other.iter().all(|codec| has(one, codec))
 }
@@ -248,34 +256,39 @@ impl CodecChange<'_, '_> {
         // A peer that stays with its codecs has declined those of the other leg.
         let had = self.before.map(|before| formats::arriving((self.answered.0, before)));
         if had.is_none_or(|had| !is_same_set(&had, &near)) {
-            self.offer(other, to_far);
+            let leg = (other, self.index, self.other);
+            offer_codecs_of(self.answered, leg, self.is_convertible, to_far);
         }
     }
+}
 
-    /// Offers `leg` the codecs that the answerer has turned to. If the relay can transcode, the codecs
-    /// in force follow them, so that the peer need not refuse.
-    fn offer(&self, leg: &Leg, ours: &mut sdp::Media<'_>) {
-        let (_, answer) = self.answered;
-        let (in_force, _) = self.other;
-        let arriving = formats::arriving(self.answered);
-        let is_audio = ours.kind() == StreamKind::Audio;
-        let mut offer = ours.clone();
-        offer.remove_formats();
-        for codec in answer.codecs() {
-            // The auxiliary formats of video belong to its codecs, those of audio to the leg.
-            if has(&arriving, &codec) || (codec.is_auxiliary() && !is_audio) {
-                payload_types::add(&leg.sdp, self.index, &mut offer, &answer.format(&codec));
-            }
+/// Changes `ours`, stream `index` of our SDP on `leg`, to the codecs that the other leg has agreed on in
+/// `source`. With `keeps`, those of `in_force` follow them, so that the peer need not refuse.
+pub(super) fn offer_codecs_of(
+    source: Stream<'_, '_>,
+    (leg, index, in_force): (&Leg, usize, Stream<'_, '_>),
+    keeps: bool,
+    ours: &mut sdp::Media<'_>,
+) {
+    let (_, answer) = source;
+    let arriving = formats::arriving(source);
+    let is_audio = ours.kind() == StreamKind::Audio;
+    let mut offer = ours.clone();
+    offer.remove_formats();
+    for codec in answer.codecs() {
+        // The auxiliary formats of video belong to its codecs, those of audio to the leg.
+        if has(&arriving, &codec) || (codec.is_auxiliary() && !is_audio) {
+            payload_types::add(&leg.sdp, index, &mut offer, &answer.format(&codec));
         }
-        if offer.media_codecs().is_empty() {
-            return;
-        }
-        let kept = formats::arriving(self.other);
-        for codec in in_force.codecs() {
-            if (self.is_convertible && has(&kept, &codec)) || (codec.is_auxiliary() && is_audio) {
-                payload_types::add(&leg.sdp, self.index, &mut offer, &in_force.format(&codec));
-            }
-        }
-        *ours = offer;
     }
+    if offer.media_codecs().is_empty() {
+        return;
+    }
+    let kept = formats::arriving(in_force);
+    for codec in in_force.0.codecs() {
+        if (keeps && has(&kept, &codec)) || (codec.is_auxiliary() && is_audio) {
+            payload_types::add(&leg.sdp, index, &mut offer, &in_force.0.format(&codec));
+        }
+    }
+    *ours = offer;
 }

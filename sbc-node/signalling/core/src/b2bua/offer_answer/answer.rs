@@ -8,11 +8,13 @@ use smallvec::SmallVec;
 
 use super::encryption::{self, LegSdp};
 use super::media::Media;
-use super::passing::{Passing, Refusal, Rewrite, Role, is_readable, not_acceptable};
+use super::passing::{
+    NO_COMMON_CODEC, Passing, Refusal, Rewrite, Role, is_readable, not_acceptable,
+};
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
 use super::{dtmf, fax, formats, hold_music, transcode};
-use crate::b2bua::call::{Negotiation, Offer};
+use crate::b2bua::call::{Negotiation, Offer, Review};
 use crate::b2bua::env::Cx;
 use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side, StreamKind};
@@ -99,6 +101,10 @@ impl Media {
         sdp: &mut Sdp<'_>,
         p: &mut Passing<'_>,
     ) -> Result<Bytes, Refusal> {
+        let has_codec = self.round.offer().is_some_and(|offer| offer.has_first_codec_of(sdp));
+        if !has_codec && formats::lacks_offered_codec(sdp, p.writer.sdp.local()) {
+            return Err(NO_COMMON_CODEC);
+        }
         let mut offer = self.round.take_offer().filter(|offer| offer.from != p.from);
         self.fit_answer(sdp, p, offer.as_deref())?;
         self.open_session(cx)?;
@@ -118,7 +124,13 @@ impl Media {
             }
             dtmf::answer(sdp, p, &rewrite.securities);
         }
-        self.answer_formats(sdp, p, &rewrite, is_plain);
+        // The reader may have dropped the writer's codec in an offer that we have answered ourselves.
+        let is_outdated =
+            offer.is_none() && formats::lacks_offered_codec(sdp, p.reader.sdp.remote());
+        let transcodes =
+            transcode::may_transcode(p.writer, p.reader) || self.is_transcoded() || is_outdated;
+        let has_guessed = is_outdated || offer.as_ref().is_some_and(|offer| offer.is_guess);
+        self.answer_formats(sdp, p, &rewrite, is_plain, transcodes);
         let mut endpoints = SmallVec::<[Endpoints; 1]>::new();
         for (index, stream) in sdp.streams().enumerate() {
             let line = offer.as_mut().and_then(|offer| offer.lines.get_mut(index));
@@ -145,9 +157,16 @@ impl Media {
         if let Some(offer) = offer {
             self.round.set_offer(offer);
         }
-        hold_music::answer(sdp, p);
+        hold_music::answer(sdp, p, self.is_renegotiating());
         fax::answer_as_t38(sdp, p)?;
+        let replaced = self.replaced_answer(p);
         let body = self.write_for_reader(sdp, &rewrite, p);
+        let has_replaced_answer = replaced
+            .is_some_and(|old| !formats::is_same_session(&old, &body))
+            || self.review.is_some_and(|review| review.has_replaced_answer);
+        if transcodes || has_guessed || has_replaced_answer {
+            self.review = Some(Review { has_guessed, has_replaced_answer, ..Review::default() });
+        }
         match (is_plain, p.from) {
             (true, _) => {}
             (false, Side::A) => self.protect_all(cx, p.writer, p.reader)?,
@@ -163,6 +182,16 @@ impl Media {
         Ok(body)
     }
 
+    /// Our last answer to the caller, if the callee now answers the same offer differently.
+    fn replaced_answer(&self, p: &Passing<'_>) -> Option<Bytes> {
+        let is_first_offer = p.from == Side::B && !self.is_renegotiating();
+        let former = p.writer.sdp.remote().filter(|_| is_first_offer)?;
+        if p.reader.sdp.is_stand_in() || formats::is_same_session(former, p.sdp) {
+            return None;
+        }
+        p.reader.sdp.local().cloned()
+    }
+
     /// Leaves an answer with formats that its reader has offered and that the relay can provide.
     fn answer_formats(
         &self,
@@ -170,6 +199,7 @@ impl Media {
         p: &mut Passing<'_>,
         rewrite: &Rewrite,
         is_plain: bool,
+        transcodes: bool,
     ) {
         // An answer may list further codecs (RFC 3264 §6.1), also those that a trunk has denied.
         let is_open = [&p.writer, &p.reader].iter().all(|leg| leg.trunk.config.codecs.is_open());
@@ -181,9 +211,11 @@ impl Media {
                 }
             }
         }
-        let transcodes = transcode::may_transcode(p.writer, p.reader) || self.is_transcoded();
         if transcodes || transcode::translates_dtmf(p.writer, p.reader) {
-            transcode::answer(sdp, p, &rewrite.securities, transcodes);
+            let is_further = p.writer.sdp.remote().is_some() && !self.is_renegotiating();
+            let former = p.reader.sdp.local().filter(|_| is_further);
+            let former = former.and_then(|text| Sdp::parse(text).ok());
+            transcode::answer(sdp, p, &rewrite.securities, transcodes, former.as_ref());
         } else if is_plain {
             return;
         }

@@ -1,12 +1,49 @@
 //! Offers that the SBC makes itself, for trunks that need one in every INVITE (`early-offer`).
 
+use super::formats::{has, is_audio};
+use super::passing::{Passing, Role};
+use super::payload_types;
+use super::transcode::Added;
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
+use crate::media::Side;
 use crate::routing::CodecPolicy;
+use crate::sdp::Sdp;
 
 /// Whether a leg's peer gets our own offer if the other side makes none.
 pub(crate) fn offers_early(cx: &Cx<'_>, leg: &Leg) -> bool {
     leg.trunk.config.early_offer && cx.env.config.calls.anchor_media
+}
+
+/// Whether an SDP that passes as an offer answers our own one.
+pub(super) fn is_answer_to_ours(cx: &Cx<'_>, p: &Passing<'_>) -> bool {
+    // A provisional response may have had the same answer.
+    let is_first = p.from == Side::B && p.reader.sdp.remote().is_none();
+    p.role == Role::Offer
+        && offers_early(cx, p.writer)
+        && (is_first || p.writer.sdp.awaits_answer())
+}
+
+/// Adds the further codecs that the writer of such an answer may have, because many peers answer with
+/// only one: those that it has named before, then those that it was offered and the relay can transcode.
+pub(super) fn guess_codecs(sdp: &mut Sdp<'_>, p: &mut Passing<'_>) -> Added {
+    p.writer.sdp.remember();
+    let mut added = Added::new();
+    for (index, media) in sdp.media_mut().iter_mut().enumerate().filter(|(_, m)| is_audio(m)) {
+        let known = payload_types::known(&p.writer.sdp, index);
+        let named = known.clone().filter(|known| known.is_peers);
+        let offered = known.filter(|known| known.format.codec().audio_codec().is_some());
+        for known in named.chain(offered) {
+            let codec = known.format.codec();
+            if codec.is_auxiliary() || has(&media.codecs(), &codec) {
+                continue;
+            }
+            payload_types::add(&p.reader.sdp, index, media, &known.format);
+            let new = media.codecs().into_iter().find(|new| new.is_same(&codec));
+            added.extend(new.map(|new| (index, new.payload)));
+        }
+    }
+    added
 }
 
 /// Codecs that we can offer for a side that has not named any. Only the first two are sure to be

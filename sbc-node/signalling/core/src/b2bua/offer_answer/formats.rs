@@ -1,5 +1,6 @@
 //! The audio formats that offer and answer of a leg agree on, and the transcoding between two legs.
 
+use bytes::Bytes;
 use media_types::{AudioFormat, DtmfForm, Processing, Transcoding};
 use smallvec::SmallVec;
 
@@ -8,7 +9,54 @@ use super::encryption::LegSdp;
 use crate::b2bua::call::Negotiation;
 use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
-use crate::sdp::{Codec, CodecFilter, Media, Sdp};
+use crate::sdp::{Codec, CodecFilter, Direction, Media, Sdp};
+
+/// Whether a stream is RTP audio, and not declined.
+pub(super) fn is_audio(media: &Media<'_>) -> bool {
+    media.port() != 0 && media.kind() == StreamKind::Audio && media.protocol().is_rtp()
+}
+
+pub(super) fn has(codecs: &[Codec<'_>], codec: &Codec<'_>) -> bool {
+    codecs.iter().any(|known| known.is_same(codec))
+}
+
+/// A bit for a static payload type (RFC 3551 §6) other than that of comfort noise; otherwise 0.
+pub(super) fn static_bit(format: &str) -> u32 {
+    let payload_type = format.parse().ok().filter(|payload_type| *payload_type != 13);
+    payload_type.and_then(|shift| 1u32.checked_shl(shift)).unwrap_or(0)
+}
+
+pub(super) fn static_codecs(media: &Media<'_>) -> u32 {
+    media.formats().fold(0, |all, format| all | static_bit(format))
+}
+
+/// Whether an answer accepts only audio, and that without any codec of the offer (RFC 3264 §6.1). Some
+/// peers hold a call with a fixed SDP, so the formats of an inactive stream do not count.
+pub(super) fn lacks_offered_codec(answer: &Sdp<'_>, offer: Option<&Bytes>) -> bool {
+    let Some(Ok(offer)) = offer.map(|text| Sdp::parse(text)) else { return false };
+    let streams = answer.streams().zip(answer.media()).zip(offer.media());
+    let mut accepted =
+        streams.filter(|((s, _), offered)| s.active && offered.port() != 0).peekable();
+    accepted.peek().is_some()
+        && accepted.all(|((stream, media), offered)| {
+            let is_used = is_audio(media) && stream.direction != Direction::Inactive;
+            is_used && is_audio(offered) && agreed((offered, media)).is_empty()
+        })
+}
+
+/// Whether two SDPs of one writer agree in all but addresses and attributes of formats.
+pub(super) fn is_same_session(one: &[u8], other: &[u8]) -> bool {
+    if one == other {
+        return true;
+    }
+    let (Ok(one), Ok(other)) = (Sdp::parse(one), Sdp::parse(other)) else { return false };
+    let state = |stream: crate::sdp::Stream<'_>| (stream.active, stream.direction);
+    let is_same = |(a, b): (&Media<'_>, &Media<'_>)| {
+        a.formats().eq(b.formats()) && a.attributes("crypto").eq(b.attributes("crypto"))
+    };
+    one.streams().map(state).eq(other.streams().map(state))
+        && one.media().iter().zip(other.media()).all(is_same)
+}
 
 /// A codec that both SDPs of a leg have.
 struct Agreed<'m> {
@@ -74,6 +122,12 @@ pub(super) fn lacks_agreed_codec(offer: &Sdp<'_>, leg: &LegSdp<'_>) -> bool {
         let is_shared = agreed.iter().any(|codec| offered.iter().any(|o| o.is_same(codec)));
         media.port() != 0 && media.kind() == StreamKind::Audio && !is_shared
     })
+}
+
+/// Whether two legs have agreed on the same codec, among others.
+pub(super) fn is_shared(a: Stream<'_, '_>, b: Stream<'_, '_>) -> bool {
+    let of_b = arriving(b);
+    arriving(a).iter().any(|codec| has(&of_b, codec))
 }
 
 /// Whether the relay can transcode every codec that only one of two legs has agreed on.

@@ -39,16 +39,21 @@ pub(super) fn offer(sdp: &mut Sdp<'_>, reader: &Leg) {
     }
 }
 
-/// The answer to `inactive` must be `inactive` (RFC 3264 §6.1), although we offered `sendonly` to
-/// its writer for music on hold.
-pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
-    if !hears_music(p.writer) {
+/// Gives an answer the directions for music on hold of either side.
+pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>, is_in_dialog: bool) {
+    let is_for_reader = is_in_dialog && hears_music(p.reader);
+    if !hears_music(p.writer) && !is_for_reader {
         return;
     }
     let Some(Ok(asked)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return };
-    for index in inactive(&asked) {
-        if let Some(media) = sdp.media_mut().get_mut(index).filter(|media| media.port() != 0) {
+    let holding = inactive(sdp);
+    let streams = sdp.media_mut().iter_mut().zip(asked.streams()).enumerate();
+    for (index, (media, asked)) in streams.filter(|(_, (m, asked))| m.port() != 0 && asked.active) {
+        if asked.direction == Direction::Inactive {
+            // RFC 3264 §6.1, although we may have offered `sendonly` to the writer.
             media.set_direction(Direction::Inactive);
+        } else if is_for_reader && asked.direction.receives() && holding.contains(&index) {
+            media.set_direction(held(p.reader, media));
         }
     }
 }

@@ -5,15 +5,15 @@ use bytes::Bytes;
 use super::align::{Answering, Former};
 use super::early_offer::offers_early;
 use super::encryption::LegSdp;
-use super::fax;
 use super::media::Media;
 use super::passing::{Passing, Refusal, Role};
+use super::{fax, formats};
 use crate::b2bua::call::{Leg, Revision, fit_answer};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
 use crate::invite_dialog::DialogState;
 use crate::media::Side;
-use crate::sdp::Sdp;
+use crate::sdp::{Direction, Sdp};
 use crate::sip::Message;
 
 /// Takes the offers and answers in one dialog of a call. It sends no message, and changes only the
@@ -76,6 +76,7 @@ impl Negotiator<'_> {
         if !self.media.is_transcoded() && !shares_codecs(offer, &known) {
             return None;
         }
+        let known = narrowed(&known, offer)?;
         self.media.begin_offer(self.a, self.b.as_deref_mut());
         let unasked = self.leg(side.other())?.sdp.clone();
         let answer = self
@@ -164,22 +165,6 @@ impl Negotiator<'_> {
         Ok(None)
     }
 
-    /// The SDP in a PRACK, written for B: the answer to an offer in the 18x, or a new offer.
-    pub(crate) fn prack_body(
-        &mut self,
-        cx: &mut Cx<'_>,
-        offered: bool,
-        request: &Message,
-    ) -> Result<Option<Bytes>, u16> {
-        let Some(sdp) = body::sdp(request) else { return Ok(None) };
-        // A PRACK that comes after the 2xx may cross the offer of a re-INVITE or UPDATE.
-        if offered && self.state == DialogState::Confirmed && self.media.is_renegotiating() {
-            return Err(491);
-        }
-        let role = if offered { Role::Offer } else { Role::Answer };
-        self.cross_sdp(cx, Side::A, role, &sdp).map(Some).map_err(|r| r.status)
-    }
-
     /// The SDP of our 2xx to a re-INVITE or UPDATE that does not concern the other leg; `None` if the
     /// request has to cross. Without `offer`, the result is an offer and the ACK has its answer.
     pub(crate) fn absorb_offer(
@@ -236,13 +221,36 @@ impl Negotiator<'_> {
     }
 }
 
+/// An earlier SDP with only the directions and codecs that an answer to `offer` may have (RFC 3264 §6.1).
+fn narrowed(known: &Bytes, offer: &[u8]) -> Option<Bytes> {
+    let offer = Sdp::parse(offer).ok()?;
+    let former = Sdp::parse(known).ok()?;
+    let mut answer = former.clone();
+    let streams = former.streams().zip(offer.streams()).zip(offer.media());
+    for (media, ((had, asked), offered)) in answer.media_mut().iter_mut().zip(streams) {
+        let sends = had.direction.sends() && asked.direction.receives();
+        let way = Direction::new(sends, had.direction.receives() && asked.direction.sends());
+        if way != had.direction {
+            media.set_direction(way);
+        }
+        let offered = offered.media_codecs();
+        if !media.media_codecs().iter().all(|codec| formats::has(&offered, codec)) {
+            formats::retain(media, &offered);
+        }
+    }
+    Some(answer.to_bytes())
+}
+
 fn is_unanswerable(leg: &Leg) -> bool {
     let (Some(ours), Some(theirs)) = leg.sdp.in_force() else { return true };
     leg.sdp.revised().is_some() && !shares_codecs(ours, theirs)
 }
 
-/// The offer for our own re-INVITE on a leg, which is sent now: our SDP in force.
+/// The offer for our own re-INVITE on a leg, which is sent now: a trial, or else our SDP in force.
 pub(crate) fn own_offer(leg: &mut Leg) -> Option<Bytes> {
+    if let Some(offer) = leg.sdp.send_trial() {
+        return Some(offer);
+    }
     let sdps = LegSdp::new(&leg.sdp);
     let mut sdp = sdps.ours()?.clone();
     // The ports of a stream that the peer has declined are free.
@@ -268,11 +276,14 @@ fn announce_revisions(cx: &Cx<'_>, legs: Answering<'_>) {
     }
 }
 
-/// Whether two SDPs have the same streams, each with a codec in common.
+/// Whether two SDPs have the same streams, each with a codec in common unless it is declined.
 fn shares_codecs(one: &[u8], other: &[u8]) -> bool {
     let one = crate::sdp::formats(one);
     let other = crate::sdp::formats(other);
     let fits = |(a, b): (&crate::sdp::Media<'_>, &crate::sdp::Media<'_>)| {
+        if a.port() == 0 || b.port() == 0 {
+            return true;
+        }
         let a = a.codecs();
         let b = b.codecs();
         let same = |codec: &crate::sdp::Codec<'_>| {

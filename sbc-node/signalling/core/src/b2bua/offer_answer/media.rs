@@ -3,7 +3,7 @@
 use media_crypto::ice::Credentials;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{OrderBasis, Round, Services, SideServices, StreamState, Taps};
+use crate::b2bua::call::{OrderBasis, Review, Round, Services, SideServices, StreamState, Taps};
 use crate::contract::RecordingState;
 use crate::media::{MediaId, Play, Side};
 
@@ -16,6 +16,8 @@ pub(crate) struct Media {
     /// Our ICE credentials for all phones that ring together: they are offered the same ports.
     pub(super) ice: Option<Credentials>,
     pub(super) round: Round,
+    /// `None` unless an answer has made a review due.
+    pub(super) review: Option<Review>,
     /// The codecs of the last answer, one per line; `None` until one has passed here.
     pub(super) codecs: Option<Box<str>>,
     /// The call is recorded or may be, so the relay has to read its audio.
@@ -41,6 +43,7 @@ impl Media {
             streams,
             ice: None,
             round: Round::Idle,
+            review: None,
             codecs: None,
             may_be_recorded: false,
             indication: None,
@@ -138,7 +141,11 @@ impl Media {
         self.services.as_ref().is_some_and(|services| services.bye.is_some())
     }
 
-    /// Whether a re-INVITE or UPDATE is changing the session.
+    pub(crate) fn needs_review(&self) -> bool {
+        self.review.is_some()
+    }
+
+    /// Whether a re-INVITE, UPDATE or PRACK is changing the session.
     pub(crate) fn is_renegotiating(&self) -> bool {
         matches!(self.round, Round::InDialog(_))
     }

@@ -3,6 +3,7 @@
 //! | file | |
 //! |---|---|
 //! | `offer.rs`, `answer.rs` | an SDP on its way to the other side |
+//! | `review.rs` | further offers that spare transcoding; the end of a call without a codec |
 //! | `in_dialog.rs`, `align.rs` | offers inside a dialog; answers that change what the other leg must know |
 //! | `transfer.rs`, `payload_types.rs` | the SDP of a transfer; payload types keep their meaning on a leg |
 //! | `pickup.rs` | the answers to the caller and to a phone that picks up its call |
@@ -35,6 +36,7 @@ pub(super) mod passing;
 pub(super) mod payload_types;
 mod pickup;
 pub(super) mod processing;
+mod review;
 mod rollback;
 pub(super) mod streams;
 pub(super) mod transcode;

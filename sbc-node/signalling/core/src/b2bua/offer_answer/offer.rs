@@ -10,7 +10,7 @@ use super::passing::{
 };
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
-use super::{demand, dtmf, fax, formats, hold_music, ice, processing, transcode};
+use super::{demand, dtmf, early_offer, fax, formats, hold_music, ice, processing, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, Offer, Offered, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
@@ -24,6 +24,14 @@ impl Offer {
                 media.reject();
             }
         }
+    }
+
+    /// Whether an answer begins with a static payload type of the offer, as nearly all do.
+    pub(crate) fn has_first_codec_of(&self, answer: &Sdp<'_>) -> bool {
+        self.lines.iter().zip(answer.media()).any(|(line, media)| {
+            let first = media.formats().next().map_or(0, formats::static_bit);
+            media.port() != 0 && line.static_codecs & first != 0
+        })
     }
 
     /// Whether an answer has the same streams, and none that the offer had switched off
@@ -86,6 +94,8 @@ impl Media {
             return Err(not_acceptable("Too Many Streams"));
         }
         sdp.decline_unrelayed();
+        let is_guess = early_offer::is_answer_to_ours(cx, p);
+        let guessed = if is_guess { early_offer::guess_codecs(sdp, p) } else { Default::default() };
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
         let added = self.add_codecs(cx, sdp, p);
         if fax::lacks_t38(p.reader) && cx.anchor.can_fax() {
@@ -95,6 +105,7 @@ impl Media {
         apply_codecs(sdp, &p.reader.trunk.config.codecs);
         let Secured { securities, answers, mut refused } =
             if is_unprotected { Secured::default() } else { self.secure_offer(cx, sdp, p) };
+        transcode::put_last(sdp, &guessed);
         match added {
             Ok(added) => {
                 transcode::put_last(sdp, &added);
@@ -127,6 +138,7 @@ impl Media {
                 kind: stream.kind,
                 anchor: StreamAnchor::Off,
                 bundled: sdp.media().get(index).is_some_and(crate::sdp::Media::is_bundle_only),
+                static_codecs: sdp.media().get(index).map_or(0, formats::static_codecs),
                 before,
                 remote: None,
             };
@@ -147,7 +159,8 @@ impl Media {
             self.ordered.get_or_insert_default();
         }
         let is_plain = is_usual && p.role == Role::Offer;
-        self.round.set_offer(Box::new(Offer { from: p.from, lines, is_plain, is_padded }));
+        let offer = Offer { from: p.from, lines, is_plain, is_padded, is_guess };
+        self.round.set_offer(Box::new(offer));
         if self.is_renegotiating() {
             hold_music::offer(sdp, p.reader);
         }

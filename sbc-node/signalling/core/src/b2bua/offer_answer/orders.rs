@@ -42,10 +42,11 @@ pub(crate) fn relay_orders(
     services: &AudioServices<'_>,
 ) -> SmallVec<[StreamOrders; 1]> {
     let mut all = SmallVec::new();
-    let mut is_served = false;
-    for index in 0..streams {
+    let audio: SmallVec<[_; 1]> = (0..streams).map(|index| audio(legs, index)).collect();
+    let served = served_stream(legs, &audio);
+    for (index, processings) in audio.into_iter().enumerate() {
         let protections = encryption::protections(&legs[0], &legs[1], index);
-        let mut orders = StreamOrders { protections, processings: audio(legs, index) };
+        let mut orders = StreamOrders { protections, processings };
         // The relay needs the dynamic payload type of Opus for the MOS. It knows the static ones.
         let mut formats = orders.processings.iter().flat_map(|side| &side.formats);
         let has_opus = formats.any(|format| format.codec == AudioCodec::Opus);
@@ -54,9 +55,7 @@ pub(crate) fn relay_orders(
             orders.processings = Default::default();
         }
         let sides = &mut orders.processings;
-        // Playback and DTMF use the first audio stream that the relay can read.
-        if !is_served && !sides[0].formats.is_empty() && sides[1].t38.is_none() {
-            is_served = true;
+        if served == Some(index) {
             add_dtmf(services, events_differ, sides);
             add_playback(services, legs, index, sides);
         }
@@ -79,11 +78,23 @@ pub(crate) fn relay_orders(
     all
 }
 
+/// The stream for playback and DTMF: the first audio that the relay can read, among those that the fewest
+/// peers have made inactive.
+fn served_stream(legs: &[LegSdp<'_>; 2], audio: &[[Processing; 2]]) -> Option<usize> {
+    let streams = audio.iter().enumerate();
+    let readable = streams.filter(|(_, [a, b])| !a.formats.is_empty() && b.t38.is_none());
+    readable.map(|(index, _)| index).min_by_key(|index| {
+        legs.iter().filter(|leg| leg.their_direction(*index) == Some(Direction::Inactive)).count()
+    })
+}
+
 /// The formats of both sides of an audio stream, and the conversions between them.
 fn audio([a, b]: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
     let streams = [a.stream(index), b.stream(index)];
     let is_audio = streams.iter().flatten().any(|(ours, _)| ours.kind() == StreamKind::Audio);
-    if !is_audio || encryption::is_end_to_end(a, b, index) {
+    let is_declined =
+        streams.iter().flatten().any(|(ours, theirs)| ours.port().min(theirs.port()) == 0);
+    if !is_audio || is_declined || encryption::is_end_to_end(a, b, index) {
         return Default::default();
     }
     let mut sides = [a, b].map(|leg| formats::endpoint(leg, index).unwrap_or_default());

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::b2bua::call::Leg;
 use crate::media::{MediaError, Side};
 use crate::routing::CodecPolicy;
-use crate::sdp::{Media, Sdp, Security, StreamAnchor};
+use crate::sdp::{CodecFilter, Media, Sdp, Security, StreamAnchor};
 
 /// The refusal of an SDP that cannot be relayed, with the response for its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,9 @@ impl From<MediaError> for Refusal {
     }
 }
 
-pub(crate) fn not_acceptable(reason: &'static str) -> Refusal {
+pub(super) const NO_COMMON_CODEC: Refusal = not_acceptable("No Common Codec");
+
+pub(crate) const fn not_acceptable(reason: &'static str) -> Refusal {
     Refusal { status: 488, reason, retry: false }
 }
 
@@ -72,14 +74,22 @@ pub(super) fn is_readable(media: &Media<'_>, securities: &Securities, index: usi
 
 /// Applies a codec policy, and declines streams without an allowed codec.
 pub(super) fn apply_codecs(sdp: &mut Sdp<'_>, policy: &CodecPolicy) {
-    if policy.is_open() {
-        return;
+    if !policy.is_open() {
+        sdp.filter_codecs(&filter_of(policy));
     }
+}
+
+/// Applies a codec policy to one stream. Returns `false` if it allows none of the codecs.
+pub(super) fn apply_policy(media: &mut Media<'_>, policy: &CodecPolicy) -> bool {
+    policy.is_open() || media.filter_codecs(&filter_of(policy))
+}
+
+fn filter_of(policy: &CodecPolicy) -> CodecFilter {
     let list = |names: &[Box<str>]| names.iter().map(|n| n.to_string()).collect();
-    sdp.filter_codecs(&crate::sdp::CodecFilter {
+    CodecFilter {
         allow: list(&policy.allow),
         deny: list(&policy.deny),
         prefer: list(&policy.prefer),
         telephone_event: true,
-    });
+    }
 }

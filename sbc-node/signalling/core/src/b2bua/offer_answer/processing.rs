@@ -13,13 +13,14 @@ use crate::b2bua::env::Cx;
 use crate::media::{Play, PlayMode, Processing, Side, Transcoding};
 
 impl Media {
-    /// The first audio stream of a side that the relay can read, with its index. Playback and DTMF
-    /// use this one.
+    /// The audio stream of a side that is in use and that the relay can read, with its index. Playback
+    /// and DTMF use this one.
     pub(crate) fn audio(&self, side: Side) -> Option<(usize, &Processing)> {
-        self.streams.iter().enumerate().find_map(|(index, stream)| {
+        let readable = self.streams.iter().enumerate().filter_map(|(index, stream)| {
             let processing = stream.of(side).processing.as_deref()?;
-            (!processing.formats.is_empty()).then_some((index, processing))
-        })
+            (!processing.formats.is_empty()).then_some((stream, (index, processing)))
+        });
+        readable.min_by_key(|(stream, _)| stream.inactive_peers()).map(|(_, audio)| audio)
     }
 
     /// The transcoding of the codec in use from sides A and B of each stream.

@@ -7,10 +7,10 @@
 use media_types::EventFormat;
 use smallvec::SmallVec;
 
-use super::formats::codecs_in_force;
+use super::formats::{self, codecs_in_force, is_audio};
 use super::passing::{Passing, Securities, apply_codecs, is_readable};
 use crate::b2bua::call::Leg;
-use crate::media::{AudioCodec, StreamKind};
+use crate::media::AudioCodec;
 use crate::routing::DtmfMode;
 use crate::sdp::{Media, Sdp};
 
@@ -25,10 +25,6 @@ pub(crate) fn may_transcode(one: &Leg, other: &Leg) -> bool {
 /// Whether a trunk of these legs has a DTMF method that the SBC has to generate.
 pub(crate) fn translates_dtmf(one: &Leg, other: &Leg) -> bool {
     [one, other].iter().any(|leg| leg.trunk.config.audio.dtmf != DtmfMode::Auto)
-}
-
-fn is_audio(media: &Media<'_>) -> bool {
-    media.port() != 0 && media.kind() == StreamKind::Audio && media.protocol().is_rtp()
 }
 
 /// The payload types that were added to an offer, with the indexes of their streams.
@@ -47,6 +43,11 @@ pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool) -> Added 
         let mut wanted = SmallVec::new();
         if keeps && let Some(stream) = ours.zip(theirs) {
             wanted = codecs_in_force(stream);
+        }
+        // After a fax, or in a new stream, the reader has only the codecs of its earlier SDPs.
+        if keeps && !ours.is_some_and(is_audio) {
+            let named = reader.sdp.history().formats.iter().filter(|known| known.is_peers);
+            wanted = named.filter_map(|known| known.format.codec().audio_codec()).collect();
         }
         wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
         let narrow = media.audio_codecs().iter().all(|codec| is_narrow(*codec));
@@ -137,12 +138,13 @@ pub(super) fn offer_events(sdp: &mut Sdp<'_>, reader: &Leg, securities: &Securit
 }
 
 /// Leaves an answer with the codecs and telephone events that its reader has offered. With
-/// `transcodes`, the offer may have had codecs from the SBC.
+/// `transcodes`, the offer may have had codecs from the SBC. `former` is an earlier answer to that offer.
 pub(super) fn answer(
     sdp: &mut Sdp<'_>,
     p: &Passing<'_>,
     securities: &Securities,
     transcodes: bool,
+    former: Option<&Sdp<'_>>,
 ) {
     let Some(Ok(mut asked)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return };
     apply_codecs(&mut asked, &p.reader.trunk.config.codecs);
@@ -150,7 +152,8 @@ pub(super) fn answer(
         if !is_audio(media) || !is_readable(media, securities, index) {
             continue;
         }
-        let is_transcoded = transcodes && answer_codecs(media, asked);
+        let former = former.and_then(|former| former.media().get(index));
+        let is_transcoded = transcodes && answer_codecs(media, asked, former);
         if is_transcoded || translates_dtmf(p.writer, p.reader) {
             answer_events(media, asked, p.reader.trunk.config.audio.dtmf);
         }
@@ -159,7 +162,7 @@ pub(super) fn answer(
 
 /// Removes the codecs that we have added from an answered stream. If no other one is left, answers
 /// with the first codec of the offer that the SBC can transcode, and returns `true`.
-fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>) -> bool {
+fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>, former: Option<&Media<'_>>) -> bool {
     let offered = asked.media_codecs();
     let answered = media.media_codecs();
     let foreign = answered.iter().filter(|codec| !offered.iter().any(|o| o.is_same(codec)));
@@ -169,7 +172,14 @@ fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>) -> bool {
         return false;
     }
     let Some(theirs) = media.audio_codecs().first().copied() else { return false };
-    answer_with_own(media, asked, is_narrow(theirs))
+    // RFC 3261 §13.2.1: the offerer may ignore all but the first answer, so its codec stays.
+    let mut asked = asked.clone();
+    let mut kept = former.filter(|former| is_audio(former)).map_or(Vec::new(), Media::media_codecs);
+    kept.retain(|codec| codec.audio_codec().is_some());
+    if !kept.is_empty() {
+        formats::retain(&mut asked, &kept);
+    }
+    answer_with_own(media, &asked, is_narrow(theirs))
 }
 
 /// Replaces all formats of `media` by the first codec of `asked` that the SBC has. Returns `false` if

@@ -16,7 +16,7 @@ use crate::siprec::Track;
 /// The longest URI and name in the metadata.
 const TEXT_MAX: usize = 256;
 
-/// The stream that can be recorded: the first one with audio.
+/// The stream that can be recorded: the audio that is in use.
 pub(super) fn recorded_stream(cx: &Cx<'_>, call: CallView<'_>) -> Result<usize, RecordingFailure> {
     if !cx.env.config.calls.anchor_media {
         return Err(RecordingFailure::Unanchored);
@@ -24,7 +24,9 @@ pub(super) fn recorded_stream(cx: &Cx<'_>, call: CallView<'_>) -> Result<usize, 
     let is_audio = |stream: &StreamState| {
         stream.kind == StreamKind::Audio && (stream.a.local.is_some() || stream.b.local.is_some())
     };
-    let index = call.media.streams().iter().position(is_audio).ok_or(RecordingFailure::NoAudio)?;
+    let audio = call.media.streams().iter().enumerate().filter(|(_, stream)| is_audio(stream));
+    let in_use = audio.min_by_key(|(_, stream)| stream.inactive_peers());
+    let (index, _) = in_use.ok_or(RecordingFailure::NoAudio)?;
     match call.encryptions().get(index) {
         Some([Encryption::EndToEnd(_), _] | [_, Encryption::EndToEnd(_)]) => {
             Err(RecordingFailure::Encrypted)
@@ -45,7 +47,7 @@ impl Recording {
             };
             let remote = stream.of(side).remote;
             match Track::of(
-                [leg.sdp.local(), leg.sdp.remote()],
+                leg.sdp.in_force().into(),
                 index,
                 remote.is_none_or(|remote| remote.sends),
             ) {

@@ -44,7 +44,7 @@ impl Responder<'_> {
         cx.disarm(&mut attempt.timer);
         attempt.rings(cx.now);
         attempt.forks.iter().for_each(|fork| fork.end(cx));
-        let mut fork = take_fork(&mut attempt, fork)?;
+        let mut fork = take_fork(&mut attempt, fork, message)?;
         fork.leg.trunk.note_end(true);
         if let Some(target) = self.setup.search.plan.targets.get(attempt.hop) {
             let scripted =
@@ -56,7 +56,10 @@ impl Responder<'_> {
         let settled = fork.settled && routes == fork.leg.dialog.routes;
         fork.leg.dialog.establish(fork.leg.dialog.remote_tag.clone(), routes);
         let awaited = self.a.dialog.end_provisionals();
-        *self.owed_prack = awaited.map(|rseq| owed_prack(self.setup, rseq, &fork, message));
+        // A may still repeat a PRACK whose offer was refused.
+        let refused = self.owed_prack.map(|owed| OwedPrack { b: None, ..owed });
+        *self.owed_prack =
+            awaited.map(|rseq| owed_prack(self.setup, rseq, &fork, message)).or(refused);
         self.take_tag(cx, fork.a_tag, fork.a_seq);
         self.callee.learn(message);
         self.facts.target_answered(&fork.leg, message.status().unwrap_or(200));
@@ -152,6 +155,13 @@ impl Responder<'_> {
     ) -> Result<Option<Bytes>, Refusal> {
         let Winner { leg, fork, offer_answer, .. } = winner;
         let offered = self.setup.offered;
+        // A callee that knows only the first offer may still change its answer.
+        let is_new = |sdp: Bytes| leg.sdp.remote() != Some(&sdp);
+        if offer_answer.is_callee_unaware && body::sdp(message).is_some_and(is_new) {
+            offer_answer.changed = false;
+        }
+        // The 2xx may overtake the answer to a PRACK or UPDATE.
+        offer_answer.changed |= self.media.is_renegotiating() && offer_answer.acknowledged;
         // After an UPDATE, the callee's last SDP may be an offer. As an answer it would change a
         // session that both peers have agreed on.
         if offer_answer.changed && offer_answer.acknowledged && self.media.fork() == *fork {
@@ -211,12 +221,13 @@ pub(crate) fn write_supported(out: &mut Builder, other: &Leg) {
 pub(crate) const LOST: Refusal = Refusal { status: 500, reason: "", retry: false };
 
 /// Takes a fork out of the attempt that it belongs to.
-fn take_fork(attempt: &mut Attempt, number: u8) -> Option<Fork> {
+fn take_fork(attempt: &mut Attempt, number: u8, ok: &Message) -> Option<Fork> {
     let at = attempt.forks.iter().position(|fork| fork.number == number)?;
     let mut fork = attempt.forks.swap_remove(at);
     // Some gateways answer in a 183 with one tag, and send a 2xx without an SDP with another.
     if !fork.offer_answer.described
         && let Some(described) = attempt.forks.iter().find(|f| f.offer_answer.described)
+        && body::sdp(ok).is_none()
     {
         fork.offer_answer.described = true;
         if let Some(answer) = described.leg.sdp.remote() {

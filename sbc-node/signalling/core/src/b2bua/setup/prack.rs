@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::b2bua::call::{
-    DialogRef, Exchange, ExchangeKind, OwedPrack, PendingRequest, Phase, Request, Setup,
+    DialogRef, ExchangeKind, FORK_OVER, OwedPrack, PendingRequest, Phase, Request, Setup,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
@@ -31,33 +31,140 @@ impl Bridge<'_> {
             let status = if self.a.dialog.has_inherited_ok(a.1) { 200 } else { 481 };
             return self.answer(cx, Side::A, &pending, status, &[]);
         };
-        let Some(b) = owed.b.filter(|_| !matches!(*self.phase, Phase::Ending(_))) else {
-            // The response was our own, or only A wanted it to be reliable.
-            self.answer(cx, Side::A, &pending, 200, &[]);
-            // A sends no second PRACK (§4), so the next node must not wait for one.
-            return self.replica.outdate();
-        };
-        let fork = if late.is_some() { 0 } else { dialog.fork };
-        match self.negotiator(fork).prack_body(cx, owed.offered, &pending.request) {
-            // The PRACK has crossed the 2xx (§3). A ends the call if it gets no response, so we
-            // answer before B does.
-            Ok(None) if late.is_some() => {
+        let is_early = matches!(&*self.phase, Phase::Setup(setup) if setup.committing().is_none());
+        let fork = if is_early || dialog.fork == FORK_OVER { dialog.fork } else { 0 };
+        let is_ending = matches!(*self.phase, Phase::Ending(_));
+        match (body::sdp(&pending.request), owed.b) {
+            (Some(offer), _) if owed.offered && !is_ending => {
+                self.offer_in_prack(cx, fork, owed, pending, offer);
+            }
+            (Some(answer), Some(b)) if !is_ending => {
+                match self.negotiator(fork).cross_sdp(cx, Side::A, Role::Answer, &answer) {
+                    Ok(answer) => {
+                        self.offer_answered_by_prack();
+                        self.send_prack(cx, fork, b, Some(pending), Some(answer));
+                    }
+                    Err(refusal) => {
+                        // The ACK has to carry the answer instead.
+                        if let Some(fork) = self.phase.fork_mut(fork) {
+                            fork.offer_answer.acknowledged = false;
+                        }
+                        self.refuse_prack(cx, fork, owed, &pending, refusal.status);
+                    }
+                }
+            }
+            (None, Some(b)) if late.is_none() => self.send_prack(cx, fork, b, Some(pending), None),
+            // The PRACK has crossed the 2xx (§3), or repeats a refused one. A ends the call if it
+            // fails, so we answer before B does.
+            (None, Some(b)) if !is_ending => {
                 self.answer(cx, Side::A, &pending, 200, &[]);
                 self.send_prack(cx, fork, b, None, None);
             }
-            Ok(sdp) => {
-                if late.is_some() {
-                    self.offer_answered_by_prack();
-                }
-                self.send_prack(cx, fork, b, Some(pending), sdp);
+            // The response was our own, or only A wanted it to be reliable.
+            (_, _) => self.accept_prack(cx, &pending, None),
+        }
+    }
+
+    /// Passes the offer in a PRACK on like that of an UPDATE, or answers it if B expects no PRACK.
+    fn offer_in_prack(
+        &mut self,
+        cx: &mut Cx<'_>,
+        fork: u8,
+        owed: OwedPrack,
+        pending: PendingRequest,
+        offer: Bytes,
+    ) {
+        // RFC 3264 §4: the offer before it must have its answer.
+        let is_unanswered = self.phase.fork_mut(fork).is_some_and(|f| !f.offer_answer.described);
+        if is_unanswered || self.exchanges.open_offer(Side::A, true).is_some() {
+            return self.refuse_prack(cx, fork, owed, &pending, 491);
+        }
+        let Some(b) = owed.b else { return self.answer_prack_alone(cx, fork, owed, &pending) };
+        let sdp = match self.negotiator(fork).begin_offer(cx, Side::A, Some(offer)) {
+            Ok(sdp) => sdp,
+            Err(refusal) => return self.refuse_prack(cx, fork, owed, &pending, refusal.status),
+        };
+        // RFC 6337 §2.3: A sends the PRACK again if B refuses this one.
+        *self.owed_prack = Some(owed);
+        self.send_prack(cx, fork, b, Some(pending), sdp);
+        if self.exchanges.open_offer(Side::A, true).is_none() {
+            self.negotiator(fork).roll_back(cx);
+        }
+    }
+
+    /// Answers the offer in a PRACK with B's last SDP, or with our own while A hears only the SBC.
+    fn answer_prack_alone(
+        &mut self,
+        cx: &mut Cx<'_>,
+        fork: u8,
+        owed: OwedPrack,
+        pending: &PendingRequest,
+    ) {
+        let hears_only_us = matches!(&*self.phase, Phase::Setup(setup)
+            if setup.committing().is_none() && !setup.forks().any(|f| f.offer_answer.described));
+        let answer = match body::sdp(&pending.request) {
+            Some(offer) if hears_only_us && self.media.all_services().is_some() => {
+                self.media.answer_alone(cx, self.a, &offer).ok()
             }
-            // It still acknowledges B's response, so B gets a PRACK without the SDP, and A gets a 200
-            // if it tries again.
-            Err(status) => {
-                *self.owed_prack = Some(OwedPrack { b: None, ..owed });
-                self.answer(cx, Side::A, &pending, status, &[]);
-                self.send_prack(cx, fork, b, None, None);
-            }
+            Some(offer) if fork != FORK_OVER => self.answer_for_other(cx, Side::A, fork, &offer),
+            Some(_) | None => None,
+        };
+        match answer {
+            Some(answer) => self.accept_prack(cx, pending, Some(answer)),
+            None => self.refuse_prack(cx, fork, OwedPrack { b: None, ..owed }, pending, 488),
+        }
+    }
+
+    /// Answers an offer that the other side cannot get. Its last SDP suffices if the sender has only
+    /// moved its media or removed codecs.
+    pub(crate) fn answer_for_other(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        fork: u8,
+        offer: &Bytes,
+    ) -> Option<Bytes> {
+        let answer = self.negotiator(fork).answer_with_known_sdp(cx, side, offer)?;
+        if let Some(fork) = self.phase.fork_mut(fork) {
+            let state = &mut fork.offer_answer;
+            state.is_callee_unaware =
+                side == Side::A && (state.is_callee_unaware || !state.changed);
+            state.changed = true;
+        }
+        Some(answer)
+    }
+
+    /// The offer of a PRACK or UPDATE has crossed, and so has its answer.
+    pub(crate) fn offer_answered(&mut self, fork: u8) {
+        if let Some(fork) = self.phase.fork_mut(fork) {
+            fork.offer_answer.changed = true;
+            fork.offer_answer.is_callee_unaware = false;
+        }
+        self.media.settle();
+    }
+
+    fn accept_prack(&mut self, cx: &mut Cx<'_>, pending: &PendingRequest, answer: Option<Bytes>) {
+        let out = cx.response(&pending.request, &pending.flow, 200, "", None);
+        let data = body::finish(out, answer.as_deref());
+        cx.respond(self.view().recipient(Side::A), pending.server, 200, data);
+        // A sends no second PRACK (§4), so the next node must not wait for one.
+        self.replica.outdate();
+    }
+
+    /// Refuses the SDP in a PRACK. It still acknowledges B's response, so B gets a PRACK without the
+    /// SDP, and A may try again.
+    fn refuse_prack(
+        &mut self,
+        cx: &mut Cx<'_>,
+        fork: u8,
+        owed: OwedPrack,
+        pending: &PendingRequest,
+        status: u16,
+    ) {
+        *self.owed_prack = Some(OwedPrack { b: None, ..owed });
+        self.answer(cx, Side::A, pending, status, &[]);
+        if let Some(b) = owed.b {
+            self.send_prack(cx, fork, b, None, None);
         }
     }
 
@@ -73,11 +180,14 @@ impl Bridge<'_> {
         let attempt = attempts.find(|attempt| attempt.forks.iter().any(|f| f.number == fork));
         let b_seq = attempt.and_then(|attempt| attempt.leg.as_ref()).map(|b| b.dialog.local_seq);
         drop(attempts);
+        // After the PRACK with the answer, any further SDP is an offer (§5).
+        let offered =
+            setup.offered || setup.fork(fork).is_some_and(|f| f.offer_answer.acknowledged);
         let b_rseq = setup.fork_mut(fork).and_then(|fork| {
             fork.offer_answer.acknowledged |= has_sdp;
             fork.reliable.filter(|map| map.a_rseq == rseq).map(|map| map.b_rseq)
         });
-        Some(OwedPrack { a: (rseq, seq), b: b_rseq.zip(b_seq), offered: setup.offered })
+        Some(OwedPrack { a: (rseq, seq), b: b_rseq.zip(b_seq), offered })
     }
 
     /// The offer of a reliable response has its answer, so the ACK need not carry one.
@@ -111,20 +221,31 @@ impl Bridge<'_> {
         });
     }
 
-    /// The answer in B's response to a PRACK with an offer, written for A.
+    /// Takes B's final response to a PRACK with an offer. Returns the answer for A if the response has
+    /// one; otherwise the session stays as it was.
     pub(crate) fn prack_answer(
         &mut self,
         cx: &mut Cx<'_>,
-        exchange: &Exchange,
-        offered: bool,
+        fork: u8,
         message: &Message,
     ) -> Option<Bytes> {
-        let sdp = body::sdp(message).filter(|_| offered)?;
-        let answer =
-            self.negotiator(exchange.fork).cross_sdp(cx, Side::B, Role::Answer, &sdp).ok()?;
-        if let Some(fork) = self.phase.fork_mut(exchange.fork) {
-            fork.offer_answer.changed = true;
+        let sdp = body::sdp(message).filter(|_| message.status().is_some_and(|s| s < 300));
+        let mut negotiator = self.negotiator(fork);
+        let answer = sdp.and_then(|sdp| negotiator.cross_sdp(cx, Side::B, Role::Answer, &sdp).ok());
+        if answer.is_some() {
+            *self.owed_prack = None;
+            self.offer_answered(fork);
+        } else {
+            negotiator.roll_back(cx);
         }
-        Some(answer)
+        answer
+    }
+
+    /// B has accepted a PRACK without answering its offer. A's 2xx must have an answer (§5).
+    pub(crate) fn complete_prack(&mut self, cx: &mut Cx<'_>, fork: u8, pending: &PendingRequest) {
+        match self.owed_prack.take() {
+            Some(owed) => self.answer_prack_alone(cx, fork, owed, pending),
+            None => self.answer(cx, Side::A, pending, 488, &[]),
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! Offers and answers as transactions (RFC 3264): the session after a refused offer, answers that
 //! do not fit, and streams that cannot be relayed.
 
+mod common_codec;
+mod prack;
+
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;

@@ -60,7 +60,7 @@ fn an_invite_without_offer_gets_one_for_a_trunk_that_needs_it() {
     }
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
-    assert!(body(&ok).contains("m=audio 30002 RTP/AVP 8 101\n"), "{}", body(&ok));
+    assert!(body(&ok).contains("m=audio 30002 RTP/AVP 8 0 101\n"), "{}", body(&ok));
     w.a_sends(&ok, "ACK", 101, &sdp(SDP_A));
     let ack = w.expect(Who::B, "ACK");
     assert!(ack.body().is_empty(), "its answer was in the 200");
@@ -102,7 +102,7 @@ fn our_own_offer_follows_the_codec_policies_and_is_encrypted_as_the_trunk_wants(
     w.answer(Who::B, &invite, 200, "bobtag", "");
     let ok = w.expect(Who::A, "200");
     assert!(
-        body(&ok).contains("RTP/AVP 8 101\n") && !body(&ok).contains("crypto"),
+        body(&ok).contains("RTP/AVP 8 9 101\n") && !body(&ok).contains("crypto"),
         "{}",
         body(&ok)
     );

@@ -155,7 +155,7 @@ fn rfc4475_3_4_1_a_caller_of_rfc2543_is_reached_by_its_from() {
     let mut w = World::new();
     w.input(Input::Message { flow: Who::A.flow(), data: load("rfc4475", "inv2543") });
     let invite = w.expect(Who::B, "INVITE");
-    w.answer(Who::B, &invite, 200, "bobtag", &super::basic::sdp(super::basic::SDP_B));
+    w.answer(Who::B, &invite, 200, "bobtag", &super::audio::audio(Who::B, "0", ""));
     let ok = w.expect(Who::A, "200");
     assert_eq!(ok.header(HeaderName::CallId), Some("inv2543.1717@ift.client.example.com"));
     let (_, host) = w.resolves.pop_front().unwrap();
