@@ -253,6 +253,7 @@ impl Config {
                 Arc::new(sbc_core::presence::Policy { replicated, ..policy })
             }),
             hint_key: keys.hint,
+            moved_dialogs: Arc::default(),
             node: keys.node,
             guard: None,
             overload: None,

@@ -69,6 +69,7 @@ pub fn config(interfaces: Vec<Interface>, routing: Arc<Table>) -> Config {
         script: None,
         presence: None,
         hint_key: Default::default(),
+        moved_dialogs: Arc::default(),
         node: None,
         registrar: None,
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 
-use super::CallPolicy;
+use super::{CallPolicy, MovedDialogs};
 use crate::consult::Consulting;
 use crate::elsewhere::Elsewhere;
 use crate::guard::{Guard, Overload};
@@ -45,6 +45,8 @@ pub struct Config {
     /// The key for shard hints, the same on all nodes of a cluster. Read only when the shard
     /// starts.
     pub hint_key: HintKey,
+    /// Shared by the shards of a node. Read only when the shard starts.
+    pub moved_dialogs: Arc<MovedDialogs>,
     /// This node's number in its cluster; `None` on a standalone node. Read only when the shard
     /// starts.
     pub node: Option<u16>,

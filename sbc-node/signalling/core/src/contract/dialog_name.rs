@@ -50,6 +50,8 @@ pub struct Replaced {
     pub users: Vec<UserId>,
     /// Set if `near` is the caller's leg of a call that nobody has answered.
     pub ringing: Option<RingingCall>,
+    /// The shard of this node that has the call, if it was found there.
+    pub shard: Option<u32>,
 }
 
 /// The place where a call rings.
@@ -99,6 +101,7 @@ impl Replaced {
             partner: Some(Arc::from(&*near.dialog.local)),
             users,
             ringing: None,
+            shard: None,
         })
     }
 }

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    AudioEvent, Cdr, CdrAttempt, Config, DialogName, MediaReport, PickupMessage, RecordedFile,
-    RecordingEvent, RecordingFault, RefusedRequest, Replaced, ReplicatedCall,
+    AudioEvent, Cdr, CdrAttempt, Config, DialogName, JoinMessage, MediaReport, PickupMessage,
+    RecordedFile, RecordingEvent, RecordingFault, RefusedRequest, Replaced, ReplicatedCall,
     ReplicatedSubscription, ShardAddress,
 };
 use crate::call_id::CallId;
@@ -117,6 +117,8 @@ pub enum Input {
     /// A transfer on another shard of this node replaces a call of this one that still rings. The
     /// name is that of the dialog with its caller.
     Withdraw(Box<DialogName>),
+    /// A message of an attended transfer, from another shard of this node.
+    Join(JoinMessage),
     /// A message of a call pickup, from a shard of any node.
     Pickup(Box<PickupMessage>),
     /// Another shard of this node needs a connection to the peer of a trunk; its own has closed.

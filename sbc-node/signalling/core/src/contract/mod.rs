@@ -12,6 +12,7 @@
 //! | `refused_request.rs` | a refused request that leaves no CDR |
 //! | `media_report.rs` | DTMF, playback and quality of a call |
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
+//! | `moved_dialogs.rs` | dialogs that an attended transfer has moved to another shard |
 //! | `pickup.rs` | the messages between shards by which a phone picks up a call |
 
 mod cdr;
@@ -21,6 +22,7 @@ mod config;
 mod dialog_name;
 mod io;
 mod media_report;
+mod moved_dialogs;
 mod pickup;
 mod policy;
 mod recording;
@@ -36,6 +38,7 @@ pub use config::*;
 pub use dialog_name::*;
 pub use io::*;
 pub use media_report::*;
+pub use moved_dialogs::*;
 pub use pickup::*;
 pub use policy::*;
 pub use recording::*;

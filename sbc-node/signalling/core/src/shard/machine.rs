@@ -73,8 +73,8 @@ impl Core {
         };
         let env = Env {
             routing: Routing::new(config.routing.clone(), routes),
+            node: NodeState::new(config.moved_dialogs.clone()),
             config: Settings::new(config),
-            node: NodeState::new(),
             clock,
             txn,
             timers: TimerWheel::new(now),
@@ -257,6 +257,7 @@ impl Core {
                 resume(&mut cx, &mut self.calls, waited);
             }
             Input::Pickup(message) => self.calls.pickup_message(&mut cx, *message),
+            Input::Join(message) => self.calls.join_message(&mut cx, message),
             Input::Withdraw(caller) => self.calls.withdraw(&mut cx, caller),
             Input::FindPeer { from, interface, host } => {
                 crate::b2bua::answer_find_peer(&mut cx, from, (interface, host));

@@ -8,7 +8,7 @@ use super::stun_pings::StunPings;
 use crate::b2bua::{
     Cx, Refuse, acknowledge_inherited_failure, holds_back, record_refused, refused,
 };
-use crate::contract::{Destination, MessageOwner};
+use crate::contract::{Destination, Input, MessageOwner};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, HeaderName, Limits, Message, Method, ParseError, Reject};
@@ -69,6 +69,15 @@ impl Received {
 }
 
 fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, message: Message) {
+    if let Some(shard) = shard_of_moved_dialog(cx, &message) {
+        cx.env.wiretap.take_back(&message);
+        let data = message.as_bytes().clone();
+        let input = match cx.env.node.is_sent_here {
+            true => Input::Here { flow, data },
+            false => Input::Message { flow, data },
+        };
+        return cx.send_to_shard(shard, input);
+    }
     if holds_back(cx, &flow, &message) {
         return cx.env.wiretap.take_back(&message);
     }
@@ -90,6 +99,26 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
         true => registers.push(StatelessRegister::new(cx, flow, message, key)),
         false => cx.env.txn.handle_keyed(cx.now, flow, message, key),
     }
+}
+
+/// The other shard to which an attended transfer has moved the dialog of a message. Transactions from
+/// before the move end here, but a repeated 2xx needs the dialog for its ACK (RFC 3261 §13.2.2.4).
+fn shard_of_moved_dialog(cx: &Cx<'_>, message: &Message) -> Option<u32> {
+    let moved = &cx.env.node.moved_dialogs;
+    if moved.is_empty() {
+        return None;
+    }
+    let tag = match message.status() {
+        None => message.to_tag()?,
+        Some(200..300) if message.cseq().ok()?.method == "INVITE" => message.from_tag(),
+        Some(_) => return None,
+    };
+    if cx.env.dialogs.find(tag).is_some() {
+        return None;
+    }
+    let shard = moved.shard_of(tag).filter(|shard| *shard != cx.env.node.shard())?;
+    let is_repeated = message.is_request() && cx.env.txn.is_retransmission(message);
+    (!is_repeated).then_some(shard)
 }
 
 /// For a response that matches no transaction here: the node that sent the request. For an INVITE

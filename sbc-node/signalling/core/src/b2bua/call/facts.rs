@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -310,4 +311,6 @@ fn attempt_on(leg: &Leg, status: u16, cause: Option<AttemptCause>) -> CdrAttempt
 pub(crate) struct FraudEntry {
     pub(crate) user: Box<str>,
     pub(crate) number: Box<str>,
+    /// The time of the call before an attended transfer.
+    pub(crate) talked: Duration,
 }

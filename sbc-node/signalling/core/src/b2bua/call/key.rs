@@ -43,6 +43,8 @@ pub(crate) enum CallTimer {
     /// A dialog or an exchange has reached a deadline.
     Dialogs,
     Duration,
+    /// A transfer has waited too long for a leg or for the answers to its re-INVITEs.
+    Transfer,
     /// The announcement before a refusal has lasted too long.
     Announcement,
     /// A side has not sent the next DTMF digit that an application waits for.

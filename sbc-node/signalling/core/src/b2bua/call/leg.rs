@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::negotiation::Negotiation;
-use crate::contract::CdrLeg;
+use crate::contract::{CdrLeg, MovedDialog};
 use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
 use crate::net::{ConnId, Flow, InterfaceId, Target};
@@ -86,6 +86,8 @@ pub(crate) struct Leg {
     pub(crate) group: u32,
     /// The media encryption that this peer demands, unlike other peers of its trunk.
     pub(crate) media_security: Option<MediaSecurity>,
+    /// Leads the peer's requests to this shard, if our tag has the hint of another call.
+    pub(crate) detour: Option<Arc<MovedDialog>>,
 }
 
 /// The search for a new flow to a peer whose connection is lost.
@@ -125,6 +127,7 @@ impl Leg {
             origin: Some(hop.target.addr.ip()),
             group: 0,
             media_security: None,
+            detour: None,
         }
     }
 

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::key::DialogRef;
 use super::leg::Leg;
 use super::setup::Setup;
-use super::transfer::{RelayedRefer, Transfer, TransferTarget};
+use super::transfer::{Joining, RelayedRefer, Transfer, TransferTarget};
 use crate::contract::EndCause;
 use crate::invite_dialog::{DialogState, OpenOffer};
 use crate::media::Side;
@@ -177,11 +177,22 @@ pub(crate) struct Established {
     pub(crate) refers: SmallVec<[RelayedRefer; 0]>,
     /// A REFER that we are carrying out.
     pub(crate) transfer: Option<Box<Transfer>>,
+    pub(crate) joining: Option<Box<Joining>>,
+    /// Bounds `joining`, and the wait of `transfer` for a leg that it has claimed.
+    pub(crate) transfer_timer: Option<TimerKey>,
 }
 
 impl Established {
     pub(crate) fn new(b: Leg) -> Self {
-        Established { b, duration: None, put_off: None, refers: SmallVec::new(), transfer: None }
+        Established {
+            b,
+            duration: None,
+            put_off: None,
+            refers: SmallVec::new(),
+            transfer: None,
+            joining: None,
+            transfer_timer: None,
+        }
     }
 }
 

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::key::CallKey;
 use super::leg::Leg;
+use super::redirections::Diverted;
 use crate::contract::{DialogName, Replaced, StoreId};
 use crate::ids::ShardHint;
 use crate::media::Side;
@@ -30,6 +33,10 @@ pub(crate) struct Transfer {
     pub(crate) has_left: bool,
     /// The write that the hand-over of the transferee's leg waits for, and then its confirmation.
     pub(crate) commit: Option<StoreId>,
+    /// The hand-over needs no further write.
+    pub(crate) is_committed: bool,
+    /// The status for the last NOTIFY, once the peers have accepted or refused the new session.
+    pub(crate) outcome: Option<u16>,
 }
 
 /// The call to the target of a transfer.
@@ -38,12 +45,68 @@ pub(crate) enum TransferTarget {
     /// The call does not exist yet, or needs nothing from this one any more.
     None,
     Called(CallKey),
-    /// The target has answered and waits for the transferee's leg.
-    Answered(CallKey),
+    /// The target's leg is in another call, which is asked for it (`calls/join.rs`).
+    Claimed,
+    /// Another call waits for the transferee's leg.
+    Answered(Taker),
     /// The leg is free, and moves to that call.
     Connecting,
-    /// The leg has moved. The transferor learns it once the records of both calls are committed.
+    /// The leg has moved, and the transferor has yet to get its last NOTIFY or its BYE.
     Unconfirmed,
+}
+
+/// The call that gets the leg which stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Taker {
+    /// The call to the target, which has answered.
+    Target(CallKey),
+    /// This call is the consultation of an attended transfer, whose REFER came in that one.
+    Referring(FarCall),
+}
+
+/// A call on any shard of this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FarCall {
+    pub(crate) shard: u32,
+    pub(crate) key: CallKey,
+}
+
+/// The request of an attended transfer for the target's leg.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    pub(crate) by: FarCall,
+    /// Our tag in the transferor's dialog of the consultation call.
+    pub(crate) tag: Box<str>,
+    /// The place of the transferee's audio stream. The relay joins the streams of the same place.
+    pub(crate) audio: Option<usize>,
+}
+
+/// The first moments of a call that a transfer has made: its peers have yet to accept its session.
+#[derive(Debug)]
+pub(crate) struct Joining {
+    /// The call whose transferor waits for the outcome; `None` after a takeover.
+    pub(crate) by: Option<CallKey>,
+    /// Of sides A and B.
+    pub(crate) offers: [JoinOffer; 2],
+    /// The status with which the transfer fails.
+    pub(crate) failure: Option<u16>,
+}
+
+/// The re-INVITE that connects a leg which has changed its call.
+#[derive(Debug)]
+pub(crate) enum JoinOffer {
+    /// The peer has the session, or has never had another.
+    Accepted,
+    First(FormerSession),
+    /// The peer has refused the first offer. This one has its former codecs, or is that of the next node.
+    Last,
+}
+
+/// The session that a peer keeps if it refuses our re-INVITE (RFC 3261 §14.1).
+#[derive(Debug, Default)]
+pub(crate) struct FormerSession {
+    pub(crate) ours: Bytes,
+    pub(crate) theirs: Bytes,
 }
 
 /// The origin of a call to a transfer target. Nobody waits for its responses.
@@ -56,12 +119,16 @@ pub(crate) struct Referred {
     /// Set for click-to-dial, where no other call asked for this one: the user's phones ring first,
     /// and then this party is called (`setup/dial.rs`).
     pub(crate) dials: Option<Box<str>>,
+    /// The number of the transferor, for Diversion.
+    pub(crate) transferor: Option<Diverted>,
 }
 
 /// A request from one call of a transfer to the other.
 #[derive(Debug)]
 pub(crate) enum Step {
     Begin(Box<Begin>),
+    /// The consultation call on this shard shall give up the target's leg.
+    Claim(u32, Box<Claim>),
     /// The transferor's own call to the target still rings, and a call for the transferee replaces it.
     Withdraw(Box<DialogName>),
     /// The target sent a provisional response.
@@ -80,6 +147,15 @@ pub(crate) enum Step {
     /// No INVITE is open on the leg that the target waits for.
     HandOver {
         by: CallKey,
+        call: Taker,
+    },
+    /// The peers of the new call have accepted its session, or the transfer has failed there.
+    Joined {
+        by: CallKey,
+        status: u16,
+    },
+    /// The peers of the new call cannot hear each other.
+    Silent {
         call: CallKey,
     },
     /// The records have the hand-over, or will have it.
@@ -88,7 +164,7 @@ pub(crate) enum Step {
     },
     /// The call with the REFER has ended.
     Abandoned {
-        call: CallKey,
+        call: Taker,
     },
 }
 
@@ -105,6 +181,7 @@ pub(crate) struct Begin {
     pub(crate) user: Option<UserId>,
     /// The INVITE that the transferring side would have sent.
     pub(crate) invite: Message,
+    pub(crate) transferor: Option<Diverted>,
     pub(crate) replaced: Option<Replaced>,
     pub(crate) server: ServerId,
     pub(crate) flow: Flow,
@@ -138,12 +215,31 @@ pub(crate) enum Referral {
 impl Transfer {
     /// A transfer whose target is not called yet.
     pub(crate) fn new(by: Side, seq: u32, is_silent: bool) -> Transfer {
-        let target = TransferTarget::None;
-        Transfer { by, seq, target, notified: 0, is_silent, has_left: false, commit: None }
+        Transfer {
+            by,
+            seq,
+            target: TransferTarget::None,
+            notified: 0,
+            is_silent,
+            has_left: false,
+            commit: None,
+            is_committed: false,
+            outcome: None,
+        }
     }
 
-    /// Whether the target waits for the transferee's leg.
+    /// Whether the transferee's leg is about to move, and takes no offer any more.
     pub(crate) fn hands_over(&self) -> bool {
-        matches!(self.target, TransferTarget::Answered(_) | TransferTarget::Connecting)
+        matches!(
+            self.target,
+            TransferTarget::Claimed | TransferTarget::Answered(_) | TransferTarget::Connecting
+        )
+    }
+}
+
+impl FormerSession {
+    pub(crate) fn of(leg: &Leg) -> FormerSession {
+        let (Some(ours), Some(theirs)) = leg.sdp.in_force() else { return Self::default() };
+        FormerSession { ours: ours.clone(), theirs: theirs.clone() }
     }
 }

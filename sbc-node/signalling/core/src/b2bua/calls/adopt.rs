@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::CallTable;
 use super::call::Call;
 use super::hand_over::end_without_address;
+use super::join;
 use crate::b2bua::call::{
     CallKey, CallTimer, Established, Facts, Leg, Phase, Redirections, Replica, Setup, slot,
 };
@@ -43,12 +44,8 @@ const NO_PORTS: (EndCause, &str) = (EndCause::Media, "SIP;cause=503;text=\"No me
 
 impl CallTable {
     /// Carries on a call of another node.
-    pub(crate) fn adopt(
-        &mut self,
-        cx: &mut Cx<'_>,
-        mut record: Box<ReplicatedCall>,
-        mode: AdoptMode,
-    ) {
+    pub(crate) fn adopt(&mut self, cx: &mut Cx<'_>, record: Box<ReplicatedCall>, mode: AdoptMode) {
+        let Some((mut record, mode)) = join::adopt_at_its_shard(cx, record, mode) else { return };
         let is_here = self.find(record.id).is_some() || cx.env.node.groups.is_suspended(record.id);
         if is_here || self.has_ended(record.id) {
             return;
@@ -162,7 +159,8 @@ impl CallTable {
         let leg = |side, leg| {
             let restored = restored_leg(cx, leg)?;
             let user = user_in_record(cx, record, side, &restored);
-            Some(Leg { user, group: group_here(cx, record, leg), ..restored })
+            let detour = join::detour(cx, record, side);
+            Some(Leg { user, group: group_here(cx, record, leg), detour, ..restored })
         };
         let (Some(a), Some(b)) = (leg(Side::A, &record.a), leg(Side::B, &record.b)) else {
             // This node has no interface at all.

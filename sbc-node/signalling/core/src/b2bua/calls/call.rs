@@ -205,12 +205,20 @@ impl Call {
     /// The call no longer counts for any limit or fraud profile.
     pub(super) fn release_limits(&mut self, cx: &Cx<'_>) {
         self.permits.clear();
-        for fraud_entry in std::mem::take(&mut self.fraud_entries) {
+        for FraudEntry { user, number, talked } in self.take_fraud_entries(cx) {
             let Some(guard) = &cx.env.config.guard else { break };
-            let talked = self.facts.answered_ms().map_or(0, |at| cx.unix_ms().saturating_sub(at));
-            let talked = Duration::from_millis(talked);
-            guard.call_ended(cx.now, &fraud_entry.user, &fraud_entry.number, talked);
+            guard.call_ended(cx.now, &user, &number, talked);
         }
+    }
+
+    /// Takes the entries in the fraud profiles, with the time that the call has lasted.
+    pub(super) fn take_fraud_entries(&mut self, cx: &Cx<'_>) -> SmallVec<[FraudEntry; 1]> {
+        let mut entries = std::mem::take(&mut self.fraud_entries);
+        for entry in &mut entries {
+            let talked = self.facts.answered_ms().map_or(0, |at| cx.unix_ms().saturating_sub(at));
+            entry.talked += Duration::from_millis(talked);
+        }
+        entries
     }
 
     /// Registers the legs' connections, so that the call learns when one ends. An ACK on a closed

@@ -45,14 +45,14 @@ impl CallTable {
 
 impl Call {
     fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
-        let up = self.phase.up().ok_or(Obstacle::NotUp)?;
-        if self.media.holds_bye() {
+        if self.phase.up().is_none() || self.media.holds_bye() {
             return Err(Obstacle::NotUp);
         }
         if cx.env.node.lacks_majority {
             return Err(Obstacle::NoMajority);
         }
-        let is_busy = up.transfer.is_some() || self.bridge().pending_offer(Side::A, true).is_some();
+        let is_busy =
+            self.bridge().is_in_transfer() || self.bridge().pending_offer(Side::A, true).is_some();
         match control {
             Control::Prompt(..) if !self.media.is_open() => Err(Obstacle::Unanchored),
             Control::Prompt(side, prompt) => {

@@ -259,6 +259,7 @@ impl CallTable {
                 let reason = "SIP;cause=200;text=\"Call duration limit\"";
                 call.end(cx, EndedBy::Sbc(EndCause::DurationLimit), None, Some(reason));
             }
+            CallTimer::Transfer => call.transfer_overdue(cx),
             CallTimer::Announcement => call.announced(cx),
             CallTimer::Gather(side) => call.with_services(|services, call| {
                 services.end_gather(cx, call.key.id, side, GatherEnd::Timeout);
@@ -340,7 +341,7 @@ impl CallTable {
                 // In transit no request can leave. The next holder of the address confirms.
                 if confirming_write(call.view()) == Some(id) && !is_in_transit(cx, call.view()) {
                     cx.env.stats.unreplicated += u64::from(!replicated);
-                    transfer::confirm(&mut call.bridge(), cx);
+                    transfer::confirm(&mut call.bridge());
                 }
             });
         }

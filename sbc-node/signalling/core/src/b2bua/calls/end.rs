@@ -35,6 +35,9 @@ impl Call {
     /// Ends the call if an exchange has failed for good.
     pub(super) fn end_if_failed(&mut self, cx: &mut Cx<'_>, failure: Option<SessionFailure>) {
         if let Some(SessionFailure { cause, reason }) = failure {
+            if let Some(joining) = self.phase.up_mut().and_then(|up| up.joining.as_mut()) {
+                joining.failure.get_or_insert(if cause == EndCause::PeerGone { 408 } else { 488 });
+            }
             self.end(cx, EndedBy::Sbc(cause), None, Some(&reason));
         }
     }

@@ -108,7 +108,10 @@ impl Call {
         if let Some(mut b) = self.agent(Side::B) {
             match held.answered.picker {
                 Some(picker) => b.accept_picker(cx, *picker),
-                None => b.acknowledge(cx, held.answered.client_seq, None),
+                None => {
+                    let answer = b.leg.sdp.local().filter(|_| held.answered.offer_in_ok).cloned();
+                    b.acknowledge(cx, held.answered.client_seq, answer);
+                }
             }
         }
         self.media.settle();
@@ -118,7 +121,13 @@ impl Call {
 
 impl Established {
     /// Starts the timer of the call duration limit.
-    fn limit_duration(&mut self, cx: &mut Cx<'_>, key: CallKey, a: &Leg, facts: &mut Facts) {
+    pub(super) fn limit_duration(
+        &mut self,
+        cx: &mut Cx<'_>,
+        key: CallKey,
+        a: &Leg,
+        facts: &mut Facts,
+    ) {
         let Some(limit) = duration_limit(cx, a, &self.b) else { return };
         facts.duration_limited(Some(unix_ms_in(cx, limit)));
         self.duration = Some(cx.arm(cx.now + limit, key, CallTimer::Duration));

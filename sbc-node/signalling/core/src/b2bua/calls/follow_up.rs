@@ -79,7 +79,7 @@ impl Call {
             let orders = self.with_services(|services, call| services.update(cx, call));
             self.obey(cx, orders);
         }
-        self.bridge().hand_over_if_free(cx);
+        self.bridge().follow_transfer(cx);
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);

@@ -13,6 +13,7 @@ mod end;
 mod establish;
 mod follow_up;
 mod hand_over;
+mod join;
 mod pickup;
 mod reports;
 mod transfer;

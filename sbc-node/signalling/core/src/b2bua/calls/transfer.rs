@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::CallTable;
 use super::call::Call;
+use super::join::Message;
 use crate::b2bua::call::{
-    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, Forwarder, Leg, Peer, Phase,
-    Recording, Redirections, Referred, Setup, Stage, Step, TransferTarget,
+    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Forwarder,
+    JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker,
+    TransferTarget,
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -15,9 +19,10 @@ use crate::b2bua::in_dialog::commit;
 use crate::b2bua::in_dialog::transfer::{confirm, write_hand_over};
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::message::{body, numbers};
-use crate::b2bua::offer_answer::transfer::connect;
+use crate::b2bua::offer_answer::transfer::{connect, with_own_keys};
 use crate::b2bua::restore::stream_records;
 use crate::b2bua::setup::answered::ELSEWHERE;
+use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::b2bua::view::CallViews;
 use crate::contract::{
     Billing, DialogName, EndCause, EndedBy, Input, Record, Replaced, ReplicatedEnd,
@@ -32,11 +37,20 @@ use crate::routing::{Field, Plan};
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// The leg that changes over to the new call, and its side of each stream.
-struct Moving {
-    leg: Leg,
-    identity: ConnectedIdentity,
-    streams: Vec<ReplicatedStreamSide>,
-    recording: Option<Box<Recording>>,
+pub(super) struct Moving {
+    pub(super) leg: Leg,
+    /// Our SDP on the leg, without the SRTP keys of the transferor.
+    pub(super) ours: Option<Bytes>,
+    pub(super) identity: ConnectedIdentity,
+    pub(super) streams: Vec<ReplicatedStreamSide>,
+}
+
+/// The remains of a call that has handed its leg over.
+pub(super) struct HandedOver {
+    pub(super) moving: Moving,
+    pub(super) recording: Option<Box<Recording>>,
+    /// Its last record, if it needs one.
+    pub(super) record: Option<Record>,
 }
 
 /// Ends the call to a target that gets no transferee. Its leg A is only a copy, and needs no BYE.
@@ -46,7 +60,7 @@ fn end_target(call: &mut Call, cx: &mut Cx<'_>) {
 
 impl Call {
     /// The call to the target failed: the transferring side may try something else.
-    fn transfer_failed(&mut self, cx: &mut Cx<'_>, status: u16) {
+    pub(super) fn transfer_failed(&mut self, cx: &mut Cx<'_>, status: u16) {
         self.bridge().notify_progress(cx, status);
         let Some(transfer) = self.phase.transfer_mut() else { return };
         transfer.target = TransferTarget::None;
@@ -58,18 +72,36 @@ impl Call {
         }
         match &mut self.phase {
             Phase::Setup(_) => {}
-            Phase::Up(up) => up.transfer = None,
+            Phase::Up(up) => {
+                up.transfer = None;
+                cx.disarm(&mut up.transfer_timer);
+            }
             Phase::Ending(ending) => ending.transfer = None,
         }
     }
 
-    /// Ends the transferor's leg, and with it this call. Returns the transferee's leg, whose peer
-    /// is sent nothing, and the last record of this call if it needs one.
-    fn hand_over(
+    /// The claimed leg has not come, or a peer of this call has not accepted its session.
+    pub(super) fn transfer_overdue(&mut self, cx: &mut Cx<'_>) {
+        let key = self.key();
+        let is_cut_off = cx.env.node.lacks_majority
+            || is_in_transit(cx, self.view())
+            || self.view().excuses_silence(cx);
+        let Some(up) = self.phase.up_mut() else { return };
+        match &mut up.joining {
+            Some(_) if is_cut_off => up.limit_transfer(cx, key),
+            Some(joining) => joining.failure = Some(408),
+            None => self.transfer_failed(cx, 408),
+        }
+    }
+
+    /// Ends this call, and takes the transferee's leg out of it. That peer is sent nothing. The
+    /// recording goes with the leg if the call `is_continued`.
+    pub(super) fn hand_over(
         &mut self,
         cx: &mut Cx<'_>,
         target_answered_ms: Option<u64>,
-    ) -> Option<(Moving, Option<Record>)> {
+        is_continued: bool,
+    ) -> Option<HandedOver> {
         if !matches!(self.phase, Phase::Up(_)) {
             return None;
         }
@@ -82,19 +114,20 @@ impl Call {
         });
         let mut identity = self.view().identity(transferee).settled();
         identity.private = self.view().is_private(transferee);
-        let recording = self.recordings.hand_over(cx, transferee);
-        let moving = Moving { leg, identity, streams: streams.collect(), recording };
+        let recording = if is_continued { self.recordings.hand_over(cx, transferee) } else { None };
+        let ours = with_own_keys(cx, &leg, self.view().leg(transferee.other())?);
+        let moving = Moving { leg, ours, identity, streams: streams.collect() };
         // The target's trunk bills from its answer, however long the hand-over has waited.
         if let Some(at_ms) = target_answered_ms {
             self.facts.hung_up(at_ms);
         }
+        self.phase.transfer_mut()?.target = TransferTarget::Unconfirmed;
         let record = if commit::is_needed(&self.bridge(), cx) {
-            self.phase.transfer_mut()?.target = TransferTarget::Unconfirmed;
             let end =
                 ReplicatedEnd { at_ms: self.facts.hung_up(cx.unix_ms()), is_handed_over: true };
             last_record::make(&mut self.bridge(), cx, transferee, end)
         } else {
-            self.bridge().notify_progress(cx, 200);
+            confirm(&mut self.bridge());
             None
         };
         self.hang_up(
@@ -103,24 +136,36 @@ impl Call {
             Some(transferee),
             EndHeaders::default(),
         );
-        Some((moving, record))
+        Some(HandedOver { moving, recording, record })
     }
 
     /// Connects the leg that another call has handed over with the target that has answered.
-    fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
-        let Moving { mut leg, identity, streams, recording } = moving;
+    fn connect(&mut self, cx: &mut Cx<'_>, by: CallKey, handed: HandedOver) {
+        let Moving { mut leg, identity, streams, .. } = handed.moving;
+        let former = FormerSession::of(&leg);
         cx.env.dialogs.ended(&self.a.dialog.local_tag);
         // The peer keeps its ports, and learns about the target's media by the re-INVITE below.
         connect(&mut leg.sdp, std::mem::take(&mut self.a.sdp));
         self.a = Leg { moved: true, ..leg };
         self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
+        self.media.let_transferee_hear(cx);
         cx.env.dialogs.begun(self.a.dialog.local_tag.clone(), self.key(), Side::A, 0);
         // The leg was admitted when its call began, so no limit refuses it now.
         self.admitted(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
         self.party_joined(Side::A, identity);
-        self.bridge().parties(0).introduce_callee(cx);
+        self.joined(cx, by, [JoinOffer::First(former), JoinOffer::Accepted], handed.recording);
+    }
+
+    /// The call has both legs now: offers them its session, and writes its first record.
+    pub(super) fn joined(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: CallKey,
+        offers: [JoinOffer; 2],
+        recording: Option<Box<Recording>>,
+    ) {
         self.with_recording(|recordings, call| recordings.take_over(cx, call, recording));
-        self.bridge().refresh(cx, Side::A, 0);
+        self.bridge().begin_joining(cx, by, offers);
         let Some(wait) = commit::patient_wait(&self.bridge(), cx) else {
             return cx.report_answered(self.view());
         };
@@ -135,6 +180,7 @@ impl CallTable {
     pub(crate) fn transfer(&mut self, cx: &mut Cx<'_>, step: Step) {
         match step {
             Step::Begin(begin) => self.call_target(cx, *begin),
+            Step::Claim(shard, claim) => self.send_join(cx, shard, Message::Claim(claim)),
             Step::Withdraw(caller) => self.withdraw(cx, caller),
             Step::Progress { by, status } => {
                 self.with(cx, by, |call, cx| call.bridge().notify_progress(cx, status));
@@ -151,23 +197,42 @@ impl CallTable {
                     self.with(cx, call, end_target);
                 }
             }
-            Step::HandOver { by, call } => {
-                self.with(cx, call, |call, cx| call.accept_target(cx));
-                let answered_ms = self.get(call).and_then(|call| call.facts.answered_ms());
-                let handed = self.with(cx, by, |call, cx| call.hand_over(cx, answered_ms));
-                let (moving, record) = handed.flatten().unzip();
-                self.with(cx, call, |call, cx| match moving {
-                    Some(moving) => call.connect(cx, moving),
-                    None => end_target(call, cx),
+            Step::HandOver { by, call: Taker::Target(call) } => self.connect_target(cx, by, call),
+            Step::HandOver { by, call: Taker::Referring(to) } => self.give_target(cx, by, to),
+            Step::Joined { by, status } => {
+                self.with(cx, by, |call, _| {
+                    if let Some(transfer) = call.phase.transfer_mut() {
+                        transfer.outcome = Some(status);
+                    }
                 });
-                if let Some(record) = record.flatten() {
-                    self.with(cx, by, |call, cx| write_hand_over(&mut call.bridge(), cx, record));
-                }
             }
-            Step::Confirmed { by } => {
-                _ = self.with(cx, by, |call, cx| confirm(&mut call.bridge(), cx))
+            Step::Silent { call } => {
+                let by = EndedBy::Sbc(EndCause::Media);
+                self.with(cx, call, |call, cx| call.end(cx, by, None, Some(&cause(488))));
             }
-            Step::Abandoned { call } => _ = self.with(cx, call, end_target),
+            Step::Confirmed { by } => _ = self.with(cx, by, |call, _| confirm(&mut call.bridge())),
+            Step::Abandoned { call: Taker::Target(call) } => _ = self.with(cx, call, end_target),
+            Step::Abandoned { call: Taker::Referring(to) } => self.refuse_claim(cx, to, 481),
+        }
+    }
+
+    /// Moves the transferee's leg from call `by` to the `call` with the target.
+    fn connect_target(&mut self, cx: &mut Cx<'_>, by: CallKey, call: CallKey) {
+        self.with(cx, call, |call, cx| call.accept_target(cx));
+        let answered_ms = self.get(call).and_then(|call| call.facts.answered_ms());
+        let mut handed = self.with(cx, by, |by, cx| by.hand_over(cx, answered_ms, true)).flatten();
+        let record = handed.as_mut().and_then(|handed| handed.record.take());
+        self.with(cx, call, |call, cx| match handed {
+            Some(handed) => call.connect(cx, by, handed),
+            None => end_target(call, cx),
+        });
+        self.write_last(cx, by, record);
+    }
+
+    /// Writes the last record of a call that has handed its leg over.
+    pub(super) fn write_last(&mut self, cx: &mut Cx<'_>, key: CallKey, record: Option<Record>) {
+        if let Some(record) = record {
+            self.with(cx, key, |call, cx| write_hand_over(&mut call.bridge(), cx, record));
         }
     }
 
@@ -242,7 +307,8 @@ impl CallTable {
 /// The call to a transfer target. Until the target answers, its leg A is only a copy of the leg that
 /// will be connected.
 fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
-    let Begin { by, hint, leg, trunk, user, mut invite, replaced, server, flow } = begin;
+    let Begin { by, hint, leg, trunk, user, mut invite, transferor, replaced, server, flow } =
+        begin;
     let a_tag: Arc<str> = cx.ids().tag(hint).as_str().into();
     cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);
     cx.env.stats.attempts += 1;
@@ -265,7 +331,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     numbers::internationalise(&mut invite, &a.trunk.config, &names);
     let offered = body::sdp(&invite).is_some();
     let mut setup = Setup {
-        referred: Some(Referred { by, trunk, dials: None }),
+        referred: Some(Referred { by, trunk, dials: None, transferor }),
         received: named.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())
     };

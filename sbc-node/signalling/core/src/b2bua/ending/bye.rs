@@ -1,6 +1,8 @@
 //! Our BYE, and the step of a call that is up to its ending phase.
 
-use crate::b2bua::call::{Ending, ExchangeKind, Phase, Request, Step, Transfer, TransferTarget};
+use crate::b2bua::call::{
+    Ending, ExchangeKind, Phase, Request, Step, Taker, Transfer, TransferTarget,
+};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::parts::Bridge;
@@ -10,10 +12,16 @@ use crate::sip::{HeaderName, Method};
 impl Transfer {
     /// Gives up the call to the target, because the call with the transfer ends.
     pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
-        if let TransferTarget::Called(call) | TransferTarget::Answered(call) = self.target {
-            self.target = TransferTarget::None;
-            cx.env.transfers.push_back(Step::Abandoned { call });
-        }
+        let call = match self.target {
+            TransferTarget::Called(call) => Taker::Target(call),
+            TransferTarget::Answered(call) => call,
+            TransferTarget::None
+            | TransferTarget::Claimed
+            | TransferTarget::Connecting
+            | TransferTarget::Unconfirmed => return,
+        };
+        self.target = TransferTarget::None;
+        cx.env.transfers.push_back(Step::Abandoned { call });
     }
 }
 
@@ -26,6 +34,12 @@ impl Phase {
             return cx.bug("a call that is not up ended as one that is");
         };
         cx.disarm(&mut up.duration);
+        cx.disarm(&mut up.transfer_timer);
+        // The transfer has not failed if a peer hangs up, or if another node carries the call on.
+        if let Some(joining) = up.joining {
+            let status = joining.failure.unwrap_or(200);
+            cx.env.transfers.extend(joining.by.map(|by| Step::Joined { by, status }));
+        }
         if let Some(transfer) = &mut up.transfer {
             transfer.abandon(cx);
         }

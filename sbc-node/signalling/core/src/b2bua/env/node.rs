@@ -1,8 +1,10 @@
 //! One shard's view of its node: its own place there, and the node's part in the cluster.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::groups::AddressGroups;
+use crate::contract::MovedDialogs;
 
 /// The time for which INVITEs are checked for being retransmissions after addresses have moved here
 /// from another node. It is longer than the takeover of all their calls.
@@ -11,6 +13,7 @@ const TAKE_OVER: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct NodeState {
     pub(crate) groups: AddressGroups,
+    pub(crate) moved_dialogs: Arc<MovedDialogs>,
     pub(crate) is_draining: bool,
     /// No majority of the cluster confirms this node.
     pub(crate) lacks_majority: bool,
@@ -25,8 +28,8 @@ pub(crate) struct NodeState {
 
 impl NodeState {
     /// A node with a single shard.
-    pub(crate) fn new() -> Self {
-        NodeState { shards: 1, ..NodeState::default() }
+    pub(crate) fn new(moved_dialogs: Arc<MovedDialogs>) -> Self {
+        NodeState { moved_dialogs, shards: 1, ..NodeState::default() }
     }
 
     pub(crate) fn placed(&mut self, shard: u32, shards: u32) {

@@ -65,15 +65,19 @@ impl Parties<'_> {
         true
     }
 
-    /// Tells the party that a transfer has brought into this call whom it talks to now (RFC 4916 §4.3).
-    /// The re-INVITE that connects it carries the name.
-    pub(crate) fn introduce_callee(&mut self, cx: &Cx<'_>) {
-        let Some(callee) = self.b.as_deref() else { return };
-        let target = &mut self.identities[slot(Side::B)];
-        let text = name_for(cx, callee, target.asserted.as_deref(), self.a);
+    /// Tells the party that a transfer has brought into this call that it talks to `side` now (RFC 4916
+    /// §4.3). The re-INVITE that connects it carries the name.
+    pub(crate) fn introduce(&mut self, cx: &Cx<'_>, side: Side) {
+        let Some(b) = self.b.as_deref_mut() else { return };
+        let (callee, reader) = match side {
+            Side::A => (&*self.a, b),
+            Side::B => (&*b, &mut *self.a),
+        };
+        let target = &mut self.identities[slot(side)];
+        let text = name_for(cx, callee, target.asserted.as_deref(), reader);
         let Ok(name) = NameAddr::from_value(&text) else { return };
         let is_nameless = identity::is_nobody(&name);
-        let to = &self.a.trunk.config;
+        let to = &reader.trunk.config;
         let user = translated(&name, Field::From, &callee.trunk.config, to);
         target.introduced = translated(&name, Field::Pai, &callee.trunk.config, to);
         if is_nameless {
@@ -86,12 +90,12 @@ impl Parties<'_> {
         }
         target.unannounced = sip::parse(request.finish(), &Limits::NONE).ok();
         let is_hidden = is_nameless || target.private;
-        let known = NameAddr::from_value(&self.a.dialog.local).ok();
+        let known = NameAddr::from_value(&reader.dialog.local).ok();
         if is_hidden {
-            target.shown = withhold(self.a);
+            target.shown = withhold(reader);
         } else if known.is_none_or(|known| user_of(&known) != user.as_deref()) {
-            let own_host = wire::named_host(cx, &self.a.hop, to);
-            target.shown = rename(self.a, own_host, false, &name, user);
+            let own_host = wire::named_host(cx, &reader.hop, to);
+            target.shown = rename(reader, own_host, false, &name, user);
         }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod commit;
 pub(crate) mod connected;
 pub(crate) mod exchange;
+pub(crate) mod joining;
 pub(crate) mod refer;
 mod refresh;
 pub(crate) mod session;

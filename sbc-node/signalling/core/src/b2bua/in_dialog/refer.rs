@@ -2,7 +2,9 @@
 //! Refer-To gets our address, Referred-By our host, Replaces the other side's identifiers, and
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
-use crate::b2bua::call::{DialogRef, Established, PendingRequest, Referral, RelayedRefer, Step};
+use crate::b2bua::call::{
+    DialogRef, Established, Leg, PendingRequest, Referral, RelayedRefer, Step,
+};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
@@ -17,6 +19,7 @@ use crate::b2bua::view::CallViews;
 use crate::b2bua::waiting::replaces::find_anywhere;
 use crate::contract::{DialogName, Replaced};
 use crate::media::Side;
+use crate::registrar::is_public_number;
 use crate::routing::{Transfers, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef};
@@ -61,14 +64,9 @@ impl Referral {
         };
         match found {
             // The referrer gives its own dialog, but the new call must replace the other leg.
-            Some(Replaced { near, far: Some(far), partner, users, .. }) => {
-                Referral::Attended(Replaced {
-                    near: Some(far),
-                    far: near,
-                    partner,
-                    users,
-                    ringing: None,
-                })
+            Some(mut replaced) if replaced.far.is_some() => {
+                std::mem::swap(&mut replaced.near, &mut replaced.far);
+                Referral::Attended(Replaced { ringing: None, ..replaced })
             }
             Some(replaced) if replaced.ringing.is_some() => Referral::Ringing(replaced),
             Some(_) | None => Referral::Unknown,
@@ -115,6 +113,13 @@ impl Referral {
     }
 }
 
+/// Whether leg `to` leads to the core registrar of the user on leg `from`, which knows its extensions.
+fn is_upstream(cx: &Cx<'_>, from: &Leg, to: &Leg) -> bool {
+    let (Some(registrar), Some(user)) = (&cx.users.registrar, &from.user) else { return false };
+    let upstream = registrar.policy().upstream_of(user.domain());
+    upstream.is_some_and(|upstream| upstream.trunk == *to.trunk.name())
+}
+
 impl Bridge<'_> {
     /// Passes a REFER to the other side, and rewrites every value that refers to the sender's side.
     pub(crate) fn refer(
@@ -143,6 +148,15 @@ impl Bridge<'_> {
         let Some(uri) = value.and_then(|v| v.uri().ok()) else {
             return self.answer(cx, side, &pending, 400, &[]);
         };
+        // An extension means nothing outside its tenant, so a carrier's call to it could not come back.
+        let dialled = referral.target(cx, &from.trunk, uri).user();
+        if referrer.tenant(cx).is_some()
+            && to.user.is_none()
+            && dialled.is_some_and(|dialled| !is_public_number(dialled))
+            && !is_upstream(cx, from, to)
+        {
+            return self.carry_out(cx, side, &pending, referral);
+        }
         // Otherwise the other side would try to replace a dialog that does not exist.
         if matches!(referral, Referral::Unknown) {
             return self.answer(cx, side, &pending, 481, &[]);

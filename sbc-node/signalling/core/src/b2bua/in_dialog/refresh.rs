@@ -105,6 +105,9 @@ impl Bridge<'_> {
         let status = message.status().unwrap_or(500);
         let is_up = self.phase.up().is_some();
         let is_invite = exchange.request.is_invite();
+        if is_invite && self.refuses_joining(cx, side, message) {
+            return;
+        }
         let names_identity = self.view().identity(side.other()).unannounced.is_some();
         let Some(mut agent) = self.agent(side, exchange.fork) else { return };
         match status {

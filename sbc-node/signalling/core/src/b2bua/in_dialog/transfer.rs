@@ -4,9 +4,13 @@
 //! ```text
 //! X ── REFER ──▶ 202        the SBC calls the target: a call of its own, by the routes of X
 //!   ◀─ NOTIFY 100, 180 ──   it rings; X and Y still talk
-//!   ◀─ NOTIFY 200, BYE ──   it answers: Y gets a re-INVITE, and its leg moves to the new call
-//!   ◀─ NOTIFY 486 ───────   it does not: the call of X and Y goes on
+//!   ◀─ NOTIFY 486 ───────   it fails: the call of X and Y goes on
+//!                           or it answers: the leg of Y moves to the new call, and gets a re-INVITE
+//!   ◀─ NOTIFY 200 ───────   Y has accepted that (`joining.rs`)
+//!   ── 200 ─▶, ◀─ BYE ───
 //! ```
+//!
+//! If the REFER names a call of X that is answered, nobody is called (`calls/join.rs`).
 //!
 //! If the REFER names a call of X that still rings (RFC 5589 §7.6), that call is cancelled and its
 //! number is called again. It may be on any shard of this node, and the target's phones show Y.
@@ -25,17 +29,20 @@
 
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, ExchangeKind, Obstacle, PendingRequest, Referral, Request, Step, Transfer,
-    TransferTarget,
+    Begin, CallKey, Claim, Diverted, ExchangeKind, FarCall, Obstacle, PendingRequest, Referral,
+    Request, Step, Taker, Transfer, TransferTarget,
 };
 use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::originator::public_number_of;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{hide, wire};
-use crate::b2bua::offer_answer::transfer::{offer_of, stand_in};
+use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
 use crate::b2bua::parts::Bridge;
-use crate::contract::Record;
+use crate::b2bua::takeover::hand_over::is_in_transit;
+use crate::contract::{Record, Replaced};
 use crate::media::Side;
 use crate::net::Flow;
+use crate::routing::HeaderRule;
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, Scheme, UriRef,
 };
@@ -49,21 +56,43 @@ impl Transfer {
     pub(crate) fn answered(&mut self, target: CallKey) -> bool {
         let is_ours = self.target == TransferTarget::Called(target);
         if is_ours {
-            self.target = TransferTarget::Answered(target);
+            self.target = TransferTarget::Answered(Taker::Target(target));
         }
         is_ours
     }
 }
 
-/// Reports the success of a transfer that has waited for its commit, and releases the transferor.
-pub(crate) fn confirm(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
-    let Some(by) = call.phase.unconfirmed_transfer().map(|transfer| transfer.by) else { return };
-    call.notify_progress(cx, 200);
-    // The response to the NOTIFY does not keep the call.
-    call.refuse_pending(cx, |exchange| exchange.kind == ExchangeKind::Plain);
-    call.send_bye(cx, by, EndHeaders::default());
+/// The records have the hand-over, so the transferor may learn its outcome.
+pub(crate) fn confirm(call: &mut Bridge<'_>) {
     if let Some(transfer) = call.phase.transfer_mut() {
-        transfer.target = TransferTarget::None;
+        transfer.is_committed = true;
+    }
+}
+
+/// The consultation call that a REFER names: its shard, and our tag in the transferor's dialog.
+fn consultation(referral: &Referral) -> Option<(u32, &str)> {
+    let Referral::Attended(Replaced { shard, far, .. }) = referral else { return None };
+    Some(((*shard)?, &far.as_ref()?.1.from_tag))
+}
+
+/// Whether an INVITE with Replaces stands in for a leg that is on another node. A registered phone
+/// replaces its call or refuses (RFC 3891 §3). A carrier might call the number a second time.
+fn is_replaceable(cx: &Cx<'_>, replaced: &Replaced) -> bool {
+    let trunk =
+        replaced.near.as_ref().and_then(|(name, _)| cx.env.routing.table().trunk_by_name(name));
+    trunk.is_some_and(|trunk| trunk.config.users)
+}
+
+/// Copies the headers of a REFER that the policies of trunks may pass on, such as User-to-User. A header
+/// in the URI of its Refer-To takes their place.
+fn write_context(out: &mut Builder, refer: &Message, refer_to: UriRef<'_>) {
+    for header in refer.headers() {
+        let is_context = HeaderRule::of(header.id) == HeaderRule::Policy
+            && !matches!(header.id, HeaderName::ReferredBy | HeaderName::ReferSub);
+        if is_context && !refer_to.headers().any(|(name, _)| name.eq_ignore_ascii_case(header.name))
+        {
+            out.crossing(header);
+        }
     }
 }
 
@@ -95,8 +124,7 @@ impl Bridge<'_> {
         }
         let other_method = uri.params().get("method").is_some_and(|m| m != "INVITE");
         let forwards = request.max_forwards().ok().flatten().unwrap_or(MAX_FORWARDS);
-        let busy =
-            self.phase.transfer().is_some() || self.pending_offer(side.other(), true).is_some();
+        let busy = self.is_in_transfer() || self.pending_offer(side.other(), true).is_some();
         let refusal = match (busy, other_method, forwards) {
             // Another node may have this call.
             _ if cx.env.node.lacks_majority => Some(503),
@@ -108,31 +136,12 @@ impl Bridge<'_> {
         if let Some(status) = refusal {
             return self.answer(cx, side, pending, status, &[]);
         }
-        let (Some(transferor), Some(transferee)) = (self.leg(side), self.leg(side.other())) else {
-            return cx.bug("a REFER was taken by a call that is not up");
+        let step = match consultation(&referral) {
+            Some((shard, tag)) => self.claim(cx, side, tag).map(|claim| Step::Claim(shard, claim)),
+            None => self.call_for(cx, side, (pending, uri), referral, forwards).map(Step::Begin),
         };
-        // The transferor's dialog still has the former name, unless it accepts another From.
-        let from = self.view().identity(side.other()).shown.as_deref();
-        let from = from.unwrap_or(&transferor.dialog.local);
-        let target = referral.target(cx, &transferor.trunk, uri);
-        let refer = Some((request, uri));
-        let invite = self.referred_invite(cx, side, from, refer, target, forwards);
-        let Some(invite) = invite else {
+        let (Some(step), Some(transferor)) = (step, self.leg(side)) else {
             return self.answer(cx, side, pending, 488, &[]);
-        };
-        let begin = Begin {
-            by: self.key,
-            hint: self.hint,
-            leg: stand_in(cx, transferee, transferor),
-            trunk: transferor.trunk.clone(),
-            user: transferor.user.clone(),
-            invite,
-            replaced: match referral {
-                Referral::Attended(replaced) | Referral::Ringing(replaced) => Some(replaced),
-                Referral::Blind | Referral::Unknown => None,
-            },
-            server: pending.server,
-            flow: pending.flow,
         };
         let is_silent =
             request.header(HeaderName::ReferSub).is_some_and(|v| v.starts_with("false"));
@@ -143,8 +152,71 @@ impl Bridge<'_> {
         }
         cx.respond(self.view().recipient(side), pending.server, 202, out.finish());
         let seq = request.cseq().map_or(0, |c| c.number);
-        self.begin_transfer(cx, begin, side, seq, is_silent);
+        self.begin_transfer(cx, step, Transfer::new(side, seq, is_silent));
         self.notify_progress(cx, 100);
+    }
+
+    /// Whether a transfer changes this call, or has yet to complete it.
+    pub(crate) fn is_in_transfer(&self) -> bool {
+        self.phase.up().is_some_and(|up| up.transfer.is_some() || up.joining.is_some())
+    }
+
+    /// The request for the target's leg, by the transferor on `side`.
+    fn claim(&self, cx: &Cx<'_>, side: Side, tag: &str) -> Option<Box<Claim>> {
+        let by = FarCall { shard: cx.env.node.shard(), key: self.key };
+        let audio = audio_place(&self.leg(side.other())?.sdp);
+        Some(Box::new(Claim { by, tag: tag.into(), audio }))
+    }
+
+    /// The call that the REFER of `side` asks for. `uri` is that of its Refer-To.
+    fn call_for(
+        &self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        (pending, uri): (&PendingRequest, UriRef<'_>),
+        referral: Referral,
+        forwards: u8,
+    ) -> Option<Box<Begin>> {
+        let transferor = self.leg(side)?;
+        let transferee = self.leg(side.other())?;
+        // The transferor's dialog still has the former name, unless it accepts another From.
+        let from = self.view().identity(side.other()).shown.as_deref();
+        let from = from.unwrap_or(&transferor.dialog.local);
+        let target = referral.target(cx, &transferor.trunk, uri);
+        let refer = Some((&pending.request, uri));
+        let invite = self.referred_invite(cx, side, from, refer, target, forwards)?;
+        let replaced = match referral {
+            Referral::Attended(replaced) if !is_replaceable(cx, &replaced) => return None,
+            Referral::Attended(replaced) | Referral::Ringing(replaced) => Some(replaced),
+            Referral::Blind | Referral::Unknown => None,
+        };
+        Some(Box::new(Begin {
+            by: self.key,
+            hint: self.hint,
+            leg: stand_in(cx, transferee, transferor),
+            trunk: transferor.trunk.clone(),
+            user: transferor.user.clone(),
+            invite,
+            transferor: self.diverting(cx, side),
+            replaced,
+            server: pending.server,
+            flow: pending.flow,
+        }))
+    }
+
+    /// The number of the transferor on `side`. Many carriers accept the transferee's number only with
+    /// one of their customer's in Diversion (RFC 5806).
+    fn diverting(&self, cx: &Cx<'_>, side: Side) -> Option<Diverted> {
+        if self.view().is_private(side) {
+            return None;
+        }
+        let leg = self.leg(side)?;
+        let uri = match (&leg.user, side) {
+            (Some(user), _) => format!("sip:{}@{}", public_number_of(cx, user)?, user.domain()),
+            (None, Side::A) => wire::uri_of(&leg.dialog.remote).to_owned(),
+            (None, Side::B) => self.facts.dialled().to_owned(),
+        };
+        Some(Diverted { uri: uri.into(), reason: "unknown".into() })
     }
 
     /// Calls the party `to`, which takes the place of the side that does not stay.
@@ -185,28 +257,26 @@ impl Bridge<'_> {
             trunk: leg.trunk.clone(),
             user: leg.user.clone(),
             invite: invite.ok_or(Obstacle::Target)?,
+            transferor: None,
             replaced: None,
             server: ServerId::NONE,
             flow: leg.hop.flow.unwrap_or(flow),
         };
-        self.begin_transfer(cx, begin, by, 0, true);
+        self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(by, 0, true));
         Ok(())
     }
 
-    /// Calls the target of a transfer. `by` is the side that it will replace.
-    fn begin_transfer(
-        &mut self,
-        cx: &mut Cx<'_>,
-        begin: Begin,
-        by: Side,
-        seq: u32,
-        is_silent: bool,
-    ) {
+    /// Begins a transfer with the `step` that reaches its target.
+    fn begin_transfer(&mut self, cx: &mut Cx<'_>, step: Step, mut transfer: Transfer) {
         let Some(up) = self.phase.up_mut() else {
             return cx.bug("a call that is not up cannot be transferred");
         };
-        up.transfer = Some(Box::new(Transfer::new(by, seq, is_silent)));
-        cx.env.transfers.push_back(Step::Begin(Box::new(begin)));
+        if matches!(step, Step::Claim(..)) {
+            transfer.target = TransferTarget::Claimed;
+            up.limit_transfer(cx, self.key);
+        }
+        up.transfer = Some(Box::new(transfer));
+        cx.env.transfers.push_back(step);
     }
 
     /// The INVITE to a transfer target, as the transferor `side` would send it on behalf of the
@@ -236,6 +306,9 @@ impl Bridge<'_> {
         }
         if self.view().is_private(side.other()) {
             out.header(HeaderName::Privacy, "id");
+        }
+        if let Some((refer, refer_to)) = refer {
+            write_context(&mut out, refer, refer_to);
         }
         hide::uri_headers_as_lines(&mut out, refer.map_or(uri, |(_, refer_to)| refer_to));
         let text = out.finish_with("application/sdp", &offer_of(transferee)?);
@@ -273,9 +346,13 @@ impl Bridge<'_> {
     /// The transferring side hangs up before the target has answered. The other side keeps its leg.
     /// Returns `false` if this side transfers nothing.
     pub(crate) fn leaves_transfer(&mut self, cx: &mut Cx<'_>, side: Side) -> bool {
-        let Some(up) = self.phase.up_mut() else { return false };
-        let Some(transfer) = up.transfer.as_mut().filter(|t| t.by == side) else { return false };
+        let Some(transfer) = self.phase.transfer_mut().filter(|t| t.by == side) else {
+            return false;
+        };
         transfer.has_left = true;
+        if self.phase.up().is_none() {
+            return true;
+        }
         // The pending requests and offers between the sides end.
         self.refuse_pending(cx, |exchange| exchange.pending.is_some());
         if Side::BOTH
@@ -299,8 +376,40 @@ impl Bridge<'_> {
         true
     }
 
-    /// Hands the leg over to the waiting target, once no INVITE or offer is pending on the leg.
-    pub(crate) fn hand_over_if_free(&mut self, cx: &mut Cx<'_>) {
+    /// Takes the next step of a transfer, if it is due. Runs after every event.
+    pub(crate) fn follow_transfer(&mut self, cx: &mut Cx<'_>) {
+        self.follow_joining(cx);
+        self.hand_over_if_free(cx);
+        self.release_transferor(cx);
+    }
+
+    /// Sends the last NOTIFY of a transfer that has moved its leg, and after its response the BYE (RFC 5589
+    /// §6.1). Microsoft Teams takes a BYE that overtakes the NOTIFY for a failure.
+    fn release_transferor(&mut self, cx: &mut Cx<'_>) {
+        let Some(transfer) = self.phase.unconfirmed_transfer() else { return };
+        let Transfer { by, has_left, is_silent, outcome, .. } = *transfer;
+        // In transit no request can leave. The next holder of the address confirms.
+        if !transfer.is_committed || (transfer.commit.is_some() && is_in_transit(cx, self.view())) {
+            return;
+        }
+        if !has_left && !is_silent {
+            let Some(status) = outcome else { return };
+            self.notify_progress(cx, status);
+            if self.exchanges.iter().any(|open| *open.request.method() == Method::Notify) {
+                return;
+            }
+        }
+        self.refuse_pending(cx, |exchange| exchange.kind == ExchangeKind::Plain);
+        if !has_left {
+            self.send_bye(cx, by, EndHeaders::default());
+        }
+        if let Some(transfer) = self.phase.transfer_mut() {
+            transfer.target = TransferTarget::None;
+        }
+    }
+
+    /// Hands the leg over to the call that waits for it, once no INVITE or offer is pending on the leg.
+    fn hand_over_if_free(&mut self, cx: &mut Cx<'_>) {
         let Some(transfer) = self.phase.up().and_then(|up| up.transfer.as_ref()) else { return };
         let TransferTarget::Answered(call) = transfer.target else { return };
         if transfer.commit.is_some() || self.open_offer(transfer.by.other(), false).is_some() {

@@ -82,7 +82,11 @@ pub(crate) fn relay_orders(
 /// peers have made inactive.
 fn served_stream(legs: &[LegSdp<'_>; 2], audio: &[[Processing; 2]]) -> Option<usize> {
     let streams = audio.iter().enumerate();
-    let readable = streams.filter(|(_, [a, b])| !a.formats.is_empty() && b.t38.is_none());
+    // Side A of a click-to-dial is nobody.
+    let has_formats = |[a, b]: &[Processing; 2]| {
+        !a.formats.is_empty() || (legs[0].ours().is_none() && !b.formats.is_empty())
+    };
+    let readable = streams.filter(|(_, sides)| has_formats(sides) && sides[1].t38.is_none());
     readable.map(|(index, _)| index).min_by_key(|index| {
         legs.iter().filter(|leg| leg.their_direction(*index) == Some(Direction::Inactive)).count()
     })

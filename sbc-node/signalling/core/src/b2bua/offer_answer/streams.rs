@@ -236,7 +236,8 @@ pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> R
         rtcp: stream.rtcp.filter(real),
         rtcp_mux: stream.rtcp_mux,
         sends: stream.direction.sends(),
-        receives: stream.direction.receives(),
+        // A transferee hears the call that has its leg, and no second source beside it.
+        receives: stream.direction.receives() && !writer.sdp.is_stand_in(),
         latch: writer.trunk.config.latch,
     }
 }

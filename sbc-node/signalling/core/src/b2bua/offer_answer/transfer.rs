@@ -2,30 +2,44 @@
 //!
 //! A stand-in for the transferee's leg offers what the transferee can do and takes the target's
 //! answer. The real leg then gets that answer as an offer, and `align.rs` handles its answer.
+//!
+//! In an attended transfer both legs have a session already, and [`match_sessions`] revises ours.
 
 use bytes::Bytes;
 
 use super::encryption::{self, LegSdp};
-use super::{formats, payload_types};
-use crate::b2bua::call::{Leg, Negotiation, Revision};
+use super::in_dialog::Negotiator;
+use super::media::Media;
+use super::own_answer::OwnAnswer;
+use super::passing::{Refusal, apply_codecs};
+use super::streams::remote_of;
+use super::{formats, payload_types, transcode};
+use crate::b2bua::call::{FormerSession, Leg, Negotiation, Revision};
 use crate::b2bua::env::Cx;
 use crate::contract::KnownFormat;
-use crate::media::{AudioCodec, StreamKind};
-use crate::sdp::{Codec, Sdp};
+use crate::media::{AudioCodec, Remote, Side, StreamKind};
+use crate::sdp::{self, Codec, Direction, Format, Sdp};
 
 /// The copy of the transferee's leg for the call to the target.
 pub(crate) fn stand_in(cx: &mut Cx<'_>, transferee: &Leg, transferor: &Leg) -> Leg {
     let mut leg = Leg { sdp: transferee.sdp.stand_in(), ..transferee.clone() };
-    let legs = [LegSdp::new(&transferee.sdp), LegSdp::new(&transferor.sdp)];
-    let Some(mut ours) = legs[0].ours().cloned() else { return leg };
-    // A key that passed end to end is the transferor's, who leaves the call.
+    if let Some(ours) = with_own_keys(cx, transferee, transferor) {
+        leg.sdp.revise(ours, Revision::Own);
+    }
+    leg
+}
+
+/// Our SDP on a leg whose other side leaves the call. A key that passed end to end is that side's, so
+/// ours takes its place.
+pub(crate) fn with_own_keys(cx: &mut Cx<'_>, leg: &Leg, leaving: &Leg) -> Option<Bytes> {
+    let legs = [LegSdp::new(&leg.sdp), LegSdp::new(&leaving.sdp)];
+    let mut ours = legs[0].ours()?.clone();
     for (index, media) in ours.media_mut().iter_mut().enumerate() {
         if encryption::is_end_to_end(&legs[0], &legs[1], index) {
             encryption::take_over_keys(cx, &legs[0], index, media);
         }
     }
-    leg.sdp.revise(ours.to_bytes(), Revision::Own);
-    leg
+    Some(ours.to_bytes())
 }
 
 /// The offer that the transferee would send to the target. It has the codecs of the transferee's last
@@ -35,7 +49,12 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
     let mut offer = Sdp::parse(leg.remote()?).ok()?;
     // The transferor has usually put the transferee on hold before.
     offer.resume();
+    let sdps = LegSdp::new(&leg);
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
+        // A stream that was declined has no ports that the leg could take along.
+        if sdps.stream(index).is_some_and(|(ours, _)| ours.port() == 0 && !ours.is_bundle_only()) {
+            media.reject();
+        }
         if media.port() == 0 || media.kind() != StreamKind::Audio {
             continue;
         }
@@ -43,7 +62,9 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
         // Many phones answer with one codec, and nearly all have G.711. So the target is offered G.711
         // if the transferee was. The relay must be able to transcode, in case the phone lacks it.
         let has_g711 = theirs.clone().any(is_g711);
-        let may_guess = !has_g711 && !media.audio_codecs().is_empty();
+        // A peer with `early-offer` may never have made an offer, and have both laws.
+        let may_have_more = !has_g711 || transferee.trunk.config.early_offer;
+        let may_guess = may_have_more && !media.audio_codecs().is_empty();
         let guessed = payload_types::known(&leg, index).filter(|known| may_guess && is_g711(known));
         for known in theirs.chain(guessed) {
             let codec = known.format.codec();
@@ -84,4 +105,231 @@ pub(crate) fn connect(transferee: &mut Negotiation, stand_in: Negotiation) {
     }
     let text = transferee.redraft(&mut offer);
     transferee.revise(text, Revision::Own);
+}
+
+/// The place of the audio stream that a leg uses.
+pub(crate) fn audio_place(leg: &Negotiation) -> Option<usize> {
+    let sdps = LegSdp::of(leg.in_force());
+    let is_audio = |index: &usize| {
+        live(&sdps, *index).is_some_and(|(ours, _)| ours.kind() == StreamKind::Audio)
+    };
+    (0..sdps.ours()?.media().len()).find(is_audio)
+}
+
+/// Both SDPs of a stream that neither end has declined.
+fn live<'m, 's>(
+    leg: &'m LegSdp<'s>,
+    index: usize,
+) -> Option<(&'m sdp::Media<'s>, &'m sdp::Media<'s>)> {
+    leg.stream(index).filter(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0)
+}
+
+/// Whether two legs have a stream that the relay can pass or transcode.
+pub(crate) fn is_audible(a: &Negotiation, b: &Negotiation) -> bool {
+    let [a, b] = [a, b].map(|leg| LegSdp::of(leg.in_force()));
+    (0..a.ours().map_or(0, |sdp| sdp.media().len())).any(|index| {
+        let (Some(a), Some(b)) = (live(&a, index), live(&b, index)) else { return false };
+        let [near, far] = [a, b].map(formats::arriving);
+        let is_known =
+            |codecs: &[Codec<'_>]| codecs.iter().any(|codec| codec.audio_codec().is_some());
+        let is_fax = !a.0.protocol().is_rtp() || !b.0.protocol().is_rtp();
+        let is_shared = near.iter().any(|codec| far.iter().any(|other| other.is_same(codec)));
+        is_fax || is_shared || (is_known(&near) && is_known(&far))
+    })
+}
+
+/// Revises our SDPs on two legs from different calls, so that their peers talk to each other. Returns
+/// the kind of each stream that goes on.
+pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Option<StreamKind>> {
+    let offers = legs.each_ref().map(|leg| offer_of(leg).unwrap_or_default());
+    if !is_anchored {
+        for (leg, offer) in legs.into_iter().zip(offers.into_iter().rev()) {
+            leg.sdp.revise(offer, Revision::Own);
+        }
+        return Vec::new();
+    }
+    let former = legs.each_ref().map(|leg| leg.sdp.clone());
+    let sdps = former.each_ref().map(LegSdp::new);
+    let named = [0, 1].map(|at| {
+        let mut named = Sdp::parse(&offers[at]).ok()?;
+        apply_codecs(&mut named, &legs[at].trunk.config.codecs);
+        Some(named)
+    });
+    let streams = sdps.iter().filter_map(|leg| Some(leg.ours()?.media().len())).max().unwrap_or(0);
+    let choices: Vec<_> = (0..streams).map(|index| choose_codecs(&sdps, &named, index)).collect();
+    for (at, leg) in legs.into_iter().enumerate() {
+        let Some(mut ours) = sdps[at].ours().cloned() else { continue };
+        for (index, (media, choice)) in ours.media_mut().iter_mut().zip(&choices).enumerate() {
+            match choice {
+                Some((_, codecs)) => set_codecs(&leg.sdp, index, media, &codecs[at]),
+                None => media.reject(),
+            }
+        }
+        apply_codecs(&mut ours, &leg.trunk.config.codecs);
+        ours.resume();
+        let text = leg.sdp.redraft(&mut ours);
+        leg.sdp.revise(text, Revision::Own);
+    }
+    choices.into_iter().map(|choice| Some(choice?.0)).collect()
+}
+
+/// The kind of a stream that two legs can share, and the codecs to offer each. `named` has all codecs
+/// that their peers have named.
+fn choose_codecs(
+    legs: &[LegSdp<'_>; 2],
+    named: &[Option<Sdp<'_>>; 2],
+    index: usize,
+) -> Option<(StreamKind, [Vec<Format>; 2])> {
+    let streams = [live(&legs[0], index)?, live(&legs[1], index)?];
+    let kind = streams[0].0.kind();
+    if kind != streams[1].0.kind() || !streams[0].0.protocol().is_rtp() {
+        return None;
+    }
+    let [a, b] = streams.map(|stream| {
+        formats::arriving(stream).iter().map(|codec| stream.0.format(codec)).collect::<Vec<_>>()
+    });
+    let format_on = |at: usize, codec: &Codec<'_>| {
+        let named = named[at].as_ref()?.media().get(index).filter(|media| media.port() != 0)?;
+        let own = *named.media_codecs().iter().find(|own| own.is_same(codec))?;
+        let in_force = [&a, &b][at].iter().find(|format| format.codec().is_same(codec));
+        Some(in_force.cloned().unwrap_or_else(|| named.format(&own)))
+    };
+    let of_a = named[0].as_ref()?.media().get(index)?.media_codecs();
+    let mut candidates = b.iter().chain(&a).map(Format::codec).chain(of_a);
+    let shared = candidates.find_map(|codec| {
+        let both = [format_on(0, &codec)?, format_on(1, &codec)?];
+        // The relay rewrites the payload types only of codecs that it knows.
+        (codec.audio_codec().is_some() || both[0].payload == both[1].payload).then_some(both)
+    });
+    match shared {
+        Some(both) => Some((kind, both.map(|format| vec![format]))),
+        // Each peer may have the other's codec without having named it. If not, the relay transcodes.
+        None if kind == StreamKind::Audio => {
+            Some((kind, [[&*b, &*a].concat(), [&*a, &*b].concat()]))
+        }
+        None => None,
+    }
+}
+
+/// Gives a stream of our SDP on a leg these codecs. Its telephone events and the like stay.
+fn set_codecs(leg: &Negotiation, index: usize, media: &mut sdp::Media<'_>, codecs: &[Format]) {
+    let before = media.clone();
+    let known = before.codecs();
+    if let [only] = codecs
+        && known.iter().any(|codec| codec.is_same(&only.codec()))
+    {
+        return formats::retain(media, &[only.codec()]);
+    }
+    let auxiliary = known.iter().filter(|codec| codec.is_auxiliary()).map(|c| before.format(c));
+    media.remove_formats();
+    for format in codecs.iter().cloned().chain(auxiliary) {
+        payload_types::add(leg, index, media, &format);
+    }
+    if media.media_codecs().is_empty() {
+        *media = before;
+    }
+}
+
+/// Revises our offer to a peer that has refused it: the audio has the codecs of its `former` session.
+pub(crate) fn offer_former_codecs(leg: &mut Negotiation, former: &FormerSession) {
+    let former = LegSdp::of((Some(&former.ours), Some(&former.theirs)));
+    let Some(text) = leg.local().cloned() else { return };
+    let Ok(mut offer) = Sdp::parse(&text) else { return };
+    for (index, media) in offer.media_mut().iter_mut().enumerate() {
+        let Some(stream) = live(&former, index) else { continue };
+        if media.port() != 0 && media.kind() == StreamKind::Audio && stream.0.kind() == media.kind()
+        {
+            let codecs = formats::arriving(stream);
+            let codecs: Vec<_> = codecs.iter().map(|codec| stream.0.format(codec)).collect();
+            set_codecs(leg, index, media, &codecs);
+        }
+    }
+    let text = leg.redraft(&mut offer);
+    leg.revise(text, Revision::Own);
+}
+
+/// The place of the audio in a `former` session, if it flows both ways, at the ports and under the keys
+/// of our new `offer`.
+fn fitting_audio(former: &LegSdp<'_>, offer: &Sdp<'_>) -> Option<usize> {
+    (0..offer.media().len()).find(|&index| {
+        let (Some((ours, _)), Some(new)) = (live(former, index), offer.media().get(index)) else {
+            return false;
+        };
+        let address = |sdp: Option<&Sdp<'_>>| sdp?.stream(index)?.rtp;
+        let directions = [former.our_direction(index), former.their_direction(index)];
+        [ours.kind(), new.kind()] == [StreamKind::Audio; 2]
+            && directions == [Some(Direction::SendRecv); 2]
+            && address(former.ours()) == address(Some(offer))
+            && ours.attributes("crypto").eq(new.attributes("crypto"))
+    })
+}
+
+impl Negotiator<'_> {
+    /// The peer of `side` has refused the offer of a transfer. Goes on with the session that it has, and
+    /// returns `false` if that would leave it without audio.
+    pub(crate) fn keep_former_session(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        former: &FormerSession,
+    ) -> bool {
+        let Some(b) = self.b.as_deref_mut() else { return false };
+        let leg = if side == Side::A { &mut *self.a } else { &mut *b };
+        // An offer of the peer has crossed ours, and has settled the session.
+        if leg.sdp.revised().is_none() {
+            leg.moved = false;
+            return true;
+        }
+        let sdps = LegSdp::of((Some(&former.ours), Some(&former.theirs)));
+        let Some(offer) = leg.sdp.local().cloned() else { return false };
+        let index = Sdp::parse(&offer).ok().and_then(|offer| fitting_audio(&sdps, &offer));
+        let Some(index) = index else { return false };
+        leg.sdp.revise(offer, Revision::Proposal(former.ours.clone()));
+        leg.sdp.withdraw();
+        leg.sdp.receive_answer(former.theirs.clone());
+        leg.moved = false;
+        let stream = sdps.theirs().and_then(|theirs| theirs.stream(index));
+        let remote = stream.map(|stream| remote_of(&stream, leg, sdps.has_checks(index)));
+        self.media.protect_again(cx, self.a, Some(b));
+        remote.is_some_and(|remote| self.media.set_remote(cx, index, side, remote, false).is_ok())
+    }
+}
+
+impl Media {
+    /// The transferee's leg has taken the place of its stand-in, to which the relay sends nothing.
+    pub(crate) fn let_transferee_hear(&mut self, cx: &mut Cx<'_>) {
+        for index in 0..self.streams.len() {
+            let Some(remote) = self.streams.get(index).and_then(|stream| stream.a.remote) else {
+                continue;
+            };
+            let remote = Remote { receives: true, ..remote };
+            if self.set_remote(cx, index, Side::A, remote, false).is_err() {
+                cx.env.stats.media_errors += 1;
+            }
+        }
+    }
+
+    /// Answers the offer of the phone in a click-to-dial, which has no other party yet (RFC 3725 §4.3).
+    pub(crate) fn answer_dialler(
+        &mut self,
+        cx: &mut Cx<'_>,
+        b: &mut Leg,
+        offer: &Bytes,
+    ) -> Result<(), Refusal> {
+        let mut answer = OwnAnswer::without_formats(offer, b, |_, _| true)?;
+        let OwnAnswer { asked, sdp, index, .. } = &mut answer;
+        if let Some((media, offered)) =
+            sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
+        {
+            // The relay can play ringback only in a codec that it knows.
+            if !transcode::answer_with_own(media, offered, false)
+                && let Some(first) = offered.media_codecs().first()
+            {
+                media.remove_formats();
+                media.add_as(first.payload, &offered.format(first));
+            }
+            transcode::answer_events(media, offered, b.trunk.config.audio.dtmf);
+        }
+        self.put_in_force(cx, Side::B, b, answer).map(drop)
+    }
 }

@@ -158,6 +158,46 @@ impl Media {
         }
         renew_sdp(&mut a.sdp, &self.anchors(Side::A));
     }
+
+    /// Opens the media of two legs from other calls, at the ports that they had there. `kinds` has `None`
+    /// for a stream that ends.
+    pub(crate) fn take_both_ports(
+        &mut self,
+        cx: &mut Cx<'_>,
+        [a, b]: [&mut Leg; 2],
+        old: [&[ReplicatedStreamSide]; 2],
+        kinds: &[Option<StreamKind>],
+    ) {
+        if self.open_session(cx).is_err() {
+            cx.env.stats.media_errors += 1;
+        }
+        let id = self.id();
+        let mut remotes = Vec::new();
+        for (index, (kind, (old_a, old_b))) in
+            kinds.iter().zip(old[0].iter().zip(old[1])).enumerate()
+        {
+            let Some(kind) = *kind else {
+                self.stream_restored(StreamState::off(StreamKind::Audio));
+                continue;
+            };
+            let sides = [(Side::A, a.group, old_a), (Side::B, b.group, old_b)];
+            let [a, b] = sides.map(|(side, group, old)| {
+                let (bound, relearn) =
+                    bind_side(cx, (id, index, kind), (side, group), old, AdoptMode::Address);
+                remotes.extend(old.remote.map(|remote| (index, side, remote, relearn)));
+                bound
+            });
+            self.stream_restored(StreamState { kind, a, b });
+        }
+        self.protect_again(cx, a, Some(b));
+        for (index, side, remote, relearn) in remotes {
+            if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
+                cx.env.stats.media_errors += 1;
+            }
+        }
+        renew_sdp(&mut a.sdp, &self.anchors(Side::A));
+        renew_sdp(&mut b.sdp, &self.anchors(Side::B));
+    }
 }
 
 impl ReplicatedCall {

@@ -245,7 +245,8 @@ pub(crate) fn restore_transfers(
     let Some(ReplicatedTransfer { seq, is_silent }) = record.transfer else { return };
     let transfer = Transfer { has_left: record.has_hung_up, ..Transfer::new(side, seq, is_silent) };
     if whole.has_handed_over(side.other()) {
-        up.transfer = Some(Box::new(Transfer { target: TransferTarget::Unconfirmed, ..transfer }));
+        let target = TransferTarget::Unconfirmed;
+        up.transfer = Some(Box::new(Transfer { target, outcome: Some(200), ..transfer }));
         cx.env.transfers.push_back(Step::Confirmed { by });
     } else if !record.has_hung_up {
         up.transfer = Some(Box::new(transfer));

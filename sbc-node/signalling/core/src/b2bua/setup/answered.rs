@@ -81,7 +81,15 @@ impl Responder<'_> {
         winner: &mut Winner,
         message: &Message,
     ) -> Result<Answered, Refusal> {
-        let sdp = self.final_sdp(cx, winner, message)?;
+        let has_offer =
+            self.setup.is_click_to_dial() && !self.setup.offered && !offers_early(cx, &winner.leg);
+        let sdp = if has_offer {
+            let offer = body::sdp(message).unwrap_or_default();
+            self.media.answer_dialler(cx, &mut winner.leg, &offer)?;
+            None
+        } else {
+            self.final_sdp(cx, winner, message)?
+        };
         // Each leg negotiates its own session timer (RFC 4028).
         winner.leg.refreshed_by_us(message, cx.now);
         self.a.refreshed_by_peer(self.setup.invite(), cx.now);
@@ -90,7 +98,7 @@ impl Responder<'_> {
             ok: Bytes::new(),
             client_seq: message.cseq().map_or(1, |c| c.number),
             settled: winner.settled,
-            offer_in_ok: false,
+            offer_in_ok: has_offer,
             picker: None,
         };
         if self.setup.referred.is_some() {

@@ -183,6 +183,7 @@ impl Dialer<'_> {
             min_se: leg.dialog.min_se(),
             replaced: setup.replaced.as_ref(),
             diverted: &search.redirections.diverted,
+            transferor: setup.referred.as_ref().and_then(|referred| referred.diverting(hop)),
             attestation: setup.attestation,
             offer: offer.as_deref(),
             returns: setup.referred.as_ref().is_some_and(|r| r.trunk.id == hop.trunk.id),

@@ -1,8 +1,8 @@
 //! Calls that the SBC starts for a registered user (click to dial).
 //!
 //! ```text
-//! SBC ── INVITE ──▶ the user's phones      first call; its side A is nobody
-//!     ◀─── 200 ───  one is answered
+//! SBC ── INVITE ──▶ the user's phones      first call, without an offer; its side A is nobody
+//!     ◀─── 200 ───  one is answered, and offers all its codecs
 //!     ── INVITE ──▶ the other party        second call, by the routes and limits of the user
 //!     ◀─── 200 ───  re-INVITE to the phone, whose leg moves to the second call
 //! ```
@@ -119,8 +119,13 @@ impl First {
             .header(HeaderName::CallId, call_id.as_str())
             .header(HeaderName::CSeq, CSeq { number: 1, method: "INVITE" })
             .header(HeaderName::Contact, "<sip:dial.invalid>");
-        let offer = our_offer([&trunk.config.codecs, &trunk.config.codecs]);
-        let text = out.finish_with("application/sdp", offer.as_bytes());
+        // RFC 3725 §4.3: an answer may name only one of the phone's codecs, which the other party lacks.
+        let text = if cx.env.config.calls.anchor_media && !trunk.config.early_offer {
+            out.finish()
+        } else {
+            let offer = our_offer([&trunk.config.codecs, &trunk.config.codecs]);
+            out.finish_with("application/sdp", offer.as_bytes())
+        };
         let invite = sip::parse(text, &cx.env.config.limits).ok()?;
         let user = Originator::of_user(cx, trunk.clone(), Some(UserId::new(aor)));
         let query = user.query(cx, &invite).ok()?;
@@ -145,8 +150,15 @@ impl First {
             ..Leg::new(trunk.clone(), uas_dialog(&invite, &a_tag, &flow), hop)
         };
         let setup = Setup {
-            referred: Some(Referred { by: key, trunk, dials: Some(to) }),
-            ..Setup::new(ServerId::NONE, invite.clone(), true, flow, a_tag, plan)
+            referred: Some(Referred { by: key, trunk, dials: Some(to), transferor: None }),
+            ..Setup::new(
+                ServerId::NONE,
+                invite.clone(),
+                !invite.body().is_empty(),
+                flow,
+                a_tag,
+                plan,
+            )
         };
         let permit = Permit::none();
         let identity = ConnectedIdentity::of(&invite);

@@ -331,7 +331,7 @@ pub(crate) fn check_fraud(
         let about = Grounds::of_limit(owner.clone(), found.critical.map(limit));
         return Err(Refuse { cause: Some(RejectCause::Fraud), about, ..Refuse::new(403, "") });
     }
-    Ok(Some(FraudEntry { user: user.into(), number: number.into() }))
+    Ok(Some(FraudEntry { user: user.into(), number: number.into(), talked: Default::default() }))
 }
 
 /// Keeps only the targets that may get every part of the body that must be understood; 415 if none

@@ -8,7 +8,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
 use super::{signature, verstat};
-use crate::b2bua::call::{Peer, PeerPath, Referred};
+use crate::b2bua::call::{Diverted, Peer, PeerPath, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::{body, identity, refer_to, secure, wire};
@@ -127,6 +127,10 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
     let kept = message.from().ok().and_then(|from| kept_domain(cx, config, from.uri_str));
     let kept = kept.filter(|_| config.from_domain.is_none());
     if let Some(host) = kept.or_else(|| wire::named_host(cx, way, config)) {
+        let diverted = match invite.transferor {
+            Some(transferor) if diverted.is_empty() => std::slice::from_ref(transferor),
+            Some(_) | None => diverted,
+        };
         let way = Crossing::new(from, config, &host);
         let way = Crossing { pai_user: to.numbers.pai.as_deref(), ..way };
         hide::diverted(&mut out, diverted, &way);
@@ -250,6 +254,13 @@ pub(crate) fn push_local_name(text: &mut String, from: &NameAddr<'_>, user: &str
 }
 
 impl Referred {
+    /// The transferor for the Diversion towards a trunk. Phones and the transferor's own server would
+    /// take the call for a forwarded one, and choose the transferor's mailbox.
+    pub(super) fn diverting(&self, to: &Hop) -> Option<&Diverted> {
+        let is_outside = !to.trunk.config.users && to.trunk.id != self.trunk.id;
+        if is_outside { self.transferor.as_ref() } else { None }
+    }
+
     /// A target at the trunk that sent the REFER may be named by the trunk's own parameters (`x-m` and
     /// `x-t` of Microsoft Teams). No other trunk gets these.
     pub(super) fn name_target(&self, invite: &Message, hop: &Hop, dialog: &mut Dialog) {

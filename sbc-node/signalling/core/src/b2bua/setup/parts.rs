@@ -19,6 +19,8 @@ pub(crate) struct Invite<'a> {
     pub(crate) replaced: Option<&'a Replaced>,
     /// The parties that diverted the call to this target.
     pub(crate) diverted: &'a [Diverted],
+    /// The party that has transferred the call, if the target shall know it as one that diverted it.
+    pub(crate) transferor: Option<&'a Diverted>,
     /// See [`Setup::attestation`](crate::b2bua::call::Setup::attestation).
     pub(crate) attestation: Option<char>,
     pub(crate) offer: Option<&'a [u8]>,

@@ -46,7 +46,9 @@ pub(crate) fn wait(
     let strange = message.to_tag().is_some_and(|tag| cx.env.dialogs.find(tag).is_none());
     let own = cx.env.node.shard();
     let shards = cx.env.node.shards();
-    let owner = hint_of(cx.ids().hints(), &name).shard(shards);
+    let moved = &cx.env.node.moved_dialogs;
+    let moved_to = moved.shard_of(&name.to_tag).or_else(|| moved.shard_of(&name.from_tag));
+    let owner = moved_to.unwrap_or_else(|| hint_of(cx.ids().hints(), &name).shard(shards));
     let standalone = owner == own && cx.env.config.node.is_none();
     let now = cx.now;
     let dialogs = &cx.env.waiters.dialogs;

@@ -46,7 +46,7 @@ fn find_ringing(calls: &impl CallViews, cx: &Cx<'_>, name: &DialogName) -> Optio
     let far = Some((call.a.trunk.config.name.clone(), caller));
     // A call that rings at a phone belongs to that phone's tenant alone.
     let users = fork.leg.user.iter().chain(&call.a.user).take(1).cloned().collect();
-    Some(Replaced { near: None, far, partner: None, users, ringing: None })
+    Some(Replaced { far, users, ..Replaced::default() })
 }
 
 fn find_answered(calls: &impl CallViews, cx: &Cx<'_>, name: &DialogName) -> Option<Replaced> {
@@ -78,7 +78,8 @@ fn find_answered(calls: &impl CallViews, cx: &Cx<'_>, name: &DialogName) -> Opti
     // A call between two trunks belongs to the user that has forwarded it.
     let users = users.chain(call.facts.billing().user.as_deref().map(UserId::new)).collect();
     let partner = call.leg(side).map(|leg| leg.dialog.local.clone());
-    Some(Replaced { near: of(side), far: of(side.other()), partner, users, ringing })
+    let shard = Some(cx.env.node.shard());
+    Some(Replaced { near: of(side), far: of(side.other()), partner, users, ringing, shard })
 }
 
 /// Finds the dialog that a request refers to, on any shard or node. Other shards and nodes were

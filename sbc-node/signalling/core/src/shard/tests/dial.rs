@@ -26,17 +26,23 @@ fn the_phone_rings_first_and_is_then_connected() {
     let id = w.dial(&dial("bob", "+4989777")).unwrap();
     let invite = w.expect(Who::B, "INVITE");
     assert!(invite.header(HeaderName::From).unwrap().contains("+4989777"), "who will be called");
-    assert!(invite.is_sdp());
+    assert!(invite.body().is_empty(), "RFC 3725 §4.3: the phone is asked for its codecs");
     w.nothing(Who::A);
-    w.answer(Who::B, &invite, 200, "bob", &sdp(SDP_B));
-    w.expect(Who::B, "ACK");
+    w.answer(Who::B, &invite, 200, "bob", &sdp(&SDP_B.replace("AVP 8", "AVP 0 8")));
+    let formats = |message: &crate::sip::Message| {
+        let media = crate::sdp::formats(message.body());
+        media[0].formats().collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(formats(&w.expect(Who::B, "ACK")), "0 101");
     let out = w.expect(Who::A, "INVITE");
+    assert_eq!(formats(&out), "0 8 101");
     assert_eq!(out.request_uri().unwrap().user(), Some("+4989777"));
     assert!(out.header(HeaderName::From).unwrap().contains("bob"));
-    w.answer(Who::A, &out, 200, "a", &sdp(SDP_A));
+    w.answer(Who::A, &out, 200, "a", &sdp(&SDP_A.replace("AVP 8 0", "AVP 8")));
     w.expect(Who::A, "ACK");
     let again = w.expect(Who::B, "INVITE");
     assert!(again.to_tag().is_some() && again.is_sdp(), "the phone hears the other party");
+    assert_eq!(formats(&again), "8 101");
     w.answer(Who::B, &again, 200, "bob", &sdp(SDP_B));
     w.expect(Who::B, "ACK");
     let first = &w.cdrs[0];
@@ -111,4 +117,20 @@ fn wrong_parties_have_a_named_answer() {
     }
     w.nothing(Who::B);
     assert_eq!(Settings::new().begin().dial(&dial("bob", "1")), Err(NotDialled::NoRegistrar));
+}
+
+#[test]
+fn the_phone_hears_ringback_while_the_other_party_rings() {
+    let mut settings = settings(false);
+    settings.one.audio.ringback = Some("ring".into());
+    let mut w = settings.begin();
+    register(&mut w, Who::B, 1, CONTACT);
+    w.expect(Who::B, "200");
+    w.dial(&dial("bob", "+4989777")).unwrap();
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "bob", &sdp(SDP_B));
+    let out = w.expect(Who::A, "INVITE");
+    w.answer(Who::A, &out, 180, "a", "");
+    let ports = w.anchor.sessions.values().flat_map(|session| session.values());
+    assert_eq!(ports.filter(|port| port.processing.play.is_some()).count(), 1);
 }

@@ -6,6 +6,7 @@ mod adopt;
 mod anchor;
 mod announcements;
 mod attacks;
+mod attended_transfers;
 mod audio;
 mod basic;
 mod blf_documents;

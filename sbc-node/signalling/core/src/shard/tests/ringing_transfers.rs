@@ -84,10 +84,10 @@ fn rfc5589_7_6_the_target_is_called_again_for_the_transferee() {
     assert_eq!(invite.from().unwrap().uri().unwrap().user(), Some("+4930123"));
     w.answer(Who::B, &invite, 200, "caroltag", &sdp(SDP_B));
     w.expect(Who::B, "ACK");
-    assert_eq!(last_notify(&mut w), "SIP/2.0 200 OK");
     let again = w.expect(Who::B, "INVITE");
     assert_eq!(again.call_id().unwrap(), call.invite.call_id().unwrap());
     w.answer(Who::B, &again, 200, "", &sdp(SDP_B));
+    assert_eq!(last_notify(&mut w), "SIP/2.0 200 OK");
     w.b_sends(&call.invite, "bobtag", "BYE", 7, "");
     w.assert_clean();
 }
@@ -177,7 +177,7 @@ fn transfer_in_an_office(transfers: Transfers) -> Hoster {
     A101.sends(&mut h.w, "REGISTER", "sip:a.example", "Contact: <sip:mobile@192.0.2.1:5060>\n");
     let first = h.talks(A100);
     h.w.seen.clear();
-    A100.calls(&mut h.w, "sip:101@a.example");
+    A100.calls(&mut h.w, "sip:+4930111101@a.example");
     let invites = requests(&h, Method::Invite);
     assert_eq!(invites.len(), 2, "{}", h.w.ladder);
     for invite in &invites {
@@ -212,7 +212,7 @@ fn a_refer_that_is_passed_on_names_the_number_and_no_early_dialog_of_a_phone() {
     for (status, cancels) in [(202, 2), (403, 0)] {
         let mut h = transfer_in_an_office(Transfers::Pass);
         let refer = received(&h.w, Who::A).pop().unwrap();
-        assert_eq!(refer.header(HeaderName::ReferTo), Some("<sip:101@10.0.0.9>"));
+        assert_eq!(refer.header(HeaderName::ReferTo), Some("<sip:+4930111101@10.0.0.9>"));
         assert!(requests(&h, Method::Cancel).is_empty());
         h.w.answer(Who::A, &refer, status, "", "");
         assert_eq!(requests(&h, Method::Cancel).len(), cancels, "{}", h.w.ladder);
@@ -245,15 +245,23 @@ fn rfc5589_7_3_our_contact_in_refer_to_means_the_target_also_after_its_answer() 
         acknowledge(&mut h.w, Who::B);
         h.w.seen.clear();
         A100.refers(&mut h.w, &first, &replacing(&ok));
-        let replaces = if transfers == Transfers::CarryOut {
-            let invite = A101.got(&h.w).unwrap_or_else(|| panic!("{}", h.w.ladder));
-            invite.header(HeaderName::Replaces).unwrap().to_owned()
-        } else {
-            let refer = received(&h.w, Who::A).pop().unwrap();
-            let refer_to = refer.header(HeaderName::ReferTo).unwrap();
-            percent_decode(refer_to.strip_prefix("<sip:101@10.0.0.9?Replaces=").unwrap())
-                .into_owned()
-        };
-        assert!(replaces.starts_with(second.call_id().unwrap()), "{replaces}");
+        assert!(A101.got(&h.w).is_none(), "{}", h.w.ladder);
+        let again = requests(&h, Method::Invite).pop().unwrap_or_else(|| panic!("{}", h.w.ladder));
+        assert_eq!(again.call_id().unwrap(), second.call_id().unwrap());
+    }
+}
+
+#[test]
+fn a_refer_to_an_extension_is_carried_out_because_a_carrier_could_not_call_it() {
+    for (uri, is_passed) in [("sip:101@a.example", false), ("sip:+4930111101@a.example", true)] {
+        let mut settings = hoster();
+        settings.one.transfers = Transfers::Pass;
+        let mut h = Hoster::begin(settings);
+        let first = h.talks(A100);
+        h.w.seen.clear();
+        A100.refers(&mut h.w, &first, uri);
+        let refer = received(&h.w, Who::A).pop();
+        assert_eq!(refer.is_some(), is_passed, "{}", h.w.ladder);
+        assert_eq!(A101.got(&h.w).is_none(), is_passed, "{}", h.w.ladder);
     }
 }

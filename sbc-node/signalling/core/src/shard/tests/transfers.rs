@@ -34,6 +34,13 @@ fn notified(w: &mut World, state: &str, line: &str) {
     w.answer(Who::A, &notify, 200, "", "");
 }
 
+/// A gets the last NOTIFY of a transfer that has ended its call, and then the BYE.
+fn released(w: &mut World, line: &str) {
+    notified(w, "terminated;reason=noresource", line);
+    let bye = w.expect(Who::A, "BYE");
+    w.answer(Who::A, &bye, 200, "", "");
+}
+
 /// B takes the re-INVITE that connects it with the target.
 fn reconnected(w: &mut World, call: &UpCall) -> Message {
     let again = w.expect(Who::B, "INVITE");
@@ -58,10 +65,8 @@ fn rfc5589_6_a_transfer_is_a_new_call_that_takes_over_the_leg() {
     let answer = SDP_B.replace("50000", "51000");
     w.answer(Who::B, &invite, 200, "caroltag", &sdp(&answer));
     w.expect(Who::B, "ACK");
-    notified(&mut w, "terminated;reason=noresource", "200 OK");
-    let bye = w.expect(Who::A, "BYE");
-    w.answer(Who::A, &bye, 200, "", "");
     let again = reconnected(&mut w, &call);
+    released(&mut w, "200 OK");
     let body = String::from_utf8_lossy(again.body()).into_owned();
     assert!(body.contains(&format!("m=audio {port} RTP/AVP 8 101")), "the port stays: {body}");
     assert_eq!(
@@ -77,12 +82,12 @@ fn rfc5589_6_a_transfer_is_a_new_call_that_takes_over_the_leg() {
   1020                           <- B 200 (INVITE) sdp
   1020                           -> B ACK
   1020                           -> B INVITE sdp
-  1020 A <- NOTIFY
-  1020 A <- BYE
-  1020 A -> 200 (NOTIFY)
-  1020 A -> 200 (BYE)
   1020                           <- B 200 (INVITE) sdp
   1020                           -> B ACK
+  1020 A <- NOTIFY
+  1020 A -> 200 (NOTIFY)
+  1020 A <- BYE
+  1020 A -> 200 (BYE)
 "
     );
     let first = w.cdrs.pop().unwrap();
@@ -225,27 +230,143 @@ fn the_callee_may_transfer_too() {
     w.nothing(Who::B);
 }
 
+/// A transfers its call, and the target answers with this SDP. Returns the re-INVITE to B.
+fn target_answers(w: &mut World, call: &UpCall, seq: u32, answer: &str) -> Message {
+    w.a_sends(&call.ok, "REFER", seq, TARGET);
+    w.expect(Who::A, "202");
+    let notify = w.expect(Who::A, "NOTIFY");
+    w.answer(Who::A, &notify, 200, "", "");
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "caroltag", &sdp(answer));
+    w.expect(Who::B, "ACK");
+    w.expect(Who::B, "INVITE")
+}
+
 #[test]
-fn rfc3891_the_new_invite_names_the_dialog_that_the_target_knows() {
+fn rfc5589_6_1_the_bye_waits_until_the_last_notify_is_over() {
+    for hangs_up in [false, true] {
+        let mut w = world();
+        let call = set_up(&mut w, "", "");
+        let again = target_answers(&mut w, &call, 102, SDP_B);
+        w.nothing(Who::A);
+        w.answer(Who::B, &again, 200, "", &sdp(SDP_B));
+        w.ms(2_000);
+        let is_bye = |message: &Message| message.cseq().unwrap().method == "BYE";
+        assert!(!w.all(Who::A).iter().any(is_bye), "{}", w.ladder);
+        if hangs_up {
+            w.a_sends(&call.ok, "BYE", 103, "");
+            w.expect(Who::A, "200");
+        }
+        w.ms(31_000);
+        assert_eq!(w.all(Who::A).iter().any(is_bye), !hangs_up, "{}", w.ladder);
+    }
+}
+
+#[test]
+fn the_transferee_hears_nothing_of_the_target_before_its_leg_has_moved() {
     let mut w = world();
-    let first = set_up(&mut w, "", "");
-    let text = invite_text(&mut w, &sdp(SDP_A)).replace("inside-call-1", "inside-call-2");
-    w.says(Who::A, &text);
-    let consulted = w.expect(Who::B, "INVITE");
-    w.answer(Who::B, &consulted, 200, "caroltag", &sdp(SDP_B));
-    let ok = w.a_confirms();
-    let replaces = format!(
-        "inside-call-2%4010.0.0.1%3Bto-tag%3D{}%3Bfrom-tag%3Dalicetag",
-        ok.to_tag().unwrap()
-    );
-    let rest = format!("Refer-To: <sip:+4930123@10.0.0.9?Replaces={replaces}>\n");
-    let invite = refer(&mut w, &first, &rest);
-    let known = format!(
-        "{};to-tag=caroltag;from-tag={}",
-        consulted.call_id().unwrap(),
-        consulted.from_tag()
-    );
-    assert_eq!(invite.header(HeaderName::Replaces), Some(&*known));
+    let call = set_up(&mut w, "", "");
+    let invite = refer(&mut w, &call, TARGET);
+    let target = SDP_B.replace("50000", "51000");
+    let senders = |w: &World| {
+        let ports = w.anchor.sessions.values().flat_map(|session| session.values());
+        let remotes = ports.filter_map(|port| port.remote);
+        remotes.filter(|remote| remote.receives && remote.rtp.unwrap().port() == 50_000).count()
+    };
+    w.answer(Who::B, &invite, 183, "caroltag", &sdp(&target));
+    assert_eq!(senders(&w), 1);
+    w.answer(Who::B, &invite, 200, "caroltag", &sdp(&target));
+    assert_eq!((senders(&w), w.anchor.sessions.len()), (1, 1));
+}
+
+/// The target is offered PCMU on a guess, although B has answered only with PCMA.
+fn guessing() -> World {
+    let mut settings = Settings::new();
+    settings.pbx.transfers = Transfers::CarryOut;
+    settings.one.early_offer = true;
+    settings.begin()
+}
+
+fn pcmu(sdp: &str) -> String {
+    sdp.replace("AVP 8", "AVP 0").replace("8 PCMA", "0 PCMU")
+}
+
+#[test]
+fn a_transferee_that_refuses_the_reinvite_keeps_its_session_and_is_transcoded() {
+    let mut w = guessing();
+    let call = set_up(&mut w, "", "");
+    let again = target_answers(&mut w, &call, 102, &pcmu(SDP_B));
+    w.answer(Who::B, &again, 488, "", "");
+    w.expect(Who::B, "ACK");
+    released(&mut w, "200 OK");
+    for side in Side::BOTH {
+        let port = w.anchor.side(0, side);
+        assert!(port.remote.unwrap().receives && !port.processing.convert.is_empty());
+    }
+}
+
+#[test]
+fn a_held_transferee_is_offered_its_former_codec_before_the_transfer_fails() {
+    for accepts in [true, false] {
+        let mut w = guessing();
+        let call = set_up(&mut w, "", "");
+        w.a_sends(&call.ok, "INVITE", 102, &sdp(&SDP_A.replace("sendrecv", "sendonly")));
+        let held = w.expect(Who::B, "INVITE");
+        w.answer(Who::B, &held, 200, "", &sdp(&format!("{SDP_B}a=recvonly\n")));
+        w.expect(Who::A, "200");
+        w.a_sends(&call.ok, "ACK", 102, "");
+        w.expect(Who::B, "ACK");
+        let again = target_answers(&mut w, &call, 103, &pcmu(SDP_B));
+        w.answer(Who::B, &again, 488, "", "");
+        w.expect(Who::B, "ACK");
+        let last = w.expect(Who::B, "INVITE");
+        let offer = String::from_utf8_lossy(last.body()).into_owned();
+        assert!(offer.contains("RTP/AVP 8 101") && !offer.contains("sendonly"), "{offer}");
+        w.nothing(Who::A);
+        match accepts {
+            true => w.answer(Who::B, &last, 200, "", &sdp(SDP_B)),
+            false => w.answer(Who::B, &last, 488, "", ""),
+        }
+        let notify = w.expect(Who::A, "NOTIFY");
+        assert!(notify.body().starts_with(if accepts { b"SIP/2.0 200" } else { b"SIP/2.0 488" }));
+        let byes = w.all(Who::B).iter().filter(|m| m.cseq().unwrap().method == "BYE").count();
+        assert_eq!(byes, if accepts { 0 } else { 2 }, "{}", w.ladder);
+    }
+}
+
+#[test]
+fn a_transferee_that_never_stops_saying_491_fails_the_transfer() {
+    let mut w = world();
+    let call = set_up(&mut w, "", "");
+    let mut next = target_answers(&mut w, &call, 102, SDP_B);
+    while next.cseq().unwrap().method == "INVITE" {
+        w.answer(Who::B, &next, 491, "", "");
+        w.expect(Who::B, "ACK");
+        w.until(Who::B);
+        next = w.got(Who::B);
+    }
+    released(&mut w, "408 Request Timeout");
+    w.assert_clean();
+}
+
+#[test]
+fn the_target_gets_the_context_of_the_refer_and_the_number_of_the_transferor() {
+    for (privacy, diversion) in [("", true), ("Privacy: id\n", false)] {
+        let mut settings = Settings::new();
+        settings.pbx.transfers = Transfers::CarryOut;
+        settings.pbx.headers.accept = vec!["X-*".into()];
+        settings.one.headers.pass = vec!["X-Case".into(), "X-Summary".into()];
+        settings.one.trusted = true;
+        let mut w = settings.begin();
+        let call = set_up(&mut w, privacy, "");
+        let rest =
+            "Refer-To: <sip:+4940777@10.0.0.9?X-Case=7>\nX-Case: 6\nX-Summary: refund\nX-Own: 1\n";
+        let invite = refer(&mut w, &call, rest);
+        let context = ["X-Case", "X-Summary", "X-Own"].map(|name| invite.other(name));
+        assert_eq!(context, [Some("7"), Some("refund"), None]);
+        let wanted = "<sip:+4989555@203.0.113.9>;reason=unknown;counter=1";
+        assert_eq!(invite.header(HeaderName::Diversion), diversion.then_some(wanted));
+    }
 }
 
 #[test]

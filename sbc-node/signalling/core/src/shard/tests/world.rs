@@ -341,6 +341,7 @@ impl Settings {
             script: self.script.clone(),
             presence: self.presence.clone(),
             hint_key: crate::ids::HintKey::default(),
+            moved_dialogs: Arc::default(),
             node: self.node,
             registrar: self.registrar.clone(),
         }
@@ -357,7 +358,8 @@ impl Settings {
         let config = Arc::new(self.config(t0));
         let mut place = 0;
         [(); N].map(|()| {
-            let mut w = World::on(config.clone(), [self.seed; 32], t0);
+            let mut w =
+                World::on(config.clone(), [self.seed + u8::try_from(place).unwrap(); 32], t0);
             w.core.set_place(place, u32::try_from(N).unwrap());
             place += 1;
             w

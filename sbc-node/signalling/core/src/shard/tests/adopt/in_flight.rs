@@ -330,6 +330,13 @@ fn rfc3515_2_4_4_the_next_node_reports_the_failure_of_an_interrupted_transfer() 
     hang_up(&mut w, &call);
 }
 
+/// B accepts the re-INVITE that connects it with the target.
+fn transferee_accepts(w: &mut World) {
+    let mut sent = crate::shard::tests::hoster::received(w, Who::B).into_iter();
+    let again = sent.rfind(|sent| sent.cseq().unwrap().method == "INVITE");
+    w.answer(Who::B, &again.unwrap(), 200, "", &sdp(SDP_B));
+}
+
 #[test]
 fn a_transfer_is_confirmed_only_after_a_commit() {
     for (replicated, status) in [(true, b"SIP/2.0 200"), (false, b"SIP/2.0 503")] {
@@ -343,7 +350,12 @@ fn a_transfer_is_confirmed_only_after_a_commit() {
             w.nothing(Who::A);
             end_commit(&mut w, true);
         }
-        assert!(w.expect(Who::A, "NOTIFY").body().starts_with(status));
+        if replicated {
+            transferee_accepts(&mut w);
+        }
+        let notify = w.expect(Who::A, "NOTIFY");
+        assert!(notify.body().starts_with(status));
+        w.answer(Who::A, &notify, 200, "", "");
         assert_eq!(w.next(Who::A).is_some(), replicated, "the BYE");
     }
 }

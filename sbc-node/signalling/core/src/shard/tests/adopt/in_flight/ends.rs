@@ -112,6 +112,14 @@ fn rfc3264_8_an_offer_after_one_that_no_record_has_gets_a_higher_version() {
     assert!(version(&w.expect(Who::B, "INVITE")) > version(&lost));
 }
 
+/// A learns that its transfer has succeeded. Returns the BYE that follows.
+fn confirmed(w: &mut World) -> Message {
+    let notify = w.expect(Who::A, "NOTIFY");
+    assert!(notify.body().starts_with(b"SIP/2.0 200"));
+    w.answer(Who::A, &notify, 200, "", "");
+    w.expect(Who::A, "BYE")
+}
+
 #[test]
 fn the_cdrs_of_a_transfer_do_not_overlap() {
     let w = handed_over();
@@ -124,8 +132,7 @@ fn the_cdrs_of_a_transfer_do_not_overlap() {
 fn the_next_node_confirms_a_committed_transfer_and_leaves_the_transferee_alone() {
     let old = handed_over();
     let mut w = take_over(&old);
-    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
-    let bye = w.expect(Who::A, "BYE");
+    let bye = confirmed(&mut w);
     w.answer(Who::A, &bye, 200, "", "");
     w.nothing(Who::B);
     let transferred = EndedBy::Sbc(EndCause::Transferred);
@@ -137,13 +144,15 @@ fn the_next_node_confirms_a_committed_transfer_and_leaves_the_transferee_alone()
 fn a_transfer_whose_lease_returns_is_confirmed_then() {
     let mut w = handed_over_without_lease();
     group_changes(&mut w, GroupChange::Held);
-    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
-    w.expect(Who::A, "BYE");
+    w.nothing(Who::A);
+    transferee_accepts(&mut w);
+    confirmed(&mut w);
 }
 
 #[test]
 fn a_transfer_that_is_committed_while_its_address_is_away_is_confirmed_when_it_is_back() {
     let mut w = handed_over();
+    transferee_accepts(&mut w);
     group_changes(&mut w, GroupChange::Lost);
     while !w.held.is_empty() {
         end_commit(&mut w, true);
@@ -151,8 +160,7 @@ fn a_transfer_that_is_committed_while_its_address_is_away_is_confirmed_when_it_i
     w.ms(20_000);
     w.nothing(Who::A);
     group_changes(&mut w, GroupChange::Held);
-    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
-    w.expect(Who::A, "BYE");
+    confirmed(&mut w);
 }
 
 #[test]
