@@ -69,7 +69,9 @@ impl RecorderSession {
             self.agreed.get_or_insert_with(|| snapshot.tracks.clone());
         }
         let has_changed = self.leg.moved || (digest != self.known && digest != self.refused);
-        if has_changed && !self.leg.dialog.is_backing_off() {
+        // A node that takes a call over during a fax knows no formats until audio is back.
+        let has_formats = !snapshot.tracks.contains(&Track::default());
+        if has_changed && has_formats && !self.leg.dialog.is_backing_off() {
             return self.invite(cx, scope, snapshot);
         }
         if self.keepalive_at <= cx.now {

@@ -4,11 +4,12 @@ use super::parts::Scope;
 use crate::b2bua::call::{Leg, Recording, StreamState, slot};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::wire;
+use crate::b2bua::offer_answer::encryption::LegSdp;
 use crate::b2bua::view::CallView;
 use crate::contract::{Participant, RecordingAction, RecordingFailure};
 use crate::media::{Encryption, Side, StreamKind};
 use crate::routing::RecordMode;
-use crate::sdp::Sdp;
+use crate::sdp::{Direction, Sdp};
 use crate::sip::value::FromValue;
 use crate::sip::{List, NameAddr};
 use crate::siprec::Track;
@@ -45,12 +46,11 @@ impl Recording {
             let Some((leg, stream)) = call.leg(side).zip(call.media.streams().get(index)) else {
                 continue;
             };
-            let remote = stream.of(side).remote;
-            match Track::of(
-                leg.sdp.in_force().into(),
-                index,
-                remote.is_none_or(|remote| remote.sends),
-            ) {
+            // RFC 3264 §6.1: a peer sends only if our answer lets it.
+            let ours = LegSdp::of(leg.sdp.in_force()).our_direction(index);
+            let sends = stream.of(side).remote.is_none_or(|remote| remote.sends)
+                && ours.is_none_or(Direction::receives);
+            match Track::of(leg.sdp.in_force().into(), index, sends) {
                 Some(track) => self.tracks[self.track_of(side)] = track,
                 None => self.audio = Err(RecordingFailure::NoAudio),
             }
