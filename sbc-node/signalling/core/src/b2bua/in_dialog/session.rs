@@ -37,7 +37,8 @@ impl Bridge<'_> {
         }
         let offer = body::sdp(request);
         let negotiates = is_invite || offer.is_some();
-        let open = self.phase.open_invite(side, fork, is_invite);
+        let is_ahead = side == Side::B && !is_invite && self.negotiator(fork).is_callee_ahead(cx);
+        let open = self.phase.open_invite(side, fork, is_invite).filter(|_| !is_ahead);
         let open = open.or_else(|| self.pending_offer(side, true));
         let Some(mut agent) = self.agent(side, fork) else {
             return self.answer(cx, side, &pending, 481, &[]);
@@ -63,6 +64,9 @@ impl Bridge<'_> {
             }
             return;
         }
+        if is_ahead {
+            return self.answer_callee_alone(cx, dialog, &pending);
+        }
         let to = side.other();
         let knows_update = self.leg_at(to, fork).is_some_and(|leg| allows(leg, &Method::Update));
         let by_update = !is_invite && knows_update && !self.phase.is_absent(to);
@@ -78,6 +82,25 @@ impl Bridge<'_> {
             return self.answer(cx, side, &pending, 488, &[]);
         };
         self.accept_alone(cx, dialog, &pending, Some(answer));
+    }
+
+    /// Answers the early UPDATE of a callee that has answered our own offer. The caller gets the outcome
+    /// as the offer in its 2xx.
+    fn answer_callee_alone(
+        &mut self,
+        cx: &mut Cx<'_>,
+        dialog: DialogRef,
+        pending: &PendingRequest,
+    ) {
+        let offer = body::sdp(&pending.request);
+        let answer = offer.and_then(|sdp| self.negotiator(dialog.fork).answer_callee(cx, &sdp));
+        if answer.is_none() {
+            return self.answer(cx, Side::B, pending, 488, &[]);
+        }
+        if let Some(fork) = self.phase.fork_mut(dialog.fork) {
+            fork.offer_answer.changed = true;
+        }
+        self.accept_alone(cx, dialog, pending, answer);
     }
 
     /// Answers a re-INVITE or UPDATE with 200, without the other side.

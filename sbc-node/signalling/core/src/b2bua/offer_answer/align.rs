@@ -6,7 +6,7 @@
 //! | other payload types, or other codecs where a trunk has `transcode` | tells the relay |
 //! | other codecs | offers each leg the codecs that both have, or else the new ones to the other leg |
 //! | another direction, or a stream with port 0 | offers that to the other leg |
-//! | a new key that passes end to end | offers it to the other leg |
+//! | a new key or payload type, where SRTP passes end to end | offers it to the other leg |
 //!
 //! The answers to these offers come here again. That ends, because codecs and directions only get
 //! fewer, and because the SBC takes over SRTP between peers that make a new key for every answer.
@@ -53,6 +53,16 @@ impl Former {
             was_passed: legs.leg.sdp.revised() == Some(&Revision::Passed),
             end_to_end: (0..media.streams.len()).map(is_end_to_end).collect(),
         }
+    }
+
+    /// The same session, as an offer of ours that takes it off hold has shown it to the other leg.
+    pub(super) fn resumed(self) -> Former {
+        let resume = |text: &Bytes| {
+            let mut sdp = Sdp::parse(text).ok()?;
+            sdp.resume();
+            Some(sdp.to_bytes())
+        };
+        Former { theirs: self.theirs.as_ref().and_then(resume), ..self }
     }
 }
 
@@ -140,13 +150,15 @@ impl Media {
             }
             // RFC 4568 §7.1.4: an answer may have a new key.
             let is_end_to_end = former.end_to_end.get(index) == Some(&true);
-            if is_end_to_end && has_new_key(answered.1, other.0) {
+            let renumbered = renumbered(answered.1, other.0);
+            if is_end_to_end && (has_new_key(answered.1, other.0) || !renumbered.is_empty()) {
                 if former.was_passed {
                     encryption::take_over_keys(cx, &near, index, to_near);
                     encryption::take_over_keys(cx, &far, index, to_far);
                     revision = Some(Revision::Own);
                 } else {
                     pass_keys(answered.1, to_far);
+                    renumbered.into_iter().for_each(|(old, new)| to_far.renumber(old, new));
                     revision = Some(Revision::Passed);
                 }
             }
@@ -203,6 +215,19 @@ fn has_new_key(answer: &sdp::Media<'_>, passed: &sdp::Media<'_>) -> bool {
     }
     let mut keys = answer.attributes("crypto").map(untagged);
     keys.any(|key| passed.attributes("crypto").all(|known| untagged(known) != key))
+}
+
+/// The payload types of our SDP on the other leg whose formats an answer has under other ones, each
+/// with the new one. The relay cannot rewrite those of packets that it cannot decrypt.
+fn renumbered(answer: &sdp::Media<'_>, passed: &sdp::Media<'_>) -> Vec<(u8, u8)> {
+    let answered = answer.codecs();
+    let change = |codec: &Codec<'_>| {
+        let mut numbers = answered.iter().filter(|new| new.is_same(codec)).map(|new| new.payload);
+        let is_kept = numbers.clone().any(|number| number == codec.payload);
+        let new = numbers.find(|number| !passed.has_format(*number))?;
+        (!is_kept).then_some((codec.payload, new))
+    };
+    passed.codecs().iter().filter_map(change).collect()
 }
 
 /// The direction of an answered stream, if the peer has changed it and our offer left it the choice.

@@ -221,7 +221,9 @@ impl Media {
         }
         // The writer may have chosen a payload type from a part of the offer that it did not get.
         let asked = p.reader.sdp.remote().and_then(|text| Sdp::parse(text).ok());
-        if asked.is_some_and(|asked| payload_types::contradicts(sdp, &asked)) {
+        // Nor may a format get a number from the history that the offer uses otherwise.
+        let has_history = !p.reader.sdp.history().formats.is_empty();
+        if has_history || asked.is_some_and(|asked| payload_types::contradicts(sdp, &asked)) {
             p.reader.sdp.remember();
         }
         for (index, media) in sdp.media_mut().iter_mut().enumerate() {

@@ -92,6 +92,20 @@ impl Negotiator<'_> {
         answer.ok()
     }
 
+    /// Whether the callee has answered our own offer, while the caller has seen no SDP yet.
+    pub(crate) fn is_callee_ahead(&self, cx: &Cx<'_>) -> bool {
+        let has_answered = |b: &Leg| offers_early(cx, b) && b.sdp.remote().is_some();
+        matches!(self.a.sdp.in_force(), (None, None)) && self.b.as_deref().is_some_and(has_answered)
+    }
+
+    /// Answers an offer of such a callee with our own offer; `None` if they share no codec.
+    pub(crate) fn answer_callee(&mut self, cx: &mut Cx<'_>, offer: &Bytes) -> Option<Bytes> {
+        if !shares_codecs(self.leg(Side::B)?.sdp.local()?, offer) {
+            return None;
+        }
+        self.answer_again(cx, Side::B, offer)
+    }
+
     /// The offer for a side that needs one in every INVITE: the other side's last SDP, taken off
     /// hold.
     fn session_again(&mut self, cx: &Cx<'_>, from: Side) -> Option<Bytes> {
@@ -155,7 +169,7 @@ impl Negotiator<'_> {
         // The reader has answered our own offer, so this answer does not reach it.
         let unasked = reader.sdp.clone();
         let mut legs = Answering { side: from, leg: writer, other: reader };
-        let former = Former::of(media, &legs);
+        let former = Former::of(media, &legs).resumed();
         let passing =
             Passing { from, role: Role::Answer, sdp, writer: legs.leg, reader: legs.other };
         media.pass(cx, passing).map_err(|_| ())?;
