@@ -14,7 +14,8 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 const LATE_MAX: Duration = Duration::from_secs(1);
 
 /// Reports each digit of one endpoint once. An event is known by its timestamp, so neither its
-/// first nor its last packet is needed, and audio may come between its packets.
+/// first nor its last packet is needed, and audio may come between its packets. Senders that break
+/// this rule are understood too: a timestamp may run on within a digit, or stay for the next one.
 ///
 /// Call [`EventReader::read`] for each packet of events, and [`EventReader::expire`] at the
 /// [`EventReader::deadline`].
@@ -35,6 +36,8 @@ struct Event {
     segment: u32,
     /// The duration of the latest segment so far.
     segment_ticks: u32,
+    /// The sequence number of its newest packet.
+    sequence: u16,
     heard_at: Instant,
     /// Whether a packet had the end flag.
     ended: bool,
@@ -54,6 +57,8 @@ struct Report {
 /// The relation of a report to the latest event.
 enum Relation {
     SameSegment,
+    /// The same segment under a later timestamp, which §2.5.1.2 forbids.
+    RunsOn,
     NextSegment,
     Earlier,
     New,
@@ -70,17 +75,38 @@ impl Event {
         if after < 0 && quiet < LATE_MAX {
             return Relation::Earlier;
         }
+        let ahead = header.sequence.wrapping_sub(self.sequence).cast_signed();
+        // Only the sequence numbers order digits that share a timestamp.
+        if after == 0 && code != self.code && ahead < 0 && !header.marker && quiet < TIMEOUT {
+            return Relation::Earlier;
+        }
         // Test tools play the same packets for each repetition of a digit.
-        let replayed = self.ended && header.marker && !end && quiet >= TIMEOUT;
-        if code != self.code || replayed {
+        let replayed = header.marker && quiet >= TIMEOUT;
+        let begins_again = self.ended && (replayed || (ahead > 0 && !end));
+        if code != self.code || begins_again {
             return Relation::New;
         }
         if after == 0 {
             return Relation::SameSegment;
         }
+        if self.runs_on(report, after) {
+            return Relation::RunsOn;
+        }
         // §2.5.1.3: a segment begins where the one before it ends, and has no marker.
         let adjoins = after == i64::from(SEGMENT_TICKS) || after == i64::from(self.segment_ticks);
         if adjoins && !self.ended && !header.marker { Relation::NextSegment } else { Relation::New }
+    }
+
+    /// Whether a report that is `after` ticks later continues the duration so far. The next digit
+    /// would begin after the end of this one, with a duration of its own.
+    fn runs_on(&self, report: &Report, after: i64) -> bool {
+        if report.header.marker || after < 0 {
+            return false;
+        }
+        let ticks = i64::from(report.ticks);
+        let grows = !self.ended && report.ticks > self.segment_ticks && after <= ticks;
+        let stands = report.ticks == self.segment_ticks && after < ticks;
+        grows || stands
     }
 
     fn digit(&self, clock_hz: u32) -> Digit {
@@ -147,6 +173,12 @@ impl EventReader {
             (Relation::SameSegment, Some(event)) => {
                 event.segment_ticks = event.segment_ticks.max(report.ticks);
             }
+            (Relation::RunsOn, Some(event)) => {
+                let run = report.header.timestamp.wrapping_sub(event.segment);
+                event.began = event.began.wrapping_add(run);
+                event.segment = report.header.timestamp;
+                event.segment_ticks = report.ticks;
+            }
             (Relation::NextSegment, Some(event)) => {
                 event.segment = report.header.timestamp;
                 event.segment_ticks = report.ticks;
@@ -154,6 +186,9 @@ impl EventReader {
             (Relation::New, _) | (_, None) => self.begin(now, report, out),
         }
         if let Some(event) = &mut self.last {
+            if report.header.sequence.wrapping_sub(event.sequence).cast_signed() > 0 {
+                event.sequence = report.header.sequence;
+            }
             event.heard_at = now;
             event.ended |= report.end;
         }
@@ -170,6 +205,7 @@ impl EventReader {
             began: report.header.timestamp,
             segment: report.header.timestamp,
             segment_ticks: report.ticks,
+            sequence: report.header.sequence,
             heard_at: now,
             ended: false,
             down: true,

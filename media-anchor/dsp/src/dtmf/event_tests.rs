@@ -295,3 +295,53 @@ proptest! {
         prop_assert!(digits.iter().all(|digit| digit.code < 16));
     }
 }
+
+/// The packets of a digit of 100 ms, of which the last three are ends: marker, timestamp, payload.
+fn seven_packets(code: u8, timestamp: impl Fn(u32) -> u32) -> Vec<(bool, u32, [u8; 4])> {
+    let packet = |nth: u32| {
+        let [high, low] = u16::try_from(nth.min(5) * 160).unwrap().to_be_bytes();
+        (nth == 1, timestamp(nth - 1), [code, if nth < 5 { 0x0a } else { 0x8a }, high, low])
+    };
+    (1..=7).map(packet).collect()
+}
+
+/// The digits in numbered packets that arrive 20 ms apart, in the order of these indexes.
+fn read_in_order(
+    packets: &[(bool, u32, [u8; 4])],
+    order: impl IntoIterator<Item = u16>,
+) -> Vec<Digit> {
+    let (mut reader, mut now, mut digits) = (EventReader::new(8_000), Instant::now(), Vec::new());
+    for sequence in order {
+        let (marker, timestamp, payload) = packets[usize::from(sequence)];
+        let header = Header { marker, sequence, timestamp, ..Header::default() };
+        now += ms(20);
+        let note = |key| digits.extend(if let DtmfEvent::Up(up) = key { Some(up) } else { None });
+        reader.read(now, header, &payload, note).unwrap();
+    }
+    digits
+}
+
+#[test]
+fn a_timestamp_that_runs_on_within_a_digit_gives_one_digit_whichever_packet_is_lost() {
+    let packets = [0, 1_600].map(|began| seven_packets(7, |nth| began + nth * 160)).concat();
+    for lost in 0..=14 {
+        let order = (0..14).filter(|index| *index != lost);
+        assert_eq!(read_in_order(&packets, order), [digit('7', 100); 2], "{lost}");
+    }
+}
+
+#[test]
+fn digits_that_share_a_timestamp_are_read_once_each() {
+    let packets = [4, 5, 5].map(|code| seven_packets(code, |_| 800)).concat();
+    assert_eq!(labels(&read_in_order(&packets, 0..21)), "455");
+    let late_end = (0..6).chain([7, 6]).chain(8..21);
+    assert_eq!(labels(&read_in_order(&packets, late_end)), "455");
+    let without_marker = (0..21).filter(|index| *index != 14);
+    assert_eq!(labels(&read_in_order(&packets, without_marker)), "455");
+}
+
+#[test]
+fn an_end_packet_alone_is_a_digit() {
+    let packets = [0, 1_120].map(|began| seven_packets(1, |_| began)).concat();
+    assert_eq!(labels(&read_in_order(&packets, [4, 11])), "11");
+}

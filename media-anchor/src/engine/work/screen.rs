@@ -85,6 +85,7 @@ struct Held {
 #[derive(Clone, Copy)]
 struct KnownEvent {
     ssrc: u32,
+    code: u8,
     timestamp: u32,
     heard_at: Instant,
     is_secret: bool,
@@ -260,11 +261,14 @@ impl Screen {
     ) -> bool {
         let Some(&[code, flags, high, low]) = payload.first_chunk() else { return true };
         let begins = header.marker && flags & 0x80 == 0;
-        let duration_ms =
-            u32::from(u16::from_be_bytes([high, low])) * 1_000 / format.clock_hz.max(1);
+        let ticks = u32::from(u16::from_be_bytes([high, low]));
+        let duration_ms = ticks * 1_000 / format.clock_hz.max(1);
         let is_its = |known: &KnownEvent| {
             let after = header.timestamp.wrapping_sub(known.timestamp);
-            known.ssrc == header.ssrc && (after == 0 || after == SEGMENT_TICKS)
+            // Some senders let the timestamp run on within a digit, or keep it for the next one.
+            let runs_on = !header.marker && after <= ticks;
+            let is_in_time = after == 0 || after == SEGMENT_TICKS || runs_on;
+            known.ssrc == header.ssrc && known.code == code && is_in_time
         };
         let known = self.events.iter().position(is_its).and_then(|at| self.events.remove(at));
         let known = known.filter(|known| !begins || now < known.heard_at + REPLAY_AFTER);
@@ -280,7 +284,7 @@ impl Screen {
             }
         };
         let Header { ssrc, timestamp, .. } = header;
-        self.events.push_front(KnownEvent { ssrc, timestamp, heard_at: now, is_secret });
+        self.events.push_front(KnownEvent { ssrc, code, timestamp, heard_at: now, is_secret });
         self.events.truncate(EVENTS_MAX);
         if is_secret {
             self.hide_around(now, code);
