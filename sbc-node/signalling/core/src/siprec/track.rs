@@ -71,7 +71,7 @@ impl Track {
     }
 
     /// The formats that a recorder is offered, with their parameters. Many recorders know only
-    /// G.711, so that is added if the SBC can transcode to it.
+    /// G.711, so that follows if the SBC can transcode to it.
     fn offered(&self) -> Vec<(Codec<'_>, Option<&str>)> {
         let mut offered: Vec<_> = self
             .formats
@@ -94,7 +94,6 @@ impl Track {
         for (payload, name) in added.into_iter().filter(|(payload, _)| is_free(payload)) {
             offered.push((Codec { payload, name, clock_hz: 8_000, channels: 1 }, None));
         }
-        offered.sort_by_key(|(codec, _)| codec.is_auxiliary());
         offered
     }
 
@@ -133,7 +132,7 @@ impl Track {
             let same = taken.iter().filter(|codec| codec.is_same(&sent));
             let same = same.min_by_key(|codec| codec.payload != sent.payload);
             match same {
-                _ if sent.is_called(EVENTS) => copy.events = events(taken),
+                _ if sent.is_called(EVENTS) => copy.events = self.events(taken, target),
                 Some(to) => {
                     copy.accepted.push(PayloadMapping { from: sent.payload, to: to.payload })
                 }
@@ -145,6 +144,20 @@ impl Track {
             }
         }
         Some(copy)
+    }
+
+    /// The format of a recorder's events: that with the clock of the audio that it gets (RFC 4733
+    /// §2.1), or else one that the side has agreed on beside that audio.
+    fn events(&self, taken: &[Codec<'_>], target: Option<AudioFormat>) -> Option<EventFormat> {
+        let sent = self.formats.first()?.codec();
+        let is_copied = taken.iter().any(|codec| codec.is_same(&sent));
+        let clock_hz = if is_copied { sent.clock_hz } else { target?.codec.clock_hz() };
+        let is_agreed =
+            |codec: &Codec<'_>| self.formats.iter().any(|own| own.codec().is_same(codec));
+        let events = taken.iter().filter(|codec| codec.is_called(EVENTS));
+        let fitting = events.filter(|codec| codec.clock_hz == clock_hz || is_agreed(codec));
+        let best = fitting.min_by_key(|codec| codec.clock_hz != clock_hz)?;
+        Some(EventFormat { payload_type: best.payload, clock_hz: best.clock_hz })
     }
 }
 
@@ -166,14 +179,6 @@ pub(crate) fn plain_sdp(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2])
         text.push_str(&format!("a={direction}\r\na=label:{}\r\n", label(index)));
     }
     text
-}
-
-/// The format of a recorder's events: that with the clock of its first codec, if it has several.
-fn events(taken: &[Codec<'_>]) -> Option<EventFormat> {
-    let clock_hz = taken.iter().find(|codec| !codec.is_auxiliary())?.clock_hz;
-    let events = taken.iter().filter(|codec| codec.is_called(EVENTS));
-    let best = events.min_by_key(|codec| codec.clock_hz != clock_hz)?;
-    Some(EventFormat { payload_type: best.payload, clock_hz: best.clock_hz })
 }
 
 /// The value of the `a=fmtp` line of a payload type.

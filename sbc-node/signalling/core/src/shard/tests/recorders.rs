@@ -580,13 +580,15 @@ pub(super) fn taking(formats: &str, attributes: &str) -> String {
 fn rfc3264_7_a_recorder_gets_only_the_formats_of_its_answer() {
     let opus = format!("{OPUS}a=rtpmap:110 telephone-event/48000\n");
     let its_own = "a=rtpmap:111 opus/48000/2\na=rtpmap:100 telephone-event/48000\n";
+    let narrow_events = format!("a=rtpmap:111 opus/48000/2\n{EVENTS}");
     let amr = "a=rtpmap:97 AMR/8000\n";
     for (call, offered, answer, copy) in [
         (("0 8 101", EVENTS), "0 8 101", ("0 8 101", EVENTS), "0>0 8>8 dtmf/101"),
         (("0 8 101", EVENTS), "0 8 101", ("0", ""), "0>0 PCMU/0"),
         (("9 8 13", ""), "9 8 13", ("8 13", ""), "8>8 13>13 PCMA/8"),
-        (("96 110", &*opus), "96 8 0 110 101", ("111 100", its_own), "96>111 dtmf/100"),
-        (("96 110", &*opus), "96 8 0 110 101", ("8 101", EVENTS), "PCMA/8 dtmf/101"),
+        (("96 110", &*opus), "96 110 8 0 101", ("111 100", its_own), "96>111 dtmf/100"),
+        (("96 110", &*opus), "96 110 8 0 101", ("111 8 101", &*narrow_events), "96>111"),
+        (("96 110", &*opus), "96 110 8 0 101", ("8 101", EVENTS), "PCMA/8 dtmf/101"),
         (("97", amr), "97", ("97", amr), "97>97"),
         (("8 97", amr), "8 97", ("8", ""), "8>8"),
     ] {
