@@ -85,15 +85,22 @@ fn exported(context: &Context, shard: usize, registration: Registration) -> pb::
 }
 
 /// The addresses of record that an operator may mean: `alice` is that user at every domain
-/// served.
+/// served, and an alias is its user.
 fn addresses(context: &Context, user: &str) -> Vec<String> {
     let user = user.strip_prefix("sips:").or(user.strip_prefix("sip:")).unwrap_or(user);
-    if let Some((name, domain)) = user.rsplit_once('@') {
-        return vec![format!("{name}@{}", domain.to_ascii_lowercase())];
-    }
     let running = context.running.load();
-    let domains = running.config.registrar.iter().flat_map(|r| &r.policy.domains);
-    domains.map(|domain| format!("{user}@{domain}")).collect()
+    let registrar = running.config.registrar.as_ref();
+    let named: Vec<String> = match user.rsplit_once('@') {
+        Some((name, domain)) => vec![format!("{name}@{}", domain.to_ascii_lowercase())],
+        None => {
+            let domains = registrar.iter().flat_map(|r| &r.policy.domains);
+            domains.map(|domain| format!("{user}@{domain}")).collect()
+        }
+    };
+    let resolve = |aor: &String| registrar.map_or(&**aor, |r| r.users.resolve(aor)).to_owned();
+    let mut aors: Vec<String> = named.iter().map(resolve).collect();
+    aors.dedup();
+    aors
 }
 
 /// Completes a name with its tenant. The name is ambiguous even if only one of its users is
@@ -308,7 +315,7 @@ pub(crate) async fn set_waiting(
     if context.running.load().config.presence.is_none() {
         return Err(Status::failed_precondition("the configuration has no [presence]"));
     }
-    let found: Arc<[String]> = match &*addresses(&context, &aor) {
+    let found: Arc<[String]> = match &*addresses(&context, &with_tenant(&context, &aor)?) {
         [one] => Arc::from([one.clone()]),
         several => {
             let message = format!("name one of {}", several.join(", "));

@@ -158,6 +158,9 @@ fn file_config(
     let cluster = file.cluster.as_ref().map(|c| cluster(cx, c.get_ref()));
     let (registrar, users) = registrar::convert(cx, file, node.shards).unzip();
     super::tenants::check(cx, file, registrar.as_ref());
+    if let Some(registrar) = &registrar {
+        guard::resolve_aliases(&mut routing.admission.callers, &registrar.users);
+    }
     let of_users = registrar.as_ref().map(|r| r.policy.clone());
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
     let sip_limits = sip_limits(cx, &file.sip);

@@ -365,6 +365,17 @@ pub(super) fn callers(cx: &mut Context<'_>, file: &raw::File) -> Vec<CallerLimit
     limits
 }
 
+/// Adds the users that limits name by an alias. Their calls are counted under their first address.
+pub(super) fn resolve_aliases(limits: &mut [CallerLimit], users: &sbc_core::registrar::Users) {
+    for limit in limits {
+        let CallsBy::User(names) = &mut limit.by else { continue };
+        let aliases = names.iter().filter(|name| users.resolve(name) != &***name);
+        let named =
+            Vec::from_iter(aliases.map(|alias| users.main_address(users.resolve(alias)).into()));
+        names.extend(named);
+    }
+}
+
 fn methods(cx: &mut Context<'_>, raw: &[Spanned<Box<str>>]) -> Vec<Box<str>> {
     for method in raw {
         let text = method.get_ref();

@@ -280,6 +280,7 @@ pub(super) fn convert(
             }
         }
     }
+    Arc::make_mut(&mut policy.speed_dials).resolve_aliases(&users, &policy.domains);
     policy.upstream = upstream(cx, file, raw, &policy);
     policy.domain_aliases = Arc::new(domain_aliases(cx, raw, &policy));
     static REPLAYS: OnceLock<Arc<Replays>> = OnceLock::new();
