@@ -279,11 +279,19 @@ impl Hop {
         self.numbers.translate(&self.trunk.config.translate_out);
     }
 
-    /// Makes From anonymous.
+    /// The target is a phone of another tenant. It is called by its own number, whichever was dialled.
+    pub fn set_apart(&mut self) {
+        for numbers in std::iter::once(&mut self.numbers).chain(self.plain.as_deref_mut()) {
+            numbers.is_apart = true;
+            numbers.to.clone_from(&numbers.ruri);
+        }
+    }
+
+    /// Makes From anonymous, and asserts nobody.
     pub fn hide_caller(&mut self) {
-        self.numbers.anonymous = true;
-        if let Some(plain) = &mut self.plain {
-            plain.anonymous = true;
+        for numbers in std::iter::once(&mut self.numbers).chain(self.plain.as_deref_mut()) {
+            numbers.anonymous = true;
+            numbers.pai = None;
         }
     }
 

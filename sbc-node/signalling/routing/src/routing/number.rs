@@ -59,6 +59,9 @@ pub struct Numbers {
     /// `pai` is the `asserted_id`, so it identifies another party than the caller's own header
     /// does.
     pub asserts_other: bool,
+    /// The target is a phone of another tenant than that of the caller, or of the user who has sent
+    /// the call there.
+    pub is_apart: bool,
 }
 
 impl Numbers {
@@ -81,6 +84,7 @@ impl Numbers {
             withheld: query.withheld,
             anonymous: false,
             asserts_other: false,
+            is_apart: false,
         };
         // The message keeps a service URN unchanged, so the URN must be translated each time.
         let urn = [Field::RequestUri, Field::To];

@@ -7,9 +7,9 @@ use crate::b2bua::message::wire;
 use crate::contract::ReplicatedCall;
 use crate::media::Side;
 use crate::registrar::is_public_number;
-use crate::routing::Plan;
+use crate::routing::{Numbers, Plan};
 use crate::rules::Draft;
-use crate::sip::{Message, UriRef};
+use crate::sip::{Message, NameAddr, UriRef};
 use crate::user_id::UserId;
 
 /// Whether both parties are users, and of different tenants.
@@ -18,7 +18,7 @@ pub(crate) fn are_apart(cx: &Cx<'_>, one: Option<&UserId>, other: Option<&UserId
     has_tenants && one.zip(other).is_some_and(|(one, other)| one.domain() != other.domain())
 }
 
-/// Sets the caller's number for the target `at` of a plan, if `callee` is of another tenant. In
+/// Sets the numbers for the target `at` of a plan, if `callee` is of another tenant. In
 /// that tenant, the sender's extension belongs to somebody else.
 pub(crate) fn present_caller(
     cx: &Cx<'_>,
@@ -27,17 +27,31 @@ pub(crate) fn present_caller(
     sender: Option<&UserId>,
     callee: &UserId,
 ) {
-    if !are_apart(cx, sender, Some(callee)) {
+    let Some(hop) = plan.targets.get_mut(at) else { return };
+    // The tenant of the plan is that of the user who forwards or transfers the call.
+    let stays = plan.tenant.as_deref().map(|tenant| tenant.eq_ignore_ascii_case(callee.domain()));
+    let is_foreign = are_apart(cx, sender, Some(callee));
+    if is_foreign || stays == Some(false) {
+        hop.set_apart();
+    }
+    if !is_foreign {
         return;
     }
     // Tenants that a route opens to each other know each other's extensions.
-    let is_open = plan.tenant.as_deref().is_some_and(|t| t.eq_ignore_ascii_case(callee.domain()));
-    let Some(hop) = plan.targets.get_mut(at) else { return };
+    let is_open = stays == Some(true);
     if is_open || hop.numbers.caller_id.is_some() || is_public_number(&hop.numbers.from) {
         hop.show_caller_id();
     } else {
         hop.hide_caller();
     }
+}
+
+/// The From of a request to a target with these numbers. Many phones have their extension in the
+/// display name, which another tenant must not see.
+pub(crate) fn without_extension<'a>(from: NameAddr<'a>, numbers: &Numbers) -> NameAddr<'a> {
+    let own = from.uri().ok().and_then(|uri| uri.user()).filter(|_| numbers.is_apart);
+    let is_shown = own.is_some_and(|own| own != numbers.from && from.display_raw.contains(own));
+    if is_shown { NameAddr::new("", from.uri_str, "") } else { from }
 }
 
 /// Replaces our own address in the Request-URI, which many phones put there, by the domain of the

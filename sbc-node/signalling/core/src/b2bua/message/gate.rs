@@ -18,6 +18,8 @@ pub(crate) struct Gate<'a> {
     pub(crate) emergency: bool,
     /// See [`Crossing::private`].
     pub(crate) private: bool,
+    /// See [`Crossing::is_apart`].
+    pub(crate) is_apart: bool,
     pub(crate) withheld: OnceCell<bool>,
 }
 
@@ -28,7 +30,15 @@ impl<'a> Gate<'a> {
         to: &'a TrunkConfig,
         emergency: bool,
     ) -> Self {
-        Gate { message, from, to, emergency, private: false, withheld: OnceCell::new() }
+        Gate {
+            message,
+            from,
+            to,
+            emergency,
+            private: false,
+            is_apart: false,
+            withheld: OnceCell::new(),
+        }
     }
 
     /// Whether both trunks are in the trust domain (RFC 3325 §2).
@@ -60,6 +70,9 @@ impl<'a> Gate<'a> {
         // The next hop would take it for the mark of an emergency call (RFC 7135).
         if header.id == HeaderName::ResourcePriority && self.from.users && !self.emergency {
             return !has_esnet(header.value);
+        }
+        if self.is_apart && !self.emergency && !crosses_tenants(header.id) {
+            return false;
         }
         let crosses = match HeaderRule::of(header.id) {
             HeaderRule::Own => false,
@@ -102,6 +115,14 @@ impl<'a> Gate<'a> {
         let mut headers = self.message.headers();
         headers.any(|header| names(header.value) && self.passes(&header))
     }
+}
+
+/// Whether a header may reach the phone of another tenant. Any header that crosses by policy may name
+/// an extension, or ask for an automatic answer: each vendor has its own for that (RFC 5373 §7.4).
+fn crosses_tenants(name: HeaderName) -> bool {
+    let rule = HeaderRule::of(name);
+    !matches!(rule, HeaderRule::Policy | HeaderRule::Identity | HeaderRule::Location)
+        && name != HeaderName::ReferredBy
 }
 
 /// Whether a Call-Info has emergency data of a device (RFC 7852 §3.2, eCall in RFC 8147).

@@ -31,16 +31,22 @@ pub(crate) struct Crossing<'a> {
     /// The sender has requested privacy earlier. The request also applies to messages that say
     /// nothing about privacy.
     pub(crate) private: bool,
+    /// The message goes from one tenant to a phone of another.
+    pub(crate) is_apart: bool,
 }
 
 impl<'a> Crossing<'a> {
     /// A crossing without an asserted user, for a sender that has not withheld its identity.
     pub(crate) fn new(from: &'a TrunkConfig, to: &'a TrunkConfig, host: &'a Host) -> Self {
-        Crossing { from, to, host, pai_user: None, private: false }
+        Crossing { from, to, host, pai_user: None, private: false, is_apart: false }
     }
 
     fn gate(&self, message: &'a Message, emergency: bool) -> Gate<'a> {
-        Gate { private: self.private, ..Gate::new(message, self.from, self.to, emergency) }
+        Gate {
+            private: self.private,
+            is_apart: self.is_apart,
+            ..Gate::new(message, self.from, self.to, emergency)
+        }
     }
 
     /// Whether a header of a message crosses.
@@ -177,7 +183,7 @@ fn privacy(out: &mut Builder, value: &str) {
 /// Writes a Diversion for each party that diverted the call, the latest first, if the trunk is
 /// trusted. Diversions of the caller's INVITE come after these (RFC 5806 §5).
 pub(crate) fn diverted(out: &mut Builder, parties: &[Diverted], way: &Crossing<'_>) {
-    if !way.to.trusted || way.to.diversions == Diversions::HistoryInfo {
+    if !way.to.trusted || way.is_apart || way.to.diversions == Diversions::HistoryInfo {
         return;
     }
     for Diverted { uri, reason } in parties.iter().rev() {
@@ -197,7 +203,7 @@ pub(crate) fn history(
     way: &Crossing<'_>,
 ) {
     let wanted = way.to.trusted && way.to.diversions != Diversions::Diversion;
-    if !wanted || parties.is_empty() {
+    if !wanted || way.is_apart || parties.is_empty() {
         return;
     }
     let known = message.values(HeaderName::HistoryInfo).last().filter(|_| way.from.trusted);

@@ -436,6 +436,7 @@ impl Relays {
         let mut body = None;
         if let (Some(message), Some(hop), Some(host)) = (message, hop, &host) {
             let way = Crossing::new(&hop.trunk.config, &relay.from.config, host);
+            let way = Crossing { is_apart: hop.numbers.is_apart, ..way };
             hide::cross_but(&mut out, message, &way, held_back(message));
             if let Some(listener) = cx.listener(&wire::hop_of_flow(&pending.flow)) {
                 let redirection = (status, message);
@@ -477,8 +478,11 @@ fn send(
     let host = wire::named_host(cx, &route, &hop.trunk.config);
     if let Some(host) = &host {
         let pai_user = hop.numbers.pai.as_deref();
-        let way =
-            Crossing { pai_user, ..Crossing::new(&relay.from.config, &hop.trunk.config, host) };
+        let way = Crossing {
+            pai_user,
+            is_apart: hop.numbers.is_apart,
+            ..Crossing::new(&relay.from.config, &hop.trunk.config, host)
+        };
         hide::cross(&mut out, request, &way);
     }
     if *method == Method::Refer {

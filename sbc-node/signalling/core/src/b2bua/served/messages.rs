@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::push;
 use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent};
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{identity, secure};
@@ -47,7 +48,10 @@ pub(super) fn envelope(
     let numbers = hop.map(|hop| &hop.numbers);
     let mut name = String::new();
     match identity::shown_name(request, to).filter(|_| numbers.is_none_or(|n| !n.anonymous)) {
-        Some(shown) => {
+        Some(mut shown) => {
+            if let Some(numbers) = numbers {
+                shown = tenancy::without_extension(shown, numbers);
+            }
             let own = bare_user(sender.user().unwrap_or(""), sender.is_phone());
             push_local_name(&mut name, &shown, numbers.map_or(&*own, |n| &*n.from), &host);
         }
@@ -58,7 +62,8 @@ pub(super) fn envelope(
         None => request.request_uri().ok()?.user_decoded().into(),
     };
     let pai_user = numbers.and_then(|numbers| numbers.pai.as_deref());
-    let way = Crossing { pai_user, ..Crossing::new(&from.config, to, &host) };
+    let is_apart = numbers.is_some_and(|numbers| numbers.is_apart);
+    let way = Crossing { pai_user, is_apart, ..Crossing::new(&from.config, to, &host) };
     Some(Box::new(Envelope { from: name.into(), called, headers: crossing_headers(request, &way) }))
 }
 

@@ -87,6 +87,8 @@ impl Setup {
             let from = self.search.failure.as_ref().and_then(|failure| failure.trunk.as_ref());
             let from = from.unwrap_or(&a.trunk);
             let way = Crossing::new(&from.config, &a.trunk.config, &listener.advertise_host);
+            let is_apart = self.search.plan.targets.iter().any(|hop| hop.numbers.is_apart);
+            let way = Crossing { is_apart, ..way };
             hide::cross_but(&mut out, message, &way, failure::held_back(message));
             let domain = self.search.redirections.passed.as_deref();
             redirect::contacts(cx, &mut out, (status, message), listener, (from, domain));
