@@ -219,7 +219,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const REASONS: [UserspaceReason; 18] = [
+const REASONS: [UserspaceReason; 19] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -238,6 +238,7 @@ const REASONS: [UserspaceReason; 18] = [
     UserspaceReason::Dtmf,
     UserspaceReason::Tap,
     UserspaceReason::Renumber,
+    UserspaceReason::Keepalive,
 ];
 const KERNEL: u8 = 255;
 

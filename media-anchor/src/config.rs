@@ -76,10 +76,11 @@ pub struct Learning {
     /// A source is consistent after this many packets with one SSRC and advancing sequence numbers.
     pub packets: u8,
     /// With `Latch::Auto`: how long a consistent source on another host waits for packets from the
-    /// signalled address.
+    /// signalled address. After an offer/answer: how long the former source must have been silent.
     pub grace: Duration,
-    /// With `Latch::Auto`: for how long after its first packet a learnt source still gives way to
-    /// the signalled address. After that only a new offer/answer changes the latch.
+    /// For how long after its first packet a source still gives way: a learnt one to the signalled
+    /// address (`Latch::Auto`), and the former one to a new one. After that only a new offer/answer
+    /// changes the latch.
     pub window: Duration,
 }
 

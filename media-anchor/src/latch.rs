@@ -12,9 +12,12 @@
 //!      └───────────────────────▶ Provisional ───────────────┘ or window over
 //! ```
 //!
-//! Only a new offer/answer leaves `Latched`. A peer may send from another port than it receives on
-//! (RFC 3264 §5.1): if its host is the signalled one, media to it goes to the port in SDP. This is
-//! a pure state machine without counters or sockets.
+//! Only a new offer/answer leaves `Latched`. `Learning` then has an [`Incumbent`], and lasts until
+//! the signalled address sends, or another source has sent for the whole window.
+//!
+//! A peer may send from another port than it receives on (RFC 3264 §5.1): if its host is the
+//! signalled one, media to it goes to the port in SDP. This is a pure state machine without counters
+//! or sockets.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -36,7 +39,7 @@ const MAX_ADVANCE: u16 = 100;
 /// SSRC and sequence number of a packet; `None` if the media has no RTP header.
 pub(crate) type Ident = Option<(u32, u16)>;
 
-/// The source of an authentic packet needs no probation.
+/// The source of a completed handshake needs no probation.
 pub(crate) const NO_PROBATION: Learning =
     Learning { packets: 1, grace: Duration::ZERO, window: Duration::ZERO };
 
@@ -59,6 +62,7 @@ pub(crate) enum Mode {
     Off,
     Auto,
     Force,
+    ForceOwnHost,
     /// Only the signalled address, because SDP names a media port of another session of this node.
     Exact,
 }
@@ -69,7 +73,15 @@ impl From<Latch> for Mode {
             Latch::Off => Mode::Off,
             Latch::Auto => Mode::Auto,
             Latch::Force => Mode::Force,
+            Latch::ForceOwnHost => Mode::ForceOwnHost,
         }
+    }
+}
+
+impl Mode {
+    /// Whether media returns to its source, even if that has the signalled host.
+    pub(crate) fn is_forced(self) -> bool {
+        matches!(self, Mode::Force | Mode::ForceOwnHost)
     }
 }
 
@@ -91,9 +103,28 @@ enum State {
 
 #[derive(Clone, Debug)]
 struct Probation {
-    /// The endpoint before the current offer/answer, if the signalled address is unchanged.
-    previous: Option<SocketAddr>,
+    incumbent: Option<Incumbent>,
     candidates: Vec<Candidate>,
+}
+
+/// A source that is relayed, but whose packets may be the last ones from its port. A peer that changes
+/// its port sends from the former one until it has the answer (RFC 3264 §8.3.1).
+#[derive(Clone, Copy, Debug)]
+struct Incumbent {
+    addr: SocketAddr,
+    standing: Standing,
+    /// The times of its first and of its latest packet since the offer/answer.
+    heard: Option<(Instant, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// The endpoint before an offer/answer that has kept the signalled address.
+    Kept,
+    /// The endpoint before the signalled address changed.
+    Outdated,
+    /// Learnt since the offer/answer, in place of one of those.
+    Successor,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -123,7 +154,7 @@ impl SideLatch {
         let restored = std::mem::take(&mut self.restored) && rtp.is_some();
         let moved = rtp != self.signalled && (relearn || !restored);
         let other_mode = self.mode.is_some_and(|known| known != mode);
-        let previous = self.learnt().filter(|addr| !moved && may_be(mode, rtp, *addr));
+        let incumbent = self.incumbent(moved).filter(|known| may_be(mode, rtp, known.addr));
         (self.signalled, self.mode) = (rtp, Some(mode));
         self.state = match (std::mem::take(&mut self.state), rtp) {
             // A hold by c=0.0.0.0 keeps the learnt address, unless `relearn` is set.
@@ -133,7 +164,7 @@ impl SideLatch {
             (_, None) => State::Closed,
             (state @ State::Learning(_), Some(_)) if !(moved || relearn || other_mode) => state,
             (state @ (State::Latched { .. } | State::Provisional { .. }), Some(_))
-                if !(moved || relearn || other_mode) && previous.is_some() =>
+                if !(moved || relearn || other_mode) && incumbent.is_some() =>
             {
                 state
             }
@@ -143,8 +174,23 @@ impl SideLatch {
                 | State::Latched { .. }
                 | State::Provisional { .. },
                 Some(_),
-            ) => State::Learning(Box::new(Probation { previous, candidates: Vec::new() })),
+            ) => State::Learning(Box::new(Probation { incumbent, candidates: Vec::new() })),
         };
+    }
+
+    /// The present endpoint, as the incumbent after the next offer/answer.
+    fn incumbent(&self, moved: bool) -> Option<Incumbent> {
+        let signalled = self.signalled.filter(|_| self.mode != Some(Mode::Exact));
+        let (addr, standing) = match (&self.state, self.learnt()) {
+            // Without a former address, as after a takeover, there is no change of port.
+            (_, learnt) if moved => (learnt.unwrap_or(signalled?), Standing::Outdated),
+            (_, Some(learnt)) => (learnt, Standing::Kept),
+            (State::Learning(probation), None) => return probation.incumbent,
+            (State::Closed | State::Provisional { .. } | State::Latched { .. }, None) => {
+                return None;
+            }
+        };
+        Some(Incumbent { addr, standing, heard: None })
     }
 
     /// Restores the source that another node had latched. The next [`SideLatch::signal`] keeps it
@@ -191,21 +237,38 @@ impl SideLatch {
                 }
             }
             State::Learning(probation) => {
-                let known = probation.previous == Some(src)
-                    || (from_signalled && matches!(mode, Mode::Auto));
-                if known {
+                if from_signalled && mode == Mode::Auto {
                     return self.latch(src);
                 }
-                if !usable(src) || !may_be(mode, self.signalled, src) {
+                if let Some(known) = probation.incumbent.as_mut().filter(|known| known.addr == src)
+                {
+                    // Without NAT, a peer that changes its port says so in SDP.
+                    let has_stayed =
+                        from_signalled || (by_host && known.standing == Standing::Kept);
+                    let has_lasted = known.hear(now) >= config.window;
+                    return if has_stayed || has_lasted {
+                        self.latch(src)
+                    } else {
+                        Judgement::Accept
+                    };
+                }
+                let rival = probation.incumbent.filter(|_| !from_signalled);
+                let is_excluded = rival.is_some_and(|known| known.excludes(src));
+                if is_excluded || !usable(src) || !may_be(mode, self.signalled, src) {
                     return Judgement::Stranger;
                 }
-                let grace = match mode {
-                    Mode::Auto if !by_host => config.grace,
-                    Mode::Auto | Mode::Off | Mode::Force | Mode::Exact => Duration::ZERO,
-                };
+                let grace =
+                    if mode == Mode::Auto && !by_host { config.grace } else { Duration::ZERO };
                 let Some(since) = probation.consistent(now, src, ident, config, grace) else {
                     return Judgement::Probation;
                 };
+                if rival.is_some_and(|known| known.was_heard_within(now, config.grace)) {
+                    return Judgement::Probation;
+                }
+                if rival.is_some() && !config.window.is_zero() {
+                    probation.succeed(now, src);
+                    return Judgement::Latched;
+                }
                 if grace.is_zero() {
                     return self.latch(src);
                 }
@@ -220,7 +283,8 @@ impl SideLatch {
         match &self.state {
             State::Closed => false,
             State::Learning(probation) => {
-                let known = self.signalled == Some(src) || probation.previous == Some(src);
+                let is_incumbent = probation.incumbent.is_some_and(|known| known.addr == src);
+                let known = self.signalled == Some(src) || is_incumbent;
                 let mode = self.mode.unwrap_or(Mode::Off);
                 known || (usable(src) && may_be(mode, self.signalled, src))
             }
@@ -244,7 +308,9 @@ impl SideLatch {
         let signalled = self.signalled == Some(src);
         match &self.state {
             State::Closed => false,
-            State::Learning(_) => signalled && self.trusts_sdp(),
+            State::Learning(probation) => {
+                (signalled && self.trusts_sdp()) || probation.sender() == Some(src)
+            }
             State::Provisional { addr, .. } | State::Latched { addr } => {
                 *addr == src || (signalled && (self.trusts_sdp() || self.is_signalled_host(*addr)))
             }
@@ -258,16 +324,13 @@ impl SideLatch {
 
     /// The destination for media to this side; `None` if nothing may be sent yet.
     pub(crate) fn destination(&self) -> Option<SocketAddr> {
-        let known = match &self.state {
-            State::Closed => return None,
-            State::Learning(probation) => probation.previous,
-            State::Provisional { addr, .. } | State::Latched { addr } => Some(*addr),
-        };
-        match (self.mode, known) {
+        match (&self.state, self.mode, self.learnt()) {
+            (State::Closed, _, _) => None,
+            (_, Some(Mode::Force | Mode::ForceOwnHost), Some(addr)) => Some(addr),
+            (State::Learning(probation), Some(Mode::Force), None) => probation.sender(),
             // If the learnt host is the signalled one, the peer listens on the signalled port.
-            (Some(Mode::Force), known) => known,
-            (_, Some(addr)) if !self.trusts_sdp() && !self.is_signalled_host(addr) => Some(addr),
-            (_, known) => self.signalled.or(known),
+            (_, _, Some(addr)) if !self.trusts_sdp() && !self.is_signalled_host(addr) => Some(addr),
+            (_, _, learnt) => self.signalled.or(learnt),
         }
     }
 
@@ -276,7 +339,10 @@ impl SideLatch {
         match &self.state {
             _ if self.mode == Some(Mode::Exact) => None,
             State::Closed => None,
-            State::Learning(probation) => probation.previous,
+            State::Learning(probation) => {
+                let known = probation.incumbent?;
+                (known.standing != Standing::Outdated).then_some(known.addr)
+            }
             State::Provisional { addr, .. } | State::Latched { addr } => Some(*addr),
         }
     }
@@ -306,7 +372,8 @@ impl SideLatch {
 
     /// Whether `addr` has the signalled host, in modes that use the signalled address.
     fn is_signalled_host(&self, addr: SocketAddr) -> bool {
-        self.mode != Some(Mode::Force) && self.signalled.is_some_and(|s| s.ip() == addr.ip())
+        !self.mode.is_some_and(Mode::is_forced)
+            && self.signalled.is_some_and(|s| s.ip() == addr.ip())
     }
 
     fn latch(&mut self, addr: SocketAddr) -> Judgement {
@@ -318,13 +385,44 @@ impl SideLatch {
 /// Whether `addr` may become the endpoint.
 fn may_be(mode: Mode, signalled: Option<SocketAddr>, addr: SocketAddr) -> bool {
     match mode {
-        Mode::Auto | Mode::Force => true,
+        Mode::Auto | Mode::Force | Mode::ForceOwnHost => true,
         Mode::Off => signalled.is_some_and(|s| s.ip() == addr.ip()),
         Mode::Exact => false,
     }
 }
 
+impl Incumbent {
+    /// Notes a packet. Returns the time since the first one.
+    fn hear(&mut self, now: Instant) -> Duration {
+        let first = self.heard.map_or(now, |(first, _)| first);
+        self.heard = Some((first, now));
+        now.saturating_duration_since(first)
+    }
+
+    fn was_heard_within(self, now: Instant, time: Duration) -> bool {
+        self.heard.is_some_and(|(_, latest)| now < latest + time)
+    }
+
+    /// Whether `src` cannot take its place. An endpoint that has sent under the SDP in force can only
+    /// have got another port of its NAT.
+    fn excludes(self, src: SocketAddr) -> bool {
+        self.standing != Standing::Outdated && self.heard.is_some() && src.ip() != self.addr.ip()
+    }
+}
+
 impl Probation {
+    /// Makes a consistent source the incumbent.
+    fn succeed(&mut self, now: Instant, addr: SocketAddr) {
+        self.incumbent =
+            Some(Incumbent { addr, standing: Standing::Successor, heard: Some((now, now)) });
+        self.candidates.clear();
+    }
+
+    /// The incumbent, if it has sent since the offer/answer.
+    fn sender(&self) -> Option<SocketAddr> {
+        self.incumbent.filter(|known| known.heard.is_some()).map(|known| known.addr)
+    }
+
     /// Counts a packet of a candidate. Returns the time of its first packet once it is consistent
     /// and the grace period is over.
     fn consistent(

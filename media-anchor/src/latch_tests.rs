@@ -207,8 +207,11 @@ fn relearning_keeps_the_endpoint_that_did_not_move() {
     bench.latch.signal(Some(signalled()), Mode::Force, true);
     assert_eq!(bench.latch.destination(), Some(addr(2)), "audio goes on");
     assert_eq!(bench.at(100, 3), Judgement::Probation);
-    assert_eq!(bench.at(110, 2), Judgement::Latched);
-    assert_eq!(bench.at(120, 3), Judgement::Stranger);
+    assert_eq!(bench.at(110, 2), Judgement::Accept);
+    for n in 0..50 {
+        assert_eq!(bench.at(120 + n * 20, 3), Judgement::Stranger, "also while it pauses");
+    }
+    assert_eq!(bench.at(3_110, 2), Judgement::Latched);
 }
 
 #[test]
@@ -224,12 +227,15 @@ fn relearning_finds_an_endpoint_whose_nat_binding_moved() {
 }
 
 #[test]
-fn a_new_signalled_address_drops_the_old_latch_at_once() {
+fn a_new_signalled_address_gets_the_media_at_once() {
     let mut bench = Bench::new(Mode::Auto);
     bench.at(0, 1);
     bench.latch.signal(Some(addr(7)), Mode::Auto, false);
     assert_eq!(bench.latch.destination(), Some(addr(7)));
-    assert_eq!(bench.at(20, 1), Judgement::Probation);
+    for n in 0..20 {
+        assert_eq!(bench.at(n, 1), Judgement::Accept, "the peer may lack the answer");
+    }
+    assert_eq!((bench.latch.destination(), bench.latch.learnt()), (Some(addr(7)), None));
     assert_eq!(bench.at(40, 7), Judgement::Latched);
     assert_eq!(bench.at(60, 1), Judgement::Stranger);
 }
@@ -346,4 +352,63 @@ fn only_another_local_session_is_latched_without_probation() {
     }
     assert_eq!(bench.at(500, 1), Judgement::Accept);
     assert_eq!((bench.latch.learnt(), bench.latch.destination()), (None, Some(signalled())));
+}
+
+impl Bench {
+    /// A port of host 2 sends a packet every 20 ms. Returns the verdict on the last one.
+    fn talk(&mut self, port: u16, ms: std::ops::Range<u64>, config: &Learning) -> Judgement {
+        let src = SocketAddr::new(addr(2).ip(), port);
+        let judge = |ms| {
+            self.seq += 1;
+            let now = self.start + Duration::from_millis(ms);
+            self.latch.packet(now, src, Some((1, self.seq)), config, |_| true)
+        };
+        *Vec::from_iter(ms.step_by(20).map(judge)).last().unwrap()
+    }
+}
+
+#[test]
+fn a_phone_that_only_listens_gets_media_if_it_owns_the_signalled_host() {
+    let mut bench = Bench::new(Mode::ForceOwnHost);
+    assert_eq!(bench.latch.destination(), Some(signalled()));
+    assert_eq!(bench.latch.settled(bench.start), None, "its source is still unknown");
+    let mapped = SocketAddr::new(signalled().ip(), 61_000);
+    for seq in 0..3 {
+        bench.latch.packet(bench.start, mapped, Some((1, seq)), &CONFIG, |_| true);
+    }
+    assert_eq!(bench.latch.destination(), Some(mapped), "a NAT has given it another port");
+}
+
+#[test]
+fn rfc3264_8_3_1_late_packets_from_the_former_port_do_not_latch_it_again() {
+    let authentic = Learning { window: CONFIG.window, ..NO_PROBATION };
+    for (mode, config) in [(Mode::Auto, CONFIG), (Mode::Force, CONFIG), (Mode::Force, authentic)] {
+        for next in [signalled(), SocketAddr::new(signalled().ip(), 4_002)] {
+            let mut bench = Bench::new(mode);
+            bench.talk(5_000, 0..4_000, &config);
+            bench.latch.signal(Some(next), mode, true);
+            assert_eq!(bench.talk(5_000, 4_000..5_000, &config), Judgement::Accept);
+            assert_eq!(bench.talk(5_002, 5_000..5_300, &config), Judgement::Accept);
+            assert_eq!(bench.latch.destination().map(|to| to.port()), Some(5_002));
+            bench.talk(5_002, 5_300..9_000, &config);
+            assert_eq!(bench.latch.settled(bench.start).map(|src| src.port()), Some(5_002));
+            assert_eq!(bench.talk(5_000, 9_000..10_000, &config), Judgement::Stranger);
+        }
+    }
+}
+
+#[test]
+fn a_source_that_goes_on_after_an_answer_is_not_displaced() {
+    for next in [signalled(), addr(7)] {
+        let mut bench = Bench::new(Mode::Force);
+        bench.talk(5_000, 0..100, &CONFIG);
+        bench.latch.signal(Some(next), Mode::Force, true);
+        for ms in (100..4_000).step_by(20) {
+            bench.talk(5_000, ms..ms + 1, &CONFIG);
+            let judged = bench.talk(6_000, ms..ms + 1, &CONFIG);
+            assert!(matches!(judged, Judgement::Probation | Judgement::Stranger));
+            assert_eq!(bench.latch.destination().map(|to| to.port()), Some(5_000));
+        }
+        assert_eq!(bench.latch.settled(bench.start).map(|src| src.port()), Some(5_000));
+    }
 }

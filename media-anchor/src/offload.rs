@@ -185,6 +185,8 @@ pub enum UserspaceReason {
     /// The packets get other RTP numbers, and the kernel relay cannot change them, or the next
     /// packet has yet to show by how much.
     Renumber,
+    /// An endpoint gets keepalives, and the kernel relay reports a pause too late.
+    Keepalive,
     /// The other end is another session of this node, reached through the host's own network.
     Internal,
     /// The flow was requested, or will be when its session has settled.
@@ -214,6 +216,7 @@ impl UserspaceReason {
             UserspaceReason::Dtmf => "digits",
             UserspaceReason::Tap => "recording",
             UserspaceReason::Renumber => "renumbering",
+            UserspaceReason::Keepalive => "keepalive",
             UserspaceReason::Internal => "another call here",
             UserspaceReason::Pending => "pending",
             UserspaceReason::NoRoute => "no route",

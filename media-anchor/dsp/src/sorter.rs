@@ -145,7 +145,7 @@ impl<T> Sorter<T> {
     }
 
     /// Gives up all missing packets.
-    fn flush(&mut self, out: &mut impl FnMut(Sorted<T>)) {
+    pub fn flush(&mut self, out: &mut impl FnMut(Sorted<T>)) {
         while !self.held.is_empty() {
             self.give_up(out);
         }

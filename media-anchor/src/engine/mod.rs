@@ -249,15 +249,15 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether the command may start work that no incoming datagram triggers: a handshake, a
-    /// prompt, a file, a fax or a DTMF digit.
+    /// prompt, a keepalive, a file, a fax or a DTMF digit.
     pub(crate) fn begins(&self) -> bool {
         match self {
             Command::Protect { protect, .. } => {
                 matches!(protect.protection.keys, Keys::Dtls { .. })
             }
             Command::Process { process, .. } => {
-                let Processing { play, tap, t38, .. } = &process.processing;
-                play.is_some() || tap.file.is_some() || t38.is_some()
+                let Processing { play, keepalive, tap, t38, .. } = &process.processing;
+                play.is_some() || keepalive.is_some() || tap.file.is_some() || t38.is_some()
             }
             Command::Digit { .. } => true,
             _ => false,

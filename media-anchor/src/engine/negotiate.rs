@@ -32,7 +32,7 @@ impl SideState {
                     Component::Rtp => self.latch.is_known(src),
                     Component::Rtcp => self.accepts_rtcp(src),
                 };
-                known || (usable && self.mode() == Some(Mode::Force))
+                known || (usable && self.mode().is_some_and(Mode::is_forced))
             }
         }
     }

@@ -67,8 +67,9 @@ impl SideState {
         let judgement = match checked {
             Some(_) => Judgement::Accept,
             None => {
-                let at_once = keyed && secure.is_fresh();
-                let learning = if at_once { &NO_PROBATION } else { learning };
+                // An authentic packet needs no probation, but may be a late one from a former port.
+                let at_once = Learning { window: learning.window, ..NO_PROBATION };
+                let learning = if keyed && secure.is_fresh() { &at_once } else { learning };
                 self.latch.packet(now, src, ident, learning, usable)
             }
         };

@@ -431,7 +431,7 @@ impl SideState {
         match mode {
             Mode::Exact => false,
             Mode::Off => signalled.is_some_and(|a| a.ip() == src.ip()),
-            Mode::Auto => {
+            Mode::Auto | Mode::ForceOwnHost => {
                 signalled == Some(src) || self.latch.learnt().is_some_and(|a| a.ip() == src.ip())
             }
             Mode::Force => self.latch.learnt().is_some_and(|a| a.ip() == src.ip()),
@@ -466,7 +466,9 @@ impl SideState {
         match self.mode()? {
             Mode::Off | Mode::Exact => signalled,
             Mode::Auto => signalled.filter(|rtcp| rtcp.ip() == host).or(self.rtcp_learnt),
-            Mode::Force => self.rtcp_learnt.or(signalled.filter(|rtcp| rtcp.ip() == host)),
+            Mode::Force | Mode::ForceOwnHost => {
+                self.rtcp_learnt.or(signalled.filter(|rtcp| rtcp.ip() == host))
+            }
         }
         .or_else(|| signalled.filter(|_| self.latch.learnt().is_none()))
     }

@@ -321,8 +321,10 @@ fn a_moved_endpoint_leaves_the_kernel_at_once_and_returns_when_latched() {
         bench.outcome(FlowOutcome::Removed(flow_id(side), last));
     }
     assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::NotLatched));
-    assert_eq!(bench.packet_from(Side::A, endpoint(Side::A)), Verdict::Drop(DropReason::Learning));
+    // RFC 3264 §8.3.1: the former port sends until the endpoint has its answer.
+    assert!(matches!(bench.packet_from(Side::A, endpoint(Side::A)), Verdict::Relay { .. }));
     assert!(matches!(bench.packet_from(Side::A, moved), Verdict::Relay { .. }));
+    assert_eq!(bench.packet_from(Side::A, endpoint(Side::A)), Verdict::Drop(DropReason::Source));
     bench.pass(500);
     let arrives = bench.changes.iter().filter_map(|change| match change {
         FlowChange::Install(flow) => Some((flow.arrives.src, flow.leaves.dst)),
@@ -330,7 +332,7 @@ fn a_moved_endpoint_leaves_the_kernel_at_once_and_returns_when_latched() {
     });
     let arrives: Vec<_> = arrives.collect();
     assert_eq!(arrives, [(moved, endpoint(Side::B)), (endpoint(Side::B), moved)]);
-    assert_eq!(bench.cell.stats().a.packets, 102, "one before, 100 by the kernel, one after");
+    assert_eq!(bench.cell.stats().a.packets, 103, "one before, 100 by the kernel, two after");
 }
 
 #[test]

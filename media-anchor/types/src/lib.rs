@@ -93,6 +93,10 @@ pub enum Latch {
     Auto,
     /// The peer is behind NAT: ignore the signalled address, learn from packets.
     Force,
+    /// As `Force`, for SDP that names the host of the peer's signalling. The peer owns that host, so
+    /// it gets media at the signalled address until its source is learnt.
+    #[serde(skip)]
+    ForceOwnHost,
 }
 
 /// One side of one stream as signalled by SDP.

@@ -40,6 +40,8 @@ pub struct Processing {
     pub dtmf_use: DtmfUse,
     /// A prompt for the endpoint.
     pub play: Option<Play>,
+    /// The endpoint gets a packet of silence whenever it has got no RTP for this long.
+    pub keepalive: Option<Duration>,
     /// The destinations for copies of the endpoint's audio.
     pub tap: Tap,
 }

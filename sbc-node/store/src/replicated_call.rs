@@ -340,9 +340,10 @@ fn side_out(side: &ReplicatedStreamSide) -> wire::StreamSide {
             latch: match r.latch {
                 Latch::Off => wire::Latch::Off,
                 Latch::Auto => wire::Latch::Auto,
-                Latch::Force => wire::Latch::Force,
+                Latch::Force | Latch::ForceOwnHost => wire::Latch::Force,
             }
             .into(),
+            own_host: r.latch == Latch::ForceOwnHost,
         }),
         latched: address_out(side.latched),
         source: side.source.map(source::checkpoint_out),
@@ -392,6 +393,7 @@ fn remote_in(remote: wire::Remote) -> Result<Remote, RecordError> {
             wire::Latch::Off if remote.latch != 0 => return Err(RecordError::Bad("latch mode")),
             wire::Latch::Off => Latch::Off,
             wire::Latch::Auto => Latch::Auto,
+            wire::Latch::Force if remote.own_host => Latch::ForceOwnHost,
             wire::Latch::Force => Latch::Force,
         },
         rtp: address_in(&remote.rtp, "media endpoint")?,
@@ -606,7 +608,8 @@ pub(crate) mod tests {
             ipv6 in any::<bool>(),
             remote in proptest::option::of((
                 proptest::option::of(address()), proptest::option::of(address()),
-                any::<[bool; 3]>(), prop_oneof![Just(Latch::Off), Just(Latch::Auto), Just(Latch::Force)],
+                any::<[bool; 3]>(), prop_oneof![Just(Latch::Off), Just(Latch::Auto), Just(Latch::Force),
+                    Just(Latch::ForceOwnHost)],
             )),
             latched in proptest::option::of(address()),
             source in proptest::option::of(source::any_checkpoint()),

@@ -130,7 +130,7 @@ impl Source {
         let (Certainty::Elsewhere, Some(last)) = (self.certainty, self.last) else { return };
         self.last = Some(estimate(self.pace, last, now.saturating_duration_since(last.at), now));
         let wait = if self.renumbering().is_some() { ESTIMATE_WAIT } else { Duration::ZERO };
-        self.certainty = Certainty::Estimated { waits_until: now + wait };
+        self.certainty = Certainty::Estimated { waits_until: now + wait, was_sent: false };
     }
 }
 

@@ -91,10 +91,18 @@ impl Input {
         self.sequence.is_some() && self.splice.is_some_and(|at| since(at) <= LATE_PACKETS_MAX)
     }
 
-    /// The kernel has sent the packets up to `last`.
-    pub(super) fn continue_after(&mut self, last: LastPacket) {
+    /// The kernel has sent the packets up to `last`, with a renumbering or unchanged.
+    pub(super) fn continue_after(&mut self, last: LastPacket, by: Option<Renumbering>) {
         if let Some(renumbering) = self.renumbering(last.ssrc) {
             *self = Input::spliced(renumbering, last);
+            return;
+        }
+        // A packet that these have overtaken must not begin the next splice.
+        let passed = Input::spliced(by.unwrap_or(Renumbering::identity(last.ssrc)), last);
+        let behind = self.highest.wrapping_sub(passed.highest).cast_signed();
+        if passed.ssrc == self.ssrc && !(0..=MISORDER_MAX).contains(&behind) {
+            self.highest = passed.highest;
+            self.splice = Some(passed.highest);
         }
     }
 

@@ -34,6 +34,9 @@ const ESTIMATE_WAIT: Duration = Duration::from_millis(60);
 /// an RFC 4733 event keeps its timestamp for up to 8.2 s.
 const CLOCK_JUMP: Duration = Duration::from_secs(10);
 
+/// A packet is late by less than this. After a longer time, a lower number may have wrapped around.
+const LATE_MAX: Duration = Duration::from_secs(2);
+
 /// Call [`Source::relay`] or [`Source::skip`] for each packet of the other side, and
 /// [`Source::write`] for our own ones once [`Source::is_known`].
 #[derive(Debug, Default)]
@@ -61,12 +64,12 @@ struct Ours {
 enum Certainty {
     #[default]
     Exact,
-    /// The kernel may be relaying packets. It had relayed this many before.
-    InKernel { packets: u64 },
+    /// The kernel may be relaying packets, with this renumbering. It had relayed `packets` before.
+    InKernel { packets: u64, renumbering: Option<Renumbering> },
     /// Another session is sending packets.
     Elsewhere,
-    /// Packets have passed unseen.
-    Estimated { waits_until: Instant },
+    /// Packets may have passed unseen. With `was_sent`, the source has reached the last one at least.
+    Estimated { waits_until: Instant, was_sent: bool },
 }
 
 impl Source {
@@ -83,6 +86,11 @@ impl Source {
     /// The SSRC that the endpoint hears, if it has heard any.
     pub(super) fn ssrc(&self) -> Option<u32> {
         self.last.map(|last| last.ssrc)
+    }
+
+    /// The time of the latest timestamp that the endpoint has got.
+    pub(super) fn sent_at(&self) -> Option<Instant> {
+        self.last.map(|last| last.at)
     }
 
     /// The change for the next packets of the other side. `None` if the source is not ours, or the
@@ -111,14 +119,14 @@ impl Source {
         match self.certainty {
             Certainty::Exact => true,
             Certainty::InKernel { .. } | Certainty::Elsewhere => false,
-            Certainty::Estimated { waits_until } => waits_until <= now,
+            Certainty::Estimated { waits_until, .. } => waits_until <= now,
         }
     }
 
     /// The time from which the source is known at the latest, unless the kernel has it.
     pub(super) fn known_at(&self) -> Option<Instant> {
         match self.certainty {
-            Certainty::Estimated { waits_until } => Some(waits_until),
+            Certainty::Estimated { waits_until, .. } => Some(waits_until),
             Certainty::Exact | Certainty::InKernel { .. } | Certainty::Elsewhere => None,
         }
     }
@@ -193,31 +201,30 @@ impl Source {
     /// The kernel is asked to relay the other side's packets. `total` counts its former flows.
     pub(super) fn enter_kernel(&mut self, now: Instant, total: FlowCounters) {
         self.take_over(now);
-        self.certainty = Certainty::InKernel { packets: total.packets };
+        self.certainty =
+            Certainty::InKernel { packets: total.packets, renumbering: self.renumbering() };
     }
 
     /// Takes the last packet from the kernel's counters, if they have it.
     pub(super) fn read_kernel(&mut self, total: FlowCounters) {
-        let Certainty::InKernel { packets } = self.certainty else { return };
+        let Certainty::InKernel { packets, renumbering } = self.certainty else { return };
         let Some(relayed) = total.last.filter(|_| total.packets > packets) else { return };
-        // A short flow may have relayed only late packets, which must not set the numbers back.
-        let is_short = total.packets - packets <= u64::from(MISORDER_MAX.unsigned_abs());
-        let is_late = |last: LastPacket| {
-            let ahead = relayed.sequence.wrapping_sub(last.sequence).cast_signed();
-            is_short && relayed.ssrc == last.ssrc && (-MISORDER_MAX..0).contains(&ahead)
+        // Userspace relays beside the kernel: packets from another port, and those that come while
+        // the flow is installed or removed. Either of them may have had a late packet.
+        let is_newer = |last: LastPacket| {
+            !is_late(relayed, last) && (last.at <= relayed.at || is_late(last, relayed))
         };
-        // Userspace gets the packets that come after the removal, before it learns of it.
-        if self.last.is_none_or(|last| last.at < relayed.at && !is_late(last)) {
+        if self.last.is_none_or(is_newer) {
             self.last = Some(relayed);
             if let Some(input) = self.ours.as_mut().and_then(|ours| ours.input.as_mut()) {
-                input.continue_after(relayed);
+                input.continue_after(relayed, renumbering);
             }
         }
     }
 
     /// The kernel relays no more packets.
     pub(super) fn leave_kernel(&mut self, now: Instant, total: FlowCounters) {
-        let Certainty::InKernel { packets: before } = self.certainty else { return };
+        let Certainty::InKernel { packets: before, .. } = self.certainty else { return };
         self.read_kernel(total);
         let packets = total.packets.saturating_sub(before);
         // An older packet may be from the last reading of a kernel relay that has failed.
@@ -226,7 +233,10 @@ impl Source {
             self.certainty = Certainty::Exact;
             return;
         }
-        self.certainty = Certainty::Estimated { waits_until: now + ESTIMATE_WAIT };
+        self.certainty = Certainty::Estimated {
+            waits_until: now + ESTIMATE_WAIT,
+            was_sent: total.last.is_some(),
+        };
         if let (None, Some(last)) = (total.last, self.last) {
             let elapsed = now.saturating_duration_since(last.at);
             let mut unseen = self.pace.packets(elapsed) + 1;
@@ -296,8 +306,11 @@ impl Source {
             None => Some(Renumbering::identity(header.ssrc)),
         };
         self.take_over(now);
-        if let (Some(renumbering), Some(ours)) = (known, &mut self.ours) {
-            let last = self.pace.previous(LastPacket::of(header, now).renumbered(renumbering));
+        let before = |renumbering| {
+            (renumbering, self.pace.previous(LastPacket::of(header, now).renumbered(renumbering)))
+        };
+        let known = known.map(before).filter(|(_, last)| !self.has_passed(*last));
+        if let (Some((renumbering, last)), Some(ours)) = (known, &mut self.ours) {
             ours.input = Some(Input::spliced(renumbering, last));
             self.last = Some(last);
         }
@@ -306,9 +319,20 @@ impl Source {
         }
     }
 
+    /// Whether a later packet than this one is known to have been sent.
+    fn has_passed(&self, packet: LastPacket) -> bool {
+        let was_sent = match self.certainty {
+            Certainty::Exact | Certainty::InKernel { .. } => true,
+            Certainty::Estimated { was_sent, .. } => was_sent,
+            Certainty::Elsewhere => false,
+        };
+        was_sent && self.last.is_some_and(|last| is_late(packet, last))
+    }
+
     /// Notes a packet that is sent.
     fn note(&mut self, at: Instant, sent: Header, may_repeat_timestamp: bool) {
-        let is_exact = self.certainty == Certainty::Exact;
+        let is_exact =
+            self.certainty == Certainty::Exact || self.has_passed(LastPacket::of(sent, at));
         if !matches!(self.certainty, Certainty::InKernel { .. }) {
             self.certainty = Certainty::Exact;
         }
@@ -332,4 +356,12 @@ impl Source {
             self.pace.set_packet(ticks);
         }
     }
+}
+
+/// Whether `other` has overtaken a packet.
+fn is_late(packet: LastPacket, other: LastPacket) -> bool {
+    let ahead = packet.sequence.wrapping_sub(other.sequence).cast_signed();
+    packet.ssrc == other.ssrc
+        && (-MISORDER_MAX..0).contains(&ahead)
+        && packet.at < other.at + LATE_MAX
 }

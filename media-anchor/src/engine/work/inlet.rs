@@ -127,6 +127,19 @@ impl Inlet {
         self.held.map(DtmfEvent::Up)
     }
 
+    /// Passes on the packets that wait in a lane which `set` would end.
+    pub(super) fn flush_if_changed(
+        &mut self,
+        context: &mut StreamContext,
+        side: Side,
+        (from, to): (&Processing, &Processing),
+    ) -> Pieces {
+        let stays = self.has(&transcodings(from, to, DtmfRule::new(from, to)));
+        let Some(lane) = self.lane.as_mut().filter(|_| !stays) else { return Pieces::new() };
+        let ready = lane.flush();
+        run(lane, context, side, ready)
+    }
+
     /// Applies the processing settings of the sending and the receiving side.
     pub(super) fn set(&mut self, from: &Processing, to: &Processing) {
         self.rule = DtmfRule::new(from, to);

@@ -114,6 +114,15 @@ impl Lane {
         ready
     }
 
+    /// All inputs that wait for a missing one.
+    pub(super) fn flush(&mut self) -> SortedInputs {
+        let mut ready = SortedInputs::new();
+        if let Some(sorter) = &mut self.sorter {
+            sorter.flush(&mut |input| ready.push(input));
+        }
+        ready
+    }
+
     pub(super) fn job(&self, now: Instant, place: SideId, input: Input) -> Job {
         Job { queued: now, place, lane: self.number, transcoder: self.transcoder.clone(), input }
     }

@@ -8,7 +8,7 @@
 //!
 //! - `screen.rs`: the DTMF digits that only signalling gets
 //! - `inlet.rs`, `lane.rs`: the processing of an endpoint's packets
-//! - `outlet.rs`, `player.rs`, `dtmf.rs`: the media to an endpoint
+//! - `outlet.rs`, `player.rs`, `dtmf.rs`, `keepalive.rs`: the media to an endpoint
 //! - `taps.rs`, `copy.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
 //! - `context.rs`: the session and the engine's outputs, as all of these see them
@@ -18,6 +18,7 @@ mod copy;
 mod dtmf;
 mod gateway;
 mod inlet;
+mod keepalive;
 mod lane;
 mod outlet;
 mod player;
@@ -183,6 +184,9 @@ impl Work {
     /// Applies the processing of both sides to the packets of one. `is_restored` says that it only
     /// continues that of another node.
     fn set_inlet(&mut self, context: &mut StreamContext, side: Side, is_restored: bool) {
+        let (from, to) = self.pair(side);
+        let pieces = from.inlet.flush_if_changed(context, side, (&from.processing, &to.processing));
+        self.deliver(context, side, pieces);
         let (from, to) = self.pair(side);
         // A DTMF digit that is down would never go up in a new reader.
         if let Some(released) = from.inlet.release_if_changed(&from.processing, &to.processing) {

@@ -10,6 +10,7 @@ use media_types::{AudioCodec, AudioFormat, Digit, Processing, Side};
 
 use super::context::StreamContext;
 use super::dtmf::{DtmfFormat, DtmfSender};
+use super::keepalive::Keepalive;
 use super::player::{Frame, Player};
 use super::taps::Taps;
 use crate::events::Event;
@@ -23,6 +24,7 @@ pub(super) struct Outlet {
     player: Option<Box<Player>>,
     key_format: Option<DtmfFormat>,
     keys: Option<Box<DtmfSender>>,
+    keepalive: Option<Keepalive>,
     delay: Delay,
 }
 
@@ -38,7 +40,14 @@ enum Delay {
 
 impl Outlet {
     pub(super) fn new(seed: u64) -> Outlet {
-        Outlet { seed, player: None, key_format: None, keys: None, delay: Delay::None }
+        Outlet {
+            seed,
+            player: None,
+            key_format: None,
+            keys: None,
+            keepalive: None,
+            delay: Delay::None,
+        }
     }
 
     /// The reason why the packets to the endpoint need userspace.
@@ -46,22 +55,29 @@ impl Outlet {
         if self.player.is_some() {
             return Some(UserspaceReason::Play);
         }
-        self.keys.as_ref().is_some_and(|keys| !keys.is_idle()).then_some(UserspaceReason::Dtmf)
+        if self.keys.as_ref().is_some_and(|keys| !keys.is_idle()) {
+            return Some(UserspaceReason::Dtmf);
+        }
+        self.keepalive.map(|_| UserspaceReason::Keepalive)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         match self.delay {
             Delay::None => {
                 let keys = self.keys.as_ref().and_then(|keys| keys.deadline());
-                keys.into_iter().chain(self.player.as_ref().map(|player| player.deadline())).min()
+                let player = self.player.as_ref().map(|player| player.deadline());
+                [keys, player, self.keepalive.map(Keepalive::deadline)].into_iter().flatten().min()
             }
             Delay::Kernel => None,
             Delay::Until(at) => Some(at),
         }
     }
 
-    /// Gives the source the clock of the endpoint's codec.
-    pub(super) fn configure(&self, context: &mut StreamContext, side: Side, to: &Processing) {
+    /// Gives the source the clock of the endpoint's codec, and begins or ends its keepalives.
+    pub(super) fn configure(&mut self, context: &mut StreamContext, side: Side, to: &Processing) {
+        if self.keepalive.map(Keepalive::every) != to.keepalive {
+            self.keepalive = to.keepalive.map(|every| Keepalive::new(context.now, every));
+        }
         if let (Some(format), Some(source)) = (to.formats.first(), context.source(side)) {
             source.configure(format.codec.clock_hz(), self.seed);
         }
@@ -194,6 +210,9 @@ impl Outlet {
         self.release_digits(context, has_begun);
         self.send_digits(context, side, now);
         self.send_sound(context, side, processing, taps);
+        if let Some(keepalive) = &mut self.keepalive {
+            keepalive.pace(context, side, processing);
+        }
     }
 
     /// Passes the waiting DTMF digits to the writer when their source has begun.

@@ -4,6 +4,8 @@
 mod announcements;
 mod dtmf;
 mod fax;
+mod generated;
+mod keepalive;
 mod mos;
 mod network;
 mod receiver;
@@ -13,11 +15,12 @@ mod taps;
 mod transcode;
 
 use std::f64::consts::TAU;
+use std::sync::LazyLock;
 
 use media_dsp::{Decoder, Encoder, Header, Rate, Sound};
 use media_types::{AudioCodec, AudioFormat, EventFormat, Latch, Transcoding};
 
-use self::network::{Faults, Network};
+use self::network::{Datagram, Faults, Network};
 use self::receiver::Receiver;
 use super::tests::{Bench, endpoint, remote};
 use super::*;
@@ -35,6 +38,11 @@ const G722: AudioFormat = AudioFormat { payload_type: 9, codec: AudioCodec::G722
 const G729: AudioFormat = AudioFormat { payload_type: 18, codec: AudioCodec::G729 };
 const OPUS: AudioFormat = AudioFormat { payload_type: 111, codec: AudioCodec::Opus };
 const EVENTS: EventFormat = EventFormat { payload_type: 101, clock_hz: 8_000 };
+
+static SOUNDS: LazyLock<[(&str, Sound); 2]> = LazyLock::new(|| {
+    let patterns = [("beep", "1000/400"), ("scale", "500/1000,1500/1000")];
+    patterns.map(|(name, pattern)| (name, Sound::from_tones(pattern).unwrap()))
+});
 
 /// An endpoint with one format and RFC 4733 events.
 fn speaking(format: AudioFormat) -> Processing {
@@ -110,6 +118,9 @@ struct Call {
     services: Arc<Services>,
     began: Instant,
     talkers: [Option<Talker>; 2],
+    /// The addresses that the endpoints send from, and the ports that their last packets went to.
+    addresses: [SocketAddr; 2],
+    reached_ports: [u16; 2],
     /// The packets that each endpoint has received.
     heard: [Vec<Vec<u8>>; 2],
     receivers: [Receiver; 2],
@@ -132,9 +143,7 @@ impl Call {
 
     fn unsignalled(insight: KernelStats) -> Call {
         let mut config = Config::new(Vec::new());
-        let sound = |pattern| Sound::from_tones(pattern).unwrap();
-        config.sounds.insert("beep".into(), sound("1000/400"));
-        config.sounds.insert("scale".into(), sound("500/1000,1500/1000"));
+        config.sounds.extend(SOUNDS.iter().map(|(name, sound)| ((*name).into(), sound.clone())));
         let services = Arc::new(Services::new(&config));
         let mut bench = Bench::new();
         bench.engine.services = services.clone();
@@ -142,7 +151,20 @@ impl Call {
         bench.engine.set_clock(Clock { at: bench.now, unix_ms: UNIX_MS });
         let (talkers, heard, receivers, networks) = Default::default();
         let (began, arrived, kernel) = (bench.now, [None; 2], [None; 2]);
-        Call { began, bench, services, talkers, heard, receivers, networks, arrived, kernel }
+        let (addresses, reached_ports) = (Side::BOTH.map(endpoint), [0; 2]);
+        Call {
+            began,
+            bench,
+            services,
+            addresses,
+            reached_ports,
+            talkers,
+            heard,
+            receivers,
+            networks,
+            arrived,
+            kernel,
+        }
     }
 
     /// A call in which A sends 440 Hz and B 700 Hz, each in the first of its formats.
@@ -193,7 +215,7 @@ impl Call {
             }
             for side in Side::BOTH {
                 let arrived = self.networks[slot(side)].arrived(self.bench.now);
-                arrived.iter().for_each(|packet| self.send(side, packet));
+                arrived.iter().for_each(|(src, packet)| self.send_from(side, *src, packet));
             }
             self.bench.now += STEP;
             if (self.bench.now - self.began).as_millis().is_multiple_of(TICK.as_millis()) {
@@ -209,18 +231,22 @@ impl Call {
 
     /// The endpoint of a side sends an RTP packet over its network.
     fn transmit(&mut self, side: Side, packet: Vec<u8>) {
-        self.networks[slot(side)].send(self.bench.now, packet);
+        self.networks[slot(side)].send(self.bench.now, (self.addresses[slot(side)], packet));
     }
 
     /// An RTP packet from the endpoint of a side arrives.
     fn send(&mut self, side: Side, packet: &[u8]) {
+        self.send_from(side, self.addresses[slot(side)], packet);
+    }
+
+    fn send_from(&mut self, side: Side, src: SocketAddr, packet: &[u8]) {
         self.note_arrival(side, packet);
-        if let Some(sent) = self.relay_in_kernel(side, packet) {
-            return self.hear(side.other(), sent);
+        if let Some((to, sent)) = self.relay_in_kernel(side, src, packet) {
+            return self.hear(side.other(), to, sent);
         }
-        let (verdict, sent) = self.bench.pass_on(side, Component::Rtp, endpoint(side), packet);
-        if matches!(verdict, Verdict::Relay { .. }) {
-            self.hear(side.other(), sent);
+        let (verdict, sent) = self.bench.pass_on(side, Component::Rtp, src, packet);
+        if let Verdict::Relay { to, .. } = verdict {
+            self.hear(side.other(), to, sent);
         }
         self.collect();
     }
@@ -236,9 +262,10 @@ impl Call {
         self.arrived[slot(side)] = Some(header);
     }
 
-    /// The packet as the kernel sends it; `None` if it is for userspace.
-    fn relay_in_kernel(&mut self, side: Side, packet: &[u8]) -> Option<Vec<u8>> {
-        let (flow, counters) = self.kernel[slot(side)].as_mut()?;
+    /// The destination and the packet as the kernel sends it; `None` if it is for userspace.
+    fn relay_in_kernel(&mut self, side: Side, src: SocketAddr, packet: &[u8]) -> Option<Datagram> {
+        let (flow, counters) =
+            self.kernel[slot(side)].as_mut().filter(|(flow, _)| flow.arrives.src == src)?;
         let mut packet = packet.to_vec();
         if self.bench.engine.insight == KernelStats::Counts {
             assert_eq!((flow.renumbering, flow.leaves_rtcp), (None, false));
@@ -259,12 +286,17 @@ impl Call {
         }
         counters.packets += 1;
         counters.bytes += packet.len() as u64;
-        Some(packet)
+        Some((flow.leaves.dst, packet))
     }
 
-    fn hear(&mut self, side: Side, packet: Vec<u8>) {
-        let reasons = [DropReason::Payload, DropReason::Overload, DropReason::Late];
-        let dropped = reasons.map(|reason| self.dropped(side.other(), reason)).iter().sum();
+    /// An endpoint also listens at the ports that it had before (RFC 3264 §8.3.1).
+    fn hear(&mut self, side: Side, to: SocketAddr, packet: Vec<u8>) {
+        use DropReason::{Late, Learning, NoPeer, Overload, Payload, Source};
+        assert_eq!(to.ip(), endpoint(side).ip(), "the endpoint does not own the address");
+        self.reached_ports[slot(side)] = to.port();
+        let counts = self.bench.cell.stats().side(side.other()).dropped;
+        let reasons = [Payload, Overload, Late, Learning, Source, NoPeer];
+        let dropped = reasons.map(|reason| counts[reason.index()]).iter().sum();
         self.receivers[slot(side)].receive(self.bench.now, &packet, dropped);
         self.heard[slot(side)].push(packet);
     }
@@ -272,8 +304,10 @@ impl Call {
     /// Delivers the engine's packets, and lets the kernel answer.
     fn collect(&mut self) {
         for side in Side::BOTH {
-            let sent = self.bench.records.extract_if(.., |(_, to, _)| *to == endpoint(side));
-            Vec::from_iter(sent).into_iter().for_each(|(_, _, packet)| self.hear(side, packet));
+            let sent = self.bench.records.extract_if(.., |(_, to, _)| is_at(side, *to));
+            Vec::from_iter(sent)
+                .into_iter()
+                .for_each(|(_, to, packet)| self.hear(side, to, packet));
         }
         for change in std::mem::take(&mut self.bench.changes) {
             match change {
@@ -288,7 +322,7 @@ impl Call {
             }
         }
         // Packets may have waited for the kernel.
-        if self.bench.records.iter().any(|(_, to, _)| Side::BOTH.map(endpoint).contains(to)) {
+        if self.bench.records.iter().any(|(_, to, _)| is_at(Side::A, *to) || is_at(Side::B, *to)) {
             self.collect();
         }
     }
@@ -315,6 +349,11 @@ impl Call {
     fn dropped(&self, side: Side, reason: DropReason) -> u32 {
         self.bench.cell.stats().side(side).dropped[reason.index()]
     }
+}
+
+/// Whether an address is on the host of a side's endpoint.
+fn is_at(side: Side, addr: SocketAddr) -> bool {
+    addr.ip() == endpoint(side).ip()
 }
 
 fn headers(packets: &[Vec<u8>]) -> Vec<Header> {

@@ -1,5 +1,6 @@
 //! A network path that loses, delays and reorders packets, by a seed.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The faults of a path.
@@ -20,6 +21,9 @@ impl Faults {
 
 const REORDERED_MS: u64 = 30;
 
+/// A packet with its source address.
+pub(super) type Datagram = (SocketAddr, Vec<u8>);
+
 #[derive(Default)]
 pub(super) struct Network {
     pub(super) faults: Faults,
@@ -27,7 +31,7 @@ pub(super) struct Network {
     pub(super) lost: usize,
     random: u64,
     /// The packets on their way, in the order of their arrival.
-    travelling: Vec<(Instant, Vec<u8>)>,
+    travelling: Vec<(Instant, Datagram)>,
 }
 
 impl Network {
@@ -35,7 +39,7 @@ impl Network {
         Network { faults, random: seed, ..Network::default() }
     }
 
-    pub(super) fn send(&mut self, now: Instant, packet: Vec<u8>) {
+    pub(super) fn send(&mut self, now: Instant, packet: Datagram) {
         if self.below(100) < self.faults.lost_percent {
             self.lost += 1;
             return;
@@ -51,7 +55,7 @@ impl Network {
     }
 
     /// Takes the packets that have arrived.
-    pub(super) fn arrived(&mut self, now: Instant) -> Vec<Vec<u8>> {
+    pub(super) fn arrived(&mut self, now: Instant) -> Vec<Datagram> {
         let count = self.travelling.partition_point(|(at, _)| *at <= now);
         self.travelling.drain(..count).map(|(_, packet)| packet).collect()
     }

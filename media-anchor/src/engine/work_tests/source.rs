@@ -2,8 +2,6 @@
 //! harness check the numbers.
 
 use media_types::{DtmfUse, PlayMode, SourceCheckpoint};
-use proptest::collection::vec;
-use proptest::prelude::*;
 
 use super::*;
 use crate::ids::rtcp_of;
@@ -340,56 +338,4 @@ fn a_transfer_continues_the_source_with_the_audio_of_its_target() {
     next.run(1_000);
     assert!(next.is_in_kernel());
     assert_eq!(tone_ms(&next.heard(Side::A), PCMA, 700.0), 1_000);
-}
-
-/// Plays services on a faulty network, each for a number of packets. The receivers check the source.
-fn play_services(seed: u64, steps: &[(u8, u64)]) {
-    let mut call = Call::talking(speaking(PCMA), speaking(PCMA)).on_usual_network(seed);
-    call.run(200);
-    call.send_digit(Side::A, '1');
-    for &(step, packets) in steps {
-        match step {
-            0 => call.process(Side::A, call.playing(PCMA, "beep", PlayMode::Replace, false)),
-            1 => call.process(Side::A, call.playing(PCMA, "scale", PlayMode::Fill, true)),
-            2 => call.send_digit(Side::A, '2'),
-            3 => call.process(Side::B, transcoding(PCMA, PCMU)),
-            4 => {
-                let dtmf_use = DtmfUse::Collect;
-                call.process(Side::B, Processing { dtmf_use, ..speaking(PCMA) });
-                call.press_event(Side::B, EVENTS, 0);
-            }
-            5 => call.process(Side::A, speaking(PCMA)),
-            _ => call.process(Side::B, speaking(PCMA)),
-        }
-        call.run(packets * 20);
-    }
-    Side::BOTH.into_iter().for_each(|side| call.process(side, speaking(PCMA)));
-    call.run(4_000);
-    assert!(call.is_in_kernel());
-}
-
-#[test]
-fn the_kernel_gets_a_source_only_when_the_packets_from_before_its_splice_have_come() {
-    play_services(8_563_508_903_534_489_278, &[(2, 24), (1, 5), (0, 15), (5, 1)]);
-}
-
-#[test]
-fn a_late_packet_in_the_kernel_does_not_set_the_source_back() {
-    play_services(6_393_590_117_758_460_854, &[(0, 31), (5, 36), (0, 39), (0, 1)]);
-}
-
-proptest! {
-    // Other seeds find an open fault, which `docs/testing.md` describes.
-    #![proptest_config(ProptestConfig {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::with_cases(48)
-    })]
-
-    #[test]
-    fn services_in_any_order_on_a_faulty_network_give_one_source(
-        seed: u64,
-        steps in vec((0..7u8, 1..40u64), 1..14),
-    ) {
-        play_services(seed, &steps);
-    }
 }

@@ -11,9 +11,11 @@ impl Call {
             let is_faulty = (20..ms - 200).contains(&at_ms);
             network.faults = if is_faulty { faults } else { Faults::default() };
             if at_ms % 20 == 0 {
-                network.send(self.bench.now, talker.packet().unwrap());
+                network.send(self.bench.now, (endpoint(Side::A), talker.packet().unwrap()));
             }
-            network.arrived(self.bench.now).iter().for_each(|packet| self.send(Side::A, packet));
+            for (_, packet) in network.arrived(self.bench.now) {
+                self.send(Side::A, &packet);
+            }
             self.run(10);
         }
         self.talkers[0] = Some(talker);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use media_anchor::config::{Sound, Sounds};
 use sbc_core::media::{AudioCodec, Mos};
@@ -83,6 +84,14 @@ fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
     read.map_err(|why| cx.problem(span, why)).ok()
 }
 
+fn keepalive(cx: &mut Context<'_>, raw: &Spanned<super::value::Span>) -> Duration {
+    let every = raw.get_ref().0;
+    if !(Duration::from_secs(1)..=Duration::from_secs(300)).contains(&every) {
+        cx.problem(raw.span(), "rtp-keepalive is from 1s to 5m");
+    }
+    every
+}
+
 /// The media services of a trunk.
 pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> AudioPolicy {
     let min_mos = raw.min_mos.as_ref().and_then(|limit| mos(cx, limit));
@@ -97,12 +106,12 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         announce: announcements(cx, file, &raw.announce),
         ringback: raw.ringback.as_ref().map(|name| sound_name(cx, file, name)),
         hold_music: raw.hold_music.as_ref().map(|name| sound_name(cx, file, name)),
+        keepalive: raw.rtp_keepalive.as_ref().map(|every| keepalive(cx, every)),
         min_mos: min_mos.unwrap_or(AudioPolicy::default().min_mos),
     };
     let is_used = policy.reads_audio() || policy.announce != Announcements::default();
     if is_used && file.calls.anchor_media == Some(false) {
-        let why =
-            "transcode, dtmf and [[sound]] need the media to pass the SBC: anchor-media is off";
+        let why = "transcode, dtmf, rtp-keepalive and [[sound]] need the media to pass the SBC: anchor-media is off";
         cx.problem(raw.name.span(), why);
     }
     if let Some(rate) = bit_rate

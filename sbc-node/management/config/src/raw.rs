@@ -230,9 +230,11 @@ pub(super) struct Media {
     pub(super) dscp_other: Option<Spanned<u8>>,
     /// Packets in a row from one source and SSRC after which the source is believed. Default: `3`.
     pub(super) learning_packets: Option<Spanned<u8>>,
-    /// The time for which such a source still waits for the signalled one. Default: `"200ms"`.
+    /// The time for which such a source still waits for the signalled one, or for which the former
+    /// one must have been silent. Default: `"200ms"`.
     pub(super) learning_grace: Option<Span>,
-    /// For this long, the signalled source can still replace a learnt one. Default: `"3s"`.
+    /// For this long, the signalled source can still replace a learnt one, and after an offer and
+    /// answer a new port the former one. Default: `"3s"`.
     pub(super) learning_window: Option<Span>,
 }
 

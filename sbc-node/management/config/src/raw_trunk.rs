@@ -153,6 +153,9 @@ pub(super) struct Trunk {
     /// The music on hold (a `[[sound]]`) that it hears while the other side holds the call.
     /// Default: none.
     pub(super) hold_music: Option<Spanned<String>>,
+    /// In an answered call, it gets a packet of silence whenever it has got no RTP for this long:
+    /// from 1 s to 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
+    pub(super) rtp_keepalive: Option<Spanned<Span>>,
     /// If the mean MOS of the audio from it is below this for a minute, there is an event
     /// ([audio.md](audio.md#voice-quality-mos)). Default: `3.5`.
     pub(super) min_mos: Option<Spanned<f64>>,

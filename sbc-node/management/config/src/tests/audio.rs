@@ -45,6 +45,7 @@ fn what_cannot_work_is_named() {
         ("hold-music = \"jazz\"", "there is no [[sound]] \"jazz\""),
         ("announce = { 407 = \"ring\" }", "407 is not a refusal that a caller hears"),
         ("announce = { engaged = \"ring\" }", "\"engaged\" is neither a status nor busy"),
+        ("rtp-keepalive = \"20ms\"", "rtp-keepalive is from 1s to 5m"),
         ("min-mos = 36.0", "a MOS is between 1 and 4.5"),
         ("[[sound]]\nname = \"ring\"\ntones = \"425/100\"", "there are two sounds \"ring\""),
         ("[[sound]]\nname = \"none\"", "a sound has either file or tones"),

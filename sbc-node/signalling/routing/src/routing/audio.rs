@@ -2,6 +2,7 @@
 //! tone and music on hold.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use media_types::{AudioCodec, Mos, Processing};
 use serde::Deserialize;
@@ -24,6 +25,8 @@ pub struct AudioPolicy {
     pub ringback: Option<Arc<str>>,
     /// The music on hold for the trunk while the other side holds the call.
     pub hold_music: Option<Arc<str>>,
+    /// The longest time for which the trunk gets no RTP in an answered call.
+    pub keepalive: Option<Duration>,
     /// The MOS below which the audio from the trunk counts as bad.
     pub min_mos: Mos,
 }
@@ -40,6 +43,7 @@ impl Default for AudioPolicy {
             announce: Announcements::default(),
             ringback: None,
             hold_music: None,
+            keepalive: None,
             // Many users are dissatisfied with such audio (ITU-T G.107, annex B).
             min_mos: Mos(350),
         }
@@ -54,6 +58,7 @@ impl AudioPolicy {
             || self.dtmf != DtmfMode::Auto
             || self.ringback.is_some()
             || self.hold_music.is_some()
+            || self.keepalive.is_some()
     }
 
     /// Sets the fields of an endpoint's processing that its trunk decides.
@@ -61,6 +66,7 @@ impl AudioPolicy {
         endpoint.repacketize = self.repacketize;
         endpoint.opus_bit_rate = self.opus_bit_rate;
         endpoint.opus_fec = self.opus_fec;
+        endpoint.keepalive = self.keepalive;
     }
 }
 

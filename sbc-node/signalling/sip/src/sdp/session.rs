@@ -36,6 +36,14 @@ pub struct Stream<'s> {
     pub rtcp_mux: bool,
     /// The direction. With `c=0.0.0.0` the writer does not receive, whatever the attribute says.
     pub direction: Direction,
+    port: u16,
+}
+
+impl Stream<'_> {
+    /// The port of an active stream whose host is a name.
+    pub fn named_port(&self) -> Option<u16> {
+        (self.active && matches!(self.connection, Some(Connection::Name(_)))).then_some(self.port)
+    }
 }
 
 impl<'a> Sdp<'a> {
@@ -142,6 +150,7 @@ impl<'a> Sdp<'a> {
             rtcp,
             rtcp_mux,
             direction,
+            port: media.port,
         }
     }
 
