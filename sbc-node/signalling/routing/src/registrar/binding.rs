@@ -132,6 +132,15 @@ impl Binding {
         PushTarget::of(self.contact()).is_some_and(|push| *push.device == *token)
     }
 
+    /// Whether both bindings name the same phone, by its instance or its push token.
+    pub(super) fn is_phone_of(&self, other: &Binding) -> bool {
+        if !self.instance().is_empty() && self.instance() == other.instance() {
+            return true;
+        }
+        self.push
+            && PushTarget::of(self.contact()).is_some_and(|push| other.has_token(&push.device))
+    }
+
     fn part(&self, from: Option<u16>, to: Option<u16>) -> &str {
         let from = from.map_or(0, usize::from);
         let to = to.map_or(self.text.len(), usize::from);
@@ -227,7 +236,7 @@ impl Binding {
     }
 
     /// Whether requests go back by the flow of the REGISTER: behind NAT and on connections.
-    fn by_flow(&self) -> bool {
+    pub(super) fn by_flow(&self) -> bool {
         self.path().is_empty() && (self.natted || self.conn.is_some())
     }
 

@@ -47,7 +47,7 @@ pub use remote::{AskUser, DirectoryReply, RemotePolicy};
 pub use settings::{ChangedSettings, SettingsFull, Unreached, UserSettings};
 pub use speed_dials::SpeedDials;
 pub use table::user_agent;
-pub use table::{Bindings, Change, Changed, Due, Full, Ping, RegisterSource, Stats};
+pub use table::{Bindings, Change, Changed, Due, Full, PhoneMove, Ping, RegisterSource, Stats};
 pub use tenants::{AmbiguousUser, KnownUsers, NotReachable, is_public_number};
 pub use upstream::expiry_of;
 pub use upstream::{CheckedRegister, PhoneContact, Upstream, UpstreamMode, UpstreamPolicy};

@@ -520,6 +520,10 @@ fn is_same(b: &Binding, said: &ContactInfo<'_>) -> bool {
         return true;
     }
     if b.push && said.push {
+        // A push service may give a device another token.
+        if !said.instance.is_empty() && b.instance() == said.instance {
+            return true;
+        }
         let device = |contact| PushTarget::of(contact).map(|push| push.device);
         return device(b.contact()) == device(said.contact);
     }

@@ -6,6 +6,7 @@
 //! set by the new one in a single step, so that a REGISTER takes effect wholly or not at all
 //! (RFC 3261 §10.3).
 
+mod moves;
 mod pings;
 mod wakes;
 mod writes;
@@ -30,6 +31,8 @@ use super::upstream::Upstream;
 use crate::net::{ConnId, Flow};
 use crate::sip::{HeaderName, Message};
 use crate::timer::{TimerKey, TimerWheel};
+pub use moves::PhoneMove;
+use moves::{Departures, Moves};
 use pings::ping_id;
 
 /// One address of record. A name of usual length and the first binding are stored inline, because
@@ -188,6 +191,8 @@ pub struct Bindings {
     wheel: TimerWheel<u32>,
     /// Slots of the addresses of record with a contact on each connection.
     by_conn: HashMap<ConnId, SmallVec<[u32; 2]>>,
+    departures: Departures,
+    moves: Moves,
     due: VecDeque<Due>,
     stats: Stats,
     pub(super) max: usize,
@@ -223,6 +228,8 @@ impl Bindings {
             places: 0,
             wheel: TimerWheel::with_capacity(epoch, capacity),
             by_conn: HashMap::new(),
+            departures: Departures::default(),
+            moves: Moves { waiting: Vec::new(), next: epoch },
             due: VecDeque::new(),
             stats: Stats::default(),
             max,
@@ -305,7 +312,7 @@ impl Bindings {
     /// The contacts of a user by falling q; of equal ones the most recently refreshed comes first.
     /// `method` is the bit of a method that the contact must accept, 0 for any; `device` may select
     /// one device (GRUU, RFC 5627 §5.1). Of the flows of one device only the most recent is
-    /// returned; the others are spares (RFC 5626 §7).
+    /// returned; the others are spares (RFC 5626 §7). So are further contacts of a device that is woken.
     pub fn lookup(
         &self,
         now: Instant,
@@ -329,13 +336,15 @@ impl Bindings {
         }
         let mut live: SmallVec<[&Binding; 4]> = bindings.iter().filter(is_live).collect();
         live.sort_by_key(|b| (u16::MAX - b.q, u32::MAX - b.refreshed_s));
-        let mut devices: SmallVec<[&str; 4]> = SmallVec::new();
-        live.retain(|b| {
-            let spare = b.reg_id != 0 && devices.contains(&b.instance());
-            devices.push(b.instance());
-            !spare
-        });
-        live.into_iter().map(|b| b.reached(now_s)).collect()
+        let mut located = Vec::with_capacity(live.len());
+        for (at, b) in live.iter().enumerate() {
+            let is_spare =
+                (b.reg_id != 0 || b.push) && live.iter().take(at).any(|o| b.is_phone_of(o));
+            if !is_spare {
+                located.push(b.reached(now_s));
+            }
+        }
+        located
     }
 
     /// Extends a binding in place if the REGISTER only refreshes it, as most do. Returns false and
@@ -462,6 +471,7 @@ impl Bindings {
             None => self.insert(aor),
         };
         self.schedule_pings(index, &mut new, now_s);
+        self.find_moves(now_s, aor, index, &new);
         let Some(entry) = self.aors.get_mut(index as usize) else { return Ok(None) };
         let old = std::mem::replace(&mut entry.bindings, new.into_iter().collect());
         for b in old.iter().filter(|b| b.upstream.is_some()) {
@@ -539,6 +549,7 @@ impl Bindings {
                 // The replicated record names the closed connection: the next write replaces it.
                 b.stored_s = b.stored_s.min(b.expires_s.saturating_sub(1));
                 if b.by_conn_alone() {
+                    self.departures.insert(now_s, entry.name.as_str(), b);
                     lost.push(b.gone());
                     ended.extend(b.upstream.take().filter(|_| b.own).map(|u| *u));
                 }
@@ -586,7 +597,11 @@ impl Bindings {
     /// The time of the next tick. Changes that an operator made must leave at once: no message may
     /// follow for minutes.
     pub fn deadline(&self) -> Option<Instant> {
-        if self.due.is_empty() { self.wheel.deadline() } else { Some(self.epoch) }
+        if !self.due.is_empty() {
+            return Some(self.epoch);
+        }
+        let moves = self.moves.waiting.first().map(|_| self.moves.next);
+        self.wheel.deadline().into_iter().chain(moves).min()
     }
 
     pub fn poll(&mut self) -> Option<Due> {

@@ -1,0 +1,121 @@
+//! Finds the phones that register from another address, so that their calls can follow them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+
+use super::Bindings;
+use crate::net::Flow;
+use crate::registrar::binding::{Binding, LocatedContact};
+
+/// Each batch of moves makes every shard read through its calls. So there is one in this time, or when it
+/// has this many.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+const BATCH_MAX: usize = 4_096;
+/// Users in one generation of [`Departures`].
+const DEPARTURES_MAX: usize = 4_096;
+/// The time for which a phone without a binding is recognised when it returns.
+const RETURNS_WITHIN_S: u32 = 300;
+
+/// A phone that has registered from another address, at any node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PhoneMove {
+    pub aor: Box<str>,
+    pub former_contact: Box<str>,
+    pub former_flow: Flow,
+    pub contact: LocatedContact,
+}
+
+/// The moves that the shards have yet to learn of.
+#[derive(Debug)]
+pub(super) struct Moves {
+    pub(super) waiting: Vec<PhoneMove>,
+    /// The earliest time for the next batch.
+    pub(super) next: Instant,
+}
+
+/// The binding that each user has lost last, with the time. A phone may close its connection or
+/// unregister before it registers from its new network. The older generation is dropped when the recent
+/// one is full.
+#[derive(Debug, Default)]
+pub(super) struct Departures {
+    recent: HashMap<Box<str>, (u32, Binding)>,
+    older: HashMap<Box<str>, (u32, Binding)>,
+}
+
+impl Departures {
+    pub(super) fn insert(&mut self, now_s: u32, aor: &str, binding: &Binding) {
+        if self.recent.len() >= DEPARTURES_MAX {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.insert(aor.into(), (now_s, binding.copy()));
+    }
+
+    /// Removes the former binding of the phone that has registered `new`.
+    fn take(&mut self, now_s: u32, aor: &str, new: &Binding) -> Option<Binding> {
+        [&mut self.recent, &mut self.older].into_iter().find_map(|generation| {
+            let (left_s, former) = generation.get(aor)?;
+            if now_s.saturating_sub(*left_s) > RETURNS_WITHIN_S || !new.succeeds(former) {
+                return None;
+            }
+            generation.remove(aor).map(|(_, former)| former)
+        })
+    }
+}
+
+impl Binding {
+    /// Whether the phone of a binding that is gone has registered this one (RFC 3261 §10.2).
+    fn succeeds(&self, gone: &Binding) -> bool {
+        self.is_phone_of(gone)
+            || (self.call_id() == gone.call_id() && self.instance() == gone.instance())
+    }
+
+    /// Whether requests for both bindings take the same path. A closed connection is not a new path.
+    fn is_at_place_of(&self, former: &Binding) -> bool {
+        if !self.by_flow() {
+            return (self.contact(), self.path()) == (former.contact(), former.path());
+        }
+        let is_reconnected = self.conn.is_some() && self.conn != former.conn;
+        (self.transport, self.remote) == (former.transport, former.remote) && !is_reconnected
+    }
+}
+
+impl Bindings {
+    /// The next batch of moves, if one is due.
+    pub fn poll_moves(&mut self, now: Instant) -> Option<Arc<[PhoneMove]>> {
+        let Moves { waiting, next } = &mut self.moves;
+        if waiting.is_empty() || (now < *next && waiting.len() < BATCH_MAX) {
+            return None;
+        }
+        *next = now + BATCH_TIME;
+        Some(std::mem::take(waiting).into())
+    }
+
+    /// Compares the bindings of a user with the `new` ones that replace them, and queues the moves.
+    pub(super) fn find_moves(&mut self, now_s: u32, aor: &str, index: u32, new: &[Binding]) {
+        let Some(old) = self.aors.get(index as usize).map(|entry| &entry.bindings) else { return };
+        let is_same = |a: &Binding, b: &Binding| a.contact() == b.contact() && a.is_at_place_of(b);
+        let is_gone = |former: &Binding| !new.iter().any(|b| is_same(b, former));
+        for arrived in new.iter().filter(|b| !old.iter().any(|former| is_same(b, former))) {
+            let departed = self.departures.take(now_s, aor, arrived);
+            let of_phone = old.iter().filter(|former| {
+                // The flows of one phone exist side by side (RFC 5626 §4.2).
+                let is_renewed = arrived.is_phone_of(former) && arrived.reg_id == former.reg_id;
+                is_renewed || (is_gone(former) && arrived.succeeds(former))
+            });
+            for former in of_phone.chain(&departed).filter(|former| !arrived.is_at_place_of(former))
+            {
+                self.moves.waiting.push(PhoneMove {
+                    aor: aor.into(),
+                    former_contact: former.contact().into(),
+                    former_flow: former.flow(),
+                    contact: arrived.reached(now_s),
+                });
+            }
+        }
+        for former in old.iter().filter(|former| !new.iter().any(|b| b.succeeds(former))) {
+            self.departures.insert(now_s, aor, former);
+        }
+    }
+}
