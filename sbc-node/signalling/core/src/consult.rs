@@ -100,6 +100,17 @@ pub struct Wake {
     pub user: Box<str>,
     pub target: PushTarget,
     pub reason: WakeReason,
+    /// Set for [`WakeReason::Call`].
+    pub call: Option<WakeCall>,
+}
+
+/// The call for which a phone is woken, as its INVITE will show it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WakeCall {
+    pub call_id: Box<str>,
+    /// The user part and the display name of From.
+    pub caller: Box<str>,
+    pub caller_name: Box<str>,
 }
 
 /// The reason for a push notification. Some push services have a kind of notification for calls only.

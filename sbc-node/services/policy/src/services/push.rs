@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! {"event": "wake", "reason": "call", "user": "alice@example.com",
-//!  "provider": "apns", "param": "…", "device": "…"}
+//!  "provider": "apns", "param": "…", "device": "…",
+//!  "call_id": "…", "caller": "+4930123", "caller_name": "Bob"}
 //! ```
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,38 +61,52 @@ impl Push {
 }
 
 fn body(wake: &Wake) -> Vec<u8> {
-    let Wake { user, target, reason } = wake;
+    let Wake { user, target, reason, call } = wake;
     let reason = match reason {
         WakeReason::Call => "call",
         WakeReason::Message => "message",
         WakeReason::Refresh => "refresh",
     };
-    json!({
+    let mut body = json!({
         "event": "wake",
         "reason": reason,
         "user": user,
         "provider": target.provider,
         "param": target.param,
         "device": target.device,
-    })
-    .to_string()
-    .into_bytes()
+    });
+    if let Some(call) = call {
+        body["call_id"] = json!(call.call_id);
+        body["caller"] = json!(call.caller);
+        body["caller_name"] = json!(call.caller_name);
+    }
+    body.to_string().into_bytes()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sbc_core::consult::WakeCall;
     use sbc_core::registrar::PushTarget;
 
     #[test]
     fn the_server_gets_what_the_phone_has_registered() {
         let target =
             PushTarget { provider: "apns".into(), param: "T.app".into(), device: "00fc\"".into() };
-        let text =
-            body(&Wake { user: "alice@example.com".into(), target, reason: WakeReason::Refresh });
-        let read: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+        let user = "alice@example.com".into();
+        let wake = Wake { user, target, reason: WakeReason::Refresh, call: None };
+        let read = |wake| serde_json::from_slice::<serde_json::Value>(&body(wake)).expect("JSON");
         let wanted = json!({"event": "wake", "user": "alice@example.com", "provider": "apns",
             "reason": "refresh", "param": "T.app", "device": "00fc\""});
-        assert_eq!(read, wanted);
+        assert_eq!(read(&wake), wanted);
+
+        let call =
+            WakeCall { call_id: "c1".into(), caller: "+4930123".into(), caller_name: "Bob".into() };
+        let wake = Wake { reason: WakeReason::Call, call: Some(call), ..wake.clone() };
+        let got = read(&wake);
+        assert_eq!(
+            [&got["call_id"], &got["caller"], &got["caller_name"]],
+            ["c1", "+4930123", "Bob"]
+        );
     }
 }

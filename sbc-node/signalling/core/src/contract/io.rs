@@ -103,6 +103,8 @@ pub enum Input {
     /// The answer to an [`Input::Locate`] sent by [`Output::Shard`]; empty when the user is offline
     /// or the question was lost.
     Located { id: ResolveId, found: Vec<LocatedContact> },
+    /// Phones of the users of one shard have registered from other addresses. Goes to every shard.
+    PhonesMoved(Arc<[crate::registrar::PhoneMove]>),
     /// Another shard of this node has a request for a user of this one.
     Serve { from: u32, id: ResolveId, ask: Box<presence::Ask> },
     /// The answer to [`Input::Serve`]; 503 if the request was lost.
@@ -193,6 +195,8 @@ pub struct Locate {
     /// A method that the contact must support.
     pub method: Method,
     pub device: Device,
+    /// The call that a push notification to a sleeping `device` names. Without it, none is sent.
+    pub call: Option<Box<crate::consult::WakeCall>>,
 }
 
 /// The reason why a name did not resolve (RFC 3263).

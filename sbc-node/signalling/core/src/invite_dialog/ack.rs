@@ -183,6 +183,14 @@ impl InviteDialog {
         }
     }
 
+    /// Repeats our 2xx at once and from now on to another place, if it has no ACK.
+    pub(crate) fn move_ok(&mut self, now: Instant, dest: crate::net::Destination) {
+        let Some(ok) = &mut self.ok else { return };
+        ok.response.path =
+            if ok.is_inherited() { ResponsePath::Direct(dest) } else { ResponsePath::Apart(dest) };
+        ok.schedule.send_now(now);
+    }
+
     /// Stops repeating our 2xx.
     pub(crate) fn forget_ok(&mut self) {
         self.ok = None;

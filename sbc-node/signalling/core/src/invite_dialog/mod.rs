@@ -96,7 +96,8 @@ pub(crate) enum ResponsePath {
     Transaction(ServerId),
     /// The transaction was lost with the node that had the call before us.
     Direct(Destination),
-    /// The transaction is on another shard, which sends the response the first time.
+    /// The transaction sends the response only the first time: it is on another shard, or its client has
+    /// moved.
     Apart(Destination),
     /// The transaction was restored from the record of that node.
     Adopted(ServerId),

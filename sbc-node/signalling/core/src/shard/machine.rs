@@ -235,6 +235,7 @@ impl Core {
             Input::RewriteBindings { aor, gone } => super::users::rewrite(&mut cx, &aor, gone),
             Input::Locate { from, id, ask } => super::users::answer_locate(&mut cx, from, id, &ask),
             Input::Located { id, found } => self.calls.located(&mut cx, id, found),
+            Input::PhonesMoved(moves) => self.calls.phones_moved(&mut cx, &moves),
             Input::Serve { from, id, ask } => {
                 let answer = Box::new(served::answer(&mut cx, &ask));
                 let input = Box::new(Input::Served { id, answer });

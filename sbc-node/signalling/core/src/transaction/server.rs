@@ -244,6 +244,19 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Sends the responses of a transaction by another flow of the same transport, because its client has
+    /// moved. The last provisional response is repeated.
+    pub fn move_server(&mut self, id: ServerId, flow: Flow) {
+        let Some(index) = self.servers.check(id.index, id.generation) else { return };
+        let Some((generation, server)) = self.servers.get(index) else { return };
+        let dest = Destination::Flow(flow);
+        (server.dest, server.fallback, server.source) = (dest, None, flow.remote);
+        if server.awaits_final() && !server.response.is_empty() {
+            let response = server.response.clone();
+            self.send(dest, response, seal_token(Side::Server, index, generation));
+        }
+    }
+
     /// Retransmits at once each failure of an INVITE over UDP that has no ACK.
     pub fn repeat_failures(&mut self, now: Instant) {
         let timer = ServerTimer::Invite(ist::Timer::G);

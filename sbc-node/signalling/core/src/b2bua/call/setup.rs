@@ -91,6 +91,10 @@ pub(crate) struct Trying {
     pub(crate) unreached: SmallVec<[Unreached; 3]>,
     /// The push tokens of the phones that were woken. A call wakes each phone once.
     pub(crate) woken: Vec<Box<str>>,
+    /// A phone is being woken, and the caller has yet to get our own 180.
+    pub(crate) owes_ringing: bool,
+    /// The number of times that a phone was called again because it has moved.
+    pub(crate) moves: u8,
 }
 
 /// A registered user whose phones are tried.
@@ -136,6 +140,9 @@ impl Trying {
     }
 }
 
+/// The remote tag of an [`Attempt::stand_in`].
+pub(crate) const STAND_IN_TAG: &str = "waking";
+
 /// One contact or peer being tried.
 #[derive(Debug, Default)]
 pub(crate) struct Attempt {
@@ -156,6 +163,13 @@ pub(crate) struct Attempt {
     pub(crate) proceeding: bool,
     /// The phone was silent, and the attempt waits for it to register after a push notification.
     pub(crate) is_waking: bool,
+    /// Stands for the early dialog of a phone that is woken or has moved, for BLF and pickup. The INVITE
+    /// takes its Call-ID.
+    pub(crate) stand_in: Option<Box<Leg>>,
+    /// The attempt at the phone's former address, which goes on until this one rings.
+    pub(crate) former: Option<u16>,
+    /// The end of the ring time, once it has begun.
+    pub(crate) ring_until: Option<Instant>,
     pub(crate) retries: Retries,
     /// See [`Leg::media_security`].
     pub(crate) media_security: Option<MediaSecurity>,

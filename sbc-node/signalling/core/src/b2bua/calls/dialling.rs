@@ -197,6 +197,12 @@ impl Call {
                 Err(failure) => dialer.end_attempt(cx, number, *failure),
             }
         }
+        let trying = self.phase.setup_mut().and_then(|setup| setup.trying_mut());
+        if trying.is_some_and(|trying| std::mem::take(&mut trying.owes_ringing))
+            && let Some(mut caller) = self.responder()
+        {
+            caller.ring_while_waking(cx);
+        }
         if has_invited {
             self.replica.outdate();
         }
@@ -219,6 +225,9 @@ impl Call {
             }
             return;
         };
+        if (101..300).contains(&status) {
+            dialer.withdraw_former(cx, number);
+        }
         match status {
             100..=199 => _ = self.progress(cx, number, message),
             200..=299 if dialer.setup.attempt(number).is_none() => {

@@ -16,6 +16,7 @@ mod hand_over;
 mod join;
 mod pickup;
 mod reports;
+mod roaming;
 mod transfer;
 
 pub use control::Control;

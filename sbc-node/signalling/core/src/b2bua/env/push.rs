@@ -27,8 +27,8 @@ pub(crate) struct Sleeper {
     /// The shard of the call, and the id of its lookup.
     pub(crate) from: u32,
     pub(crate) id: ResolveId,
-    /// The push notification.
-    pub(crate) push: ResolveId,
+    /// The push notification; `None` if the call has woken the phone for another of its users.
+    pub(crate) push: Option<ResolveId>,
     pub(crate) aor: String,
     /// The phone's identifier at its push service.
     pub(crate) device: Box<str>,
@@ -47,11 +47,6 @@ impl Push {
 
     pub(crate) fn has_room_for_refresh(&self) -> bool {
         self.refreshes.len() < REFRESHES_MAX
-    }
-
-    /// The notification that another call has caused for a phone.
-    pub(crate) fn sent_to(&self, aor: &str, device: &str) -> Option<ResolveId> {
-        self.sleepers.iter().find(|s| s.aor == aor && *s.device == *device).map(|s| s.push)
     }
 
     pub(crate) fn call_waits(&mut self, sleeper: Sleeper) {

@@ -61,7 +61,8 @@ fn send_update(cx: &mut Cx<'_>, before: UserCalls, now: &[(Arc<str>, UserCall)])
 fn mark(call: CallView<'_>, mut hasher: impl Hasher) -> u64 {
     Side::BOTH.map(|side| call.leg(side).map(|leg| &leg.dialog.call_id)).hash(&mut hasher);
     for Invitation { leg, early } in call.invitations() {
-        (&leg.dialog.call_id, early.map(|(_, tag)| tag)).hash(&mut hasher);
+        (&leg.dialog.call_id, early.map(|(fork, tag)| (&fork.dialog.remote_tag, tag)))
+            .hash(&mut hasher);
     }
     hasher.finish()
 }

@@ -8,6 +8,7 @@ use crate::presence::Due;
 /// Sends the requests and updates that have become due.
 pub(crate) fn flush(cx: &mut Cx<'_>) {
     super::push::tick(cx);
+    super::roaming::announce_moves(cx);
     if let Some(presence) = &mut cx.users.presence {
         presence.handle_tick(cx.now);
     }

@@ -1,10 +1,10 @@
 //! Wakes phones by push notifications (RFC 8599). The shard that owns the user asks the operator's
-//! server once, and answers the calls that wait when the phone registers, or when they have waited
+//! server once for each call, and answers the calls that wait when the phone registers, or when they have waited
 //! long enough. It also wakes phones for messages, and before their registration ends.
 
 use crate::b2bua::env::{Cx, Sleeper};
 use crate::b2bua::setup::users::look_up;
-use crate::consult::{Question, Wake, WakeReason};
+use crate::consult::{Question, Wake, WakeCall, WakeReason};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::registrar::{Device, LocatedContact, PushTarget};
 use crate::sip::Method;
@@ -24,8 +24,8 @@ pub(crate) fn wake(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate, devi
     let (Some(wait), Some(target), true) = (wait, target, has_room) else {
         return answer(cx, from, id, Vec::new());
     };
-    let known = cx.users.push.sent_to(&ask.aor, device);
-    let push = known.unwrap_or_else(|| send(cx, &ask.aor, target, WakeReason::Call));
+    let call = ask.call.as_deref().cloned();
+    let push = call.map(|call| send(cx, &ask.aor, target, WakeReason::Call, Some(call)));
     let sleeper = Sleeper {
         until: cx.now + wait,
         from,
@@ -41,7 +41,7 @@ pub(crate) fn wake(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate, devi
 /// Wakes a phone, so that it fetches its messages.
 pub(super) fn wake_for_message(cx: &mut Cx<'_>, aor: &str, target: PushTarget) {
     if cx.users.registrar.as_ref().is_some_and(|r| r.policy().push.is_some()) {
-        send(cx, aor, target, WakeReason::Message);
+        send(cx, aor, target, WakeReason::Message, None);
     }
 }
 
@@ -54,13 +54,19 @@ pub(crate) fn wake_for_refresh(cx: &mut Cx<'_>, aor: Box<str>, target: PushTarge
         return registrar.bindings().wake_failed(cx.now, &aor, &target.device);
     }
     let token = target.device.clone();
-    let push = send(cx, &aor, target, WakeReason::Refresh);
+    let push = send(cx, &aor, target, WakeReason::Refresh, None);
     cx.users.push.refresh_sent(push, aor, token);
 }
 
-fn send(cx: &mut Cx<'_>, aor: &str, target: PushTarget, reason: WakeReason) -> ResolveId {
+fn send(
+    cx: &mut Cx<'_>,
+    aor: &str,
+    target: PushTarget,
+    reason: WakeReason,
+    call: Option<WakeCall>,
+) -> ResolveId {
     let id = ResolveId(cx.next_id());
-    let question = Box::new(Question::Push(Wake { user: aor.into(), target, reason }));
+    let question = Box::new(Question::Push(Wake { user: aor.into(), target, reason, call }));
     cx.env.out.push_back(Output::Ask { id, question });
     id
 }
@@ -77,7 +83,7 @@ pub(crate) fn pushed(cx: &mut Cx<'_>, push: ResolveId, passed_on: bool) {
             registrar.bindings().wake_failed(cx.now, &aor, &token);
         }
         (Some(_), None) => {}
-        (None, _) => end(cx, |sleeper| sleeper.push == push),
+        (None, _) => end(cx, |sleeper| sleeper.push == Some(push)),
     }
 }
 
@@ -121,7 +127,7 @@ fn answer(cx: &mut Cx<'_>, from: u32, id: ResolveId, found: Vec<LocatedContact>)
 }
 
 fn contacts(cx: &Cx<'_>, aor: &str, device: Device) -> Vec<LocatedContact> {
-    look_up(cx, &Locate { aor: aor.to_owned(), method: Method::Invite, device })
+    look_up(cx, &Locate { aor: aor.to_owned(), method: Method::Invite, device, call: None })
 }
 
 /// The contacts of a phone that can be called now.

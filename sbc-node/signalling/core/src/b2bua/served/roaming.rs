@@ -1,6 +1,8 @@
-//! Phones that have started or moved: their subscriptions follow them, and they get their MWI state.
+//! Phones that have started or moved: their calls and subscriptions follow them, and they get their MWI
+//! state.
 
 use crate::b2bua::env::Cx;
+use crate::contract::Input;
 use crate::presence::Whereabouts;
 use crate::registrar::Arrival;
 
@@ -9,6 +11,15 @@ pub(crate) fn phone_arrived(cx: &mut Cx<'_>, arrival: &Arrival) {
     announce_phones(cx, &arrival.aor, Some(arrival));
     if let Some(presence) = &mut cx.users.presence {
         presence.greet(arrival);
+    }
+}
+
+/// Passes the phones that have moved to the calls of all shards.
+pub(super) fn announce_moves(cx: &mut Cx<'_>) {
+    let registrar = cx.users.registrar.as_mut();
+    let Some(moves) = registrar.and_then(|r| r.bindings().poll_moves(cx.now)) else { return };
+    for shard in 0..cx.env.node.shards() {
+        cx.send_to_shard(shard, Input::PhonesMoved(moves.clone()));
     }
 }
 

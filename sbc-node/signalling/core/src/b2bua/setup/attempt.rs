@@ -89,7 +89,7 @@ impl Dialer<'_> {
     }
 
     /// The new dialog of an attempt, with our identifiers and the names that the trunk may see.
-    fn new_leg(&self, cx: &mut Cx<'_>, number: u16, target: Target) -> Option<Leg> {
+    pub(super) fn new_leg(&self, cx: &mut Cx<'_>, number: u16, target: Target) -> Option<Leg> {
         let setup = &*self.setup;
         let attempt = setup.attempt(number)?;
         let hop = setup.search.plan.targets.get(attempt.hop)?;
@@ -110,6 +110,9 @@ impl Dialer<'_> {
         if let Some(contact) = &attempt.contact {
             let called = (user.as_ref(), &*hop.numbers.ruri);
             users::point(cx, contact, called, &mut dialog, &mut route);
+        }
+        if let Some(stand_in) = &attempt.stand_in {
+            dialog.call_id = stand_in.dialog.call_id.clone();
         }
         if let Some(referred) = &setup.referred {
             referred.name_target(setup.invite(), hop, &mut dialog);
@@ -255,6 +258,9 @@ impl Dialer<'_> {
         if self.wake_silent(cx, number) {
             return self.give_up_invite(cx, number);
         }
+        if error.is_some() && self.waits_for_app(cx, number) {
+            return;
+        }
         match error {
             None => self.attempt_failed(cx, number, 408, None),
             Some(SendError::Tls(fault)) => {
@@ -305,6 +311,9 @@ impl Dialer<'_> {
     /// Ends an attempt and goes on with the target's next address, the next target or the final
     /// failure. While other attempts still ring, the failure is only remembered (RFC 3261 §16.7).
     pub(crate) fn end_attempt(&mut self, cx: &mut Cx<'_>, number: u16, mut failure: Failure) {
+        if self.stays_with_former(cx, number, &failure) {
+            return;
+        }
         // The event may belong to an attempt that is over.
         let Some(trying) = self.setup.stage.trying_mut() else { return };
         let Some(mut attempt) = trying.take_attempt(number) else { return };
@@ -382,6 +391,8 @@ impl Attempt {
             addresses: std::mem::take(&mut self.addresses),
             contact: self.contact.take(),
             media_security: self.media_security,
+            stand_in: self.stand_in.take(),
+            ring_until: self.ring_until,
             ..Attempt::default()
         })
     }

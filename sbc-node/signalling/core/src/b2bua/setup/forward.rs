@@ -61,7 +61,10 @@ impl Trying {
         let is_offline = *self.unreached == [Unreached::Offline];
         let of_reached = [Unreached::NoAnswer, Unreached::Busy].into_iter();
         let of_reached = of_reached.filter(|why| self.unreached.contains(why));
-        of_reached.chain(is_offline.then_some(Unreached::Offline))
+        // The caller has heard ringback for an app that did not wake.
+        let has_waited = !self.woken.is_empty() && self.unreached.contains(&Unreached::Offline);
+        let of_offline = is_offline.then_some(Unreached::Offline);
+        of_reached.chain(of_offline).chain(has_waited.then_some(Unreached::NoAnswer))
     }
 }
 

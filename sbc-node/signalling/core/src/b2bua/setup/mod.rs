@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
-//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs` |
-//! | `Responder` | responses for the caller | `progress.rs`, `answered.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs`, `roaming.rs` |
+//! | `Responder` | responses for the caller | `progress.rs`, `waking.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
 //! carries out their results.
@@ -32,8 +32,10 @@ pub(crate) mod prack;
 pub(crate) mod progress;
 pub(crate) mod redirect;
 pub(crate) mod redirect_server;
+mod roaming;
 mod script;
 pub(crate) mod signature;
 pub(crate) mod targets;
 pub(crate) mod users;
 pub(crate) mod verstat;
+mod waking;

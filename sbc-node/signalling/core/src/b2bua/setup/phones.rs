@@ -5,15 +5,18 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::users::{locate, lookup_of, next_hop, own_targets};
-use crate::b2bua::call::{Attempt, CalledUser, Trying};
+use crate::b2bua::call::{Attempt, CalledUser, Leg, STAND_IN_TAG, Trying};
 use crate::b2bua::env::{Cx, NO_ATTEMPT, PendingAdmission, PendingPhones, ResolveFor};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::secure;
+use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::parts::Dialer;
+use crate::consult::WakeCall;
 use crate::contract::Locate;
+use crate::net::Target;
 use crate::registrar::{Device, LocatedContact, PushTarget};
 use crate::routing::{Claims, Plan};
-use crate::sip::Lines;
+use crate::sip::{Lines, UriRef};
 use crate::user_id::UserId;
 
 /// A phone with a push service that has not answered an INVITE in this time is woken.
@@ -87,7 +90,14 @@ impl Dialer<'_> {
         if contacts.is_empty() {
             return self.attempt_failed(cx, number, 480, None);
         }
-        trying.take_attempt(number);
+        let waited = trying.take_attempt(number).filter(|attempt| attempt.stand_in.is_some());
+        // A phone that has woken or moved has had its turn among the user's contacts.
+        if let Some(waited) = waited {
+            let (hop, contact) = contacts.swap_remove(0);
+            let attempt = Attempt { hop, contact: Some(contact), ..*waited };
+            let number = self.setup.search.add_attempt(trying, attempt);
+            return self.call_contact(cx, number);
+        }
         trying.contacts.extend(contacts.into_iter().rev());
         self.next_contacts(cx);
     }
@@ -122,8 +132,18 @@ impl Dialer<'_> {
             return self.resolve(cx, number, next_hop);
         };
         let token = push.device.clone();
-        attempt.contact = None;
         self.wake(cx, number, token, Device::Sleeping);
+    }
+
+    /// The early dialog that an attempt shows until its phone rings.
+    pub(super) fn stand_in(&self, cx: &mut Cx<'_>, number: u16) -> Option<Box<Leg>> {
+        let attempt = self.setup.attempt(number)?;
+        let mut leg = match attempt.leg.as_ref().or(attempt.stand_in.as_deref()) {
+            Some(leg) => leg.clone(),
+            None => self.new_leg(cx, number, nominal_target(cx, attempt.contact.as_ref()?)?)?,
+        };
+        leg.dialog.establish(STAND_IN_TAG.into(), Vec::new());
+        Some(Box::new(leg))
     }
 
     /// Lets an attempt wait until its phone is awake. It then gets the contact, or none (RFC 8599
@@ -135,15 +155,24 @@ impl Dialer<'_> {
         token: Box<str>,
         device: fn(Box<str>) -> Device,
     ) {
+        let Some(stand_in) = self.stand_in(cx, number) else {
+            return self.cancel_attempt(cx, number, 480);
+        };
         let search = &self.setup.search;
         let Some(trying) = self.setup.stage.trying_mut() else { return cx.bug(NO_ATTEMPT) };
+        // A device with several accounts may be called for each of them.
+        let is_first = !trying.woken.contains(&token);
+        let call = is_first.then(|| Box::new(wake_call(&stand_in)));
         trying.woken.push(token.clone());
-        let hop = trying.attempt(number).and_then(|attempt| search.plan.targets.get(attempt.hop));
+        trying.owes_ringing = true;
+        let Some(attempt) = trying.attempt_mut(number) else { return cx.bug(NO_ATTEMPT) };
+        attempt.stand_in = Some(stand_in);
+        let hop = search.plan.targets.get(attempt.hop);
         let ask = hop.and_then(|hop| lookup_of(cx, &search.invite, &search.plan, hop).ok());
         let Some(ask) = ask else { return self.cancel_attempt(cx, number, 480) };
         let whom = ResolveFor::Attempt { call: self.account.key, attempt: number };
         // Always answered later, by the shard that owns the user.
-        let _ = locate(cx, Locate { device: device(token), ..ask }, whom);
+        let _ = locate(cx, Locate { device: device(token), call, ..ask }, whom);
     }
 
     /// The push token of an attempt's phone, if the phone may be asleep although it can be sent to: a
@@ -177,7 +206,28 @@ impl Dialer<'_> {
         let Some(attempt) = self.setup.attempt_mut(number) else { return };
         cx.cancel(attempt.client, Lines::default());
         attempt.forget(cx);
-        *attempt = Attempt { number, hop: attempt.hop, ..Attempt::default() };
+        let Attempt { hop, contact, stand_in, former, ring_until, .. } = std::mem::take(attempt);
+        *attempt =
+            Attempt { number, hop, contact, stand_in, former, ring_until, ..Attempt::default() };
+    }
+}
+
+/// An address for the stand-in of a contact. Nothing is sent there, so a name is not resolved.
+fn nominal_target(cx: &Cx<'_>, contact: &LocatedContact) -> Option<Target> {
+    if let NextHop::Address(target) = next_hop(contact) {
+        return Some(target);
+    }
+    let interface = cx.env.config.interfaces.get(usize::from(contact.interface().0))?;
+    interface.listeners.first().map(|listener| Target::new(listener.transport, listener.local))
+}
+
+fn wake_call(leg: &Leg) -> WakeCall {
+    let from = &leg.dialog.local;
+    let caller = UriRef::parse(wire::uri_of(from)).map(|uri| Box::from(&*uri.user_decoded()));
+    WakeCall {
+        call_id: (*leg.dialog.call_id).into(),
+        caller: caller.unwrap_or_default(),
+        caller_name: wire::display_name_of(from).into(),
     }
 }
 

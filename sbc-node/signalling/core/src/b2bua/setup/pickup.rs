@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::clearance::readdressed;
 use super::invite::{self, NewCall};
-use crate::b2bua::call::Recipient;
+use crate::b2bua::call::{Recipient, STAND_IN_TAG};
 use crate::b2bua::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor};
 use crate::b2bua::inbound::refusal::cdr_without_call;
 use crate::b2bua::inbound::tenancy;
@@ -86,6 +86,8 @@ pub(super) fn query(
 fn may_ring(cx: &Cx<'_>, calls: &impl CallViews, candidate: &Candidate, name: &DialogName) -> bool {
     match find_anywhere(calls, cx, candidate.request.server, name) {
         Some(replaced) => replaced.is_pickup(),
+        // No table has the dialog that BLF shows for a phone that is being woken.
+        None if name.to_tag == STAND_IN_TAG || name.from_tag == STAND_IN_TAG => true,
         // The look-up has not seen the unanswered calls of other nodes.
         None => {
             let is_ours = |tag: &str| ShardHint::of_tag(tag.as_bytes()).is_some();

@@ -244,7 +244,8 @@ impl Setup {
         let of_trunk = attempt.leg.as_ref().and_then(|leg| leg.trunk.config.ring_timeout);
         let after = chosen.or(of_user).or(of_trunk).unwrap_or(cx.env.config.calls.ring_timeout);
         cx.disarm(&mut attempt.timer);
-        attempt.timer = Some(cx.arm(cx.now + after, key, CallTimer::Attempt(number)));
+        let until = *attempt.ring_until.get_or_insert(cx.now + after);
+        attempt.timer = Some(cx.arm(until, key, CallTimer::Attempt(number)));
     }
 }
 

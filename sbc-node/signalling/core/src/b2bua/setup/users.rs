@@ -221,7 +221,7 @@ pub(crate) fn lookup_of(
     let user = crate::sip::percent_decode(&hop.numbers.ruri);
     let named = registrar.callee(plan.tenant.as_deref(), method, &user, &uri);
     let (aor, device) = named.map_err(|NotReachable| 404u16)?;
-    Ok(Locate { aor, method: method.clone(), device })
+    Ok(Locate { aor, method: method.clone(), device, call: None })
 }
 
 /// The user that a target of a plan calls; `None` for the peer of a trunk.

@@ -5,4 +5,5 @@ pub(crate) mod early;
 pub(crate) mod hand_over;
 pub(crate) mod peers;
 pub(crate) mod rebind;
+mod roaming;
 pub(crate) mod successors;

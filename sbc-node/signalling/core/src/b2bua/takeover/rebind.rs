@@ -121,5 +121,5 @@ pub(crate) fn user_of(cx: &Cx<'_>, leg: &Leg) -> Option<Locate> {
         }
         Some(_) | None => (aor, device),
     };
-    Some(Locate { aor, method: Method::Bye, device })
+    Some(Locate { aor, method: Method::Bye, device, call: None })
 }

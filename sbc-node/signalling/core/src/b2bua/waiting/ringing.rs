@@ -3,8 +3,10 @@
 //! Calls that ring have no index and need no record in the cluster. A pickup is rare, so it reads
 //! through the calls, and all other calls pay nothing for it.
 
+use std::sync::Arc;
+
 use super::replaces::named_for_peer;
-use crate::b2bua::call::{Fork, Phase, Setup};
+use crate::b2bua::call::{Leg, Phase, Setup};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::identity;
 use crate::b2bua::view::{CallView, CallViews};
@@ -12,6 +14,13 @@ use crate::contract::{CallerDialog, DialogName, FoundCall, PickupQuery, PickupTa
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, NameAddr};
 use crate::user_id::UserId;
+
+/// The early dialog with a phone, or its stand-in while the phone is woken.
+pub(crate) struct RingingFork<'c> {
+    pub(crate) leg: &'c Leg,
+    /// The tag by which the caller knows the dialog, if it does.
+    a_tag: Option<&'c Arc<str>>,
+}
 
 /// The call that has rung longest of those that a query asks for.
 pub(crate) fn longest_ringing(
@@ -24,7 +33,7 @@ pub(crate) fn longest_ringing(
     let Phase::Setup(setup) = call.phase else { return None };
     let caller = match &query.target {
         PickupTarget::Dialog(name) if may_take_replaces(cx, call, setup) => {
-            Some(caller_dialog(call, fork, name.early_only))
+            caller_dialog(call, &fork, name.early_only)
         }
         PickupTarget::Dialog(_) | PickupTarget::User(_) | PickupTarget::Any => None,
     };
@@ -38,7 +47,7 @@ pub(crate) fn ringing_fork<'c>(
     cx: &Cx<'_>,
     call: CallView<'c>,
     query: &PickupQuery,
-) -> Option<&'c Fork> {
+) -> Option<RingingFork<'c>> {
     let Phase::Setup(setup) = call.phase else { return None };
     // The phone that answers a click-to-dial makes a call at its user's cost.
     if setup.is_click_to_dial() || setup.is_emergency() {
@@ -46,7 +55,10 @@ pub(crate) fn ringing_fork<'c>(
     }
     // In a transfer, leg A is that of the transferee.
     let is_own_call = call.a.user.as_ref() == Some(&query.picker);
-    setup.forks().find(|fork| {
+    let forks = setup.forks().map(|fork| RingingFork { leg: &fork.leg, a_tag: Some(&fork.a_tag) });
+    let a_tag = (!setup.a_tag_spent).then_some(&setup.a_tag);
+    let stand_ins = setup.attempts().filter_map(|attempt| attempt.stand_in.as_deref());
+    forks.chain(stand_ins.map(|leg| RingingFork { leg, a_tag })).find(|fork| {
         let Some(user) = &fork.leg.user else { return false };
         let is_visible = query.domain.as_deref().is_none_or(|domain| domain == user.domain());
         let is_named = match &query.target {
@@ -64,7 +76,7 @@ fn main_address<'a>(cx: &'a Cx<'_>, user: &'a UserId) -> &'a str {
 }
 
 /// Phones differ in the order of the tags that they take from BLF.
-fn is_dialog(fork: &Fork, name: &DialogName) -> bool {
+fn is_dialog(fork: &RingingFork<'_>, name: &DialogName) -> bool {
     let dialog = &fork.leg.dialog;
     let is =
         |ours: &str, theirs: &str| *dialog.local_tag == *ours && dialog.is(&name.call_id, theirs);
@@ -78,15 +90,19 @@ fn may_take_replaces(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup) -> bool {
     setup.referred.is_none() && (may_support || !cx.env.config.calls.anchor_media)
 }
 
-fn caller_dialog(call: CallView<'_>, fork: &Fork, early_only: bool) -> CallerDialog {
+fn caller_dialog(
+    call: CallView<'_>,
+    fork: &RingingFork<'_>,
+    early_only: bool,
+) -> Option<CallerDialog> {
     let shown = NameAddr::from_value(&fork.leg.dialog.local);
-    CallerDialog {
+    Some(CallerDialog {
         trunk: call.a.trunk.config.name.clone(),
         dialog: DialogName {
-            from_tag: fork.a_tag.to_string(),
+            from_tag: fork.a_tag?.to_string(),
             ..named_for_peer(call.a, early_only)
         },
         user: call.a.user.clone(),
         is_anonymous: shown.is_ok_and(|name| identity::is_nobody(&name)),
-    }
+    })
 }

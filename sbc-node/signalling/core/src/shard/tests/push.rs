@@ -1,6 +1,8 @@
 //! Phones that sleep until a push notification wakes them (RFC 8599).
 
+mod roaming;
 mod stored_messages;
+mod waking;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,19 +46,25 @@ fn register(w: &mut World, conn: u64, params: &str) -> Message {
 }
 
 fn send_register(w: &mut World, conn: u64, params: &str) {
+    let contact = format!("<sip:bob@10.9.9.9:{conn};transport=tcp{params}>");
+    send_register_by(w, flow(conn), conn, &contact);
+}
+
+fn send_register_by(w: &mut World, flow: Flow, seq: u64, contact: &str) {
+    let transport = flow.transport.as_str();
     let branch = w.branch();
     let text = format!(
         "REGISTER sip:example.com SIP/2.0
-Via: SIP/2.0/TCP 10.9.9.9:5060;branch={branch};rport
+Via: SIP/2.0/{transport} 10.9.9.9:5060;branch={branch};rport
 Max-Forwards: 70
 From: <sip:bob@example.com>;tag=r
 To: <sip:bob@example.com>
 Call-ID: reg
-CSeq: {conn} REGISTER
-Contact: <sip:bob@10.9.9.9:{conn};transport=tcp{params}>
+CSeq: {seq} REGISTER
+Contact: {contact}
 "
     );
-    w.input(Input::Message { flow: flow(conn), data: wire_form(&text).into() });
+    w.input(Input::Message { flow, data: wire_form(&text).into() });
 }
 
 /// The notification that the operator's server gets.
@@ -72,6 +80,12 @@ fn settle(w: &mut World) {
     while let Some((_, input)) = w.shards.pop() {
         w.input(input);
     }
+}
+
+/// The caller has got our own 180, and nothing else but a 100.
+fn expect_ringing(w: &mut World) {
+    let statuses = w.all(Who::A).into_iter().filter_map(|m| m.status()).filter(|s| *s != 100);
+    assert_eq!(statuses.collect::<Vec<_>>(), [180], "{}", w.ladder);
 }
 
 fn call(w: &mut World) {
@@ -93,7 +107,7 @@ fn rfc8599_a_call_wakes_a_phone_once_and_rings_when_it_registers() {
     assert_eq!((&*wake.target.provider, &*wake.target.device), ("apns", "00fc13adff"));
     w.input(Input::Answered { id, reply: Reply::Pushed(true) });
     w.ms(2_000);
-    w.expect(Who::A, "100");
+    expect_ringing(&mut w);
     assert!(w.questions.is_empty());
     assert_eq!(register(&mut w, 2, PUSH).status(), Some(200));
     settle(&mut w);
@@ -113,10 +127,10 @@ fn a_phone_that_does_not_wake_leaves_the_call_to_the_next_target() {
         call(&mut w);
         let (id, _) = pushed(&mut w);
         w.input(Input::Answered { id, reply: Reply::Pushed(!refused) });
+        expect_ringing(&mut w);
         if !refused {
             w.ms(9_900);
             settle(&mut w);
-            w.expect(Who::A, "100");
             w.nothing(Who::A);
             w.ms(200);
         }
@@ -251,7 +265,7 @@ fn call_silent_phone(w: &mut World) -> Message {
     let (id, wake) = pushed(w);
     assert_eq!(wake.reason, WakeReason::Call);
     w.input(Input::Answered { id, reply: Reply::Pushed(true) });
-    w.expect(Who::A, "100");
+    expect_ringing(w);
     invite
 }
 
@@ -288,7 +302,8 @@ fn a_woken_phone_that_reads_its_invite_is_not_called_again() {
     let invite = call_silent_phone(&mut w);
     phone_answers(&mut w, 1, &invite, 180, "");
     w.expect(Who::A, "180");
-    register(&mut w, 2, PUSH);
+    send_register_by(&mut w, flow(1), 2, &format!("<sip:bob@10.9.9.9:1;transport=tcp{PUSH}>"));
+    w.expect(Who::B, "200");
     w.ms(15_000);
     settle(&mut w);
     w.nothing(Who::B);

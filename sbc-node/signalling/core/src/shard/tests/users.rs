@@ -440,8 +440,12 @@ fn another_shard_is_asked_for_a_user_of_its_own() {
     let (shard, input) = w.shards.remove(0);
     assert_eq!(shard, w.core.shard_of_aor("bob@example.com"));
     let Input::Locate { from: 0, id, ask } = input else { panic!("{input:?}") };
-    let expected =
-        Locate { aor: "bob@example.com".into(), method: Method::Invite, device: Device::Any };
+    let expected = Locate {
+        call: None,
+        aor: "bob@example.com".into(),
+        method: Method::Invite,
+        device: Device::Any,
+    };
     assert_eq!(*ask, expected);
     let found = LocatedContact {
         uri: "sip:bob@192.0.2.1".into(),

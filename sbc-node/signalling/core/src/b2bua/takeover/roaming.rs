@@ -1,0 +1,99 @@
+//! The leg of a phone follows it when it registers from another address. `setup/roaming.rs` handles a
+//! phone that is being called.
+
+use std::time::Duration;
+
+use crate::b2bua::call::{Leg, PeerPath};
+use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::parts::Bridge;
+use crate::b2bua::setup::users;
+use crate::media::Side;
+use crate::net::{Destination, Flow};
+use crate::registrar::{PhoneMove, Reach};
+
+/// The time after which a phone in another network is asked for its media address. Most apps send a
+/// re-INVITE of their own at once, which ours should not cross.
+const ASK_AFTER: Duration = Duration::from_secs(2);
+
+impl Bridge<'_> {
+    /// Moves the leg of a side if it still leads to the phone's former address, and repeats what the phone
+    /// may have missed.
+    pub(crate) fn move_phone_leg(&mut self, cx: &mut Cx<'_>, side: Side, moved: &PhoneMove) {
+        let is_up = self.phase.up().is_some();
+        let Some(leg) = self.leg_mut(side).filter(|leg| is_left_behind(leg, moved)) else { return };
+        let Some(hop) = new_path(cx, leg, moved) else { return };
+        let former = std::mem::replace(&mut leg.hop, hop).target;
+        leg.recovery.search_at = None;
+        leg.dialog.set_target((*moved.contact.uri).into());
+        cx.env.stats.legs_rebound += 1;
+        if is_up && leg.moved {
+            leg.dialog.refresh_at(cx.now);
+        } else if is_up && former.addr.ip() != hop.target.addr.ip() {
+            leg.moved = true;
+            leg.dialog.refresh_at(cx.now + ASK_AFTER);
+        }
+        // Open transactions name their transport in Via.
+        if former.transport == hop.target.transport {
+            let direct = Flow {
+                local: moved.contact.local,
+                remote: hop.target.addr,
+                conn: None,
+                ..moved.former_flow
+            };
+            self.move_transactions(cx, side, hop.flow.unwrap_or(direct));
+        }
+        self.send_held_bye(cx, side);
+    }
+
+    fn move_transactions(&mut self, cx: &mut Cx<'_>, side: Side, flow: Flow) {
+        if let Some(leg) = self.leg_mut(side) {
+            leg.dialog.move_ok(cx.now, Destination::Flow(flow));
+        }
+        if let Some(setup) = self.phase.setup_mut() {
+            if side == Side::A && setup.referred.is_none() {
+                setup.flow = flow;
+                cx.env.txn.move_server(setup.server, flow);
+            }
+            return;
+        }
+        for mut exchange in self.exchanges.take_all() {
+            let purpose = Purpose::Exchange { call: self.key, number: exchange.number };
+            if exchange.to != side {
+                if let Some(pending) = &mut exchange.pending {
+                    pending.flow = flow;
+                    cx.env.txn.move_server(pending.server, flow);
+                }
+            } else if let Some(mut agent) = self.agent(side, 0)
+                && agent.resend(cx, &mut exchange.request, purpose)
+            {
+                exchange.conn = flow.conn;
+            }
+            self.exchanges.push(exchange);
+        }
+    }
+}
+
+/// Whether a leg leads to the former address of a phone. Behind a proxy, that address is not the phone's.
+fn is_left_behind(leg: &Leg, moved: &PhoneMove) -> bool {
+    let is_direct = leg.dialog.routes.is_empty() && moved.contact.path.is_empty();
+    let by_contact = leg.hop.flow.is_none() && *leg.dialog.target == *moved.former_contact;
+    is_direct && (leg.hop.target.addr == moved.former_flow.remote || by_contact)
+}
+
+/// The path to a phone's new contact; `None` if the leg has it already, or cannot take it.
+fn new_path(cx: &Cx<'_>, leg: &Leg, moved: &PhoneMove) -> Option<PeerPath> {
+    let contact = &moved.contact;
+    let NextHop::Address(target) = users::next_hop(contact) else { return None };
+    let hop = match contact.reach {
+        Reach::Flow(flow) => wire::hop_of_flow(&flow),
+        Reach::Uri(interface) => {
+            let target = users::expected(target, Some(contact));
+            PeerPath { interface, target, flow: None, lost: None }
+        }
+    };
+    let is_secure_enough = !leg.dialog.secure || target.transport.is_secure();
+    // The leg's trunk and media belong to its interface.
+    let is_usable = hop.interface == leg.hop.interface && cx.listener(&hop).is_some();
+    (is_secure_enough && is_usable && hop != leg.hop).then_some(hop)
+}
