@@ -126,8 +126,11 @@ fn shard_of_moved_dialog(cx: &Cx<'_>, message: &Message) -> Option<u32> {
 fn node_of_branch(cx: &Cx<'_>, message: &Message) -> Option<u16> {
     let own = cx.env.config.node.filter(|_| !cx.env.node.is_sent_here && !message.is_request())?;
     let branch = Branch::parse(message.via().ok()?.branch().as_bytes())?;
-    // A transaction of another node may have been taken over with its call.
-    if cx.env.txn.knows_branch(branch) {
+    // A transaction of another node may have been taken over with its call. One that has its 2xx stays
+    // behind when its call moves, and only the call's node may decide about that dialog.
+    let is_left_behind =
+        cx.env.txn.is_accepted(branch) && !cx.env.dialogs.knows(message.from_tag());
+    if cx.env.txn.knows_branch(branch) && !is_left_behind {
         return None;
     }
     let is_invite = message.cseq().is_ok_and(|cseq| cseq.method == "INVITE");

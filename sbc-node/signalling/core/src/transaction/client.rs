@@ -273,6 +273,12 @@ impl<O: Copy> TransactionLayer<O> {
         self.clients.check(id.index, id.generation).is_some()
     }
 
+    /// Whether the INVITE with this branch has had its 2xx, and only waits for repetitions of it.
+    pub fn is_accepted(&self, branch: Branch) -> bool {
+        let client = self.by_branch.get(&(branch, false)).and_then(|at| self.clients.peek(*at));
+        client.is_some_and(|it| matches!(it.machine, Machine::Invite(InviteClient::Accepted)))
+    }
+
     pub(super) fn receive_response(&mut self, now: Instant, flow: Flow, message: Message) {
         self.known.note_response(now, &Server::at(&Destination::Flow(flow)));
         let (Ok(_), Ok(cseq)) = (message.via(), message.cseq()) else {

@@ -462,6 +462,20 @@ fn a_request_of_an_unknown_dialog_may_be_another_nodes() {
 }
 
 #[test]
+fn a_repeated_2xx_of_a_call_that_has_moved_is_left_to_its_node() {
+    let mut w = other_node();
+    let call = set_up(&mut w, "", "");
+    w.input(Input::Command(crate::contract::Command::Forget(w.records[0].id)));
+    w.answer(Who::B, &call.invite, 200, "bobtag", &sdp(SDP_B));
+    w.nothing(Who::B);
+    // No node has the call any more.
+    let (_, flow, data) = w.elsewhere.remove(0);
+    w.input(Input::Here { flow, data });
+    w.expect(Who::B, "ACK");
+    w.expect(Who::B, "BYE");
+}
+
+#[test]
 fn a_response_goes_back_to_the_node_whose_branch_it_carries() {
     let mut settings = Settings::new();
     settings.node = Some(1);
