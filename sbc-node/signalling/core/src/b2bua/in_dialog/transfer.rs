@@ -29,8 +29,8 @@
 
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, Claim, Diverted, ExchangeKind, FarCall, Obstacle, PendingRequest, Referral,
-    Request, Step, Taker, Transfer, TransferTarget,
+    Begin, CallKey, Claim, Diverted, Exchange, ExchangeKind, FarCall, Obstacle, PendingRequest,
+    Referral, Request, Step, Taker, Transfer, TransferTarget,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
@@ -124,7 +124,12 @@ impl Bridge<'_> {
         }
         let other_method = uri.params().get("method").is_some_and(|m| m != "INVITE");
         let forwards = request.max_forwards().ok().flatten().unwrap_or(MAX_FORWARDS);
-        let busy = self.is_in_transfer() || self.pending_offer(side.other(), true).is_some();
+        // The sender cannot know of our own re-INVITE, and few send a REFER again. The hand-over waits.
+        let is_own =
+            |open: &Exchange| open.kind == ExchangeKind::Refresh && open.request.is_invite();
+        let has_offer = self.pending_offer(side.other(), true).is_some()
+            && !self.exchanges.iter().any(|open| is_own(open));
+        let busy = self.is_in_transfer() || has_offer;
         let refusal = match (busy, other_method, forwards) {
             // Another node may have this call.
             _ if cx.env.node.lacks_majority => Some(503),
