@@ -14,12 +14,14 @@ use super::passing::{
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
 use super::{dtmf, fax, formats, hold_music, transcode};
-use crate::b2bua::call::{Negotiation, Offer, Review};
+use crate::b2bua::call::{Leg, Negotiation, Offer, Review};
 use crate::b2bua::env::Cx;
+use crate::b2bua::message::body;
 use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side, StreamKind};
 use crate::routing::Hold;
 use crate::sdp::{Anchoring, Sdp, SdpErrorKind, Security, Stream, StreamAnchor};
+use crate::sip::Message;
 
 /// The addresses of an answered stream. They are set last, so that no packet passes unprotected.
 struct Endpoints {
@@ -57,6 +59,27 @@ impl Media {
         }
         let rewrite = self.offer(cx, &mut sdp, &mut p)?;
         Ok(self.write_for_reader(&mut sdp, &rewrite, &mut p))
+    }
+
+    /// Puts the offer of the INVITE back into force for the early dialog with leg `b`. The caller may
+    /// have made another one in another early dialog, and each has its own session (RFC 3261 §13.2.2.4).
+    pub(crate) fn restore_first_offer(
+        &mut self,
+        cx: &mut Cx<'_>,
+        invite: &Message,
+        a: &mut Leg,
+        b: &Leg,
+    ) {
+        if a.sdp.local().is_none() || a.sdp.is_stand_in() || self.is_renegotiating() {
+            return;
+        }
+        let Some(sdp) = body::sdp(invite).filter(|sdp| a.sdp.remote() != Some(sdp)) else { return };
+        // The callee has this offer already, so its leg stays as it is.
+        let reader = &mut b.clone();
+        let passing = Passing { from: Side::A, role: Role::Offer, sdp: &sdp, writer: a, reader };
+        if self.pass(cx, passing).is_err() {
+            cx.env.stats.media_errors += 1;
+        }
     }
 
     fn write_for_reader(

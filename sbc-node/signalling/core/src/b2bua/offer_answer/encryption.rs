@@ -135,7 +135,9 @@ pub(super) fn has_encryption(writer: &Leg, reader: &Leg) -> bool {
     let is_encrypted = |leg: &Leg| {
         let sdps = LegSdp::new(&leg.sdp);
         let mut streams = (0..MAX_STREAMS).filter_map(|index| sdps.stream(index));
-        streams.any(|(ours, theirs)| ours.may_be_secured() && theirs.may_be_secured())
+        streams.any(|(ours, theirs)| {
+            [ours, theirs].iter().all(|m| m.port() != 0 && m.may_be_secured())
+        })
     };
     let is_demanded = must_encrypt(demanded(writer)) || must_encrypt(to_offer(reader));
     is_demanded || is_encrypted(writer) || is_encrypted(reader)

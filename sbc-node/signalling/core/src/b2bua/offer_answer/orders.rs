@@ -3,7 +3,7 @@
 //! A live call, the node that stands by for it and the node that takes it over all call
 //! [`relay_orders`], so they cannot disagree. Default orders leave a stream in the kernel.
 
-use media_types::{DtmfUse, Processing};
+use media_types::{DtmfUse, EventFormat, Processing};
 use smallvec::SmallVec;
 
 use super::encryption::{self, LegSdp};
@@ -111,8 +111,8 @@ fn audio([a, b]: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
     sides
 }
 
-/// Whether one peer has agreed on telephone-event at a clock rate that the other has not. It may send
-/// events at any of its rates (RFC 3264 §6.1).
+/// Whether one peer has agreed on telephone-event at a clock rate that the other lacks, or has under
+/// another payload type. It may send events at any of its rates (RFC 3264 §6.1).
 fn events_differ(legs: &[LegSdp<'_>; 2], index: usize, sides: &[Processing; 2]) -> bool {
     let rates = |leg: &LegSdp<'_>, side: &Processing| {
         let theirs = leg.stream(index).map(|(_, theirs)| theirs.events()).unwrap_or_default();
@@ -122,8 +122,18 @@ fn events_differ(legs: &[LegSdp<'_>; 2], index: usize, sides: &[Processing; 2]) 
         rates.dedup();
         rates
     };
+    // The relay compares the payload types only of the events that fit the codec.
+    let is_misnumbered = |from: &Processing, to: &LegSdp<'_>| {
+        let taken = to.stream(index).map(|(_, theirs)| theirs.events()).unwrap_or_default();
+        let has_rate = |sent: &&EventFormat| taken.iter().any(|e| e.clock_hz == sent.clock_hz);
+        let mut shared = from.events_sent.iter().filter(has_rate);
+        shared.clone().count() > 1 && shared.any(|sent| !taken.contains(sent))
+    };
     let is_answered = sides.iter().all(|side| !side.formats.is_empty());
-    is_answered && rates(&legs[0], &sides[0]) != rates(&legs[1], &sides[1])
+    is_answered
+        && (rates(&legs[0], &sides[0]) != rates(&legs[1], &sides[1])
+            || is_misnumbered(&sides[0], &legs[1])
+            || is_misnumbered(&sides[1], &legs[0]))
 }
 
 /// The relay gives events the other side's format in every stream that it converts. A conversion of

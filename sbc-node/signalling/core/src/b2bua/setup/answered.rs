@@ -163,6 +163,9 @@ impl Responder<'_> {
     ) -> Result<Option<Bytes>, Refusal> {
         let Winner { leg, fork, offer_answer, .. } = winner;
         let offered = self.setup.offered;
+        if !offer_answer.changed {
+            self.media.restore_first_offer(cx, self.setup.invite(), self.a, leg);
+        }
         // A callee that knows only the first offer may still change its answer.
         let is_new = |sdp: Bytes| leg.sdp.remote() != Some(&sdp);
         if offer_answer.is_callee_unaware && body::sdp(message).is_some_and(is_new) {
