@@ -485,8 +485,12 @@ pub(crate) mod tests {
             };
             sbc_core::contract::KnownFormat { stream, is_peers, format }
         });
-        (proptest::collection::vec(format, 0..3), any::<bool>()).prop_map(
-            |(formats, was_two_way)| sbc_core::contract::SdpHistory { formats, was_two_way },
+        (proptest::collection::vec(format, 0..3), any::<(bool, Option<[u8; 2]>)>()).prop_map(
+            |(formats, (was_two_way, swapped_lines))| sbc_core::contract::SdpHistory {
+                formats,
+                was_two_way,
+                swapped_lines,
+            },
         )
     }
 

@@ -13,7 +13,8 @@ pub(super) fn history_out(history: &SdpHistory) -> wire::SdpHistory {
         parameters: known.format.parameters.to_string(),
     };
     let formats = history.formats.iter().map(format).collect();
-    wire::SdpHistory { formats, was_two_way: history.was_two_way }
+    let swapped_lines = history.swapped_lines.into_iter().flatten().map(u32::from).collect();
+    wire::SdpHistory { formats, was_two_way: history.was_two_way, swapped_lines }
 }
 
 /// A format whose numbers are out of range is left out: the call can go on without it.
@@ -31,5 +32,9 @@ pub(super) fn history_in(history: wire::SdpHistory) -> SdpHistory {
         })
     };
     let formats = history.formats.into_iter().filter_map(format).collect();
-    SdpHistory { formats, was_two_way: history.was_two_way }
+    let swapped_lines = match history.swapped_lines[..] {
+        [one, other] => u8::try_from(one).ok().zip(u8::try_from(other).ok()).map(Into::into),
+        _ => None,
+    };
+    SdpHistory { formats, was_two_way: history.was_two_way, swapped_lines }
 }

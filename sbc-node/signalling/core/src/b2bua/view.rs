@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::call::{
     CallKey, CallRecording, ConnectedIdentity, DialogRef, Exchanges, Facts, Leg, Phase, Recipient,
-    Setup, Taps, slot,
+    Setup, Taps, slot, swap_in_message,
 };
 use super::env::Cx;
 use super::offer_answer::Media;
@@ -123,7 +123,10 @@ impl<'a> CallView<'a> {
 
     /// The receiver of a message that we send on a leg.
     pub(crate) fn recipient(self, side: Side) -> Recipient<'a> {
-        Recipient { trunk: self.trunk(side) }
+        match self.leg(side) {
+            Some(leg) => Recipient::leg(leg),
+            None => self.trunk(side).map(Recipient::trunk).unwrap_or_default(),
+        }
     }
 
     /// The trunk of a leg; for leg B during set-up, that of the current target.
@@ -135,10 +138,15 @@ impl<'a> CallView<'a> {
         setup.current_hop().map(|hop| &*hop.trunk)
     }
 
-    /// Applies the rules of a side's trunk to its message.
+    /// Applies the rules of a side's trunk to its message, and gives its `m=` lines the call's order.
     pub(crate) fn receive(self, cx: &mut Cx<'_>, side: Side, message: &mut Message) {
         if let Some(trunk) = self.trunk(side) {
             cx.apply_inbound_rules(trunk, message);
+        }
+        if let Some(places) = self.leg(side).and_then(|leg| leg.sdp.history().swapped_lines)
+            && let Some(swapped) = swap_in_message(message, places)
+        {
+            *message = swapped;
         }
     }
 

@@ -9,6 +9,8 @@ pub struct SdpHistory {
     pub formats: Vec<KnownFormat>,
     /// Audio has been two-way, so a stream that is one-way now is on hold.
     pub was_two_way: bool,
+    /// The places of two `m=` lines that the peer has in the opposite order to the leg's stored SDPs.
+    pub swapped_lines: Option<[u8; 2]>,
 }
 
 /// An audio format in an SDP of a leg. The peer's formats are what it can do; ours keep their payload

@@ -85,7 +85,7 @@ impl Negotiation {
     /// The negotiation of a leg that another node had.
     pub(crate) fn restored(record: &ReplicatedLeg) -> Negotiation {
         // Records of earlier releases have no history. Nearly all calls have been two-way.
-        let assumed = SdpHistory { formats: Vec::new(), was_two_way: true };
+        let assumed = SdpHistory { was_two_way: true, ..SdpHistory::default() };
         let mut restored = Negotiation {
             version: record.sdp_version.saturating_add(VERSION_STEP),
             history: record.sdp_history.clone().unwrap_or(assumed),
@@ -151,6 +151,11 @@ impl Negotiation {
 
     pub(crate) fn history(&self) -> &SdpHistory {
         &self.history
+    }
+
+    /// From now on, the peer has these two `m=` lines in the opposite order: see `line_order.rs`.
+    pub(crate) fn swap_lines(&mut self, places: [u8; 2]) {
+        self.history.swapped_lines = Some(places);
     }
 
     /// A number that changes with the SDPs of the leg.

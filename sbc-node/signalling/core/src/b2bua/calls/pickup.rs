@@ -22,7 +22,7 @@ use crate::b2bua::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{body, identity, wire};
-use crate::b2bua::offer_answer::early_offer::our_offer;
+use crate::b2bua::offer_answer::pickup::Offers;
 use crate::b2bua::setup::answered::write_supported;
 use crate::b2bua::setup::pickup;
 use crate::b2bua::view::{CallView, CallViews};
@@ -99,11 +99,10 @@ fn connect(
     let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
     plan.check(cx).map_err(|failure| failure.status)?;
     let Phase::Setup(setup) = &call.phase else { return Err(PickupStep::GONE) };
-    let offered = setup.offered;
-    let codecs = [&call.a.trunk.config.codecs, &picker.leg.trunk.config.codecs];
-    let of_caller = body::sdp(setup.invite()).unwrap_or_else(|| our_offer(codecs).into());
     let of_picker = body::sdp(&picker.invite).ok_or(488u16)?;
-    let answers = call.media.match_offers(cx, (&call.a, &of_caller), (&picker.leg, &of_picker));
+    let offers = Offers::new((&call.a, body::sdp(setup.invite())), (&picker.leg, of_picker));
+    let offers = offers.map_err(|refusal| refusal.status)?;
+    let answers = call.media.match_offers(cx, (&call.a, &picker.leg), &offers);
     let answers = answers.map_err(|refusal| refusal.status)?;
 
     call.bridge().refuse_pending(cx, |_| true);
@@ -112,7 +111,7 @@ fn connect(
     responder.settle_on_picker(cx, &picker.leg);
     let plan = call.with_recording(|recording, call| recording.settle(cx, call, &picker.leg));
     plan.apply_to(&mut call.media);
-    let joined = call.media.join_picker(cx, (&mut call.a, &mut picker.leg), answers, offered);
+    let joined = call.media.join_picker(cx, (&mut call.a, &mut picker.leg), answers);
     let [for_caller, for_picker] = joined.map_err(|refusal| {
         call.fail(cx, refusal.status, refusal.reason, None, None, EndedBy::Sbc(EndCause::Media));
         refusal.status

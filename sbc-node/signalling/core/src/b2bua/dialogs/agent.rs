@@ -48,7 +48,7 @@ impl<'a> UserAgent<'a> {
     }
 
     fn recipient(&self) -> Recipient<'_> {
-        Recipient::trunk(&self.leg.trunk)
+        Recipient::leg(self.leg)
     }
 
     /// Begins a request with the next CSeq. `early_tag` is our tag in one of several early dialogs.

@@ -52,6 +52,7 @@ use wiretap::Wiretap;
 
 use super::call::{
     CallKey, CallTimer, PeerPath, PendingRequest, Recipient, RecorderId, Step, SubKey,
+    swap_in_message,
 };
 use crate::call_id::CallId;
 use crate::contract::{
@@ -345,6 +346,12 @@ impl Cx<'_> {
     /// Applies the receiver's rules to a message that is about to leave. Returns the status of a
     /// response that was changed.
     fn finish(&mut self, whom: Recipient<'_>, data: &mut Bytes) -> Option<u16> {
+        if let Some(places) = whom.swapped_lines
+            && let Ok(message) = parse(data.clone(), &Limits::NONE)
+            && let Some(swapped) = swap_in_message(&message, places)
+        {
+            *data = swapped.as_bytes().clone();
+        }
         let rules = self.env.config.rules.of(whom.trunk?.name(), RuleDirection::Out);
         if rules.is_empty() {
             return None;

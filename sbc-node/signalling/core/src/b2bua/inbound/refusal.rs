@@ -186,7 +186,7 @@ impl Cx<'_> {
             let rules = &self.env.config.rules;
             let trunk = || self.env.routing.identify(flow).or(users_trunk(self, flow)).cloned();
             let trunk = if rules.is_empty() { None } else { trunk() };
-            let towards = Recipient { trunk: trunk.as_deref() };
+            let towards = trunk.as_deref().map(Recipient::trunk).unwrap_or_default();
             return self.respond(towards, incoming.server, status, data);
         }
         self.env.txn.answer_once(incoming.server, data);

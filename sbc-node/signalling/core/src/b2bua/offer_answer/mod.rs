@@ -34,7 +34,7 @@ pub(super) mod orders;
 mod own_answer;
 pub(super) mod passing;
 pub(super) mod payload_types;
-mod pickup;
+pub(super) mod pickup;
 pub(super) mod processing;
 mod review;
 mod rollback;

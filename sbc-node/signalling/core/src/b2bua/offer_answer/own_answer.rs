@@ -49,7 +49,6 @@ impl Media {
             return Err(not_acceptable(""));
         };
         leg.sdp.set_ipv6(asked.is_ipv6());
-        encryption::check_offered(leg, &offered)?;
         // SRTP keys that were passed through from a target must not be reused as our own.
         let former = LegSdp::new(&leg.sdp).local(index);
         // A transferee keeps its key, which is ours already.
@@ -99,7 +98,7 @@ pub(super) struct OwnAnswer<'s> {
 }
 
 impl<'s> OwnAnswer<'s> {
-    /// Accepts the first audio stream that `is_usable`. The caller chooses its formats.
+    /// Accepts the first audio stream that `is_usable`, an inactive one last. The caller chooses its formats.
     pub(super) fn without_formats(
         offer: &'s Bytes,
         leg: &Leg,
@@ -107,11 +106,16 @@ impl<'s> OwnAnswer<'s> {
     ) -> Result<Self, Refusal> {
         let mut asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
         apply_codecs(&mut asked, &leg.trunk.config.codecs);
-        let index =
-            asked.streams().zip(asked.media()).take(MAX_STREAMS).position(|(stream, media)| {
-                stream.active && stream.kind == StreamKind::Audio && is_usable(&stream, media)
-            });
-        let index = index.ok_or(not_acceptable(""))?;
+        // A peer may offer its audio twice, with and without SRTP.
+        let is_allowed = |index: usize| {
+            asked.security(index).is_some_and(|s| encryption::check_offered(leg, &s).is_ok())
+        };
+        let streams = asked.streams().zip(asked.media()).take(MAX_STREAMS).enumerate();
+        let usable = streams.filter(|(index, (stream, media))| {
+            formats::is_audio(media) && is_usable(stream, media) && is_allowed(*index)
+        });
+        let best = usable.min_by_key(|(_, (stream, _))| stream.direction == Direction::Inactive);
+        let (index, _) = best.ok_or(not_acceptable(""))?;
         let mut sdp = asked.clone();
         sdp.remove_session_attributes();
         for (at, (media, stream)) in sdp.media_mut().iter_mut().zip(asked.streams()).enumerate() {

@@ -6,18 +6,84 @@
 
 use bytes::Bytes;
 
+use super::early_offer::our_offer;
 use super::media::Media;
 use super::own_answer::OwnAnswer;
-use super::passing::{Passing, Refusal, Role, not_acceptable};
+use super::passing::{NO_COMMON_CODEC, Passing, Refusal, Role, not_acceptable};
 use super::streams::remote_of;
-use super::{encryption, payload_types, transcode};
-use crate::b2bua::call::{FormerSecurity, Leg};
+use super::{encryption, formats, payload_types, transcode};
+use crate::b2bua::call::{FormerSecurity, Leg, Review, swap_sections};
 use crate::b2bua::env::Cx;
 use crate::media::{Remote, Side};
 use crate::sdp::{self, Direction, Sdp};
 
+/// The offers of caller and picker, with their audio in the same place.
+pub(crate) struct Offers {
+    of_caller: Bytes,
+    of_picker: Bytes,
+    /// Otherwise `of_caller` is our own.
+    has_caller_offered: bool,
+    /// The side whose `m=` lines were swapped for that, and their places.
+    swapped: Option<(Side, [u8; 2])>,
+}
+
+impl Offers {
+    pub(crate) fn new(
+        (a, of_caller): (&Leg, Option<Bytes>),
+        (b, of_picker): (&Leg, Bytes),
+    ) -> Result<Offers, Refusal> {
+        let has_caller_offered = of_caller.is_some();
+        let of_caller = match of_caller {
+            Some(offer) => offer,
+            None => offer_for_caller(a, (b, &of_picker))?,
+        };
+        let place = |offer: &Bytes, leg: &Leg| {
+            let index = OwnAnswer::without_formats(offer, leg, |_, _| true)?.index;
+            u8::try_from(index).map_err(|_| not_acceptable(""))
+        };
+        let places = [place(&of_caller, a)?, place(&of_picker, b)?];
+        let offers = Offers { of_caller, of_picker, has_caller_offered, swapped: None };
+        if places[0] == places[1] {
+            return Ok(offers);
+        }
+        if let Some(of_picker) = swap_sections(&offers.of_picker, places) {
+            return Ok(Offers { of_picker, swapped: Some((Side::B, places)), ..offers });
+        }
+        // A transferee keeps its ports, which belong to the places of its streams.
+        match swap_sections(&offers.of_caller, places) {
+            Some(of_caller) if !a.sdp.is_stand_in() => {
+                Ok(Offers { of_caller, swapped: Some((Side::A, places)), ..offers })
+            }
+            Some(_) | None => Err(not_acceptable("")),
+        }
+    }
+}
+
+/// Our own offer on behalf of a caller, with the further codecs of the picker.
+fn offer_for_caller(a: &Leg, (b, of_picker): (&Leg, &Bytes)) -> Result<Bytes, Refusal> {
+    let picker = OwnAnswer::without_formats(of_picker, b, |_, _| true)?;
+    let ours = our_offer([&a.trunk.config.codecs, &b.trunk.config.codecs]);
+    let mut offer = Sdp::parse(ours.as_bytes()).map_err(|_| not_acceptable(""))?;
+    if let Some((media, named)) =
+        offer.media_mut().first_mut().zip(picker.asked.media().get(picker.index))
+    {
+        add_codecs(a, 0, media, named);
+    }
+    Ok(offer.to_bytes())
+}
+
+/// Adds the codecs of `from` that stream `index` for a leg lacks.
+fn add_codecs(leg: &Leg, index: usize, media: &mut sdp::Media<'_>, from: &sdp::Media<'_>) {
+    for codec in from.media_codecs() {
+        if !formats::has(&media.codecs(), &codec) {
+            payload_types::add(&leg.sdp, index, media, &from.format(&codec));
+        }
+    }
+}
+
 /// The answers for the caller and the picker, before they are in force.
 pub(crate) struct Answers<'s> {
+    offers: &'s Offers,
     caller: OwnAnswer<'s>,
     picker: OwnAnswer<'s>,
 }
@@ -28,11 +94,11 @@ impl Media {
     pub(crate) fn match_offers<'s>(
         &self,
         cx: &mut Cx<'_>,
-        (a, of_caller): (&Leg, &'s Bytes),
-        (b, of_picker): (&Leg, &'s Bytes),
+        (a, b): (&Leg, &Leg),
+        offers: &'s Offers,
     ) -> Result<Answers<'s>, Refusal> {
-        let mut caller = OwnAnswer::without_formats(of_caller, a, |_, _| true)?;
-        let mut picker = OwnAnswer::without_formats(of_picker, b, |_, _| true)?;
+        let mut caller = OwnAnswer::without_formats(&offers.of_caller, a, |_, _| true)?;
+        let mut picker = OwnAnswer::without_formats(&offers.of_picker, b, |_, _| true)?;
         // The relay joins the streams that have the same place in both SDPs.
         if !cx.env.config.calls.anchor_media || caller.index != picker.index {
             return Err(not_acceptable(""));
@@ -42,33 +108,43 @@ impl Media {
         else {
             return Err(not_acceptable(""));
         };
-        encryption::check_offered(b, &offered)?;
         let ours = encryption::answered_by_us(cx, &offered, None, b, FormerSecurity::default())?;
         if self.open {
             let by_checks = encryption::protection(&ours, Some(&offered)).ice.is_some();
             cx.anchor.check(self.id, &remote_of(&stream, b, by_checks))?;
         }
         let transcodes = transcode::may_transcode(a, b) && cx.anchor.can_transcode();
-        let offers = [caller.asked.clone(), picker.asked.clone()];
-        fill(&mut caller, a, &offers, &offers[1], transcodes).ok_or(not_acceptable(""))?;
-        fill(&mut picker, b, &offers, &offers[0], transcodes).ok_or(not_acceptable(""))?;
-        Ok(Answers { caller, picker })
+        let asked = [caller.asked.clone(), picker.asked.clone()];
+        fill(&mut caller, a, &asked, &asked[1], transcodes).ok_or(NO_COMMON_CODEC)?;
+        fill(&mut picker, b, &asked, &asked[0], transcodes).ok_or(NO_COMMON_CODEC)?;
+        // A caller without an offer may lack the codec that the picker is answered with.
+        if !offers.has_caller_offered
+            && let Some(media) = caller.sdp.media_mut().get_mut(caller.index)
+            && let Some(named) = picker.asked.media().get(picker.index)
+        {
+            add_codecs(a, caller.index, media, named);
+        }
+        Ok(Answers { offers, caller, picker })
     }
 
     /// Puts the answers into force. Returns the SDPs for the caller and for the picker. Unless the
-    /// caller has `offered`, its SDP is an offer.
+    /// caller has made an offer, its SDP is an offer.
     pub(crate) fn join_picker(
         &mut self,
         cx: &mut Cx<'_>,
         (a, b): (&mut Leg, &mut Leg),
-        Answers { caller, picker }: Answers<'_>,
-        offered: bool,
+        Answers { offers, caller, picker }: Answers<'_>,
     ) -> Result<[Bytes; 2], Refusal> {
+        match offers.swapped {
+            Some((Side::A, places)) => a.sdp.swap_lines(places),
+            Some((Side::B, places)) => b.sdp.swap_lines(places),
+            None => {}
+        }
         let index = picker.index;
         for other in (0..self.streams.len()).filter(|other| *other != index) {
             self.drop_stream(cx, other);
         }
-        let for_caller = if offered {
+        let for_caller = if offers.has_caller_offered {
             self.put_in_force(cx, Side::A, a, caller)?
         } else {
             self.offer_to_caller(cx, (&mut *a, &*b), caller)?
@@ -76,12 +152,15 @@ impl Media {
         let for_picker = self.put_in_force(cx, Side::B, b, picker)?;
         self.protect_all(cx, a, b)?;
         self.codecs = None;
+        // The answers of the phones that rang do not count any more.
+        let guess = Review { has_guessed: true, ..Review::default() };
+        self.review = (!offers.has_caller_offered).then_some(guess);
         self.settle();
         self.free_spares(cx);
         Ok([for_caller, for_picker])
     }
 
-    /// Offers the caller the formats that the picker is answered with. The ACK has the answer.
+    /// Offers the caller the formats of the picker. The ACK has the answer.
     fn offer_to_caller(
         &mut self,
         cx: &mut Cx<'_>,

@@ -35,9 +35,13 @@ impl Negotiator<'_> {
             return Ok(());
         };
         let a = &mut *self.a;
-        // A trial that is still open has met glare or silence.
-        a.sdp.roll_back();
-        b.sdp.roll_back();
+        // A trial that is still open has met glare or silence. A first offer needs its answer.
+        for leg in [&mut *a, &mut *b] {
+            if leg.sdp.awaits_answer() && !leg.sdp.withdraw() {
+                self.media.review = None;
+                return Err(NO_COMMON_CODEC);
+            }
+        }
         if [&*a, &*b].iter().any(|leg| leg.sdp.has_trial() || leg.sdp.revised().is_some()) {
             return Ok(());
         }

@@ -104,6 +104,6 @@ pub(crate) fn phone_registered(cx: &mut Cx<'_>, aor: &str) {
 /// Sends a request with the rules of the trunk that a flow belongs to.
 fn send_by_flow(cx: &mut Cx<'_>, flow: &Flow, sent: Sent) -> Option<()> {
     let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
-    let whom = Recipient { trunk: trunk.as_deref() };
+    let whom = trunk.as_deref().map(Recipient::trunk).unwrap_or_default();
     cx.send(whom, sent).map(drop)
 }

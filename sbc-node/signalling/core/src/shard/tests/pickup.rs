@@ -443,6 +443,62 @@ fn rfc3261_13_2_1_a_caller_without_an_offer_answers_in_its_ack() {
 }
 
 #[test]
+fn a_caller_without_an_offer_may_choose_any_codec_of_the_picker() {
+    let mut h = Hoster::begin(office());
+    let invite = super::basic::invite_text(&mut h.w, "").replace("+4930123", "+4930111101");
+    h.w.says(Who::A, &invite);
+    ring(&mut h, A101);
+    assert_eq!(picks(&mut h, &SDP_B.replace("AVP 8 101", "AVP 9 8 101")), Some(200));
+    let [offer, for_picker] = [Who::A, Who::B].map(|who| ok(&h.w, who));
+    assert!(text(&offer).contains(" RTP/AVP 8 9 101\n"), "{}", text(&offer));
+    request(&mut h.w, Who::B, &for_picker, "ACK", "");
+    request(&mut h.w, Who::A, &offer, "ACK", &super::audio::audio(Who::A, "9", ""));
+    let again = last(&h.w, Who::B, Message::is_request);
+    assert!(text(&again).contains(" RTP/AVP 9 8 101\n"), "{}", text(&again));
+    h.w.answer(Who::B, &again, 200, "", &super::audio::audio(Who::B, "9", ""));
+    assert_eq!(super::audio::transcodings(&h.w), [[], []]);
+}
+
+#[test]
+fn rfc3264_6_each_side_keeps_the_place_of_its_audio() {
+    let after = |video: &str, sdp: &str| sdp.replace("m=audio", &format!("{video}m=audio"));
+    let place = |message: &Message| {
+        let text = text(message);
+        let mut lines = text.lines().filter(|line| line.starts_with("m="));
+        lines.position(|line| line.starts_with("m=audio") && !line.starts_with("m=audio 0"))
+    };
+    let video = "m=video 30000 RTP/AVP 31\n";
+    for [of_caller, of_picker] in [[video, ""], ["", video]] {
+        let mut h = Hoster::begin(office());
+        let invite = super::basic::invite_text(&mut h.w, &sdp(&after(of_caller, SDP_A)));
+        h.w.says(Who::A, &invite.replace("+4930123", "+4930111101"));
+        ring(&mut h, A101);
+        assert_eq!(picks(&mut h, &after(of_picker, SDP_B)), Some(200));
+        let [for_caller, for_picker] = [Who::A, Who::B].map(|who| ok(&h.w, who));
+        let places = [of_caller, of_picker].map(|first| Some(usize::from(!first.is_empty())));
+        assert_eq!([&for_caller, &for_picker].map(place), places);
+        let remotes = Side::BOTH.map(|side| remote(&h.w, side));
+        assert_eq!(remotes, ["10.0.0.77:40000", "192.0.2.55:50000"]);
+        request(&mut h.w, Who::A, &for_caller, "ACK", "");
+        request(&mut h.w, Who::B, &for_picker, "ACK", "");
+
+        let mut heir = Hoster::begin(office());
+        let record = Box::new(h.w.records.pop().unwrap());
+        heir.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+        let [of_caller, of_picker] = [of_caller, of_picker].map(|line| line.replace("30000", "0"));
+        let moved = sdp(&after(&of_caller, &SDP_A.replace("40000", "40002")));
+        let moved = format!("Contact: <sip:carrier@10.0.0.1>\n{moved}");
+        for w in [&mut h.w, &mut heir.w] {
+            request(w, Who::A, &for_caller, "INVITE", &moved);
+            let again = last(w, Who::B, Message::is_request);
+            w.answer(Who::B, &again, 200, "", &sdp(&after(&of_picker, SDP_B)));
+            assert_eq!([&ok(w, Who::A), &again].map(place), places, "{}", w.ladder);
+            assert_eq!(remote(w, Side::A), "10.0.0.77:40002");
+        }
+    }
+}
+
+#[test]
 fn a_transferred_call_is_picked_up_while_it_rings() {
     let mut h = Hoster::begin(office());
     let first = h.talks(A102);
