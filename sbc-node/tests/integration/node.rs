@@ -299,12 +299,19 @@ fn a_transfer_keeps_the_media_port_of_the_remaining_side() {
     let target = callee.receive("INVITE sip:+4930777@");
     callee.answer(&target, 200, "OK", true);
     callee.receive("ACK ");
-    let bye = caller.receive("BYE ");
-    caller.answer(&bye, 200, "OK", false);
     let again = callee.receive("INVITE ");
     assert_eq!(media(&again), media(&incoming));
     callee.answer(&again, 200, "OK", true);
     callee.receive("ACK ");
+    loop {
+        let notify = caller.receive("NOTIFY ");
+        caller.answer(&notify, 200, "OK", false);
+        if notify.contains("terminated") {
+            break;
+        }
+    }
+    let bye = caller.receive("BYE ");
+    caller.answer(&bye, 200, "OK", false);
     let first = node.wait_cdrs(1).remove(0);
     assert_eq!(first["cause"], "transferred");
     callee.send(node.outside, &callee.callee_request("BYE", &incoming, 1));

@@ -24,6 +24,8 @@ pub(crate) struct Transfer {
     /// The CSeq of the REFER, which identifies the subscription.
     pub(crate) seq: u32,
     pub(crate) target: TransferTarget,
+    /// The request for the target's leg and its shard, until no INVITE is open on the transferee's leg.
+    pub(crate) claim: Option<(u32, Box<Claim>)>,
     /// The status in our last NOTIFY to the transferor.
     pub(crate) notified: u16,
     /// The transferor gets no NOTIFY: it wants none (RFC 4488), or an application asked for the
@@ -219,6 +221,7 @@ impl Transfer {
             by,
             seq,
             target: TransferTarget::None,
+            claim: None,
             notified: 0,
             is_silent,
             has_left: false,

@@ -39,7 +39,7 @@ use crate::routing::RecordPolicy;
 use crate::sip::{MAX_FORWARDS, Method};
 
 /// The content of a [`JoinMessage`].
-pub(super) enum Message {
+enum Message {
     Claim(Box<Claim>),
     /// The answers to a claim, for the call with the REFER.
     Refusal(CallKey, u16),
@@ -49,7 +49,7 @@ pub(super) enum Message {
 }
 
 /// The target's leg, and the parts of the consultation call that go on with it.
-pub(super) struct Target {
+struct Target {
     moving: Moving,
     dialled: Box<str>,
     billing: Billing,
@@ -67,7 +67,7 @@ impl CallTable {
     }
 
     /// Passes a message to a shard, or handles it if that is this one.
-    pub(super) fn send_join(&mut self, cx: &mut Cx<'_>, shard: u32, message: Message) {
+    fn send_join(&mut self, cx: &mut Cx<'_>, shard: u32, message: Message) {
         if shard != cx.env.node.shard() {
             return cx.send_to_shard(shard, Input::Join(JoinMessage(Box::new(message))));
         }
@@ -88,6 +88,10 @@ impl CallTable {
             Message::Target(by, target) => self.join(cx, by, *target),
             Message::Adopt(record, mode, _detours) => self.adopt(cx, record, mode),
         }
+    }
+
+    pub(super) fn claim_target(&mut self, cx: &mut Cx<'_>, shard: u32, claim: Box<Claim>) {
+        self.send_join(cx, shard, Message::Claim(claim));
     }
 
     pub(super) fn refuse_claim(&mut self, cx: &mut Cx<'_>, by: FarCall, status: u16) {

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::CallTable;
 use super::call::Call;
-use super::join::Message;
 use crate::b2bua::call::{
     Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Forwarder,
     JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker,
@@ -180,7 +179,7 @@ impl CallTable {
     pub(crate) fn transfer(&mut self, cx: &mut Cx<'_>, step: Step) {
         match step {
             Step::Begin(begin) => self.call_target(cx, *begin),
-            Step::Claim(shard, claim) => self.send_join(cx, shard, Message::Claim(claim)),
+            Step::Claim(shard, claim) => self.claim_target(cx, shard, claim),
             Step::Withdraw(caller) => self.withdraw(cx, caller),
             Step::Progress { by, status } => {
                 self.with(cx, by, |call, cx| call.bridge().notify_progress(cx, status));

@@ -276,12 +276,14 @@ impl Bridge<'_> {
         let Some(up) = self.phase.up_mut() else {
             return cx.bug("a call that is not up cannot be transferred");
         };
-        if matches!(step, Step::Claim(..)) {
+        if let Step::Claim(shard, claim) = step {
             transfer.target = TransferTarget::Claimed;
+            transfer.claim = Some((shard, claim));
             up.limit_transfer(cx, self.key);
+        } else {
+            cx.env.transfers.push_back(step);
         }
         up.transfer = Some(Box::new(transfer));
-        cx.env.transfers.push_back(step);
     }
 
     /// The INVITE to a transfer target, as the transferor `side` would send it on behalf of the
@@ -384,6 +386,7 @@ impl Bridge<'_> {
     /// Takes the next step of a transfer, if it is due. Runs after every event.
     pub(crate) fn follow_transfer(&mut self, cx: &mut Cx<'_>) {
         self.follow_joining(cx);
+        self.claim_if_free(cx);
         self.hand_over_if_free(cx);
         self.release_transferor(cx);
     }
@@ -410,6 +413,16 @@ impl Bridge<'_> {
         }
         if let Some(transfer) = self.phase.transfer_mut() {
             transfer.target = TransferTarget::None;
+        }
+    }
+
+    /// Asks for the target's leg once the transferee's leg can move as soon as that comes.
+    fn claim_if_free(&mut self, cx: &mut Cx<'_>) {
+        let Some(transfer) = self.phase.up().and_then(|up| up.transfer.as_ref()) else { return };
+        if self.open_offer(transfer.by.other(), false).is_none()
+            && let Some((shard, claim)) = self.phase.transfer_mut().and_then(|t| t.claim.take())
+        {
+            cx.env.transfers.push_back(Step::Claim(shard, claim));
         }
     }
 

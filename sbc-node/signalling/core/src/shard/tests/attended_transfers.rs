@@ -191,6 +191,23 @@ fn the_transferor_may_hang_up_both_calls_while_the_target_is_busy_with_an_offer(
 }
 
 #[test]
+fn rfc3261_14_1_the_legs_are_joined_only_after_our_open_reinvite() {
+    let mut office = Office::new(1, SDP_TARGET);
+    let w = &mut office.shards[0];
+    let id = w.core.calls().next().unwrap().id;
+    w.control(id, &crate::b2bua::Control::Hold).unwrap();
+    let to_transferor = w.expect(Who::A, "INVITE");
+    w.answer(Who::A, &to_transferor, 200, "", &sdp(&SDP_A.replace("sendrecv", "inactive")));
+    w.expect(Who::A, "ACK");
+    let open = w.expect(Who::B, "INVITE");
+    office.refer();
+    office.shards[0].nothing(Who::B);
+    office.accept(&open, &format!("{SDP_B}a=inactive\n"));
+    deliver(&mut office.shards);
+    office.complete();
+}
+
+#[test]
 fn both_are_offered_the_codec_that_they_have_in_common() {
     let pcmu = |sdp: &str| sdp.replace("AVP 8", "AVP 0").replace("8 PCMA", "0 PCMU");
     let mut office = Office::new(1, &pcmu(SDP_TARGET));
