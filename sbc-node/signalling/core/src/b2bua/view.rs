@@ -80,7 +80,7 @@ pub(crate) enum Order {
     },
 }
 
-/// An INVITE of the SBC that has no final response yet.
+/// An INVITE of the SBC that has no final response yet, or that waits for its phone to wake.
 pub(crate) struct Invitation<'a> {
     pub(crate) leg: &'a Leg,
     /// Its first early dialog, and the tag by which the caller knows that dialog.
@@ -244,10 +244,13 @@ impl<'a> CallView<'a> {
     }
 
     pub(crate) fn invitations(self) -> impl Iterator<Item = Invitation<'a>> {
-        let trying = self.setup().and_then(|setup| setup.trying());
-        trying.into_iter().flat_map(|trying| &trying.attempts).filter_map(|attempt| {
-            let early = attempt.forks.first().map(|fork| (&fork.leg, &fork.a_tag));
-            Some(Invitation { leg: attempt.leg.as_ref()?, early })
+        self.setup().into_iter().flat_map(|setup| {
+            setup.attempts().filter_map(move |attempt| {
+                let stand_in = attempt.stand_in.as_deref();
+                let early = attempt.forks.first().map(|fork| (&fork.leg, &fork.a_tag));
+                let early = early.or(stand_in.map(|leg| (leg, &setup.a_tag)));
+                Some(Invitation { leg: attempt.leg.as_ref().or(stand_in)?, early })
+            })
         })
     }
 }

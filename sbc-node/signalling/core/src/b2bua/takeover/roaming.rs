@@ -20,16 +20,16 @@ impl Bridge<'_> {
     /// Moves the leg of a side if it still leads to the phone's former address, and repeats what the phone
     /// may have missed.
     pub(crate) fn move_phone_leg(&mut self, cx: &mut Cx<'_>, side: Side, moved: &PhoneMove) {
-        let is_up = self.phase.up().is_some();
         let Some(leg) = self.leg_mut(side).filter(|leg| is_left_behind(leg, moved)) else { return };
         let Some(hop) = new_path(cx, leg, moved) else { return };
         let former = std::mem::replace(&mut leg.hop, hop).target;
         leg.recovery.search_at = None;
         leg.dialog.set_target((*moved.contact.uri).into());
         cx.env.stats.legs_rebound += 1;
-        if is_up && leg.moved {
+        // A call that still rings sends the re-INVITE after its answer.
+        if leg.moved {
             leg.dialog.refresh_at(cx.now);
-        } else if is_up && former.addr.ip() != hop.target.addr.ip() {
+        } else if former.addr.ip() != hop.target.addr.ip() {
             leg.moved = true;
             leg.dialog.refresh_at(cx.now + ASK_AFTER);
         }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::shard::tests::basic::a_request;
+use crate::shard::tests::hoster::acknowledge;
 
 /// An app that has rung by its first connection, and is called again by the second. Returns both INVITEs.
 fn moved_while_ringing(w: &mut World) -> [Message; 2] {
@@ -177,7 +178,9 @@ fn another_phone_of_the_user_does_not_get_the_call() {
 #[test]
 fn an_app_that_moves_while_it_calls_gets_the_answer() {
     for is_answered_before in [false, true] {
-        let mut w = with_push().begin();
+        let mut settings = with_push();
+        settings.one.symmetric = true;
+        let mut w = settings.begin();
         register_by(&mut w, Who::B.flow(), 1);
         says(&mut w, Who::B, "INVITE", "+4989777", &sdp(SDP_B));
         let invite = w.expect(Who::A, "INVITE");
@@ -192,5 +195,8 @@ fn an_app_that_moves_while_it_calls_gets_the_answer() {
             w.answer(Who::A, &invite, 200, "far", &sdp(SDP_A));
         }
         assert_eq!(w.expect(Who::C, "200").cseq().unwrap().method, "INVITE");
+        acknowledge(&mut w, Who::C);
+        w.ms(2_100);
+        w.expect(Who::C, "INVITE sip:bob@10.9.9.2");
     }
 }

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::registrar::UserSettings;
+use crate::shard::tests::hoster::with_pickup;
+use crate::shard::tests::presence::{has, notified};
 
 const INSTANCE: &str = ";+sip.instance=\"<urn:uuid:1>\"";
 
@@ -81,6 +83,33 @@ fn the_caller_hears_ringback_while_the_app_wakes() {
     let invite = w.expect(Who::B, "INVITE");
     phone_answers(&mut w, 2, &invite, 200, &sdp(SDP_B));
     assert!(!w.expect(Who::A, "200").body().is_empty());
+}
+
+#[test]
+fn a_call_is_picked_up_while_the_app_wakes() {
+    for (by_lamp, ringback) in [(false, None), (true, None), (false, Some("ring".into()))] {
+        let mut settings = with_pickup(with_push());
+        settings.pbx.audio.ringback = ringback;
+        let mut w = asleep(settings);
+        says(&mut w, Who::C, "SUBSCRIBE", "bob", "Event: dialog\nExpires: 600\n");
+        w.expect(Who::C, "200");
+        notified(&mut w, Who::C);
+        call(&mut w);
+        let (_, lamp) = notified(&mut w, Who::C);
+        has(&lamp, &["<state>early</state>"]);
+        let [call_id, to_tag, from_tag] = [" call-id=", " remote-tag=", " local-tag="]
+            .map(|name| lamp.split(name).nth(1).unwrap().split('"').nth(1).unwrap());
+        let replaces = format!("Replaces: {call_id};to-tag={to_tag};from-tag={from_tag}\n");
+        let (to, headers) = if by_lamp { ("bob", &*replaces) } else { ("**bob", "") };
+        says(&mut w, Who::C, "INVITE", to, &format!("{headers}{}", sdp(SDP_B)));
+        settle(&mut w);
+        for who in [Who::A, Who::C] {
+            assert!(w.all(who).iter().any(|m| m.status() == Some(200)), "{who:?}\n{}", w.ladder);
+        }
+        register(&mut w, 2, PUSH);
+        settle(&mut w);
+        w.nothing(Who::B);
+    }
 }
 
 #[test]
