@@ -72,6 +72,7 @@ pub(crate) struct OrderBasis {
     pub(crate) revisions: [u32; 2],
     /// The call has services or a recording, or a transfer is under way. These change at any event.
     pub(crate) is_volatile: bool,
+    pub(crate) is_answered: bool,
 }
 
 /// The destinations to which the relay copies the media of sides A and B in a stream.

@@ -74,6 +74,7 @@ impl Media {
         let basis = OrderBasis {
             revisions: [a.sdp.revision(), b.map_or(0, |b| b.sdp.revision())],
             is_volatile: is_served || phase.transfer().is_some(),
+            is_answered: phase.up().is_some(),
         };
         if self.ordered == Some(basis) && !basis.is_volatile {
             return;
@@ -90,7 +91,11 @@ impl Media {
         let all = relay_orders(&sdps.map(LegSdp::of), self.streams.len(), &services);
         self.ordered = Some(basis);
         for (index, orders) in all.into_iter().enumerate() {
-            for (side, processing) in Side::BOTH.into_iter().zip(orders.processings) {
+            for (side, mut processing) in Side::BOTH.into_iter().zip(orders.processings) {
+                // RFC 3960 §3.2: a caller that gets packets stops its own ringback tone.
+                if !basis.is_answered {
+                    processing.keepalive = None;
+                }
                 self.set_processing(cx, index, side, processing);
             }
         }

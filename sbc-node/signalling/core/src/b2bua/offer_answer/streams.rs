@@ -1,6 +1,6 @@
 //! The streams of a call as the relay has them: ports, addresses and protection of each side.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use media_types::{Keys, Protection};
 use smallvec::SmallVec;
@@ -12,7 +12,8 @@ use super::passing::Refusal;
 use crate::b2bua::call::{Leg, OrderBasis, StreamSide, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{
-    Local, MAX_STREAMS, Remote, Side, SideSpec, SrtpKeys, StreamKind, StreamStats, Transcoding,
+    Latch, Local, MAX_STREAMS, Remote, Side, SideSpec, SrtpKeys, StreamKind, StreamStats,
+    Transcoding,
 };
 use crate::sdp::{Stream, StreamAnchor};
 
@@ -94,11 +95,18 @@ impl Media {
         cx: &mut Cx<'_>,
         index: usize,
         side: Side,
-        remote: Remote,
+        mut remote: Remote,
         again: bool,
     ) -> Result<(), Refusal> {
         let Some(state) = self.streams.get_mut(index) else { return Ok(()) };
         let known = state.side(side).remote.as_ref();
+        // After a takeover, only the record may know that the peer owns the host.
+        let host = |remote: &Remote| remote.rtp.map(|addr| addr.ip());
+        let is_owned =
+            known.is_some_and(|k| k.latch == Latch::ForceOwnHost && host(k) == host(&remote));
+        if is_owned && remote.latch == Latch::Force {
+            remote.latch = Latch::ForceOwnHost;
+        }
         // A side that does not send cannot be latched.
         let again = again && remote.sends;
         if known == Some(&remote) && !again {
@@ -231,14 +239,35 @@ pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
 /// The writer's address as its SDP states it. With `by_checks`, ICE finds it instead.
 pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> Remote {
     let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && !by_checks;
+    // A Contact may name any host. Only one that has exchanged messages with us is the peer's own.
+    let own_hosts = [writer.hop.flow.map(|flow| flow.remote.ip()), writer.origin];
+    let mut latch = writer.trunk.config.latch;
+    let mut rtp = stream.rtp.filter(real);
+    if let Some(port) = stream.named_port().filter(|_| !by_checks) {
+        let host = own_hosts.into_iter().flatten().next().unwrap_or(writer.hop.target.addr.ip());
+        rtp = Some(SocketAddr::new(host_for_name(latch, host), port));
+    }
+    if latch == Latch::Force && rtp.is_some_and(|rtp| own_hosts.contains(&Some(rtp.ip()))) {
+        latch = Latch::ForceOwnHost;
+    }
     Remote {
-        rtp: stream.rtp.filter(real),
+        rtp,
         rtcp: stream.rtcp.filter(real),
         rtcp_mux: stream.rtcp_mux,
         sends: stream.direction.sends(),
         // A transferee hears the call that has its leg, and no second source beside it.
         receives: stream.direction.receives() && !writer.sdp.is_stand_in(),
-        latch: writer.trunk.config.latch,
+        latch,
+    }
+}
+
+/// A host name in `c=` stands for the host of the signalling, until latching finds the real one.
+/// Without latching that guess could leave the call silent, so the name is an address that the relay
+/// refuses.
+fn host_for_name(latch: Latch, signalling: IpAddr) -> IpAddr {
+    match latch {
+        Latch::Auto | Latch::Force | Latch::ForceOwnHost => signalling,
+        Latch::Off => Ipv4Addr::UNSPECIFIED.into(),
     }
 }
 

@@ -35,6 +35,7 @@ mod hoster;
 mod ice;
 mod interfaces;
 mod ladders;
+mod latching;
 mod limits;
 mod listeners;
 mod media_security;
