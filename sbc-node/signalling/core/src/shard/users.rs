@@ -40,6 +40,7 @@ pub(super) fn build(config: &Config, clock: &WallClock, now: Instant) -> Option<
     let replays = c.replays.clone();
     let mut registrar = Registrar::new(policy, users, replays, now, clock.unix_ms(now));
     registrar.set_hosts(hosts(config));
+    registrar.set_flows(c.flows.clone());
     Some(registrar)
 }
 
@@ -134,6 +135,13 @@ pub(super) fn made(
     answer: &RegistrarReply,
 ) -> Bytes {
     report_to_guard(cx, flow, message, answer);
+    if let Some(registrar) = cx.users.registrar.as_ref().filter(|r| r.policy().tenants)
+        && answer.status == 200
+        && let Some(to) = message.to().ok().and_then(|to| to.uri().ok())
+        && let Some(aor) = registrar.policy().domain_aliases.aor_of(&to)
+    {
+        registrar.note_flow(cx.now, &aor, flow);
+    }
     // Derived from the Via, so that a retransmission gets the same tag. No dialog depends on it.
     let via = message.header(HeaderName::Via).unwrap_or("");
     let tag = cx.env.txn.ids_ref().tag_for(ShardHint(cx.env.node.shard()), via);
@@ -197,6 +205,11 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
         && registrar.bindings().adopt(cx.now, state).is_err()
     {
         cx.env.stats.dropped += 1;
+    }
+    if let Some(registrar) = &cx.users.registrar {
+        for held in &state.bindings {
+            registrar.note_flow(cx.now, &state.aor, &held.record.flow());
+        }
     }
     served::note_registration(cx, &state.aor);
     if served::awaits_phones(cx) {

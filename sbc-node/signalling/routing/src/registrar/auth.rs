@@ -282,6 +282,16 @@ impl Access {
         }
     }
 
+    /// The domain of the sender's first address.
+    pub(super) fn domain<'a>(&'a self, users: &'a Users) -> Option<&'a str> {
+        let user = match self {
+            Access::Anyone => return None,
+            Access::User(name) => users.get(name)?,
+            Access::Remote(user) => user,
+        };
+        user.aors.first()?.rsplit('@').next()
+    }
+
     /// Whether the sender may call in the name of anybody.
     fn has_foreign_callers(&self, users: &Users) -> bool {
         match self {
@@ -345,6 +355,7 @@ pub struct Guard {
     users: Arc<Users>,
     ephemeral: Option<Ephemeral>,
     replays: Arc<Replays>,
+    pub(super) flows: Option<Arc<super::Flows>>,
 }
 
 impl Guard {
@@ -370,7 +381,7 @@ impl Guard {
         let server = server(&policy.realm, own_hosts.clone());
         let open = policy.open.clone();
         let ephemeral = policy.ephemeral.clone();
-        Guard { server, tenants, domain_aliases, open, users, ephemeral, replays }
+        Guard { server, tenants, domain_aliases, open, users, ephemeral, replays, flows: None }
     }
 
     /// The realm that credentials are for. An unknown realm maps to the registrar's own, which then
@@ -384,8 +395,8 @@ impl Guard {
     }
 
     /// The realm of the challenge to a request: that of the user's domain. `None` if there are several
-    /// tenants and the request names none of them.
-    fn realm_for(&self, message: &Message) -> Option<Realm<'_>> {
+    /// tenants, and neither the request nor its flow shows one of them.
+    fn realm_for(&self, message: &Message, flow: &Flow, now: Instant) -> Option<Realm<'_>> {
         // A registrar with one tenant has that tenant's realm.
         if self.tenants.len() <= 1 {
             return Some(self.tenant(Some(self.server.realm())));
@@ -397,13 +408,29 @@ impl Guard {
         let in_header = |name| realm(message.first::<NameAddr<'_>>(name).ok()??.uri().ok()?.host());
         let mut credentials = message.values(Self::credentials_header(message));
         let own = self.sender(message);
+        let of_sender = realm(own.rsplit('@').next().unwrap_or_default());
+        // A PBX that forwards a call may have the public number of another tenant in From.
+        let is_alias = self.users.resolve(&own) != own;
+        if of_sender.is_some() && (!is_alias || message.method() == Some(&Method::Register)) {
+            return of_sender;
+        }
         // An anonymous caller gives its identity in a separate header (RFC 3325 §6), or not at all.
-        realm(own.rsplit('@').next().unwrap_or_default())
-            .or_else(|| in_header(HeaderName::PPreferredIdentity))
-            .or_else(|| in_header(HeaderName::PAssertedIdentity))
-            .or_else(|| credentials.find_map(|value| realm(Credentials::parse(value).ok()?.realm)))
-            .or_else(|| realm(message.request_uri().ok()?.host()))
-            .or_else(|| in_header(HeaderName::To))
+        let named = [
+            of_sender,
+            in_header(HeaderName::PPreferredIdentity),
+            in_header(HeaderName::PAssertedIdentity),
+            credentials.find_map(|value| realm(Credentials::parse(value).ok()?.realm)),
+            message.request_uri().ok().and_then(|uri| realm(uri.host())),
+            in_header(HeaderName::To),
+        ];
+        // A registered phone has a password for its own tenant alone.
+        let domains = self.tenants.keys().map(|domain| &**domain);
+        let on_flow = self.flows.as_ref().map(|flows| flows.tenants(flow, domains, now));
+        let on_flow = on_flow.unwrap_or_default();
+        let fits = |realm: &Realm<'_>| {
+            on_flow.is_empty() || realm.tenant.is_some_and(|tenant| on_flow.contains(&tenant))
+        };
+        named.into_iter().flatten().find(fits).or_else(|| realm(on_flow.first()?))
     }
 
     /// The address of record of the sender; empty if it names none.
@@ -449,7 +476,7 @@ impl Guard {
         };
         let header = Self::credentials_header(message);
         let Some((c, realm)) = message.values(header).find_map(to_check) else {
-            let realm = self.realm_for(message)?.server.realm();
+            let realm = self.realm_for(message, flow, at.now)?.server.realm();
             let ask = AskUser::for_challenge(realm, &self.sender(message), message);
             return (remote.policy.challenges && !self.users.knows(&ask.aor)).then_some(ask);
         };
@@ -515,7 +542,7 @@ impl Guard {
             }
         }
         let source = Some(flow.remote.ip());
-        let Some(Realm { server, .. }) = self.realm_for(message) else {
+        let Some(Realm { server, .. }) = self.realm_for(message, flow, at.now) else {
             return Err(RegistrarReply {
                 wrong_password,
                 ..RegistrarReply::new(403, "Name Your Domain")

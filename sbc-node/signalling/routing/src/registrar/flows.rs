@@ -2,6 +2,9 @@
 //! requests by such a flow, in the name of such a user, need no digest of the SBC. All shards of a
 //! node share one table, which is split into stripes by flow, each with its own lock.
 //!
+//! The table also has the tenants whose phones have registered by a flow. That proves nothing, but
+//! chooses the realm of a challenge.
+//!
 //! Another SBC in front of this one has a connection for each of its shards. It shows by a
 //! [`FlowKey`] that they belong together.
 
@@ -27,6 +30,8 @@ type Names = SmallVec<[Name; 1]>;
 enum Scope {
     /// One flow, by its port and connection.
     Flow(u16, Option<ConnId>),
+    /// The tenants on one flow. Their names are hashes of domains.
+    Tenants(u16, Option<ConnId>),
     /// Its closed connections.
     Closed,
     /// The flow keys of the user with this hash. One entry for each user, so that `NAMES_MAX` does
@@ -78,6 +83,8 @@ impl fmt::Display for FlowKey {
 const STRIPES: usize = 64;
 /// Maximum number of users on one flow. A PBX registers all its extensions from one port.
 const NAMES_MAX: usize = 1_024;
+/// Maximum number of tenants that are looked up for one flow.
+const TENANTS_MAX: usize = 8;
 /// The time for which a denied user is remembered. The core is queried about the user once in this
 /// time.
 const DENIED_FOR: Duration = Duration::from_secs(60);
@@ -134,6 +141,24 @@ impl Flows {
     /// Records that a user is registered on a flow until a time.
     pub fn insert(&self, flow: &Flow, aor: &str, until: Instant, now: Instant) {
         self.put(key_of(flow), Name { aor: contact_key(aor), until, device: 0 }, now);
+    }
+
+    /// Records that a phone of a tenant is registered on a flow until a time.
+    pub fn insert_tenant(&self, flow: &Flow, domain: &str, until: Instant, now: Instant) {
+        self.put(tenants_key(flow), Name { aor: contact_key(domain), until, device: 0 }, now);
+    }
+
+    /// Those of the `domains` that are registered on a flow, the latest first.
+    pub(super) fn tenants<'a>(
+        &self,
+        flow: &Flow,
+        domains: impl Iterator<Item = &'a str> + Clone,
+        now: Instant,
+    ) -> SmallVec<[&'a str; 1]> {
+        let names = self.with_key(tenants_key(flow), |stripe, key| stripe.get(&key).cloned());
+        let current = names.iter().flatten().rev().filter(|name| name.until > now);
+        let domain = |name: &Name| domains.clone().find(|domain| contact_key(domain) == name.aor);
+        current.take(TENANTS_MAX).filter_map(domain).collect()
     }
 
     fn put(&self, key: Key, name: Name, now: Instant) {
@@ -283,6 +308,10 @@ impl Flows {
 
 fn scoped(flow: &Flow, scope: Scope) -> Key {
     (flow.interface, flow.transport, flow.remote.ip(), scope)
+}
+
+fn tenants_key(flow: &Flow) -> Key {
+    scoped(flow, Scope::Tenants(flow.remote.port(), flow.conn))
 }
 
 fn key_of(flow: &Flow) -> Key {

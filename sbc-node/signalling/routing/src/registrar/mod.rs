@@ -73,6 +73,7 @@ pub struct Registrar {
     bindings: Bindings,
     /// Names and addresses of this node that phones may use in place of a domain.
     hosts: Vec<Box<str>>,
+    flows: Option<Arc<Flows>>,
 }
 
 impl Registrar {
@@ -89,7 +90,8 @@ impl Registrar {
         let guard = None;
         let remote = None;
         let hosts = Vec::new();
-        let mut new = Registrar { policy, users, guard, remote, replays, bindings, hosts };
+        let mut new =
+            Registrar { policy, users, guard, remote, replays, bindings, hosts, flows: None };
         new.take_policy();
         new
     }
@@ -107,6 +109,14 @@ impl Registrar {
         }
     }
 
+    /// Sets the node's table of flows, which shows the tenant of a registered phone.
+    pub fn set_flows(&mut self, flows: Arc<Flows>) {
+        if let Some(guard) = &mut self.guard {
+            guard.flows = Some(flows.clone());
+        }
+        self.flows = Some(flows);
+    }
+
     /// Applies a new configuration; bindings stay.
     pub fn configure(&mut self, policy: Arc<RegistrarPolicy>, users: Arc<Users>) {
         self.policy = policy;
@@ -122,7 +132,10 @@ impl Registrar {
         let tenants = self.policy.tenants();
         let guard = |auth| {
             let hosts = hosts.cloned().collect();
-            Guard::new(auth, users.clone(), replays.clone(), hosts, tenants, aliases.clone())
+            let mut guard =
+                Guard::new(auth, users.clone(), replays.clone(), hosts, tenants, aliases.clone());
+            guard.flows.clone_from(&self.flows);
+            guard
         };
         self.guard = self.policy.auth.as_ref().map(guard);
         // Remembered users stay unless the user directory is configured differently.
@@ -230,7 +243,9 @@ impl Registrar {
         if access != Access::Anyone {
             let from = message.from().ok().and_then(|f| f.uri().ok());
             let aor = from.and_then(|from| self.policy.domain_aliases.aor_of(&from));
-            let aor = aor.unwrap_or_default();
+            let in_tenant = from
+                .and_then(|from| self.in_own_tenant(&access, &from.user_decoded(), from.host()));
+            let aor = in_tenant.or(aor).unwrap_or_default();
             let anonymous = from.is_some_and(|f| f.host().eq_ignore_ascii_case(ANONYMOUS));
             if !anonymous && !access.may_claim(&self.users, &aor, foreign) {
                 return Err(RegistrarReply::new(403, "From Is Not Yours"));

@@ -4,8 +4,11 @@
 //! `tenant` of `None` means a sender outside all tenants: a trunk, or any sender if domains are not
 //! tenants.
 
+use std::time::{Duration, Instant};
+
 use super::auth::is_number;
-use super::{ANONYMOUS, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
+use super::{ANONYMOUS, Access, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
+use crate::net::Flow;
 use crate::sip::{Method, UriRef};
 use crate::user_id::UserId;
 
@@ -103,6 +106,24 @@ impl RegistrarPolicy {
 }
 
 impl Registrar {
+    /// The address of record that an authenticated phone of a tenant means by a name at a host that is
+    /// no domain, such as its own address or the SBC's.
+    pub fn in_own_tenant(&self, access: &Access, user: &str, host: &str) -> Option<String> {
+        if !self.policy.tenants || self.policy.is_own_host(host) {
+            return None;
+        }
+        Some(register::called(&self.users, user, access.domain(&self.users)?))
+    }
+
+    /// Notes the tenant of a user that is registered on a flow, for the realm of later challenges.
+    pub fn note_flow(&self, now: Instant, aor: &str, flow: &Flow) {
+        let Some(flows) = self.flows.as_ref().filter(|_| self.policy.tenants().len() > 1) else {
+            return;
+        };
+        let until = now + Duration::from_secs(self.policy.expires_max.into());
+        flows.insert_tenant(flow, aor.rsplit('@').next().unwrap_or_default(), until, now);
+    }
+
     /// The address of record and device that a request names inside the sender's tenant. `user` is the
     /// user part after number translation, `uri` the Request-URI.
     ///

@@ -6,6 +6,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::recording::Scope;
@@ -194,11 +195,13 @@ impl Call {
         let Phase::Setup(setup) = &mut self.phase else { return };
         if let Some(mut trying) = setup.take_trying() {
             let from = &self.a.trunk.config;
+            let caller = self.a.user.as_ref();
             // The phone that rings needs the reason, for example "answered elsewhere" (RFC 3326).
             let why = |cx: &Cx<'_>, leg: &Leg| match (headers.request, cx.listener(&leg.hop)) {
                 (Some(request), Some(listener)) => {
                     let way = Crossing::new(from, &leg.trunk.config, &listener.advertise_host);
-                    hide::cancel_headers(request, &Crossing { private, ..way })
+                    let is_apart = tenancy::are_apart(cx, caller, leg.user.as_ref());
+                    hide::cancel_headers(request, &Crossing { private, is_apart, ..way })
                 }
                 (_, _) => headers.reason.map(Lines::reason).unwrap_or_default(),
             };

@@ -60,7 +60,11 @@ impl Parties<'_> {
             let own_host = wire::named_host(cx, &reader.hop, to);
             let field = if other_party { Field::Pai } else { Field::From };
             let user = translated(&name, field, &trunk.config, to);
-            self.identities[slot(side)].shown = rename(reader, own_host, private, &name, user);
+            // Another tenant keeps the public number that it knows.
+            let is_apart = tenancy::are_apart(cx, writer.user.as_ref(), reader.user.as_ref());
+            if private || !is_apart || user.as_deref().is_some_and(is_public_number) {
+                self.identities[slot(side)].shown = rename(reader, own_host, private, &name, user);
+            }
         }
         true
     }

@@ -154,7 +154,9 @@ pub(crate) fn own_name(
     let own = |name: &NameAddr<'_>| {
         let uri = name.uri().ok().filter(|uri| uri.user().is_some())?;
         let user = bare_user(uri.user()?, uri.is_phone()).into_owned();
-        access.owns(users, &registrar.aor(&user, uri.host())).then_some(user)
+        let aor = registrar.in_own_tenant(access, &user, uri.host());
+        let aor = aor.unwrap_or_else(|| registrar.aor(&user, uri.host()));
+        access.owns(users, &aor).then_some(user)
     };
     if message.from().is_ok_and(|from| own(&from).is_some()) {
         return None;

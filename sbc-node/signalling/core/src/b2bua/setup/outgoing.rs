@@ -10,6 +10,7 @@ use super::parts::Invite;
 use super::{signature, verstat};
 use crate::b2bua::call::{Diverted, Peer, PeerPath, Referred};
 use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::{body, identity, refer_to, secure, wire};
 use crate::dialog::Dialog;
@@ -82,7 +83,12 @@ pub(crate) fn outgoing_dialog(
     let remote = Arc::from(&*text);
     text.clear();
     match identity::shown_name(request, config).filter(|_| !numbers.anonymous) {
-        Some(from) => push_local_name(&mut text, &from, &numbers.from, &own_host),
+        Some(from) => push_local_name(
+            &mut text,
+            &tenancy::without_extension(from, numbers),
+            &numbers.from,
+            &own_host,
+        ),
         None => text.push_str(identity::ANONYMOUS),
     }
     // RFC 3608 §5: a registered account follows the Service-Route.
@@ -132,7 +138,8 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
             Some(_) | None => diverted,
         };
         let way = Crossing::new(from, config, &host);
-        let way = Crossing { pai_user: to.numbers.pai.as_deref(), ..way };
+        let way =
+            Crossing { pai_user: to.numbers.pai.as_deref(), is_apart: to.numbers.is_apart, ..way };
         hide::diverted(&mut out, diverted, &way);
         // All values of P-Asserted-Identity name one party (RFC 3325 §9.1).
         let but =
@@ -140,7 +147,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
         hide::cross_all(&mut out, message, &way, but, emergency);
         hide::history(&mut out, message, diverted, &to.numbers.ruri, &way);
     }
-    if returns {
+    if returns && !to.numbers.is_apart {
         out.remove(HeaderName::ReferredBy).copy(message, HeaderName::ReferredBy);
     }
     for (name, value) in &config.headers.set {

@@ -10,6 +10,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
@@ -222,6 +223,7 @@ impl Responder<'_> {
         let host = &cx.listener(&self.a.hop)?.advertise_host;
         let way = Crossing {
             private: self.callee.is_private(Some(&*self.a)),
+            is_apart: tenancy::are_apart(cx, self.a.user.as_ref(), b.user.as_ref()),
             ..Crossing::new(&b.trunk.config, &self.a.trunk.config, host)
         };
         hide::cross(out, message, &way);

@@ -79,6 +79,7 @@ mod steps;
 mod storm;
 mod subscribe;
 mod teams;
+mod tenant_headers;
 mod tenant_matrix;
 mod tenants;
 mod torture;

@@ -299,11 +299,11 @@ fn a_refer_is_not_passed_to_the_phone_of_another_tenant() {
 }
 
 #[test]
-fn an_anonymous_phone_is_challenged_in_its_own_realm_or_not_at_all() {
-    let mut h = Hoster::begin(hoster());
-    B100.sends_as(&mut h.w, ANONYMOUS, "INVITE", "sip:101@203.0.113.9", &sdp(SDP_A));
-    assert_eq!(B100.status(&h.w), Some(403));
-    assert_eq!(received(&h.w, Who::C).len(), 1, "no challenge names the first tenant");
+fn an_anonymous_phone_that_is_not_registered_must_name_its_domain() {
+    let mut w = hoster().begin();
+    B100.sends_as(&mut w, ANONYMOUS, "INVITE", "sip:101@203.0.113.9", &sdp(SDP_A));
+    assert_eq!(B100.status(&w), Some(403));
+    assert_eq!(received(&w, Who::C).len(), 1, "no challenge names the first tenant");
 }
 
 #[test]
