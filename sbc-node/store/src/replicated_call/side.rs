@@ -21,6 +21,7 @@ pub(super) fn to_wire(side: &ReplicatedSide) -> Option<wire::CallSide> {
         transfer: side.transfer.map(|t| wire::Transfer { seq: t.seq, silent: t.is_silent }),
         refers: refers.collect(),
         hung_up: side.has_hung_up,
+        joining: side.is_joining.then_some(true),
         ended_ms: side.end.map(|end| end.at_ms),
         handed_over: side.end.is_some_and(|end| end.is_handed_over),
     })
@@ -38,6 +39,7 @@ pub(super) fn from_wire(side: Option<wire::CallSide>) -> Result<ReplicatedSide, 
         transfer: side.transfer.map(|t| ReplicatedTransfer { seq: t.seq, is_silent: t.silent }),
         refers: side.refers.iter().map(|refer| (refer.theirs, refer.ours)).collect(),
         has_hung_up: side.hung_up,
+        is_joining: side.joining == Some(true),
         end: side.ended_ms.map(|at_ms| ReplicatedEnd { at_ms, is_handed_over: side.handed_over }),
     })
 }
@@ -87,6 +89,7 @@ pub(super) mod tests {
             transfer: Some(ReplicatedTransfer { seq: 8, is_silent: true }),
             refers: vec![(9, 10)],
             has_hung_up: true,
+            is_joining: true,
             end: Some(ReplicatedEnd { at_ms: 11, is_handed_over: true }),
         }
     }

@@ -122,6 +122,8 @@ pub struct ReplicatedSide {
     pub refers: Vec<(u32, u32)>,
     /// Its BYE is answered, and the other side has none yet.
     pub has_hung_up: bool,
+    /// A transfer has brought its leg into this call, and it has yet to accept the session.
+    pub is_joining: bool,
     /// The call is over for this side. The other one may still lack its BYE.
     pub end: Option<ReplicatedEnd>,
 }

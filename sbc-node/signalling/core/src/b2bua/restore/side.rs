@@ -16,8 +16,8 @@ use bytes::Bytes;
 use super::leg::UNANNOUNCED;
 use super::wants_body;
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Established, ExchangeKind, HeldStep, Leg, PendingRequest,
-    RelayedRefer, Step, Transfer, TransferTarget, slot,
+    CallKey, ConnectedIdentity, Established, ExchangeKind, HeldStep, JoinOffer, Joining, Leg,
+    PendingRequest, RelayedRefer, Step, Transfer, TransferTarget, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
@@ -60,6 +60,8 @@ pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> Replic
     let refers = up.refers.iter().filter(|refer| refer.by == side);
     record.refers = refers.map(|refer| (refer.theirs, refer.ours)).collect();
     record.has_hung_up = has_hung_up(call, side);
+    let offer = up.joining.as_ref().map(|joining| &joining.offers[slot(side)]);
+    record.is_joining = leg.moved && matches!(offer, Some(JoinOffer::First(_) | JoinOffer::Last));
     record
 }
 
@@ -242,6 +244,12 @@ pub(crate) fn restore_transfers(
     let record = &whole.sides[slot(side)];
     let refer = |&(theirs, ours)| RelayedRefer { by: side, theirs, ours, withdraws: None };
     up.refers.extend(record.refers.iter().map(refer));
+    // The former session is lost, so a refusal ends the call.
+    if record.is_joining {
+        let offers = [JoinOffer::Accepted, JoinOffer::Accepted];
+        let new = Joining { by: None, offers, failure: None };
+        up.joining.get_or_insert(Box::new(new)).offers[slot(side)] = JoinOffer::Last;
+    }
     let Some(ReplicatedTransfer { seq, is_silent }) = record.transfer else { return };
     let transfer = Transfer { has_left: record.has_hung_up, ..Transfer::new(side, seq, is_silent) };
     if whole.has_handed_over(side.other()) {

@@ -121,6 +121,20 @@ fn confirmed(w: &mut World) -> Message {
 }
 
 #[test]
+fn the_next_node_ends_a_transferred_call_whose_transferee_refuses_its_session() {
+    let old = handed_over();
+    let [.., new, _] = &old.records[..] else { panic!("{:?}", old.records) };
+    let mut w = successor(new, 1_300);
+    w.until(Who::B);
+    let again = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &again, 488, "", "");
+    for method in ["ACK", "BYE", "BYE"] {
+        w.expect(Who::B, method);
+    }
+    w.assert_clean();
+}
+
+#[test]
 fn the_cdrs_of_a_transfer_do_not_overlap() {
     let w = handed_over();
     let [.., new, old] = &w.records[..] else { panic!("{:?}", w.records) };
