@@ -55,7 +55,7 @@ impl Former {
         }
     }
 
-    /// The same session, as an offer of ours that takes it off hold has shown it to the other leg.
+    /// The same session, as our offer that takes it off hold has shown it to the other leg.
     pub(super) fn resumed(self) -> Former {
         let resume = |text: &Bytes| {
             let mut sdp = Sdp::parse(text).ok()?;
