@@ -127,8 +127,8 @@ impl Bridge<'_> {
         // The sender cannot know of our own re-INVITE, and few send a REFER again. The hand-over waits.
         let is_own =
             |open: &Exchange| open.kind == ExchangeKind::Refresh && open.request.is_invite();
-        let has_offer = self.pending_offer(side.other(), true).is_some()
-            && !self.exchanges.iter().any(|open| is_own(open));
+        let has_offer =
+            self.pending_offer(side.other(), true).is_some() && !self.exchanges.iter().any(is_own);
         let busy = self.is_in_transfer() || has_offer;
         let refusal = match (busy, other_method, forwards) {
             // Another node may have this call.
