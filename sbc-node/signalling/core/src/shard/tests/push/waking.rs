@@ -87,7 +87,7 @@ fn the_caller_hears_ringback_while_the_app_wakes() {
 
 #[test]
 fn a_call_is_picked_up_while_the_app_wakes() {
-    for (by_lamp, ringback) in [(false, None), (true, None), (false, Some("ring".into()))] {
+    for (by_blf, ringback) in [(false, None), (true, None), (false, Some("ring".into()))] {
         let mut settings = with_pickup(with_push());
         settings.pbx.audio.ringback = ringback;
         let mut w = asleep(settings);
@@ -95,12 +95,12 @@ fn a_call_is_picked_up_while_the_app_wakes() {
         w.expect(Who::C, "200");
         notified(&mut w, Who::C);
         call(&mut w);
-        let (_, lamp) = notified(&mut w, Who::C);
-        has(&lamp, &["<state>early</state>"]);
+        let (_, blf) = notified(&mut w, Who::C);
+        has(&blf, &["<state>early</state>"]);
         let [call_id, to_tag, from_tag] = [" call-id=", " remote-tag=", " local-tag="]
-            .map(|name| lamp.split(name).nth(1).unwrap().split('"').nth(1).unwrap());
+            .map(|name| blf.split(name).nth(1).unwrap().split('"').nth(1).unwrap());
         let replaces = format!("Replaces: {call_id};to-tag={to_tag};from-tag={from_tag}\n");
-        let (to, headers) = if by_lamp { ("bob", &*replaces) } else { ("**bob", "") };
+        let (to, headers) = if by_blf { ("bob", &*replaces) } else { ("**bob", "") };
         says(&mut w, Who::C, "INVITE", to, &format!("{headers}{}", sdp(SDP_B)));
         settle(&mut w);
         for who in [Who::A, Who::C] {
