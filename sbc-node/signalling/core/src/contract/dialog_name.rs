@@ -52,6 +52,8 @@ pub struct Replaced {
     pub ringing: Option<RingingCall>,
     /// The shard of this node that has the call, if it was found there.
     pub shard: Option<u32>,
+    /// For a call of another node: [`ReplicatedLeg::supported`] of the leg with the partner.
+    pub partner_supports: u32,
 }
 
 /// The place where a call rings.
@@ -102,6 +104,7 @@ impl Replaced {
             users,
             ringing: None,
             shard: None,
+            partner_supports: far.supported,
         })
     }
 }

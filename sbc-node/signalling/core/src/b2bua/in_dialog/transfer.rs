@@ -29,8 +29,8 @@
 
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, Claim, Diverted, Exchange, ExchangeKind, FarCall, Obstacle, PendingRequest,
-    Referral, Request, Step, Taker, Transfer, TransferTarget,
+    Begin, CallKey, Claim, Diverted, Exchange, ExchangeKind, FarCall, Obstacle, Peer,
+    PendingRequest, Referral, Request, Step, Taker, Transfer, TransferTarget,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
@@ -75,12 +75,14 @@ fn consultation(referral: &Referral) -> Option<(u32, &str)> {
     Some(((*shard)?, &far.as_ref()?.1.from_tag))
 }
 
-/// Whether an INVITE with Replaces stands in for a leg that is on another node. A registered phone
-/// replaces its call or refuses (RFC 3891 §3). A carrier might call the number a second time.
+/// Whether an INVITE with Replaces stands in for a leg that is on another node. A registered phone, or a
+/// peer that has announced the extension, replaces its call or refuses (RFC 3891 §3). Any other might
+/// call the number a second time.
 fn is_replaceable(cx: &Cx<'_>, replaced: &Replaced) -> bool {
     let trunk =
         replaced.near.as_ref().and_then(|(name, _)| cx.env.routing.table().trunk_by_name(name));
     trunk.is_some_and(|trunk| trunk.config.users)
+        || Peer::from_bits(0, replaced.partner_supports).replaces
 }
 
 /// Copies the headers of a REFER that the policies of trunks may pass on, such as User-to-User. A header

@@ -79,7 +79,8 @@ fn find_answered(calls: &impl CallViews, cx: &Cx<'_>, name: &DialogName) -> Opti
     let users = users.chain(call.facts.billing().user.as_deref().map(UserId::new)).collect();
     let partner = call.leg(side).map(|leg| leg.dialog.local.clone());
     let shard = Some(cx.env.node.shard());
-    Some(Replaced { near: of(side), far: of(side.other()), partner, users, ringing, shard })
+    let (near, far) = (of(side), of(side.other()));
+    Some(Replaced { near, far, partner, users, ringing, shard, partner_supports: 0 })
 }
 
 /// Finds the dialog that a request refers to, on any shard or node. Other shards and nodes were

@@ -5,7 +5,7 @@ use super::world::*;
 use crate::contract::{AdoptMode, EndCause, EndedBy, Input, Replaced};
 use crate::media::Side;
 use crate::routing::Transfers;
-use crate::sip::Message;
+use crate::sip::{HeaderName, Message};
 
 const SDP_TARGET: &str = "v=0
 o=carol 1 1 IN IP4 192.0.2.56
@@ -305,15 +305,22 @@ fn the_next_node_leads_the_requests_of_the_target_to_the_joined_call() {
 }
 
 #[test]
-fn a_number_is_not_called_again_for_a_call_of_another_node() {
-    let mut office = Office::new(1, SDP_TARGET);
-    let record = office.shards[1].records.pop().unwrap();
-    let w = &mut office.shards[0];
-    w.a_sends(&office.first.ok, "REFER", 102, &replacing(&office.second));
-    let (_, Input::FindDialog { id, name, .. }) = w.shards.remove(0) else { panic!() };
-    let found = Replaced::in_record(&record, &name).map(Box::new);
-    assert!(found.is_some());
-    w.input(Input::DialogFound { id, name, found });
-    w.expect(Who::A, "488");
-    w.nothing(Who::B);
+fn a_call_of_another_node_is_replaced_only_at_a_peer_that_supports_that() {
+    for replaces in [false, true] {
+        let mut office = Office::new(1, SDP_TARGET);
+        let mut record = office.shards[1].records.pop().unwrap();
+        // The third bit stands for `Supported: replaces`.
+        record.b.supported = u32::from(replaces) << 2;
+        let w = &mut office.shards[0];
+        w.a_sends(&office.first.ok, "REFER", 102, &replacing(&office.second));
+        let (_, Input::FindDialog { id, name, .. }) = w.shards.remove(0) else { panic!() };
+        let found = Replaced::in_record(&record, &name).map(Box::new);
+        assert!(found.is_some());
+        w.input(Input::DialogFound { id, name, found });
+        w.expect(Who::A, if replaces { "202" } else { "488" });
+        if replaces {
+            assert!(w.expect(Who::B, "INVITE").header(HeaderName::Replaces).is_some());
+        }
+        w.nothing(Who::B);
+    }
 }
