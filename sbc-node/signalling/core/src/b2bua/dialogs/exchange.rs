@@ -9,9 +9,9 @@ use crate::b2bua::call::{
     Request, Transfer,
 };
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::body::{Body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::identity::are_apart;
 use crate::b2bua::message::local::on_local;
 use crate::b2bua::message::{numbers, wire};
 use crate::b2bua::parts::Bridge;
@@ -59,7 +59,7 @@ impl Bridge<'_> {
         let private = self.view().is_private(to.other());
         Some(Crossing {
             private,
-            is_apart: tenancy::are_apart(cx, writer.user.as_ref(), reader.user.as_ref()),
+            is_apart: are_apart(cx, writer.user.as_ref(), reader.user.as_ref()),
             ..Crossing::new(&writer.trunk.config, &reader.trunk.config, host)
         })
     }

@@ -3,6 +3,7 @@
 use super::originator::Originator;
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
+pub(crate) use crate::b2bua::message::identity::are_apart;
 use crate::b2bua::message::wire;
 use crate::contract::ReplicatedCall;
 use crate::media::Side;
@@ -11,12 +12,6 @@ use crate::routing::{Numbers, Plan};
 use crate::rules::Draft;
 use crate::sip::{Message, NameAddr, UriRef};
 use crate::user_id::UserId;
-
-/// Whether both parties are users, and of different tenants.
-pub(crate) fn are_apart(cx: &Cx<'_>, one: Option<&UserId>, other: Option<&UserId>) -> bool {
-    let has_tenants = cx.users.registrar.as_ref().is_some_and(|r| r.policy().tenants);
-    has_tenants && one.zip(other).is_some_and(|(one, other)| one.domain() != other.domain())
-}
 
 /// Sets the numbers for the target `at` of a plan, if `callee` is of another tenant. In
 /// that tenant, the sender's extension belongs to somebody else.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::{ConnectedIdentity, Leg};
-use crate::b2bua::env::Sender;
+use crate::b2bua::env::{Cx, Sender};
 use crate::net::Flow;
 use crate::registrar::{ANONYMOUS as HOST, Access, Registrar, Users, aor_of};
 use crate::routing::TrunkConfig;
@@ -167,6 +167,12 @@ pub(crate) fn own_name(
     let said = named.find_map(|value| own(&NameAddr::from_value(value).ok()?));
     let first = || proven(users, access, message)?.split_once('@').map(|(user, _)| user.to_owned());
     said.or_else(first).map(Into::into)
+}
+
+/// Whether both parties are users, and of different tenants.
+pub(crate) fn are_apart(cx: &Cx<'_>, one: Option<&UserId>, other: Option<&UserId>) -> bool {
+    let has_tenants = cx.users.registrar.as_ref().is_some_and(|r| r.policy().tenants);
+    has_tenants && one.zip(other).is_some_and(|(one, other)| one.domain() != other.domain())
 }
 
 /// The address of record in From, unless the caller is anonymous.
