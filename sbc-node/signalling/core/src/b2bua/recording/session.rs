@@ -70,8 +70,9 @@ impl RecorderSession {
         }
         let has_changed = self.leg.moved || (digest != self.known && digest != self.refused);
         // A node that takes a call over during a fax knows no formats until audio is back.
-        let has_formats = !snapshot.tracks.contains(&Track::default());
-        if has_changed && has_formats && !self.leg.dialog.is_backing_off() {
+        if snapshot.tracks.contains(&Track::default()) {
+            self.known = None;
+        } else if has_changed && !self.leg.dialog.is_backing_off() {
             return self.invite(cx, scope, snapshot);
         }
         if self.keepalive_at <= cx.now {
@@ -351,22 +352,28 @@ impl RecorderSession {
 }
 
 impl RecorderBye {
-    /// Handles a response if it is to the last request of a dialog, and returns whether it is. A
+    /// Handles a response if its dialog has ended, and returns whether it has. A
     /// recorder that challenges the BYE would otherwise go on recording.
     pub(super) fn response(cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
         let Some(mut bye) = cx.env.dialogs.take_bye(id) else { return false };
-        let is_its = message.cseq().is_ok_and(|cseq| cseq.number == bye.sent.seq());
-        if !is_its || bye.goes_on(cx, id, message) {
+        if bye.goes_on(cx, id, message) {
             cx.env.dialogs.keep_bye(id, bye);
         }
-        is_its
+        true
     }
 
-    /// Takes a response to the last request. Returns whether a request is open after it.
+    /// Takes a response. Returns whether the last request is open after it.
     fn goes_on(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
         let mut agent = UserAgent::of_recorder(&mut self.leg, self.hint);
+        let Ok(cseq) = message.cseq() else { return true };
         match message.status().unwrap_or(500) {
             ..200 => true,
+            // The 2xx to a re-INVITE has crossed our BYE.
+            200..300 if cseq.method == "INVITE" && !self.sent.is_invite() => {
+                agent.acknowledge(cx, cseq.number, None);
+                true
+            }
+            _ if cseq.number != self.sent.seq() => true,
             _ if !self.sent.is_invite() => {
                 agent.retry(cx, &mut self.sent, message, Purpose::Recorder(id))
             }
