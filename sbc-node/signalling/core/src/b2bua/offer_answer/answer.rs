@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::encryption::{self, LegSdp};
 use super::media::Media;
+use super::offer::pad_to;
 use super::passing::{
     NO_COMMON_CODEC, Passing, Refusal, Rewrite, Role, is_readable, not_acceptable,
 };
@@ -263,16 +264,21 @@ impl Media {
         p: &Passing<'_>,
         offer: Option<&Offer>,
     ) -> Result<(), Refusal> {
+        let mut fits = false;
         if let Some(offer) = offer {
             offer.keep_declined(sdp);
-            if offer.fits(sdp) && !offer.is_padded {
+            fits = offer.fits(sdp);
+            if fits && !offer.is_padded {
                 return Ok(());
             }
         }
         let had_stream = sdp.has_active_stream();
         let asked = p.reader.sdp.remote().and_then(|asked| Sdp::parse(asked).ok());
-        if let Some(asked) = asked {
-            sdp.fit(&asked);
+        match asked {
+            // Only our padding goes: the fax gateway has yet to turn audio into the T.38 of the offer.
+            Some(asked) if fits => pad_to(sdp, &asked),
+            Some(asked) => sdp.fit(&asked),
+            None => {}
         }
         let in_dialog = self.is_renegotiating();
         if had_stream && !sdp.has_active_stream() && !in_dialog {

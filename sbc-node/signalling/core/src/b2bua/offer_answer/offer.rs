@@ -13,7 +13,7 @@ use super::streams::{remote_of, side_spec};
 use super::{demand, dtmf, early_offer, fax, formats, hold_music, ice, processing, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, Offer, Offered, StreamState};
 use crate::b2bua::env::Cx;
-use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
+use crate::media::{Local, MAX_STREAMS, MediaError, Remote, Side};
 use crate::sdp::{Sdp, StreamAnchor};
 
 impl Offer {
@@ -53,12 +53,17 @@ fn pad(offer: &mut Sdp<'_>, reader: &Leg) -> bool {
     if further.is_empty() || further.iter().any(|media| media.port() != 0) {
         return false;
     }
+    pad_to(offer, &known);
+    true
+}
+
+/// Gives an SDP as many streams as `known` has. The added ones are declined.
+pub(super) fn pad_to(offer: &mut Sdp<'_>, known: &Sdp<'_>) {
     let mut all = known.clone();
     for (place, media) in all.media_mut().iter_mut().zip(offer.media()) {
         place.clone_from(media);
     }
     offer.fit(&all);
-    true
 }
 
 /// The protection of an offer, by `m=` line. Both lists are empty if there is nothing but plain RTP.
@@ -214,8 +219,16 @@ impl Media {
         let in_dialog = self.is_renegotiating();
         let state = self.stream(index, line.kind).ok_or(MediaError::Unknown)?;
         let running = in_dialog && state.is_running();
+        // A caller that has moved its media in an early dialog listens there until the next target answers.
+        let has_moved = !in_dialog
+            && p.writer.sdp.local().is_some()
+            && state
+                .of(p.from)
+                .remote
+                .is_some_and(|known| known.rtp.is_some() && known.rtp != remote.rtp)
+            && p.from == Side::A;
         let mut kind = line.kind;
-        if running {
+        if running || has_moved {
             kind = state.kind;
             cx.anchor.check(self.id, &remote)?;
             line.remote = Some(remote);
@@ -238,9 +251,12 @@ impl Media {
         let mut secured = Secured::default();
         let writer_sdp = LegSdp::new(&p.writer.sdp);
         let reader_sdp = LegSdp::new(&p.reader.sdp);
+        // In a click-to-dial the SBC stands in for a caller that has no session.
+        let is_for_nobody = p.writer.sdp.is_stand_in() && p.writer.sdp.local().is_none();
         let way = OfferPath {
             // The protection demanded of the writer does not matter if the offer is ours.
-            demanded: demand::demanded(p.writer).filter(|_| p.role != Role::OurOffer),
+            demanded: demand::demanded(p.writer)
+                .filter(|_| p.role != Role::OurOffer && !is_for_nobody),
             // The target of a transfer cannot know the transferee's rollover counter (RFC 4568
             // §6.4.1), so it gets a stream and a key from the SBC.
             terminates: self.may_be_recorded

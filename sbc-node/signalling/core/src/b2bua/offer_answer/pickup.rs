@@ -41,7 +41,8 @@ impl Offers {
             let index = OwnAnswer::without_formats(offer, leg, |_, _| true)?.index;
             u8::try_from(index).map_err(|_| not_acceptable(""))
         };
-        let places = [place(&of_caller, a)?, place(&of_picker, b)?];
+        let of_a = if has_caller_offered { place(&of_caller, a)? } else { 0 };
+        let places = [of_a, place(&of_picker, b)?];
         let offers = Offers { of_caller, of_picker, has_caller_offered, swapped: None };
         if places[0] == places[1] {
             return Ok(offers);
@@ -97,7 +98,10 @@ impl Media {
         (a, b): (&Leg, &Leg),
         offers: &'s Offers,
     ) -> Result<Answers<'s>, Refusal> {
-        let mut caller = OwnAnswer::without_formats(&offers.of_caller, a, |_, _| true)?;
+        let mut caller = match offers.has_caller_offered {
+            true => OwnAnswer::without_formats(&offers.of_caller, a, |_, _| true)?,
+            false => OwnAnswer::to_our_offer(&offers.of_caller, a)?,
+        };
         let mut picker = OwnAnswer::without_formats(&offers.of_picker, b, |_, _| true)?;
         // The relay joins the streams that have the same place in both SDPs.
         if !cx.env.config.calls.anchor_media || caller.index != picker.index {
@@ -220,7 +224,11 @@ fn fill(
         }
     }
     transcode::answer_events(media, own, leg.trunk.config.audio.dtmf);
-    payload_types::keep_meanings(&leg.sdp, index, media, false);
+    // RFC 3264 §8.3.2: the offer may use a payload type of the other side for another codec.
+    let mut asking = leg.sdp.clone();
+    asking.receive_offer(answer.asked.to_bytes());
+    asking.remember();
+    payload_types::keep_meanings(&asking, index, media, false);
     let own = answer.asked.stream(index)?.direction;
     let theirs = other.stream(index)?.direction;
     let sends = own.receives() && theirs.sends();

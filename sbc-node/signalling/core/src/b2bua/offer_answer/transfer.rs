@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::encryption::{self, LegSdp};
 use super::in_dialog::Negotiator;
 use super::media::Media;
+use super::offer::pad_to;
 use super::own_answer::OwnAnswer;
 use super::passing::{Refusal, apply_codecs};
 use super::streams::remote_of;
@@ -88,6 +89,10 @@ pub(crate) fn connect(transferee: &mut Negotiation, stand_in: Negotiation) {
     let Some(text) = transferee.local().cloned() else { return };
     let Ok(mut offer) = Sdp::parse(&text) else { return };
     let former = LegSdp::new(&former);
+    // RFC 3264 §8: the transferee may have added a stream while the target rang.
+    if let Some(known) = former.ours().filter(|known| known.media().len() > offer.media().len()) {
+        pad_to(&mut offer, known);
+    }
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
         let Some(in_force) = former.stream(index) else { continue };
         let is_known = |codec: &Codec<'_>| {
@@ -167,6 +172,14 @@ pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Opti
         }
         apply_codecs(&mut ours, &leg.trunk.config.codecs);
         ours.resume();
+        // The other peer is offered a session off hold. If this one stays on hold, that is a change.
+        if let Some(mut theirs) = sdps[at].theirs().cloned() {
+            theirs.resume();
+            if Some(&theirs) != sdps[at].theirs() {
+                leg.sdp.remember();
+                leg.sdp.receive_answer(theirs.to_bytes());
+            }
+        }
         let text = leg.sdp.redraft(&mut ours);
         leg.sdp.revise(text, Revision::Own);
     }

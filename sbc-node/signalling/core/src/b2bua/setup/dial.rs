@@ -145,7 +145,7 @@ impl First {
         let hop = wire::hop_of_flow(&flow);
         let a = Leg {
             group: cx.listener(&hop).map_or(0, |listener| listener.group),
-            sdp: Negotiation::new(cx.sdp_session()),
+            sdp: Negotiation::new(cx.sdp_session()).stand_in(),
             origin: None,
             ..Leg::new(trunk.clone(), uas_dialog(&invite, &a_tag, &flow), hop)
         };

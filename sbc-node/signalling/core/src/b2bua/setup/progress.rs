@@ -133,7 +133,9 @@ impl Responder<'_> {
         let sdp = body::sdp(message)?;
         let Responder { setup, media, a, .. } = self;
         let offered = setup.offered;
-        let fork = setup.stage.trying_mut()?.fork_mut(fork).filter(|f| !f.offer_answer.changed)?;
+        let unchanged = setup.fork(fork).filter(|f| !f.offer_answer.changed)?;
+        media.restore_first_offer(cx, setup.invite(), a, &unchanged.leg);
+        let fork = setup.stage.trying_mut()?.fork_mut(fork)?;
         if !offered && offers_early(cx, &fork.leg) {
             // The SDP answers our own offer. The caller gets an offer with the 2xx.
             fork.leg.sdp.receive_answer(sdp);
