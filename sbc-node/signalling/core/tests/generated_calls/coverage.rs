@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::media::SERVICES;
 use crate::play::{Ending, Run};
-use crate::script::{Action, Change, Feature, Script};
+use crate::script::{Action, Change, Feature, Script, TWISTS, Twist};
 
 /// Messages that must have crossed in both directions.
 const MESSAGES: [&str; 14] = [
@@ -29,7 +29,11 @@ enum Family {
 impl Family {
     fn of(action: Action) -> Option<Family> {
         Some(match action {
-            Action::Call | Action::ForwardedCall | Action::CallWithEarlyUpdate => Family::Call,
+            Action::Call
+            | Action::ForwardedCall
+            | Action::CallWithEarlyUpdate
+            | Action::Pickup
+            | Action::ClickToCall => Family::Call,
             Action::Invite(change) | Action::Update(change) => match change {
                 Change::Hold => Family::Hold,
                 Change::Refresh | Change::NewVersion | Change::AskForOffer => Family::Refresh,
@@ -77,6 +81,7 @@ impl Family {
 #[derive(Default)]
 pub(crate) struct Coverage {
     actions: BTreeMap<Action, usize>,
+    twists: BTreeMap<Twist, usize>,
     /// By each feature of the call's parties.
     features: BTreeMap<(Family, Feature), usize>,
     /// By each service of the relay after the step.
@@ -89,7 +94,11 @@ pub(crate) struct Coverage {
 impl Coverage {
     pub(crate) fn add(&mut self, script: &Script, run: &Run) {
         let mut before = None;
-        for played in run.steps.iter().filter(|played| played.ending == Ending::Done) {
+        let steps = run.steps.iter().zip(&script.steps);
+        for (played, step) in steps.filter(|(played, _)| played.ending == Ending::Done) {
+            if let Some(twist) = step.twist {
+                *self.twists.entry(twist).or_default() += 1;
+            }
             *self.actions.entry(played.action).or_default() += 1;
             let Some(family) = Family::of(played.action) else { continue };
             for feature in played.parties.iter().flat_map(|at| &script.parties[*at].features) {
@@ -119,6 +128,9 @@ impl Coverage {
             |name: String, count: Option<&usize>| counts.push((name, count.copied().unwrap_or(0)));
         for action in Action::all() {
             add(format!("{action:?}"), self.actions.get(&action));
+        }
+        for (twist, _) in TWISTS {
+            add(format!("Transfer with {twist:?}"), self.twists.get(twist));
         }
         let mut families: Vec<Family> = Action::all().filter_map(Family::of).collect();
         families.sort();

@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use crate::fault::{Checked, ensure, fail};
 use crate::message::Message;
-use crate::script::{Change, Feature, Party};
+use crate::node;
+use crate::script::{Change, Feature, Party, Twist};
 use crate::session::Session;
 use crate::session_timer::SessionTimer;
 use crate::transactions::{Awaited, Transactions};
@@ -37,6 +38,8 @@ struct Ringing {
     invite: Message,
     /// The answer that the 2xx has to carry.
     answer: Option<String>,
+    /// The SBC has got an answer in an unreliable response.
+    has_preview: bool,
     awaits_prack: bool,
     ends_at: u64,
     /// The final response, with the Contact of a 302.
@@ -56,7 +59,7 @@ pub(crate) struct Dialog {
     local_uri: String,
     remote_uri: String,
     target: String,
-    is_caller: bool,
+    pub(crate) is_caller: bool,
     pub(crate) state: State,
     local_seq: u32,
     remote_seq: u32,
@@ -70,7 +73,15 @@ pub(crate) struct Dialog {
     response_sdp: Option<String>,
     /// The CSeq of the INVITE whose 2xx has no ACK yet, and whether that 2xx has an offer.
     unacknowledged: Option<(u32, bool)>,
+    /// The CSeq of the peer's PRACK whose offer has no response yet.
+    offer_in_prack: Option<u32>,
+    /// The peer has refused the last re-INVITE or UPDATE of the SBC.
+    pub(crate) has_refused: bool,
+    /// The responses to an INVITE had different SDP.
+    pub(crate) has_second_answer: bool,
     intents: Vec<Intent>,
+    /// The peer's part in the transfer that is under way.
+    pub(crate) twist: Option<Twist>,
     /// The final response to the first INVITE, and then to the last [`Dialog::intend`] or REFER.
     pub(crate) status: Option<u16>,
     /// The URI by which the SBC has last named the other party.
@@ -86,6 +97,8 @@ impl Dialog {
         id: &str,
         session: Session,
     ) -> Dialog {
+        let is_user = party.has(Feature::Registers);
+        let host = if is_user { node::DOMAIN.to_owned() } else { address.ip().to_string() };
         Dialog {
             timer: SessionTimer::new(&party),
             party,
@@ -94,7 +107,7 @@ impl Dialog {
             call_id: format!("call-{id}"),
             local_tag: format!("tag-{id}"),
             remote_tag: None,
-            local_uri: format!("sip:{user}@{}", address.ip()),
+            local_uri: format!("sip:{user}@{host}"),
             remote_uri: String::new(),
             target: String::new(),
             is_caller: true,
@@ -107,7 +120,11 @@ impl Dialog {
             rseq: None,
             response_sdp: None,
             unacknowledged: None,
+            offer_in_prack: None,
+            has_refused: false,
+            has_second_answer: false,
             intents: Vec::new(),
+            twist: None,
             status: None,
             partner: String::new(),
         }
@@ -240,11 +257,53 @@ impl Dialog {
         let is_declined = matches!(answer, Some(Err(_)));
         let prack =
             self.request("PRACK").with("RAck", format_args!("{rseq} {} INVITE", invite.seq()));
-        txn.request(
-            prack.with_sdp(answer.map(|answer| answer.unwrap_or_else(|declined| declined))),
-        );
+        let mut sdp = answer.map(|answer| answer.unwrap_or_else(|declined| declined));
+        // RFC 3262 §5: the PRACK for an answer may have a new offer.
+        if has_offer
+            && response.sdp().is_some()
+            && let Some(change) = self.change_in_prack()
+        {
+            self.offer_in_prack = Some(prack.seq());
+            sdp = Some(self.session.offer(change));
+        }
+        txn.request(prack.with_sdp(sdp));
         if is_declined {
             txn.request(invite.sibling("CANCEL", invite.value("To")));
+        }
+        Ok(())
+    }
+
+    fn change_in_prack(&self) -> Option<Change> {
+        if self.session.has_open_offer() || self.session.streams().next().is_none() {
+            None
+        } else if self.party.has(Feature::TurnsInPrack) && self.session.other_codec().is_some() {
+            Some(Change::OtherCodec)
+        } else {
+            self.party.has(Feature::MovesInPrack).then_some(Change::Move)
+        }
+    }
+
+    /// The final response to a PRACK of the peer.
+    pub(crate) fn pracked(
+        &mut self,
+        txn: &mut Transactions,
+        prack: &Message,
+        response: &Message,
+    ) -> Checked {
+        let has_offer = self.offer_in_prack.take_if(|seq| *seq == prack.seq()).is_some();
+        match (response.status(), response.sdp()) {
+            _ if self.state == State::Ended => {}
+            (Some(200), Some(sdp)) if has_offer => self.session.take_answer(sdp)?,
+            (Some(200), None) if !has_offer => {}
+            (Some(200), _) => fail!("the SDP of a 2xx does not fit its PRACK"),
+            // RFC 6337 §2.3: the response has yet to be acknowledged.
+            (Some(488 | 491 | 500), _) if has_offer => {
+                self.session.withdraw();
+                txn.request(self.request("PRACK").with("RAck", prack.value("RAck")));
+            }
+            // The peer cancels a call without media, which may end its PRACK.
+            (Some(487), _) if self.session.streams().next().is_none() => {}
+            (_, _) => fail!("a PRACK is refused", "{}", response.title()),
         }
         Ok(())
     }
@@ -257,9 +316,11 @@ impl Dialog {
     ) -> Checked<Option<Result<String, String>>> {
         let Some(sdp) = response.sdp() else { return Ok(None) };
         if let Some(first) = &self.response_sdp {
-            // RFC 3261 §13.2.1: the peer ignores a later SDP, so it must bring nothing new.
-            let is_known = first == sdp || self.session.is_in_force(sdp)?;
-            ensure!(is_known, "the responses to one INVITE have different SDP");
+            // RFC 3261 §13.2.1: the peer ignores a later SDP. That may repeat the answer to the offer
+            // in its PRACK, which may be lost so far.
+            let is_known =
+                first == sdp || self.session.is_in_force(sdp)? || self.offer_in_prack.is_some();
+            self.has_second_answer |= !is_known;
             return Ok(None);
         }
         self.response_sdp = Some(sdp.to_owned());
@@ -332,6 +393,7 @@ impl Dialog {
             // RFC 3262 §5: the first reliable response has the offer.
             sdp = Some(self.session.offer(Change::AllCodecs));
         }
+        let has_preview = sdp.is_some() && !is_reliable && ends_at > txn.now;
         if ends_at > txn.now {
             let mut response = self.response(invite, if sdp.is_some() { 183 } else { 180 });
             if is_reliable {
@@ -342,7 +404,8 @@ impl Dialog {
         }
         let awaits_prack = is_reliable && ends_at > txn.now;
         let invite = invite.clone();
-        self.ringing = Some(Ringing { invite, answer, awaits_prack, ends_at, status, contact });
+        self.ringing =
+            Some(Ringing { invite, answer, has_preview, awaits_prack, ends_at, status, contact });
         Ok(())
     }
 
@@ -363,6 +426,16 @@ impl Dialog {
             self.unacknowledged = Some((request.seq(), self.session.has_open_offer()));
         }
         txn.respond(ok.with_sdp(sdp));
+    }
+
+    /// A gateway with early media from another source than the called phone answers again.
+    fn answer_again(&mut self, ringing: &mut Ringing) -> Checked {
+        let is_due = ringing.has_preview && self.party.has(Feature::AnswersTwice);
+        if is_due && let Some(offer) = ringing.invite.sdp() {
+            self.has_second_answer = true;
+            ringing.answer = self.session.answer_otherwise(offer)?;
+        }
+        Ok(())
     }
 
     fn stop_ringing(&mut self, txn: &mut Transactions, ringing: Ringing) {
@@ -401,16 +474,25 @@ impl Dialog {
         };
         let rack = format!("1 {} INVITE", ringing.invite.seq());
         ensure!(prack.value("RAck") == rack, "RAck names another response");
-        ringing.awaits_prack = false;
-        txn.end(&Awaited::Prack(self.call_id.clone()));
         let mut answer = None;
         // RFC 3262 §5
         match (self.session.has_open_offer(), prack.sdp()) {
             (true, Some(sdp)) => self.session.take_answer(sdp)?,
             (true, None) => fail!("a PRACK lacks its answer"),
-            (false, Some(sdp)) => answer = Some(self.session.answer(sdp)?.unwrap_or_else(|no| no)),
+            (false, Some(sdp)) => {
+                ensure!(ringing.answer.is_none(), "an offer precedes a reliable answer");
+                if !self.party.has(Feature::RefusesPrackOffers) {
+                    answer = self.session.answer(sdp)?.ok();
+                }
+                if answer.is_none() {
+                    txn.respond(self.response(prack, 488));
+                    return Ok(());
+                }
+            }
             (false, None) => {}
         }
+        ringing.awaits_prack = false;
+        txn.end(&Awaited::Prack(self.call_id.clone()));
         txn.respond(self.response(prack, 200).with_sdp(answer));
         Ok(())
     }
@@ -448,17 +530,37 @@ impl Dialog {
         }
         let owes_answer = self.ringing.as_ref().is_some_and(|ringing| ringing.answer.is_some());
         ensure!(!(is_offer_and_answer && owes_answer), "an offer precedes a reliable answer");
+        if let Some(status) = self.refusal(request)? {
+            self.has_refused = status != 491;
+            txn.respond(self.response(request, status));
+            return Ok(());
+        }
         match self.negotiate(request)? {
             Ok(answer) => {
                 self.learn(request);
+                self.has_refused = false;
                 let needs_offer = is_invite && answer.is_none();
                 let sdp =
                     if needs_offer { Some(self.session.offer(Change::AllCodecs)) } else { answer };
                 self.accept(txn, request, sdp);
             }
-            Err(refusal) => txn.respond(refusal),
+            Err(refusal) => {
+                self.has_refused = true;
+                txn.respond(refusal);
+            }
         }
         Ok(())
+    }
+
+    /// The status by which a transferee refuses an offer that it could answer.
+    fn refusal(&mut self, request: &Message) -> Checked<Option<u16>> {
+        let Some(offer) = request.sdp() else { return Ok(None) };
+        Ok(match self.twist {
+            Some(Twist::IsBusyOnce) => self.twist.take().map(|_| 491),
+            Some(Twist::KeepsCodec) => (!self.session.has_codec_in(offer)?).then_some(488),
+            Some(Twist::Refuses) => Some(488),
+            Some(Twist::Turns | Twist::Leaves) | None => None,
+        })
     }
 
     fn asks_for_offer(&self) -> bool {
@@ -560,7 +662,7 @@ impl Dialog {
 
     /// RFC 3261 §14.1: the next request waits for the transactions before it.
     fn next_request_at(&self) -> Option<u64> {
-        if self.unacknowledged.is_some() {
+        if self.unacknowledged.is_some() || self.offer_in_prack.is_some() {
             return None;
         }
         self.intents.first()?.due
@@ -580,8 +682,9 @@ impl Dialog {
     pub(crate) fn tick(&mut self, txn: &mut Transactions) -> Checked {
         let now = txn.now;
         if self.ringing_ends_at().is_some_and(|at| at <= now)
-            && let Some(ringing) = self.ringing.take()
+            && let Some(mut ringing) = self.ringing.take()
         {
+            self.answer_again(&mut ringing)?;
             self.stop_ringing(txn, ringing);
         }
         if self.state == State::Confirmed && self.intents.is_empty() && self.timer.is_due(now)? {

@@ -24,6 +24,11 @@ fn call_id(data: &[u8]) -> String {
     message.map(|message| message.value("Call-ID").to_owned()).unwrap_or_default()
 }
 
+fn is_of_pickup(data: &[u8]) -> bool {
+    let message = str::from_utf8(data).ok().and_then(Message::read);
+    message.is_some_and(|message| message.value("To").contains(node::PICKUP_CODE))
+}
+
 impl Ladders {
     pub(crate) fn on_wire(&mut self, direction: Direction, peer: SocketAddr, data: &Bytes) {
         self.unreported.push((direction, peer, data.clone()));
@@ -55,9 +60,14 @@ impl Ladders {
         self.known_since_takeover = Some(Vec::new());
     }
 
-    /// Call it after each input and its outputs.
-    pub(crate) fn check(&mut self) -> Checked {
-        for (direction, _, data) in std::mem::take(&mut self.unreported) {
+    /// Call it after each input and its outputs. The INVITE of a pickup is reported with its final
+    /// response, so it may wait until the step `is_over`.
+    pub(crate) fn check(&mut self, is_over: bool) -> Checked {
+        for (direction, peer, data) in std::mem::take(&mut self.unreported) {
+            if !is_over && is_of_pickup(&data) {
+                self.unreported.push((direction, peer, data));
+                continue;
+            }
             // The next node cannot know a dialog that was not replicated.
             let known = self.known_since_takeover.as_ref();
             let is_lost = known.is_some_and(|known| !known.contains(&call_id(&data)));

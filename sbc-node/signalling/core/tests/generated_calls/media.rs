@@ -1,6 +1,7 @@
 //! Follows each packet that a peer may send through the relay's orders, and checks that its
 //! receiver can decrypt and decode it.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use media_crypto::{MasterKey, Role};
@@ -150,11 +151,18 @@ impl Media {
         for [sender, receiver] in [legs, [legs[1], legs[0]]] {
             let (from, to) = (self.main_end(world, sender)?, self.main_end(world, receiver)?);
             from.check_joined(&to)?;
+            check_sources(world, receiver)?;
             if from.stream.own.kind == Kind::Image || to.stream.own.kind == Kind::Image {
                 from.check_fax(&to)?;
                 continue;
             }
             to.check_prompt()?;
+            let is_held = world.dialog(sender).session.holds() && to.stream.receives();
+            let has_music = to.party.has(Feature::TrunkHoldMusic)
+                && !to.party.has(Feature::OnlyListens)
+                && !from.party.has(Feature::OnlyListens);
+            let plays = to.port.processing.play.is_some();
+            ensure!(plays || !is_held || !has_music, "a peer on hold hears no music");
             let is_wanted = world.dialog(sender).session.wants_to_send()
                 && !world.dialog(receiver).session.holds();
             let arrives = from.reaches(&to);
@@ -253,9 +261,29 @@ impl Media {
         }
         let from = self.main_end(world, callee)?;
         from.check_joined(&to)?;
+        if from.party.has(Feature::OnlyListens) {
+            return Ok(());
+        }
         ensure!(from.reaches(&to), "early media does not get across");
         from.check_audio(&to)
     }
+}
+
+/// A peer gets its audio from the port in the SBC's SDP, and from no other one.
+pub(crate) fn check_sources(world: &World, leg: Leg) -> Checked {
+    let Some(audio) = world.dialog(leg).session.stream(Kind::Audio) else { return Ok(()) };
+    for port in world.relay.sessions.values().flat_map(BTreeMap::values) {
+        let sends_there =
+            port.remote.is_some_and(|r| r.receives && r.rtp == Some(audio.own.address));
+        let is_other = port.local.is_some_and(|local| local.rtp != audio.sbc.address);
+        ensure!(
+            !(sends_there && is_other),
+            "a peer gets audio from two ports",
+            "{}",
+            name(leg.party)
+        );
+    }
+    Ok(())
 }
 
 impl End<'_> {

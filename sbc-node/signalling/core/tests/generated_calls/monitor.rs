@@ -19,8 +19,8 @@ struct History {
     rseq: Option<u32>,
     /// Each new SDP, the last one last.
     sdps: Vec<SentSdp>,
-    /// Another node has taken the dialog over since the last jump of the version.
-    is_taken_over: bool,
+    /// The number of nodes that have taken the dialog over, and whose version has not jumped yet.
+    jumps_left: u32,
     /// The number of messages in `sent` that former nodes have sent.
     inherited: usize,
 }
@@ -45,11 +45,11 @@ impl Monitor {
     }
 
     /// The next node cannot know whether the last SDP was replicated. A version that the peer has
-    /// seen would hide a change from it, so the node may skip versions once. Nor can it know which
-    /// transactions are complete.
+    /// seen would hide a change from it, so the node may skip versions once. It may first send an
+    /// SDP with the jump of the node before it. Nor can it know which transactions are complete.
     pub(crate) fn take_over(&mut self) {
         for history in self.dialogs.values_mut() {
-            history.is_taken_over = true;
+            history.jumps_left += 1;
             history.inherited = history.sent.len();
             history.open_invite = None;
             history.open_offer = None;
@@ -144,9 +144,10 @@ impl History {
             if !repeatable.any(|sent| sent.text == text) {
                 let step = format!("{highest} to {}", sdp.version);
                 ensure!(sdp.version > highest, "a changed SDP has an old version", "{step}");
-                let is_next = sdp.version == highest + 1;
-                let is_allowed = is_next || std::mem::take(&mut self.is_taken_over);
-                ensure!(is_allowed, "the SDP version jumps", "{step}");
+                if sdp.version != highest + 1 {
+                    ensure!(self.jumps_left > 0, "the SDP version jumps", "{step}");
+                    self.jumps_left -= 1;
+                }
             }
         }
         self.sdps.push(SentSdp { sdp, text: text.to_owned(), request, is_refused: false });

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_base::secret::Secret;
-use sbc_core::contract::{CallPolicy, Config};
+use sbc_core::contract::{CallPolicy, Config, RegistrarConfig};
 use sbc_core::fixtures;
+use sbc_core::guard::{Guard, GuardConfig};
 use sbc_core::net::{Flow, Interface, InterfaceId, Transport};
+use sbc_core::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays};
 use sbc_core::routing::{
     Credential, DtmfMode, FaxMode, MediaSecurity, Peer, RecordMode, RecorderConfig,
     RecordingConfig, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, SessionTimerMode, Table,
     Transfers, TrunkConfig, UserMatch,
 };
 
+use crate::message::Message;
 use crate::relay;
 use crate::script::{Feature, Party, RECORDER, name};
 use crate::session::Scheme;
@@ -21,6 +24,11 @@ use crate::session_timer::LONG_INTERVAL_S;
 
 /// The realm of every peer's challenges.
 pub(crate) const REALM: &str = "peers.example";
+
+/// The domain of the phones that register.
+pub(crate) const DOMAIN: &str = "phones.example";
+
+pub(crate) const PICKUP_CODE: &str = "*8";
 
 pub(crate) fn sbc_address(interface: InterfaceId) -> SocketAddr {
     let ip = if interface.0 == 0 { [10, 0, 0, 9] } else { [203, 0, 113, 9] };
@@ -53,6 +61,44 @@ pub(crate) fn flow(party: usize) -> Flow {
     Flow { interface, transport: Transport::Udp, local, remote: peer_address(party), conn: None }
 }
 
+/// The REGISTER of a party. Its binding outlasts every script.
+pub(crate) fn register(party: usize) -> Message {
+    let user = number(party);
+    let address = peer_address(party);
+    Message::request("REGISTER", &format!("sip:{DOMAIN}"))
+        .with("Via", format_args!("SIP/2.0/UDP {address};branch=z9hG4bKregister{party}"))
+        .with("Max-Forwards", 70)
+        .with("From", format_args!("<sip:{user}@{DOMAIN}>;tag=register"))
+        .with("To", format_args!("<sip:{user}@{DOMAIN}>"))
+        .with("Call-ID", format_args!("register-{party}"))
+        .with("CSeq", "1 REGISTER")
+        .with("Contact", format_args!("<sip:{user}@{address}>;expires=7200"))
+}
+
+/// `None` if no party registers.
+fn registrar(parties: &[Party]) -> Option<RegistrarConfig> {
+    let users = parties.iter().enumerate().filter(|(_, party)| party.has(Feature::Registers));
+    let trunks: Vec<Arc<str>> = users.map(|(at, _)| name(at).to_string().into()).collect();
+    if trunks.is_empty() {
+        return None;
+    }
+    let mut policy = RegistrarPolicy {
+        domains: vec![DOMAIN.into()],
+        keepalive: None,
+        replicated: false,
+        ..RegistrarPolicy::default()
+    };
+    policy.codes.pickup = Some(PICKUP_CODE.into());
+    Some(RegistrarConfig {
+        policy: Arc::new(policy),
+        users: Arc::default(),
+        replays: Arc::new(Replays::new(64)),
+        settings: Arc::new(ChangedSettings::new(64)),
+        flows: Arc::new(Flows::new(1_024)),
+        trunks,
+    })
+}
+
 fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfig {
     let mut trunk = TrunkConfig::new(&name(index).to_string(), interface(index));
     let host = peer_address(index).ip().to_string().into();
@@ -72,6 +118,10 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
     }
     for feature in &party.features {
         match feature {
+            Feature::Registers => {
+                trunk.users = true;
+                trunk.peers = vec![Peer { host: DOMAIN.into(), port: None, transport: None }];
+            }
             Feature::TrunkSecurity => trunk.media_security = Some(security),
             Feature::TrunkOptionalSrtp => trunk.media_security = Some(MediaSecurity::Optional),
             Feature::TrunkTranscodes => {
@@ -134,5 +184,8 @@ pub(crate) fn config(parties: &[Party], now: Instant) -> Config {
     let interfaces = vec![listening(InterfaceId(0)), listening(InterfaceId(1))];
     let routing = Arc::new(Table::build(routing, None, now).expect("a routing table"));
     let calls = CallPolicy { recording: Arc::new(recording), ..CallPolicy::default() };
-    Config { product: "".into(), calls, ..fixtures::config(interfaces, routing) }
+    let registrar = registrar(parties);
+    // Only a node with a guard traces the refused calls of phones without a password.
+    let guard = registrar.as_ref().map(|_| Arc::new(Guard::new(GuardConfig::default(), now)));
+    Config { product: "".into(), calls, registrar, guard, ..fixtures::config(interfaces, routing) }
 }

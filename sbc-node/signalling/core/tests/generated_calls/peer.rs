@@ -7,7 +7,7 @@ use crate::dialog::{Dialog, State};
 use crate::fault::{Checked, ensure, fail};
 use crate::message::{Message, parameter};
 use crate::node;
-use crate::script::{Feature, Party, RECORDER, name};
+use crate::script::{Feature, Party, RECORDER, Twist, name};
 use crate::session::Session;
 use crate::transactions::{Awaited, Transactions};
 
@@ -83,6 +83,11 @@ impl Peer {
         (0..self.dialogs.len()).filter(|at| is_in(&self.dialogs[*at])).collect()
     }
 
+    /// Whether the peer has an INVITE without a final response.
+    pub(crate) fn is_in_set_up(&self) -> bool {
+        self.dialogs.iter().any(|dialog| dialog.state == State::Early)
+    }
+
     /// Asks the other side of a dialog to call a URI, in place of the dialog `replaced`.
     pub(crate) fn refer(&mut self, at: usize, uri: &str, replaced: Option<usize>) {
         let replaces = replaced.map(|replaced| {
@@ -145,10 +150,13 @@ impl Peer {
                 dialog.status = Some(status);
                 Ok(())
             }
-            // The peer cancels a call without media, which may end its PRACK.
-            ("PRACK", 487) if dialog.session.streams().next().is_none() => Ok(()),
-            ("PRACK" | "INFO", 300..) if dialog.state != State::Ended => {
-                fail!("a PRACK or INFO is refused", "{}", response.title())
+            ("REFER", 200..) if dialog.twist == Some(Twist::Leaves) => {
+                dialog.hang_up(&mut self.txn);
+                Ok(())
+            }
+            ("PRACK", 200..) => dialog.pracked(&mut self.txn, &request, response),
+            ("INFO", 300..) if dialog.state != State::Ended => {
+                fail!("an INFO is refused", "{}", response.title())
             }
             (_, _) => Ok(()),
         }

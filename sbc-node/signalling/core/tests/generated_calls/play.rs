@@ -8,13 +8,15 @@ use std::sync::Once;
 use sbc_core::contract::{AdoptMode, Input, MediaReport};
 use sbc_core::media::Digit;
 
-use crate::dialog::State;
+use crate::dialog::{Dialog, State};
 use crate::fault::{Checked, Fault, ensure, fail};
-use crate::media::{Leg, Media};
+use crate::media::{Leg, Media, check_sources};
 use crate::node;
 use crate::peer::{RING_MS, Reaction};
 use crate::relay::Dtmf;
-use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, name};
+use crate::script::{
+    Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, Twist, name,
+};
 use crate::sdp::{Codec, Format, Kind};
 use crate::session::Scheme;
 use crate::session_timer::LONG_INTERVAL_S;
@@ -74,7 +76,7 @@ pub(crate) fn play(script: &Script, has_ladder: bool) -> Run {
 
 fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
     let mut is_taken_over = false;
-    let mut has_refreshed = false;
+    let mut has_waited = false;
     let mut lesser = None;
     for (with, without) in with.iter().zip(without) {
         is_taken_over |= with.action == Action::Takeover;
@@ -87,9 +89,9 @@ fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
             let detail = format!("\n   with: {a:?}\nwithout: {b:?}");
             return Some((Fault { rule: "a takeover changes the call", detail }, with.action));
         }
-        // Session timers start again at a takeover, so the sides may refresh in another order.
-        has_refreshed |= is_taken_over && with.action == Action::Wait;
-        if with.listed != without.listed && !has_refreshed {
+        // A takeover moves the session timers, so the sides may refresh at other times.
+        has_waited |= with.action == Action::Wait;
+        if with.listed != without.listed && !(has_waited && is_taken_over) {
             let rule = "a takeover changes formats that are not in use";
             let detail = format!("{:?}, without it {:?}", with.listed, without.listed);
             lesser.get_or_insert((Fault { rule, detail }, with.action));
@@ -167,6 +169,7 @@ impl Stage {
             listed: Vec::new(),
         };
         self.check_dialogs()?;
+        self.check_second_answers()?;
         let Some(legs) = self.legs else { return Ok(played) };
         for leg in legs {
             self.media.shake_hands(&mut self.world, leg)?;
@@ -188,6 +191,8 @@ impl Stage {
             (Action::Call | Action::ForwardedCall | Action::CallWithEarlyUpdate, _) => {
                 self.call(step)
             }
+            (Action::Pickup, _) => self.pick_up(),
+            (Action::ClickToCall, _) => self.click_to_call(),
             (Action::HangUp, _) => self.hang_up(sides.map(|[leg, _]| leg)),
             (_, None) => Ok(Ending::Skipped),
             (Action::Invite(change), Some(sides)) => self.change(sides, change, false),
@@ -198,7 +203,7 @@ impl Stage {
                 world.run_for(u64::from(LONG_INTERVAL_S + 10) * 1000)?;
                 world.settle()
             }),
-            (Action::Transfer(kind), Some(sides)) => self.transfer(sides, kind, step.side),
+            (Action::Transfer(kind), Some(sides)) => self.transfer(sides, kind, step),
             (Action::Takeover, Some(sides)) => self.take_over(sides),
             (Action::TakeoverByReinvite, Some(sides)) => {
                 self.keeping_fax(sides, |world| world.take_over(AdoptMode::Reinvite))
@@ -221,6 +226,15 @@ impl Stage {
             };
             ensure!(open.concat().len() <= allowed, "a dialog is left", "at {}", name(party));
         }
+        Ok(())
+    }
+
+    /// The SBC may pass on a callee's second answer, but has none of its own (RFC 3261 §13.2.1).
+    fn check_second_answers(&self) -> Checked {
+        let dialogs = self.world.peers.iter().flat_map(|peer| &peer.dialogs);
+        let (received, sent): (Vec<&Dialog>, _) =
+            dialogs.filter(|dialog| dialog.has_second_answer).partition(|dialog| dialog.is_caller);
+        ensure!(received.len() <= sent.len(), "the responses to one INVITE have different SDP");
         Ok(())
     }
 
@@ -273,9 +287,75 @@ impl Stage {
             ensure!(!must, "a call fails", "{status:?}");
             return Ok(Ending::CallOver);
         };
-        self.legs = Some(legs.into());
-        self.is_recorded = self.party(0).is_recorded() || self.party(callee).is_recorded();
+        self.begin(legs.into());
         Ok(ending)
+    }
+
+    fn begin(&mut self, legs: [Leg; 2]) {
+        self.legs = Some(legs);
+        self.is_recorded = legs.iter().any(|leg| self.party(leg.party).is_recorded());
+    }
+
+    fn have_registered(&self) -> bool {
+        [1, 2].iter().all(|party| self.party(*party).has(Feature::Registers))
+    }
+
+    fn pick_up(&mut self) -> Checked<Ending> {
+        if !self.have_registered() {
+            return Ok(Ending::Skipped);
+        }
+        self.world.peers[0].call(&node::uri(0, 1), None);
+        self.world.run_for(RING_MS - 1_000)?;
+        let rings = [0, 1].iter().all(|party| self.world.peers[*party].is_in_set_up());
+        let uri = format!("sip:{}@{}", node::PICKUP_CODE, node::DOMAIN);
+        let invite = self.world.peers[2].call(&uri, None);
+        self.world.settle()?;
+        let caller = self.answered(0, None);
+        if let Some(legs) = caller.zip(self.answered(2, None)) {
+            self.begin(legs.into());
+            return Ok(Ending::Done);
+        }
+        let status = self.world.peers[2].dialogs[invite].status;
+        ensure!(!(rings && self.must_pick_up()), "a pickup fails", "{status:?}");
+        let Some(legs) = caller.zip(self.answered(1, None)) else {
+            // A caller without an offer may refuse the codecs of the picker.
+            let may_end = !self.must_connect(0, 1) || status == Some(200);
+            ensure!(may_end, "a pickup that fails ends the call", "{status:?}");
+            return Ok(Ending::CallOver);
+        };
+        self.begin(legs.into());
+        Ok(Ending::Refused)
+    }
+
+    fn must_pick_up(&self) -> bool {
+        let (caller, picker) = (self.party(0), self.party(2));
+        if picker.has(Feature::LateOffer) {
+            return false;
+        }
+        if caller.has(Feature::LateOffer) {
+            return caller.can_answer(&picker.codecs);
+        }
+        caller.can_answer(&picker.codecs) || picker.can_answer(&caller.codecs)
+    }
+
+    fn click_to_call(&mut self) -> Checked<Ending> {
+        if !self.have_registered() {
+            return Ok(Ending::Skipped);
+        }
+        self.world.dial(1, 0)?;
+        self.world.settle()?;
+        let Some(legs) = self.answered(0, None).zip(self.answered(1, None)) else {
+            let mut codecs = self.party(1).codecs.clone();
+            // With `early-offer`, the phone is offered G.711 alone.
+            if self.party(1).has(Feature::TrunkEarlyOffer) {
+                codecs.retain(|codec| codec.is_g711());
+            }
+            let must = !codecs.is_empty() && self.party(0).can_answer(&codecs);
+            ensure!(!must, "a click-to-call fails");
+            return Ok(Ending::CallOver);
+        };
+        self.begin(legs.into());
+        Ok(Ending::Done)
     }
 
     /// A side moves its media by UPDATE in the early dialog, if RFC 3311 lets it. The SBC may
@@ -380,7 +460,7 @@ impl Stage {
     /// One digit, with the signalling that it needs, must arrive once.
     fn dtmf(&mut self, sides: [Leg; 2]) -> Checked<Ending> {
         let [sender, receiver] = sides;
-        if !self.is_talking(sides) {
+        if !self.is_talking(sides) || !self.world.dialog(sender).session.wants_to_send() {
             return Ok(Ending::Skipped);
         }
         let from = self.media.main_end(&self.world, sender)?;
@@ -419,7 +499,7 @@ impl Stage {
         self.keeping_fax(sides, |world| world.take_over(AdoptMode::Address))
     }
 
-    fn transfer(&mut self, sides: [Leg; 2], kind: Transfer, side: usize) -> Checked<Ending> {
+    fn transfer(&mut self, sides: [Leg; 2], kind: Transfer, step: &Step) -> Checked<Ending> {
         let [transferor, transferee] = sides;
         let is_free = |party: &usize| sides.iter().all(|leg| leg.party != *party);
         let target = [2, 3, 0].into_iter().find(is_free).expect("a third phone");
@@ -436,38 +516,50 @@ impl Stage {
             true => self.must_connect(transferee.party, target),
             false => self.party(target).can_answer(&self.world.dialog(transferee).session.shown),
         };
+        let may_refuse = matches!(step.twist, Some(Twist::KeepsCodec | Twist::Refuses));
+        let must = must && (is_passed || !may_refuse);
         let uri = node::uri(transferor.party, target);
         let consultation = if consults { self.consult(transferor, &uri, kind)? } else { None };
+        // The SBC joins two legs only if their audio is on the same `m=` line.
+        let line = |leg: Leg| self.world.dialog(leg).session.main_line();
+        let fits = self.answered(target, None).is_none_or(|leg| line(leg) == line(transferee));
+        let must = must && (is_passed || fits);
         if kind == Transfer::ToBusy {
             self.world.peers[target].reaction = Reaction::IsBusy;
         }
         let peer = &mut self.world.peers[transferor.party];
         peer.refer(transferor.dialog, &uri, consultation.map(|leg| leg.dialog));
-        self.world.settle()?;
+        self.play_twist(sides, step)?;
         self.world.peers[target].reaction = Reaction::Answers;
 
         let status = self.world.dialog(transferor).status;
         let stays = self.answered(transferee.party, is_passed.then_some(transferee));
         let is_over = self.world.dialog(transferor).state == State::Ended;
         if let (true, Some(stays), Some(joins)) = (is_over, stays, self.answered(target, None)) {
-            self.legs = Some(if side == 0 { [joins, stays] } else { [stays, joins] });
+            self.legs = Some(if step.side == 0 { [joins, stays] } else { [stays, joins] });
             self.is_recorded &= !is_passed;
             self.is_recorded |= self.party(target).is_recorded();
             let is_trusted =
                 [stays, joins].map(|leg| self.party(leg.party).has(Feature::TrunkTrusted));
-            let partner = &self.world.dialog(stays).partner;
+            let Dialog { partner, has_refused, .. } = self.world.dialog(stays);
             // RFC 4916
             let is_known = is_trusted != [true; 2] || partner.contains(&node::number(target));
-            ensure!(is_known, "the transferee does not learn its new partner", "{partner}");
+            ensure!(
+                is_known || *has_refused,
+                "the transferee does not learn its new partner",
+                "{partner}"
+            );
             return Ok(Ending::Done);
         }
-        ensure!(!must || is_refused || kind == Transfer::ToBusy, "a transfer fails", "{status:?}");
+        let has_met_offer = step.twist == Some(Twist::Turns) && status == Some(491);
+        let may_fail = is_refused || has_met_offer || kind == Transfer::ToBusy;
+        ensure!(!must || may_fail, "a transfer fails", "{status:?}");
         // The transferor gives its consultation up.
         if let Some(leg) = self.answered(transferor.party, Some(transferor)) {
             self.world.peers[leg.party].hang_up(leg.dialog);
             self.world.settle()?;
         }
-        if is_over && !must {
+        if is_over && (!must || step.twist == Some(Twist::Leaves)) {
             // The target has answered with codecs that the transferee has then refused.
             self.legs = None;
             return Ok(Ending::CallOver);
@@ -478,6 +570,21 @@ impl Stage {
         } else {
             Ending::Refused
         })
+    }
+
+    /// Runs a transfer from its REFER to its end.
+    fn play_twist(&mut self, [transferor, transferee]: [Leg; 2], step: &Step) -> Checked {
+        let leg = if step.twist == Some(Twist::Leaves) { transferor } else { transferee };
+        self.world.peers[leg.party].dialogs[leg.dialog].twist = step.twist;
+        let can_turn = self.world.dialog(leg).session.other_codec().is_some();
+        if step.twist == Some(Twist::Turns) && can_turn {
+            self.intend(leg, step.gap_ms, Change::OtherCodec, false);
+        }
+        self.world.run_for(RING_MS / 3)?;
+        check_sources(&self.world, transferee)?;
+        self.world.settle()?;
+        self.world.peers[leg.party].dialogs[leg.dialog].twist = None;
+        Ok(())
     }
 
     /// The transferor calls the target. Returns its dialog, if the SBC has begun one.

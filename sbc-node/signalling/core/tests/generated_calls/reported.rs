@@ -1,5 +1,5 @@
-//! Scripts of faults that users of other SIP servers have reported. They do not depend on a seed,
-//! so they stay when the generator changes.
+//! Scripts of faults that users of other SIP servers have reported, or that a rare seed has found.
+//! They do not depend on a seed, so they stay when the generator changes.
 
 use crate::script::Feature::*;
 use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer};
@@ -19,9 +19,15 @@ fn script(parties: &[(&[Codec], &[Feature])], steps: &[(Action, usize)]) -> Scri
         side,
         lost: None,
         gap_ms: 0,
+        twist: None,
         crash: None,
     });
     Script { parties, steps: steps.collect() }
+}
+
+fn beginning_with(action: Action, side: usize, mut script: Script) -> Script {
+    script.steps[0] = Step { action, side, ..script.steps[0] };
+    script
 }
 
 /// Each script with its subject. All of their steps must succeed.
@@ -29,6 +35,7 @@ pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
     let blind = Action::Transfer(Transfer::Blind);
     let ask = Action::Invite(Change::AskForOffer);
     let hold = Action::Invite(Change::Hold);
+    let fax = Action::Invite(Change::Fax);
     let plain: (&[Codec], &[Feature]) = (&[Pcma], &[]);
     vec![
         (
@@ -95,6 +102,156 @@ pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
             script(
                 &[(&[Opus], &[OnlyWideEvents]), (&[Opus], &[])],
                 &[(Action::Takeover, 0), (Action::Dtmf, 0)],
+            ),
+        ),
+        (
+            "ringback, and then early media of a later target in another codec",
+            beginning_with(
+                Action::ForwardedCall,
+                0,
+                script(
+                    &[(&[Pcma, Opus], &[TrunkRingback]), plain, plain, (&[Opus], &[EarlyMedia])],
+                    &[],
+                ),
+            ),
+        ),
+        (
+            "a recorder stays over a takeover during a fax",
+            script(
+                &[(&[Pcma], &[T38, TrunkRequiresRecording]), (&[Pcma], &[T38])],
+                &[(fax, 0), (Action::Takeover, 0), (fax, 0)],
+            ),
+        ),
+        (
+            "the early UPDATE of a callee that has answered the SBC's own offer",
+            beginning_with(
+                Action::CallWithEarlyUpdate,
+                1,
+                script(
+                    &[
+                        (&[Pcma], &[LateOffer, Update]),
+                        (&[Pcma], &[TrunkEarlyOffer, Supports100rel, Update, EarlyMedia]),
+                    ],
+                    &[],
+                ),
+            ),
+        ),
+        (
+            "a side stays on hold in its answer to the SBC's own offer",
+            script(&[plain, (&[Pcma], &[TrunkHoldMusic, TrunkEarlyOffer])], &[(hold, 0), (ask, 0)]),
+        ),
+        (
+            "an answer has other payload types while SRTP passes end to end",
+            script(
+                &[(&[Opus], &[Sdes, OtherNumbers]), (&[Opus], &[OwnNumbers])],
+                &[(Action::TakeoverByReinvite, 0)],
+            ),
+        ),
+        (
+            "a peer returns from a fax with other payload types",
+            script(
+                &[(&[Pcma], &[TrunkFaxGateway]), (&[Opus], &[OtherNumbers, T38, TrunkTranscodes])],
+                &[(fax, 1), (fax, 1)],
+            ),
+        ),
+        (
+            "the caller moves its media in the early dialog of the ringback",
+            script(&[(&[Pcma], &[Requires100rel, MovesInPrack, TrunkRingback])], &[]),
+        ),
+        (
+            "a fax through the gateway beside a declined stream with SRTP",
+            script(&[(&[Pcma], &[TrunkFaxGateway, OffersTwice]), (&[Pcma], &[T38])], &[(fax, 1)]),
+        ),
+        (
+            "ringback goes on where the caller has moved its media",
+            beginning_with(
+                Action::ForwardedCall,
+                0,
+                script(&[(&[Pcma], &[Requires100rel, MovesInPrack, TrunkRingback])], &[]),
+            ),
+        ),
+        (
+            "a click-to-call to a phone that needs an offer with SRTP",
+            beginning_with(
+                Action::ClickToCall,
+                0,
+                script(
+                    &[
+                        plain,
+                        (&[Pcma], &[Sdes, TrunkSecurity, TrunkEarlyOffer, Registers]),
+                        (&[Pcma], &[Registers]),
+                    ],
+                    &[],
+                ),
+            ),
+        ),
+        (
+            "a transferee keeps the target of an attended transfer on hold",
+            script(
+                &[plain, plain, (&[Pcma], &[TrunkHoldMusic])],
+                &[(hold, 0), (Action::Transfer(Transfer::Attended), 1)],
+            ),
+        ),
+        (
+            "a picker has another codec under the caller's payload type for DTMF",
+            beginning_with(
+                Action::Pickup,
+                0,
+                script(
+                    &[
+                        (&[Pcma], &[OtherNumbers]),
+                        (&[Pcma], &[Registers]),
+                        (&[Pcma, Opus], &[Registers]),
+                    ],
+                    &[],
+                ),
+            ),
+        ),
+        (
+            "a pickup of a caller without an offer, whose trunk demands SRTP",
+            beginning_with(
+                Action::Pickup,
+                0,
+                script(
+                    &[
+                        (&[Pcma], &[Sdes, LateOffer, TrunkSecurity]),
+                        (&[Pcma], &[Registers]),
+                        (&[Pcma], &[Registers]),
+                    ],
+                    &[],
+                ),
+            ),
+        ),
+        (
+            "a fax through the gateway to a picker with more streams",
+            beginning_with(
+                Action::Pickup,
+                0,
+                script(
+                    &[
+                        (&[Pcma], &[T38]),
+                        (&[Pcma], &[Registers]),
+                        (&[Pcma], &[TrunkFaxGateway, VideoFirst, Registers]),
+                    ],
+                    &[(fax, 0)],
+                ),
+            ),
+        ),
+        (
+            "a takeover after DTMF by INFO",
+            script(
+                &[(&[Opus], &[NoEvents]), (&[Opus], &[])],
+                &[(Action::Dtmf, 1), (Action::Takeover, 0)],
+            ),
+        ),
+        (
+            "a recorder keeps its payload types over a takeover and a transfer",
+            script(
+                &[
+                    (&[Pcma, Opus], &[OtherNumbers]),
+                    (&[Opus, Pcma], &[OwnNumbers, TrunkInband, TrunkRecords]),
+                ],
+                &[(Action::Takeover, 0), (blind, 0)],
             ),
         ),
     ]

@@ -6,6 +6,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
+use crate::peer::RING_MS;
 use crate::sdp::Codec;
 
 /// The index of the recorder among the parties. The phones are before it; phone 0 calls phone 1.
@@ -37,6 +38,14 @@ pub(crate) enum Feature {
     LateOffer,
     /// Rings by a 183 with SDP.
     EarlyMedia,
+    /// Answers again in its 2xx after unreliable early media, with another port and its last codec.
+    AnswersTwice,
+    /// Offers another media port in its PRACK.
+    MovesInPrack,
+    /// Offers one other codec in its PRACK.
+    TurnsInPrack,
+    /// Answers 488 to a PRACK with an offer.
+    RefusesPrackOffers,
     /// Answers with one codec.
     OneCodec,
     /// Answers in the order of its own codecs.
@@ -56,6 +65,16 @@ pub(crate) enum Feature {
     HoldsInactive,
     T38,
     Video,
+    /// Has video, on the first `m=` line of its offer.
+    VideoFirst,
+    /// Offers its audio on two `m=` lines at first, the first of them with SDES.
+    OffersTwice,
+    /// Never sends media, like a speaker for paging.
+    OnlyListens,
+    /// Answers each offer inside a dialog with another media port.
+    NewPorts,
+    /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
+    Registers,
     /// `media-security` names the peer's encryption. Without it, the peer accepts any at first.
     TrunkSecurity,
     TrunkOptionalSrtp,
@@ -92,6 +111,9 @@ const PHONE_FEATURES: &[&[(Feature, u32)]] = &[
     &[(ChallengesCalls, 8), (ChallengesAll, 10)],
     &[(LateOffer, 18)],
     &[(EarlyMedia, 30)],
+    &[(AnswersTwice, 30)],
+    &[(MovesInPrack, 20), (TurnsInPrack, 20)],
+    &[(RefusesPrackOffers, 25)],
     &[(OneCodec, 45)],
     &[(OwnOrder, 40)],
     &[(OtherNumbers, 30)],
@@ -99,8 +121,9 @@ const PHONE_FEATURES: &[&[(Feature, u32)]] = &[
     &[(KeepsCodecs, 40)],
     &[(NoEvents, 12), (WideEvents, 25), (OnlyWideEvents, 15)],
     &[(HoldsInactive, 25)],
-    &[(T38, 55), (TrunkFaxGateway, 25)],
-    &[(Video, 12)],
+    &[(T38, 55), (TrunkFaxGateway, 25), (OnlyListens, 6)],
+    &[(Video, 9), (VideoFirst, 7), (OffersTwice, 9)],
+    &[(NewPorts, 15)],
     &[(TrunkSecurity, 45), (TrunkOptionalSrtp, 8)],
     &[(TrunkTranscodes, 30)],
     &[(TrunkRfc4733, 8), (TrunkInfo, 8), (TrunkInband, 8)],
@@ -119,6 +142,7 @@ const RECORDER_FEATURES: &[&[(Feature, u32)]] = &[
     &[(Update, 50)],
     &[(ChallengesAll, 10)],
     &[(OneCodec, 50)],
+    &[(NewPorts, 15)],
     &[(NoEvents, 25), (WideEvents, 50)],
 ];
 
@@ -142,6 +166,18 @@ impl Party {
 
     pub(crate) fn has_any(&self, features: &[Feature]) -> bool {
         features.iter().any(|feature| self.has(*feature))
+    }
+
+    pub(crate) fn has_video(&self) -> bool {
+        self.has_any(&[Video, VideoFirst])
+    }
+
+    fn add(&mut self, features: &[Feature]) {
+        for feature in features {
+            if !self.has(*feature) {
+                self.features.push(*feature);
+            }
+        }
     }
 
     pub(crate) fn is_recorded(&self) -> bool {
@@ -210,6 +246,29 @@ pub(crate) enum Transfer {
     ToBusy,
 }
 
+/// Something that a side does in the middle of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Twist {
+    /// The transferee answers 491 to the first offer.
+    IsBusyOnce,
+    /// The transferee answers 488 to an offer without a codec in use.
+    KeepsCodec,
+    /// The transferee answers 488 to every offer.
+    Refuses,
+    /// The transferee offers another codec.
+    Turns,
+    /// The transferor hangs up as soon as its REFER is accepted.
+    Leaves,
+}
+
+pub(crate) const TWISTS: &[(Twist, u32)] = &[
+    (Twist::IsBusyOnce, 8),
+    (Twist::KeepsCodec, 12),
+    (Twist::Refuses, 8),
+    (Twist::Turns, 14),
+    (Twist::Leaves, 12),
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Action {
     /// The first step of a script: phone 1 answers.
@@ -218,6 +277,10 @@ pub(crate) enum Action {
     ForwardedCall,
     /// The first step of a script: a side sends an offer by UPDATE while phone 1 rings.
     CallWithEarlyUpdate,
+    /// The first step of a script: phone 2 picks the call up while phone 1 rings.
+    Pickup,
+    /// The first step of a script: the SBC calls phone 1, and then phone 0 for it.
+    ClickToCall,
     Invite(Change),
     /// By re-INVITE if the peer has no UPDATE.
     Update(Change),
@@ -235,8 +298,13 @@ pub(crate) enum Action {
     HangUp,
 }
 
-const FIRST_ACTIONS: &[(Action, u32)] =
-    &[(Action::Call, 14), (Action::ForwardedCall, 3), (Action::CallWithEarlyUpdate, 3)];
+const FIRST_ACTIONS: &[(Action, u32)] = &[
+    (Action::Call, 12),
+    (Action::ForwardedCall, 3),
+    (Action::CallWithEarlyUpdate, 3),
+    (Action::Pickup, 2),
+    (Action::ClickToCall, 2),
+];
 
 const ACTIONS: &[(Action, u32)] = &[
     (Action::Invite(Change::Hold), 10),
@@ -277,8 +345,9 @@ pub(crate) struct Step {
     pub(crate) side: usize,
     /// The message of this step that the network loses, counted from 0.
     pub(crate) lost: Option<u32>,
-    /// The delay of the second request of a glare.
+    /// The delay of the second request of a glare, or of the offer of [`Twist::Turns`].
     pub(crate) gap_ms: u64,
+    pub(crate) twist: Option<Twist>,
     pub(crate) crash: Option<Crash>,
 }
 
@@ -297,11 +366,20 @@ impl Step {
     fn generate(rng: &mut StdRng, actions: &[(Action, u32)]) -> Step {
         let total = actions.iter().map(|(_, weight)| weight).sum();
         let action = draw(rng, actions, total).expect("the weights add up to the total");
-        let messages = if matches!(action, Action::Transfer(_)) { 24 } else { 9 };
+        let is_transfer = matches!(action, Action::Transfer(_));
+        let has_two_calls = is_transfer || matches!(action, Action::Pickup | Action::ClickToCall);
+        let messages = if has_two_calls { 24 } else { 9 };
         let lost = rng.random_ratio(1, 4).then(|| rng.random_range(0..messages));
-        let is_glare = matches!(action, Action::Glare(_));
-        let gap_ms = if is_glare { rng.random_range(0..4) * 8 } else { 0 };
-        Step { action, side: rng.random_range(0..2), lost, gap_ms, crash: None }
+        let twist = if is_transfer { draw(rng, TWISTS, 100) } else { None };
+        let gap_ms = match (action, twist) {
+            (Action::Glare(_), _) => rng.random_range(0..4) * 8,
+            // Around the REFER, while the target rings, or around its answer.
+            (_, Some(Twist::Turns)) => {
+                rng.random_range(0..3) * RING_MS / 2 + rng.random_range(0..6) * 8
+            }
+            (_, _) => 0,
+        };
+        Step { action, side: rng.random_range(0..2), lost, gap_ms, twist, crash: None }
     }
 }
 
@@ -333,10 +411,13 @@ impl Script {
         let mut steps = vec![Step::generate(rng, FIRST_ACTIONS)];
         // An UPDATE in an early dialog needs a reliable answer first (RFC 3311 §5.1).
         if steps[0].action == Action::CallWithEarlyUpdate {
-            for party in &mut parties[..2] {
-                let mut needed = vec![Supports100rel, Update, EarlyMedia];
-                needed.retain(|feature| !party.has(*feature));
-                party.features.extend(needed);
+            parties[..2].iter_mut().for_each(|p| p.add(&[Supports100rel, Update, EarlyMedia]));
+        }
+        if matches!(steps[0].action, Action::Pickup | Action::ClickToCall) {
+            for party in &mut parties[1..3] {
+                party.add(&[Registers]);
+                // The SBC has no password for a phone.
+                party.features.retain(|f| !matches!(f, ChallengesCalls | ChallengesAll));
             }
         }
         for _ in 0..rng.random_range(1..=6) {
@@ -399,6 +480,7 @@ impl Script {
         add(&|script| script.steps[0].action = Action::Call);
         for at in 0..self.steps.len() {
             add(&|script| script.steps[at].lost = None);
+            add(&|script| script.steps[at].twist = None);
             add(&|script| script.steps[at].crash = None);
             add(&|script| script.steps[at].crash.iter_mut().for_each(|c| c.is_repeated = false));
             add(&|script| script.steps[at].crash.iter_mut().for_each(|c| c.is_cut_off = false));
@@ -431,6 +513,9 @@ pub(crate) fn name(party: usize) -> char {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} by side {}", self.action, self.side)?;
+        if let Some(twist) = self.twist {
+            write!(f, ", {twist:?}")?;
+        }
         if self.gap_ms > 0 {
             write!(f, ", {} ms apart", self.gap_ms)?;
         }

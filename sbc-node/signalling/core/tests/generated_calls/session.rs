@@ -46,12 +46,14 @@ impl Scheme {
         }
     }
 
-    fn protocol(self) -> &'static str {
-        match self {
+    /// The scheme with its usual protocol.
+    fn named(self) -> (Scheme, String) {
+        let protocol = match self {
             Scheme::Plain => "RTP/AVP",
             Scheme::Sdes => "RTP/SAVP",
             Scheme::Dtls => "UDP/TLS/RTP/SAVPF",
-        }
+        };
+        (self, protocol.to_owned())
     }
 }
 
@@ -115,6 +117,12 @@ struct Wishes {
     moves: u16,
 }
 
+impl Wishes {
+    fn sends(self, party: &Party) -> bool {
+        !party.has(Feature::OnlyListens) && !(self.holds && party.has(Feature::HoldsInactive))
+    }
+}
+
 /// The media session of one dialog.
 #[derive(Clone)]
 pub(crate) struct Session {
@@ -131,6 +139,8 @@ pub(crate) struct Session {
     /// The encryption of the audio and its protocol, once the trunk or an answer has set them.
     scheme: Option<(Scheme, String)>,
     key_number: u32,
+    /// The answer that is being made is the second one to its offer.
+    is_second_answer: bool,
     /// The payload types of each stream so far, in the SDP of either side.
     numbers: Vec<(usize, Format)>,
     /// The codecs that the peer has named in its offers and answers.
@@ -149,8 +159,9 @@ impl Session {
             in_force: None,
             open: None,
             last_sent: None,
-            scheme: is_set.then(|| (preferred, preferred.protocol().to_owned())),
+            scheme: is_set.then(|| preferred.named()),
             key_number: 0,
+            is_second_answer: false,
             numbers: Vec::new(),
             shown: Vec::new(),
         }
@@ -167,6 +178,20 @@ impl Session {
 
     pub(crate) fn stream(&self, kind: Kind) -> Option<Agreed<'_>> {
         self.streams().find(|stream| stream.own.kind == kind)
+    }
+
+    /// The `m=` line of the audio or fax in use.
+    pub(crate) fn main_line(&self) -> Option<usize> {
+        let (own, sbc) = self.in_force.as_ref()?;
+        let mut lines = own.streams.iter().zip(&sbc.streams);
+        lines.position(|(own, sbc)| own.is_active() && sbc.is_active() && own.kind != Kind::Video)
+    }
+
+    /// Whether an offer has a codec that is in use.
+    pub(crate) fn has_codec_in(&self, text: &str) -> Checked<bool> {
+        let used = self.stream(Kind::Audio).map(Agreed::codecs).unwrap_or_default();
+        let offer = Sdp::read(text)?;
+        Ok(offer.streams.iter().any(|stream| used.iter().any(|codec| stream.has(*codec))))
     }
 
     pub(crate) fn has_open_offer(&self) -> bool {
@@ -187,7 +212,7 @@ impl Session {
     }
 
     pub(crate) fn wants_to_send(&self) -> bool {
-        !(self.wishes.holds && self.party.has(Feature::HoldsInactive))
+        self.wishes.sends(&self.party)
     }
 
     /// The codec that [`Change::OtherCodec`] offers.
@@ -224,31 +249,49 @@ impl Session {
         // §8: every former `m=` line stays.
         let former = self.in_force.iter().flat_map(|(own, _)| &own.streams);
         let mut streams: Vec<Stream> = former.map(|stream| self.declined(stream)).collect();
+        let codecs = [codecs.clone(), self.events(&codecs)].concat();
+        let scheme =
+            self.scheme.clone().unwrap_or_else(|| Scheme::preferred_by(&self.party).named());
+        let has_video = self.party.has_video() && !wishes.faxes;
+        if streams.is_empty() && self.party.has(Feature::OffersTwice) {
+            let second = if scheme.0 == Scheme::Sdes { Scheme::Plain.named() } else { scheme };
+            let lines = [Scheme::Sdes.named(), second].into_iter().enumerate();
+            return lines
+                .map(|(at, scheme)| self.offered_stream(at, Kind::Audio, &codecs, &scheme, wishes))
+                .collect();
+        }
+        if streams.is_empty() && self.party.has(Feature::VideoFirst) {
+            streams.push(self.offered_stream(0, Kind::Video, &[Codec::Vp8], &scheme, wishes));
+        }
+        let main = self.main_line().unwrap_or(streams.len());
+        let video = streams.iter().position(|stream| stream.kind == Kind::Video);
+        let video = video.unwrap_or(streams.len().max(main + 1));
         let mut put = |index: usize, stream: Stream| match streams.get_mut(index) {
             Some(place) => *place = stream,
             None => streams.push(stream),
         };
         if wishes.faxes {
-            put(0, Stream::new(Kind::Image, self.address(0, wishes), "udptl"));
-            return streams;
+            put(main, Stream::new(Kind::Image, self.address(main, wishes), "udptl"));
+        } else {
+            put(main, self.offered_stream(main, Kind::Audio, &codecs, &scheme, wishes));
         }
-        let codecs = [codecs.clone(), self.events(&codecs)].concat();
-        put(0, self.offered_stream(0, Kind::Audio, &codecs, wishes));
-        if self.party.has(Feature::Video) {
-            put(1, self.offered_stream(1, Kind::Video, &[Codec::Vp8], wishes));
+        if has_video {
+            put(video, self.offered_stream(video, Kind::Video, &[Codec::Vp8], &scheme, wishes));
         }
         streams
     }
 
-    fn offered_stream(&self, index: usize, kind: Kind, codecs: &[Codec], wishes: Wishes) -> Stream {
-        let preferred = Scheme::preferred_by(&self.party);
-        let (scheme, protocol) = match &self.scheme {
-            Some((scheme, protocol)) => (*scheme, protocol.as_str()),
-            None => (preferred, preferred.protocol()),
-        };
+    fn offered_stream(
+        &self,
+        index: usize,
+        kind: Kind,
+        codecs: &[Codec],
+        (scheme, protocol): &(Scheme, String),
+        wishes: Wishes,
+    ) -> Stream {
         let mut stream = Stream::new(kind, self.address(index, wishes), protocol);
         stream.receives = !wishes.holds;
-        stream.sends = !(wishes.holds && self.party.has(Feature::HoldsInactive));
+        stream.sends = wishes.sends(&self.party);
         for codec in codecs {
             let known = self.numbers.iter().find(|(at, f)| *at == index && f.codec == *codec);
             let own = || self.own_format(index, *codec, &stream.formats);
@@ -299,7 +342,7 @@ impl Session {
 
     fn address(&self, index: usize, wishes: Wishes) -> SocketAddr {
         let index = u16::try_from(index).expect("a few streams");
-        SocketAddr::new(self.base.ip(), self.base.port() + 10 * wishes.moves + 2 * index)
+        SocketAddr::new(self.base.ip(), self.base.port() + 10 * (wishes.moves % 10) + 2 * index)
     }
 
     fn declined(&self, stream: &Stream) -> Stream {
@@ -353,13 +396,19 @@ impl Session {
         self.check_numbers(&offer)?;
         let key_number = self.key_number;
         self.key_number += u32::from(self.party.has(Feature::NewKeys));
+        let wishes = self.wishes;
+        self.wishes.moves += u16::from(self.is_agreed() && self.party.has(Feature::NewPorts));
         let mut streams = Vec::new();
         for (index, offered) in offer.streams.iter().enumerate() {
             let answered = self.answered_stream(index, offered)?;
             streams.push(answered.unwrap_or_else(|| self.declined(offered)));
         }
+        if !self.is_recorder {
+            self.keep_one_audio(&mut streams);
+        }
         if !streams.iter().any(|stream| stream.is_active() && stream.kind != Kind::Video) {
             self.key_number = key_number;
+            self.wishes = wishes;
             let streams = offer.streams.iter().map(|stream| self.declined(stream)).collect();
             return Ok(Err(self.clone().next_sdp(streams, false).write(self.base.ip())));
         }
@@ -367,6 +416,31 @@ impl Session {
         let text = answer.write(self.base.ip());
         self.agree(answer, offer)?;
         Ok(Ok(text))
+    }
+
+    /// Answers an offer again, as if the former answer had not been.
+    pub(crate) fn answer_otherwise(&mut self, text: &str) -> Checked<Option<String>> {
+        self.shown.clear();
+        self.wishes.moves += 1;
+        self.is_second_answer = true;
+        let answer = self.answer(text);
+        self.is_second_answer = false;
+        Ok(answer?.ok())
+    }
+
+    /// A phone takes one of several audio streams: that in use, or else one with its encryption.
+    fn keep_one_audio(&self, streams: &mut [Stream]) {
+        let is_audio = |stream: &Stream| stream.is_active() && stream.kind == Kind::Audio;
+        let preferred = Scheme::preferred_by(&self.party);
+        let lines = streams.iter().enumerate().filter(|(_, stream)| is_audio(stream));
+        let best = lines
+            .min_by_key(|(at, s)| (Some(*at) != self.main_line(), Scheme::of(s) != preferred))
+            .map(|(at, _)| at);
+        for (at, stream) in streams.iter_mut().enumerate() {
+            if is_audio(stream) && Some(at) != best {
+                *stream = self.declined(stream);
+            }
+        }
     }
 
     fn answered_stream(&self, index: usize, offered: &Stream) -> Checked<Option<Stream>> {
@@ -419,7 +493,7 @@ impl Session {
 
     fn answered_formats(&self, index: usize, offered: &Stream) -> Vec<Format> {
         let mut codecs = match offered.kind {
-            Kind::Video if self.party.has(Feature::Video) => vec![Codec::Vp8],
+            Kind::Video if self.party.has_video() => vec![Codec::Vp8],
             Kind::Video | Kind::Image => Vec::new(),
             Kind::Audio => self.party.codecs.clone(),
         };
@@ -427,7 +501,10 @@ impl Session {
         if !self.party.has(Feature::OwnOrder) {
             codecs.sort_by_key(|codec| offered.formats.iter().position(|f| f.codec == *codec));
         }
-        if self.party.has(Feature::OneCodec) {
+        if self.is_second_answer {
+            codecs.reverse();
+        }
+        if self.party.has(Feature::OneCodec) || self.is_second_answer {
             codecs.truncate(1);
         }
         if codecs.is_empty() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sbc_core::b2bua::Dial;
 use sbc_core::contract::{
     AdoptMode, Destination, Direction, Event, Input, Output, Record, ReplicatedCall, Transmit,
     WallClock,
@@ -20,7 +21,7 @@ use crate::monitor::Monitor;
 use crate::node;
 use crate::peer::Peer;
 use crate::relay;
-use crate::script::{Crash, Party, Step, name};
+use crate::script::{Crash, Feature, Party, Step, name};
 use crate::sdp::Sdp;
 
 const LATENCY_MS: u64 = 10;
@@ -71,6 +72,12 @@ fn new_core(parties: &[Party], start: Instant, now: u64, node: u8) -> Core {
     let at = start + Duration::from_millis(now);
     let clock = WallClock::new(at, 1_800_000_000_000 + now);
     let mut core = Core::new(Arc::new(node::config(parties, at)), [node; 32], clock);
+    // The phones register outside the script, with each node.
+    for party in (0..parties.len()).filter(|party| parties[*party].has(Feature::Registers)) {
+        let data = Bytes::from(node::register(party).to_string());
+        core.handle(at, Input::Message { flow: node::flow(party), data }, &mut relay::anchor(0));
+        while core.poll().is_some() {}
+    }
     core.sample(u64::MAX);
     core
 }
@@ -143,7 +150,16 @@ impl World {
                 inputs.extend(self.output(output)?);
             }
         }
-        self.ladders.check()
+        self.ladders.check(false)
+    }
+
+    /// The SBC calls the user `phone`, and then the party `to` for it.
+    pub(crate) fn dial(&mut self, phone: usize, to: usize) -> Checked {
+        let now = self.start + Duration::from_millis(self.now);
+        let dial = Dial { user: node::number(phone).into(), to: node::number(to).into() };
+        let begun = self.core.dial(now, &mut self.relay, &dial);
+        ensure!(begun.is_ok(), "the SBC does not begin a call", "{begun:?}");
+        self.input(Input::Tick)
     }
 
     /// Does the edge's part. Returns its answer to the core.
@@ -283,7 +299,7 @@ impl World {
             self.run_for(SILENCE_MS.saturating_sub(self.now - self.last_sent_at).max(500))?;
             let is_silent = self.now - self.last_sent_at >= SILENCE_MS;
             if is_silent && self.peers.iter().all(Peer::is_idle) {
-                return Ok(());
+                return self.ladders.check(true);
             }
             ensure!(self.now < limit, "a step does not come to rest");
         }
