@@ -162,9 +162,13 @@ fn is_unsettled(call: CallView<'_>, side: Side) -> bool {
     });
     let lacks_answer = Side::BOTH.into_iter().any(|side| unanswered_offer(call, side).is_some());
     let is_revised = call.leg(side).is_some_and(|leg| leg.sdp.revised().is_some());
+    // A review of the session makes its offers without waiting for a commit.
+    let is_reviewed =
+        call.leg(side).is_some_and(|leg| leg.sdp.has_trial() || leg.sdp.awaits_answer())
+            || (call.media.needs_review() && call.exchanges.held.is_some());
     // The call to a transfer target sends its offer before its first commit.
     let is_moving = call.phase.transfer().is_some_and(|t| t.hands_over() && t.by != side);
-    is_held || is_passed || lacks_answer || is_revised || is_moving
+    is_held || is_passed || lacks_answer || is_revised || is_reviewed || is_moving
 }
 
 /// The CSeq of our re-INVITE whose 2xx had an offer, while the ACK waits for the answer.
