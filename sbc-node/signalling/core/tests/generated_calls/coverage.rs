@@ -54,6 +54,11 @@ impl Family {
         matches!(self, Family::Refresh | Family::Fax | Family::Takeover)
     }
 
+    /// A fax needs both directions.
+    fn can_meet(self, feature: Feature) -> bool {
+        (self, feature) != (Family::Fax, Feature::OnlyListens)
+    }
+
     fn can_have(self, service: &str) -> bool {
         match service {
             "T.38" | "fax gateway" => self.fits_fax(),
@@ -136,7 +141,7 @@ impl Coverage {
         families.sort();
         families.dedup();
         for &family in &families {
-            for feature in Feature::all() {
+            for feature in Feature::all().filter(|feature| family.can_meet(*feature)) {
                 add(format!("{family:?} with {feature:?}"), self.features.get(&(family, feature)));
             }
             for service in SERVICES.into_iter().filter(|service| family.can_have(service)) {
