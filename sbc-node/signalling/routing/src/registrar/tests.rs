@@ -96,6 +96,7 @@ impl Bench {
         while let Some(at) = self.registrar.bindings().deadline().filter(|&at| at <= end) {
             self.now = self.now.max(at);
             self.registrar.bindings().handle_tick(self.now);
+            self.registrar.bindings().poll_moves(self.now);
             due.extend(std::iter::from_fn(|| self.registrar.bindings().poll()));
         }
         self.now = end;

@@ -111,7 +111,8 @@ impl fmt::Display for Method {
 /// - 486: the called user has set do not disturb
 /// - 487: the INVITE was cancelled
 /// - 488: SDP that cannot be parsed or has a forbidden address; no codec that any target allows, or
-///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity; encryption that
+///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity;
+///   `No Common Codec` if the answer has no codec of the offer; encryption that
 ///   the trunk does not accept ([srtp.md](srtp.md)); only streams over TCP;
 ///   active streams after the eighth `m=` line; a re-INVITE that would lose a running stream for
 ///   one of these reasons (the call continues)
