@@ -72,6 +72,8 @@ pub(crate) fn mark_unsettled(call: CallView<'_>, legs: [&mut ReplicatedLeg; 2]) 
             UNANNOUNCED.clone_into(&mut leg.contact);
             let padded = leg.sdp_local.as_ref().and_then(|ours| with_offered_streams(call, ours));
             leg.sdp_local = padded.or(leg.sdp_local.take());
+        } else if call.phase.up().is_some() && is_reviewed(call, side) {
+            UNANNOUNCED.clone_into(&mut leg.contact);
         }
     }
 }
@@ -101,7 +103,8 @@ pub(crate) fn hash_sides(call: CallView<'_>, hasher: &mut impl Hasher) {
     for side in Side::BOTH {
         let identity = call.identity(side);
         (&identity.asserted, &identity.from, &identity.shown).hash(hasher);
-        [identity.private, is_unsettled(call, side), has_hung_up(call, side)].hash(hasher);
+        let is_open = is_unsettled(call, side) || is_reviewed(call, side);
+        [identity.private, is_open, has_hung_up(call, side)].hash(hasher);
         for (pending, ok) in open_requests(call, side) {
             (pending.request.branch(), ok.is_some()).hash(hasher);
         }
@@ -162,13 +165,16 @@ fn is_unsettled(call: CallView<'_>, side: Side) -> bool {
     });
     let lacks_answer = Side::BOTH.into_iter().any(|side| unanswered_offer(call, side).is_some());
     let is_revised = call.leg(side).is_some_and(|leg| leg.sdp.revised().is_some());
-    // A review of the session makes its offers without waiting for a commit.
-    let is_reviewed =
-        call.leg(side).is_some_and(|leg| leg.sdp.has_trial() || leg.sdp.awaits_answer())
-            || (call.media.needs_review() && call.exchanges.held.is_some());
     // The call to a transfer target sends its offer before its first commit.
     let is_moving = call.phase.transfer().is_some_and(|t| t.hands_over() && t.by != side);
-    is_held || is_passed || lacks_answer || is_revised || is_reviewed || is_moving
+    is_held || is_passed || lacks_answer || is_revised || is_moving
+}
+
+/// Whether a review of the session may send a side an offer before the next write. It waits for no
+/// commit, and adds no stream.
+fn is_reviewed(call: CallView<'_>, side: Side) -> bool {
+    call.leg(side).is_some_and(|leg| leg.sdp.has_trial() || leg.sdp.awaits_answer())
+        || (call.media.needs_review() && call.exchanges.held.is_some())
 }
 
 /// The CSeq of our re-INVITE whose 2xx had an offer, while the ACK waits for the answer.
