@@ -233,6 +233,10 @@ pub(crate) struct RecorderBye {
     pub(crate) leg: Leg,
     pub(crate) hint: ShardHint,
     pub(crate) sent: SentRequest,
+    /// `sent` has no final response yet.
+    pub(crate) is_open: bool,
+    /// Nor has a re-INVITE from before the BYE.
+    pub(crate) has_reinvite: bool,
 }
 
 /// The offer in an INVITE to a recorder.

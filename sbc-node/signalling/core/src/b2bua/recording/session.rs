@@ -335,13 +335,20 @@ impl RecorderSession {
         if let Some(invite) = &mut last {
             cx.cancel(Some(invite.cancel()), Lines::default());
         }
+        let has_reinvite = last.is_some() && self.confirmed_at.is_some();
         if self.confirmed_at.is_some() {
             last = send_bye(cx, &mut self.agent(scope), id);
         }
         if let Some(sent) = last
-            && !self.leg.trunk.config.credentials.is_empty()
+            && (has_reinvite || !self.leg.trunk.config.credentials.is_empty())
         {
-            let bye = RecorderBye { leg: self.leg.clone(), hint: scope.hint, sent };
+            let bye = RecorderBye {
+                leg: self.leg.clone(),
+                hint: scope.hint,
+                sent,
+                is_open: true,
+                has_reinvite,
+            };
             cx.env.dialogs.keep_bye(id, Box::new(bye));
         }
         cx.env.dialogs.recorder_ended(self.id);
@@ -356,29 +363,39 @@ impl RecorderBye {
     /// recorder that challenges the BYE would otherwise go on recording.
     pub(super) fn response(cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
         let Some(mut bye) = cx.env.dialogs.take_bye(id) else { return false };
-        if bye.goes_on(cx, id, message) {
+        let (status, cseq) = (message.status().unwrap_or(500), message.cseq().ok());
+        match cseq.filter(|_| status >= 200) {
+            Some(cseq) if cseq.number == bye.sent.seq() => {
+                bye.is_open = bye.goes_on(cx, id, message)
+            }
+            Some(cseq) if cseq.method == "INVITE" => {
+                bye.has_reinvite = false;
+                // The 2xx has crossed our BYE.
+                if status < 300 {
+                    UserAgent::of_recorder(&mut bye.leg, bye.hint).acknowledge(
+                        cx,
+                        cseq.number,
+                        None,
+                    );
+                }
+            }
+            Some(_) | None => {}
+        }
+        if bye.is_open || bye.has_reinvite {
             cx.env.dialogs.keep_bye(id, bye);
         }
         true
     }
 
-    /// Takes a response. Returns whether the last request is open after it.
+    /// Takes the final response to the last request. Returns whether a further one is open.
     fn goes_on(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
         let mut agent = UserAgent::of_recorder(&mut self.leg, self.hint);
-        let Ok(cseq) = message.cseq() else { return true };
         match message.status().unwrap_or(500) {
-            ..200 => true,
-            // The 2xx to a re-INVITE has crossed our BYE.
-            200..300 if cseq.method == "INVITE" && !self.sent.is_invite() => {
-                agent.acknowledge(cx, cseq.number, None);
-                true
-            }
-            _ if cseq.number != self.sent.seq() => true,
             _ if !self.sent.is_invite() => {
                 agent.retry(cx, &mut self.sent, message, Purpose::Recorder(id))
             }
             // The 2xx has crossed our CANCEL (RFC 3261 §9.1).
-            200..300 => {
+            ..300 => {
                 let tag = message.to_tag().unwrap_or("");
                 agent.leg.dialog.establish(tag.into(), wire::route_set(message, true));
                 wire::refresh_target(message, agent.leg);
