@@ -11,8 +11,9 @@ use crate::session::Session;
 use crate::session_timer::SessionTimer;
 use crate::transactions::{Awaited, Transactions};
 
-/// The number of 491 and 500 responses after which a peer gives a request up.
-const TRIES_MAX: u64 = 6;
+/// The number of 491 and 500 responses after which a peer gives a request up. They outlast the
+/// pause of 4 s between the retransmissions of a request with which its own one collides.
+const TRIES_MAX: u64 = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {

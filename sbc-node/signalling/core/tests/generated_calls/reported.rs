@@ -238,6 +238,19 @@ pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "a second answer to the SBC's own offer has a new key",
+            script(
+                &[
+                    (&[Pcma], &[LateOffer]),
+                    (
+                        &[Pcma],
+                        &[Sdes, NewKeys, EarlyMedia, AnswersTwice, TrunkSecurity, TrunkEarlyOffer],
+                    ),
+                ],
+                &[],
+            ),
+        ),
+        (
             "a takeover after DTMF by INFO",
             script(
                 &[(&[Opus], &[NoEvents]), (&[Opus], &[])],

@@ -330,6 +330,8 @@ impl Negotiation {
     /// Like [`Negotiation::revise`], for a change that the peer may refuse.
     pub(crate) fn propose(&mut self, ours: Bytes) {
         let revision = match &self.state {
+            // The peer has refused this very offer.
+            State::Stable(_) if self.sent.as_ref() == Some(&ours) => return,
             State::Stable(agreed) => Revision::Proposal(agreed.ours.clone()),
             State::Revised(_, revision) => revision.clone(),
             State::Idle | State::Offered(_) | State::Reoffered(..) => Revision::Own,

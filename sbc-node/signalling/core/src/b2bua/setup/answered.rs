@@ -189,6 +189,10 @@ impl Responder<'_> {
         let confirms = if offered { offer_answer.described } else { offers_early(cx, leg) };
         let known = if confirms { leg.sdp.remote().cloned() } else { None };
         let Some(sdp) = fresh.or(known) else { return Ok(None) };
+        // A second answer to our own offer replaces that of a provisional response.
+        if !offered && offers_early(cx, leg) && leg.sdp.remote().is_some() {
+            leg.sdp.receive_answer(sdp.clone());
+        }
         let role = if offered { Role::Answer } else { Role::Offer };
         let passing = Passing { from: Side::B, role, sdp: &sdp, writer: leg, reader: self.a };
         let written = self.media.pass(cx, passing)?;
