@@ -119,7 +119,8 @@ struct Wishes {
 
 impl Wishes {
     fn sends(self, party: &Party) -> bool {
-        !party.has(Feature::OnlyListens) && !(self.holds && party.has(Feature::HoldsInactive))
+        let is_inactive = self.holds && party.has(Feature::HoldsInactive);
+        !is_inactive && !party.has(Feature::OnlyListens)
     }
 }
 
