@@ -251,6 +251,36 @@ pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "a picker offers its audio twice, and the caller has video first",
+            beginning_with(
+                Action::Pickup,
+                0,
+                script(
+                    &[
+                        (&[Pcma], &[VideoFirst]),
+                        (&[Pcma], &[Registers]),
+                        (&[Pcma], &[OffersTwice, Registers]),
+                    ],
+                    &[],
+                ),
+            ),
+        ),
+        (
+            "the picker of a call without an offer keeps its payload types",
+            beginning_with(
+                Action::Pickup,
+                0,
+                script(
+                    &[
+                        (&[Opus], &[Supports100rel, LateOffer, TrunkTranscodes]),
+                        (&[Pcma], &[Requires100rel, Registers]),
+                        (&[Pcma], &[OtherNumbers, Registers]),
+                    ],
+                    &[],
+                ),
+            ),
+        ),
+        (
             "a takeover after DTMF by INFO",
             script(
                 &[(&[Opus], &[NoEvents]), (&[Opus], &[])],

@@ -105,28 +105,27 @@ impl<'s> OwnAnswer<'s> {
         is_usable: impl Fn(&Stream<'_>, &crate::sdp::Media<'_>) -> bool,
     ) -> Result<Self, Refusal> {
         // A peer may offer its audio twice, with and without SRTP.
-        Self::choose(offer, leg, is_usable, |offered| {
-            encryption::check_offered(leg, offered).is_ok()
+        Self::choose(offer, leg, is_usable, |asked, index| {
+            asked.security(index).is_some_and(|s| encryption::check_offered(leg, &s).is_ok())
         })
     }
 
-    /// Accepts an offer that we have made on behalf of `leg`, and that its trunk therefore need not allow.
-    pub(super) fn to_our_offer(offer: &'s Bytes, leg: &Leg) -> Result<Self, Refusal> {
-        Self::choose(offer, leg, |_, _| true, |_| true)
+    /// Accepts the audio stream at a place that was chosen before.
+    pub(super) fn at(offer: &'s Bytes, leg: &Leg, place: u8) -> Result<Self, Refusal> {
+        Self::choose(offer, leg, |_, _| true, |_, index| index == usize::from(place))
     }
 
     fn choose(
         offer: &'s Bytes,
         leg: &Leg,
         is_usable: impl Fn(&Stream<'_>, &crate::sdp::Media<'_>) -> bool,
-        is_allowed: impl Fn(&Security) -> bool,
+        is_allowed: impl Fn(&Sdp<'_>, usize) -> bool,
     ) -> Result<Self, Refusal> {
         let mut asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
         apply_codecs(&mut asked, &leg.trunk.config.codecs);
-        let is_allowed = |index: usize| asked.security(index).is_some_and(|s| is_allowed(&s));
         let streams = asked.streams().zip(asked.media()).take(MAX_STREAMS).enumerate();
         let usable = streams.filter(|(index, (stream, media))| {
-            formats::is_audio(media) && is_usable(stream, media) && is_allowed(*index)
+            formats::is_audio(media) && is_usable(stream, media) && is_allowed(&asked, *index)
         });
         let best = usable.min_by_key(|(_, (stream, _))| stream.direction == Direction::Inactive);
         let (index, _) = best.ok_or(not_acceptable(""))?;

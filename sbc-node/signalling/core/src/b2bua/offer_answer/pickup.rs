@@ -21,6 +21,7 @@ use crate::sdp::{self, Direction, Sdp};
 pub(crate) struct Offers {
     of_caller: Bytes,
     of_picker: Bytes,
+    place: u8,
     /// Otherwise `of_caller` is our own.
     has_caller_offered: bool,
     /// The side whose `m=` lines were swapped for that, and their places.
@@ -43,7 +44,8 @@ impl Offers {
         };
         let of_a = if has_caller_offered { place(&of_caller, a)? } else { 0 };
         let places = [of_a, place(&of_picker, b)?];
-        let offers = Offers { of_caller, of_picker, has_caller_offered, swapped: None };
+        let offers =
+            Offers { of_caller, of_picker, place: of_a, has_caller_offered, swapped: None };
         if places[0] == places[1] {
             return Ok(offers);
         }
@@ -52,9 +54,12 @@ impl Offers {
         }
         // A transferee keeps its ports, which belong to the places of its streams.
         match swap_sections(&offers.of_caller, places) {
-            Some(of_caller) if !a.sdp.is_stand_in() => {
-                Ok(Offers { of_caller, swapped: Some((Side::A, places)), ..offers })
-            }
+            Some(of_caller) if !a.sdp.is_stand_in() => Ok(Offers {
+                of_caller,
+                place: places[1],
+                swapped: Some((Side::A, places)),
+                ..offers
+            }),
             Some(_) | None => Err(not_acceptable("")),
         }
     }
@@ -98,13 +103,9 @@ impl Media {
         (a, b): (&Leg, &Leg),
         offers: &'s Offers,
     ) -> Result<Answers<'s>, Refusal> {
-        let mut caller = match offers.has_caller_offered {
-            true => OwnAnswer::without_formats(&offers.of_caller, a, |_, _| true)?,
-            false => OwnAnswer::to_our_offer(&offers.of_caller, a)?,
-        };
-        let mut picker = OwnAnswer::without_formats(&offers.of_picker, b, |_, _| true)?;
-        // The relay joins the streams that have the same place in both SDPs.
-        if !cx.env.config.calls.anchor_media || caller.index != picker.index {
+        let mut caller = OwnAnswer::at(&offers.of_caller, a, offers.place)?;
+        let mut picker = OwnAnswer::at(&offers.of_picker, b, offers.place)?;
+        if !cx.env.config.calls.anchor_media {
             return Err(not_acceptable(""));
         }
         let (Some(stream), Some(offered)) =
@@ -154,6 +155,8 @@ impl Media {
             self.offer_to_caller(cx, (&mut *a, &*b), caller)?
         };
         let for_picker = self.put_in_force(cx, Side::B, b, picker)?;
+        // A review may offer the picker further codecs, whose payload types must be free.
+        b.sdp.remember();
         self.protect_all(cx, a, b)?;
         self.codecs = None;
         // The answers of the phones that rang do not count any more.
