@@ -281,6 +281,10 @@ pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "T.38 to a peer that has declined our stream with SRTP",
+            script(&[(&[Pcma], &[T38, OffersTwice]), (&[Pcma], &[T38, TrunkInfo])], &[(fax, 0)]),
+        ),
+        (
             "a takeover after DTMF by INFO",
             script(
                 &[(&[Opus], &[NoEvents]), (&[Opus], &[])],

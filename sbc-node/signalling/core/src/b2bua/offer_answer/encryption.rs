@@ -173,8 +173,12 @@ impl OfferPath<'_, '_> {
     /// Whether the SBC itself currently encrypts a stream towards the reader.
     fn encrypts(&self) -> bool {
         let streams = self.reader_sdp.local.as_ref().map_or(0, |sdp| sdp.media().len());
-        let mut ours =
-            (0..streams).filter_map(|index| Some((index, self.reader_sdp.local(index)?)));
+        let is_live = |index: &usize| {
+            self.reader_sdp.stream(*index).is_none_or(|(_, theirs)| theirs.port() != 0)
+        };
+        let mut ours = (0..streams)
+            .filter(is_live)
+            .filter_map(|index| Some((index, self.reader_sdp.local(index)?)));
         ours.any(|(index, ours)| ours.scheme != Scheme::Plain && !self.passed(index, &ours))
     }
 }
