@@ -21,7 +21,6 @@ const DATAGRAM_BYTES_MAX: usize = 65_535;
 /// 20 ms of G.711.
 const FRAME: Duration = Duration::from_millis(20);
 const FRAME_SAMPLES: u32 = 160;
-const SILENCE_PCMU: u8 = 0xff;
 
 #[derive(clap::Args)]
 pub(super) struct Call {
@@ -201,7 +200,8 @@ impl Leg {
         let ip = self.local.ip();
         let sdp = format!(
             "v=0\r\no=- 1 1 IN {family} {ip}\r\ns=-\r\nc=IN {family} {ip}\r\nt=0 0\r\n\
-             m=audio {port} RTP/AVP 0\r\na=rtpmap:0 PCMU/8000\r\na=sendrecv\r\n"
+             m=audio {port} RTP/AVP 0 8\r\na=rtpmap:0 PCMU/8000\r\na=rtpmap:8 PCMA/8000\r\n\
+             a=sendrecv\r\n"
         );
         let branch = Leg::branch();
         let request = self.request(&Method::Invite, &self.uri, &branch, &self.to);
@@ -262,6 +262,7 @@ impl Leg {
     /// Sends silence and counts what comes back.
     async fn talk(&self, answer: &Message, time: Duration) -> u64 {
         let Some(remote) = media_address(answer.body()) else { return 0 };
+        let (payload_type, silence) = silence_of(answer.body());
         let end = Instant::now() + time;
         let (mut sequence, mut stamp, mut received) = (0_u16, 0_u32, 0);
         let ssrc: u32 = rand::random();
@@ -273,11 +274,11 @@ impl Leg {
                     if Instant::now() >= end {
                         return received;
                     }
-                    let mut packet = vec![0x80, 0];
+                    let mut packet = vec![0x80, payload_type];
                     packet.extend(sequence.to_be_bytes());
                     packet.extend(stamp.to_be_bytes());
                     packet.extend(ssrc.to_be_bytes());
-                    packet.resize(packet.len() + 160, SILENCE_PCMU);
+                    packet.resize(packet.len() + 160, silence);
                     sequence = sequence.wrapping_add(1);
                     stamp = stamp.wrapping_add(FRAME_SAMPLES);
                     // Errors are ignored: the number of packets received shows whether audio works.
@@ -303,6 +304,16 @@ fn media_address(sdp: &[u8]) -> Option<SocketAddr> {
     let ip = line("c=IN IP4 ").or_else(|| line("c=IN IP6 "))?.trim().parse().ok()?;
     let port = line("m=audio ")?.split(' ').next()?.parse().ok()?;
     Some(SocketAddr::new(ip, port))
+}
+
+/// The payload type of the first law of G.711 in an answer, and its silent sample.
+fn silence_of(sdp: &[u8]) -> (u8, u8) {
+    let text = String::from_utf8_lossy(sdp);
+    let line = text.lines().find_map(|line| line.strip_prefix("m=audio ")).unwrap_or_default();
+    match line.split(' ').skip(2).find(|format| matches!(*format, "0" | "8")) {
+        Some("8") => (8, 0xd5),
+        Some(_) | None => (0, 0xff),
+    }
 }
 
 #[cfg(test)]
@@ -361,6 +372,12 @@ mod tests {
         let outcome = leg.invite(Duration::from_millis(200)).await;
         assert_eq!(outcome.err().unwrap().to_string(), "cannot reach the node: no final answer");
         phone.join().unwrap();
+    }
+
+    #[test]
+    fn silence_has_the_law_of_the_answer() {
+        assert_eq!(silence_of(b"m=audio 8 RTP/AVP 0 8\r\n"), (0, 0xff));
+        assert_eq!(silence_of(b"m=audio 20000 RTP/AVP 101 8 0\r\n"), (8, 0xd5));
     }
 
     #[test]
