@@ -130,7 +130,10 @@ pub(super) fn call(dir: &Path, space: &str) {
     );
     let mut uac = sipp(
         "uac",
-        "-sn uac 172.30.7.11:5060 -i 172.30.7.100 -p 5060 -s 4912345 -m 1 -d 500 -nostdin -skip_rlimit -timeout 30s",
+        &format!(
+            "-sf {} 172.30.7.11:5060 -i 172.30.7.100 -p 5060 -s 4912345 -m 1 -d 500 -nostdin -skip_rlimit -timeout 30s",
+            root().join("tests/scenarios/uac-call.xml").display()
+        ),
     );
     let ended = uac.wait(Duration::from_secs(40));
     assert!(ended.success(), "the call failed: {}", uac.output());

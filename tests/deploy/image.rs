@@ -312,7 +312,8 @@ fn three_containers_make_a_cluster_and_carry_a_call() {
     let mut uas = Proc::start(&bridge, dir, "uas", Path::new("sipp"), &uas);
     for n in 0..3 {
         let uac = format!(
-            "-sn uac {net}.{}:5060 -i {net}.100 -p 5060 -s 4912345 -m 1 -d 500 -nostdin -skip_rlimit -timeout 30s",
+            "-sf {} {net}.{}:5060 -i {net}.100 -p 5060 -s 4912345 -m 1 -d 500 -nostdin -skip_rlimit -timeout 30s",
+            root().join("tests/scenarios/uac-call.xml").display(),
             10 + n
         );
         let uac: Vec<String> = uac.split(' ').map(str::to_owned).collect();

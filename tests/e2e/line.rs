@@ -72,6 +72,8 @@ enum Line {
 pub(crate) struct Phone {
     line: Line,
     over: Over,
+    /// A request of a call that has overtaken the response to a REGISTER.
+    early: Option<String>,
 }
 
 impl Phone {
@@ -83,7 +85,7 @@ impl Phone {
     /// Registers a browser in a namespace over WebSocket.
     pub(crate) fn register_by_web(ns: &str, node: &str) -> Phone {
         let line = connect(ns, None, node, Over::Ws);
-        Phone { line, over: Over::Ws }.registered(1)
+        Phone { line, over: Over::Ws, early: None }.registered(1)
     }
 
     /// Registers a phone over another transport, with the given CSeq.
@@ -103,7 +105,12 @@ impl Phone {
              Contact: <{contact}>;expires=600\r\n\
              Content-Length: 0\r\n\r\n"
         ));
-        let answer = phone.next();
+        let mut answer = phone.next();
+        // The node with the call may learn of the new contact before this one has its commit.
+        if !answer.starts_with("SIP/2.0 ") {
+            let request = std::mem::replace(&mut answer, phone.next());
+            phone.early = Some(request);
+        }
         assert!(answer.starts_with("SIP/2.0 200 "), "{answer}");
         phone
     }
@@ -111,7 +118,7 @@ impl Phone {
     /// Connects a phone without sending anything.
     pub(crate) fn open(shared: &Shared, node: &str, over: Over) -> Phone {
         let ns = shared.net.ns("out");
-        Phone { line: connect(&ns, shared.authority.as_ref(), node, over), over }
+        Phone { line: connect(&ns, shared.authority.as_ref(), node, over), over, early: None }
     }
 
     pub(crate) fn send(&mut self, text: &str) {
@@ -123,6 +130,9 @@ impl Phone {
 
     /// Reads the next complete message.
     pub(crate) fn next(&mut self) -> String {
+        if let Some(request) = self.early.take() {
+            return request;
+        }
         let (stream, read) = match &mut self.line {
             Line::Stream { stream, read } => (stream, read),
             Line::Web(socket) => loop {
