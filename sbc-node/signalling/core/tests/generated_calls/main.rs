@@ -45,11 +45,11 @@ use coverage::Coverage;
 use play::{Ending, Run, play};
 use script::{Action, Script};
 
-/// These scripts make about 1,900 calls, with their consultations and transfers.
-const SEEDS: u64 = 1_200;
+/// These scripts make about 2,000 calls, with their consultations and transfers.
+const SEEDS: u64 = 1_300;
 
 /// These have about as many crashes.
-const CRASH_SEEDS: u64 = 370;
+const CRASH_SEEDS: u64 = 400;
 
 type Generator = fn(u64) -> Script;
 

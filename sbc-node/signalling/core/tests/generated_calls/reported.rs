@@ -2,7 +2,7 @@
 //! They do not depend on a seed, so they stay when the generator changes.
 
 use crate::script::Feature::*;
-use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer};
+use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, Twist};
 use crate::sdp::Codec::{self, Opus, Pcma, Pcmu};
 
 /// A call between the first parties; the others are plain phones. `steps` follow the answer.
@@ -30,8 +30,85 @@ fn beginning_with(action: Action, side: usize, mut script: Script) -> Script {
     script
 }
 
+/// Changes the step after the set-up.
+fn with_second_step(mut script: Script, change: impl FnOnce(&mut Step)) -> Script {
+    change(&mut script.steps[1]);
+    script
+}
+
+/// Scripts in which the SBC has an SDP that a peer has refused or not seen.
+fn unaccepted_offers() -> Vec<(&'static str, Script)> {
+    let attended = Action::Transfer(Transfer::Attended);
+    let hold = Action::Invite(Change::Hold);
+    vec![
+        (
+            "a refresh crosses our offer of a new key",
+            with_second_step(
+                script(
+                    &[(&[Pcma, Pcmu], &[Sdes, NewKeys]), (&[Pcma], &[Refresher])],
+                    &[(Action::Wait, 1)],
+                ),
+                |step| step.lost = Some(2),
+            ),
+        ),
+        (
+            "a transferee refuses to give up its video",
+            with_second_step(
+                script(
+                    &[(&[Pcma], &[Video]), (&[Pcma], &[LateOffer, VideoFirst])],
+                    &[(attended, 1), (hold, 1)],
+                ),
+                |step| step.twist = Some(Twist::Refuses),
+            ),
+        ),
+        (
+            "a target refuses the codec of a transferee that stays on hold",
+            script(
+                &[(&[Pcma, Codec::G729], &[]), (&[Pcma], &[]), (&[Codec::G729], &[TrunkHoldMusic])],
+                &[(hold, 1), (attended, 0)],
+            ),
+        ),
+        (
+            "a takeover follows a refused offer",
+            beginning_with(
+                Action::Pickup,
+                0,
+                script(
+                    &[
+                        (&[Codec::G729], &[LateOffer, TrunkTranscodes]),
+                        (&[Pcma], &[Registers]),
+                        (&[Pcma], &[Registers]),
+                    ],
+                    &[(Action::Takeover, 1), (Action::Invite(Change::AllCodecs), 0)],
+                ),
+            ),
+        ),
+        (
+            "a transferee that stayed on hold is held by the target",
+            script(
+                &[(&[Pcma], &[TrunkHoldMusic])],
+                &[(hold, 0), (Action::Transfer(Transfer::Blind), 1), (hold, 1), (hold, 0)],
+            ),
+        ),
+        (
+            "a PRACK drops a codec that the callee sends with SRTP from end to end",
+            script(
+                &[
+                    (&[Opus, Pcma], &[Sdes, Requires100rel, TurnsInPrack]),
+                    (&[Pcma, Opus], &[EarlyMedia]),
+                ],
+                &[],
+            ),
+        ),
+    ]
+}
+
 /// Each script with its subject. All of their steps must succeed.
 pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
+    sessions().into_iter().chain(unaccepted_offers()).collect()
+}
+
+fn sessions() -> Vec<(&'static str, Script)> {
     let blind = Action::Transfer(Transfer::Blind);
     let ask = Action::Invite(Change::AskForOffer);
     let hold = Action::Invite(Change::Hold);

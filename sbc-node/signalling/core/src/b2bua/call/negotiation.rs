@@ -92,7 +92,19 @@ impl Negotiation {
             ..Negotiation::new(record.sdp_session)
         };
         restored.complete(record.sdp_remote.as_ref(), record.sdp_local.as_ref());
+        // The peer has refused a later offer, and has seen its version (RFC 3264 §8).
+        if restored.version_in_force().is_some_and(|version| version < record.sdp_version) {
+            restored.doubt_sent();
+        }
         restored
+    }
+
+    /// The version of our SDP in force, if the SBC has written its `o=` line.
+    fn version_in_force(&self) -> Option<u64> {
+        let ours = Sdp::parse(self.in_force().0?).ok()?;
+        let origin =
+            ours.origin().filter(|origin| origin.session_id.parse() == Ok(self.session))?;
+        origin.version.parse().ok()
     }
 
     /// Lets the version of a restored leg jump by a further `step`.

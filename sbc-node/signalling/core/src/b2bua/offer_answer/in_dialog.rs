@@ -7,7 +7,7 @@ use super::early_offer::offers_early;
 use super::encryption::LegSdp;
 use super::media::Media;
 use super::passing::{Passing, Refusal, Role};
-use super::{fax, formats};
+use super::{encryption, fax, formats};
 use crate::b2bua::call::{Leg, Revision, fit_answer};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
@@ -74,6 +74,10 @@ impl Negotiator<'_> {
         }
         let known = self.leg(side.other())?.sdp.remote().cloned()?;
         if !self.media.is_transcoded() && !shares_codecs(offer, &known) {
+            return None;
+        }
+        let (_, leg, other) = self.sides(side)?;
+        if drops_unreadable_codec(leg, other, offer) {
             return None;
         }
         let known = narrowed(&known, offer)?;
@@ -199,6 +203,9 @@ impl Negotiator<'_> {
                 return None;
             }
         }
+        if let Some(offer) = offer.filter(|_| is_refresh) {
+            narrow_revision(leg, offer);
+        }
         match offer {
             Some(offer) => self.answer_again(cx, side, offer),
             None => own_offer(leg),
@@ -253,6 +260,31 @@ fn narrowed(known: &Bytes, offer: &[u8]) -> Option<Bytes> {
         }
     }
     Some(answer.to_bytes())
+}
+
+/// Makes an answer to `offer` of our revised SDP, which was written as an offer.
+fn narrow_revision(leg: &mut Leg, offer: &[u8]) -> Option<()> {
+    let revision = leg.sdp.revised()?.clone();
+    let ours = leg.sdp.local()?;
+    let text = narrowed(ours, offer)?;
+    let mut answer = Sdp::parse(&text).ok()?;
+    fit_answer(&mut answer, &Sdp::parse(offer).ok()?);
+    let answer = leg.sdp.redraft(&mut answer);
+    leg.sdp.revise(answer, revision);
+    Some(())
+}
+
+/// Whether `offer` lacks a codec that the peer of `other` may go on sending, in a stream that the relay
+/// cannot decrypt.
+fn drops_unreadable_codec(leg: &Leg, other: &Leg, offer: &[u8]) -> bool {
+    let [near, far] = [leg, other].map(|leg| LegSdp::new(&leg.sdp));
+    let Ok(offer) = Sdp::parse(offer) else { return false };
+    offer.media().iter().enumerate().any(|(index, media)| {
+        let offered = media.media_codecs();
+        let sent = far.stream(index).map(formats::arriving).unwrap_or_default();
+        encryption::is_end_to_end(&near, &far, index)
+            && sent.iter().any(|codec| !formats::has(&offered, codec))
+    })
 }
 
 fn is_unanswerable(leg: &Leg) -> bool {

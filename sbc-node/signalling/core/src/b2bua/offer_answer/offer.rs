@@ -47,10 +47,12 @@ impl Offer {
 
 /// Adds the declined streams that only the reader's session has, because an offer may not have fewer
 /// than the last one (RFC 3264 §8). After a pickup, each leg has the streams of its own first offer.
-fn pad(offer: &mut Sdp<'_>, reader: &Leg) -> bool {
+/// After a transfer whose offer it has refused, the reader may take a stream for active that has ended.
+fn pad(offer: &mut Sdp<'_>, reader: &Leg, streams: &[StreamState]) -> bool {
     let Some(Ok(known)) = reader.sdp.local().map(|text| Sdp::parse(text)) else { return false };
-    let further = known.media().get(offer.media().len()..).unwrap_or_default();
-    if further.is_empty() || further.iter().any(|media| media.port() != 0) {
+    let mut further = known.media().iter().enumerate().skip(offer.media().len()).peekable();
+    let runs = |index: usize| streams.get(index).is_some_and(StreamState::is_running);
+    if further.peek().is_none() || further.any(|(index, media)| media.port() != 0 && runs(index)) {
         return false;
     }
     pad_to(offer, &known);
@@ -93,7 +95,7 @@ impl Media {
         sdp: &mut Sdp<'_>,
         p: &mut Passing<'_>,
     ) -> Result<Rewrite, Refusal> {
-        let is_padded = self.is_renegotiating() && pad(sdp, p.reader);
+        let is_padded = self.is_renegotiating() && pad(sdp, p.reader, &self.streams);
         let asked: SmallVec<[bool; 8]> = sdp.media().iter().map(|m| m.port() != 0).collect();
         if asked.iter().skip(MAX_STREAMS).any(|on| *on) {
             return Err(not_acceptable("Too Many Streams"));

@@ -79,12 +79,14 @@ impl Media {
         if self.ordered == Some(basis) && !basis.is_volatile {
             return;
         }
+        // A transferee may have stayed on hold, so that only the target has had two-way audio.
+        let was_two_way = b.into_iter().chain([a]).any(|leg| leg.sdp.history().was_two_way);
         let services = AudioServices {
             reads_audio,
             serves_dtmf: self.services.as_ref().is_some_and(|s| s.has_application)
                 && phase.up().is_some(),
             sides: [(Side::A, Some(a)), (Side::B, b)]
-                .map(|(side, leg)| wishes(self, phase, facts, side, leg)),
+                .map(|(side, leg)| wishes(self, phase, facts, (side, leg), was_two_way)),
             taps: self.taps.as_deref(),
         };
         let sdps = [a.sdp.in_force(), b.map(|b| b.sdp.in_force()).unwrap_or_default()];
@@ -106,8 +108,8 @@ fn wishes<'c>(
     media: &Media,
     phase: &Phase,
     facts: &Facts,
-    side: Side,
-    leg: Option<&'c Leg>,
+    (side, leg): (Side, Option<&'c Leg>),
+    was_two_way: bool,
 ) -> SideWishes<'c> {
     let Some(leg) = leg else { return SideWishes::default() };
     let policy = &leg.trunk.config.audio;
@@ -128,7 +130,7 @@ fn wishes<'c>(
         play = play.or_else(|| looped(&policy.ringback));
     }
     // A call that was one-way from its beginning, as for paging, is not on hold.
-    let may_be_held = phase.up().is_some() && leg.sdp.history().was_two_way;
+    let may_be_held = phase.up().is_some() && was_two_way;
     let hold_music = if may_be_held { looped(&policy.hold_music) } else { None };
     SideWishes { policy: Some(policy), dtmf_use, play, hold_music }
 }

@@ -269,9 +269,10 @@ fn fitting_audio(former: &LegSdp<'_>, offer: &Sdp<'_>) -> Option<usize> {
             return false;
         };
         let address = |sdp: Option<&Sdp<'_>>| sdp?.stream(index)?.rtp;
-        let directions = [former.our_direction(index), former.their_direction(index)];
+        let offered = offer.stream(index).map(|stream| stream.direction);
+        let directions = [former.our_direction(index), former.their_direction(index), offered];
         [ours.kind(), new.kind()] == [StreamKind::Audio; 2]
-            && directions == [Some(Direction::SendRecv); 2]
+            && directions == [Some(Direction::SendRecv); 3]
             && address(former.ours()) == address(Some(offer))
             && ours.attributes("crypto").eq(new.attributes("crypto"))
     })
