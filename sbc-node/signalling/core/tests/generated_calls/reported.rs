@@ -91,6 +91,62 @@ fn unaccepted_offers() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "both legs of a transfer turn to the codec of the other",
+            beginning_with(
+                Action::ForwardedCall,
+                0,
+                script(
+                    &[
+                        (&[Pcma, Pcmu], &[]),
+                        (&[Pcma], &[]),
+                        (&[Pcma, Pcmu], &[OneCodec]),
+                        (&[Pcma, Pcmu], &[EarlyMedia, AnswersTwice]),
+                    ],
+                    &[(attended, 0)],
+                ),
+            ),
+        ),
+        (
+            "a transferee uses a payload type of the target while that rings",
+            with_second_step(
+                script(
+                    &[
+                        (&[Pcmu, Pcma, Opus], &[OnlyWideEvents, TrunkTranscodes]),
+                        (&[Pcma], &[]),
+                        (&[Opus], &[OtherNumbers, OwnNumbers]),
+                    ],
+                    &[(Action::Transfer(Transfer::Blind), 1)],
+                ),
+                |step| (step.twist, step.gap_ms) = (Some(Twist::Turns), 1_516),
+            ),
+        ),
+        (
+            "a review leaves a stream declined",
+            script(
+                &[
+                    (&[Pcma], &[Supports100rel, MovesInPrack, OffersTwice]),
+                    (
+                        &[Pcmu],
+                        &[
+                            Supports100rel,
+                            EarlyMedia,
+                            RefusesPrackOffers,
+                            TrunkSecurity,
+                            TrunkTranscodes,
+                        ],
+                    ),
+                ],
+                &[],
+            ),
+        ),
+        (
+            "a peer narrows its codecs in the answer to an offer with an outdated key",
+            script(
+                &[(&[Pcmu, Pcma], &[Sdes, LongInterval, OneCodec]), (&[Pcmu, Pcma], &[NewKeys])],
+                &[(Action::TakeoverByReinvite, 0)],
+            ),
+        ),
+        (
             "a PRACK drops a codec that the callee sends with SRTP from end to end",
             script(
                 &[

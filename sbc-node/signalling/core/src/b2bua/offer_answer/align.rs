@@ -130,6 +130,7 @@ impl Media {
         let was = former.theirs.as_ref().and_then(|text| Sdp::parse(text).ok());
         let can_transcode = self.is_transcoded() || cx.anchor.can_transcode();
         let transcodes = may_transcode(legs.leg, legs.other) && can_transcode;
+        let is_outdated = legs.leg.sdp.revised().is_some() && !legs.leg.sdp.is_sent();
         // Changes of codecs and directions are only proposed.
         let mut revision = None;
         let ours = to_near.media_mut().iter_mut().zip(to_far.media_mut());
@@ -172,7 +173,10 @@ impl Media {
             // `review.rs` takes back the codecs that were guessed, after the ACK has arrived.
             let has_guessed = self.review.is_some_and(|review| review.has_guessed);
             let is_reviewed = has_guessed && is_convertible && formats::is_shared(answered, other);
-            if !(is_reviewed || (transcodes && is_convertible)) {
+            // If the answer to an outdated offer turned the other leg to its codecs, both legs would
+            // swap them again and again.
+            let waits = is_outdated && is_convertible && !formats::is_shared(answered, other);
+            if !(waits || is_reviewed || (transcodes && is_convertible)) {
                 let before = was.as_ref().and_then(|was| was.media().get(index));
                 let change = CodecChange { index, before, answered, other, is_convertible };
                 change.revise(legs.other, to_near, to_far);

@@ -97,7 +97,16 @@ fn better_offer(leg: &Leg, other: &Leg, seeks: bool) -> Option<Bytes> {
             formats::retain(media, &wanted);
         }
     }
-    (Some(&offer) != near.ours()).then(|| leg.sdp.redraft(&mut offer))
+    if Some(&offer) == near.ours() {
+        return None;
+    }
+    // The ports of a stream that the peer has declined are free.
+    for (media, theirs) in offer.media_mut().iter_mut().zip(near.theirs()?.media()) {
+        if media.port() != 0 && theirs.port() == 0 && !theirs.is_bundle_only() {
+            media.reject();
+        }
+    }
+    Some(leg.sdp.redraft(&mut offer))
 }
 
 /// Whether a stream between two legs has a codec, or needs none. With `may_transcode`, each leg may have

@@ -84,16 +84,21 @@ fn is_g711(known: &KnownFormat) -> bool {
 
 /// Continues the transferee's negotiation with the session that its stand-in has with the target.
 pub(crate) fn connect(transferee: &mut Negotiation, stand_in: Negotiation) {
-    let former = transferee.clone();
+    let mut known = transferee.clone();
+    known.remember();
     transferee.succeed(stand_in);
     let Some(text) = transferee.local().cloned() else { return };
     let Ok(mut offer) = Sdp::parse(&text) else { return };
-    let former = LegSdp::new(&former);
-    // RFC 3264 §8: the transferee may have added a stream while the target rang.
-    if let Some(known) = former.ours().filter(|known| known.media().len() > offer.media().len()) {
-        pad_to(&mut offer, known);
+    let former = LegSdp::new(&known);
+    // RFC 3264 §8: the transferee may have added a stream or a payload type while the target rang.
+    if let Some(ours) = former.ours().filter(|ours| ours.media().len() > offer.media().len()) {
+        pad_to(&mut offer, ours);
     }
+    let is_anchored = offer.origin().is_some_and(|o| o.session_id.parse() == Ok(known.session()));
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
+        if is_anchored {
+            payload_types::keep_meanings(&known, index, media, false);
+        }
         let Some(in_force) = former.stream(index) else { continue };
         let is_known = |codec: &Codec<'_>| {
             let mut known = payload_types::known(transferee, index);
