@@ -115,5 +115,9 @@ Content-Length: 0
 
 ]]>
   </send>
-  <timewait milliseconds="200"/>
+  <!-- The BYE may overtake the ACK for a 200 that was sent again. -->
+  <label id="late"/>
+  <recv request="ACK" timeout="200" ontimeout="end" next="late"/>
+  <label id="end"/>
+  <nop/>
 </scenario>
