@@ -95,7 +95,8 @@ impl Replicator<'_> {
             Progress::Up => is_outdated |= self.replica.is_unconfirmed && is_writable(call, cx),
         }
         // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
-        // moves is written with the answer to its re-INVITE, unless the next node would not see that.
+        // moves is written with the answer to its re-INVITE. At a fixed address it is also written when
+        // that request leaves, because the next node never gets the 2xx and needs the CSeq for the ACK.
         let legs = [Some(call.a), call.phase.b_at(call.media.fork())];
         let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
         let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));

@@ -72,7 +72,7 @@ impl InheritedInvites {
 /// The 2xx goes to that address, so a further node never sees it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MovingInvites {
-    /// That of the node before us.
+    /// The CSeq of the re-INVITE that the node before us has sent.
     former: Option<u32>,
     own: Option<u32>,
 }

@@ -47,7 +47,8 @@ pub(crate) struct StrandedRequest {
 /// The time in which the next holder of an absent group is not known.
 #[derive(Debug)]
 struct Transit {
-    /// It has begun with the process, so an earlier process may have left the addresses.
+    /// The group has been in transit since this process started. The former process may have left its
+    /// addresses on the devices.
     is_first: bool,
     /// Oldest first.
     requests: Vec<StrandedRequest>,

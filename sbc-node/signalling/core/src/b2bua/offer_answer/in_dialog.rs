@@ -262,7 +262,7 @@ fn narrowed(known: &Bytes, offer: &[u8]) -> Option<Bytes> {
     Some(answer.to_bytes())
 }
 
-/// Makes an answer to `offer` of our revised SDP, which was written as an offer.
+/// Narrows our revised SDP, which was written as an offer, so that it can answer `offer`.
 fn narrow_revision(leg: &mut Leg, offer: &[u8]) -> Option<()> {
     let revision = leg.sdp.revised()?.clone();
     let ours = leg.sdp.local()?;

@@ -50,7 +50,8 @@ impl Replicator<'_> {
         if !wanted || setup.early_writes >= WRITES_MAX || setup.referred.is_some() {
             return None;
         }
-        // The peers may meet another node meanwhile. A first commit would hide that from this one.
+        // An uncommitted call ends if another node gets its address, because the peers may have met that
+        // node. A first commit during that time would keep the call alive here.
         self.replica.is_unconfirmed =
             self.call.facts.written() != Written::Committed && !is_writable(self.call, cx);
         if self.replica.is_unconfirmed {
