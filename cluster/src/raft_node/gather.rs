@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft::eraftpb::{Entry, Message};
 
-use super::{RaftNode, Time};
+use super::{RaftNode, Time, late_binding};
 use crate::types::NodeId;
 
 /// The batching delay at the rate at which batches begin. It grows with the rate, to twice as much.
@@ -80,7 +80,11 @@ impl Gather {
 impl RaftNode {
     /// As a leader: takes proposals that another node has passed on.
     pub(super) fn take_proposals(&mut self, from: NodeId, mut message: Message) {
-        for entry in message.take_entries() {
+        let tables = self.tables.read();
+        for mut entry in message.take_entries() {
+            if let Some(data) = late_binding::fenced(&tables, &entry.data) {
+                entry.data = data;
+            }
             self.gather.note(self.now);
             self.gather.bytes += entry.data.len();
             self.gather.entries.push(entry);

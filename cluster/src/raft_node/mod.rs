@@ -9,6 +9,7 @@
 //! - `feed.rs`: decides when a leader's entries go to each follower
 //! - `session.rs`: this node's own proposals and their answers
 //! - `fence.rs`: calls that this node may no longer write
+//! - `late_binding.rs`: a leader fences the late writes of bindings
 //! - `lease.rs`: the lease, and the floating addresses that depend on it
 //! - `earlier_leases.rs`: a new leader's knowledge of earlier leases, from its votes
 //! - `handover.rs`: the hand-over delay of each node
@@ -29,6 +30,7 @@ mod feed;
 mod fence;
 mod gather;
 mod handover;
+mod late_binding;
 mod leadership;
 mod lease;
 mod log;

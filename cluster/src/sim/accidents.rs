@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
+use protobuf::Message as _;
+use raft::eraftpb::{Entry, Message, MessageType};
+use sbc_proto::cluster::v1 as pb;
 
 use super::world::World;
 use crate::command::Command;
 use crate::config::Timing;
 use crate::raft_node::{Input, RaftNode};
+use crate::state::FORMAT_VERSION;
 use crate::types::{AorKey, NodeId};
 
 impl World {
@@ -111,4 +116,45 @@ fn a_binding_of_a_node_that_was_cut_off_is_not_written_when_it_returns() {
     let tables = world.host(leader).core.as_ref().map(RaftNode::tables).expect("it runs");
     let tables = tables.read();
     assert_eq!(tables.bindings(aor).map(|(contact, _)| contact).collect::<Vec<_>>(), [3]);
+}
+
+/// A stalled connection delivers its data when the partition ends.
+#[test]
+fn a_write_of_a_binding_that_arrives_after_its_node_was_declared_down_changes_nothing() {
+    let aor = AorKey([7; 16]);
+    let put = |contact| {
+        let ttl = Duration::from_secs(600);
+        Command::put_binding(aor, contact, ttl, false, Bytes::from_static(b"contact"))
+    };
+    for late in [Command::delete_binding(aor, 1), put(2)] {
+        let mut world = World::calm(0, 3);
+        let (victim, leader) = world.settle(false).expect("settles");
+        let tables = world.host(leader).core.as_ref().map(RaftNode::tables).expect("it runs");
+        let epoch = tables.read().node(victim).expect("a member").epoch;
+        world.side = [victim].into();
+        world.pass(3).expect("runs");
+        world.propose(leader, put(1), None).expect("the phone has gone to the leader");
+        world.pass(1).expect("runs");
+
+        let (boot, prev) = tables.read().session_of(victim);
+        let proposal = pb::Proposal {
+            version: FORMAT_VERSION,
+            node: victim.0,
+            boot,
+            seq: prev + 1,
+            prev,
+            epoch,
+            command: Some(late.0),
+        };
+        let mut message = Message { from: victim.0, to: leader.0, ..Message::default() };
+        message.set_msg_type(MessageType::MsgPropose);
+        message.entries.push(Entry { data: proposal.encode_to_vec().into(), ..Entry::default() });
+        let bytes = message.write_to_bytes().expect("bytes").into();
+        world.give(leader, Input::Message { from: victim, bytes }).expect("takes it");
+        world.pass(1).expect("runs");
+
+        let tables = tables.read();
+        assert_eq!(tables.session_of(victim), (boot, prev + 1));
+        assert_eq!(tables.bindings(aor).map(|(contact, _)| contact).collect::<Vec<_>>(), [1]);
+    }
 }
