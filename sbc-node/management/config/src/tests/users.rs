@@ -1,6 +1,7 @@
 //! `[[user]]`, tenants, feature codes, and phones on several interfaces.
 
 use sbc_core::registrar::Unreached;
+use sbc_core::routing::CallsBy;
 use sbc_policy::users::lookup::LookupConfig;
 
 use super::*;
@@ -237,4 +238,15 @@ fn only_a_user_who_is_locked_or_forwards_all_calls_needs_no_password() {
         let users = good(&of(&format!("{hash}locked = true"))).registrar.unwrap().users;
         assert!(users.has("100@example.com") && users.get("100").unwrap().md5.is_none());
     }
+}
+
+#[test]
+fn a_limit_that_names_an_alias_counts_the_calls_of_its_user() {
+    let limit = "[[admission.limit]]\nname = \"l\"\nby = \"user\"\nmax-calls = 1\n\
+                 users = \"+491@example.com\"\n";
+    let config = good(&format!("{MINIMAL}{PHONES}{}{limit}", user("aliases = \"+491\"\n")));
+    let CallsBy::User(names) = &config.routing.admission.callers[0].by else {
+        panic!("a limit by user");
+    };
+    assert!(names.iter().any(|name| &**name == "100@example.com"), "{names:?}");
 }

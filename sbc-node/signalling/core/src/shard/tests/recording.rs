@@ -455,3 +455,14 @@ fn a_failed_file_has_no_deadline_while_early_media_cannot_be_read() {
     w.input(Input::Tick);
     assert!(w.core.deadline().is_some_and(|at| at > w.now + std::time::Duration::from_secs(1)));
 }
+
+#[test]
+fn the_file_has_the_audio_in_use_whatever_its_line() {
+    let mut w = to_files(Some(RecordMode::Always)).begin();
+    let second = |sdp: &str, first: &str| sdp.replace("m=audio", &format!("{first}\nm=audio"));
+    let offer = second(SDP_A, "m=audio 40100 RTP/AVP 0");
+    set_up_with(&mut w, "", &offer, &second(SDP_B, "m=audio 0 RTP/AVP 0"));
+    let session = w.anchor.sessions.values().next().unwrap();
+    let tapped = session.iter().filter(|(_, port)| port.processing.tap.file.is_some());
+    assert_eq!(tapped.map(|((line, _), _)| *line).collect::<Vec<_>>(), [1, 1]);
+}
