@@ -115,8 +115,11 @@ pub struct ReplicatedSide {
     pub shown: Option<Box<str>>,
     pub is_private: bool,
     pub requests: Vec<ReplicatedRequest>,
-    /// The CSeq of our INVITE without SDP, whose 2xx with the offer may still come or be repeated.
+    /// The CSeq of our INVITE without SDP, whose 2xx with the offer may still come. After a challenge it
+    /// may have a higher one.
     pub offerless_seq: Option<u32>,
+    /// The CSeq of one that has had its ACK with the answer. That ACK may be lost.
+    pub answered_offerless_seq: Option<u32>,
     pub transfer: Option<ReplicatedTransfer>,
     /// Its REFERs that were passed on: their CSeq on this leg, and on the other.
     pub refers: Vec<(u32, u32)>,

@@ -11,6 +11,8 @@ pub struct SdpHistory {
     pub was_two_way: bool,
     /// The places of two `m=` lines that the peer has in the opposite order to the leg's stored SDPs.
     pub swapped_lines: Option<[u8; 2]>,
+    /// Only in a record: the last SDP that the peer got is not the one in force. It may have refused it.
+    pub has_other_sent: bool,
 }
 
 /// An audio format in an SDP of a leg. The peer's formats are what it can do; ours keep their payload

@@ -60,11 +60,18 @@ pub(super) struct InheritedInvites {
     offerless_seq: Option<u32>,
     /// The number of times that this INVITE may have been repeated, each time with the next CSeq.
     repetitions_max: u8,
+    /// An INVITE without SDP that has had its ACK.
+    answered_seq: Option<u32>,
 }
 
 impl InheritedInvites {
     pub(super) fn after(recorded_seq: u32) -> Self {
-        InheritedInvites { recorded_seq, offerless_seq: None, repetitions_max: RETRIES_MAX }
+        InheritedInvites {
+            recorded_seq,
+            offerless_seq: None,
+            repetitions_max: RETRIES_MAX,
+            answered_seq: None,
+        }
     }
 }
 
@@ -102,13 +109,19 @@ impl InviteDialog {
         self.moving.as_ref().and_then(|moving| moving.own.or(moving.former))
     }
 
-    /// Adds to a restored dialog: our CSeq jumps by a further `step`, and the other node's INVITE
-    /// `offerless_seq` has asked for an offer.
-    pub(crate) fn inherit(&mut self, step: u32, offerless_seq: Option<u32>) {
+    /// Adds to a restored dialog: our CSeq jumps by a further `step`, and the other node's INVITEs
+    /// `offerless_seq` and `answered_seq` have asked for an offer. The second has had its ACK.
+    pub(crate) fn inherit(
+        &mut self,
+        step: u32,
+        offerless_seq: Option<u32>,
+        answered_seq: Option<u32>,
+    ) {
         self.dialog.local_seq = self.dialog.local_seq.saturating_add(step);
         self.last_ack = Some(SentAck { seq: self.dialog.local_seq, has_sdp: false });
         if let Some(inherited) = &mut self.inherited {
             inherited.offerless_seq = offerless_seq;
+            inherited.answered_seq = answered_seq;
         }
     }
 
@@ -121,7 +134,8 @@ impl InviteDialog {
 
     /// The CSeq of our last INVITE, if its ACK had the SDP answer. That ACK may be lost.
     pub(crate) fn answered_offerless_seq(&self) -> Option<u32> {
-        self.last_ack.filter(|ack| ack.has_sdp).map(|ack| ack.seq)
+        let own = self.last_ack.filter(|ack| ack.has_sdp).map(|ack| ack.seq);
+        own.or_else(|| self.inherited?.answered_seq)
     }
 
     /// The CSeq of an INVITE without SDP whose 2xx may come from before a takeover.
@@ -135,6 +149,7 @@ impl InviteDialog {
         let Some(inherited) = self.inherited else { return false };
         let repetitions = inherited.offerless_seq.and_then(|first| seq.checked_sub(first));
         repetitions.is_some_and(|count| count <= u32::from(inherited.repetitions_max))
+            || inherited.answered_seq == Some(seq)
     }
 
     /// Whether the peer may have changed its session for the INVITE `seq` of another node.
@@ -162,6 +177,11 @@ impl InviteDialog {
     /// Whether that INVITE is the one that created the dialog.
     pub(crate) fn awaits_first_ack(&self) -> bool {
         self.ok.as_ref().is_some_and(|ok| ok.invite.is_initial && !ok.is_inherited())
+    }
+
+    /// Whether our 2xx to a re-INVITE has an offer, whose answer is due in the ACK.
+    pub(crate) fn awaits_answer_in_ack(&self) -> bool {
+        self.ok.as_ref().is_some_and(|ok| ok.invite.is_offerless && !ok.invite.is_initial)
     }
 
     /// Whether we repeat the 2xx of another node to the INVITE `seq`.

@@ -622,6 +622,10 @@ impl Dialog {
             );
             response.sdp().map_or(Ok(()), |sdp| self.session.take_answer(sdp))?;
         }
+        // RFC 3261 §12.2.1.2: the SBC's BYE may be lost so far. The script knows whether the call may end.
+        if status == 481 && self.state == State::Confirmed {
+            self.end();
+        }
         let Some(intent) = self.intents.first_mut() else { return Ok(()) };
         intent.tries += 1;
         let delay_ms = match (status, response.number("Retry-After")) {

@@ -10,7 +10,7 @@
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
 //! | `relay.rs`, `media.rs` | the orders for the relay, and the packets that follow from them |
-//! | `reported.rs` | fixed scripts of faults from the field |
+//! | `reported.rs`, `found.rs` | fixed scripts of faults from the field, and of those that rare seeds have found |
 //! | `coverage.rs` | the pairings of steps and features that must happen |
 //!
 //! `CALL_SEED=n` plays one call and prints its ladder. `CALL_SEEDS=n` plays n calls on all cores, from
@@ -19,6 +19,7 @@
 mod coverage;
 mod dialog;
 mod fault;
+mod found;
 mod ladders;
 mod media;
 mod message;
@@ -161,6 +162,24 @@ fn every_step_of_the_reported_calls_succeeds() {
     for (subject, script) in reported::scripts() {
         let run = play(&script, true);
         if run.fault.is_some() || run.steps.iter().any(|step| step.ending != Ending::Done) {
+            println!("{subject}: {:?}\n{script}\n{}", run.fault, run.ladder);
+            failed.push(subject);
+        }
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+fn the_scripts_of_rare_faults_keep_the_rules() {
+    let mut failed = Vec::new();
+    for (subject, script) in found::scripts() {
+        let run = play(&script, true);
+        if run.fault.is_some()
+            || run
+                .steps
+                .iter()
+                .any(|step| step.ending == Ending::Skipped && step.action != Action::HangUp)
+        {
             println!("{subject}: {:?}\n{script}\n{}", run.fault, run.ladder);
             failed.push(subject);
         }

@@ -22,6 +22,9 @@ use crate::session::Scheme;
 use crate::session_timer::LONG_INTERVAL_S;
 use crate::world::World;
 
+/// The SBC repeats a refused offer that it cannot do without after this time.
+const OFFER_AGAIN_MS: u64 = 10_000;
+
 /// The way in which a step has ended, without a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
@@ -44,6 +47,10 @@ pub(crate) struct Played {
     summary: Vec<String>,
     /// All formats in the SDPs of both legs.
     listed: Vec<Vec<Format>>,
+    /// Requests have collided, so random delays have decided their order.
+    has_collided: bool,
+    /// The sum of [`Session::turns`](crate::session::Session::turns) so far.
+    turns: usize,
 }
 
 #[derive(Default)]
@@ -80,8 +87,10 @@ fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
     let mut lesser = None;
     for (with, without) in with.iter().zip(without) {
         is_taken_over |= with.action == Action::Takeover;
-        // The two nodes draw other random delays, so another side may win a glare.
-        if is_taken_over && matches!(with.action, Action::Glare(_)) {
+        // The two nodes draw other random delays, and refresh at other times. So another side may win a
+        // glare, and a peer may have used a refresh to change its codecs in only one run.
+        let is_by_chance = with.has_collided || without.has_collided || with.turns != without.turns;
+        if is_taken_over && is_by_chance {
             break;
         }
         let [a, b] = [with, without].map(|played| (played.ending, &played.summary));
@@ -156,10 +165,18 @@ impl Stage {
         &self.world.peers[party].party
     }
 
+    /// The number of responses so far that ask for a request again after a random delay.
+    fn collisions(&self) -> usize {
+        let kinds = ["491 to the SBC", "491 from the SBC", "500 from the SBC"];
+        kinds.iter().filter_map(|kind| self.world.traffic.get(*kind)).sum()
+    }
+
     fn play(&mut self, step: &Step) -> Checked<Played> {
         self.world.note(format_args!("== {step}"));
         self.world.begin_step(step);
+        let collisions = self.collisions();
         let ending = self.act(step)?;
+        let dialogs = self.world.peers[..RECORDER].iter().flat_map(|peer| &peer.dialogs);
         let mut played = Played {
             action: step.action,
             ending,
@@ -167,6 +184,8 @@ impl Stage {
             services: Vec::new(),
             summary: Vec::new(),
             listed: Vec::new(),
+            has_collided: self.collisions() > collisions,
+            turns: dialogs.map(|dialog| dialog.session.turns).sum(),
         };
         self.check_dialogs()?;
         self.check_second_answers()?;
@@ -520,10 +539,6 @@ impl Stage {
         let must = must && (is_passed || !may_refuse);
         let uri = node::uri(transferor.party, target);
         let consultation = if consults { self.consult(transferor, &uri, kind)? } else { None };
-        // The SBC joins two legs only if their audio is on the same `m=` line.
-        let line = |leg: Leg| self.world.dialog(leg).session.main_line();
-        let fits = self.answered(target, None).is_none_or(|leg| line(leg) == line(transferee));
-        let must = must && (is_passed || fits);
         if kind == Transfer::ToBusy {
             self.world.peers[target].reaction = Reaction::IsBusy;
         }
@@ -551,8 +566,7 @@ impl Stage {
             );
             return Ok(Ending::Done);
         }
-        let has_met_offer = step.twist == Some(Twist::Turns) && status == Some(491);
-        let may_fail = is_refused || has_met_offer || kind == Transfer::ToBusy;
+        let may_fail = is_refused || kind == Transfer::ToBusy;
         ensure!(!must || may_fail, "a transfer fails", "{status:?}");
         // The transferor gives its consultation up.
         if let Some(leg) = self.answered(transferor.party, Some(transferor)) {
@@ -584,6 +598,13 @@ impl Stage {
         check_sources(&self.world, transferee)?;
         self.world.settle()?;
         self.world.peers[leg.party].dialogs[leg.dialog].twist = None;
+        // The twist may have refused an offer that does not belong to the transfer, such as a new key.
+        if self.world.dialog(leg).has_refused
+            && self.world.dialog(transferor).state == State::Confirmed
+        {
+            self.world.run_for(OFFER_AGAIN_MS)?;
+            self.world.settle()?;
+        }
         Ok(())
     }
 

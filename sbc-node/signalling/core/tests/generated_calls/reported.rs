@@ -1,4 +1,4 @@
-//! Scripts of faults that users of other SIP servers have reported, or that a rare seed has found.
+//! Scripts of faults that users of other SIP servers have reported, and others whose every step succeeds.
 //! They do not depend on a seed, so they stay when the generator changes.
 
 use crate::script::Feature::*;

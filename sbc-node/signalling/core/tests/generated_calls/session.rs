@@ -146,6 +146,12 @@ pub(crate) struct Session {
     numbers: Vec<(usize, Format)>,
     /// The codecs that the peer has named in its offers and answers.
     pub(crate) shown: Vec<Codec>,
+    /// `numbers` and `shown` before this step. Only they are certain to be replicated.
+    settled: (Vec<(usize, Format)>, Vec<Codec>),
+    /// Those of `numbers` that only a dead node may have known.
+    unreplicated: Vec<(usize, Format)>,
+    /// The number of times that the peer has answered an offer of the formats in force with other ones.
+    pub(crate) turns: usize,
 }
 
 impl Session {
@@ -164,7 +170,10 @@ impl Session {
             key_number: 0,
             is_second_answer: false,
             numbers: Vec::new(),
+            settled: Default::default(),
+            unreplicated: Vec::new(),
             shown: Vec::new(),
+            turns: 0,
         }
     }
 
@@ -395,6 +404,7 @@ impl Session {
         ensure!(offer.streams.len() >= before, "an offer has fewer m= lines than the session");
         ensure!(offer.streams.iter().any(Stream::is_active), "an offer has no stream");
         self.check_numbers(&offer)?;
+        self.renew_numbers(&offer);
         let key_number = self.key_number;
         self.key_number += u32::from(self.party.has(Feature::NewKeys));
         let wishes = self.wishes;
@@ -415,6 +425,10 @@ impl Session {
         }
         let answer = self.next_sdp(streams, false);
         let text = answer.write(self.base.ip());
+        if let Some((own, sbc)) = &self.in_force {
+            self.turns +=
+                usize::from(has_same_formats(sbc, &offer) && !has_same_formats(own, &answer));
+        }
         self.agree(answer, offer)?;
         Ok(Ok(text))
     }
@@ -525,9 +539,20 @@ impl Session {
         formats
     }
 
+    pub(crate) fn begin_step(&mut self) {
+        self.settled = (self.numbers.clone(), self.shown.clone());
+    }
+
+    /// The node has died within a step. The next one cannot know the formats that were new in it.
+    pub(crate) fn lose_node(&mut self) {
+        let (numbers, shown) = &self.settled;
+        self.unreplicated.extend(self.numbers.iter().filter(|number| !numbers.contains(number)));
+        self.shown.retain(|codec| shown.contains(codec));
+    }
+
     /// §8.3.2: a payload type keeps its codec in all offers and answers of a stream.
     fn check_numbers(&self, sdp: &Sdp) -> Checked {
-        for (index, known) in &self.numbers {
+        for (index, known) in self.numbers.iter().filter(|n| !self.unreplicated.contains(n)) {
             let mut formats = sdp.streams.get(*index).into_iter().flat_map(|s| &s.formats);
             if let Some(new) = formats.find(|f| f.number == known.number && f.codec != known.codec)
             {
@@ -537,7 +562,20 @@ impl Session {
         Ok(())
     }
 
+    /// The payload types that the next node uses have the meaning that it gives them.
+    fn renew_numbers(&mut self, sbc: &Sdp) {
+        let is_used = |(index, known): &mut (usize, Format)| {
+            sbc.streams
+                .get(*index)
+                .is_some_and(|s| s.formats.iter().any(|f| f.number == known.number))
+        };
+        for renewed in self.unreplicated.extract_if(.., is_used) {
+            self.numbers.retain(|number| *number != renewed);
+        }
+    }
+
     fn agree(&mut self, own: Sdp, sbc: Sdp) -> Checked {
+        self.renew_numbers(&sbc);
         for (index, (own, sbc)) in own.streams.iter().zip(&sbc.streams).enumerate() {
             // §8.1: a later stream in the place of an ended one is a new stream.
             if !own.is_active() || !sbc.is_active() || own.kind == Kind::Image {
@@ -569,6 +607,13 @@ impl Session {
         self.wishes.faxes = self.stream(Kind::Image).is_some();
         Ok(())
     }
+}
+
+fn has_same_formats(one: &Sdp, other: &Sdp) -> bool {
+    one.streams
+        .iter()
+        .map(|stream| &stream.formats)
+        .eq(other.streams.iter().map(|stream| &stream.formats))
 }
 
 fn set_dtls(stream: &mut Stream, setup: &str) {

@@ -23,6 +23,7 @@ use crate::peer::Peer;
 use crate::relay;
 use crate::script::{Crash, Feature, Party, Step, name};
 use crate::sdp::Sdp;
+use crate::session::Session;
 
 const LATENCY_MS: u64 = 10;
 /// The SBC is done after this silence: it repeats a request within 4 s of a 491 (RFC 3261 §14.1).
@@ -117,6 +118,11 @@ impl World {
         self.messages = 0;
         self.lost = step.lost;
         self.crash = step.crash;
+        self.sessions().for_each(Session::begin_step);
+    }
+
+    fn sessions(&mut self) -> impl Iterator<Item = &mut Session> {
+        self.peers.iter_mut().flat_map(|peer| &mut peer.dialogs).map(|dialog| &mut dialog.session)
     }
 
     /// Counts an input towards the crash of the step. Returns whether the node is dead by then.
@@ -265,6 +271,7 @@ impl World {
         self.set_clock(next);
         if self.deaths.pop_front_if(|at| *at <= next).is_some() {
             *self.traffic.entry("crashes".into()).or_default() += 1;
+            self.sessions().for_each(Session::lose_node);
             self.replace_node(AdoptMode::Address)?;
         } else if let Some(datagram) =
             self.wire.pop_front_if(|datagram| datagram.arrives_at <= next)

@@ -71,6 +71,31 @@ pub(crate) struct SessionFailure {
     pub(crate) reason: String,
 }
 
+/// A 2xx with an offer, to an INVITE of the node before us, whose ACK has to wait.
+#[derive(Debug)]
+pub(crate) struct HeldAck {
+    pub(crate) side: Side,
+    pub(crate) ok: Message,
+    pub(crate) wait: AckWait,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AckWait {
+    /// Another offer is open. The call has not taken this one yet.
+    Offer,
+    /// The call has taken the offer, and writes its result.
+    Write(StoreId),
+    Over,
+}
+
+/// The write by which the next node knows that a peer may have changed its SDP in an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RefreshWrite {
+    Awaited(StoreId),
+    /// Nothing holds the re-INVITE back.
+    Over,
+}
+
 /// The exchanges of a call.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
@@ -79,6 +104,9 @@ pub(crate) struct Exchanges {
     /// A call has one open offer at most.
     pub(crate) held: Option<Box<HeldChange>>,
     pub(crate) bye_answer: Option<Box<ByeAnswer>>,
+    pub(crate) held_ack: Option<Box<HeldAck>>,
+    /// For each leg, the write that a refresh by re-INVITE waits for.
+    pub(crate) before_refresh: [Option<RefreshWrite>; 2],
 }
 
 impl Exchanges {
@@ -136,6 +164,9 @@ impl Exchanges {
     pub(crate) fn open_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
         if let Some(held) = &self.held {
             return Some(if held.from == side { OpenOffer::Theirs } else { OpenOffer::Ours });
+        }
+        if let Some(held) = self.held_ack.as_ref().filter(|held| held.wait != AckWait::Offer) {
+            return Some(if held.side == side { OpenOffer::Theirs } else { OpenOffer::Ours });
         }
         let open = self.iter().find(|exchange| {
             let reaches = exchange.to == side || crosses;

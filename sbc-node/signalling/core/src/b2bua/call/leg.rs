@@ -95,7 +95,7 @@ pub(crate) struct Leg {
 pub(crate) struct FlowRecovery {
     pub(crate) attempts: u8,
     pub(crate) search_at: Option<Instant>,
-    /// Our BYE waits for the new flow.
+    /// Our BYE waits for the new flow, or for the first ACK.
     pub(crate) holds_bye: bool,
     /// Our BYE has been held at least once. Since then `attempts` counts the searches for its flow.
     pub(crate) has_held_bye: bool,

@@ -1,7 +1,7 @@
 //! A leg whose peer has two `m=` lines in the opposite order to the call.
 //!
-//! The streams of both legs are paired by their place. Both sides of a pickup have made an offer, each with
-//! its own place for the audio. So the lines of one leg are swapped in every SDP that enters or leaves.
+//! The streams of both legs are paired by their place. Both sides of a pickup or of an attended transfer
+//! bring their own place for the audio. So the lines of one leg are swapped in every SDP that enters or leaves.
 
 use std::ops::Range;
 
@@ -32,6 +32,22 @@ pub(crate) fn swap_sections(body: &[u8], places: [u8; 2]) -> Option<Bytes> {
         body.get(second.end..)?,
     ];
     Some(parts.concat().into())
+}
+
+/// An SDP after these swaps.
+pub(crate) fn reordered(sdp: &Bytes, swaps: &[[u8; 2]]) -> Bytes {
+    swaps.iter().fold(sdp.clone(), |sdp, places| swap_sections(&sdp, *places).unwrap_or(sdp))
+}
+
+/// The place of line `at` after a swap.
+pub(crate) fn swapped_place(at: u8, [one, other]: [u8; 2]) -> u8 {
+    if at == one {
+        other
+    } else if at == other {
+        one
+    } else {
+        at
+    }
 }
 
 /// The media sections of the first SDP in `body`, each without its last line end.

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 
+use super::line_order::{reordered, swapped_place};
 use crate::contract::{KnownFormat, ReplicatedLeg, SdpHistory};
 use crate::media::{MAX_STREAMS, StreamKind};
 use crate::sdp::{Codec, Direction, Media, Sdp};
@@ -48,7 +49,7 @@ enum State {
     Offered(OpenOffer),
     Stable(Agreed),
     /// The agreed session stays in force until the offer is answered (RFC 3264 §8).
-    Reoffered(Agreed, Box<OpenOffer>),
+    Reoffered(Agreed, Box<Reoffer>),
     /// The SBC has changed its own SDP. The change is in force, and the peer has yet to accept it.
     Revised(Agreed, Revision),
 }
@@ -63,6 +64,13 @@ struct Agreed {
 enum OpenOffer {
     Ours(Bytes),
     Theirs(Bytes),
+}
+
+#[derive(Clone, Debug)]
+struct Reoffer {
+    offer: OpenOffer,
+    /// The peer had yet to accept the agreed session. If the offer is refused, it still has.
+    revision: Option<Revision>,
 }
 
 /// The reason why the SBC changes its SDP on a leg without an offer from the other leg.
@@ -92,19 +100,16 @@ impl Negotiation {
             ..Negotiation::new(record.sdp_session)
         };
         restored.complete(record.sdp_remote.as_ref(), record.sdp_local.as_ref());
-        // The peer has refused a later offer, and has seen its version (RFC 3264 §8).
-        if restored.version_in_force().is_some_and(|version| version < record.sdp_version) {
+        if std::mem::take(&mut restored.history.has_other_sent) {
             restored.doubt_sent();
         }
         restored
     }
 
-    /// The version of our SDP in force, if the SBC has written its `o=` line.
-    fn version_in_force(&self) -> Option<u64> {
-        let ours = Sdp::parse(self.in_force().0?).ok()?;
-        let origin =
-            ours.origin().filter(|origin| origin.session_id.parse() == Ok(self.session))?;
-        origin.version.parse().ok()
+    /// The history for the leg's record.
+    pub(crate) fn history_record(&self) -> SdpHistory {
+        let has_other_sent = self.sent.is_some() && self.sent.as_ref() != self.in_force().0;
+        SdpHistory { has_other_sent, ..self.history.clone() }
     }
 
     /// Lets the version of a restored leg jump by a further `step`.
@@ -135,6 +140,10 @@ impl Negotiation {
     /// The copy of a transferee's negotiation for the call to the target.
     pub(crate) fn stand_in(&self) -> Negotiation {
         let mut copy = Negotiation { is_stand_in: true, ..self.clone() };
+        // The leg may still refuse an open offer, so the target gets the session in force.
+        if copy.is_agreed() {
+            copy.roll_back();
+        }
         copy.remember();
         copy
     }
@@ -168,6 +177,35 @@ impl Negotiation {
     /// From now on, the peer has these two `m=` lines in the opposite order: see `line_order.rs`.
     pub(crate) fn swap_lines(&mut self, places: [u8; 2]) {
         self.history.swapped_lines = Some(places);
+    }
+
+    /// Gives the peer's line at place `from` the place `to` in the call. Returns the swaps that lead to the
+    /// new order, for everything else that the call keeps by place.
+    pub(crate) fn move_line(&mut self, from: u8, to: u8) -> Vec<[u8; 2]> {
+        let former = self.history.swapped_lines;
+        let on_wire = former.map_or(from, |places| swapped_place(from, places));
+        self.history.swapped_lines = (on_wire != to).then_some([on_wire, to]);
+        let swaps: Vec<[u8; 2]> = former.into_iter().chain(self.history.swapped_lines).collect();
+        let mut texts = vec![self.sent.as_mut(), self.trial.as_deref_mut()];
+        let (agreed, revision) = match &mut self.state {
+            State::Stable(agreed) => (Some(agreed), None),
+            State::Revised(agreed, revision) => (Some(agreed), Some(revision)),
+            // A leg changes its call only while no offer is open.
+            State::Idle | State::Offered(_) | State::Reoffered(..) => (None, None),
+        };
+        if let Some(Agreed { ours, theirs }) = agreed {
+            texts.extend([Some(ours), Some(theirs)]);
+        }
+        if let Some(Revision::Proposal(former)) = revision {
+            texts.push(Some(former));
+        }
+        for text in texts.into_iter().flatten() {
+            *text = reordered(text, &swaps);
+        }
+        for known in &mut self.history.formats {
+            known.stream = swaps.iter().fold(known.stream, |at, places| swapped_place(at, *places));
+        }
+        swaps
     }
 
     /// A number that changes with the SDPs of the leg.
@@ -207,6 +245,11 @@ impl Negotiation {
         }
     }
 
+    /// Whether an offer has had its answer.
+    pub(crate) fn is_agreed(&self) -> bool {
+        self.agreed().is_some()
+    }
+
     /// The reason of a change by the SBC that the peer has not accepted yet.
     pub(crate) fn revised(&self) -> Option<&Revision> {
         match &self.state {
@@ -231,11 +274,16 @@ impl Negotiation {
         sdp.to_bytes()
     }
 
+    /// Whether the SBC has written the `o=` line of an SDP, as it does where it anchors the media.
+    pub(crate) fn is_own(&self, sdp: &Sdp<'_>) -> bool {
+        sdp.origin().is_some_and(|origin| origin.session_id.parse() == Ok(self.session))
+    }
+
     /// Like [`Negotiation::draft`], for an SDP that we have written before. The `o=` line of an SDP
     /// that is not anchored stays that of its writer.
     pub(crate) fn redraft(&self, sdp: &mut Sdp<'_>) -> Bytes {
         let text = sdp.to_bytes();
-        let origin = sdp.origin().filter(|origin| origin.session_id.parse() == Ok(self.session));
+        let origin = sdp.origin().filter(|_| self.is_own(sdp));
         match origin.and_then(|origin| origin.address.parse().ok()) {
             Some(address) if self.sent.as_ref() != Some(&text) => {
                 sdp.set_origin("-", self.session, self.version, address);
@@ -377,7 +425,7 @@ impl Negotiation {
     /// The peer has refused our own offer. Returns whether that was a proposal or a trial, which is
     /// dropped.
     pub(crate) fn withdraw(&mut self) -> bool {
-        if self.awaits_answer() && self.agreed().is_some() {
+        if self.awaits_answer() && self.is_agreed() {
             self.roll_back();
             return true;
         }
@@ -394,15 +442,32 @@ impl Negotiation {
             return;
         }
         self.remember();
-        let state = self.take_agreed().map_or(State::Idle, State::Stable);
+        let state = match std::mem::take(&mut self.state) {
+            State::Reoffered(agreed, reoffer) => match reoffer.revision {
+                Some(revision) => State::Revised(agreed, revision),
+                None => State::Stable(agreed),
+            },
+            State::Offered(_) => State::Idle,
+            closed @ (State::Idle | State::Stable(_) | State::Revised(..)) => closed,
+        };
         self.set(state);
         self.read_family();
+    }
+
+    /// The early dialog with this session has ended, and the leg goes on in another one.
+    pub(crate) fn leave_early_dialog(&mut self) {
+        self.set(State::Idle);
     }
 
     /// Frees the SDPs of a leg that has ended.
     pub(crate) fn end(&mut self) {
         self.sent = None;
         self.set(State::Idle);
+    }
+
+    /// The peer is offered two-way audio with a new partner, so a stream that is one-way is on hold.
+    pub(crate) fn note_two_way(&mut self) {
+        self.history.was_two_way = true;
     }
 
     /// Adds the current SDPs to the history. Call it before they are replaced: a call that never
@@ -482,14 +547,15 @@ impl Negotiation {
     fn open_offer(&self) -> Option<&OpenOffer> {
         match &self.state {
             State::Offered(offer) => Some(offer),
-            State::Reoffered(_, offer) => Some(offer),
+            State::Reoffered(_, reoffer) => Some(&reoffer.offer),
             State::Idle | State::Stable(_) | State::Revised(..) => None,
         }
     }
 
     fn open(&mut self, offer: OpenOffer) {
+        let revision = self.revised().cloned();
         let state = match self.take_agreed() {
-            Some(agreed) => State::Reoffered(agreed, Box::new(offer)),
+            Some(agreed) => State::Reoffered(agreed, Box::new(Reoffer { offer, revision })),
             None => State::Offered(offer),
         };
         self.set(state);

@@ -79,7 +79,7 @@ pub(crate) struct Claim {
     pub(crate) by: FarCall,
     /// Our tag in the transferor's dialog of the consultation call.
     pub(crate) tag: Box<str>,
-    /// The place of the transferee's audio stream. The relay joins the streams of the same place.
+    /// The place of the transferee's audio stream.
     pub(crate) audio: Option<usize>,
 }
 

@@ -91,7 +91,12 @@ impl CallTable {
         self.with(cx, dialog.call, |call, cx| {
             let mut message = message.clone();
             call.view().receive(cx, dialog.side, &mut message);
+            let is_first =
+                call.view().leg(dialog.side).is_some_and(|leg| leg.dialog.awaits_first_ack());
             let failure = call.bridge().ack(cx, dialog.side, &message);
+            if is_first {
+                call.bridge().send_held_bye(cx, dialog.side);
+            }
             call.end_if_failed(cx, failure);
         });
     }
@@ -190,10 +195,9 @@ impl CallTable {
         match known {
             Some(dialog) => {
                 self.with(cx, dialog.call, |call, cx| {
-                    call.bridge().negotiator(0).absorb_inherited_offer(cx, dialog.side, message);
-                    if let Some(mut agent) = call.agent(dialog.side) {
-                        agent.acknowledge_again(cx, message);
-                    }
+                    let mut ok = message.clone();
+                    call.view().receive(cx, dialog.side, &mut ok);
+                    call.bridge().stray_ok(cx, dialog.side, ok);
                 });
             }
             None if self.recorder_ok_again(cx, message) => {}

@@ -97,6 +97,8 @@ impl Call {
     ) {
         self.facts.ending(headers.reason);
         self.bridge().refuse_pending(cx, |_| true);
+        // No ACK will reach this node any more, so the BYE cannot wait for one.
+        let is_leaving = matches!(by, EndedBy::Sbc(EndCause::AddressMoved | EndCause::Shutdown));
         for side in Side::BOTH {
             let Some(mut agent) = self.agent(side) else { continue };
             // Our 2xx is repeated even after the end, because an INVITE without a final response never
@@ -104,6 +106,7 @@ impl Call {
             match (gone == Some(side), headers.request) {
                 (true, Some(_)) => agent.leg.dialog.bye_received(),
                 (true, None) => agent.leg.dialog.forget_ok(),
+                (false, _) if is_leaving => agent.leg.dialog.forget_ok(),
                 (false, _) => {}
             }
             agent.acknowledge_alone(cx);

@@ -66,6 +66,7 @@ impl Call {
             let reason = "SIP;cause=500;text=\"Internal error\"";
             self.end(cx, EndedBy::Sbc(EndCause::InternalError), None, Some(reason));
         }
+        self.bridge().follow_held_ack(cx);
         let failure = self.bridge().review_if_due(cx);
         self.end_if_failed(cx, failure);
         // The features need to know which audio the relay can read.
@@ -139,7 +140,10 @@ impl Call {
             };
             match due {
                 DialogDue::Send(_) => {}
-                DialogDue::NoAck if self.phase.up().is_none() || self.phase.has_left(side) => {}
+                DialogDue::NoAck if self.phase.up().is_none() => {
+                    self.bridge().send_held_bye(cx, side)
+                }
+                DialogDue::NoAck if self.phase.has_left(side) => {}
                 DialogDue::NoAck if self.view().excuses_silence(cx) => {}
                 DialogDue::SessionExpired | DialogDue::RefreshesFailed
                     if self.view().excuses_silence(cx) =>

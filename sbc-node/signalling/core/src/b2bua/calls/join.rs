@@ -22,7 +22,7 @@ use super::call::Call;
 use super::transfer::{HandedOver, Moving};
 use crate::b2bua::call::{
     CallKey, Claim, Established, Facts, FarCall, FormerSession, FraudEntry, JoinOffer, Leg, Phase,
-    Revision, Taker, Transfer, TransferTarget, slot,
+    Revision, Taker, Transfer, TransferTarget, reordered, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::{Cx, Purpose, new_call_id};
@@ -75,7 +75,7 @@ impl CallTable {
             Message::Claim(claim) => {
                 let dialog = cx.env.dialogs.find(&claim.tag);
                 let result = dialog.and_then(|dialog| {
-                    self.with(cx, dialog.call, |call, _| call.claimed(dialog.side, &claim))
+                    self.with(cx, dialog.call, |call, cx| call.claimed(cx, dialog.side, &claim))
                 });
                 if let Err(status) = result.unwrap_or(Err(481)) {
                     self.refuse_claim(cx, claim.by, status);
@@ -119,10 +119,13 @@ impl CallTable {
         };
         let ended_ms = target.ended_ms;
         let handed = self.with(cx, by, |call, cx| call.hand_over(cx, Some(ended_ms), true));
-        let Some(HandedOver { moving, recording, record }) = handed.flatten() else {
+        let Some(HandedOver { mut moving, recording, record }) = handed.flatten() else {
             return release(cx, by, target);
         };
-        let Target { moving: far, dialled, billing, fraud_entries, .. } = target;
+        let Target { moving: mut far, dialled, billing, fraud_entries, .. } = target;
+        if cx.env.config.calls.anchor_media {
+            pair_audio([&mut moving, &mut far]);
+        }
         let mut facts =
             Facts::new(ended_ms, dialled, Billing { transfer_of: Some(by.id), ..billing });
         facts.answered(ended_ms);
@@ -157,7 +160,7 @@ impl Call {
     ///
     /// # Errors
     /// The status for the transferor. The call goes on.
-    fn claimed(&mut self, side: Side, claim: &Claim) -> Result<(), u16> {
+    fn claimed(&mut self, cx: &Cx<'_>, side: Side, claim: &Claim) -> Result<(), u16> {
         if matches!(self.phase, Phase::Ending(_)) || self.media.holds_bye() {
             return Err(481);
         }
@@ -165,7 +168,9 @@ impl Call {
             return Err(491);
         }
         let audio = self.view().leg(side.other()).and_then(|leg| audio_place(&leg.sdp));
-        if audio.is_none() || audio != claim.audio {
+        // Without the relay each peer gets the SDP of the other, in the order of its lines.
+        let can_pair = audio == claim.audio || cx.env.config.calls.anchor_media;
+        if audio.is_none() || claim.audio.is_none() || !can_pair {
             return Err(488);
         }
         let target = TransferTarget::Answered(Taker::Referring(claim.by));
@@ -228,6 +233,24 @@ impl Call {
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;
         cx.script_answered(self.view());
+    }
+}
+
+/// Gives the audio of two legs the same place, by which the relay pairs their streams. Both have the lower
+/// one.
+fn pair_audio(legs: [&mut Moving; 2]) {
+    let place = |moving: &Moving| u8::try_from(audio_place(&moving.leg.sdp)?).ok();
+    let Some(to) = legs.iter().filter_map(|moving| place(moving)).min() else { return };
+    for moving in legs {
+        let Some(from) = place(moving).filter(|from| *from != to) else { continue };
+        let swaps = moving.leg.sdp.move_line(from, to);
+        moving.ours = moving.ours.as_ref().map(|ours| reordered(ours, &swaps));
+        for [one, other] in swaps.into_iter().map(|places| places.map(usize::from)) {
+            if moving.streams.len() <= one.max(other) {
+                moving.streams.resize_with(one.max(other) + 1, ReplicatedStreamSide::default);
+            }
+            moving.streams.swap(one, other);
+        }
     }
 }
 

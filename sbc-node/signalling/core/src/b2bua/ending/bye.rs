@@ -49,10 +49,15 @@ impl Phase {
 }
 
 impl Bridge<'_> {
-    /// Sends a BYE, or keeps it until its peer can be reached again.
+    /// Sends a BYE, or keeps it until its peer can be reached again and has confirmed the dialog.
     pub(crate) fn send_bye(&mut self, cx: &mut Cx<'_>, side: Side, headers: EndHeaders<'_>) {
         if let Some(leg) = self.leg_mut(side).filter(|leg| !leg.is_reachable()) {
             return leg.recovery.hold_bye(cx.now);
+        }
+        // RFC 3261 §15: a caller that has lost our 2xx would refuse the BYE, and then take the next 2xx.
+        if let Some(leg) = self.leg_mut(side).filter(|leg| leg.dialog.awaits_first_ack()) {
+            leg.recovery.holds_bye = true;
+            return;
         }
         let bye = Request::own(side, Method::Bye, ExchangeKind::Bye);
         self.start_exchange(cx, Request { crossing: headers.request, ..bye }, |out| {

@@ -3,6 +3,7 @@
 //! ```text
 //! re-INVITE ─▶ commit ─▶ passed on ─▶ its 2xx ─▶ commit ─▶ our 2xx      (UPDATE alike)
 //! the target of a transfer answers ─▶ commit ─▶ ACK, re-INVITE ─▶ commit ─▶ NOTIFY, BYE
+//! our refresh is due ─▶ commit ─▶ re-INVITE                              (not for an UPDATE)
 //! ```
 //!
 //! The sender gets no 100 before the first commit. So the next node either has the request in its
@@ -20,7 +21,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::b2bua::call::{DialogRef, HeldChange, HeldStep, PendingRequest, Step, TransferTarget};
+use crate::b2bua::call::{
+    AckWait, DialogRef, HeldChange, HeldStep, PendingRequest, RefreshWrite, Step, TransferTarget,
+    slot,
+};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::replica;
@@ -58,7 +62,11 @@ pub(crate) fn patient_wait(call: &Bridge<'_>, cx: &Cx<'_>) -> Option<Duration> {
 
 /// Writes the call. `may_outlast_lease`: no peer is left waiting if this node loses its addresses
 /// meanwhile.
-fn write(call: &mut Bridge<'_>, cx: &mut Cx<'_>, may_outlast_lease: bool) -> Option<StoreId> {
+pub(super) fn write(
+    call: &mut Bridge<'_>,
+    cx: &mut Cx<'_>,
+    may_outlast_lease: bool,
+) -> Option<StoreId> {
     let usual = cx.env.config.calls.commit_wait?;
     let wait = if may_outlast_lease && floats(call) { usual.max(FLOATING_WAIT) } else { usual };
     call.replicator().write(cx, Some(wait))
@@ -72,10 +80,31 @@ pub(super) fn hold_offer(
     pending: PendingRequest,
     (method, offer): (Method, Option<Bytes>),
 ) {
+    hold_request(call, cx, from, pending, HeldStep::Offer { method, offer });
+}
+
+/// Holds our 2xx to a re-INVITE or UPDATE that changes the session without crossing. No record has that
+/// request yet.
+pub(super) fn hold_own_answer(
+    call: &mut Bridge<'_>,
+    cx: &mut Cx<'_>,
+    from: Side,
+    pending: PendingRequest,
+    data: Bytes,
+) {
+    hold_request(call, cx, from, pending, HeldStep::Answer { status: 200, data });
+}
+
+fn hold_request(
+    call: &mut Bridge<'_>,
+    cx: &mut Cx<'_>,
+    from: Side,
+    pending: PendingRequest,
+    step: HeldStep,
+) {
     cx.env.txn.suspend_trying(pending.server);
     // A request over a connection is not retransmitted, so only this node can answer it.
     let is_retransmitted = !pending.flow.transport.is_reliable();
-    let step = HeldStep::Offer { method, offer };
     hold(call, cx, HeldChange { from, pending, step, store: None }, is_retransmitted);
 }
 
@@ -105,6 +134,36 @@ pub(super) fn hold_hand_over(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
     let store = write(call, cx, true);
     if let Some(transfer) = call.phase.transfer_mut() {
         transfer.commit = store;
+    }
+}
+
+/// Holds our refresh by re-INVITE, because its answer may change the session. Returns `false` once it may
+/// leave.
+pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -> bool {
+    let at = slot(side);
+    if call.exchanges.before_refresh[at].is_none() && is_needed(call, cx) {
+        // The record reads this.
+        call.exchanges.before_refresh[at] = Some(RefreshWrite::Over);
+        call.exchanges.before_refresh[at] = write(call, cx, true).map(RefreshWrite::Awaited);
+    }
+    matches!(call.exchanges.before_refresh[at], Some(RefreshWrite::Awaited(_)))
+}
+
+/// Lets the ACK or the refresh go that has waited for a write, whatever its result.
+fn release_own(call: &mut Bridge<'_>, cx: &Cx<'_>, store: StoreId) {
+    if let Some(held) = &mut call.exchanges.held_ack
+        && held.wait == AckWait::Write(store)
+    {
+        held.wait = AckWait::Over;
+    }
+    for side in Side::BOTH {
+        let write = &mut call.exchanges.before_refresh[slot(side)];
+        if *write == Some(RefreshWrite::Awaited(store)) {
+            *write = Some(RefreshWrite::Over);
+            if let Some(leg) = call.leg_mut(side) {
+                leg.dialog.refresh_at(cx.now);
+            }
+        }
     }
 }
 
@@ -148,6 +207,7 @@ pub(crate) fn continue_change(
     store: StoreId,
     replicated: bool,
 ) {
+    release_own(call, cx, store);
     if is_in_transit(cx, call.view()) && (replicated || has_unsendable_answer(call, cx, store)) {
         return;
     }

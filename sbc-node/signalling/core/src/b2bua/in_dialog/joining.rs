@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::b2bua::call::{CallKey, CallTimer, Established, JoinOffer, Joining, Step, slot};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::wire;
+use crate::b2bua::offer_answer::formats::is_same_session;
 use crate::b2bua::offer_answer::transfer::{is_audible, offer_former_codecs};
 use crate::b2bua::parts::Bridge;
 use crate::media::Side;
@@ -40,6 +41,18 @@ impl Bridge<'_> {
                 self.refresh(cx, side, 0);
             }
         }
+    }
+
+    /// Whether an offer repeats the session from before a transfer, while our offer waits for its next try.
+    /// The new partner must not get that session's codec, or the hold of the transferor.
+    pub(super) fn refreshes_former(&self, side: Side, offer: &[u8]) -> bool {
+        let joining = self.phase.up().and_then(|up| up.joining.as_ref());
+        let Some(JoinOffer::First(former)) = joining.map(|joining| &joining.offers[slot(side)])
+        else {
+            return false;
+        };
+        self.leg(side).is_some_and(|leg| leg.sdp.revised().is_some())
+            && is_same_session(&former.theirs, offer)
     }
 
     /// Takes the final response to our own re-INVITE. Returns `true` if it refuses the session of a

@@ -7,4 +7,5 @@ pub(crate) mod joining;
 pub(crate) mod refer;
 mod refresh;
 pub(crate) mod session;
+mod stray_ok;
 pub(crate) mod transfer;

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use super::commit;
 use crate::b2bua::call::{
-    Exchange, ExchangeKind, Phase, Request, SessionFailure, allows, method_bit,
+    Exchange, ExchangeKind, Phase, Request, SessionFailure, allows, method_bit, slot,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::reason::cause;
@@ -32,6 +33,11 @@ impl Bridge<'_> {
         agent.leg.dialog.begin_refresh();
         let has_offer = agent.leg.moved || agent.leg.sdp.has_trial();
         let by_update = allows(agent.leg, &Method::Update) && !has_offer;
+        // The record says already that an offer of ours is due.
+        if !by_update && !has_offer && commit::hold_refresh(self, cx, side) {
+            return;
+        }
+        self.exchanges.before_refresh[slot(side)] = None;
         self.send_refresh(cx, side, fork, if by_update { Method::Update } else { Method::Invite });
     }
 

@@ -15,7 +15,7 @@ use crate::b2bua::message::{body, hide, wire};
 use crate::b2bua::offer_answer::passing::Role;
 use crate::b2bua::parts::Bridge;
 use crate::contract::EndCause;
-use crate::invite_dialog::{OwedAck, interval_too_small};
+use crate::invite_dialog::{OpenOffer, OwedAck, interval_too_small};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -40,6 +40,8 @@ impl Bridge<'_> {
         let is_ahead = side == Side::B && !is_invite && self.negotiator(fork).is_callee_ahead(cx);
         let open = self.phase.open_invite(side, fork, is_invite).filter(|_| !is_ahead);
         let open = open.or_else(|| self.pending_offer(side, true));
+        let is_outdated = offer.as_ref().is_some_and(|offer| self.refreshes_former(side, offer));
+        let open = open.or(is_outdated.then_some(OpenOffer::Ours));
         let Some(mut agent) = self.agent(side, fork) else {
             return self.answer(cx, side, &pending, 481, &[]);
         };
@@ -53,12 +55,14 @@ impl Bridge<'_> {
         let is_new_identity = self.parties(fork).identify(cx, side, request);
 
         // Each leg has its own session timer, so a refresh does not cross.
+        let known = self.leg(side).map(|leg| [leg.sdp.remote().cloned(), leg.sdp.local().cloned()]);
         let absorbed = match negotiates {
             true if is_up => self.negotiator(fork).absorb_offer(cx, side, offer.as_ref()),
             true | false => None,
         };
         if !negotiates || absorbed.is_some() {
-            self.accept_alone(cx, dialog, &pending, absorbed);
+            let is_change = negotiates && known != Some([offer, absorbed.clone()]);
+            self.accept_alone(cx, dialog, &pending, absorbed, is_change);
             if is_new_identity {
                 self.announce_identity(cx, side, fork, request);
             }
@@ -81,7 +85,7 @@ impl Bridge<'_> {
         let Some(answer) = offer.and_then(|sdp| self.answer_for_other(cx, side, fork, &sdp)) else {
             return self.answer(cx, side, &pending, 488, &[]);
         };
-        self.accept_alone(cx, dialog, &pending, Some(answer));
+        self.accept_alone(cx, dialog, &pending, Some(answer), true);
     }
 
     /// Answers the early UPDATE of a callee that has answered our own offer. The caller gets the outcome
@@ -100,18 +104,20 @@ impl Bridge<'_> {
         if let Some(fork) = self.phase.fork_mut(dialog.fork) {
             fork.offer_answer.changed = true;
         }
-        self.accept_alone(cx, dialog, pending, answer);
+        self.accept_alone(cx, dialog, pending, answer, true);
     }
 
-    /// Answers a re-INVITE or UPDATE with 200, without the other side.
+    /// Answers a re-INVITE or UPDATE with 200, without the other side. Only a change waits for a commit.
     fn accept_alone(
         &mut self,
         cx: &mut Cx<'_>,
         DialogRef { side, fork, .. }: DialogRef,
         pending: &PendingRequest,
         sdp: Option<Bytes>,
+        is_change: bool,
     ) {
         let is_up = self.phase.up().is_some();
+        let waits = is_change && commit::is_needed(self, cx);
         let other = self.leg_at(side.other(), fork).map_or_else(Peer::default, |leg| leg.peer);
         let Some(mut agent) = self.agent(side, fork) else { return };
         let leg = &mut *agent.leg;
@@ -123,7 +129,12 @@ impl Bridge<'_> {
         out.header(HeaderName::Allow, wire::Allow { to: &leg.trunk.config, other: &other });
         out.header(HeaderName::Supported, SUPPORTED);
         leg.dialog.write_session_response(&mut out, leg.peer.timer);
-        agent.respond(cx, pending, 200, body::finish(out, sdp.as_deref()));
+        let data = body::finish(out, sdp.as_deref());
+        if waits {
+            commit::hold_own_answer(self, cx, side, pending.again(), data);
+        } else {
+            agent.respond(cx, pending, 200, data);
+        }
     }
 
     /// Passes an offer, or a request for one, to the other side.

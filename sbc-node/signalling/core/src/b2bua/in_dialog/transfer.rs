@@ -29,8 +29,8 @@
 
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, Claim, Diverted, Exchange, ExchangeKind, FarCall, Obstacle, Peer,
-    PendingRequest, Referral, Request, Step, Taker, Transfer, TransferTarget,
+    Begin, CallKey, Claim, Diverted, ExchangeKind, FarCall, Obstacle, Peer, PendingRequest,
+    Referral, Request, Step, Taker, Transfer, TransferTarget,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
@@ -126,12 +126,11 @@ impl Bridge<'_> {
         }
         let other_method = uri.params().get("method").is_some_and(|m| m != "INVITE");
         let forwards = request.max_forwards().ok().flatten().unwrap_or(MAX_FORWARDS);
-        // The sender cannot know of our own re-INVITE, and few send a REFER again. The hand-over waits.
-        let is_own =
-            |open: &Exchange| open.kind == ExchangeKind::Refresh && open.request.is_invite();
-        let has_offer =
-            self.pending_offer(side.other(), true).is_some() && !self.exchanges.iter().any(is_own);
-        let busy = self.is_in_transfer() || has_offer;
+        // Few phones send a REFER again, so an open offer delays only the hand-over. But the target
+        // needs a session to be offered.
+        let has_session = self.leg(side.other()).is_some_and(|leg| leg.sdp.is_agreed());
+        let has_first_offer = !has_session && self.pending_offer(side.other(), true).is_some();
+        let busy = self.is_in_transfer() || has_first_offer;
         let refusal = match (busy, other_method, forwards) {
             // Another node may have this call.
             _ if cx.env.node.lacks_majority => Some(503),

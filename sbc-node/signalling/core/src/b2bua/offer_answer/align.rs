@@ -7,17 +7,19 @@
 //! | other codecs | offers each leg the codecs that both have, or else the new ones to the other leg |
 //! | another direction, or a stream with port 0 | offers that to the other leg |
 //! | a new key or payload type, where SRTP passes end to end | offers it to the other leg |
+//! | other telephone events, where SRTP passes end to end | offers each leg those that both have |
 //!
 //! The answers to these offers come here again. That ends, because codecs and directions only get
 //! fewer, and because the SBC takes over SRTP between peers that make a new key for every answer.
 
 use bytes::Bytes;
+use media_types::EventFormat;
 
 use super::dtmf::Stream;
 use super::encryption::{self, LegSdp};
 use super::formats::has;
 use super::media::Media;
-use super::passing::{Refusal, not_acceptable};
+use super::passing::{NO_COMMON_CODEC, Refusal, not_acceptable};
 use super::streams::remote_of;
 use super::transcode::may_transcode;
 use super::{formats, hold_music, payload_types};
@@ -76,6 +78,10 @@ impl Media {
         answer: &[u8],
     ) -> Result<(), Refusal> {
         let sdp = Sdp::parse(answer).map_err(|_| not_acceptable(""))?;
+        // RFC 3261 §13.2.2.4: this is how a caller refuses the offer in a 2xx. The review ends the call.
+        if !legs.leg.sdp.is_agreed() && !sdp.has_active_stream() {
+            return Err(NO_COMMON_CODEC);
+        }
         // Some peers repeat their last SDP instead of refusing an offer.
         if self.open && formats::lacks_offered_codec(&sdp, legs.leg.sdp.local()) {
             legs.leg.sdp.withdraw();
@@ -181,6 +187,10 @@ impl Media {
                 let change = CodecChange { index, before, answered, other, is_convertible };
                 change.revise(legs.other, to_near, to_far);
             }
+            if is_end_to_end {
+                remove_unshared_events(to_near, answered, other);
+                remove_unshared_events(to_far, other, answered);
+            }
         }
         let near = (&mut legs.leg.sdp, to_near, near.ours());
         let far = (&mut legs.other.sdp, to_far, far.ours());
@@ -232,6 +242,21 @@ fn renumbered(answer: &sdp::Media<'_>, passed: &sdp::Media<'_>) -> Vec<(u8, u8)>
         (!is_kept).then_some((codec.payload, new))
     };
     passed.codecs().iter().filter_map(change).collect()
+}
+
+/// Removes from `ours` the telephone events that its leg has agreed on in `own`, and the other leg has
+/// not. The relay cannot translate those of packets that it cannot decrypt.
+fn remove_unshared_events(ours: &mut sdp::Media<'_>, own: Stream<'_, '_>, other: Stream<'_, '_>) {
+    let has_rate = |media: &sdp::Media<'_>, clock_hz: u32| {
+        media.events().iter().any(|event| event.clock_hz == clock_hz)
+    };
+    for EventFormat { payload_type, clock_hz } in ours.events() {
+        if has_rate(own.1, clock_hz)
+            && !(has_rate(other.0, clock_hz) && has_rate(other.1, clock_hz))
+        {
+            ours.remove_format(payload_type);
+        }
+    }
 }
 
 /// The direction of an answered stream, if the peer has changed it and our offer left it the choice.

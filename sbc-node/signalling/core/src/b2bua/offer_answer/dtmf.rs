@@ -4,6 +4,9 @@
 //! events at 8 kHz only. An offer therefore gets the rates that its reader may need, the answer
 //! names a format that the offerer knows, and the relay translates where the two differ.
 
+use std::iter::once;
+use std::ops::RangeInclusive;
+
 use media_types::EventFormat;
 use smallvec::SmallVec;
 
@@ -13,6 +16,8 @@ use crate::sdp::{Media, Sdp};
 
 /// The telephone-event clock rate that every phone supports.
 const USUAL_HZ: u32 = 8_000;
+/// The dynamic payload types (RFC 3551 §6).
+const DYNAMIC: RangeInclusive<u8> = 96..=127;
 
 /// Adds telephone-event to an offer at the clock rates that its reader may need. Returns whether both
 /// sides need only the usual rate.
@@ -69,10 +74,7 @@ fn complete(media: &mut Media<'_>, by_codec: bool) {
         if is_known || clock_hz == 0 {
             continue;
         }
-        let used: SmallVec<[u8; 16]> = media.codecs().iter().map(|c| c.payload).collect();
-        // RFC 3551 §6: dynamic payload types.
-        let free = (96..=127).find(|payload_type| !used.contains(payload_type));
-        if let Some(payload_type) = free {
+        if let Some(payload_type) = DYNAMIC.into_iter().find(|pt| !media.has_format(*pt)) {
             media.add_events(EventFormat { payload_type, clock_hz });
         }
     }
@@ -106,8 +108,12 @@ fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
             answer.remove_format(event.payload_type);
         }
     }
-    if let Some(event) = instead {
-        answer.add_events(event);
+    let Some(event) = instead else { return };
+    // The answerer may have a codec under the offerer's number for events.
+    if let Some(payload_type) =
+        once(event.payload_type).chain(DYNAMIC).find(|pt| !answer.has_format(*pt))
+    {
+        answer.add_events(EventFormat { payload_type, ..event });
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn lacks_offered_codec(answer: &Sdp<'_>, offer: Option<&Bytes>) -> bo
 }
 
 /// Whether two SDPs of one writer agree in all but addresses and attributes of formats.
-pub(super) fn is_same_session(one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn is_same_session(one: &[u8], other: &[u8]) -> bool {
     if one == other {
         return true;
     }

@@ -299,17 +299,22 @@ pub(crate) fn own_offer(leg: &mut Leg) -> Option<Bytes> {
     }
     let sdps = LegSdp::new(&leg.sdp);
     let mut sdp = sdps.ours()?.clone();
-    // The ports of a stream that the peer has declined are free.
-    let is_anchored = sdp.origin()?.session_id.parse() == Ok(leg.sdp.session());
-    let answered = sdps.theirs().map_or(&[][..], Sdp::media);
-    for (media, theirs) in sdp.media_mut().iter_mut().zip(answered) {
-        if is_anchored && media.port() != 0 && theirs.port() == 0 && !theirs.is_bundle_only() {
-            media.reject();
-        }
+    let is_anchored = leg.sdp.is_own(&sdp);
+    if let Some(theirs) = sdps.theirs() {
+        keep_declined(&mut sdp, theirs);
     }
     let offer = if is_anchored { leg.sdp.redraft(&mut sdp) } else { leg.sdp.local()?.clone() };
     leg.sdp.send_again(offer.clone());
     Some(offer)
+}
+
+/// Declines in our next offer the streams that the peer has declined. Their ports are free.
+pub(super) fn keep_declined(offer: &mut Sdp<'_>, theirs: &Sdp<'_>) {
+    for (media, theirs) in offer.media_mut().iter_mut().zip(theirs.media()) {
+        if media.port() != 0 && theirs.port() == 0 && !theirs.is_bundle_only() {
+            media.reject();
+        }
+    }
 }
 
 /// Has a re-INVITE sent on the legs whose peers lack our revised SDP.

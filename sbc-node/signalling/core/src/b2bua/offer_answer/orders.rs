@@ -168,9 +168,18 @@ fn add_playback(
     index: usize,
     sides: &mut [Processing; 2],
 ) {
-    for ((side, wishes), leg) in sides.iter_mut().zip(&services.sides).zip(legs) {
+    let pairs = [[&legs[0], &legs[1]], [&legs[1], &legs[0]]];
+    for ((side, wishes), [leg, other]) in sides.iter_mut().zip(&services.sides).zip(pairs) {
         side.play.clone_from(&wishes.play);
-        if side.play.is_none() && leg.our_direction(index) == Some(Direction::SendOnly) {
+        let is_held = match leg.our_direction(index) {
+            Some(Direction::SendOnly) => true,
+            // The peer has refused the hold, or its offer was lost with a node.
+            Some(Direction::SendRecv) => {
+                other.their_direction(index).is_some_and(|way| !way.receives())
+            }
+            Some(Direction::RecvOnly | Direction::Inactive) | None => false,
+        };
+        if side.play.is_none() && is_held {
             side.play.clone_from(&wishes.hold_music);
         }
     }

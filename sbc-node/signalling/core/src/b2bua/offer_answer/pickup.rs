@@ -177,6 +177,7 @@ impl Media {
         // As in `our_offer`: without ICE, the unspecified address would mean hold.
         sdp.media_mut().iter_mut().for_each(|media| media.push_attribute("ice-ufrag", "none"));
         let sdp = sdp.to_bytes();
+        a.sdp.leave_early_dialog();
         let writer = &mut b.clone();
         let passing = Passing { from: Side::B, role: Role::OurOffer, sdp: &sdp, writer, reader: a };
         let offer = self.pass(cx, passing)?;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::align::offer_codecs_of;
 use super::encryption::{self, LegSdp};
 use super::formats::{self, is_audio};
-use super::in_dialog::Negotiator;
+use super::in_dialog::{Negotiator, keep_declined};
 use super::passing::{NO_COMMON_CODEC, Refusal, apply_policy};
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
@@ -45,6 +45,9 @@ impl Negotiator<'_> {
         if [&*a, &*b].iter().any(|leg| leg.sdp.has_trial() || leg.sdp.revised().is_some()) {
             return Ok(());
         }
+        // An offer must not give the payload types in force another meaning.
+        a.sdp.remember();
+        b.sdp.remember();
         let is_shared = has_audio(a, b, false);
         let wait = if is_shared { NARROWING_WAIT } else { Duration::ZERO };
         if !review.has_asked_b
@@ -100,12 +103,7 @@ fn better_offer(leg: &Leg, other: &Leg, seeks: bool) -> Option<Bytes> {
     if Some(&offer) == near.ours() {
         return None;
     }
-    // The ports of a stream that the peer has declined are free.
-    for (media, theirs) in offer.media_mut().iter_mut().zip(near.theirs()?.media()) {
-        if media.port() != 0 && theirs.port() == 0 && !theirs.is_bundle_only() {
-            media.reject();
-        }
-    }
+    keep_declined(&mut offer, near.theirs()?);
     Some(leg.sdp.redraft(&mut offer))
 }
 

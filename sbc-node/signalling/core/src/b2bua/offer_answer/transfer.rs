@@ -24,7 +24,7 @@ use crate::sdp::{self, Codec, Direction, Format, Sdp};
 /// The copy of the transferee's leg for the call to the target.
 pub(crate) fn stand_in(cx: &mut Cx<'_>, transferee: &Leg, transferor: &Leg) -> Leg {
     let mut leg = Leg { sdp: transferee.sdp.stand_in(), ..transferee.clone() };
-    if let Some(ours) = with_own_keys(cx, transferee, transferor) {
+    if let Some(ours) = with_own_keys(cx, &leg, transferor) {
         leg.sdp.revise(ours, Revision::Own);
     }
     leg
@@ -33,7 +33,7 @@ pub(crate) fn stand_in(cx: &mut Cx<'_>, transferee: &Leg, transferor: &Leg) -> L
 /// Our SDP on a leg whose other side leaves the call. A key that passed end to end is that side's, so
 /// ours takes its place.
 pub(crate) fn with_own_keys(cx: &mut Cx<'_>, leg: &Leg, leaving: &Leg) -> Option<Bytes> {
-    let legs = [LegSdp::new(&leg.sdp), LegSdp::new(&leaving.sdp)];
+    let legs = [leg, leaving].map(|leg| LegSdp::of(leg.sdp.in_force()));
     let mut ours = legs[0].ours()?.clone();
     for (index, media) in ours.media_mut().iter_mut().enumerate() {
         if encryption::is_end_to_end(&legs[0], &legs[1], index) {
@@ -94,7 +94,7 @@ pub(crate) fn connect(transferee: &mut Negotiation, stand_in: Negotiation) {
     if let Some(ours) = former.ours().filter(|ours| ours.media().len() > offer.media().len()) {
         pad_to(&mut offer, ours);
     }
-    let is_anchored = offer.origin().is_some_and(|o| o.session_id.parse() == Ok(known.session()));
+    let is_anchored = known.is_own(&offer);
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
         if is_anchored {
             payload_types::keep_meanings(&known, index, media, false);
@@ -177,6 +177,7 @@ pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Opti
         }
         apply_codecs(&mut ours, &leg.trunk.config.codecs);
         ours.resume();
+        leg.sdp.note_two_way();
         // The other peer is offered a session off hold. If this one stays on hold, that is a change.
         if let Some(mut theirs) = sdps[at].theirs().cloned() {
             theirs.resume();

@@ -167,7 +167,7 @@ impl CallRecording {
         let recorders = self.current.iter_mut().flat_map(|recording| &mut recording.recorders);
         for recorder in recorders {
             if let RecorderState::Session(session) = &mut recorder.state {
-                session.leg.dialog.inherit(step, None);
+                session.leg.dialog.inherit(step, None, None);
                 session.leg.sdp.skip_versions(step);
             }
         }

@@ -26,7 +26,7 @@ pub(super) fn recorded_stream(cx: &Cx<'_>, call: CallView<'_>) -> Result<usize, 
         stream.kind == StreamKind::Audio && (stream.a.local.is_some() || stream.b.local.is_some())
     };
     let audio = call.media.streams().iter().enumerate().filter(|(_, stream)| is_audio(stream));
-    let in_use = audio.min_by_key(|(_, stream)| stream.inactive_peers());
+    let in_use = audio.min_by_key(|(_, stream)| (!stream.is_running(), stream.inactive_peers()));
     let (index, _) = in_use.ok_or(RecordingFailure::NoAudio)?;
     match call.encryptions().get(index) {
         Some([Encryption::EndToEnd(_), _] | [_, Encryption::EndToEnd(_)]) => {

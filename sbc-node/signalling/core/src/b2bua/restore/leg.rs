@@ -50,7 +50,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         sdp_version: leg.sdp.version(),
         sdp_local: leg.sdp.in_force().0.cloned(),
         sdp_remote: leg.sdp.in_force().1.cloned(),
-        sdp_history: Some(leg.sdp.history().clone()),
+        sdp_history: Some(leg.sdp.history_record()),
         moving_seq: leg.dialog.moving_seq(),
     }
 }

@@ -16,11 +16,12 @@ use bytes::Bytes;
 use super::leg::UNANNOUNCED;
 use super::wants_body;
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Established, ExchangeKind, HeldStep, JoinOffer, Joining, Leg,
-    PendingRequest, RelayedRefer, Step, Transfer, TransferTarget, slot,
+    CallKey, ConnectedIdentity, Established, Exchange, ExchangeKind, HeldStep, JoinOffer, Joining,
+    Leg, PendingRequest, RelayedRefer, Step, Transfer, TransferTarget, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
+use crate::b2bua::message::body;
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::view::CallView;
 use crate::contract::{
@@ -53,8 +54,8 @@ pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> Replic
     let requests = open_requests(call, side).map(|(pending, ok)| request_record(leg, pending, ok));
     record.requests = requests.collect();
     let own = offerless_seq(call, side).filter(|_| !offers_early(cx, leg));
-    let answered = leg.dialog.answered_offerless_seq().filter(|_| !is_unsettled(call, side));
-    record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq()).or(answered);
+    record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq());
+    record.answered_offerless_seq = leg.dialog.answered_offerless_seq();
     let transfer = up.transfer.as_ref().filter(|transfer| transfer.by == side);
     record.transfer = transfer.map(|t| ReplicatedTransfer { seq: t.seq, is_silent: t.is_silent });
     let refers = up.refers.iter().filter(|refer| refer.by == side);
@@ -72,7 +73,7 @@ pub(crate) fn mark_unsettled(call: CallView<'_>, legs: [&mut ReplicatedLeg; 2]) 
             UNANNOUNCED.clone_into(&mut leg.contact);
             let padded = leg.sdp_local.as_ref().and_then(|ours| with_offered_streams(call, ours));
             leg.sdp_local = padded.or(leg.sdp_local.take());
-        } else if call.phase.up().is_some() && is_reviewed(call, side) {
+        } else if call.phase.up().is_some() && expects_own_offer(call, side) {
             UNANNOUNCED.clone_into(&mut leg.contact);
         }
     }
@@ -103,7 +104,7 @@ pub(crate) fn hash_sides(call: CallView<'_>, hasher: &mut impl Hasher) {
     for side in Side::BOTH {
         let identity = call.identity(side);
         (&identity.asserted, &identity.from, &identity.shown).hash(hasher);
-        let is_open = is_unsettled(call, side) || is_reviewed(call, side);
+        let is_open = is_unsettled(call, side) || expects_own_offer(call, side);
         [identity.private, is_open, has_hung_up(call, side)].hash(hasher);
         for (pending, ok) in open_requests(call, side) {
             (pending.request.branch(), ok.is_some()).hash(hasher);
@@ -170,11 +171,30 @@ fn is_unsettled(call: CallView<'_>, side: Side) -> bool {
     is_held || is_passed || lacks_answer || is_revised || is_moving
 }
 
-/// Whether a review of the session may send a side an offer before the next write. It waits for no
-/// commit, and adds no stream.
-fn is_reviewed(call: CallView<'_>, side: Side) -> bool {
-    call.leg(side).is_some_and(|leg| leg.sdp.has_trial() || leg.sdp.awaits_answer())
-        || (call.media.needs_review() && call.exchanges.held.is_some())
+/// Whether a side has an offer that does not come from the other one, or may get one before the next write.
+/// Such an offer adds no stream.
+fn expects_own_offer(call: CallView<'_>, side: Side) -> bool {
+    // An answer may lead to an offer on the other leg, which waits for no commit. That to a mere move seldom does.
+    let other = side.other();
+    let only_moves = call.leg(other).is_some_and(|leg| leg.moved) && !call.media.needs_review();
+    let is_held = call.exchanges.held.as_ref().is_some_and(|held| {
+        call.media.needs_review() || body::sdp(&held.pending.request).is_none()
+    });
+    is_held || has_own_offer(call, side) || (has_own_offer(call, other) && !only_moves)
+}
+
+/// Whether our own offer on the leg of a side is open or due.
+fn has_own_offer(call: CallView<'_>, side: Side) -> bool {
+    let Some(leg) = call.leg(side) else { return false };
+    let is_refresh = |open: &Exchange| {
+        open.to == side && open.kind == ExchangeKind::Refresh && open.request.is_invite()
+    };
+    leg.sdp.has_trial()
+        || leg.sdp.revised().is_some()
+        || (leg.sdp.awaits_answer() && call.media.needs_review())
+        || leg.dialog.awaits_answer_in_ack()
+        || call.exchanges.before_refresh[slot(side)].is_some()
+        || call.exchanges.iter().any(is_refresh)
 }
 
 /// The CSeq of our re-INVITE whose 2xx had an offer, while the ACK waits for the answer.
@@ -226,7 +246,7 @@ pub(crate) fn restore_dialog(
 ) {
     let record = &whole.sides[slot(side)];
     let step = age_step(cx, whole);
-    agent.leg.dialog.inherit(step, record.offerless_seq);
+    agent.leg.dialog.inherit(step, record.offerless_seq, record.answered_offerless_seq);
     let age = Duration::from_millis(cx.unix_ms().saturating_sub(whole.answered_ms));
     agent.leg.dialog.inherit_session(age, cx.now);
     if [&whole.a, &whole.b][slot(side)].contact != UNANNOUNCED {

@@ -403,3 +403,28 @@ fn no_media_port_is_503_with_retry_after() {
     w.nothing(Who::B);
     w.assert_clean();
 }
+
+#[test]
+fn rfc3261_15_our_bye_waits_for_the_ack_of_the_caller() {
+    for is_acknowledged in [true, false] {
+        let mut w = World::new();
+        let invite = w.a_calls(&sdp(SDP_A));
+        w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+        let ok = w.expect(Who::A, "200");
+        let bye = b_request(&mut w, &invite, "bobtag", "BYE", 1, "");
+        w.says(Who::B, &bye);
+        w.ms(31_000);
+        assert!(w.all(Who::A).iter().all(|message| message.status() == Some(200)), "{}", w.ladder);
+        assert_eq!(w.cdrs.len(), 1, "the call has ended with the callee's BYE");
+        if is_acknowledged {
+            a_acks(&mut w, &ok);
+        } else {
+            w.ms(1_100);
+        }
+        let bye = w.all(Who::A).into_iter().find(|message| message.status().is_none()).unwrap();
+        assert_eq!(bye.cseq().unwrap().method, "BYE");
+        w.answer(Who::A, &bye, 200, "", "");
+        w.forget(Who::B);
+        w.assert_clean();
+    }
+}

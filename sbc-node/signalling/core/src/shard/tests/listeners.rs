@@ -1,6 +1,6 @@
 //! Requests leave from the address at which their peer registered or called.
 
-use super::basic::{SDP_A, SDP_B, a_acks, invite_text, sdp};
+use super::basic::{SDP_A, SDP_B, a_acks, a_request, invite_text, sdp};
 use super::users::settings;
 use super::world::*;
 use crate::contract::{AdoptMode, Input, ReplicatedCall};
@@ -92,6 +92,8 @@ fn the_call_of_a_phone_stays_at_the_port_that_it_chose() {
     let mut w = with_second_port();
     let (invite, ok) = call_by_second(&mut w);
     came_from(&w, &ok, 5080);
+    let ack = a_request(&mut w, &ok, "ACK", 101, "").replace("10.0.0.1:5060", "192.0.2.1:5060");
+    to_second(&mut w, &ack);
     hang_up(&mut w, &invite);
     let bye = w.expect(Who::B, "BYE");
     came_from(&w, &bye, 5080);

@@ -433,3 +433,29 @@ fn an_encrypted_leg_keeps_its_srtp_keys_in_the_new_call() {
         assert_eq!(data_encoding::BASE64.encode(keys.theirs.expose()), key, "{side:?}");
     }
 }
+
+#[test]
+fn a_refer_that_overtakes_the_answer_to_a_hold_is_carried_out() {
+    let mut w = world();
+    let call = set_up(&mut w, "", "");
+    let hold =
+        SDP_A.replace("a=sendrecv\n", "").replace("2353687637", "2353687638") + "a=sendonly\n";
+    w.a_sends(&call.ok, "INVITE", 102, &sdp(&hold));
+    let held = w.expect(Who::B, "INVITE");
+    w.a_sends(&call.ok, "REFER", 103, TARGET);
+    w.expect(Who::A, "202");
+    let notify = w.expect(Who::A, "NOTIFY");
+    w.answer(Who::A, &notify, 200, "", "");
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "caroltag", &sdp(SDP_B));
+    w.nothing(Who::B);
+
+    w.answer(Who::B, &held, 200, "", &sdp(&format!("{SDP_B}a=recvonly\n")));
+    w.expect(Who::A, "200");
+    w.a_sends(&call.ok, "ACK", 102, "");
+    assert_eq!(w.expect(Who::B, "ACK").to_tag(), Some("bobtag"));
+    assert_eq!(w.expect(Who::B, "ACK").to_tag(), Some("caroltag"));
+    let again = reconnected(&mut w, &call);
+    assert!(!String::from_utf8_lossy(again.body()).contains("only"), "the hold is over");
+    assert_eq!(w.expect(Who::A, "NOTIFY").body(), b"SIP/2.0 200 OK\r\n");
+}

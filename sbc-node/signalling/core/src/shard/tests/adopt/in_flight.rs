@@ -201,13 +201,22 @@ fn rfc3261_17_1_1_3_the_refusal_of_a_dead_nodes_offer_gets_its_ack() {
 
 #[test]
 fn rfc3261_13_2_2_4_an_offer_in_the_2xx_to_a_dead_node_is_answered() {
-    let (mut old, call) = call_with(settings(1));
-    a_says(&mut old, &call, "INVITE", 102, "");
-    let lost = old.expect(Who::B, "INVITE");
-    let mut w = take_over(&old);
-    w.forget(Who::B);
-    w.answer(Who::B, &lost, 200, "", &sdp(SDP_B));
-    assert!(w.expect(Who::B, "ACK").body().starts_with(b"v=0"));
+    for refuses_ours in [true, false] {
+        let (mut old, call) = call_with(settings(1));
+        a_says(&mut old, &call, "INVITE", 102, "");
+        let lost = old.expect(Who::B, "INVITE");
+        let mut w = take_over(&old);
+        let ours = w.expect(Who::B, "INVITE");
+        w.answer(Who::B, &lost, 200, "", &sdp(SDP_B));
+        w.nothing(Who::B);
+        if refuses_ours {
+            w.answer(Who::B, &ours, 491, "", "");
+            w.expect(Who::B, "ACK");
+        } else {
+            w.answer(Who::B, &lost, 200, "", &sdp(SDP_B));
+        }
+        assert!(w.expect(Who::B, "ACK").body().starts_with(b"v=0"));
+    }
 }
 
 /// The node before may be of a release that does not write its offers.

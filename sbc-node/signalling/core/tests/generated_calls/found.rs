@@ -1,0 +1,274 @@
+//! The shrunk scripts of faults that one seed in thousands has found. A step may fail here, but no rule.
+
+use crate::script::Action::*;
+use crate::script::Change::{AskForOffer, Fax, Hold, NewVersion, OtherCodec, Refresh};
+use crate::script::Feature::*;
+use crate::script::Transfer::{Attended, Blind, WhileRinging};
+use crate::script::{Action, Crash, Feature, Party, RECORDER, Script, Step, Twist};
+use crate::sdp::Codec::{self, G722, G729, Opus, Pcma, Pcmu};
+
+const PLAIN: (&[Codec], &[Feature]) = (&[Pcma], &[]);
+const USER: (&[Codec], &[Feature]) = (&[Pcma], &[Registers]);
+
+/// The parties that are not named are plain phones.
+fn script(parties: &[(&[Codec], &[Feature])], steps: &[Step]) -> Script {
+    let party = |at: usize| {
+        let (codecs, features) = parties.get(at).copied().unwrap_or(PLAIN);
+        Party { codecs: codecs.to_vec(), features: features.to_vec() }
+    };
+    let mut parties: Vec<Party> = (0..RECORDER).map(party).collect();
+    parties.push(Party { codecs: Codec::VOICE.to_vec(), features: Vec::new() });
+    Script { parties, steps: [steps, &[by(0, HangUp)]].concat() }
+}
+
+fn by(side: usize, action: Action) -> Step {
+    Step { action, side, lost: None, gap_ms: 0, twist: None, crash: None }
+}
+
+impl Step {
+    fn losing(self, message: u32) -> Step {
+        Step { lost: Some(message), ..self }
+    }
+
+    fn apart(self, gap_ms: u64) -> Step {
+        Step { gap_ms, ..self }
+    }
+
+    fn crashing(self, after: u32) -> Step {
+        Step { crash: Some(Crash { after, is_cut_off: false, is_repeated: false }), ..self }
+    }
+
+    fn cut_off(self, after: u32) -> Step {
+        Step { crash: Some(Crash { after, is_cut_off: true, is_repeated: false }), ..self }
+    }
+
+    fn twice(self) -> Step {
+        Step { crash: self.crash.map(|crash| Crash { is_repeated: true, ..crash }), ..self }
+    }
+}
+
+pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
+    [transfers(), set_ups(), takeovers(), inherited_offers()].concat()
+}
+
+fn transfers() -> Vec<(&'static str, Script)> {
+    let attended = Transfer(Attended);
+    vec![
+        (
+            "the legs of an attended transfer have their audio on different lines",
+            script(
+                &[(&[Pcma], &[VideoFirst])],
+                &[by(0, Call), by(1, attended), by(0, Invite(Hold))],
+            ),
+        ),
+        (
+            "a leg whose lines a pickup has swapped is joined to one with its audio on the second line",
+            script(
+                &[
+                    (&[Pcma, Opus], &[]),
+                    USER,
+                    (&[Opus], &[VideoFirst, Registers]),
+                    (&[Opus], &[OffersTwice]),
+                ],
+                &[by(0, Pickup), by(0, Transfer(Blind)), by(0, attended)],
+            ),
+        ),
+        (
+            "a REFER overtakes the ACK of its sender's refresh",
+            script(
+                &[
+                    (&[Pcma], &[LateOffer, TrunkRequiresRecording]),
+                    (&[Pcmu, Pcma], &[Refresher, ChallengesAll]),
+                ],
+                &[by(0, Call).losing(4), by(0, Wait), by(1, Transfer(WhileRinging))],
+            ),
+        ),
+        (
+            "a transferee refreshes the transferor's hold",
+            script(
+                &[PLAIN, (&[Pcma, Opus], &[Refresher])],
+                &[
+                    by(0, Call),
+                    by(0, Glare(Hold)).apart(16),
+                    by(1, Wait),
+                    Step { twist: Some(Twist::Turns), ..by(0, Transfer(Blind)).apart(3_008) },
+                ],
+            ),
+        ),
+        (
+            "a phone that only listens transfers a caller that holds",
+            script(
+                &[PLAIN, (&[Pcma], &[OnlyListens]), (&[G722], &[TrunkTranscodes, TrunkHoldMusic])],
+                &[by(0, Call), by(0, Invite(Hold)), by(1, attended)],
+            ),
+        ),
+        (
+            "an answer has Opus under the offerer's payload type for events",
+            script(
+                &[
+                    (&[G722, Opus], &[Dtls, OwnNumbers, OnlyWideEvents, TrunkSecurity]),
+                    (&[Pcma], &[TrunkTranscodes, Registers]),
+                    (&[G722, Pcmu], &[Registers]),
+                    (&[Pcmu, Opus], &[OtherNumbers, TrunkInfo]),
+                ],
+                &[by(0, Pickup), by(1, attended), by(1, Invite(OtherCodec))],
+            ),
+        ),
+    ]
+}
+
+fn set_ups() -> Vec<(&'static str, Script)> {
+    vec![
+        (
+            "a peer with end-to-end keys takes up events in the answer to a refresh",
+            script(
+                &[(&[Pcma, Opus], &[Sdes, OneCodec]), (&[Opus, Pcma], &[OnlyWideEvents])],
+                &[by(0, Call), by(0, Wait)],
+            ),
+        ),
+        (
+            "a recorded pickup follows an early dialog with video first",
+            script(
+                &[
+                    (&[Pcma], &[Supports100rel, LateOffer, Video, TrunkRequiresRecording]),
+                    (&[Pcma], &[Supports100rel, VideoFirst, Registers]),
+                    USER,
+                ],
+                &[by(0, Pickup)],
+            ),
+        ),
+        (
+            "a caller answers a pickup with the picker's payload type for another codec",
+            script(
+                &[
+                    (
+                        &[Pcma],
+                        &[Supports100rel, LateOffer, OtherNumbers, OwnNumbers, TrunkTranscodes],
+                    ),
+                    (&[Pcma], &[Requires100rel, OtherNumbers, Registers]),
+                    (&[Opus], &[Registers]),
+                ],
+                &[by(0, Pickup)],
+            ),
+        ),
+        (
+            "a caller declines a pickup, and the picker has lost its 200",
+            script(
+                &[(&[Pcma], &[LateOffer]), USER, (&[G729], &[Registers])],
+                &[by(0, Pickup).losing(7)],
+            ),
+        ),
+        (
+            "a caller declines a pickup after the picker's ACK",
+            script(&[(&[G729], &[LateOffer]), USER, USER], &[by(0, Pickup).losing(6)]),
+        ),
+    ]
+}
+
+fn takeovers() -> Vec<(&'static str, Script)> {
+    let fax = [(&[Pcma][..], &[T38, NewPorts][..]), (&[Pcma], &[TrunkFaxGateway])];
+    vec![
+        (
+            "a refresh follows two takeovers",
+            script(
+                &[(&[Pcma, Opus], &[]), (&[Pcma], &[TrunkRecords])],
+                &[by(0, Call), by(0, Takeover), by(1, Takeover), by(1, Invite(Refresh))],
+            ),
+        ),
+        (
+            "the node dies before it has the new port in the answer to its own re-INVITE",
+            script(
+                &[(&[Pcma], &[NewPorts]), USER, (&[Pcma], &[TrunkTrusted, Registers])],
+                &[by(0, Pickup), by(1, Invite(Refresh)).crashing(2)],
+            ),
+        ),
+        (
+            "the node dies before it has the new port in the answer to the fax gateway",
+            script(
+                &fax,
+                &[by(0, Call), by(0, Invite(Fax)), by(0, Invite(AskForOffer)).crashing(1)],
+            ),
+        ),
+        (
+            "a node that is cut off offers the caller the codec that the callee has insisted on",
+            script(
+                &[(&[Pcmu, Pcma], &[OneCodec, OwnOrder]), (&[Pcma], &[TrunkEarlyOffer])],
+                &[by(0, Call), by(0, Invite(AskForOffer)).cut_off(5)],
+            ),
+        ),
+        (
+            "the node dies after an early offer has taken only the callee off hold",
+            script(
+                &[PLAIN, (&[Pcma], &[ChallengesAll, TrunkHoldMusic, TrunkEarlyOffer])],
+                &[by(0, Call), by(0, Invite(Hold)), by(0, Invite(AskForOffer)).crashing(5)],
+            ),
+        ),
+        (
+            "the node dies while a recorded call offers a line again that was declined",
+            script(
+                &[(&[Pcma], &[OffersTwice]), (&[Pcma], &[TrunkRecords, TrunkEarlyOffer])],
+                &[by(0, Call), by(0, Invite(AskForOffer)).crashing(3)],
+            ),
+        ),
+        (
+            "a node that is cut off gets a re-INVITE that the fax gateway answers",
+            script(&fax, &[by(0, Call), by(0, Invite(Fax)), by(0, Invite(NewVersion)).cut_off(0)]),
+        ),
+        (
+            "a node that is cut off would answer a refresh with one of the keys that it has offered",
+            script(
+                &[PLAIN, (&[Pcma], &[Sdes, TrunkSecurity])],
+                &[by(0, Call), by(1, Invite(Refresh)).cut_off(0), by(1, Wait)],
+            ),
+        ),
+    ]
+}
+
+/// A 2xx with an offer reaches the node after the one that has sent the INVITE.
+fn inherited_offers() -> Vec<(&'static str, Script)> {
+    let ask = Invite(AskForOffer);
+    vec![
+        (
+            "it adds a line, and the next node dies too",
+            script(
+                &[(&[Pcma], &[Video]), USER, USER],
+                &[by(0, ClickToCall), by(0, Glare(AskForOffer)).apart(8).cut_off(8).twice()],
+            ),
+        ),
+        (
+            "it adds a line to a call that may be transcoded",
+            script(
+                &[(&[Pcma, Pcmu], &[]), (&[Pcmu, Pcma], &[OneCodec, Video, TrunkTranscodes])],
+                &[by(0, Call), by(0, ask).crashing(2)],
+            ),
+        ),
+        (
+            "its ACK was lost, and the other leg has our own offer",
+            script(
+                &[(&[Pcma, Opus], &[TrunkTranscodes])],
+                &[by(0, Call), by(0, ask).crashing(5).losing(5)],
+            ),
+        ),
+        (
+            "its lines are swapped",
+            script(
+                &[(&[Pcma], &[VideoFirst]), USER, (&[Pcma], &[Video, Registers])],
+                &[by(0, Pickup), by(0, ask).crashing(4)],
+            ),
+        ),
+        (
+            "it crosses a re-INVITE that is challenged",
+            script(
+                &[(&[Pcma], &[LongInterval, ChallengesAll, LateOffer, OnlyListens])],
+                &[by(0, Call), by(1, ask).cut_off(2).losing(5)],
+            ),
+        ),
+        (
+            "it has an answer instead, because its INVITE has followed the one without SDP",
+            script(
+                &[(&[Pcma], &[LateOffer, TrunkTranscodes, TrunkRequiresRecording])],
+                &[by(0, Call), by(0, Action::Update(Hold)).crashing(4).losing(8)],
+            ),
+        ),
+    ]
+}
