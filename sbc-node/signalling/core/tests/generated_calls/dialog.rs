@@ -586,6 +586,7 @@ impl Dialog {
     /// Plans a re-INVITE or UPDATE. [`Dialog::status`] gets its final response.
     pub(crate) fn intend(&mut self, at: u64, change: Change, by_update: bool) {
         self.status = None;
+        self.session.planned_codec = self.session.other_codec();
         let by_update = by_update && self.can_update();
         self.intents.push(Intent {
             change,
@@ -636,6 +637,8 @@ impl Dialog {
                 Some(if self.is_caller { 2_100 + spread % 1_900 } else { spread % 2_000 })
             }
             (500, Some(seconds)) => Some(u64::from(seconds) * 1000),
+            // RFC 3261 §12.2.2: the request was lost at first, and a later one has overtaken it.
+            (500, None) if request.seq() < self.local_seq => Some(0),
             (422, _) => self.timer.raise(request, response).map(|()| Some(0))?,
             (_, _) => None,
         };

@@ -96,6 +96,18 @@ fn transfers() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "a transferee refuses our session refresh, and then the offer of the transfer",
+            script(
+                &[PLAIN, (&[Pcma], &[Timer])],
+                &[
+                    by(0, Call),
+                    by(1, Wait),
+                    Step { twist: Some(Twist::Refuses), ..by(0, Transfer(Blind)) },
+                    by(1, Wait),
+                ],
+            ),
+        ),
+        (
             "a phone that only listens transfers a caller that holds",
             script(
                 &[PLAIN, (&[Pcma], &[OnlyListens]), (&[G722], &[TrunkTranscodes, TrunkHoldMusic])],

@@ -140,6 +140,8 @@ pub(crate) struct Session {
     /// The encryption of the audio and its protocol, once the trunk or an answer has set them.
     scheme: Option<(Scheme, String)>,
     key_number: u32,
+    /// The codec of a planned [`Change::OtherCodec`]. Each try of that request offers the same.
+    pub(crate) planned_codec: Option<Codec>,
     /// The answer that is being made is the second one to its offer.
     is_second_answer: bool,
     /// The payload types of each stream so far, in the SDP of either side.
@@ -168,6 +170,7 @@ impl Session {
             last_sent: None,
             scheme: is_set.then(|| preferred.named()),
             key_number: 0,
+            planned_codec: None,
             is_second_answer: false,
             numbers: Vec::new(),
             settled: Default::default(),
@@ -251,7 +254,7 @@ impl Session {
     fn offered_streams(&mut self, change: Change, wishes: Wishes) -> Vec<Stream> {
         self.key_number += u32::from(self.party.has(Feature::NewKeys));
         let keeps = self.party.has(Feature::KeepsCodecs) && change != Change::AllCodecs;
-        let codecs = match (self.other_codec(), self.stream(Kind::Audio)) {
+        let codecs = match (self.planned_codec.or(self.other_codec()), self.stream(Kind::Audio)) {
             (Some(codec), _) if change == Change::OtherCodec => vec![codec],
             (_, Some(audio)) if keeps => audio.codecs(),
             (_, _) => self.party.codecs.clone(),

@@ -82,6 +82,10 @@ impl Bridge<'_> {
         };
         if self.negotiator(0).keep_former_session(cx, side, &former) {
             self.parties(0).identity_announced(side);
+            // The refused re-INVITE may have taken the place of a session refresh.
+            if let Some(leg) = self.leg_mut(side).filter(|leg| leg.dialog.needs_refresh(cx.now)) {
+                leg.dialog.refresh_failed(cx.now);
+            }
             return true;
         }
         if let Some(leg) = self.leg_mut(side) {
