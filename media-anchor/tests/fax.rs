@@ -18,8 +18,11 @@ const STEER: bool = true;
 /// The argument that makes this program the child.
 const SERVE: &str = "--serve-faxes";
 
-/// The indicator of the answer tone, as the first datagram (ITU-T T.38, annex A).
-const ANSWER_TONE: [u8; 6] = [0, 0, 1, 0x04, 0, 0];
+/// The datagram with the indicator of the answer tone (ITU-T T.38, annex A).
+fn answer_tone(seq: u16) -> [u8; 6] {
+    let [high, low] = seq.to_be_bytes();
+    [high, low, 1, 0x04, 0, 0]
+}
 
 fn main() {
     if std::env::args().any(|arg| arg == SERVE) {
@@ -32,8 +35,9 @@ fn main() {
     an_indicator_of_t38_becomes_its_tone();
 }
 
-/// A call in which A has T.38 and B has A-law. A has sent [`ANSWER_TONE`]; B is returned.
-fn fax(fax_program: Option<Vec<OsString>>) -> (Bench, Endpoint) {
+/// A call in which A has T.38 and B has A-law. Returns B, and a function by which A sends its next
+/// [`answer_tone`]. A fax machine repeats it, and the first one may precede the relay's orders.
+fn fax(fax_program: Option<Vec<OsString>>) -> (Bench, Endpoint, impl FnMut()) {
     let mut bench = Bench::with(55, Config { fax_program, ..config(55, 23_600..=23_619) });
     let (machine, trunk) = (bench.endpoint(2), bench.endpoint(3));
     let [to_a, _] = bench.call(StreamKind::Audio, (&machine, Latch::Auto), (&trunk, Latch::Auto));
@@ -42,16 +46,21 @@ fn fax(fax_program: Option<Vec<OsString>>) -> (Bench, Endpoint) {
     let none = Processing::default;
     bench.handle.process(ID, 0, Side::A, &Processing { t38, ..none() }).expect("takes it");
     bench.handle.process(ID, 0, Side::B, &Processing { formats, ..none() }).expect("takes it");
-    machine.send_raw(to_a.rtp, &ANSWER_TONE);
-    (bench, trunk)
+    let mut seqs = 0..=u16::MAX;
+    let mut indicate = move || {
+        machine.send_raw(to_a.rtp, &answer_tone(seqs.next().expect("one for each packet")));
+    };
+    indicate();
+    (bench, trunk, indicate)
 }
 
 fn an_indicator_of_t38_becomes_its_tone() {
     let program = std::env::current_exe().expect("has a path");
-    let (mut bench, trunk) = fax(Some(vec![program.into(), SERVE.into()]));
+    let (mut bench, trunk, mut indicate) = fax(Some(vec![program.into(), SERVE.into()]));
     assert!(bench.handle.can_fax());
     until("the answer tone comes", || {
         let (packet, _) = trunk.receive();
+        indicate();
         assert_eq!((packet[1] & 0x7f, packet.len()), (8, 172));
         // 2,100 Hz change their sign 84 times in 20 ms.
         let changes = packet[12..].windows(2).filter(|pair| (pair[0] ^ pair[1]) & 0x80 != 0);
@@ -63,10 +72,10 @@ fn an_indicator_of_t38_becomes_its_tone() {
 }
 
 fn a_missing_or_failing_program_is_counted() {
-    let (bench, _) = fax(None);
+    let (bench, ..) = fax(None);
     assert!(!bench.handle.can_fax());
     until("the gateway is refused", || bench.anchor.totals().services.fax_refused == 1);
     drop(bench);
-    let (bench, _) = fax(Some(vec!["/bin/false".into()]));
+    let (bench, ..) = fax(Some(vec!["/bin/false".into()]));
     until("the crash is seen", || bench.anchor.totals().services.fax_crashes > 0);
 }
