@@ -114,8 +114,8 @@ impl InviteDialog {
         self.session.timer.is_some_and(|timer| timer.we_refresh && timer.due() <= now)
     }
 
-    /// Corrects the timer of a restored dialog that is `age` old. A refresh is not written, so ours may
-    /// be due at once. The peer waits at least a sixth of the interval longer (§10), and the
+    /// Corrects the timer of a restored dialog that is `age` old. No record has the time of a refresh,
+    /// so ours may be due at once. The peer waits at least a sixth of the interval longer (§10), and the
     /// refreshes of many calls are spread over an eighth.
     pub(crate) fn inherit_session(&mut self, age: Duration, now: Instant) {
         let Some(timer) = self.session.timer.filter(|timer| timer.we_refresh) else { return };

@@ -150,6 +150,18 @@ fn set_ups() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "a recorded forwarding follows an early dialog with video first",
+            script(
+                &[
+                    (&[Pcma], &[Supports100rel, LateOffer, Video]),
+                    (&[Pcma], &[Requires100rel, VideoFirst]),
+                    PLAIN,
+                    (&[Pcma], &[EarlyMedia, TrunkRequiresRecording, TrunkEarlyOffer]),
+                ],
+                &[by(0, ForwardedCall)],
+            ),
+        ),
+        (
             "a caller answers a pickup with the picker's payload type for another codec",
             script(
                 &[

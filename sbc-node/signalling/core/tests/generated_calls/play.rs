@@ -47,10 +47,39 @@ pub(crate) struct Played {
     summary: Vec<String>,
     /// All formats in the SDPs of both legs.
     listed: Vec<Vec<Format>>,
-    /// Requests have collided, so random delays have decided their order.
-    has_collided: bool,
+    requests: Requests,
     /// The sum of [`Session::turns`](crate::session::Session::turns) so far.
     turns: usize,
+}
+
+/// Counts of the messages that decide the order of a step's offers.
+#[derive(Clone, Copy)]
+struct Requests {
+    /// The SBC's INVITEs and UPDATEs.
+    sent: usize,
+    /// Responses that ask for a request again after a random delay.
+    collisions: usize,
+    /// 422 responses to the SBC.
+    short_intervals: usize,
+}
+
+impl Requests {
+    fn so_far(world: &World) -> Requests {
+        let count = |kinds: &[&str]| kinds.iter().filter_map(|kind| world.traffic.get(*kind)).sum();
+        Requests {
+            sent: count(&["INVITE from the SBC", "UPDATE from the SBC"]),
+            collisions: count(&["491 to the SBC", "491 from the SBC", "500 from the SBC"]),
+            short_intervals: count(&["422 to the SBC"]),
+        }
+    }
+
+    fn since(self, before: Requests) -> Requests {
+        Requests {
+            sent: self.sent - before.sent,
+            collisions: self.collisions - before.collisions,
+            short_intervals: self.short_intervals - before.short_intervals,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -87,10 +116,7 @@ fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
     let mut lesser = None;
     for (with, without) in with.iter().zip(without) {
         is_taken_over |= with.action == Action::Takeover;
-        // The two nodes draw other random delays, and refresh at other times. So another side may win a
-        // glare, and a peer may have used a refresh to change its codecs in only one run.
-        let is_by_chance = with.has_collided || without.has_collided || with.turns != without.turns;
-        if is_taken_over && is_by_chance {
+        if is_taken_over && may_differ(with, without, has_waited) {
             break;
         }
         let [a, b] = [with, without].map(|played| (played.ending, &played.summary));
@@ -107,6 +133,18 @@ fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
         }
     }
     lesser
+}
+
+/// Whether chance or the session timers have let a step take another course after a takeover.
+fn may_differ(with: &Played, without: &Played, has_waited: bool) -> bool {
+    let [a, b] = [with.requests, without.requests];
+    // The two nodes draw other random delays, so another side may win a glare.
+    let has_collided = a.collisions + b.collisions > 0;
+    // A takeover moves the session timers. A peer may change its codecs in the answer to a refresh.
+    let has_other_refresh = with.turns != without.turns
+        || (has_waited && with.action != Action::Wait && a.sent != b.sent);
+    // The next node learns a peer's Min-SE again, so that peer answers later than the other.
+    has_collided || has_other_refresh || a.short_intervals != b.short_intervals
 }
 
 thread_local! {
@@ -165,16 +203,10 @@ impl Stage {
         &self.world.peers[party].party
     }
 
-    /// The number of responses so far that ask for a request again after a random delay.
-    fn collisions(&self) -> usize {
-        let kinds = ["491 to the SBC", "491 from the SBC", "500 from the SBC"];
-        kinds.iter().filter_map(|kind| self.world.traffic.get(*kind)).sum()
-    }
-
     fn play(&mut self, step: &Step) -> Checked<Played> {
         self.world.note(format_args!("== {step}"));
         self.world.begin_step(step);
-        let collisions = self.collisions();
+        let before = Requests::so_far(&self.world);
         let ending = self.act(step)?;
         let dialogs = self.world.peers[..RECORDER].iter().flat_map(|peer| &peer.dialogs);
         let mut played = Played {
@@ -184,7 +216,7 @@ impl Stage {
             services: Vec::new(),
             summary: Vec::new(),
             listed: Vec::new(),
-            has_collided: self.collisions() > collisions,
+            requests: Requests::so_far(&self.world).since(before),
             turns: dialogs.map(|dialog| dialog.session.turns).sum(),
         };
         self.check_dialogs()?;

@@ -12,6 +12,7 @@ use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::recording::Scope;
 use crate::b2bua::view::Order;
 use crate::contract::{Cdr, CdrLeg, EndCause, EndedBy, Event, Record, Written};
+use crate::invite_dialog::OwedAck;
 use crate::media::Side;
 use crate::sip::{HeaderName, Lines, Message};
 
@@ -217,8 +218,7 @@ impl Call {
         // A picker has no dialog yet. Its INVITE fails with the set-up.
         if committing.answered.picker.is_none() {
             if let Some(mut b) = self.agent(Side::B) {
-                let answer = if offer_in_ok { b.leg.sdp.answer_unchanged() } else { None };
-                b.acknowledge(cx, seq, answer);
+                b.acknowledge_unanswered(cx, OwedAck { seq, needs_answer: offer_in_ok });
             }
             self.bridge().send_bye(cx, Side::B, headers);
         }

@@ -8,10 +8,12 @@ use bytes::Bytes;
 use crate::b2bua::call::{CallKey, Leg, PendingRequest, PickerAnswer, Recipient};
 use crate::b2bua::env::{Cx, Purpose, Sent};
 use crate::b2bua::message::{auth, body, wire};
+use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::dialog::Dialog;
 use crate::ids::{Branch, ShardHint};
 use crate::invite_dialog::{
-    AcceptedInvite, DialogDue, DialogState, InviteResponse, OpenOffer, ResponsePath, SentRequest,
+    AcceptedInvite, DialogDue, DialogState, InviteResponse, OpenOffer, OwedAck, ResponsePath,
+    SentRequest,
 };
 use crate::media::Side;
 use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Message, Method};
@@ -222,8 +224,15 @@ impl<'a> UserAgent<'a> {
     /// Sends the ACK that has waited for that of the other side, which will not come any more.
     pub(crate) fn acknowledge_alone(&mut self, cx: &mut Cx<'_>) {
         let Some(owed) = self.leg.dialog.owed_ack() else { return };
-        // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4).
-        let sdp = if owed.needs_answer { self.leg.sdp.answer_unchanged() } else { None };
+        self.acknowledge_unanswered(cx, owed);
+    }
+
+    /// Sends the ACK for a 2xx that the other side will not acknowledge.
+    pub(crate) fn acknowledge_unanswered(&mut self, cx: &mut Cx<'_>, owed: OwedAck) {
+        // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4). After our early offer, it is
+        // an offer only for the other side.
+        let has_offer = owed.needs_answer && !offers_early(cx, self.leg);
+        let sdp = if has_offer { self.leg.sdp.answer_unchanged() } else { None };
         self.acknowledge(cx, owed.seq, sdp);
     }
 

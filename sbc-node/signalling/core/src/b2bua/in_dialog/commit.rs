@@ -142,7 +142,7 @@ pub(super) fn hold_hand_over(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
 pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -> bool {
     let at = slot(side);
     if call.exchanges.before_refresh[at].is_none() && is_needed(call, cx) {
-        // The record reads this.
+        // The record must say that the refresh is due, so this is set before the write.
         call.exchanges.before_refresh[at] = Some(RefreshWrite::Over);
         call.exchanges.before_refresh[at] = write(call, cx, true).map(RefreshWrite::Awaited);
     }

@@ -174,7 +174,8 @@ fn is_unsettled(call: CallView<'_>, side: Side) -> bool {
 /// Whether a side has an offer that does not come from the other one, or may get one before the next write.
 /// Such an offer adds no stream.
 fn expects_own_offer(call: CallView<'_>, side: Side) -> bool {
-    // An answer may lead to an offer on the other leg, which waits for no commit. That to a mere move seldom does.
+    // An answer on the other leg may lead to an offer on this one, which waits for no commit. The answer to
+    // a mere change of our address seldom does.
     let other = side.other();
     let only_moves = call.leg(other).is_some_and(|leg| leg.moved) && !call.media.needs_review();
     let is_held = call.exchanges.held.as_ref().is_some_and(|held| {
