@@ -202,13 +202,19 @@ impl Peer {
         let method = request.method();
         let found = self.find(call_id, request.tag("To"), request.tag("From"));
         if method == "ACK" {
-            let response = self.txn.end(&Awaited::Ack(call_id.to_owned(), request.seq()));
-            let Some(response) = response else { return Ok(()) };
+            let awaited = Awaited::Ack(call_id.to_owned(), request.seq());
+            let Some(response) = self.txn.repeated(&awaited) else { return Ok(()) };
             ensure!(response.tag("To") == request.tag("To"), "an ACK has another To tag");
             // RFC 3261 §17.1.1.3: only the ACK of a failure belongs to the INVITE's transaction.
             let is_failure = response.status() >= Some(300);
             let has_its_branch = response.branch() == request.branch();
+            // §17.2.3: the failure still needs its own ACK. The next node acknowledges a 2xx that it may
+            // have missed.
+            if is_failure && !has_its_branch {
+                return Ok(());
+            }
             ensure!(is_failure == has_its_branch, "an ACK has the wrong branch");
+            self.txn.end(&awaited);
             return found.map_or(Ok(()), |at| self.dialogs[at].take_ack(request));
         }
         if let Some(challenge) = self.challenge(request) {

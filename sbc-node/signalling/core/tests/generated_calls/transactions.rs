@@ -79,6 +79,14 @@ impl Transactions {
         });
     }
 
+    /// The message that is repeated until `awaited` comes.
+    pub(crate) fn repeated(&self, awaited: &Awaited) -> Option<&Message> {
+        self.pending
+            .iter()
+            .find(|pending| pending.awaited == *awaited)
+            .map(|pending| &pending.message)
+    }
+
     /// Ends the retransmissions of a message, and returns it.
     pub(crate) fn end(&mut self, awaited: &Awaited) -> Option<Message> {
         let at = self.pending.iter().position(|pending| pending.awaited == *awaited)?;
