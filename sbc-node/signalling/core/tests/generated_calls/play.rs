@@ -59,8 +59,6 @@ struct Requests {
     sent: usize,
     /// Responses that ask for a request again after a random delay.
     collisions: usize,
-    /// 422 responses to the SBC.
-    short_intervals: usize,
 }
 
 impl Requests {
@@ -69,16 +67,11 @@ impl Requests {
         Requests {
             sent: count(&["INVITE from the SBC", "UPDATE from the SBC"]),
             collisions: count(&["491 to the SBC", "491 from the SBC", "500 from the SBC"]),
-            short_intervals: count(&["422 to the SBC"]),
         }
     }
 
     fn since(self, before: Requests) -> Requests {
-        Requests {
-            sent: self.sent - before.sent,
-            collisions: self.collisions - before.collisions,
-            short_intervals: self.short_intervals - before.short_intervals,
-        }
+        Requests { sent: self.sent - before.sent, collisions: self.collisions - before.collisions }
     }
 }
 
@@ -143,8 +136,7 @@ fn may_differ(with: &Played, without: &Played, has_waited: bool) -> bool {
     // A takeover moves the session timers. A peer may change its codecs in the answer to a refresh.
     let has_other_refresh = with.turns != without.turns
         || (has_waited && with.action != Action::Wait && a.sent != b.sent);
-    // The next node learns a peer's Min-SE again, so that peer answers later than the other.
-    has_collided || has_other_refresh || a.short_intervals != b.short_intervals
+    has_collided || has_other_refresh
 }
 
 thread_local! {
