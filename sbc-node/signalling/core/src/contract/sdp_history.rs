@@ -11,7 +11,7 @@ pub struct SdpHistory {
     pub was_two_way: bool,
     /// The places of two `m=` lines that the peer has in the opposite order to the leg's stored SDPs.
     pub swapped_lines: Option<[u8; 2]>,
-    /// Only in a record: the last SDP that the peer got is not the one in force. It may have refused it.
+    /// Set only in a record: our last SDP to the peer is not the one in force, as after a refused offer.
     pub has_other_sent: bool,
 }
 

@@ -1,28 +1,20 @@
-//! The shrunk scripts of faults that one seed in thousands has found. A step may fail here, but no rule.
+//! The shrunk scripts of faults that one seed in thousands has found. A step may be refused, but no rule
+//! may be broken.
 
+use crate::reported::{by, with_plain_phones};
 use crate::script::Action::*;
 use crate::script::Change::{AskForOffer, Fax, Hold, NewVersion, OtherCodec, Refresh};
 use crate::script::Feature::*;
 use crate::script::Transfer::{Attended, Blind, WhileRinging};
-use crate::script::{Action, Crash, Feature, Party, RECORDER, Script, Step, Twist};
+use crate::script::{Action, Crash, Feature, Script, Step, Twist};
 use crate::sdp::Codec::{self, G722, G729, Opus, Pcma, Pcmu};
 
 const PLAIN: (&[Codec], &[Feature]) = (&[Pcma], &[]);
 const USER: (&[Codec], &[Feature]) = (&[Pcma], &[Registers]);
 
-/// The parties that are not named are plain phones.
 fn script(parties: &[(&[Codec], &[Feature])], steps: &[Step]) -> Script {
-    let party = |at: usize| {
-        let (codecs, features) = parties.get(at).copied().unwrap_or(PLAIN);
-        Party { codecs: codecs.to_vec(), features: features.to_vec() }
-    };
-    let mut parties: Vec<Party> = (0..RECORDER).map(party).collect();
-    parties.push(Party { codecs: Codec::VOICE.to_vec(), features: Vec::new() });
+    let parties = with_plain_phones(parties, &[]);
     Script { parties, steps: [steps, &[by(0, HangUp)]].concat() }
-}
-
-fn by(side: usize, action: Action) -> Step {
-    Step { action, side, lost: None, gap_ms: 0, twist: None, crash: None }
 }
 
 impl Step {

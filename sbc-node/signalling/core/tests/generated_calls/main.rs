@@ -43,7 +43,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use coverage::Coverage;
-use play::{Ending, Run, play};
+use play::{Ending, Played, Run, play};
 use script::{Action, Script};
 
 /// These scripts make about 2,000 calls, with their consultations and transfers.
@@ -156,12 +156,12 @@ fn generated_calls_survive_a_crash_within_a_transaction() {
     assert!(u64::try_from(crashes).is_ok_and(|crashes| crashes >= seeds / 2), "{crashes} crashes");
 }
 
-#[test]
-fn every_step_of_the_reported_calls_succeeds() {
+/// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.
+fn play_fixed(scripts: Vec<(&str, Script)>, is_right: fn(&Played) -> bool) {
     let mut failed = Vec::new();
-    for (subject, script) in reported::scripts() {
+    for (subject, script) in scripts {
         let run = play(&script, true);
-        if run.fault.is_some() || run.steps.iter().any(|step| step.ending != Ending::Done) {
+        if run.fault.is_some() || !run.steps.iter().all(is_right) {
             println!("{subject}: {:?}\n{script}\n{}", run.fault, run.ladder);
             failed.push(subject);
         }
@@ -170,19 +170,13 @@ fn every_step_of_the_reported_calls_succeeds() {
 }
 
 #[test]
+fn every_step_of_the_reported_calls_succeeds() {
+    play_fixed(reported::scripts(), |step| step.ending == Ending::Done);
+}
+
+#[test]
 fn the_scripts_of_rare_faults_keep_the_rules() {
-    let mut failed = Vec::new();
-    for (subject, script) in found::scripts() {
-        let run = play(&script, true);
-        if run.fault.is_some()
-            || run
-                .steps
-                .iter()
-                .any(|step| step.ending == Ending::Skipped && step.action != Action::HangUp)
-        {
-            println!("{subject}: {:?}\n{script}\n{}", run.fault, run.ladder);
-            failed.push(subject);
-        }
-    }
-    assert!(failed.is_empty(), "{failed:#?}");
+    play_fixed(found::scripts(), |step| {
+        step.ending != Ending::Skipped || step.action == Action::HangUp
+    });
 }

@@ -5,24 +5,30 @@ use crate::script::Feature::*;
 use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, Twist};
 use crate::sdp::Codec::{self, Opus, Pcma, Pcmu};
 
-/// A call between the first parties; the others are plain phones. `steps` follow the answer.
-fn script(parties: &[(&[Codec], &[Feature])], steps: &[(Action, usize)]) -> Script {
+/// These phones, plain ones for the rest, and a recorder with these features.
+pub(crate) fn with_plain_phones(
+    phones: &[(&[Codec], &[Feature])],
+    recorder: &[Feature],
+) -> Vec<Party> {
     let party = |at: usize| {
-        let (codecs, features) = parties.get(at).copied().unwrap_or((&[Pcma], &[]));
+        let (codecs, features) = phones.get(at).copied().unwrap_or((&[Pcma], &[]));
         Party { codecs: codecs.to_vec(), features: features.to_vec() }
     };
     let mut parties: Vec<Party> = (0..RECORDER).map(party).collect();
-    parties.push(Party { codecs: Codec::VOICE.to_vec(), features: vec![OneCodec] });
+    parties.push(Party { codecs: Codec::VOICE.to_vec(), features: recorder.to_vec() });
+    parties
+}
+
+/// A step without loss or crash.
+pub(crate) fn by(side: usize, action: Action) -> Step {
+    Step { action, side, lost: None, gap_ms: 0, twist: None, crash: None }
+}
+
+/// A call between the first two parties. `steps` follow the answer.
+fn script(parties: &[(&[Codec], &[Feature])], steps: &[(Action, usize)]) -> Script {
     let steps = [&[(Action::Call, 0)], steps, &[(Action::HangUp, 0)]].concat();
-    let steps = steps.into_iter().map(|(action, side)| Step {
-        action,
-        side,
-        lost: None,
-        gap_ms: 0,
-        twist: None,
-        crash: None,
-    });
-    Script { parties, steps: steps.collect() }
+    let steps = steps.into_iter().map(|(action, side)| by(side, action)).collect();
+    Script { parties: with_plain_phones(parties, &[OneCodec]), steps }
 }
 
 fn beginning_with(action: Action, side: usize, mut script: Script) -> Script {

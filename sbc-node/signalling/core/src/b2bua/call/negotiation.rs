@@ -69,7 +69,7 @@ enum OpenOffer {
 #[derive(Clone, Debug)]
 struct Reoffer {
     offer: OpenOffer,
-    /// The peer had yet to accept the agreed session. If the offer is refused, it still has.
+    /// A revision that the peer had not accepted before this offer. A refusal brings it back.
     revision: Option<Revision>,
 }
 

@@ -229,8 +229,8 @@ impl<'a> UserAgent<'a> {
 
     /// Sends the ACK for a 2xx that the other side will not acknowledge.
     pub(crate) fn acknowledge_unanswered(&mut self, cx: &mut Cx<'_>, owed: OwedAck) {
-        // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4). After our early offer, it is
-        // an offer only for the other side.
+        // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4). With `early-offer`, our INVITE
+        // had an offer, so the SDP in the 2xx is an answer.
         let has_offer = owed.needs_answer && !offers_early(cx, self.leg);
         let sdp = if has_offer { self.leg.sdp.answer_unchanged() } else { None };
         self.acknowledge(cx, owed.seq, sdp);

@@ -149,7 +149,7 @@ pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -
     matches!(call.exchanges.before_refresh[at], Some(RefreshWrite::Awaited(_)))
 }
 
-/// Lets the ACK or the refresh go that has waited for a write, whatever its result.
+/// Releases an ACK or a refresh that has waited for this write, even if the write has failed.
 fn release_own(call: &mut Bridge<'_>, cx: &Cx<'_>, store: StoreId) {
     if let Some(held) = &mut call.exchanges.held_ack
         && held.wait == AckWait::Write(store)

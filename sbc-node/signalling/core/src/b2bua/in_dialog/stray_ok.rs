@@ -24,7 +24,7 @@ impl Bridge<'_> {
                 self.hold_ack(side, ok, AckWait::Offer)
             }
             None => self.take_inherited_offer(cx, side, ok),
-            // This one may have put ours aside until it has the ACK.
+            // The peer repeats its 2xx and has not refused our offer, so it may wait for the ACK first.
             Some((held_side, AckWait::Offer)) if held_side == side => {
                 self.exchanges.held_ack = None;
                 self.take_inherited_offer(cx, side, ok);
