@@ -246,6 +246,7 @@ pub(crate) fn leg_out(leg: &ReplicatedLeg) -> wire::Leg {
         sdp_remote: leg.sdp_remote.clone(),
         sdp_history: leg.sdp_history.as_ref().map(sdp_history::history_out),
         moving_seq: leg.moving_seq,
+        min_se: leg.min_se,
         ..dialog_out(&leg.dialog)
     }
 }
@@ -273,6 +274,7 @@ pub(crate) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
         sdp_remote: leg.sdp_remote,
         sdp_history: leg.sdp_history.map(sdp_history::history_in),
         moving_seq: leg.moving_seq,
+        min_se: leg.min_se,
     })
 }
 
@@ -512,7 +514,7 @@ pub(crate) mod tests {
             sdp_local in sdp(),
             sdp_remote in sdp(),
             sdp_history in proptest::option::of(history()),
-            moving_seq in any::<Option<u32>>(),
+            (moving_seq, min_se) in any::<(Option<u32>, Option<u32>)>(),
         ) -> ReplicatedLeg {
             ReplicatedLeg {
                 trunk: words[0].clone(),
@@ -546,6 +548,7 @@ pub(crate) mod tests {
                 sdp_remote,
                 sdp_history,
                 moving_seq,
+                min_se,
             }
         }
     }

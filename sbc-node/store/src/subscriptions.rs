@@ -140,6 +140,7 @@ mod tests {
             sdp_remote: None,
             sdp_history: None,
             moving_seq: None,
+            min_se: None,
         }
     }
 

@@ -11,7 +11,7 @@ use super::call::Leg;
 use super::env::{Cx, GroupState};
 use super::parts::Replicator;
 use super::restore::side::{hash_sides, mark_unsettled, side_record};
-use super::restore::{knows_our_contact, leg_record, services_record, stream_records};
+use super::restore::{leg_record, services_record, stream_records};
 use super::view::{CallView, Progress};
 use crate::contract::{Record, ReplicatedCall, ReplicatedLeg, StoreId};
 use crate::media::Side;
@@ -23,18 +23,12 @@ impl Replicator<'_> {
         let call = self.call;
         let mut a = leg_record(cx, call.a);
         mark_unsettled(call, [&mut a, &mut b]);
-        let is_unsettled = [&a, &b].iter().any(|leg| !knows_our_contact(cx, leg));
-        let mut record = ReplicatedCall {
+        ReplicatedCall {
             answered_ms: call.facts.answered_ms().unwrap_or(call.facts.started_ms()),
             ends_by_ms: call.facts.ends_by_ms(),
             sides: Side::BOTH.map(|side| side_record(call, cx, side)),
             ..self.basic_record(cx, a, b)
-        };
-        // The recorders may get the outcome before the next write, so the next node has to ask them too.
-        if is_unsettled && let Some(recording) = &mut record.recording {
-            recording.recorders.iter_mut().for_each(|recorder| recorder.known = 0);
         }
-        record
     }
 
     /// The part of a record that answered and unanswered calls have in common.
@@ -164,5 +158,6 @@ fn hash_leg(leg: &Leg, hasher: &mut impl Hasher) {
     (&dialog.target, &dialog.local, &dialog.remote).hash(hasher);
     (leg.hop.target, leg.moved, dialog.moving_seq(), leg.peer.allow, leg.peer.bits()).hash(hasher);
     dialog.session_record().map(|timer| (timer.expires_s, timer.we_refresh)).hash(hasher);
+    dialog.min_se().hash(hasher);
     (leg.sdp.version(), leg.sdp.in_force()).hash(hasher);
 }

@@ -66,6 +66,8 @@ pub(crate) enum Order {
     EndUnrecorded,
     /// The feature has a change that the next node must know.
     Replicate,
+    /// A re-INVITE to a recorder waits for a commit of the call.
+    Commit,
     SendInfo {
         to: Side,
         digit: Digit,

@@ -284,6 +284,8 @@ pub struct ReplicatedLeg {
     pub allow: u32,
     pub supported: u32,
     pub session_timer: Option<ReplicatedSessionTimer>,
+    /// The largest Min-SE of the peer, seconds. It holds for the whole dialog (RFC 4028 §7.4).
+    pub min_se: Option<u32>,
     /// Session id and version of our `o=` on this leg (RFC 4566 §5.2).
     pub sdp_session: u64,
     pub sdp_version: u64,

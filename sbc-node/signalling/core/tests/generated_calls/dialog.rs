@@ -78,6 +78,8 @@ pub(crate) struct Dialog {
     offer_in_prack: Option<u32>,
     /// The peer has refused the last re-INVITE or UPDATE of the SBC.
     pub(crate) has_refused: bool,
+    /// A refresh of the peer has got 487, which is right only if the call ends (RFC 3261 §15.1.2).
+    pub(crate) is_refresh_terminated: bool,
     /// The responses to an INVITE had different SDP.
     pub(crate) has_second_answer: bool,
     intents: Vec<Intent>,
@@ -123,6 +125,7 @@ impl Dialog {
             unacknowledged: None,
             offer_in_prack: None,
             has_refused: false,
+            is_refresh_terminated: false,
             has_second_answer: false,
             intents: Vec::new(),
             twist: None,
@@ -645,7 +648,8 @@ impl Dialog {
         if let Some(delay_ms) = delay_ms.filter(|_| intent.tries < TRIES_MAX) {
             intent.due = Some(txn.now + delay_ms);
         } else if self.intents.remove(0).is_by_timer {
-            ensure!(status == 200, "a session refresh is refused", "{status}");
+            self.is_refresh_terminated |= status == 487;
+            ensure!(matches!(status, 200 | 487), "a session refresh is refused", "{status}");
         } else {
             self.status = Some(status);
         }

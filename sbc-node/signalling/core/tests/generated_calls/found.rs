@@ -66,6 +66,17 @@ fn transfers() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "a transferee refuses to give up its video, and the next target has video",
+            script(
+                &[(&[Pcma], &[VideoFirst]), (&[Pcma], &[VideoFirst]), PLAIN, (&[Pcma], &[Video])],
+                &[
+                    by(0, Call),
+                    Step { twist: Some(Twist::Refuses), ..by(1, Transfer(WhileRinging)) },
+                    Step { twist: Some(Twist::Refuses), ..by(1, Transfer(Blind)) },
+                ],
+            ),
+        ),
+        (
             "a REFER overtakes the ACK of its sender's refresh",
             script(
                 &[
@@ -189,6 +200,28 @@ fn takeovers() -> Vec<(&'static str, Script)> {
             script(
                 &[(&[Pcma, Opus], &[]), (&[Pcma], &[TrunkRecords])],
                 &[by(0, Call), by(0, Takeover), by(1, Takeover), by(1, Invite(Refresh))],
+            ),
+        ),
+        (
+            "a node that is cut off has new metadata for a recorder that changes its ports",
+            Script {
+                parties: with_plain_phones(
+                    &[PLAIN, USER, (&[Pcma], &[TrunkRecords, TrunkTrusted, Registers])],
+                    &[NewPorts],
+                ),
+                ..script(&[], &[by(0, Pickup), by(1, Invite(Refresh)).cut_off(0)])
+            },
+        ),
+        (
+            "the next node knows the Min-SE of a peer",
+            script(
+                &[PLAIN, (&[Pcma], &[LongInterval, OnlyListens]), (&[Pcma], &[OnlyListens])],
+                &[
+                    by(0, Call),
+                    by(1, Takeover),
+                    by(1, Action::Update(Refresh)),
+                    by(0, Transfer(Attended)),
+                ],
             ),
         ),
         (

@@ -258,8 +258,9 @@ impl Stage {
     fn check_dialogs(&self) -> Checked {
         let legs = self.legs.iter().flatten();
         for leg in legs.clone() {
-            let is_up = self.world.dialog(*leg).state == State::Confirmed;
-            ensure!(is_up, "the call ends", "at {}", name(leg.party));
+            let Dialog { state, is_refresh_terminated, .. } = self.world.dialog(*leg);
+            ensure!(*state == State::Confirmed, "the call ends", "at {}", name(leg.party));
+            ensure!(!is_refresh_terminated, "a session refresh is refused", "487");
         }
         for party in 0..=RECORDER {
             let open = [State::Early, State::Confirmed].map(|state| self.world.legs(party, state));

@@ -91,6 +91,8 @@ pub(crate) enum AckWait {
 /// The write by which the next node knows that a peer may have changed its SDP in an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RefreshWrite {
+    /// The write has yet to begin.
+    Due,
     Awaited(StoreId),
     /// Nothing holds the re-INVITE back.
     Over,

@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::exchange::RefreshWrite;
 use super::leg::{Leg, slot};
 use super::media::StreamSide;
 use crate::call_id::CallId;
@@ -211,6 +212,9 @@ pub(crate) struct RecorderSession {
     /// Digests of the snapshots that the recorder has accepted and refused last.
     pub(crate) known: Option<u64>,
     pub(crate) refused: Option<u64>,
+    /// The write that our next re-INVITE waits for. Until the recorder accepts one, the record says that
+    /// the next node has to send one too.
+    pub(crate) before_invite: Option<RefreshWrite>,
     /// Our one request without a final response.
     pub(crate) request: Option<RecorderRequest>,
     /// Our offer in the 2xx to a recorder's re-INVITE without one, until the ACK.

@@ -340,6 +340,7 @@ impl CallTable {
         if let Some(key) = cx.env.waiters.write_ended(id) {
             self.with(cx, key, |call, cx| {
                 call.stored(cx, id, replicated);
+                call.recordings.commit_ended(id);
                 continue_change(&mut call.bridge(), cx, id, replicated);
                 bye::answer_stored(call, cx, id);
                 // In transit no request can leave. The next holder of the address confirms.

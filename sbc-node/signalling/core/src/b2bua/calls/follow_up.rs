@@ -12,6 +12,7 @@ use super::call::Call;
 use crate::b2bua::call::{Awaited, CallKey, ExchangeKind, Leg, Phase, Request};
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::Cx;
+use crate::b2bua::in_dialog::commit;
 use crate::b2bua::message::dtmf_relay;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::recording::UNAVAILABLE;
@@ -72,8 +73,7 @@ impl Call {
         // The features need to know which audio the relay can read.
         self.process_media(cx);
         if self.media.may_be_recorded() {
-            let orders = self.with_recording(|recording, call| recording.update(cx, call));
-            self.obey(cx, orders);
+            self.update_recording(cx);
             self.process_media(cx);
         }
         if self.media.all_services().is_some_and(|services| services.has_work()) {
@@ -94,6 +94,11 @@ impl Call {
             }
             self.replica.is_new = false;
         }
+    }
+
+    fn update_recording(&mut self, cx: &mut Cx<'_>) {
+        let orders = self.with_recording(|recording, call| recording.update(cx, call));
+        self.obey(cx, orders);
     }
 
     /// Writes a call without a final response, if that is configured.
@@ -223,6 +228,13 @@ impl Call {
                     self.fail(cx, 503, UNAVAILABLE, None, retry, by);
                 }
                 Order::Replicate => self.replica.outdate(),
+                Order::Commit => {
+                    let store = commit::write_for_recorders(&mut self.bridge(), cx);
+                    self.recordings.commit_begun(store);
+                    if store.is_none() {
+                        self.update_recording(cx);
+                    }
+                }
                 Order::SendInfo { to, digit } => {
                     let fork = if self.phase.up().is_some() { 0 } else { self.media.fork() };
                     let info = Request::own(to, Method::Info, ExchangeKind::Plain);

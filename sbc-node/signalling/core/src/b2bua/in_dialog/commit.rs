@@ -4,6 +4,7 @@
 //! re-INVITE ─▶ commit ─▶ passed on ─▶ its 2xx ─▶ commit ─▶ our 2xx      (UPDATE alike)
 //! the target of a transfer answers ─▶ commit ─▶ ACK, re-INVITE ─▶ commit ─▶ NOTIFY, BYE
 //! our refresh is due ─▶ commit ─▶ re-INVITE                              (not for an UPDATE)
+//! a recorder lacks a change ─▶ commit ─▶ re-INVITE
 //! ```
 //!
 //! The sender gets no 100 before the first commit. So the next node either has the request in its
@@ -143,10 +144,15 @@ pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -
     let at = slot(side);
     if call.exchanges.before_refresh[at].is_none() && is_needed(call, cx) {
         // The record must say that the refresh is due, so this is set before the write.
-        call.exchanges.before_refresh[at] = Some(RefreshWrite::Over);
+        call.exchanges.before_refresh[at] = Some(RefreshWrite::Due);
         call.exchanges.before_refresh[at] = write(call, cx, true).map(RefreshWrite::Awaited);
     }
     matches!(call.exchanges.before_refresh[at], Some(RefreshWrite::Awaited(_)))
+}
+
+/// Begins the write that re-INVITEs to recorders wait for; `None` if they need not wait.
+pub(crate) fn write_for_recorders(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
+    if is_needed(call, cx) { write(call, cx, true) } else { None }
 }
 
 /// Releases an ACK or a refresh that has waited for this write, even if the write has failed.

@@ -284,6 +284,18 @@ fn fitting_audio(former: &LegSdp<'_>, offer: &Sdp<'_>) -> Option<usize> {
     })
 }
 
+/// Our `former` SDP, in which the streams are declined whose ports our new `offer` has given up. `None`
+/// if there are none.
+fn without_lost_streams(former: &LegSdp<'_>, offer: &Sdp<'_>) -> Option<Bytes> {
+    let mut ours = former.ours()?.clone();
+    for (media, offered) in ours.media_mut().iter_mut().zip(offer.media()) {
+        if media.port() != 0 && media.port() != offered.port() {
+            media.reject();
+        }
+    }
+    (Some(&ours) != former.ours()).then(|| ours.to_bytes())
+}
+
 impl Negotiator<'_> {
     /// The peer of `side` has refused the offer of a transfer. Goes on with the session that it has, and
     /// returns `false` if that would leave it without audio.
@@ -302,9 +314,10 @@ impl Negotiator<'_> {
         }
         let sdps = LegSdp::of((Some(&former.ours), Some(&former.theirs)));
         let Some(offer) = leg.sdp.local().cloned() else { return false };
-        let index = Sdp::parse(&offer).ok().and_then(|offer| fitting_audio(&sdps, &offer));
-        let Some(index) = index else { return false };
-        leg.sdp.revise(offer, Revision::Proposal(former.ours.clone()));
+        let Ok(offered) = Sdp::parse(&offer) else { return false };
+        let Some(index) = fitting_audio(&sdps, &offered) else { return false };
+        let ours = without_lost_streams(&sdps, &offered).unwrap_or_else(|| former.ours.clone());
+        leg.sdp.revise(offer.clone(), Revision::Proposal(ours));
         leg.sdp.withdraw();
         leg.sdp.receive_answer(former.theirs.clone());
         leg.moved = false;

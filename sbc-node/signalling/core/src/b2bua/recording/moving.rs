@@ -34,6 +34,8 @@ impl CallRecording {
                 RecorderState::Session(session) => {
                     session.carried =
                         Some(Box::new((session.stream_records(cx), AdoptMode::Address)));
+                    // The result of a write would go to the old call.
+                    session.before_invite = None;
                 }
                 // The result of the DNS resolution would go to the old call.
                 RecorderState::Resolving { .. } => {
@@ -102,7 +104,7 @@ impl CallRecording {
                 name: recorder.name.to_string(),
                 leg: ReplicatedLeg { sdp_local: None, sdp_remote, sdp_history, ..leg },
                 streams: session.stream_records(cx),
-                known: session.known.unwrap_or(0),
+                known: session.known.filter(|_| session.before_invite.is_none()).unwrap_or(0),
             })
         };
         Some(Box::new(ReplicatedRecording {
@@ -165,11 +167,9 @@ impl CallRecording {
     /// Lets our CSeq and `o=` version jump by a further `step` in the restored dialogs with recorders.
     pub(crate) fn skip_numbers(&mut self, step: u32) {
         let recorders = self.current.iter_mut().flat_map(|recording| &mut recording.recorders);
-        for recorder in recorders {
-            if let RecorderState::Session(session) = &mut recorder.state {
-                session.leg.dialog.inherit(step, None, None);
-                session.leg.sdp.skip_versions(step);
-            }
+        for session in recorders.filter_map(Recorder::session_mut) {
+            session.leg.dialog.inherit(step, None, None);
+            session.leg.sdp.skip_versions(step);
         }
     }
 

@@ -38,6 +38,10 @@ impl Recorder {
         }
     }
 
+    pub(super) fn session_mut(&mut self) -> Option<&mut RecorderSession> {
+        if let RecorderState::Session(session) = &mut self.state { Some(session) } else { None }
+    }
+
     /// The dialog, once the recorder has accepted it.
     pub(super) fn confirmed(&self) -> Option<&RecorderSession> {
         self.session().filter(|session| session.confirmed_at.is_some())

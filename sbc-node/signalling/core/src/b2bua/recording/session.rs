@@ -11,6 +11,7 @@ use super::parts::{Failed, Scope};
 use super::sdp::copy_stream;
 use crate::b2bua::call::{
     Leg, PendingRequest, RecorderBye, RecorderId, RecorderOffer, RecorderRequest, RecorderSession,
+    RefreshWrite,
 };
 use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, Purpose};
@@ -38,6 +39,7 @@ impl RecorderSession {
             agreed: None,
             known: None,
             refused: None,
+            before_invite: None,
             request: None,
             offer_in_ok: None,
             keepalive_at: cx.now + cx.env.config.calls.recording.keepalive,
@@ -66,19 +68,28 @@ impl RecorderSession {
         let digest = Some(snapshot.digest());
         if digest == self.known {
             self.refused = None;
+            self.before_invite = None;
             self.agreed.get_or_insert_with(|| snapshot.tracks.clone());
         }
         let has_changed = self.leg.moved || (digest != self.known && digest != self.refused);
         // A node that takes a call over during a fax knows no formats until audio is back.
         if snapshot.tracks.contains(&Track::default()) {
             self.known = None;
-        } else if has_changed && !self.leg.dialog.is_backing_off() {
+        } else if has_changed && !self.leg.dialog.is_backing_off() && !self.holds_invite() {
             return self.invite(cx, scope, snapshot);
         }
         if self.keepalive_at <= cx.now {
             return self.send(cx, scope, Method::Options, None, |_, _, out| out.finish());
         }
         Ok(())
+    }
+
+    /// Whether our re-INVITE has to wait for a commit. It changes the recorder's state, and the answer
+    /// may name other ports. A leg that has moved gets a re-INVITE from the next node anyway.
+    fn holds_invite(&mut self) -> bool {
+        self.confirmed_at.is_some()
+            && !self.leg.moved
+            && *self.before_invite.get_or_insert(RefreshWrite::Due) != RefreshWrite::Over
     }
 
     /// Whether our request is open, or an INVITE of the recorder (RFC 3261 §14.1).
@@ -214,6 +225,7 @@ impl RecorderSession {
         self.agreed = Some(offer.tracks.clone());
         self.known = Some(offer.digest);
         self.refused = None;
+        self.before_invite = None;
         self.leg.moved = false;
         Ok(())
     }

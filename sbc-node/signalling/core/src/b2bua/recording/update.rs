@@ -5,12 +5,13 @@ use media_types::{RecordingFile, Tap};
 use super::parts::Scope;
 use super::policy::records_early_media;
 use crate::b2bua::call::{
-    CallRecording, CallTimer, FileState, Recorder, RecorderState, Recording, RecordingStage, Taps,
+    CallRecording, CallTimer, FileState, Recorder, RecorderState, Recording, RecordingStage,
+    RefreshWrite, Taps,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::view::{CallView, Order, Progress};
 use crate::contract::{
-    EndCause, EndedBy, RecordingAction, RecordingFailure, RecordingState, RecordingTarget,
+    EndCause, EndedBy, RecordingAction, RecordingFailure, RecordingState, RecordingTarget, StoreId,
 };
 use crate::media::Side;
 use crate::routing::RecordMode;
@@ -53,6 +54,9 @@ impl CallRecording {
         {
             orders.push(Order::Replicate);
         }
+        if self.invite_writes().any(|write| *write == RefreshWrite::Due) {
+            orders.push(Order::Commit);
+        }
         orders
     }
 
@@ -94,6 +98,26 @@ impl CallRecording {
     pub(crate) fn note_replicated(&mut self) {
         if let Some(recording) = &mut self.current {
             recording.is_changed = false;
+        }
+    }
+
+    /// The writes that re-INVITEs to recorders wait for.
+    fn invite_writes(&mut self) -> impl Iterator<Item = &mut RefreshWrite> {
+        let recorders = self.current.iter_mut().flat_map(|recording| &mut recording.recorders);
+        recorders.filter_map(|recorder| recorder.session_mut()?.before_invite.as_mut())
+    }
+
+    /// The call has obeyed [`Order::Commit`] by this write, or needs none.
+    pub(crate) fn commit_begun(&mut self, store: Option<StoreId>) {
+        for write in self.invite_writes().filter(|write| **write == RefreshWrite::Due) {
+            *write = store.map_or(RefreshWrite::Over, RefreshWrite::Awaited);
+        }
+    }
+
+    /// A write is over, even if it has failed. The update that follows sends what has waited for it.
+    pub(crate) fn commit_ended(&mut self, store: StoreId) {
+        for write in self.invite_writes().filter(|write| **write == RefreshWrite::Awaited(store)) {
+            *write = RefreshWrite::Over;
         }
     }
 

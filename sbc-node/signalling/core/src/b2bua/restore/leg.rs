@@ -46,6 +46,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         allow: leg.peer.allow,
         supported: leg.peer.bits(),
         session_timer: leg.dialog.session_record(),
+        min_se: leg.dialog.min_se(),
         sdp_session: leg.sdp.session(),
         sdp_version: leg.sdp.version(),
         sdp_local: leg.sdp.in_force().0.cloned(),
@@ -69,6 +70,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
     let lost = record.connection.then(|| target.addr.ip());
     let step = cx.env.config.calls.adopt_cseq_step;
     let mut dialog = InviteDialog::restored(&record.dialog, step, record.session_timer, cx.now);
+    dialog.raise_min_se(record.min_se);
     dialog.inherit_move(record.moving_seq);
     Some(Leg {
         user: record.user.clone(),
