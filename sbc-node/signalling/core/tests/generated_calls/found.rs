@@ -135,6 +135,18 @@ fn transfers() -> Vec<(&'static str, Script)> {
 fn set_ups() -> Vec<(&'static str, Script)> {
     vec![
         (
+            "a recorded caller has agreed on video in another early dialog, and owes its answer",
+            script(
+                &[
+                    (&[Pcma], &[Requires100rel, LateOffer, Video, TrunkRecords]),
+                    (&[Pcma], &[Supports100rel, VideoFirst]),
+                    PLAIN,
+                    (&[Opus], &[OnlyWideEvents]),
+                ],
+                &[by(0, ForwardedCall)],
+            ),
+        ),
+        (
             "a peer with end-to-end keys takes up events in the answer to a refresh",
             script(
                 &[(&[Pcma, Opus], &[Sdes, OneCodec]), (&[Opus, Pcma], &[OnlyWideEvents])],
@@ -211,6 +223,16 @@ fn takeovers() -> Vec<(&'static str, Script)> {
                 ),
                 ..script(&[], &[by(0, Pickup), by(1, Invite(Refresh)).cut_off(0)])
             },
+        ),
+        (
+            "the next node dies too, after the answer to its trial has named a new port",
+            script(
+                &[
+                    (&[Pcmu, Pcma], &[OneCodec]),
+                    (&[Pcmu, Pcma], &[Feature::Update, T38, NewPorts, TrunkTranscodes]),
+                ],
+                &[by(0, Call), by(0, Invite(Fax)).crashing(2).twice()],
+            ),
         ),
         (
             "the next node knows the Min-SE of a peer",

@@ -229,7 +229,7 @@ impl Call {
                 }
                 Order::Replicate => self.replica.outdate(),
                 Order::Commit => {
-                    let store = commit::write_for_recorders(&mut self.bridge(), cx);
+                    let store = commit::write_before_invite(&mut self.bridge(), cx);
                     self.recordings.commit_begun(store);
                     if store.is_none() {
                         self.update_recording(cx);

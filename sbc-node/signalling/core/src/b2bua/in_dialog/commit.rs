@@ -138,21 +138,23 @@ pub(super) fn hold_hand_over(call: &mut Bridge<'_>, cx: &mut Cx<'_>) {
     }
 }
 
-/// Holds our refresh by re-INVITE, because its answer may change the session. Returns `false` once it may
+/// Holds our refresh or trial by re-INVITE, because its answer may change the session. Returns `false` once it may
 /// leave.
 pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -> bool {
     let at = slot(side);
-    if call.exchanges.before_refresh[at].is_none() && is_needed(call, cx) {
+    if call.exchanges.before_refresh[at].is_none() {
         // The record must say that the refresh is due, so this is set before the write.
         call.exchanges.before_refresh[at] = Some(RefreshWrite::Due);
-        call.exchanges.before_refresh[at] = write(call, cx, true).map(RefreshWrite::Awaited);
+        call.exchanges.before_refresh[at] =
+            write_before_invite(call, cx).map(RefreshWrite::Awaited);
     }
     matches!(call.exchanges.before_refresh[at], Some(RefreshWrite::Awaited(_)))
 }
 
-/// Begins the write that re-INVITEs to recorders wait for; `None` if they need not wait.
-pub(crate) fn write_for_recorders(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
-    if is_needed(call, cx) { write(call, cx, true) } else { None }
+/// Begins the write that our own re-INVITE waits for; `None` if it need not wait. Without a majority, the
+/// wait would only delay audio.
+pub(crate) fn write_before_invite(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
+    if is_needed(call, cx) && !cx.env.node.lacks_majority { write(call, cx, true) } else { None }
 }
 
 /// Releases an ACK or a refresh that has waited for this write, even if the write has failed.

@@ -33,8 +33,8 @@ impl Bridge<'_> {
         agent.leg.dialog.begin_refresh();
         let has_offer = agent.leg.moved || agent.leg.sdp.has_trial();
         let by_update = allows(agent.leg, &Method::Update) && !has_offer;
-        // For a move or a trial, the record says already that our offer is due.
-        if !by_update && !has_offer && commit::hold_refresh(self, cx, side) {
+        // For a move, the record says already that our offer is due.
+        if !by_update && !agent.leg.moved && commit::hold_refresh(self, cx, side) {
             return;
         }
         self.exchanges.before_refresh[slot(side)] = None;

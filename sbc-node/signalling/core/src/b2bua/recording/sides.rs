@@ -46,11 +46,7 @@ impl Recording {
             let Some((leg, stream)) = call.leg(side).zip(call.media.streams().get(index)) else {
                 continue;
             };
-            // Before the answer, a caller's agreed session may be that of another early dialog.
-            let is_offered_first = call.phase.up().is_none()
-                && !call.media.is_renegotiating()
-                && leg.sdp.awaits_answer();
-            let sdps = if is_offered_first { (leg.sdp.local(), None) } else { leg.sdp.in_force() };
+            let sdps = leg.sdp.in_force();
             // RFC 3264 §6.1: a peer sends only if our answer lets it.
             let ours = LegSdp::of(sdps).our_direction(index);
             let sends = stream.of(side).remote.is_none_or(|remote| remote.sends)

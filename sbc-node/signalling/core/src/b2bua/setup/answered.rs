@@ -193,6 +193,9 @@ impl Responder<'_> {
         if !offered && offers_early(cx, leg) && leg.sdp.remote().is_some() {
             leg.sdp.receive_answer(sdp.clone());
         }
+        if !offered {
+            self.a.sdp.leave_early_dialog();
+        }
         let role = if offered { Role::Answer } else { Role::Offer };
         let passing = Passing { from: Side::B, role, sdp: &sdp, writer: leg, reader: self.a };
         let written = self.media.pass(cx, passing)?;
