@@ -68,6 +68,8 @@ impl World {
         let Some(mut search) = process.and_then(|process| process.searches.try_recv().ok()) else {
             return;
         };
+        let handle = self.nodes[node].process().expect("it runs").handle();
+        search.is_partial = self.reachable(node).count() < handle.read(|it| it.nodes().count());
         for other in self.reachable(node).map(|other| &self.nodes[other]) {
             for text in other.copies.values().chain([&other.cdr_text()]) {
                 let calls =

@@ -262,8 +262,7 @@ async fn send(replies: &Replies, reply: pb::ExportCdrsReply) -> Result<(), Statu
     replies.send(Ok(reply)).await.map_err(|_| Status::cancelled("the client has gone away"))
 }
 
-/// Answers the requests one after the other. A file that cannot be read counts as one without the CDR:
-/// two CDRs are better than none.
+/// Answers the requests one after the other.
 pub async fn serve_searches(archive: Arc<Archive>, mut requests: mpsc::Receiver<SearchRequest>) {
     while let Some(mut request) = requests.recv().await {
         let keys: Vec<_> = request.lines.iter().filter_map(|line| RecordKey::of(line)).collect();
@@ -273,10 +272,13 @@ pub async fn serve_searches(archive: Arc<Archive>, mut requests: mpsc::Receiver<
         let since_ms = started_ms.saturating_sub(CLOCKS_APART_MS);
         let filter = pb::CdrFilter { since_ms, until_ms: 0, calls };
         let Ok(survey) = Survey::take(&archive, archive.other_members(), LIST_WITHIN).await else {
+            request.is_partial = true;
             continue;
         };
+        request.is_partial = survey.absent.iter().any(|absent| !absent.takes_no_part);
         let mut scan = Scan::new(&survey, &filter);
         while let Some(part) = scan.next().await {
+            request.is_partial |= part.is_err();
             let text = part.unwrap_or_default();
             request.found.extend(lines(&text).filter_map(RecordKey::of).map(|key| key.call));
         }

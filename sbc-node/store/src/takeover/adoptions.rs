@@ -19,11 +19,19 @@ const BATCH: usize = 256;
 /// The time for which a call waits for its SRTP keys, which another member may have.
 const KEYS_WITHIN: Duration = Duration::from_secs(2);
 
+/// A call as it has come to this node. Its CDR may be settled, and its row gone, before its turn.
+struct Arrival {
+    key: DialogKey,
+    /// A copy for an owed BYE; `None` if this process had ended the call.
+    row: Option<Dialog>,
+    had_ended_elsewhere: bool,
+}
+
 /// The calls on their way to the shards. The dialogs table bounds the queues.
 pub(super) struct Adoptions {
     mode: AdoptMode,
-    /// Oldest first. Each call that had not ended on arrival has a copy of its row, for an owed BYE.
-    queue: VecDeque<(DialogKey, Option<Dialog>)>,
+    /// Oldest first.
+    queue: VecDeque<Arrival>,
     reinvite_rate: RateLimit,
     /// Dialogs whose record cannot be opened, each with the deadline for another member to bring
     /// the key.
@@ -57,7 +65,9 @@ impl Adoptions {
         self.outage.begin(step, from);
         for key in dialogs {
             let row = step.host.read(|tables| tables.dialog(&key).cloned());
-            self.queue.push_back((key, row.filter(|_| !step.host.has_ended(call_of(key)))));
+            let had_ended_elsewhere = step.host.has_ended_elsewhere(call_of(key));
+            let row = row.filter(|_| had_ended_elsewhere || !step.host.has_ended(call_of(key)));
+            self.queue.push_back(Arrival { key, row, had_ended_elsewhere });
         }
     }
 
@@ -104,22 +114,33 @@ impl Adoptions {
         max: usize,
     ) {
         for _ in 0..max {
-            let Some((key, first)) = self.queue.pop_front() else { return };
+            let Some(Arrival { key, row, had_ended_elsewhere }) = self.queue.pop_front() else {
+                return;
+            };
+            let has_ended_elsewhere =
+                had_ended_elsewhere || step.host.has_ended_elsewhere(call_of(key));
             let is_settled = step.host.has_ended(call_of(key))
                 || step.host.read(|tables| tables.dialog(&key).is_none());
-            match first.filter(|row| is_settled && !passing.contains(&row.group)) {
-                Some(row) => self.send_owed_bye(step, &row),
+            match row.filter(|row| is_settled && !passing.contains(&row.group)) {
+                Some(row) => self.send_owed_bye(step, &row, has_ended_elsewhere),
                 None => self.adopt(step, passing, key, step.now + KEYS_WITHIN),
             }
         }
     }
 
-    /// Adopts a last record whose CDR was settled while it waited, because a peer may lack its BYE.
-    /// This makes no second CDR: only the node whose delete finds the dialog writes one.
-    fn send_owed_bye(&self, step: &mut Step<'_, impl Host>, row: &Dialog) {
-        if let Some(record) = step.host.read_call(row.value()).ok().filter(|it| it.end().is_some())
-        {
-            step.push(Output::Adopt { record: Box::new(record), mode: self.mode });
+    /// Adopts a call that has its CDR, if a peer may lack its BYE: after an end elsewhere, or by its last
+    /// record. This makes no second CDR: only the node whose delete finds the dialog writes one.
+    fn send_owed_bye(
+        &self,
+        step: &mut Step<'_, impl Host>,
+        row: &Dialog,
+        has_ended_elsewhere: bool,
+    ) {
+        let Ok(record) = step.host.read_call(row.value()).map(Box::new) else { return };
+        if has_ended_elsewhere {
+            step.push(Output::RepeatByes { record, mode: self.mode });
+        } else if record.end().is_some() {
+            step.push(Output::Adopt { record, mode: self.mode });
         }
     }
 

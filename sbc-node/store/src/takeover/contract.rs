@@ -63,6 +63,8 @@ pub trait Host {
     fn read_call(&self, value: &[u8]) -> Result<ReplicatedCall, RecordError>;
     /// Whether a call has ended here, and its row waits to be deleted.
     fn has_ended(&self, call: CallId) -> bool;
+    /// Whether another process has ended it for its peers, which may lack a BYE.
+    fn has_ended_elsewhere(&self, call: CallId) -> bool;
     fn has_carrier(&self, device: &str) -> bool;
     /// Whether the channel to another member is open.
     fn is_connected(&self, node: NodeId) -> bool;
@@ -117,6 +119,8 @@ pub enum Output {
     Broadcast(CoreCommand),
     /// Give a call to the shard of its hash.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
+    /// Have a shard send the BYEs of a call that another process has ended.
+    RepeatByes { record: Box<ReplicatedCall>, mode: AdoptMode },
     /// End a call that cannot be continued. As for any call, its dialog is deleted with this CDR.
     Lost(Box<Cdr>),
     /// Run [`Core::hand_over`](sbc_core::shard::Core::hand_over) on every shard.

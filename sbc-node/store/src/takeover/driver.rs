@@ -108,6 +108,10 @@ impl<D: Devices> Host for NodeHost<D> {
         self.delivery.has_ended(call)
     }
 
+    fn has_ended_elsewhere(&self, call: CallId) -> bool {
+        self.delivery.has_ended_elsewhere(call)
+    }
+
     fn has_carrier(&self, device: &str) -> bool {
         self.devices.has_carrier(device)
     }
@@ -269,6 +273,7 @@ impl<D: Devices> Driver<D> {
                 let shard = delivery.shard_of(record.shard_hash);
                 delivery.deliver(shard, CoreInput::Adopt { record, mode });
             }
+            Output::RepeatByes { record, mode } => delivery.repeat_byes(record, mode),
             Output::Lost(cdr) => delivery.deliver(0, CoreInput::Lost(cdr)),
             Output::HandOver { step, groups, round } => {
                 let (done, answers) = channel();

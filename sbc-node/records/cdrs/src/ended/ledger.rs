@@ -29,6 +29,10 @@ const NOTE_AFTER: Duration = Duration::from_millis(200);
 /// The time for which a node in doubt waits for another one that holds a CDR of the same call. Of two
 /// such nodes one waits twice as long, and then finds the CDR of the other.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The longest time for which a CDR waits for a node that may have its only copy, and the pause between
+/// the searches.
+const ABSENT_PATIENCE: Duration = Duration::from_secs(120);
+const SEARCH_AGAIN: Duration = Duration::from_secs(2);
 /// The time after which the CDRs of a removed node are inherited, unless it has joined again.
 const INHERIT_AFTER: Duration = Duration::from_secs(60);
 
@@ -51,6 +55,8 @@ pub(super) enum Doubt {
     WithoutDialog,
     /// Even if the dialog is there: it may come from a restored copy of the tables.
     Always,
+    /// Like `Always`, and the CDR may be on a disk that is lost, with a copy on any other node.
+    LostDisk,
 }
 
 /// The node that owns the dialog of a call.
@@ -206,8 +212,10 @@ impl Ledger {
 
     /// Takes an end that an earlier run has noted.
     pub(super) fn restore(&mut self, now: Instant, end: End) {
+        let End { call, is_final, .. } = end;
         if let Some(entry) = self.insert(now, End { doubt: Doubt::Always, ..end }) {
             entry.storage = Storage::Note;
+            self.outputs.push_back(Output::Forget { call, is_final });
         }
     }
 
@@ -260,13 +268,26 @@ impl Ledger {
         }
     }
 
-    /// Takes the result of the search: the calls that have a CDR, in ascending order.
-    pub(super) fn searched(&mut self, replica: &impl Replica, found: &[CallId]) {
+    /// Takes the result of the search: the calls that have a CDR, in ascending order. `is_partial`: some
+    /// member's files were not read.
+    pub(super) fn searched(
+        &mut self,
+        now: Instant,
+        replica: &impl Replica,
+        found: &[CallId],
+        is_partial: bool,
+    ) {
         self.is_searching = false;
+        let may_wait = |entry: &Entry| {
+            is_partial && entry.end.doubt == Doubt::LostDisk && now < entry.since + ABSENT_PATIENCE
+        };
         for call in self.calls_where(|entry| entry.stage == Stage::Searching) {
-            match found.binary_search(&call) {
-                Ok(_) => self.leave_to_others(replica, call),
-                Err(_) => self.write(replica, call),
+            if found.binary_search(&call).is_ok() {
+                self.leave_to_others(replica, call);
+            } else if self.entries.get(&call).is_some_and(may_wait) {
+                self.enter(replica, call, Stage::InDoubt { since: now + SEARCH_AGAIN });
+            } else {
+                self.write(replica, call);
             }
         }
     }
@@ -329,8 +350,8 @@ impl Ledger {
     /// then in doubt, because that run's delete may still be committed.
     fn join_earlier_end(&self, replica: &impl Replica, end: End) -> End {
         match replica.held_by(end.call, self.holder) {
-            Some(cdr) if cdr.is_final() || !end.is_final => end_of(&cdr, Doubt::Always),
-            Some(_) => End { doubt: Doubt::Always, ..end },
+            Some(cdr) if cdr.is_final() || !end.is_final => end_of(&cdr, Doubt::LostDisk),
+            Some(_) => End { doubt: Doubt::LostDisk, ..end },
             None => end,
         }
     }
@@ -369,7 +390,7 @@ impl Ledger {
             self.removed.insert(cdr.holder, since);
             if now >= since + INHERIT_AFTER
                 && replica.owner(cdr.call) == DialogOwner::Nobody
-                && let Some(entry) = self.insert(now, end_of(cdr, Doubt::Always))
+                && let Some(entry) = self.insert(now, end_of(cdr, Doubt::LostDisk))
             {
                 entry.inherited_from = Some(cdr.holder);
             }
@@ -475,10 +496,12 @@ impl Ledger {
         match (entry.end.doubt, was_there) {
             (Doubt::Never, false) => self.leave_to_others(replica, call),
             (Doubt::Never | Doubt::WithoutDialog, true) => self.write(replica, call),
-            (Doubt::WithoutDialog, false) | (Doubt::Always, _) if entry.end.line.is_empty() => {
+            (Doubt::WithoutDialog, false) | (Doubt::Always | Doubt::LostDisk, _)
+                if entry.end.line.is_empty() =>
+            {
                 self.enter(replica, call, Stage::Done);
             }
-            (Doubt::WithoutDialog, false) | (Doubt::Always, _) => {
+            (Doubt::WithoutDialog, false) | (Doubt::Always | Doubt::LostDisk, _) => {
                 entry.stage = Stage::InDoubt { since: now };
             }
         }

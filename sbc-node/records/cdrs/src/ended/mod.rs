@@ -82,7 +82,10 @@ enum Job {
     Uncommitted,
     Ended(End),
     Answered(CallId, Result<CommandResult, ProposeError>),
-    Searched(Vec<CallId>),
+    Searched {
+        found: Vec<CallId>,
+        is_partial: bool,
+    },
     /// Answered once every CDR is in the writer's queue, an item or a note.
     Flush(SyncSender<()>),
 }
@@ -93,14 +96,17 @@ pub struct SearchRequest {
     pub lines: Vec<Bytes>,
     /// The calls that have a CDR.
     pub found: Vec<CallId>,
+    /// Some member's files were not read.
+    pub is_partial: bool,
     jobs: Sender<Job>,
 }
 
 impl Drop for SearchRequest {
     fn drop(&mut self) {
-        self.found.sort_unstable();
+        let mut found = std::mem::take(&mut self.found);
+        found.sort_unstable();
         // The node may have stopped.
-        let _ = self.jobs.send(Job::Searched(std::mem::take(&mut self.found)));
+        let _ = self.jobs.send(Job::Searched { found, is_partial: self.is_partial });
     }
 }
 
@@ -436,7 +442,9 @@ impl Settler {
                 self.enter(now, end);
             }
             Job::Answered(call, result) => self.ledger.answered(now, replica, call, result),
-            Job::Searched(found) => self.ledger.searched(replica, &found),
+            Job::Searched { found, is_partial } => {
+                self.ledger.searched(now, replica, &found, is_partial)
+            }
             Job::Flush(done) => {
                 self.note_all(now);
                 // The caller may no longer wait.
@@ -511,16 +519,18 @@ impl Settler {
                 }
                 Output::Settled(call) => {
                     self.ended.calls.write().remove(&call);
+                    self.delivery.note_settled(call);
                 }
-                Output::Forget { call, is_final } => {
-                    let command =
-                        if is_final { CoreCommand::EndedElsewhere } else { CoreCommand::Forget };
-                    self.delivery.broadcast(|| Input::Command(command(call)));
+                Output::Forget { call, is_final: true } => self.delivery.note_ended_elsewhere(call),
+                Output::Forget { call, is_final: false } => {
+                    self.delivery.broadcast(|| Input::Command(CoreCommand::Forget(call)));
                 }
                 Output::Write { call, line, mark } => self.unqueued.push_back((call, line, mark)),
                 Output::Search(lines) => {
                     let jobs = self.ended.jobs.clone();
-                    drop(self.searches.try_send(SearchRequest { lines, found: Vec::new(), jobs }));
+                    let search =
+                        SearchRequest { lines, found: Vec::new(), is_partial: false, jobs };
+                    drop(self.searches.try_send(search));
                 }
                 Output::Note(end) => notes::add(&mut self.notes, &end),
                 Output::Unnote(call) => self.notes.remove(call),

@@ -140,7 +140,9 @@ impl World {
     }
 
     fn step(&mut self, at: usize, event: Event) {
-        let has_cdr = self.nodes.iter().any(|node| node.file.len() + node.unsynced.len() > 0);
+        let mut reachable = self.nodes.iter().filter(|node| !node.is_cut_off);
+        let has_cdr = reachable.any(|node| node.file.len() + node.unsynced.len() > 0);
+        let is_partial = self.nodes.iter().any(|node| node.is_cut_off);
         let node = &mut self.nodes[at];
         let view = View { tables: &self.tables, node: at, has_lease: !node.is_cut_off };
         match event {
@@ -155,7 +157,8 @@ impl World {
                     node.answers.push_back(self.tables.apply(at, proposal));
                 }
                 Some(_) => {
-                    node.ledger.searched(&view, if has_cdr { &[CALL] } else { &[] });
+                    let found = Vec::from_iter(has_cdr.then_some(CALL));
+                    node.ledger.searched(self.now, &view, &found, is_partial);
                     // Reading a file syncs it.
                     (0..NODES).for_each(|node| self.step(node, Event::Sync));
                 }
@@ -193,7 +196,11 @@ impl World {
 
     /// Runs without faults for five minutes, and returns the CDRs in all files.
     fn settle(&mut self) -> Vec<Bytes> {
-        for _ in 0..300 {
+        self.run_for(300)
+    }
+
+    fn run_for(&mut self, seconds: u32) -> Vec<Bytes> {
+        for _ in 0..seconds {
             self.now += Duration::from_secs(1);
             for at in 0..NODES {
                 self.steps(at, &[Event::Tick, Event::Commit, Event::Answer, Event::Sync]);
@@ -332,6 +339,30 @@ fn the_cdr_of_a_node_is_inherited_only_after_its_removal() {
     world.tables.removed = Some(0);
     assert_eq!(world.settle(), ["n0"]);
     assert!(world.is_clean());
+}
+
+#[test]
+fn a_node_that_has_lost_its_disk_waits_for_the_one_with_the_copy_but_not_forever() {
+    for (absent_s, wanted) in [(100, vec!["copy"]), (130, vec!["n0", "copy"])] {
+        let mut world = World::new();
+        world.end(0, true, Doubt::Never);
+        world.steps(0, &UNTIL_WRITTEN);
+        world.nodes[0] = Node::new(0);
+        world.nodes[2] = Node { is_cut_off: true, file: vec!["copy".into()], ..Node::new(2) };
+        world.run_for(absent_s);
+        world.nodes[2].is_cut_off = false;
+        assert_eq!(world.settle(), wanted);
+        assert!(world.is_clean());
+    }
+}
+
+#[test]
+fn a_noted_end_is_passed_to_the_shards_after_a_restart() {
+    let mut ledger = Ledger::new(0);
+    let end = End { call: CALL, line: "n0".into(), is_final: true, doubt: Doubt::Never };
+    ledger.restore(Instant::now(), end);
+    let outputs: Vec<Output> = std::iter::from_fn(|| ledger.poll()).collect();
+    assert_eq!(outputs, [Output::Ended(CALL), Output::Forget { call: CALL, is_final: true }]);
 }
 
 fn event() -> impl Strategy<Value = Event> {

@@ -107,6 +107,13 @@ impl Retries {
         true
     }
 
+    /// Takes a refusal of the request's CSeq. Returns whether the request is to be sent again.
+    fn take_overtaking(&mut self) -> bool {
+        let may_repeat = self.count < RETRIES_MAX;
+        self.count += u8::from(may_repeat);
+        may_repeat
+    }
+
     /// Writes the credentials of the next repetition.
     pub(crate) fn authorize(
         &mut self,
@@ -222,7 +229,17 @@ impl InviteDialog {
         let sent = sip::parse(request.data.clone()?, &Limits::NONE).ok()?;
         let is_of_interval = failure.status() == Some(422);
         let is_refresh = matches!(request.method, Method::Invite | Method::Update);
-        if (is_of_interval && !is_refresh) || !request.retries.take(self, trunk, failure) {
+        let is_repeated = match failure.status() {
+            Some(422 | 500) if !is_refresh => false,
+            // RFC 3261 §12.2.2: the request was lost at first, and a later one has overtaken it.
+            Some(500) => {
+                request.seq < self.local_seq
+                    && failure.header(HeaderName::RetryAfter).is_none()
+                    && request.retries.take_overtaking()
+            }
+            _ => request.retries.take(self, trunk, failure),
+        };
+        if !is_repeated {
             return None;
         }
         request.seq = self.next_seq();

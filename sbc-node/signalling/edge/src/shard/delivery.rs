@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Census, HandOverRound, Input};
+use sbc_core::contract::{
+    AdoptMode, Census, Command as CoreCommand, HandOverRound, Input, ReplicatedCall,
+};
 use sbc_core::ids::ShardHint;
 use sbc_core::media::Anchor;
 use sbc_core::net::Flow;
@@ -32,12 +34,19 @@ pub struct Delivery {
     shards: Vec<Handle<Core>>,
     /// Calls that have ended here but are still in the tables; they are not adopted.
     ended_calls: OnceLock<CallSet>,
+    /// Those of them that another process has ended for their peers, which may lack a BYE.
+    ended_elsewhere: Mutex<HashSet<CallId>>,
     backlog: Mutex<VecDeque<(usize, Input)>>,
 }
 
 impl Delivery {
     pub fn new(shards: Vec<Handle<Core>>) -> Delivery {
-        Delivery { shards, ended_calls: OnceLock::new(), backlog: Mutex::new(VecDeque::new()) }
+        Delivery {
+            shards,
+            ended_calls: OnceLock::new(),
+            ended_elsewhere: Mutex::default(),
+            backlog: Mutex::default(),
+        }
     }
 
     /// Sets the calls that must not be adopted.
@@ -50,6 +59,31 @@ impl Delivery {
     pub fn has_ended(&self, call: CallId) -> bool {
         let ended_calls = self.ended_calls.get().map(|ended_calls| ended_calls.read());
         ended_calls.is_some_and(|ended_calls| ended_calls.contains(&call))
+    }
+
+    /// Another process has ended a call for its peers. A shard that has the call repeats the BYEs.
+    pub fn note_ended_elsewhere(&self, call: CallId) {
+        self.ended_elsewhere.lock().insert(call);
+        self.broadcast(|| Input::Command(CoreCommand::EndedElsewhere(call)));
+    }
+
+    /// The CDR of an ended call is settled.
+    pub fn note_settled(&self, call: CallId) {
+        self.ended_elsewhere.lock().remove(&call);
+    }
+
+    /// Whether a call that no shard has adopted needs [`Delivery::repeat_byes`].
+    pub fn has_ended_elsewhere(&self, call: CallId) -> bool {
+        self.ended_elsewhere.lock().contains(&call)
+    }
+
+    /// Gives an ended call to its shard, only so that its peers get a BYE.
+    pub fn repeat_byes(&self, record: Box<ReplicatedCall>, mode: AdoptMode) {
+        let shard = self.shard_of(record.shard_hash);
+        let end = Input::Command(CoreCommand::EndedElsewhere(record.id));
+        let mut backlog = self.backlog.lock();
+        backlog.extend([(shard, Input::Adopt { record, mode }), (shard, end)]);
+        self.offer(&mut backlog);
     }
 
     /// The shard that carries a call with this hint.

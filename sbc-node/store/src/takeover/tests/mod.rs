@@ -414,6 +414,19 @@ fn a_last_record_gets_its_bye_although_its_cdr_was_settled_before_the_address_ca
 }
 
 #[test]
+fn a_call_that_another_process_has_ended_gets_its_byes_when_the_address_comes() {
+    let mut w = World::new(&[ONE, ONE]);
+    let call = w.answer(1, 7, 1);
+    move_to_a_node_that_probes(&mut w, call);
+    w.node(2).ended.insert(call);
+    w.node(2).ended_elsewhere.insert(call);
+    w.write(2, Command::delete_dialog(dialog_key(call)));
+    w.run_ms(200);
+    assert!(w.node(2).commands.contains(&CoreCommand::EndedElsewhere(call)));
+    assert!(!w.carriers(call).contains(&2));
+}
+
+#[test]
 fn calls_that_no_shard_continues_get_one_cdr() {
     let mut w = World::new(&[ONE]);
     w.node(1).drops_calls = true;

@@ -62,6 +62,7 @@ pub(super) struct Node {
     pub(super) calls: BTreeSet<CallId>,
     /// Calls whose rows wait for their deletes.
     pub(super) ended: BTreeSet<CallId>,
+    pub(super) ended_elsewhere: BTreeSet<CallId>,
     pub(super) is_draining: bool,
     pub(super) commands: Vec<CoreCommand>,
     /// The deadline of its fence.
@@ -81,6 +82,7 @@ struct NodeHost<'a> {
     own_version: OwnVersion,
     cloud: &'a Verdict,
     ended: &'a BTreeSet<CallId>,
+    ended_elsewhere: &'a BTreeSet<CallId>,
     record: &'a ReplicatedCall,
 }
 
@@ -100,6 +102,10 @@ impl Host for NodeHost<'_> {
 
     fn has_ended(&self, call: CallId) -> bool {
         self.ended.contains(&call)
+    }
+
+    fn has_ended_elsewhere(&self, call: CallId) -> bool {
+        self.ended_elsewhere.contains(&call)
     }
 
     fn has_carrier(&self, _: &str) -> bool {
@@ -310,6 +316,7 @@ impl World {
                 own_version: node.own_version,
                 cloud: &node.cloud,
                 ended: &node.ended,
+                ended_elsewhere: &node.ended_elsewhere,
                 record: &self.record,
             };
             node.machine.handle(self.now, &host, input);
@@ -359,6 +366,7 @@ impl Node {
             left_over: Vec::new(),
             calls: BTreeSet::new(),
             ended: BTreeSet::new(),
+            ended_elsewhere: BTreeSet::new(),
             is_draining: false,
             commands: Vec::new(),
         }
@@ -391,6 +399,9 @@ impl Node {
             Output::Lost(cdr) => assert!(self.ended.insert(cdr.call), "a second CDR"),
             Output::Adopt { .. } if self.drops_calls => {}
             Output::Adopt { record, .. } => _ = self.calls.insert(record.id),
+            Output::RepeatByes { record, .. } => {
+                self.commands.push(CoreCommand::EndedElsewhere(record.id));
+            }
             Output::HandOver { step, .. } | Output::Disconnect { step: Some(step), .. } => {
                 return Some(Input::Answered { step, waiting: 0 });
             }

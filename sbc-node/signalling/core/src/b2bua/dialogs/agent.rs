@@ -114,7 +114,7 @@ impl<'a> UserAgent<'a> {
         Some(client)
     }
 
-    /// Sends a request again after a 401, 407 or 422. Returns `false` if its response is final.
+    /// Sends a request again after a 401, 407, 422 or 500. Returns `false` if its response is final.
     pub(crate) fn retry(
         &mut self,
         cx: &mut Cx<'_>,
@@ -128,7 +128,7 @@ impl<'a> UserAgent<'a> {
                 cx.env.stats.credentials_withheld += 1;
                 return false;
             }
-            Some(401 | 407 | 422) => {}
+            Some(401 | 407 | 422 | 500) => {}
             _ => return false,
         }
         let branch = cx.ids().branch(self.hint);

@@ -70,7 +70,9 @@ impl Bridge<'_> {
         let mut is_open = status < 200;
         if let Some(mut agent) = self.agent(to, exchange.fork) {
             agent.leg.confirm_hop();
-            if agent.retry(cx, &mut exchange.request, message, purpose) {
+            // A request that our BYE has overtaken is of no use any more.
+            let is_outdated = is_ending && status == 500;
+            if !is_outdated && agent.retry(cx, &mut exchange.request, message, purpose) {
                 is_open = true;
                 exchange.conn = agent.leg.connection();
             }

@@ -260,6 +260,25 @@ fn rfc3261_12_2_2_an_old_cseq_gets_500() {
 }
 
 #[test]
+fn rfc3261_12_2_2_an_offer_that_our_later_request_has_overtaken_is_sent_again() {
+    let mut w = World::new();
+    let call = set_up(&mut w, "", "Allow: INVITE, ACK, BYE, UPDATE, INFO\n");
+    w.a_sends(&call.ok, "UPDATE", 102, &sdp(&hold(SDP_A)));
+    let lost = w.expect(Who::B, "UPDATE");
+    w.a_sends(&call.ok, "INFO", 103, "");
+    let info = w.expect(Who::B, "INFO");
+    w.answer(Who::B, &info, 200, "", "");
+    w.expect(Who::A, "200");
+    w.answer(Who::B, &lost, 500, "", "");
+    let again = w.expect(Who::B, "UPDATE");
+    assert_eq!((again.cseq().unwrap().number, again.body()), (4, lost.body()));
+    // Nothing has overtaken this one.
+    w.answer(Who::B, &again, 500, "", "");
+    w.expect(Who::A, "500");
+    hang_up(&mut w, &call);
+}
+
+#[test]
 fn a_side_that_forgot_the_dialog_ends_the_call() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
