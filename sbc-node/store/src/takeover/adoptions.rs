@@ -128,8 +128,8 @@ impl Adoptions {
         }
     }
 
-    /// Adopts a call that has its CDR, if a peer may lack its BYE: after an end elsewhere, or by its last
-    /// record. This makes no second CDR: only the node whose delete finds the dialog writes one.
+    /// Has the BYEs of an ended call sent, because a peer may lack one. A last record is adopted for that.
+    /// This makes no second CDR: only the node whose delete finds the dialog writes one.
     fn send_owed_bye(
         &self,
         step: &mut Step<'_, impl Host>,
@@ -138,7 +138,7 @@ impl Adoptions {
     ) {
         let Ok(record) = step.host.read_call(row.value()).map(Box::new) else { return };
         if has_ended_elsewhere {
-            step.push(Output::RepeatByes { record, mode: self.mode });
+            step.push(Output::RepeatByes(record));
         } else if record.end().is_some() {
             step.push(Output::Adopt { record, mode: self.mode });
         }

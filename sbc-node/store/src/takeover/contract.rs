@@ -120,7 +120,7 @@ pub enum Output {
     /// Give a call to the shard of its hash.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
     /// Have a shard send the BYEs of a call that another process has ended.
-    RepeatByes { record: Box<ReplicatedCall>, mode: AdoptMode },
+    RepeatByes(Box<ReplicatedCall>),
     /// End a call that cannot be continued. As for any call, its dialog is deleted with this CDR.
     Lost(Box<Cdr>),
     /// Run [`Core::hand_over`](sbc_core::shard::Core::hand_over) on every shard.

@@ -273,7 +273,10 @@ impl<D: Devices> Driver<D> {
                 let shard = delivery.shard_of(record.shard_hash);
                 delivery.deliver(shard, CoreInput::Adopt { record, mode });
             }
-            Output::RepeatByes { record, mode } => delivery.repeat_byes(record, mode),
+            Output::RepeatByes(record) => {
+                delivery
+                    .deliver(delivery.shard_of(record.shard_hash), CoreInput::RepeatByes(record));
+            }
             Output::Lost(cdr) => delivery.deliver(0, CoreInput::Lost(cdr)),
             Output::HandOver { step, groups, round } => {
                 let (done, answers) = channel();

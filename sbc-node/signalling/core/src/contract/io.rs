@@ -81,6 +81,8 @@ pub enum Input {
     StoredWithoutLease(StoreId),
     /// Carry on a call of another node that is down or drains.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
+    /// Another process has ended this call, and its BYEs may not have arrived.
+    RepeatByes(Box<ReplicatedCall>),
     /// A call of this node cannot be continued from its record, and ends with this CDR.
     Lost(Box<Cdr>),
     /// Carry on a subscription, because a request has come for it and this node has only its record.

@@ -225,6 +225,7 @@ impl Core {
                 }
             }
             Input::Adopt { record, mode } => self.calls.adopt(&mut cx, record, mode),
+            Input::RepeatByes(record) => self.calls.repeat_byes(&mut cx, &record),
             Input::Lost(cdr) => cx.event(Event::Cdr(cdr)),
             Input::AdoptSubscription(record) => {
                 self.calls.relays.subscriptions.adopt(&mut cx, &record);

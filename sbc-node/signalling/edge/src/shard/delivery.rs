@@ -8,9 +8,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{
-    AdoptMode, Census, Command as CoreCommand, HandOverRound, Input, ReplicatedCall,
-};
+use sbc_core::contract::{Census, Command as CoreCommand, HandOverRound, Input};
 use sbc_core::ids::ShardHint;
 use sbc_core::media::Anchor;
 use sbc_core::net::Flow;
@@ -72,18 +70,9 @@ impl Delivery {
         self.ended_elsewhere.lock().remove(&call);
     }
 
-    /// Whether a call that no shard has adopted needs [`Delivery::repeat_byes`].
+    /// Whether a call that no shard has adopted needs [`Input::RepeatByes`].
     pub fn has_ended_elsewhere(&self, call: CallId) -> bool {
         self.ended_elsewhere.lock().contains(&call)
-    }
-
-    /// Gives an ended call to its shard, only so that its peers get a BYE.
-    pub fn repeat_byes(&self, record: Box<ReplicatedCall>, mode: AdoptMode) {
-        let shard = self.shard_of(record.shard_hash);
-        let end = Input::Command(CoreCommand::EndedElsewhere(record.id));
-        let mut backlog = self.backlog.lock();
-        backlog.extend([(shard, Input::Adopt { record, mode }), (shard, end)]);
-        self.offer(&mut backlog);
     }
 
     /// The shard that carries a call with this hint.

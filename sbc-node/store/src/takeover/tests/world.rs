@@ -399,7 +399,7 @@ impl Node {
             Output::Lost(cdr) => assert!(self.ended.insert(cdr.call), "a second CDR"),
             Output::Adopt { .. } if self.drops_calls => {}
             Output::Adopt { record, .. } => _ = self.calls.insert(record.id),
-            Output::RepeatByes { record, .. } => {
+            Output::RepeatByes(record) => {
                 self.commands.push(CoreCommand::EndedElsewhere(record.id));
             }
             Output::HandOver { step, .. } | Output::Disconnect { step: Some(step), .. } => {

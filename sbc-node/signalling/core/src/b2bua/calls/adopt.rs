@@ -13,6 +13,7 @@ use super::join;
 use crate::b2bua::call::{
     CallKey, CallTimer, Established, Facts, Leg, Phase, Redirections, Replica, Setup, slot,
 };
+use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
@@ -145,6 +146,26 @@ impl CallTable {
                 end_without_address(call, cx);
             }
         });
+    }
+
+    /// Sends the BYEs of a call that another process has ended. The call is not restored, because a write
+    /// would bring its record back.
+    pub(crate) fn repeat_byes(&self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+        if record.early.is_some() || self.find(record.id).is_some() {
+            return;
+        }
+        let gone = record.end().map(|(side, _)| side);
+        for (side, known) in [(Side::A, &record.a), (Side::B, &record.b)] {
+            let Some(mut leg) = restored_leg(cx, known).filter(|_| gone != Some(side)) else {
+                continue;
+            };
+            leg.dialog.inherit(age_step(cx, record), None, None);
+            let mut agent = UserAgent::without_call(&mut leg, ShardHint(record.shard_hash));
+            if known.connection {
+                agent.lose_connection(cx);
+            }
+            agent.repeat_bye(cx);
+        }
     }
 
     /// Restores a call as an answered one, and continues it. With an obstacle it ends at once, so

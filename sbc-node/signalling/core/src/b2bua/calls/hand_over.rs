@@ -6,7 +6,7 @@ use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Leg, Phase};
 use crate::b2bua::dialogs::hang_up_stray;
-use crate::b2bua::env::{Cx, GroupState, Purpose};
+use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::takeover::hand_over::{
     Step, confirming_write, end_transit, group_of, has_media_address, legs, media_group, next_step,
     receive_again, waiting_invites, withheld,
@@ -15,7 +15,7 @@ use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
 use crate::contract::{EndCause, EndedBy, GroupChange, HandOverRound, Record, StoreId, Written};
 use crate::media::Side;
-use crate::sip::{MAX_FORWARDS, Message, Method};
+use crate::sip::Message;
 
 /// The Reason with which a call ends that cannot follow its address.
 const ADDRESS_MOVED: &str = "SIP;cause=503;text=\"Address moved\"";
@@ -211,10 +211,8 @@ impl Call {
             return;
         }
         for side in Side::BOTH {
-            if let Some(mut agent) = self.agent(side)
-                && let Some((out, bye)) = agent.begin(cx, Method::Bye, MAX_FORWARDS, None)
-            {
-                agent.send(cx, bye, out.finish(), Purpose::Stray, None);
+            if let Some(mut agent) = self.agent(side) {
+                agent.repeat_bye(cx);
             }
         }
     }

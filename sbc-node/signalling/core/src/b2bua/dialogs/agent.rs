@@ -44,8 +44,8 @@ impl<'a> UserAgent<'a> {
         UserAgent { leg, hint, place: Some(place) }
     }
 
-    /// The user agent in a dialog with a recorder.
-    pub(crate) fn of_recorder(leg: &'a mut Leg, hint: ShardHint) -> Self {
+    /// The user agent in a dialog with a recorder, or in one whose call has ended.
+    pub(crate) fn without_call(leg: &'a mut Leg, hint: ShardHint) -> Self {
         UserAgent { leg, hint, place: None }
     }
 
@@ -112,6 +112,13 @@ impl<'a> UserAgent<'a> {
             cx.env.txn.tolerate_send_errors(client, FLOATING_SEND_ERRORS);
         }
         Some(client)
+    }
+
+    /// Sends a BYE, and waits for no response.
+    pub(crate) fn repeat_bye(&mut self, cx: &mut Cx<'_>) {
+        if let Some((out, bye)) = self.begin(cx, Method::Bye, MAX_FORWARDS, None) {
+            self.send(cx, bye, out.finish(), Purpose::Stray, None);
+        }
     }
 
     /// Sends a request again after a 401, 407, 422 or 500. Returns `false` if its response is final.

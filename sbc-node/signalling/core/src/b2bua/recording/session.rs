@@ -47,7 +47,7 @@ impl RecorderSession {
     }
 
     fn agent(&mut self, scope: Scope) -> UserAgent<'_> {
-        UserAgent::of_recorder(&mut self.leg, scope.hint)
+        UserAgent::without_call(&mut self.leg, scope.hint)
     }
 
     /// Sends what is due: a change, a keepalive, or our 2xx again.
@@ -384,7 +384,7 @@ impl RecorderBye {
                 bye.has_reinvite = false;
                 // The 2xx has crossed our BYE.
                 if status < 300 {
-                    UserAgent::of_recorder(&mut bye.leg, bye.hint).acknowledge(
+                    UserAgent::without_call(&mut bye.leg, bye.hint).acknowledge(
                         cx,
                         cseq.number,
                         None,
@@ -401,7 +401,7 @@ impl RecorderBye {
 
     /// Takes the final response to the last request. Returns whether a further one is open.
     fn goes_on(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) -> bool {
-        let mut agent = UserAgent::of_recorder(&mut self.leg, self.hint);
+        let mut agent = UserAgent::without_call(&mut self.leg, self.hint);
         match message.status().unwrap_or(500) {
             _ if !self.sent.is_invite() => {
                 agent.retry(cx, &mut self.sent, message, Purpose::Recorder(id))

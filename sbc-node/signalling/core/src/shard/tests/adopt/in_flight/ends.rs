@@ -91,6 +91,19 @@ fn a_call_that_has_ended_on_a_cut_off_node_gets_its_byes_from_the_next_one_and_n
 }
 
 #[test]
+fn the_byes_of_an_ended_call_are_repeated_from_its_record_without_a_write() {
+    let (old, _) = call_with(settings(1));
+    let mut w = settings(2).begin();
+    w.input(Input::RepeatByes(Box::new(old.records[0].clone())));
+    for who in [Who::A, Who::B] {
+        let bye = w.expect(who, "BYE");
+        w.answer(who, &bye, 200, "", "");
+    }
+    assert_eq!((w.cdrs.len(), w.records.len()), (0, 0));
+    w.assert_clean();
+}
+
+#[test]
 fn two_takeovers_in_quick_succession_use_different_cseqs() {
     let (old, call) = call_with(settings(1));
     let [first, second] = [1_300, 1_320].map(|ms| {
