@@ -7,6 +7,7 @@ use sbc_cluster::{Dialog, DialogKey, NodeId, SealError};
 use sbc_config::FailoverMode;
 use sbc_core::contract::{AdoptMode, ClockStep};
 use sbc_edge::cluster::keys::call_of;
+use sbc_edge::shard::delivery::EndElsewhere;
 
 use super::contract::{Host, Output, Settings};
 use super::outage::Outage;
@@ -24,7 +25,7 @@ struct Arrival {
     key: DialogKey,
     /// A copy for an owed BYE; `None` if this process had ended the call.
     row: Option<Dialog>,
-    had_ended_elsewhere: bool,
+    end: Option<EndElsewhere>,
 }
 
 /// The calls on their way to the shards. The dialogs table bounds the queues.
@@ -65,9 +66,9 @@ impl Adoptions {
         self.outage.begin(step, from);
         for key in dialogs {
             let row = step.host.read(|tables| tables.dialog(&key).cloned());
-            let had_ended_elsewhere = step.host.has_ended_elsewhere(call_of(key));
-            let row = row.filter(|_| had_ended_elsewhere || !step.host.has_ended(call_of(key)));
-            self.queue.push_back(Arrival { key, row, had_ended_elsewhere });
+            let end = step.host.end_elsewhere(call_of(key));
+            let row = row.filter(|_| end.is_some() || !step.host.has_ended(call_of(key)));
+            self.queue.push_back(Arrival { key, row, end });
         }
     }
 
@@ -114,15 +115,14 @@ impl Adoptions {
         max: usize,
     ) {
         for _ in 0..max {
-            let Some(Arrival { key, row, had_ended_elsewhere }) = self.queue.pop_front() else {
+            let Some(Arrival { key, row, end }) = self.queue.pop_front() else {
                 return;
             };
-            let has_ended_elsewhere =
-                had_ended_elsewhere || step.host.has_ended_elsewhere(call_of(key));
+            let end = end.max(step.host.end_elsewhere(call_of(key)));
             let is_settled = step.host.has_ended(call_of(key))
                 || step.host.read(|tables| tables.dialog(&key).is_none());
             match row.filter(|row| is_settled && !passing.contains(&row.group)) {
-                Some(row) => self.send_owed_bye(step, &row, has_ended_elsewhere),
+                Some(row) => self.send_owed_bye(step, &row, end),
                 None => self.adopt(step, passing, key, step.now + KEYS_WITHIN),
             }
         }
@@ -134,13 +134,13 @@ impl Adoptions {
         &self,
         step: &mut Step<'_, impl Host>,
         row: &Dialog,
-        has_ended_elsewhere: bool,
+        end: Option<EndElsewhere>,
     ) {
         let Ok(record) = step.host.read_call(row.value()).map(Box::new) else { return };
-        if has_ended_elsewhere {
-            step.push(Output::RepeatByes(record));
-        } else if record.end().is_some() {
+        if record.end().is_some() {
             step.push(Output::Adopt { record, mode: self.mode });
+        } else if end == Some(EndElsewhere::Final) {
+            step.push(Output::RepeatByes(record));
         }
     }
 

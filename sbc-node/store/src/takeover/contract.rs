@@ -13,6 +13,7 @@ use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
 };
 use sbc_edge::floating::{Mac, Placed};
+use sbc_edge::shard::delivery::EndElsewhere;
 use sbc_edge::transport::tcp::AddressLoss;
 
 use super::version_gate::OwnVersion;
@@ -63,8 +64,8 @@ pub trait Host {
     fn read_call(&self, value: &[u8]) -> Result<ReplicatedCall, RecordError>;
     /// Whether a call has ended here, and its row waits to be deleted.
     fn has_ended(&self, call: CallId) -> bool;
-    /// Whether another process has ended it for its peers, which may lack a BYE.
-    fn has_ended_elsewhere(&self, call: CallId) -> bool;
+    /// Its end, if that was in another process.
+    fn end_elsewhere(&self, call: CallId) -> Option<EndElsewhere>;
     fn has_carrier(&self, device: &str) -> bool;
     /// Whether the channel to another member is open.
     fn is_connected(&self, node: NodeId) -> bool;

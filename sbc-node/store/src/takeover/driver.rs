@@ -14,7 +14,7 @@ use sbc_cluster::{Event, Events, Handle, NodeId, NodeState, Signals, Tables};
 use sbc_config::{ClusterConfig, JoinToken};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
-use sbc_edge::shard::delivery::Delivery;
+use sbc_edge::shard::delivery::{Delivery, EndElsewhere};
 use tokio::sync::{Notify, mpsc};
 
 use super::contract::{Host, Input, Output, Settings, Status};
@@ -108,8 +108,8 @@ impl<D: Devices> Host for NodeHost<D> {
         self.delivery.has_ended(call)
     }
 
-    fn has_ended_elsewhere(&self, call: CallId) -> bool {
-        self.delivery.has_ended_elsewhere(call)
+    fn end_elsewhere(&self, call: CallId) -> Option<EndElsewhere> {
+        self.delivery.end_elsewhere(call)
     }
 
     fn has_carrier(&self, device: &str) -> bool {

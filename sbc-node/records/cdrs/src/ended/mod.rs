@@ -25,9 +25,9 @@ use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::SUPERVISOR;
 use sbc_cluster::{Command, CommandResult, Handle, ProposeError, RowWrite, Tables, VERSIONS};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, Command as CoreCommand, EndCause, EndedBy, Input, Written};
+use sbc_core::contract::{Cdr, EndCause, EndedBy, Written};
 use sbc_edge::cluster::keys::{dialog_key, lookup};
-use sbc_edge::shard::delivery::{CallSet, Delivery};
+use sbc_edge::shard::delivery::{CallSet, Delivery, EndElsewhere};
 use tokio::sync::mpsc;
 
 pub use self::held::HeldCdr;
@@ -521,9 +521,9 @@ impl Settler {
                     self.ended.calls.write().remove(&call);
                     self.delivery.note_settled(call);
                 }
-                Output::Forget { call, is_final: true } => self.delivery.note_ended_elsewhere(call),
-                Output::Forget { call, is_final: false } => {
-                    self.delivery.broadcast(|| Input::Command(CoreCommand::Forget(call)));
+                Output::Forget { call, is_final } => {
+                    let end = if is_final { EndElsewhere::Final } else { EndElsewhere::Tentative };
+                    self.delivery.note_end_elsewhere(call, end);
                 }
                 Output::Write { call, line, mark } => self.unqueued.push_back((call, line, mark)),
                 Output::Search(lines) => {

@@ -1,6 +1,6 @@
 //! Delivers inputs to the shards, also when their queues are full for a moment.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
@@ -25,6 +25,15 @@ const PAGE: usize = 2_000;
 /// Calls that several threads look up.
 pub type CallSet = Arc<RwLock<HashSet<CallId>>>;
 
+/// The end of a call in another process: on another node, or before a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EndElsewhere {
+    /// Only the call's record says whether its legs have ended.
+    Tentative,
+    /// The call is over for its peers, which may lack a BYE.
+    Final,
+}
+
 /// Gives inputs to shards. If a queue is full, the input waits here and goes before anything newer:
 /// without the result of its commit a 2xx would never be sent. The number of proposals that may be
 /// pending in the cluster bounds the backlog.
@@ -32,8 +41,8 @@ pub struct Delivery {
     shards: Vec<Handle<Core>>,
     /// Calls that have ended here but are still in the tables; they are not adopted.
     ended_calls: OnceLock<CallSet>,
-    /// Those of them that another process has ended for their peers, which may lack a BYE.
-    ended_elsewhere: Mutex<HashSet<CallId>>,
+    /// Those of them that another process has ended. They may be adopted for an owed BYE.
+    ends_elsewhere: Mutex<HashMap<CallId, EndElsewhere>>,
     backlog: Mutex<VecDeque<(usize, Input)>>,
 }
 
@@ -42,7 +51,7 @@ impl Delivery {
         Delivery {
             shards,
             ended_calls: OnceLock::new(),
-            ended_elsewhere: Mutex::default(),
+            ends_elsewhere: Mutex::default(),
             backlog: Mutex::default(),
         }
     }
@@ -59,20 +68,24 @@ impl Delivery {
         ended_calls.is_some_and(|ended_calls| ended_calls.contains(&call))
     }
 
-    /// Another process has ended a call for its peers. A shard that has the call repeats the BYEs.
-    pub fn note_ended_elsewhere(&self, call: CallId) {
-        self.ended_elsewhere.lock().insert(call);
-        self.broadcast(|| Input::Command(CoreCommand::EndedElsewhere(call)));
+    /// Has the shards drop a call that another process has ended.
+    pub fn note_end_elsewhere(&self, call: CallId, end: EndElsewhere) {
+        self.ends_elsewhere.lock().insert(call, end);
+        let command = match end {
+            EndElsewhere::Tentative => CoreCommand::Forget,
+            EndElsewhere::Final => CoreCommand::EndedElsewhere,
+        };
+        self.broadcast(|| Input::Command(command(call)));
     }
 
     /// The CDR of an ended call is settled.
     pub fn note_settled(&self, call: CallId) {
-        self.ended_elsewhere.lock().remove(&call);
+        self.ends_elsewhere.lock().remove(&call);
     }
 
-    /// Whether a call that no shard has adopted needs [`Input::RepeatByes`].
-    pub fn has_ended_elsewhere(&self, call: CallId) -> bool {
-        self.ended_elsewhere.lock().contains(&call)
+    /// The end of a call in another process, until its CDR is settled.
+    pub fn end_elsewhere(&self, call: CallId) -> Option<EndElsewhere> {
+        self.ends_elsewhere.lock().get(&call).copied()
     }
 
     /// The shard that carries a call with this hint.
@@ -85,6 +98,7 @@ impl Delivery {
     pub fn deliver(&self, shard: usize, input: Input) {
         if let Input::Adopt { record, .. } = &input
             && self.has_ended(record.id)
+            && (record.end().is_none() || self.end_elsewhere(record.id).is_none())
         {
             return;
         }

@@ -13,6 +13,7 @@ use sbc_cluster::{Change, Command, Event, NodeId, NodeState, Table};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, GroupChange, ReplicatedEnd};
 use sbc_edge::cluster::keys::dialog_key;
+use sbc_edge::shard::delivery::EndElsewhere;
 use sbc_versions::{Bundle, Packed};
 
 use self::world::{List, World, ip};
@@ -415,15 +416,18 @@ fn a_last_record_gets_its_bye_although_its_cdr_was_settled_before_the_address_ca
 
 #[test]
 fn a_call_that_another_process_has_ended_gets_its_byes_when_the_address_comes() {
-    let mut w = World::new(&[ONE, ONE]);
-    let call = w.answer(1, 7, 1);
-    move_to_a_node_that_probes(&mut w, call);
-    w.node(2).ended.insert(call);
-    w.node(2).ended_elsewhere.insert(call);
-    w.write(2, Command::delete_dialog(dialog_key(call)));
-    w.run_ms(200);
-    assert!(w.node(2).commands.contains(&CoreCommand::EndedElsewhere(call)));
-    assert!(!w.carriers(call).contains(&2));
+    for end in [EndElsewhere::Final, EndElsewhere::Tentative] {
+        let mut w = World::new(&[ONE, ONE]);
+        let call = w.answer(1, 7, 1);
+        move_to_a_node_that_probes(&mut w, call);
+        w.node(2).ended.insert(call);
+        w.node(2).ends_elsewhere.insert(call, end);
+        w.write(2, Command::delete_dialog(dialog_key(call)));
+        w.run_ms(200);
+        let has_byes = w.node(2).commands.contains(&CoreCommand::EndedElsewhere(call));
+        assert_eq!(has_byes, end == EndElsewhere::Final);
+        assert!(!w.carriers(call).contains(&2));
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, ReplicatedCall, Written};
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_edge::floating::Mac;
+use sbc_edge::shard::delivery::EndElsewhere;
 
 use crate::replicated_call::{self, RecordError};
 use crate::takeover::{
@@ -62,7 +63,7 @@ pub(super) struct Node {
     pub(super) calls: BTreeSet<CallId>,
     /// Calls whose rows wait for their deletes.
     pub(super) ended: BTreeSet<CallId>,
-    pub(super) ended_elsewhere: BTreeSet<CallId>,
+    pub(super) ends_elsewhere: BTreeMap<CallId, EndElsewhere>,
     pub(super) is_draining: bool,
     pub(super) commands: Vec<CoreCommand>,
     /// The deadline of its fence.
@@ -82,7 +83,7 @@ struct NodeHost<'a> {
     own_version: OwnVersion,
     cloud: &'a Verdict,
     ended: &'a BTreeSet<CallId>,
-    ended_elsewhere: &'a BTreeSet<CallId>,
+    ends_elsewhere: &'a BTreeMap<CallId, EndElsewhere>,
     record: &'a ReplicatedCall,
 }
 
@@ -104,8 +105,8 @@ impl Host for NodeHost<'_> {
         self.ended.contains(&call)
     }
 
-    fn has_ended_elsewhere(&self, call: CallId) -> bool {
-        self.ended_elsewhere.contains(&call)
+    fn end_elsewhere(&self, call: CallId) -> Option<EndElsewhere> {
+        self.ends_elsewhere.get(&call).copied()
     }
 
     fn has_carrier(&self, _: &str) -> bool {
@@ -316,7 +317,7 @@ impl World {
                 own_version: node.own_version,
                 cloud: &node.cloud,
                 ended: &node.ended,
-                ended_elsewhere: &node.ended_elsewhere,
+                ends_elsewhere: &node.ends_elsewhere,
                 record: &self.record,
             };
             node.machine.handle(self.now, &host, input);
@@ -366,7 +367,7 @@ impl Node {
             left_over: Vec::new(),
             calls: BTreeSet::new(),
             ended: BTreeSet::new(),
-            ended_elsewhere: BTreeSet::new(),
+            ends_elsewhere: BTreeMap::new(),
             is_draining: false,
             commands: Vec::new(),
         }

@@ -154,11 +154,8 @@ impl CallTable {
         if record.early.is_some() || self.find(record.id).is_some() {
             return;
         }
-        let gone = record.end().map(|(side, _)| side);
-        for (side, known) in [(Side::A, &record.a), (Side::B, &record.b)] {
-            let Some(mut leg) = restored_leg(cx, known).filter(|_| gone != Some(side)) else {
-                continue;
-            };
+        for known in [&record.a, &record.b] {
+            let Some(mut leg) = restored_leg(cx, known) else { continue };
             leg.dialog.inherit(age_step(cx, record), None, None);
             let mut agent = UserAgent::without_call(&mut leg, ShardHint(record.shard_hash));
             if known.connection {
