@@ -85,7 +85,10 @@ impl Drain {
                 Stage::Leaving { drain }
             }
             (_, Some(NodeState::Drained)) => take_back(step, before),
-            (Stage::Stranded, Some(NodeState::Up)) => Stage::Stranded,
+            (Stage::Stranded, Some(NodeState::Up)) => {
+                self.repeat(step);
+                Stage::Stranded
+            }
             (Stage::Inherited | Stage::Serving, Some(NodeState::Up)) => Stage::Serving,
             (
                 Stage::Leaving { .. } | Stage::Released { .. } | Stage::Drained,
@@ -95,6 +98,18 @@ impl Drain {
                 Stage::Serving
             }
         };
+    }
+
+    /// Drains again if another node has got the addresses of this node's calls. Only a hand-over moves
+    /// the calls of a living node.
+    fn repeat(&mut self, step: &mut Step<'_, impl Host>) {
+        let drains = step.facts.drains;
+        if owns_calls_at_other_node(step)
+            && step.propose(Purpose::Drain, Command::drain(step.id, false))
+            && self.for_link == Some(drains)
+        {
+            self.for_link = Some(drains + 1);
+        }
     }
 
     /// A drain that the tables show after this was requested of this run of the node.
@@ -182,12 +197,23 @@ impl Drain {
     }
 }
 
+/// Whether another node holds the addresses of a call that this one owns. A node that comes up takes the
+/// free addresses, but not the calls that a drain has left here.
+fn owns_calls_at_other_node(step: &Step<'_, impl Host>) -> bool {
+    let is_elsewhere = |group: u32| {
+        let mut rows = step.facts.addresses.values().filter(|row| row.group == group);
+        rows.any(|row| row.holder.is_some_and(|holder| holder != step.id))
+    };
+    step.facts.others_serve
+        && step
+            .host
+            .read(|tables| tables.dialogs_of(step.id).any(|(_, row)| is_elsewhere(row.group)))
+}
+
 /// Undoes a finished drain that has left calls without a node.
 fn take_back(step: &mut Step<'_, impl Host>, before: Stage) -> Stage {
-    if !step.facts.others_serve
-        && step.owns_calls()
-        && step.propose(Purpose::Drain, Command::drain(step.id, true))
-    {
+    let is_left = (!step.facts.others_serve && step.owns_calls()) || owns_calls_at_other_node(step);
+    if is_left && step.propose(Purpose::Drain, Command::drain(step.id, true)) {
         tracing::warn!("no other node took the calls that were handed over: they stay here");
         return Stage::Stranded;
     }

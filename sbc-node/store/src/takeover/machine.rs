@@ -268,7 +268,10 @@ impl Parts {
             let passing = self.passing(step);
             self.adoptions.adopt_batch(step, &passing);
         }
-        if may_adopt(step.facts) {
+        // The re-INVITEs of this node would cross those of the next one, and no record would have them.
+        let is_leaving =
+            matches!(self.drain.holding(step), Holding::HandingOver | Holding::HandedOver);
+        if may_adopt(step.facts) && !is_leaving {
             self.adoptions.adopt_paced(step, self.declarations.passing());
         }
         self.audit.step(step, &self.adoptions);

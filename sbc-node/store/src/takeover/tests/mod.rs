@@ -275,6 +275,21 @@ fn calls_that_no_node_took_in_a_drain_get_their_address_back() {
 }
 
 #[test]
+fn calls_that_a_drain_has_left_behind_follow_their_address_to_a_node_that_comes_up() {
+    let mut w = World::new(&[ONE, ONE]);
+    let call = w.answer(1, 7, 1);
+    w.node(1).latency = Duration::from_millis(200);
+    w.write(1, Command::drain(NodeId(1), false));
+    w.run_ms(100);
+    w.write(2, Command::drain(NodeId(2), false));
+    w.run_ms(200);
+    assert_eq!((w.state(1), w.holder(1)), (NodeState::Drained, None));
+    w.write(2, Command::drain(NodeId(2), true));
+    w.run_ms(2_000);
+    assert_eq!((w.state(1), w.holder(1), w.carriers(call)), (NodeState::Drained, Some(2), vec![2]));
+}
+
+#[test]
 fn a_restart_ends_a_drain() {
     let mut w = World::new(&[ONE, ONE]);
     w.write(1, Command::drain(NodeId(1), false));

@@ -103,16 +103,18 @@ pub(crate) struct FlowRecovery {
     pub(crate) last_seq: Option<u32>,
 }
 
-impl FlowRecovery {
-    /// Notes a request over a connection, and says whether it has come before. Its transaction has ended
-    /// with its response.
-    pub(crate) fn is_repeated(&mut self, flow: &Flow, seq: u32) -> bool {
-        let last_seq = self.last_seq.as_mut().filter(|_| flow.transport.is_reliable());
-        last_seq.is_some_and(|last_seq| std::mem::replace(last_seq, seq) == seq && seq > 0)
-    }
-}
-
 impl Leg {
+    /// Notes a request over a connection, and says whether it has come before: to this node, or, if it has
+    /// outlived its connection, to any. Its transaction has ended with its response.
+    pub(crate) fn is_repeated(&mut self, flow: &Flow, seq: u32) -> bool {
+        let last_seq = self.recovery.last_seq.as_mut().filter(|_| flow.transport.is_reliable());
+        let Some(last_seq) = last_seq else { return false };
+        let is_known = flow.conn.is_none() && self.dialog.remote_seq == Some(seq);
+        let is_last = *last_seq == seq;
+        *last_seq = seq.max(*last_seq);
+        (is_last || is_known) && seq > 0
+    }
+
     /// A leg with the peer of a trunk, of which nothing else is known yet.
     pub(crate) fn new(trunk: Arc<Trunk>, dialog: impl Into<InviteDialog>, hop: PeerPath) -> Leg {
         Leg {

@@ -494,10 +494,9 @@ impl Call {
         let method = pending.request.method().cloned().unwrap_or(Method::Options);
         // After a stall, the former node forwards requests that the peer may already have repeated here.
         let is_passed_on = cx.env.node.is_sent_here;
-        let is_late_copy =
-            |leg: &mut Leg| leg.recovery.is_repeated(&pending.flow, seq) && is_passed_on;
-        if self.bridge().take_seq(&dialog, seq).is_err()
-            || self.bridge().leg_at_mut(side, fork).is_some_and(is_late_copy)
+        let is_late_copy = |leg: &mut Leg| leg.is_repeated(&pending.flow, seq) && is_passed_on;
+        if self.bridge().leg_at_mut(side, fork).is_some_and(is_late_copy)
+            || self.bridge().take_seq(&dialog, seq).is_err()
         {
             return self.bridge().answer(cx, side, &pending, 500, &[]);
         }

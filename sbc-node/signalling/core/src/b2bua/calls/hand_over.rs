@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Leg, Phase};
-use crate::b2bua::dialogs::hang_up_stray;
+use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::takeover::hand_over::{
     Step, confirming_write, end_transit, group_of, has_media_address, legs, media_group, next_step,
@@ -79,7 +79,11 @@ impl CallTable {
                         self.with(cx, key, |call, cx| call.bridge().resend_over_connections(cx));
                     }
                 }
+                let owed = cx.env.node.groups.take_owed_byes(group);
                 end_transit(cx, group, GroupState::Here);
+                for (mut leg, hint) in owed {
+                    UserAgent::without_call(&mut leg, hint).repeat_bye(cx);
+                }
                 self.resume(cx, group, &[]);
                 for key in self.keys_where(|call| withheld(cx, call).is_some()) {
                     self.with(cx, key, commit_withheld);

@@ -116,8 +116,10 @@ impl<'a> UserAgent<'a> {
 
     /// Sends a BYE, and waits for no response.
     pub(crate) fn repeat_bye(&mut self, cx: &mut Cx<'_>) {
-        if let Some((out, bye)) = self.begin(cx, Method::Bye, MAX_FORWARDS, None) {
-            self.send(cx, bye, out.finish(), Purpose::Stray, None);
+        let Some((out, bye)) = self.begin(cx, Method::Bye, MAX_FORWARDS, None) else { return };
+        let sent = self.send(cx, bye, out.finish(), Purpose::Stray, None);
+        if let Some(sent) = sent.filter(|_| self.leg.group != 0) {
+            cx.env.txn.tolerate_send_errors(sent.client(), FLOATING_SEND_ERRORS);
         }
     }
 

@@ -8,8 +8,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
 
+use crate::b2bua::call::Leg;
 use crate::call_id::CallId;
 use crate::contract::ReplicatedCall;
+use crate::ids::ShardHint;
 use crate::net::Flow;
 
 /// Messages that wait for the move of one group. Further ones are dropped.
@@ -52,6 +54,8 @@ struct Transit {
     is_first: bool,
     /// Oldest first.
     requests: Vec<StrandedRequest>,
+    /// The legs of ended calls whose BYE has failed meanwhile.
+    byes: Vec<(Leg, ShardHint)>,
 }
 
 /// One shard's view of the address groups. A group without an entry is here.
@@ -74,7 +78,8 @@ impl AddressGroups {
     /// The addresses of a group are gone, and may yet come back.
     pub(crate) fn begin_transit(&mut self, group: u32) {
         let is_first = self.states.insert(group, GroupState::Absent).is_none();
-        self.in_transit.entry(group).or_insert(Transit { is_first, requests: Vec::new() });
+        let transit = Transit { is_first, requests: Vec::new(), byes: Vec::new() };
+        self.in_transit.entry(group).or_insert(transit);
     }
 
     /// Whether this process has not learnt yet who holds a group.
@@ -93,6 +98,20 @@ impl AddressGroups {
         {
             requests.push(request);
         }
+    }
+
+    /// Keeps the leg of a failed BYE, if its group is in transit.
+    pub(crate) fn owe_bye(&mut self, leg: &Leg, hint: ShardHint) {
+        if let Some(Transit { byes, .. }) = self.in_transit.get_mut(&leg.group)
+            && byes.len() < PARKED_MAX
+        {
+            byes.push((leg.clone(), hint));
+        }
+    }
+
+    pub(crate) fn take_owed_byes(&mut self, group: u32) -> Vec<(Leg, ShardHint)> {
+        let transit = self.in_transit.get_mut(&group);
+        transit.map(|transit| std::mem::take(&mut transit.byes)).unwrap_or_default()
     }
 
     /// The group has a holder again. Returns the requests that have waited.

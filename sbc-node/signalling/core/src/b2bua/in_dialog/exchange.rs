@@ -164,12 +164,16 @@ impl Bridge<'_> {
         if is_offer || exchange.kind == (ExchangeKind::Prack { offered: true }) {
             self.negotiator(exchange.fork).roll_back(cx);
         }
-        // No other node knows a call without a record, so this node keeps the BYE and tries again.
-        if (exchange.kind, status, self.facts.written()) == (ExchangeKind::Bye, 503, Written::Never)
-            && matches!(*self.phase, Phase::Ending(_))
-            && let Some(leg) = self.leg_mut(to).filter(|leg| leg.group != 0)
-        {
-            leg.recovery.hold_bye(cx.now);
+        if exchange.kind == ExchangeKind::Bye && matches!(*self.phase, Phase::Ending(_)) {
+            let (hint, written) = (self.hint, self.facts.written());
+            match self.leg_mut(to).filter(|leg| leg.group != 0) {
+                // No other node knows a call without a record, so this node keeps the BYE and tries again.
+                Some(leg) if (status, written) == (503, Written::Never) => {
+                    leg.recovery.hold_bye(cx.now);
+                }
+                Some(leg) => cx.env.node.groups.owe_bye(leg, hint),
+                None => {}
+            }
         }
         let is_answered = !matches!(*self.phase, Phase::Setup(_));
         let is_ending = matches!(*self.phase, Phase::Ending(_));

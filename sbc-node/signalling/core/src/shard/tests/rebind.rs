@@ -210,6 +210,18 @@ fn a_late_copy_from_the_former_node_is_refused_and_a_repetition_by_the_peer_is_n
     }
 }
 
+#[test]
+fn a_late_copy_of_a_request_that_an_earlier_node_has_answered_is_refused() {
+    let (mut record, call) = lost_phone();
+    record.b.dialog.remote_seq = Some(1);
+    let mut w = survivor(true);
+    adopt(&mut w, &record, AdoptMode::Address);
+    let info = b_request(&mut w, &call.invite, "bobtag", "INFO", 1, "");
+    w.input(Input::Here { flow: Flow { conn: None, ..by(1) }, data: wire_form(&info).into() });
+    w.expect(Who::B, "500");
+    w.nothing(Who::A);
+}
+
 /// The peer of this trunk only opens connections itself. Any request by a new one is enough.
 #[test]
 fn a_trunk_that_connects_again_gets_what_waited() {

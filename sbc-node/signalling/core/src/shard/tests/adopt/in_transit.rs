@@ -34,6 +34,20 @@ fn b_says_over_tcp(w: &mut World, call: &UpCall, method: &str, rest: &str) {
 }
 
 #[test]
+fn a_bye_that_fails_while_its_address_is_away_leaves_when_that_is_back() {
+    let (mut w, call) = call_in_cluster();
+    a_says(&mut w, &call, "BYE", 102, "");
+    w.expect(Who::B, "BYE");
+    group_is(&mut w, GroupChange::Lost);
+    w.ms(60_000);
+    w.forget(Who::B);
+    group_is(&mut w, GroupChange::Held);
+    let bye = w.expect(Who::B, "BYE");
+    w.answer(Who::B, &bye, 200, "", "");
+    assert_eq!(w.cdrs.len(), 1);
+}
+
+#[test]
 fn a_request_over_a_connection_follows_its_call_to_the_next_node() {
     for is_planned in [true, false] {
         for (method, rest) in [("INVITE", hold_answer()), ("BYE", String::new())] {
