@@ -149,7 +149,9 @@ impl GroupMoves {
         let before = self.places.get(&group).copied();
         let (place, order) = match (tenure, before) {
             (Tenure::Vacant, Some(Place::Vacant { overdue_at: Some(at) })) if now >= at => {
-                (Place::Vacant { overdue_at: None }, Some(Order::Overdue(group)))
+                // Addresses that a former process has left on the devices go on accepting connections.
+                let overdue_at = (!self.forfeited.contains_key(&group)).then(|| now + OVERDUE);
+                (Place::Vacant { overdue_at }, Some(Order::Overdue(group)))
             }
             (Tenure::Held, Some(Place::Here))
             | (Tenure::Asked, Some(Place::Leaving | Place::Released))
@@ -311,6 +313,16 @@ mod tests {
         assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
         b.now += OVERDUE;
         assert_eq!(b.see([Vacant, Held], None), []);
+    }
+
+    #[test]
+    fn a_group_that_this_process_has_not_held_is_overdue_again_and_again() {
+        let mut b = Bench { moves: GroupMoves::default(), now: Instant::now() };
+        b.see([Vacant, Held], None);
+        for _ in 0..3 {
+            b.now += OVERDUE;
+            assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
+        }
     }
 
     #[test]

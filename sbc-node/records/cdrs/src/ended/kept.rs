@@ -1,7 +1,8 @@
 //! Ended calls whose dialog stays in the replicated state until the SBC's BYE has its response.
 //!
 //! Their CDRs wait here, before the ledger. If the node dies meanwhile, the next one makes the CDR
-//! from the call's last record.
+//! from the call's last record. A CDR that has to go to the disk enters the ledger at once, and then the
+//! delete of its dialog waits instead.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,14 +11,22 @@ use sbc_core::call_id::CallId;
 
 use super::ledger::End;
 
-/// The longest time for which a call is kept. A BYE over UDP is sent four times by then (RFC 3261
+/// The longest time for which a call is kept under a lease. A BYE over UDP is sent four times by then (RFC 3261
 /// §17.1.2.2). It also bounds the table.
 const KEEP_MAX: Duration = Duration::from_secs(4);
 
+/// The step that waits for the release of a call.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Waiting {
+    End(End),
+    Delete(CallId),
+}
+
 struct KeptCall {
     until: Instant,
-    /// `None` while the CDR waits for the relay.
-    end: Option<End>,
+    /// Its end may enter the ledger.
+    is_urgent: bool,
+    waiting: Option<Waiting>,
 }
 
 #[derive(Default)]
@@ -25,28 +34,51 @@ pub(super) struct KeptCalls(BTreeMap<CallId, KeptCall>);
 
 impl KeptCalls {
     pub(super) fn keep(&mut self, now: Instant, call: CallId) {
-        self.0.entry(call).or_insert(KeptCall { until: now + KEEP_MAX, end: None });
+        let kept = KeptCall { until: now + KEEP_MAX, is_urgent: false, waiting: None };
+        self.0.entry(call).or_insert(kept);
     }
 
     /// Returns the end unless it has to wait.
     pub(super) fn pass(&mut self, end: End) -> Option<End> {
-        let Some(kept) = self.0.get_mut(&end.call) else { return Some(end) };
-        kept.end.get_or_insert(end);
+        let Some(kept) = self.0.get_mut(&end.call).filter(|kept| !kept.is_urgent) else {
+            return Some(end);
+        };
+        kept.waiting.get_or_insert(Waiting::End(end));
         None
     }
 
-    /// Returns the end that has waited.
-    pub(super) fn release(&mut self, call: CallId) -> Option<End> {
-        self.0.remove(&call)?.end
+    /// Returns whether the delete of a dialog has to wait.
+    pub(super) fn defers_delete(&mut self, call: CallId) -> bool {
+        let Some(kept) = self.0.get_mut(&call).filter(|kept| kept.waiting.is_none()) else {
+            return false;
+        };
+        (kept.is_urgent, kept.waiting) = (true, Some(Waiting::Delete(call)));
+        true
     }
 
-    pub(super) fn release_overdue(&mut self, now: Instant) -> Vec<End> {
+    /// Returns the ends that have waited, and lets later ones of these calls pass. Their dialogs stay.
+    pub(super) fn take_ends(&mut self) -> Vec<Waiting> {
+        let is_end = |waiting: &mut Waiting| matches!(waiting, Waiting::End(_));
+        self.0.values_mut().for_each(|kept| kept.is_urgent = true);
+        self.0.values_mut().filter_map(|kept| kept.waiting.take_if(is_end)).collect()
+    }
+
+    /// Starts the time of all calls again, because no BYE leaves a floating address without a lease.
+    pub(super) fn prolong(&mut self, now: Instant) {
+        self.0.values_mut().for_each(|kept| kept.until = now + KEEP_MAX);
+    }
+
+    pub(super) fn release(&mut self, call: CallId) -> Option<Waiting> {
+        self.0.remove(&call)?.waiting
+    }
+
+    pub(super) fn release_overdue(&mut self, now: Instant) -> Vec<Waiting> {
         let overdue = self.0.extract_if(.., |_, kept| kept.until <= now);
-        overdue.filter_map(|(_, kept)| kept.end).collect()
+        overdue.filter_map(|(_, kept)| kept.waiting).collect()
     }
 
-    pub(super) fn release_all(&mut self) -> Vec<End> {
-        std::mem::take(&mut self.0).into_values().filter_map(|kept| kept.end).collect()
+    pub(super) fn release_all(&mut self) -> Vec<Waiting> {
+        std::mem::take(&mut self.0).into_values().filter_map(|kept| kept.waiting).collect()
     }
 }
 
@@ -68,9 +100,22 @@ mod tests {
             assert_eq!(kept.pass(end(call)), None);
         }
         assert_eq!(kept.release_overdue(now), []);
-        assert_eq!(kept.release(CallId(1)), Some(end(1)));
-        assert_eq!(kept.release_overdue(now + KEEP_MAX), [end(2)]);
+        assert_eq!(kept.release(CallId(1)), Some(Waiting::End(end(1))));
+        assert_eq!(kept.release_overdue(now + KEEP_MAX), [Waiting::End(end(2))]);
         assert_eq!(kept.release_all(), []);
+    }
+
+    #[test]
+    fn the_dialog_of_an_end_that_has_gone_to_the_disk_stays_until_a_lease_has_lasted() {
+        let now = Instant::now();
+        let mut kept = KeptCalls::default();
+        kept.keep(now, CallId(1));
+        assert_eq!(kept.pass(end(1)), None);
+        assert_eq!(kept.take_ends(), [Waiting::End(end(1))]);
+        kept.prolong(now + KEEP_MAX);
+        assert!(kept.defers_delete(CallId(1)) && !kept.defers_delete(CallId(2)));
+        assert_eq!((kept.take_ends(), kept.release_overdue(now + KEEP_MAX)), (vec![], vec![]));
+        assert_eq!(kept.release_overdue(now + 2 * KEEP_MAX), [Waiting::Delete(CallId(1))]);
     }
 
     #[test]

@@ -31,7 +31,7 @@ use sbc_edge::shard::delivery::{CallSet, Delivery, EndElsewhere};
 use tokio::sync::mpsc;
 
 pub use self::held::HeldCdr;
-use self::kept::KeptCalls;
+use self::kept::{KeptCalls, Waiting};
 use self::ledger::{DialogOwner, Doubt, End, Ledger, Output, Proposal, Replica};
 use crate::journal::Journal;
 use crate::writer::CdrSink;
@@ -439,7 +439,7 @@ impl Settler {
             Job::Uncommitted => self.note_all(now),
             Job::Ended(end) => {
                 let end = self.kept.pass(end);
-                self.enter(now, end);
+                self.enter(now, end.map(Waiting::End));
             }
             Job::Answered(call, result) => self.ledger.answered(now, replica, call, result),
             Job::Searched { found, is_partial } => {
@@ -453,15 +453,22 @@ impl Settler {
         }
     }
 
-    fn enter(&mut self, now: Instant, ends: impl IntoIterator<Item = End>) {
-        for end in ends {
-            self.ledger.ended(now, &self.ended.handle, end);
+    fn enter(&mut self, now: Instant, steps: impl IntoIterator<Item = Waiting>) {
+        for step in steps {
+            match step {
+                Waiting::End(end) => self.ledger.ended(now, &self.ended.handle, end),
+                Waiting::Delete(call) => self.delete_dialog(call),
+            }
         }
+    }
+
+    fn delete_dialog(&self, call: CallId) {
+        self.propose(vec![call], Command::delete_dialog(dialog_key(call)));
     }
 
     /// Puts the CDRs that are only in memory on the disk.
     fn note_all(&mut self, now: Instant) {
-        let ends = self.kept.release_all();
+        let ends = self.kept.take_ends();
         self.enter(now, ends);
         self.ledger.note_ended_until(now);
         self.carry_out();
@@ -478,7 +485,8 @@ impl Settler {
             stats.lease_seen_ms.store(self.ended.handle.unix_ms(), Ordering::Relaxed);
             self.kept.release_overdue(now)
         } else {
-            self.kept.release_all()
+            self.kept.prolong(now);
+            self.kept.take_ends()
         };
         self.enter(now, ends);
         let synced_mark = self.sink.stats.synced_mark.load(Ordering::Relaxed);
@@ -509,7 +517,9 @@ impl Settler {
             match output {
                 Output::Propose(call, Proposal::Hold(cdr)) => puts.push((call, cdr.put())),
                 Output::Propose(call, Proposal::DeleteDialog) => {
-                    self.propose(vec![call], Command::delete_dialog(dialog_key(call)));
+                    if !self.kept.defers_delete(call) {
+                        self.delete_dialog(call);
+                    }
                 }
                 Output::Propose(call, Proposal::Release(holder)) => {
                     deletes.push((call, held::delete(call, holder)))

@@ -91,12 +91,18 @@ impl Replicator<'_> {
         // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
         // moves is written with the answer to its re-INVITE. At a fixed address it is also written when
         // that request leaves, because the next node never gets the 2xx and needs the CSeq for the ACK.
+        // So it is at an address that leaves: the next node may come too soon for a larger step.
+        let waits_for_answer = |leg: &Leg| {
+            leg.moved
+                && leg.group != 0
+                && cx.env.node.groups.state(leg.group) != GroupState::Leaving
+        };
         let legs = [Some(call.a), call.phase.b_at(call.media.fork())];
         let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
         let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));
         let limits = *self.replica.seq_limits.get_or_insert(next_limits);
         let is_beyond = legs.iter().zip(limits).any(|(leg, limit)| {
-            leg.is_some_and(|leg| (!leg.moved || leg.group == 0) && leg.dialog.local_seq > limit)
+            leg.is_some_and(|leg| !waits_for_answer(leg) && leg.dialog.local_seq > limit)
         });
         is_outdated |= is_beyond;
         // The set-up, a change, a transfer or a takeover has just made the record.

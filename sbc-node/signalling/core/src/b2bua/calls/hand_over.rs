@@ -32,6 +32,11 @@ impl CallTable {
         for group in groups {
             cx.env.node.groups.set(*group, GroupState::Leaving);
         }
+        // The follow-up writes the CSeq of a takeover's re-INVITE that is still open.
+        let is_moving = |leg: &Leg| leg.moved && groups.contains(&leg.group);
+        for key in self.keys_where(|call| legs(call).any(is_moving)) {
+            self.with(cx, key, |_, _| ());
+        }
         let keys = self.keys_where(|call| next_step(cx, call, round) != Step::Stay);
         let waiting = keys.into_iter().filter(|key| !self.hand_over_call(cx, *key, round)).count();
         if round == HandOverRound::Last {

@@ -34,6 +34,17 @@ fn b_says_over_tcp(w: &mut World, call: &UpCall, method: &str, rest: &str) {
 }
 
 #[test]
+fn a_hand_over_writes_the_cseq_of_an_open_reinvite_of_a_takeover() {
+    let (mut old, call) = call_in_cluster();
+    a_says(&mut old, &call, "INVITE", 102, &hold_offer());
+    let mut w = take_over(&old);
+    let seq = w.expect(Who::B, "INVITE").cseq().unwrap().number;
+    w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], HandOverRound::Patient);
+    w.input(Input::Tick);
+    assert_eq!(w.records.last().map(|record| record.b.dialog.local_seq), Some(seq));
+}
+
+#[test]
 fn a_bye_that_fails_while_its_address_is_away_leaves_when_that_is_back() {
     let (mut w, call) = call_in_cluster();
     a_says(&mut w, &call, "BYE", 102, "");
