@@ -91,7 +91,7 @@ impl Replicator<'_> {
         // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
         // moves is written with the answer to its re-INVITE. At a fixed address it is also written when
         // that request leaves, because the next node never gets the 2xx and needs the CSeq for the ACK.
-        // So it is at an address that leaves: the next node may come too soon for a larger step.
+        // A hand-over writes it too, because the next node may follow too soon for a larger step.
         let waits_for_answer = |leg: &Leg| {
             leg.moved
                 && leg.group != 0

@@ -434,6 +434,7 @@ fn a_call_that_another_process_has_ended_gets_its_byes_when_the_address_comes() 
     for end in [EndElsewhere::Final, EndElsewhere::Tentative] {
         let mut w = World::new(&[ONE, ONE]);
         let call = w.answer(1, 7, 1);
+        w.record.sides.iter_mut().for_each(|side| side.end = None);
         move_to_a_node_that_probes(&mut w, call);
         w.node(2).ended.insert(call);
         w.node(2).ends_elsewhere.insert(call, end);

@@ -27,7 +27,7 @@ const FLOATING_SEND_ERRORS: u8 = 4;
 pub(crate) struct UserAgent<'a> {
     pub(crate) leg: &'a mut Leg,
     hint: ShardHint,
-    /// The call and the side of the leg; `None` for a recorder.
+    /// The call and the side of the leg; `None` for a recorder, and after the call.
     pub(super) place: Option<(CallKey, Side)>,
 }
 
