@@ -3,7 +3,7 @@
 
 use crate::reported::{by, with_plain_phones};
 use crate::script::Action::*;
-use crate::script::Change::{AskForOffer, Fax, Hold, NewVersion, OtherCodec, Refresh};
+use crate::script::Change::{AllCodecs, AskForOffer, Fax, Hold, NewVersion, OtherCodec, Refresh};
 use crate::script::Feature::*;
 use crate::script::Transfer::{Attended, Blind, WhileRinging};
 use crate::script::{Action, Crash, Feature, Script, Step, Twist};
@@ -73,6 +73,32 @@ fn transfers() -> Vec<(&'static str, Script)> {
                     by(0, Call),
                     Step { twist: Some(Twist::Refuses), ..by(1, Transfer(WhileRinging)) },
                     Step { twist: Some(Twist::Refuses), ..by(1, Transfer(Blind)) },
+                ],
+            ),
+        ),
+        (
+            "a target's first answer has a payload type that its second one lacks",
+            script(
+                &[
+                    (&[Opus, Pcmu], &[OwnNumbers, OnlyWideEvents]),
+                    (&[Pcmu], &[]),
+                    (
+                        &[Opus, Pcmu],
+                        &[EarlyMedia, AnswersTwice, OtherNumbers, OwnNumbers, KeepsCodecs],
+                    ),
+                ],
+                &[by(0, Call), by(1, Transfer(WhileRinging)), by(1, Glare(Hold)).apart(16)],
+            ),
+        ),
+        (
+            "the offer of a transfer after a takeover is unchanged, and so is its version",
+            script(
+                &[PLAIN, (&[Opus], &[NoEvents, TrunkTranscodes, TrunkInfo])],
+                &[
+                    by(0, Call),
+                    by(0, Takeover),
+                    Step { twist: Some(Twist::Refuses), ..by(0, Transfer(WhileRinging)) },
+                    by(1, Invite(AllCodecs)),
                 ],
             ),
         ),

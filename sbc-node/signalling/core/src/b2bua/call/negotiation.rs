@@ -286,7 +286,10 @@ impl Negotiation {
         let origin = sdp.origin().filter(|_| self.is_own(sdp));
         match origin.and_then(|origin| origin.address.parse().ok()) {
             Some(address) if self.sent.as_ref() != Some(&text) => {
-                sdp.set_origin("-", self.session, self.version, address);
+                // After a takeover, the version that the peer knows is not our highest one.
+                let sent = self.sent.as_ref().and_then(|sent| Sdp::parse(sent).ok());
+                let known = sent.and_then(|sent| sent.origin()?.version.parse().ok());
+                sdp.set_origin("-", self.session, known.unwrap_or(self.version), address);
                 self.draft(sdp, address)
             }
             Some(_) | None => text,

@@ -111,6 +111,15 @@ impl Media {
                 p.reader.sdp.send_offer(body);
             }
             Role::Answer => {
+                // The payload types of a first answer keep their meaning after a second one.
+                let is_other = |known: &Bytes| known != p.sdp;
+                if p.writer.sdp.is_agreed()
+                    && !self.is_renegotiating()
+                    && p.writer.sdp.remote().is_some_and(is_other)
+                {
+                    p.writer.sdp.remember();
+                    p.reader.sdp.remember();
+                }
                 p.writer.sdp.receive_answer(Bytes::copy_from_slice(p.sdp));
                 p.reader.sdp.send_answer(body);
                 self.note_codecs(sdp);
