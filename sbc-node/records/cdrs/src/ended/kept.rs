@@ -17,7 +17,7 @@ const KEEP_MAX: Duration = Duration::from_secs(4);
 
 /// The step that waits for the release of a call.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Waiting {
+pub(super) enum KeptStep {
     End(End),
     Delete(CallId),
 }
@@ -26,7 +26,7 @@ struct KeptCall {
     until: Instant,
     /// Its end may enter the ledger.
     is_urgent: bool,
-    waiting: Option<Waiting>,
+    waiting: Option<KeptStep>,
 }
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl KeptCalls {
         let Some(kept) = self.0.get_mut(&end.call).filter(|kept| !kept.is_urgent) else {
             return Some(end);
         };
-        kept.waiting.get_or_insert(Waiting::End(end));
+        kept.waiting.get_or_insert(KeptStep::End(end));
         None
     }
 
@@ -52,13 +52,13 @@ impl KeptCalls {
         let Some(kept) = self.0.get_mut(&call).filter(|kept| kept.waiting.is_none()) else {
             return false;
         };
-        (kept.is_urgent, kept.waiting) = (true, Some(Waiting::Delete(call)));
+        (kept.is_urgent, kept.waiting) = (true, Some(KeptStep::Delete(call)));
         true
     }
 
     /// Returns the ends that have waited, and lets later ones of these calls pass. Their dialogs stay.
-    pub(super) fn take_ends(&mut self) -> Vec<Waiting> {
-        let is_end = |waiting: &mut Waiting| matches!(waiting, Waiting::End(_));
+    pub(super) fn take_ends(&mut self) -> Vec<KeptStep> {
+        let is_end = |waiting: &mut KeptStep| matches!(waiting, KeptStep::End(_));
         self.0.values_mut().for_each(|kept| kept.is_urgent = true);
         self.0.values_mut().filter_map(|kept| kept.waiting.take_if(is_end)).collect()
     }
@@ -68,16 +68,16 @@ impl KeptCalls {
         self.0.values_mut().for_each(|kept| kept.until = now + KEEP_MAX);
     }
 
-    pub(super) fn release(&mut self, call: CallId) -> Option<Waiting> {
+    pub(super) fn release(&mut self, call: CallId) -> Option<KeptStep> {
         self.0.remove(&call)?.waiting
     }
 
-    pub(super) fn release_overdue(&mut self, now: Instant) -> Vec<Waiting> {
+    pub(super) fn release_overdue(&mut self, now: Instant) -> Vec<KeptStep> {
         let overdue = self.0.extract_if(.., |_, kept| kept.until <= now);
         overdue.filter_map(|(_, kept)| kept.waiting).collect()
     }
 
-    pub(super) fn release_all(&mut self) -> Vec<Waiting> {
+    pub(super) fn release_all(&mut self) -> Vec<KeptStep> {
         std::mem::take(&mut self.0).into_values().filter_map(|kept| kept.waiting).collect()
     }
 }
@@ -100,8 +100,8 @@ mod tests {
             assert_eq!(kept.pass(end(call)), None);
         }
         assert_eq!(kept.release_overdue(now), []);
-        assert_eq!(kept.release(CallId(1)), Some(Waiting::End(end(1))));
-        assert_eq!(kept.release_overdue(now + KEEP_MAX), [Waiting::End(end(2))]);
+        assert_eq!(kept.release(CallId(1)), Some(KeptStep::End(end(1))));
+        assert_eq!(kept.release_overdue(now + KEEP_MAX), [KeptStep::End(end(2))]);
         assert_eq!(kept.release_all(), []);
     }
 
@@ -111,11 +111,11 @@ mod tests {
         let mut kept = KeptCalls::default();
         kept.keep(now, CallId(1));
         assert_eq!(kept.pass(end(1)), None);
-        assert_eq!(kept.take_ends(), [Waiting::End(end(1))]);
+        assert_eq!(kept.take_ends(), [KeptStep::End(end(1))]);
         kept.prolong(now + KEEP_MAX);
         assert!(kept.defers_delete(CallId(1)) && !kept.defers_delete(CallId(2)));
         assert_eq!((kept.take_ends(), kept.release_overdue(now + KEEP_MAX)), (vec![], vec![]));
-        assert_eq!(kept.release_overdue(now + 2 * KEEP_MAX), [Waiting::Delete(CallId(1))]);
+        assert_eq!(kept.release_overdue(now + 2 * KEEP_MAX), [KeptStep::Delete(CallId(1))]);
     }
 
     #[test]

@@ -31,7 +31,7 @@ use sbc_edge::shard::delivery::{CallSet, Delivery, EndElsewhere};
 use tokio::sync::mpsc;
 
 pub use self::held::HeldCdr;
-use self::kept::{KeptCalls, Waiting};
+use self::kept::{KeptCalls, KeptStep};
 use self::ledger::{DialogOwner, Doubt, End, Ledger, Output, Proposal, Replica};
 use crate::journal::Journal;
 use crate::writer::CdrSink;
@@ -439,7 +439,7 @@ impl Settler {
             Job::Uncommitted => self.note_all(now),
             Job::Ended(end) => {
                 let end = self.kept.pass(end);
-                self.enter(now, end.map(Waiting::End));
+                self.enter(now, end.map(KeptStep::End));
             }
             Job::Answered(call, result) => self.ledger.answered(now, replica, call, result),
             Job::Searched { found, is_partial } => {
@@ -453,11 +453,11 @@ impl Settler {
         }
     }
 
-    fn enter(&mut self, now: Instant, steps: impl IntoIterator<Item = Waiting>) {
+    fn enter(&mut self, now: Instant, steps: impl IntoIterator<Item = KeptStep>) {
         for step in steps {
             match step {
-                Waiting::End(end) => self.ledger.ended(now, &self.ended.handle, end),
-                Waiting::Delete(call) => self.delete_dialog(call),
+                KeptStep::End(end) => self.ledger.ended(now, &self.ended.handle, end),
+                KeptStep::Delete(call) => self.delete_dialog(call),
             }
         }
     }

@@ -286,13 +286,26 @@ impl Negotiation {
         let origin = sdp.origin().filter(|_| self.is_own(sdp));
         match origin.and_then(|origin| origin.address.parse().ok()) {
             Some(address) if self.sent.as_ref() != Some(&text) => {
-                // After a takeover, the version that the peer knows is not our highest one.
-                let sent = self.sent.as_ref().and_then(|sent| Sdp::parse(sent).ok());
-                let known = sent.and_then(|sent| sent.origin()?.version.parse().ok());
-                sdp.set_origin("-", self.session, known.unwrap_or(self.version), address);
+                sdp.set_origin("-", self.session, self.version, address);
                 self.draft(sdp, address)
             }
             Some(_) | None => text,
+        }
+    }
+
+    /// Puts our SDP of the settled session `before` in place of a revision that differs from it only in
+    /// `o=`. After a takeover, the version that the peer knows is not our highest one.
+    pub(crate) fn keep_version_of(&mut self, before: &Negotiation) {
+        let State::Stable(Agreed { ours, .. }) = &before.state else { return };
+        let is_same = |revised: &Bytes| {
+            let (known, mut sdp) = (Sdp::parse(ours).ok()?, Sdp::parse(revised).ok()?);
+            let origin = known.origin().filter(|_| before.is_own(&known))?;
+            let (version, address) = (origin.version.parse().ok()?, origin.address.parse().ok()?);
+            sdp.set_origin("-", self.session, version, address);
+            Some(sdp.to_bytes() == *ours)
+        };
+        if before.is_sent() && self.local().and_then(is_same) == Some(true) {
+            self.revise(ours.clone(), Revision::Own);
         }
     }
 

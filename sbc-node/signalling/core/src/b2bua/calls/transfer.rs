@@ -144,9 +144,11 @@ impl Call {
         let former = FormerSession::of(&leg);
         cx.env.dialogs.ended(&self.a.dialog.local_tag);
         // The peer keeps its ports, and learns about the target's media by the re-INVITE below.
+        let before = leg.sdp.clone();
         connect(&mut leg.sdp, std::mem::take(&mut self.a.sdp));
         self.a = Leg { moved: true, ..leg };
         self.media.take_ports(cx, &mut self.a, self.phase.b(), &streams);
+        self.a.sdp.keep_version_of(&before);
         self.media.let_transferee_hear(cx);
         cx.env.dialogs.begun(self.a.dialog.local_tag.clone(), self.key(), Side::A, 0);
         // The leg was admitted when its call began, so no limit refuses it now.
