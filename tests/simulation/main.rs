@@ -76,7 +76,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Run {
         clock::start(seed);
         story::begin();
         let mut dice = Dice(seed);
-        let plan = Plan { bug, ..Plan::draw(&mut dice) };
+        let plan = Plan { bug, ..Plan::draw(seed, &mut dice) };
         let report = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut world = World::new(plan, dice, &path);
             world.run();

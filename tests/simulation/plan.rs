@@ -12,6 +12,8 @@ use crate::network::{self, GROUPS, OUTSIDE};
 pub(crate) const READY: Duration = ms(900);
 /// The longest fault of a run without long ones.
 const SHORT_MAX: Duration = ms(4_500);
+/// The seeds from this one on have more calls and more faults, on three founders. They find a rare fault sooner.
+const ROUGH_SEEDS: u64 = 1_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -146,12 +148,12 @@ pub(crate) struct Plan {
     pub(crate) actions: Vec<(Duration, Action)>,
 }
 
-fn draw_episodes(dice: &mut Dice, first_after: Duration) -> Vec<Episode> {
+fn draw_episodes(dice: &mut Dice, first_after: Duration, counts: &[usize]) -> Vec<Episode> {
     let is_planned = dice.percent(25);
     let is_long = dice.percent(12);
     let mut episodes = Vec::new();
     let mut begins = first_after + dice.ms(700..1_700);
-    let count = dice.pick(&[1, 2, 2, 3, 4]);
+    let count = dice.pick(counts);
     while episodes.len() < count {
         let faults = if is_planned || dice.percent(25) { &PLANNED[..] } else { &UNPLANNED };
         let fault = dice.pick(faults);
@@ -172,7 +174,11 @@ fn draw_episodes(dice: &mut Dice, first_after: Duration) -> Vec<Episode> {
 }
 
 impl Plan {
-    pub(crate) fn draw(dice: &mut Dice) -> Plan {
+    pub(crate) fn draw(seed: u64, dice: &mut Dice) -> Plan {
+        let (calls, counts, founders): (_, &[_], &[_]) = match seed {
+            ..ROUGH_SEEDS => (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5]),
+            _ => (48, &[3, 4, 4], &[3]),
+        };
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
             12..24 => Failover::Reinvite,
@@ -181,9 +187,9 @@ impl Plan {
         let floats = failover != Failover::Reinvite;
         // Without floating addresses the users are busy only before the faults, and need time for that.
         let first_after = if floats { READY } else { READY + dice.ms(0..5_000) };
-        let episodes = draw_episodes(dice, first_after);
+        let episodes = draw_episodes(dice, first_after, counts);
         let has_join = episodes.iter().any(|episode| episode.fault == Join);
-        let nodes = dice.pick(&[3, 3, 3, 3, 4, 5]) + usize::from(has_join);
+        let nodes = dice.pick(founders) + usize::from(has_join);
         let mut wall_errors_ms: Vec<i64> =
             (0..nodes).map(|_| dice.pick(&[0, 0, 3, -40, 250])).collect();
         if dice.percent(30) {
@@ -198,7 +204,7 @@ impl Plan {
             early_dialogs: floats && dice.percent(40),
             has_guardians: dice.percent(40),
             loss_percent: if floats { dice.pick(&[0, 0, 3]) } else { 0 },
-            calls: 16,
+            calls,
             has_connections: floats && dice.percent(20),
             // The documents of the changes have no registrar.
             registrants: if floats && !has_changes && dice.percent(40) { 4 } else { 0 },
