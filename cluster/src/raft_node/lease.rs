@@ -441,7 +441,9 @@ impl RaftNode {
         // Report this last, so that a subscriber already knows this node's addresses and calls.
         if valid != self.lease.was_valid {
             self.lease.was_valid = valid;
-            if !valid {
+            if valid {
+                self.session.resume();
+            } else {
                 self.counters.lease_lapses += 1;
                 self.give_up_bindings();
             }

@@ -102,6 +102,12 @@ impl Session {
         self.in_flight = 0;
     }
 
+    /// The leader hears this node again. New proposals must not wait behind those that were lost.
+    pub(super) fn resume(&mut self) {
+        self.backoff = RESEND;
+        self.resend_all();
+    }
+
     fn insert(&mut self, seq: u64, pending: Pending) {
         self.deadlines.insert((pending.deadline(), seq));
         self.pending.insert(seq, pending);
