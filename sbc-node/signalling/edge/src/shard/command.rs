@@ -1,5 +1,6 @@
 //! Commands that other threads send to a shard.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,6 +18,9 @@ pub type Job<M> = Box<dyn FnOnce(&mut M, Instant, &mut dyn Anchor) + Send>;
 pub enum Command<M> {
     /// An event for the core: a commit, a media event, a closed connection.
     Input(Input),
+    /// Resets the connections at floating addresses that another node has had. The addresses may be back,
+    /// and the calls that follow in this queue must not use those connections.
+    Reset(Arc<[IpAddr]>),
     /// The result of a name lookup.
     Resolved(DnsAnswer),
     /// Runs on the machine; its outputs are handled afterwards.
@@ -34,6 +38,7 @@ impl<M> std::fmt::Debug for Command<M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Command::Input(_) => "Input",
+            Command::Reset(_) => "Reset",
             Command::Resolved(_) => "Resolved",
             Command::Job(_) => "Job",
             Command::Listeners { .. } => "Listeners",

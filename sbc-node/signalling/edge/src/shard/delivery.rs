@@ -169,6 +169,10 @@ impl Delivery {
     /// `done` when it has finished.
     pub fn disconnect(&self, addresses: &Arc<[IpAddr]>, loss: AddressLoss, done: &Sender<usize>) {
         for handle in &self.shards {
+            let reset = Command::Reset(addresses.clone());
+            if loss == AddressLoss::Certain && handle.command(reset).is_ok() {
+                continue;
+            }
             let parcel =
                 Parcel::Disconnect { addresses: addresses.clone(), loss, done: done.clone() };
             // If the queue is full, the connections stay open until they time out, but are not used
@@ -220,6 +224,15 @@ impl Delivery {
 mod tests {
     use super::*;
     use crate::shard::queue::mailbox_with;
+
+    #[test]
+    fn the_connections_of_a_lost_address_end_before_the_inputs_that_follow() {
+        let (handle, mailbox) = mailbox_with(2, 2).expect("queues");
+        let delivery = Delivery::new(vec![handle]);
+        delivery.disconnect(&Arc::from([]), AddressLoss::Certain, &std::sync::mpsc::channel().0);
+        delivery.deliver(0, Input::Tick);
+        assert!(matches!(mailbox.next_command(), Some(Command::Reset(_))));
+    }
 
     #[test]
     fn inputs_for_a_full_queue_arrive_later_and_in_order() {

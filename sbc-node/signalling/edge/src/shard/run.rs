@@ -527,6 +527,9 @@ impl<M: Machine> Shard<M> {
     fn command(&mut self, command: Command<M>, now: Instant) {
         match command {
             Command::Input(input) => self.feed(input, now),
+            Command::Reset(addresses) => {
+                self.disconnect(&addresses, tcp::AddressLoss::Certain, now)
+            }
             Command::Resolved(answer) => self.resolved(answer, now),
             Command::Job(job) => {
                 job(&mut self.machine, now, &mut *self.anchor);
