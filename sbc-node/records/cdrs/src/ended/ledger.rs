@@ -8,6 +8,9 @@
 //!
 //! The node whose delete finds the dialog writes the CDR. If the dialog has moved to another node, that
 //! node sees the item, drops the call and takes the same steps with the CDR from the item.
+//!
+//! An end that is not final ends no call in another process, not even in the next one on this node. That
+//! process goes by the record, and the end counts only once the dialog has gone.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -168,6 +171,8 @@ pub(super) struct Ledger {
     /// This node as a [holder](HeldCdr::holder).
     holder: u64,
     entries: BTreeMap<CallId, Entry>,
+    /// The notes of an earlier run that are not final, while this node may carry their calls on.
+    tentative: BTreeMap<CallId, End>,
     proposals: usize,
     items: usize,
     last_mark: u64,
@@ -182,6 +187,7 @@ impl Ledger {
         Ledger {
             holder,
             entries: BTreeMap::new(),
+            tentative: BTreeMap::new(),
             proposals: 0,
             items: 0,
             last_mark: 0,
@@ -212,16 +218,29 @@ impl Ledger {
 
     /// Takes an end that an earlier run has noted.
     pub(super) fn restore(&mut self, now: Instant, end: End) {
+        if end.is_final {
+            self.take_note(now, end);
+        } else {
+            self.tentative.insert(end.call, end);
+        }
+    }
+
+    fn take_note(&mut self, now: Instant, end: End) {
         let End { call, is_final, .. } = end;
         if let Some(entry) = self.insert(now, End { doubt: Doubt::Always, ..end }) {
             entry.storage = Storage::Note;
             self.outputs.push_back(Output::Forget { call, is_final });
+        } else {
+            self.outputs.push_back(Output::Unnote(call));
         }
     }
 
     /// A call has ended on this node.
     pub(super) fn ended(&mut self, now: Instant, replica: &impl Replica, end: End) {
         let call = end.call;
+        if self.tentative.remove(&call).is_some() {
+            self.outputs.push_back(Output::Unnote(call));
+        }
         self.insert(now, self.join_earlier_end(replica, end));
         if replica.has_lease() {
             self.advance(replica, call);
@@ -303,6 +322,9 @@ impl Ledger {
         if !replica.has_lease() {
             return;
         }
+        let is_gone = |call: &CallId, _: &mut End| replica.owner(*call) != DialogOwner::ThisNode;
+        let gone: Vec<_> = self.tentative.extract_if(.., is_gone).collect();
+        gone.into_iter().for_each(|(_, end)| self.take_note(now, end));
         let held = replica.held();
         self.take_up(now, replica, &held);
         self.inherit(now, replica, &held);
@@ -350,7 +372,7 @@ impl Ledger {
     /// then in doubt, because that run's delete may still be committed.
     fn join_earlier_end(&self, replica: &impl Replica, end: End) -> End {
         match replica.held_by(end.call, self.holder) {
-            Some(cdr) if cdr.is_final() || !end.is_final => end_of(&cdr, Doubt::LostDisk),
+            Some(cdr) if cdr.is_final() => end_of(&cdr, Doubt::LostDisk),
             Some(_) => End { doubt: Doubt::LostDisk, ..end },
             None => end,
         }
@@ -372,8 +394,9 @@ impl Ledger {
                 continue;
             }
             let is_own = cdr.holder == self.holder;
-            let ends_call = cdr.is_final() && replica.owner(cdr.call) == DialogOwner::ThisNode;
-            if is_own || ends_call {
+            let has_call = replica.owner(cdr.call) == DialogOwner::ThisNode;
+            let is_due = if has_call { cdr.is_final() } else { is_own };
+            if is_due {
                 self.insert(now, self.join_earlier_end(replica, end_of(cdr, Doubt::Never)));
                 self.outputs.push_back(Output::Forget { call: cdr.call, is_final: cdr.is_final() });
             }
@@ -407,7 +430,14 @@ impl Ledger {
         for entry in self.entries.values_mut() {
             let Stage::InDoubt { since } = entry.stage else { continue };
             let first = held.partition_point(|cdr| cdr.call < entry.end.call);
-            let of_call = held.iter().skip(first).take_while(|cdr| cdr.call == entry.end.call);
+            let call = entry.end.call;
+            let of_call = held.iter().skip(first).take_while(|cdr| cdr.call == call);
+            // The call has gone on at another node, which knows its true end.
+            if !entry.end.is_final
+                && let Some(cdr) = of_call.clone().find(|cdr| cdr.is_final())
+            {
+                entry.end = end_of(cdr, entry.end.doubt);
+            }
             let patience = of_call.map(|cdr| match cdr.holder.cmp(&self.holder) {
                 std::cmp::Ordering::Equal => Duration::ZERO,
                 std::cmp::Ordering::Greater => PATIENCE,

@@ -250,8 +250,9 @@ impl EndedCalls {
 /// A call that has had no media since it was taken over had ended before: its BYE went to the former
 /// node. It is billed until that node was last seen.
 fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
-    let (Some(&taken_ms), Some(answered_ms)) = (cdr.billing.takeovers.last(), cdr.answered_ms)
-    else {
+    // A node that completes another one's hang-up takes the call over after its end.
+    let taken_ms = cdr.billing.takeovers.iter().rfind(|at_ms| **at_ms <= cdr.ended_ms);
+    let (Some(&taken_ms), Some(answered_ms)) = (taken_ms, cdr.answered_ms) else {
         return cdr.ended_ms;
     };
     let was_silent = cdr.ended_by == EndedBy::Sbc(EndCause::MediaTimeout)

@@ -357,6 +357,35 @@ fn a_node_that_has_lost_its_disk_waits_for_the_one_with_the_copy_but_not_forever
 }
 
 #[test]
+fn a_node_that_has_only_seen_the_call_begin_writes_the_end_that_another_one_holds() {
+    let mut world = World::new();
+    world.tables.owner = Some(1);
+    world.end(1, true, Doubt::Never);
+    world.steps(1, &UNTIL_WRITTEN[..3]);
+    world.nodes[1] = Node { is_cut_off: true, ..Node::new(1) };
+    world.end(0, false, Doubt::WithoutDialog);
+    world.run_for(70);
+    world.nodes[1].is_cut_off = false;
+    assert_eq!(world.settle(), ["n1"]);
+}
+
+#[test]
+fn a_restarted_node_carries_on_a_call_whose_end_was_not_final() {
+    for is_held in [false, true] {
+        let mut world = World::new();
+        world.nodes[0].is_cut_off = !is_held;
+        world.end(0, false, Doubt::Never);
+        world.steps(0, &[Event::Commit, Event::PowerCut]);
+        world.nodes[0].is_cut_off = false;
+        world.run_for(5);
+        assert_eq!((world.tables.owner, world.nodes[0].has_dropped_call), (Some(0), false));
+        world.end(0, true, Doubt::Never);
+        assert_eq!(world.settle(), ["n0"]);
+        assert!(world.is_clean());
+    }
+}
+
+#[test]
 fn a_noted_end_is_passed_to_the_shards_after_a_restart() {
     let mut ledger = Ledger::new(0);
     let end = End { call: CALL, line: "n0".into(), is_final: true, doubt: Doubt::Never };
