@@ -48,7 +48,7 @@ pub(crate) fn read_to_adopt(handle: &Handle, row: &[u8]) -> Result<ReplicatedCal
     let found = handle.read(|tables| tables.find_dialog(tag).map(|(key, _)| call_of(key)));
     if call.end().is_none() && found.is_some_and(|found| found != call.id) {
         let at_ms = call.written_ms.unwrap_or(call.answered_ms);
-        call.sides[transferee].end = Some(ReplicatedEnd { at_ms, is_handed_over: true });
+        call.sides[transferee].end = Some(ReplicatedEnd::of_transfer(at_ms));
         // It has gone to the new call too.
         call.recording = None;
     }

@@ -1,6 +1,8 @@
 //! The identity of a side of a call, and its transactions that are under way, in the call's record.
 
-use sbc_core::contract::{ReplicatedEnd, ReplicatedRequest, ReplicatedSide, ReplicatedTransfer};
+use sbc_core::contract::{
+    EndCause, ReplicatedEnd, ReplicatedRequest, ReplicatedSide, ReplicatedTransfer,
+};
 use sbc_proto::record::v1 as wire;
 
 use super::{RecordError, address_in, address_out, transport_in, transport_out};
@@ -11,6 +13,7 @@ pub(super) fn to_wire(side: &ReplicatedSide) -> Option<wire::CallSide> {
         return None;
     }
     let refers = side.refers.iter().map(|&(theirs, ours)| wire::PassedRefer { theirs, ours });
+    let cause = side.end.filter(|end| !end.is_handed_over()).and_then(|end| end.cause);
     Some(wire::CallSide {
         asserted: side.asserted.as_deref().map(Into::into),
         from: side.from.as_deref().map(Into::into),
@@ -24,12 +27,15 @@ pub(super) fn to_wire(side: &ReplicatedSide) -> Option<wire::CallSide> {
         hung_up: side.has_hung_up,
         joining: side.is_joining.then_some(true),
         ended_ms: side.end.map(|end| end.at_ms),
-        handed_over: side.end.is_some_and(|end| end.is_handed_over),
+        handed_over: side.end.is_some_and(ReplicatedEnd::is_handed_over),
+        end_cause: cause.map(|cause| cause.as_str().to_owned()),
     })
 }
 
 pub(super) fn from_wire(side: Option<wire::CallSide>) -> Result<ReplicatedSide, RecordError> {
     let side = side.unwrap_or_default();
+    let cause = side.handed_over.then_some(EndCause::Transferred);
+    let cause = cause.or(side.end_cause.as_deref().map(cause_in));
     Ok(ReplicatedSide {
         asserted: side.asserted.map(Into::into),
         from: side.from.map(Into::into),
@@ -42,8 +48,14 @@ pub(super) fn from_wire(side: Option<wire::CallSide>) -> Result<ReplicatedSide, 
         refers: side.refers.iter().map(|refer| (refer.theirs, refer.ours)).collect(),
         has_hung_up: side.hung_up,
         is_joining: side.joining == Some(true),
-        end: side.ended_ms.map(|at_ms| ReplicatedEnd { at_ms, is_handed_over: side.handed_over }),
+        end: side.ended_ms.map(|at_ms| ReplicatedEnd { at_ms, cause }),
     })
+}
+
+/// A cause of a later release is unknown, but the call has ended all the same.
+fn cause_in(word: &str) -> EndCause {
+    let known = ReplicatedEnd::OWN_CAUSES.into_iter().find(|cause| cause.as_str() == word);
+    known.unwrap_or(EndCause::InternalError)
 }
 
 fn request_out(request: &ReplicatedRequest) -> wire::OpenRequest {
@@ -53,6 +65,7 @@ fn request_out(request: &ReplicatedRequest) -> wire::OpenRequest {
         local: address_out(Some(request.local)),
         remote: address_out(Some(request.remote)),
         ok: request.ok.clone(),
+        answered: request.is_answered.then_some(true),
     }
 }
 
@@ -64,6 +77,7 @@ fn request_in(request: wire::OpenRequest) -> Result<ReplicatedRequest, RecordErr
         remote: address(&request.remote, "source of a request")?,
         head: request.head,
         ok: request.ok,
+        is_answered: request.answered == Some(true),
     })
 }
 
@@ -86,6 +100,7 @@ pub(super) mod tests {
                 local: ([192, 0, 2, 1], 5060).into(),
                 remote: ([192, 0, 2, 2], 40_000).into(),
                 ok: Some("SIP/2.0 200 OK".into()),
+                is_answered: true,
             }],
             offerless_seq: Some(7),
             answered_offerless_seq: Some(6),
@@ -93,7 +108,7 @@ pub(super) mod tests {
             refers: vec![(9, 10)],
             has_hung_up: true,
             is_joining: true,
-            end: Some(ReplicatedEnd { at_ms: 11, is_handed_over: true }),
+            end: Some(ReplicatedEnd::of_transfer(11)),
         }
     }
 
@@ -101,6 +116,14 @@ pub(super) mod tests {
     fn an_empty_side_takes_no_room() {
         assert_eq!(to_wire(&ReplicatedSide::default()), None);
         assert_eq!(from_wire(None), Ok(ReplicatedSide::default()));
+    }
+
+    #[test]
+    fn the_cause_of_an_end_comes_back() {
+        for cause in ReplicatedEnd::OWN_CAUSES.map(Some).into_iter().chain([None]) {
+            let side = ReplicatedSide { end: Some(ReplicatedEnd { at_ms: 11, cause }), ..busy() };
+            assert_eq!(from_wire(to_wire(&side)), Ok(side));
+        }
     }
 
     #[test]

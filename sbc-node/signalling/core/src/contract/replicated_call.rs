@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 
-use super::cdr::Billing;
+use super::cdr::{Billing, EndCause};
 use super::recording::{Gap, Participant, RecordingFault, RecordingPart, RecordingState};
 use super::sdp_history::SdpHistory;
 use crate::call_id::CallId;
@@ -88,7 +88,9 @@ impl ReplicatedCall {
     /// Whether a request, a transfer or the end is under way in a call that was answered before.
     pub fn is_changing(&self) -> bool {
         let is_changing = |side: &ReplicatedSide| {
-            !side.requests.is_empty() || side.transfer.is_some() || side.has_hung_up
+            side.requests.iter().any(|request| !request.is_answered)
+                || side.transfer.is_some()
+                || side.has_hung_up
         };
         self.end().is_some() || self.sides.iter().any(is_changing)
     }
@@ -100,7 +102,7 @@ impl ReplicatedCall {
 
     /// Whether the leg of a side belongs to another call now.
     pub fn has_handed_over(&self, side: Side) -> bool {
-        self.end().is_some_and(|(gone, end)| gone == side && end.is_handed_over)
+        self.end().is_some_and(|(gone, end)| gone == side && end.is_handed_over())
     }
 }
 
@@ -136,8 +138,34 @@ pub struct ReplicatedSide {
 pub struct ReplicatedEnd {
     /// Unix milliseconds.
     pub at_ms: u64,
-    /// The side has not hung up: a transfer has moved its leg to another call.
-    pub is_handed_over: bool,
+    /// `None` if the side has hung up. After a transfer, its leg belongs to another call. With one of
+    /// [`ReplicatedEnd::OWN_CAUSES`], both sides may lack their BYE.
+    pub cause: Option<EndCause>,
+}
+
+impl ReplicatedEnd {
+    /// The causes of our own hang-ups that another node completes. The others end a call that is broken,
+    /// or that no node takes over.
+    pub const OWN_CAUSES: [EndCause; 9] = [
+        EndCause::NoAck,
+        EndCause::SessionExpired,
+        EndCause::MediaTimeout,
+        EndCause::DurationLimit,
+        EndCause::PeerGone,
+        EndCause::Operator,
+        EndCause::Media,
+        EndCause::MediaSecurity,
+        EndCause::RecordingLost,
+    ];
+
+    /// The end of a call whose transferee has moved to another call.
+    pub fn of_transfer(at_ms: u64) -> ReplicatedEnd {
+        ReplicatedEnd { at_ms, cause: Some(EndCause::Transferred) }
+    }
+
+    pub fn is_handed_over(self) -> bool {
+        self.cause == Some(EndCause::Transferred)
+    }
 }
 
 /// A re-INVITE, UPDATE or REFER whose sender may lack its final response.
@@ -151,6 +179,8 @@ pub struct ReplicatedRequest {
     pub remote: SocketAddr,
     /// Our 2xx up to the SDP, which is the leg's `sdp_local`; `None` while the request has no answer.
     pub ok: Option<Bytes>,
+    /// Its final response was sent: the 2xx in `ok`, or else a failure.
+    pub is_answered: bool,
 }
 
 /// A transfer that the SBC carries out for a side. The call to its target has no record.

@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use bytes::Bytes;
+
 use super::request::RETRIES_MAX;
 use super::{DialogDue, InviteDialog, InviteResponse, ResponsePath};
 use crate::transaction::{OkDue, OkRetransmit, TimerConfig};
@@ -118,6 +120,7 @@ impl InviteDialog {
         answered_seq: Option<u32>,
     ) {
         self.dialog.local_seq = self.dialog.local_seq.saturating_add(step);
+        self.inherited_remote_seq = self.dialog.remote_seq;
         self.last_ack = Some(SentAck { seq: self.dialog.local_seq, has_sdp: false });
         if let Some(inherited) = &mut self.inherited {
             inherited.offerless_seq = offerless_seq;
@@ -172,6 +175,12 @@ impl InviteDialog {
     /// Whether the peer's INVITE is still open, because the ACK for our 2xx is missing.
     pub(crate) fn awaits_ack(&self) -> bool {
         self.ok.as_ref().is_some_and(|ok| !ok.is_inherited())
+    }
+
+    /// Our 2xx with the answer to the offer in this INVITE, while it has no ACK.
+    pub(crate) fn unacknowledged_answer(&self, seq: u32) -> Option<Bytes> {
+        let ok = self.ok.as_ref().filter(|ok| ok.invite.seq == seq && !ok.invite.is_offerless)?;
+        Some(ok.response.data.clone())
     }
 
     /// Whether that INVITE is the one that created the dialog.

@@ -49,6 +49,8 @@ pub(crate) struct InviteDialog {
     owed_ack: Option<OwedAck>,
     last_ack: Option<ack::SentAck>,
     inherited: Option<ack::InheritedInvites>,
+    /// The CSeq of the peer's last request that the node before us has had.
+    inherited_remote_seq: Option<u32>,
     moving: Option<Box<ack::MovingInvites>>,
     provisionals: Option<Box<reliable::Provisionals>>,
     /// The last RSeq that the peer sent in order.
@@ -133,6 +135,7 @@ impl From<Dialog> for InviteDialog {
             owed_ack: None,
             last_ack: None,
             inherited: None,
+            inherited_remote_seq: None,
             moving: None,
             provisionals: None,
             remote_rseq: None,
@@ -170,6 +173,11 @@ impl InviteDialog {
     /// The CSeq number of our next request.
     pub(crate) fn next_seq(&mut self) -> u32 {
         self.dialog.next_seq()
+    }
+
+    /// Whether the node before us has had the peer's request with this CSeq.
+    pub(crate) fn has_inherited_request(&self, seq: u32) -> bool {
+        self.inherited_remote_seq == Some(seq)
     }
 
     /// See [`Dialog::take_remote_seq`].

@@ -392,6 +392,7 @@ impl Core {
     pub fn follow_clock(&mut self, reading: WallClock) {
         let Some(step) = self.env.clock.follow(reading) else { return };
         self.calls.step_clock(step);
+        self.env.node.groups.step_clock(step);
         self.users.cache.renewals.proofs.clear();
         if let Some(registrar) = &mut self.users.registrar {
             registrar.step_clock(|time_ms| step.apply(time_ms));

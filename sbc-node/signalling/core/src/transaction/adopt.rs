@@ -76,6 +76,13 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// The final response of a server transaction, while its loss would be made up for. A 2xx to an INVITE is
+    /// not kept here.
+    pub fn kept_final(&self, id: ServerId) -> Option<Bytes> {
+        let server = self.servers.peek(self.servers.check(id.index, id.generation)?)?;
+        server.keeps_final().then(|| server.last_response())
+    }
+
     /// Whether a response with this branch has a client transaction here.
     pub fn knows_branch(&self, branch: Branch) -> bool {
         [false, true].iter().any(|cancel| self.by_branch.contains_key(&(branch, *cancel)))

@@ -260,6 +260,16 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Sends a request over UDP once more, apart from its timers.
+    pub fn repeat_request(&mut self, now: Instant, id: ClientId) {
+        if let Some(index) = self.clients.check(id.index, id.generation)
+            && self.clients.peek(index).is_some_and(|client| !is_reliable(&client.dest))
+        {
+            self.stats.sent_retransmissions += 1;
+            self.perform_client(now, index, &[nict::Action::SendRequest], None, None);
+        }
+    }
+
     /// The owner of the client transaction that our request or its response belongs to.
     pub fn purpose(&self, message: &Message) -> Option<O> {
         let branch = Branch::parse(message.branch().as_bytes())?;

@@ -76,8 +76,8 @@ pub(super) struct Server<O> {
     tag: Option<Box<str>>,
     timers: Timers<ServerTimer>,
     cancelled: bool,
-    /// The request came over a connection that has ended, so its sender may repeat it by another one.
-    has_lost_connection: bool,
+    /// Its sender may repeat the request by another connection, because the first one has ended or may end.
+    expects_copies: bool,
     is_register: bool,
 }
 
@@ -87,6 +87,15 @@ impl<O> Server<O> {
             Machine::Invite(state) => state.awaits_final(),
             Machine::NonInvite(state) => state.awaits_final(),
         }
+    }
+
+    /// Whether its final response is kept, because the peer may lack it.
+    pub(super) fn keeps_final(&self) -> bool {
+        matches!(
+            self.machine,
+            Machine::Invite(InviteServer::Completed { .. })
+                | Machine::NonInvite(NonInviteServer::Completed)
+        )
     }
 
     pub(super) fn last_response(&self) -> Bytes {
@@ -112,6 +121,12 @@ pub(super) struct OpenCancel {
     pub(super) id: ServerId,
     pub(super) flow: Flow,
     pub(super) message: Message,
+}
+
+/// Whether a second copy of a request would change its call once more.
+fn must_act_once(request: &Message) -> bool {
+    matches!(request.method(), Some(Method::Invite | Method::Update | Method::Refer))
+        && request.to_tag().is_some()
 }
 
 /// The To tag of a response written by [`sip::response`], which puts the tag last.
@@ -458,7 +473,7 @@ impl<O: Copy> TransactionLayer<O> {
             tag: None,
             timers: Timers::none(),
             cancelled: false,
-            has_lost_connection: false,
+            expects_copies: must_act_once(message),
             is_register: message.method() == Some(&Method::Register),
         };
         let id = if message.method() == Some(&Method::Invite) {
@@ -509,7 +524,7 @@ impl<O: Copy> TransactionLayer<O> {
             tag: None,
             timers: Timers::none(),
             cancelled: false,
-            has_lost_connection: lost,
+            expects_copies: lost,
             is_register: false,
         };
         if is_invite {
@@ -612,7 +627,7 @@ impl<O: Copy> TransactionLayer<O> {
             return;
         }
         if let Some(dest) = server.fallback.take() {
-            server.has_lost_connection = is_reliable(&server.dest);
+            server.expects_copies |= is_reliable(&server.dest);
             server.dest = *dest;
             let dest = server.dest;
             let response = server.response.clone();
@@ -629,7 +644,7 @@ impl<O: Copy> TransactionLayer<O> {
         let Some((_, server)) = self.servers.get(index) else { return };
         let reliable = is_reliable(&server.dest);
         // Timers I and J keep a transaction that has ended for the repetitions of its request.
-        let is_sent_once = reliable && !server.has_lost_connection;
+        let is_sent_once = reliable && !server.expects_copies;
         match server.machine {
             Machine::Invite(state) => {
                 let Some(input) = invite_input(cause) else { return };

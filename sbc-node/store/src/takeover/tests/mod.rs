@@ -420,7 +420,7 @@ fn a_last_record_gets_its_bye_although_its_cdr_was_settled_before_the_address_ca
     for has_end in [true, false] {
         let mut w = World::new(&[ONE, ONE]);
         let call = w.answer(1, 7, 1);
-        let end = ReplicatedEnd { at_ms: 1, is_handed_over: false };
+        let end = ReplicatedEnd { at_ms: 1, cause: None };
         w.record.sides.iter_mut().for_each(|side| side.end = has_end.then_some(end));
         move_to_a_node_that_probes(&mut w, call);
         w.write(2, Command::delete_dialog(dialog_key(call)));

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::leg::slot;
 use crate::contract::{EndCause, StoreId};
 use crate::invite_dialog::{OpenOffer, SentRequest};
 use crate::media::Side;
@@ -107,6 +108,9 @@ pub(crate) struct Exchanges {
     pub(crate) held: Option<Box<HeldChange>>,
     pub(crate) bye_answer: Option<Box<ByeAnswer>>,
     pub(crate) held_ack: Option<Box<HeldAck>>,
+    /// For each leg, its last re-INVITE or UPDATE that was in a record and has its final response. If that
+    /// gets lost, the next node must not leave the request unanswered, or take it for a new one.
+    pub(crate) answered: [Option<Box<PendingRequest>>; 2],
     /// For each leg, the write that a refresh by re-INVITE waits for.
     pub(crate) before_refresh: [Option<RefreshWrite>; 2],
 }
@@ -129,6 +133,12 @@ impl Exchanges {
         self.iter().any(|exchange| exchange.serves(server))
             || self.held.as_ref().is_some_and(|held| held.pending.server == server)
             || self.bye_answer.as_ref().is_some_and(|answer| answer.pending.server == server)
+    }
+
+    pub(crate) fn note_answered(&mut self, side: Side, pending: PendingRequest) {
+        if matches!(pending.request.method(), Some(Method::Invite | Method::Update)) {
+            self.answered[slot(side)] = Some(Box::new(pending));
+        }
     }
 
     /// The number for a new exchange.

@@ -186,6 +186,10 @@ impl CallTable {
         };
         let key = self.insert(cx, record.id, |cx, key| restored_call(cx, key, record, a, b));
         let Some(key) = key else { return };
+        if obstacle.is_none() {
+            let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.started_ms));
+            self.answered_elsewhere.note(cx.now, &record.a.dialog, age);
+        }
         cx.env.stats.adopted += u64::from(obstacle != Some(ADDRESS_GONE));
         cx.env.stats.calls_up += 1;
         self.with(cx, key, |call, cx| {
@@ -195,7 +199,9 @@ impl CallTable {
                 if leg.connection {
                     agent.lose_connection(cx);
                 }
-                restore_dialog(&mut agent, cx, record, side);
+                for pending in restore_dialog(&mut agent, cx, record, side) {
+                    call.exchanges.note_answered(side, pending);
+                }
                 if let Some(up) = call.phase.up_mut() {
                     restore_transfers(up, cx, record, (key, side));
                 }
@@ -211,7 +217,7 @@ impl CallTable {
             }
             if let Some((gone, end)) = record.end() {
                 // The CDR needs the media. The ports of a leg that is handed over are another call's.
-                if obstacle.is_none() && !end.is_handed_over {
+                if obstacle.is_none() && !end.is_handed_over() {
                     restore_media(call, cx, record, mode);
                 }
                 return complete_end(call, cx, gone, end);
@@ -274,9 +280,9 @@ fn restore_media(
 fn complete_end(call: &mut Call, cx: &mut Cx<'_>, gone: Side, end: ReplicatedEnd) {
     call.facts.hung_up(end.at_ms);
     call.replica.has_end = true;
-    let by =
-        if end.is_handed_over { EndedBy::Sbc(EndCause::Transferred) } else { EndedBy::side(gone) };
-    call.hang_up(cx, by, Some(gone), EndHeaders::default());
+    let by = end.cause.map_or(EndedBy::side(gone), EndedBy::Sbc);
+    let gone = (end.cause.is_none() || end.is_handed_over()).then_some(gone);
+    call.hang_up(cx, by, gone, EndHeaders::default());
 }
 
 /// Whether the call had a relayed stream, and this node has found ports for none.

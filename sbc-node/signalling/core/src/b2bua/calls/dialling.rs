@@ -29,6 +29,10 @@ use crate::sip::Message;
 impl CallTable {
     /// An INVITE outside any dialog.
     pub(crate) fn invite(&mut self, cx: &mut Cx<'_>, request: InboundRequest) {
+        // A failure would end the call for a caller that still waits for the 2xx.
+        if self.answered_elsewhere.has(cx.now, &request.message) {
+            return cx.env.txn.forget(request.server);
+        }
         if let Some(new) = Candidate::received(cx, request, self) {
             self.begin(cx, new);
         }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::call::Call;
+use super::hand_over::suspends_in_transit;
 use super::{CallTable, bye};
 use crate::b2bua::call::{
     CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, Leg, PendingRequest, Phase, Recipient,
@@ -60,6 +61,9 @@ impl CallTable {
                 // Our transaction is dropped, because the node that has the dialog makes its own.
                 cx.env.txn.forget(server);
                 return cx.find_node_of_dialog(flow, &pending.request);
+            }
+            if cx.env.node.may_have_missed_its_call() {
+                return cx.env.txn.forget(server);
             }
             cx.env.stats.unknown_dialogs += 1;
             let out = cx.response(&pending.request, &flow, 481, "", None);
@@ -170,6 +174,9 @@ impl CallTable {
                 call.end_if_failed(cx, failure);
                 if let Some(pending) = pending {
                     call.check_answered(cx, side.other(), &pending);
+                    if call.replica.revision() > 0 && !cx.env.txn.awaits_final(pending.server) {
+                        call.exchanges.note_answered(side.other(), pending);
+                    }
                 }
             } else if ok
                 && invite
@@ -203,6 +210,7 @@ impl CallTable {
             None if self.recorder_ok_again(cx, message) => {}
             // The call may still be on its way here with that address, and the callee repeats its 2xx.
             None if flow.is_some_and(|flow| cx.group_state(flow) == GroupState::Absent) => {}
+            None if cx.env.node.may_have_missed_its_call() => {}
             None => hang_up_stray(cx, message, flow),
         }
     }
@@ -247,6 +255,7 @@ impl CallTable {
             return self.relays.subscriptions.timer(cx, timer.call);
         }
         self.with(cx, timer.call, |call, cx| match timer.what {
+            CallTimer::Attempt(_) if suspends_in_transit(call, cx) => {}
             CallTimer::Attempt(number) => match call.dialer() {
                 Some(mut dialer) => dialer.attempt_timer(cx, number),
                 None => cx.bug(TIMER_LEFT),
@@ -513,6 +522,9 @@ impl Call {
         self.obey(cx, held);
         let gone = matches!(self.phase, Phase::Ending(_)) || fork == FORK_OVER;
         let up = matches!(self.phase, Phase::Up(_));
+        // A connection may deliver a copy long after another node has refused the request.
+        let may_be_stale = pending.flow.transport.is_reliable()
+            && self.view().leg(side).is_some_and(|leg| leg.dialog.has_inherited_request(seq));
         self.bridge().send_held_bye(cx, side);
         match method {
             Method::Bye
@@ -530,6 +542,9 @@ impl Call {
             Method::Prack => self.bridge().prack(cx, dialog, pending),
             Method::Options if !gone => answer_options(cx, self.view().recipient(side), &pending),
             _ if gone => self.bridge().answer(cx, side, &pending, 481, &[]),
+            Method::Invite | Method::Update if may_be_stale => {
+                self.bridge().answer(cx, side, &pending, 491, &[]);
+            }
             Method::Invite | Method::Update => self.bridge().change_session(cx, dialog, pending),
             Method::Info
                 if let Some(digit) = digit_in(self.view(), &pending.request)

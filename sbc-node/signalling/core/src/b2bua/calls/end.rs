@@ -2,8 +2,9 @@
 
 use super::call::Call;
 use crate::b2bua::call::{
-    Facts, FinalRefusal, Leg, PendingRefusal, Phase, PutOff, SessionFailure, Step,
+    ExchangeKind, Facts, FinalRefusal, Leg, PendingRefusal, Phase, PutOff, SessionFailure, Step,
 };
+use crate::b2bua::dialogs::double_unrecorded_bye;
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
@@ -112,11 +113,9 @@ impl Call {
             }
             agent.acknowledge_alone(cx);
         }
-        if let Some(side) = gone.filter(|side| by == EndedBy::side(*side))
-            && last_record::is_needed(&self.bridge(), cx)
-        {
+        if last_record::is_needed(&self.bridge(), cx, by) {
             let at_ms = self.facts.hung_up(cx.unix_ms());
-            last_record::write_hang_up(&mut self.bridge(), cx, side, at_ms);
+            last_record::write_hang_up(&mut self.bridge(), cx, by, at_ms);
         }
         for side in [Side::A, Side::B] {
             if gone != Some(side) && self.phase.unconfirmed_transfer().is_none() {
@@ -221,6 +220,10 @@ impl Call {
                 b.acknowledge_unanswered(cx, OwedAck { seq, needs_answer: offer_in_ok });
             }
             self.bridge().send_bye(cx, Side::B, headers);
+            let bye = self.exchanges.iter().find(|exchange| exchange.kind == ExchangeKind::Bye);
+            if let Some((bye, b)) = bye.zip(self.view().leg(Side::B)) {
+                double_unrecorded_bye(cx, bye.request.client(), b.group);
+            }
         }
         if is_stored {
             cx.store(self.key(), Record::CallEnded(self.key().id), None);

@@ -8,8 +8,8 @@ use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Leg, 
 use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::takeover::hand_over::{
-    Step, confirming_write, end_transit, group_of, has_media_address, legs, media_group, next_step,
-    receive_again, waiting_invites, withheld,
+    Step, confirming_write, end_transit, group_of, has_media_address, is_in_transit, legs,
+    media_group, next_step, receive_again, waiting_invites, withheld,
 };
 use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
@@ -341,6 +341,18 @@ fn end_without_record(call: &mut Call, cx: &mut Cx<'_>) {
     }
     call.facts.responded(503, "");
     call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), Some(Side::A), Some(ADDRESS_MOVED));
+}
+
+/// Suspends a ringing call that another node may have by now, instead of giving up an attempt. That node
+/// gets the callee's responses, and may give the call back after its answer. Returns true if it did.
+pub(super) fn suspends_in_transit(call: &mut Call, cx: &mut Cx<'_>) -> bool {
+    if call.replica.revision() == 0 || !is_in_transit(cx, call.view()) {
+        return false;
+    }
+    let Some(record) = call.bridge().replicator().early_record(cx) else { return false };
+    cx.env.node.groups.suspend(record);
+    call.leave(cx);
+    true
 }
 
 /// Writes a ringing call for the last time, and keeps only its record.

@@ -31,6 +31,7 @@ use super::call::{CallKey, Recording};
 use super::env::{Cx, Relays};
 use super::parts::Dialer;
 use super::recording::{Recordings, Scope};
+use super::takeover::repeated::AnsweredInvites;
 use super::view::{CallView, CallViews};
 use crate::call_id::CallId;
 use crate::contract::ClockStep;
@@ -43,6 +44,7 @@ pub(crate) struct CallTable {
     /// The calls that ended last, oldest first. Until the end of a call is written, its record is
     /// still in the replicated state, and the call must not be restored from it.
     ended: VecDeque<CallId>,
+    answered_elsewhere: AnsweredInvites,
     /// Requests outside dialogs that are being forwarded.
     pub(crate) relays: Relays,
     /// Makes the digests by which features find the changes of a call.

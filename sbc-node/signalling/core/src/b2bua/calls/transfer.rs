@@ -122,8 +122,7 @@ impl Call {
         }
         self.phase.transfer_mut()?.target = TransferTarget::Unconfirmed;
         let record = if commit::is_needed(&self.bridge(), cx) {
-            let end =
-                ReplicatedEnd { at_ms: self.facts.hung_up(cx.unix_ms()), is_handed_over: true };
+            let end = ReplicatedEnd::of_transfer(self.facts.hung_up(cx.unix_ms()));
             last_record::make(&mut self.bridge(), cx, transferee, end)
         } else {
             confirm(&mut self.bridge());

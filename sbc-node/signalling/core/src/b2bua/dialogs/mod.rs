@@ -15,4 +15,4 @@ mod stray;
 
 pub(crate) use agent::UserAgent;
 pub(crate) use exchange::SUPPORTED;
-pub(crate) use stray::{acknowledge_inherited_failure, hang_up_stray};
+pub(crate) use stray::{acknowledge_inherited_failure, double_unrecorded_bye, hang_up_stray};

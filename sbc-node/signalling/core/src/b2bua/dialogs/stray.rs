@@ -10,6 +10,7 @@ use crate::dialog::Dialog;
 use crate::ids::Branch;
 use crate::net::{Flow, Target};
 use crate::sip::{Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr};
+use crate::transaction::ClientId;
 
 /// Sends ACK and BYE for a 2xx that belongs to no call, using only the response itself
 /// (RFC 3261 §13.2.2.4). `flow` is where it came from, if known.
@@ -31,7 +32,19 @@ pub(crate) fn hang_up_stray(cx: &mut Cx<'_>, message: &Message, flow: Option<&Fl
         let data = out.finish();
         let method = Method::Bye;
         let purpose = Purpose::Stray;
-        cx.send(Recipient::none(), Sent { method, branch, dest, data, purpose, timeout: None });
+        let sent = Sent { method, branch, dest, data, purpose, timeout: None };
+        if let Some(client) = cx.send(Recipient::none(), sent) {
+            let group = cx.listener(&hop).map_or(0, |listener| listener.group);
+            double_unrecorded_bye(cx, client, group);
+        }
+    }
+}
+
+/// Sends a second copy of the BYE for an unwanted 2xx, if its address floats. The dialog is in no record, so
+/// no other node could repeat that BYE.
+pub(crate) fn double_unrecorded_bye(cx: &mut Cx<'_>, client: ClientId, group: u32) {
+    if group != 0 {
+        cx.env.txn.repeat_request(cx.now, client);
     }
 }
 

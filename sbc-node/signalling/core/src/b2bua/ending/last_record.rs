@@ -1,4 +1,4 @@
-//! The last record of a call that a peer ends, by a BYE or by a transfer.
+//! The last record of a call that ends by a BYE, ours or a peer's, or by a transfer.
 //!
 //! It has the time of the end, and stays until our BYE has its response. A node that takes it over
 //! sends that BYE again and writes the CDR, so neither is lost with this node.
@@ -8,10 +8,10 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::replica;
 use crate::b2bua::restore::leg_record;
-use crate::contract::{Record, ReplicatedEnd};
+use crate::contract::{EndedBy, Record, ReplicatedEnd};
 use crate::media::Side;
 
-/// Makes the last record of a call that is up. The side `gone` needs no BYE.
+/// Makes the last record of a call that is up, with the end at the side `gone`.
 pub(crate) fn make(
     call: &mut Bridge<'_>,
     cx: &mut Cx<'_>,
@@ -25,14 +25,26 @@ pub(crate) fn make(
     Some(Record::Call(Box::new(record)))
 }
 
-/// Whether the call has a record that lacks its end, and may be written.
-pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>) -> bool {
-    call.replica.revision() > 0 && !call.replica.has_end && replica::is_writable(call.view(), cx)
+/// Whether the call has a record that lacks this end, and may be written.
+pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>, by: EndedBy) -> bool {
+    let is_replicated = match by {
+        EndedBy::Caller | EndedBy::Callee => true,
+        EndedBy::Sbc(cause) => ReplicatedEnd::OWN_CAUSES.contains(&cause),
+    };
+    is_replicated
+        && call.replica.revision() > 0
+        && !call.replica.has_end
+        && replica::is_writable(call.view(), cx)
 }
 
-/// Writes that a side has hung up.
-pub(crate) fn write_hang_up(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side, at_ms: u64) {
-    let end = ReplicatedEnd { at_ms, is_handed_over: false };
+/// Writes that a side or the SBC has hung up.
+pub(crate) fn write_hang_up(call: &mut Bridge<'_>, cx: &mut Cx<'_>, by: EndedBy, at_ms: u64) {
+    let (side, cause) = match by {
+        EndedBy::Caller => (Side::A, None),
+        EndedBy::Callee => (Side::B, None),
+        EndedBy::Sbc(cause) => (Side::A, Some(cause)),
+    };
+    let end = ReplicatedEnd { at_ms, cause };
     let Some(record) = make(call, cx, side, end) else { return };
     match call.exchanges.bye_answer.as_mut().filter(|answer| answer.store.is_none()) {
         Some(answer) => answer.store = Some(cx.store(call.key, record, Some(answer.wait))),

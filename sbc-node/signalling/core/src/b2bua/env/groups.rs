@@ -10,7 +10,7 @@ use hashbrown::{HashMap, HashSet};
 
 use crate::b2bua::call::Leg;
 use crate::call_id::CallId;
-use crate::contract::ReplicatedCall;
+use crate::contract::{ClockStep, ReplicatedCall};
 use crate::ids::ShardHint;
 use crate::net::Flow;
 
@@ -126,6 +126,13 @@ impl AddressGroups {
         let legs = attempts.map(|attempt| &attempt.leg).chain([&record.a]);
         suspended.call_ids.extend(legs.map(|leg| leg.dialog.call_id.clone()));
         suspended.records.insert(record.id, record);
+    }
+
+    /// Corrects the times of the suspended calls after a step of the clock.
+    pub(crate) fn step_clock(&mut self, step: ClockStep) {
+        for suspended in self.suspended.values_mut() {
+            suspended.records.values_mut().for_each(|record| record.step_clock(step));
+        }
     }
 
     pub(crate) fn is_suspended(&self, call: CallId) -> bool {

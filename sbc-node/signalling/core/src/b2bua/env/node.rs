@@ -46,6 +46,11 @@ impl NodeState {
         self.shards
     }
 
+    /// Whether the current message may belong to a call that this node has been given without its knowledge.
+    pub(crate) fn may_have_missed_its_call(&self) -> bool {
+        self.is_sent_here && self.lacks_majority
+    }
+
     pub(crate) fn takeover_begins(&mut self, now: Instant) {
         self.taking_over_until = Some(now + TAKE_OVER);
     }

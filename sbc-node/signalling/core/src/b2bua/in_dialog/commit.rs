@@ -236,6 +236,7 @@ pub(crate) fn continue_change(
                 if let Some(mut agent) = call.agent(from, 0) {
                     agent.respond(cx, &pending, status, data);
                 }
+                call.exchanges.note_answered(from, pending);
             }
         }
     } else if let Some(transfer) = call.phase.transfer_mut()

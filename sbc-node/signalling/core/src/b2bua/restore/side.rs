@@ -5,6 +5,7 @@
 //! |---|---|
 //! | a re-INVITE or UPDATE without an answer | refuses it with 491, so that it is sent again, and offers the other side the recorded session |
 //! | one with its 2xx | repeats the 2xx |
+//! | one whose final response may be lost | does the same, for as long as its sender may wait |
 //! | a REFER without an answer | refuses it with 500 |
 //! | a transfer | reports its failure, or its success if the other leg is handed over |
 
@@ -52,7 +53,9 @@ pub(crate) fn side_record(call: CallView<'_>, cx: &Cx<'_>, side: Side) -> Replic
     };
     let (Some(up), Some(leg)) = (call.phase.up(), call.leg(side)) else { return record };
     let requests = open_requests(call, side).map(|(pending, ok)| request_record(leg, pending, ok));
-    record.requests = requests.collect();
+    let answered = call.exchanges.answered[slot(side)].as_ref();
+    let answered = answered.and_then(|pending| answered_record(cx, leg, pending));
+    record.requests = answered.into_iter().chain(requests).collect();
     let own = offerless_seq(call, side).filter(|_| !offers_early(cx, leg));
     record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq());
     record.answered_offerless_seq = leg.dialog.answered_offerless_seq();
@@ -150,7 +153,19 @@ fn request_record(leg: &Leg, pending: &PendingRequest, ok: Option<&Bytes>) -> Re
         local: flow.local,
         remote: flow.remote,
         ok: ok.map(Bytes::copy_from_slice),
+        is_answered: false,
     }
+}
+
+/// `None` if the peer has the final response, or cannot wait for it any more.
+fn answered_record(cx: &Cx<'_>, leg: &Leg, pending: &PendingRequest) -> Option<ReplicatedRequest> {
+    let seq = pending.request.cseq().ok()?.number;
+    let response =
+        cx.env.txn.kept_final(pending.server).or_else(|| leg.dialog.unacknowledged_answer(seq))?;
+    let ok = response.starts_with(b"SIP/2.0 2").then_some(&response);
+    let record = ReplicatedRequest { is_answered: true, ..request_record(leg, pending, ok) };
+    // A peer that has agreed to another session since has got the 2xx.
+    (ok.is_some() == record.ok.is_some()).then_some(record)
 }
 
 /// Whether the peer of a side has an offer, or may get one before the next write, whose outcome is
@@ -238,13 +253,13 @@ pub(crate) fn restored_identity(record: &ReplicatedSide) -> ConnectedIdentity {
     }
 }
 
-/// Restores the dialog of a side, and completes the transactions of the other node.
+/// Restores the dialog of a side, and completes the transactions of the other node. Returns their requests.
 pub(crate) fn restore_dialog(
     agent: &mut UserAgent<'_>,
     cx: &mut Cx<'_>,
     whole: &ReplicatedCall,
     side: Side,
-) {
+) -> Vec<PendingRequest> {
     let record = &whole.sides[slot(side)];
     let step = age_step(cx, whole);
     agent.leg.dialog.inherit(step, record.offerless_seq, record.answered_offerless_seq);
@@ -254,15 +269,21 @@ pub(crate) fn restore_dialog(
         agent.leg.dialog.note_inherited_settled();
     }
     agent.leg.sdp.skip_versions(step);
-    for request in &record.requests {
+    let written_ms = whole.written_ms.unwrap_or(whole.answered_ms);
+    let record_age = Duration::from_millis(cx.unix_ms().saturating_sub(written_ms));
+    let is_recent = record_age < cx.env.txn.config().timers.t1 * 64;
+    let mut completed = Vec::new();
+    for request in record.requests.iter().filter(|request| is_recent || !request.is_answered) {
         if let Some(pending) = adopt_request(cx, agent.leg, request) {
             complete(agent, cx, &pending, request.ok.as_ref());
+            completed.push(pending);
         }
         // A node without a majority may have sent a 2xx all the same.
-        if request.ok.is_none() {
+        if request.ok.is_none() && !request.is_answered {
             agent.leg.sdp.doubt_sent();
         }
     }
+    completed
 }
 
 /// Restores the REFERs of a side, and has the outcome of its transfer reported.

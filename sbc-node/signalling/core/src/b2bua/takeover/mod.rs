@@ -5,5 +5,6 @@ pub(crate) mod early;
 pub(crate) mod hand_over;
 pub(crate) mod peers;
 pub(crate) mod rebind;
+pub(crate) mod repeated;
 mod roaming;
 pub(crate) mod successors;

@@ -9,7 +9,9 @@ use super::users;
 use super::world::*;
 use crate::consult::{Consulting, Findings, Reply};
 use crate::contract::HandOverRound::{self, Last, Patient};
-use crate::contract::{AdoptMode, Command, EndCause, EndedBy, GroupChange, Input, ReplicatedCall};
+use crate::contract::{
+    AdoptMode, Command, EndCause, EndedBy, GroupChange, Input, ReplicatedCall, WallClock,
+};
 use crate::media::Side;
 use crate::net::{ConnId, Flow, Transport};
 use crate::routing::{Announcements, DtmfMode};
@@ -608,6 +610,38 @@ fn a_ringing_call_outlasts_a_short_loss_of_its_address() {
         let ok = w.expect(Who::A, "200");
         talk(&mut w, &ok, Who::B, &invite);
     }
+}
+
+#[test]
+fn a_replicated_call_gives_up_no_attempt_while_its_address_is_lost() {
+    let mut settings = Settings::new();
+    settings.calls.early_records = true;
+    let mut w = node_with(1, settings);
+    ringing(&mut w);
+    w.group_is(GroupChange::Lost);
+    w.ms(600_000);
+    let record = w.records[0].clone();
+    w.input(Input::Command(Command::Forget(record.id)));
+    w.group_is(moved(&[&record]));
+    w.nothing(Who::B);
+    assert!(w.cdrs.is_empty());
+    w.assert_clean();
+}
+
+#[test]
+fn a_suspended_call_rings_on_after_a_step_of_the_clock() {
+    let mut w = node(1);
+    let invite = ringing(&mut w);
+    w.hand_over(Patient);
+    let clock = WallClock { at: w.now, unix_ms: 8_200_000, offset_ms: None };
+    w.core.follow_clock(clock);
+    w.group_is(GroupChange::Held);
+    w.ms(1_000);
+    assert!(w.cdrs.is_empty());
+    w.forget(Who::A);
+    w.forget(Who::B);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    w.expect(Who::A, "200");
 }
 
 #[test]

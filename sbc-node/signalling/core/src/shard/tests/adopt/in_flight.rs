@@ -69,6 +69,57 @@ fn seq(message: &Message) -> u32 {
 }
 
 #[test]
+fn a_late_copy_of_the_invite_makes_no_second_call_at_the_next_node() {
+    let (old, call) = call_with(settings(1));
+    let mut w = take_over(&old);
+    w.a_invites(&sdp(SDP_A));
+    w.ms(1_000);
+    w.nothing(Who::A);
+    w.nothing(Who::B);
+    hang_up(&mut w, &call);
+}
+
+#[test]
+fn a_node_without_a_majority_refuses_nothing_that_another_one_has_passed_on() {
+    let (_, call) = call_with(settings(1));
+    let mut w = settings(2).begin();
+    w.input(Input::Command(Command::NoMajority(true)));
+    let data = wire_form(&a_request(&mut w, &call.ok, "BYE", 102, "")).into();
+    w.input(Input::Here { flow: Who::A.flow(), data });
+    w.nothing(Who::A);
+    w.assert_clean();
+}
+
+#[test]
+fn a_reinvite_whose_failure_may_be_lost_gets_one_from_each_next_node() {
+    let (mut old, call) = call_with(settings(1));
+    a_says(&mut old, &call, "INVITE", 102, &hold_offer());
+    let invite = old.expect(Who::B, "INVITE");
+    old.answer(Who::B, &invite, 488, "", "");
+    let record = old.records.last().unwrap();
+    successor(record, 32_000).nothing(Who::A);
+    let mut second = successor(record, 1_300);
+    assert_eq!(seq(&second.expect(Who::A, "491")), 102);
+    second.input(Input::Command(Command::Hangup(record.id)));
+    assert!(second.records.last().unwrap().sides[0].requests[0].is_answered);
+}
+
+#[test]
+fn an_update_whose_2xx_was_lost_is_not_new_to_the_next_node() {
+    let (mut old, call) = call_with(settings(1));
+    let text = a_says(&mut old, &call, "UPDATE", 102, &hold_offer());
+    let passed = old.got(Who::B);
+    old.answer(Who::B, &passed, 200, "", &hold_answer());
+    let ok = old.expect(Who::A, "200");
+    old.ms(500);
+    let mut w = take_over(&old);
+    w.forget(Who::A);
+    w.says(Who::A, &text);
+    assert_eq!(w.expect(Who::A, "200").as_bytes(), ok.as_bytes());
+    w.nothing(Who::B);
+}
+
+#[test]
 fn an_offer_and_its_2xx_each_wait_for_a_commit() {
     let (mut w, call) = call_with(settings(1));
     w.hold_stores = true;
@@ -101,7 +152,7 @@ fn a_refresh_that_changes_nothing_needs_no_write() {
 }
 
 #[test]
-fn an_offer_at_a_floating_address_is_refused_if_its_commit_fails() {
+fn an_offer_at_a_floating_address_is_answered_if_its_commit_fails() {
     let (mut w, call) = call_with(settings(1));
     w.hold_stores = true;
     a_says(&mut w, &call, "INVITE", 102, &hold_offer());
@@ -261,6 +312,43 @@ fn rfc3261_18_2_2_a_request_whose_connection_has_died_is_answered_by_a_new_one()
     let mut w = take_over(&old);
     w.expect(Who::B, "491");
     assert_eq!(w.sent_by[0], (Who::B, Transport::Tcp));
+}
+
+#[test]
+fn an_update_that_a_peer_repeats_by_another_connection_is_passed_on_once() {
+    let (mut w, call) = call_with(settings(1));
+    let text = b_request(&mut w, &call.invite, "bobtag", "UPDATE", 1, &hold_answer());
+    let by = |conn| Input::Message {
+        flow: Flow { transport: Transport::Tcp, conn: Some(ConnId(conn)), ..Who::B.flow() },
+        data: wire_form(&text.replace("/UDP", "/TCP")).into(),
+    };
+    w.input(by(7));
+    let passed = w.got(Who::A);
+    w.answer(Who::A, &passed, 491, "", "");
+    w.expect(Who::B, "491");
+    w.forget(Who::A);
+    w.ms(1_500);
+    w.input(by(8));
+    w.expect(Who::B, "491");
+    w.nothing(Who::A);
+}
+
+#[test]
+fn a_late_copy_of_an_offer_that_another_node_has_refused_changes_nothing() {
+    let (mut old, call) = call_with(settings(1));
+    let text = b_request(&mut old, &call.invite, "bobtag", "UPDATE", 1, &hold_answer());
+    let by = |conn| Input::Message {
+        flow: Flow { transport: Transport::Tcp, conn: Some(ConnId(conn)), ..Who::B.flow() },
+        data: wire_form(&text.replace("/UDP", "/TCP")).into(),
+    };
+    old.input(by(7));
+    let passed = old.got(Who::A);
+    old.answer(Who::A, &passed, 491, "", "");
+    let mut w = successor(old.records.last().unwrap(), 40_000);
+    w.forget(Who::A);
+    w.input(by(8));
+    assert!(w.all(Who::B).iter().any(|message| message.status() == Some(491)));
+    w.nothing(Who::A);
 }
 
 #[test]

@@ -78,6 +78,36 @@ fn the_next_node_repeats_our_bye_and_bills_until_the_first_one() {
 }
 
 #[test]
+fn the_next_node_completes_our_own_hang_up_with_its_cause() {
+    let (mut old, _) = call_with(settings(1));
+    old.ms(2_000);
+    old.input(Input::Command(Command::Hangup(old.records[0].id)));
+    assert_eq!(old.ended, 0, "the record stays");
+    let mut w = take_over(&old);
+    for who in [Who::A, Who::B] {
+        let bye = w.expect(who, "BYE");
+        assert!(seq(&bye) > seq(&old.expect(who, "BYE")));
+        w.answer(who, &bye, 200, "", "");
+    }
+    let by = EndedBy::Sbc(EndCause::Operator);
+    assert_eq!((w.cdrs[0].ended_by, w.cdrs[0].ended_ms), (by, old.cdrs[0].ended_ms));
+    assert_eq!((w.records.len(), w.ended), (0, 1));
+    w.assert_clean();
+}
+
+#[test]
+fn the_bye_for_a_target_that_is_in_no_record_is_sent_twice() {
+    let (mut w, call) = call_with(settings(1));
+    let invite = transfer(&mut w, &call);
+    w.hold_stores = true;
+    w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+    w.b_sends(&call.invite, "bobtag", "BYE", 1, "");
+    let byes = w.all(Who::B).into_iter().filter(|sent| sent.to_tag() == Some("target"));
+    let methods: Vec<_> = byes.map(|sent| sent.cseq().unwrap().method.to_owned()).collect();
+    assert_eq!(methods, ["ACK", "BYE", "BYE"]);
+}
+
+#[test]
 fn a_call_that_has_ended_on_a_cut_off_node_gets_its_byes_from_the_next_one_and_no_cdr() {
     let (old, _) = call_with(settings(1));
     let mut w = take_over(&old);
