@@ -72,6 +72,8 @@ pub(super) struct Binding {
     pub(super) upstream: Option<Box<Upstream>>,
     /// The core registrar may have lost the contact: the phone's next refresh goes there.
     pub(super) doubted: bool,
+    /// It was written again without a REGISTER, so that write may have crossed its removal at another node.
+    pub(super) rewritten: bool,
 }
 
 impl Binding {
@@ -111,6 +113,7 @@ impl Binding {
             wake_s: u32::MAX,
             upstream: None,
             doubted: false,
+            rewritten: false,
         };
         binding.plan_wake();
         Some(binding)

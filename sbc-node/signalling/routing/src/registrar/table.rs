@@ -497,19 +497,24 @@ impl Bindings {
     pub fn adopt(&mut self, now: Instant, state: &AorState) -> Result<(), Full> {
         let now_s = self.seconds(now);
         let mut new = Vec::with_capacity(state.bindings.len());
+        let mut gone = Vec::new();
         for own in self.of(&state.aor).iter().filter(|b| b.own && b.expires_s > now_s) {
             let key = own.key();
             let newer = |held: &ReplicatedBinding| {
                 !held.ours && own.is_device_of(&held.record) && !own.is_after(&held.record)
             };
-            if state.deleted.contains(&key) || state.bindings.iter().any(newer) {
+            if state.deleted.contains(&key) {
+                gone.extend(own.rewritten.then(|| own.gone()));
+                continue;
+            }
+            if state.bindings.iter().any(newer) {
                 continue;
             }
             let mut kept = own.copy();
             let there =
                 |held: &ReplicatedBinding| held.ours && contact_key(&held.record.contact) == key;
             if !state.bindings.iter().any(there) {
-                kept.stored_s = 0;
+                (kept.stored_s, kept.rewritten) = (0, true);
             }
             new.push(kept);
         }
@@ -522,7 +527,7 @@ impl Bindings {
             }
         }
         let Some(index) = self.swap(now_s, &state.aor, new)? else { return Ok(()) };
-        self.store(index, now_s, Vec::new());
+        self.store(index, now_s, gone);
         self.settle(index, now_s);
         Ok(())
     }

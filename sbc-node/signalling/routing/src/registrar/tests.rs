@@ -545,7 +545,8 @@ fn a_connection_is_reached_by_the_node_that_holds_it_and_no_other() {
     let deleted = AorState { deleted: vec![key], ..voided };
     b.registrar.bindings().adopt(b.now, &deleted).unwrap();
     assert_eq!(b.contacts("alice"), [""; 0]);
-    assert_eq!(b.due(), []);
+    // The second write may have come after the removal.
+    assert_eq!(record(&b.due()).gone, [Gone { contact: key, own_only: true }]);
 }
 
 #[test]

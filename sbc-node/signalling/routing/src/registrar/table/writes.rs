@@ -53,6 +53,7 @@ impl Bindings {
     /// deletions in `gone` of contacts that have not registered here again.
     pub fn rewrite(&mut self, now: Instant, aor: &str, mut gone: Vec<Gone>) {
         self.unstored(aor);
+        self.of_mut(aor).iter_mut().for_each(|b| b.rewritten = b.own);
         let bindings = self.of(aor);
         gone.retain(|gone| !bindings.iter().any(|b| b.own && b.key() == gone.contact));
         if let Some(index) = self.find(aor) {
