@@ -78,5 +78,8 @@ Content-Length: 0
 
 ]]>
   </send>
+  <!-- Such an ACK may cross the BYE. -->
+  <recv request="ACK" optional="true"/>
+  <recv request="ACK" optional="true"/>
   <recv response="200"/>
 </scenario>
