@@ -15,7 +15,7 @@ use crate::transactions::TIMEOUT;
 
 /// The index of the caller among the phones.
 pub(crate) const CALLER: usize = 0;
-/// The time of ringing after which a caller gives up. Every callee answers well before.
+/// The time after which a caller gives up. Every callee answers well before.
 const PATIENCE: Duration = ms(4_000);
 
 /// The state of the call in the cluster when the SBC first sent its 200.
@@ -70,8 +70,8 @@ pub(crate) struct Call {
     callee: Option<usize>,
     targets: Vec<usize>,
     transfer: Transfer,
-    has_dialled: bool,
-    rang_at: Option<Duration>,
+    dialled: Option<Duration>,
+    has_rung: bool,
     /// Whether the run has no fault that excuses the loss of a ringing call.
     must_be_answered: bool,
     /// Whether a request of the call has met a long outage, so that its phones may have given up.
@@ -118,8 +118,8 @@ impl Call {
             callee: None,
             targets: Vec::new(),
             transfer: Transfer::None,
-            has_dialled: false,
-            rang_at: None,
+            dialled: None,
+            has_rung: false,
             must_be_answered: plan.is_gentle(),
             is_stranded: false,
             sbc: plan.entry(group),
@@ -274,9 +274,7 @@ impl Call {
                 self.notice(index, notice, report);
             }
         }
-        if self.phones[CALLER].state == State::Ringing {
-            self.rang_at.get_or_insert(now());
-        }
+        self.has_rung |= self.phones[CALLER].state == State::Ringing;
         if self.acts_at <= now() && !self.is_over() {
             self.acts_at = now() + self.dice.ms(300..1_800);
             self.act(report);
@@ -301,7 +299,7 @@ impl Call {
                 }
             }
             Notice::Failed(status)
-                if self.rang_at.is_some() && self.must_be_answered && !self.has_cancelled =>
+                if self.has_rung && self.must_be_answered && !self.has_cancelled =>
             {
                 let text = format!("{name} gets {status} after it rang, though no node has failed");
                 report.violation(Kind::RingingLost, Some(self), &text);
@@ -355,11 +353,12 @@ impl Call {
     }
 
     fn act(&mut self, report: &mut Report) {
-        if !std::mem::replace(&mut self.has_dialled, true) {
+        let Some(dialled) = self.dialled else {
+            self.dialled = Some(now());
             return self.phones[CALLER].dial(&(100 + self.number).to_string(), self.sbc);
-        }
+        };
         match (self.phones[CALLER].state, self.hang_up) {
-            (State::Calling | State::Ringing, _) => self.wait_for_answer(report),
+            (State::Calling | State::Ringing, _) => self.wait_for_answer(dialled, report),
             (_, Some(hang_up)) if now() > hang_up.at + 2 * TIMEOUT => {
                 self.harm(Kind::ByeNotPassed, "the other side never gets the BYE", report);
                 self.end_by(CALLER);
@@ -375,11 +374,13 @@ impl Call {
         !self.must_end && now() >= self.calm_from
     }
 
-    fn wait_for_answer(&mut self, report: &mut Report) {
+    fn wait_for_answer(&mut self, dialled: Duration, report: &mut Report) {
+        let is_overdue = now() > dialled + PATIENCE;
         // RFC 3261 §9.1: no CANCEL before a provisional response.
-        let Some(rang_at) = self.rang_at else { return };
-        let is_overdue = now() > rang_at + PATIENCE;
-        if !self.has_cancelled && (is_overdue || (!self.is_calm() && self.dice.percent(15))) {
+        if self.has_rung
+            && !self.has_cancelled
+            && (is_overdue || (!self.is_calm() && self.dice.percent(15)))
+        {
             if is_overdue && self.must_be_answered {
                 let text = "the call rings without an answer, though no node has failed";
                 report.violation(Kind::RingingLost, Some(self), text);
