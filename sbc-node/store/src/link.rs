@@ -178,7 +178,7 @@ impl Link {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
                 let mut flow = flow_in(&flow, &self.names)?;
                 // The sender's tables are out of date, or this node's: another node may have the call.
-                // A node that has just started may have been given it.
+                // A node that has just started may own the call without knowing it yet.
                 if !self.handle.lease_valid()
                     && (self.floats(flow.local.ip()) || !self.handle.has_had_lease())
                 {

@@ -95,7 +95,7 @@ impl ReplicatedCall {
         self.end().is_some() || self.sides.iter().any(is_changing)
     }
 
-    /// The end of the call, and the side that needs no BYE. Only its last record has one.
+    /// The end of the call, and the side whose record has it. Only its last record has one.
     pub fn end(&self) -> Option<(Side, ReplicatedEnd)> {
         Side::BOTH.into_iter().zip(&self.sides).find_map(|(side, of)| Some((side, of.end?)))
     }
@@ -144,8 +144,8 @@ pub struct ReplicatedEnd {
 }
 
 impl ReplicatedEnd {
-    /// The causes of our own hang-ups that another node completes. The others end a call that is broken,
-    /// or that no node takes over.
+    /// The causes for which a hang-up by the SBC is written to the record. After an internal error, a stop
+    /// or the loss of an address it is not.
     pub const OWN_CAUSES: [EndCause; 9] = [
         EndCause::NoAck,
         EndCause::SessionExpired,

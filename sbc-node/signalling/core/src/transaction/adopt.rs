@@ -76,8 +76,8 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// The final response of a server transaction, while its loss would be made up for. A 2xx to an INVITE is
-    /// not kept here.
+    /// The final response that a server transaction keeps for retransmission. The dialog keeps a 2xx to an
+    /// INVITE.
     pub fn kept_final(&self, id: ServerId) -> Option<Bytes> {
         let server = self.servers.peek(self.servers.check(id.index, id.generation)?)?;
         server.keeps_final().then(|| server.last_response())

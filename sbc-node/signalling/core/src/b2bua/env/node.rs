@@ -46,7 +46,8 @@ impl NodeState {
         self.shards
     }
 
-    /// Whether the current message may belong to a call that this node has been given without its knowledge.
+    /// Whether another node has passed on the current message while our tables are out of date. The cluster
+    /// may have moved the message's call here, so the message must not be refused as unknown.
     pub(crate) fn may_have_missed_its_call(&self) -> bool {
         self.is_sent_here && self.lacks_majority
     }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | a re-INVITE or UPDATE without an answer | refuses it with 491, so that it is sent again, and offers the other side the recorded session |
 //! | one with its 2xx | repeats the 2xx |
-//! | one whose final response may be lost | does the same, for as long as its sender may wait |
+//! | one whose final response may be lost | repeats the 2xx or sends 491, if the record is younger than 64·T1 |
 //! | a REFER without an answer | refuses it with 500 |
 //! | a transfer | reports its failure, or its success if the other leg is handed over |
 
@@ -157,14 +157,15 @@ fn request_record(leg: &Leg, pending: &PendingRequest, ok: Option<&Bytes>) -> Re
     }
 }
 
-/// `None` if the peer has the final response, or cannot wait for it any more.
+/// The record of a request whose final response may be lost. `None` if the peer has that response, or has
+/// given up.
 fn answered_record(cx: &Cx<'_>, leg: &Leg, pending: &PendingRequest) -> Option<ReplicatedRequest> {
     let seq = pending.request.cseq().ok()?.number;
     let response =
         cx.env.txn.kept_final(pending.server).or_else(|| leg.dialog.unacknowledged_answer(seq))?;
     let ok = response.starts_with(b"SIP/2.0 2").then_some(&response);
     let record = ReplicatedRequest { is_answered: true, ..request_record(leg, pending, ok) };
-    // A peer that has agreed to another session since has got the 2xx.
+    // The SDP of the 2xx is missing or no longer in force, so the record cannot repeat it.
     (ok.is_some() == record.ok.is_some()).then_some(record)
 }
 
