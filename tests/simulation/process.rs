@@ -313,6 +313,6 @@ impl Process {
     /// one would hang up. This one is killed instead, so that the calls must survive.
     pub(crate) fn may_exit(&self) -> bool {
         let has_tried = self.moving_away.as_ref().is_some_and(JoinHandle::is_finished);
-        has_tried && (self.shards.calls().next().is_none() || self.state() != NodeState::Drained)
+        has_tried && (self.shards.call_count() == 0 || self.state() != NodeState::Drained)
     }
 }

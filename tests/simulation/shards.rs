@@ -118,6 +118,11 @@ impl Shards {
         self.loops.iter().flat_map(|own| own.shard.machine().calls())
     }
 
+    /// The count for whose end a stopping process waits. It includes calls on their way to another node.
+    pub(crate) fn call_count(&self) -> u64 {
+        self.loops.iter().map(|own| own.shard.machine().stats().calls).sum()
+    }
+
     pub(crate) fn due(&self) -> Duration {
         self.loops.iter().map(|own| own.due).min().unwrap_or(Duration::MAX)
     }

@@ -342,6 +342,13 @@ impl Store for ClusterStore {
                     },
                 }
             }
+            MessageOwner::Holder => {
+                if let Some(Holder::Other(holder)) = self.holders.of(flow.local.ip()) {
+                    let message = link::postponed(flow, data, &self.names);
+                    self.linked.note(self.handle.relay(holder, message));
+                }
+                Forwarding::Forwarded
+            }
         }
     }
 

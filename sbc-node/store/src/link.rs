@@ -6,7 +6,8 @@
 //! peer ◀─ node 1                        ◀─ transmit ─ node 2
 //! ```
 //!
-//! A message is passed on at most once, and may be lost like a datagram.
+//! A message is passed on at most once, and may be lost like a datagram. Only a new INVITE follows its
+//! address through each move.
 //!
 //! Looking up a dialog of another node needs no message: every node has the records of all dialogs.
 
@@ -100,6 +101,12 @@ fn flow_in(flow: &wire::LinkFlow, names: &Names) -> Result<Flow, RecordError> {
 pub fn received(flow: &Flow, data: &Bytes, names: &Names) -> Bytes {
     let (flow, data) = (flow_out(flow, names), data.clone());
     encode(Body::Received(wire::LinkMessage { flow, data }))
+}
+
+/// Encodes a datagram that has waited for the move of its address, for the next holder.
+pub fn postponed(flow: &Flow, data: &Bytes, names: &Names) -> Bytes {
+    let (flow, data) = (flow_out(flow, names), data.clone());
+    encode(Body::Postponed(wire::LinkMessage { flow, data }))
 }
 
 /// Encodes a message to be sent on `flow`, for the node that has the flow.
@@ -199,6 +206,15 @@ impl Link {
                 };
                 let here = Input::Here { flow, data: message.data };
                 Ok(is_ready && self.delivery.offer_now(shard, here))
+            }
+            Body::Postponed(message) => {
+                let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
+                let flow = flow_in(&flow, &self.names)?;
+                if flow.conn.is_some() || flow.transport.is_reliable() {
+                    return Err(RecordError::Bad("connection"));
+                }
+                let shard = self.delivery.shard_of(self.hints.of_message(&message.data).0);
+                Ok(self.delivery.offer_now(shard, Input::Message { flow, data: message.data }))
             }
             Body::Transmit(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;

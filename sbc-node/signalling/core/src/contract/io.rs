@@ -288,6 +288,8 @@ pub enum MessageOwner {
     Dialog(Box<str>),
     /// A transaction of the node with this number.
     Node(u16),
+    /// A new call, for the node that holds the address at which its datagram arrived.
+    Holder,
 }
 
 /// A write to the replicated state.

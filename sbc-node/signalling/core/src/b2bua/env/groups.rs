@@ -37,7 +37,7 @@ pub(crate) struct SuspendedCalls {
     pub(crate) parked: Vec<(Flow, Bytes)>,
 }
 
-/// A request that came to an address in transit.
+/// A request that came to an address on the move.
 #[derive(Debug)]
 pub(crate) struct StrandedRequest {
     pub(crate) flow: Flow,
@@ -64,6 +64,8 @@ pub(crate) struct AddressGroups {
     states: HashMap<u32, GroupState>,
     suspended: BTreeMap<u32, SuspendedCalls>,
     in_transit: BTreeMap<u32, Transit>,
+    /// The datagrams with new INVITEs that came to a leaving group, oldest first.
+    postponed: BTreeMap<u32, Vec<StrandedRequest>>,
 }
 
 impl AddressGroups {
@@ -98,6 +100,18 @@ impl AddressGroups {
         {
             requests.push(request);
         }
+    }
+
+    /// Keeps a new INVITE for the next holder of its group.
+    pub(crate) fn postpone(&mut self, group: u32, invite: StrandedRequest) {
+        let invites = self.postponed.entry(group).or_default();
+        if invites.len() < PARKED_MAX {
+            invites.push(invite);
+        }
+    }
+
+    pub(crate) fn take_postponed(&mut self, group: u32) -> Vec<StrandedRequest> {
+        self.postponed.remove(&group).unwrap_or_default()
     }
 
     /// Keeps the leg of a failed BYE, if its group is in transit.
@@ -150,7 +164,8 @@ impl AddressGroups {
     /// The number of suspended calls, including those that only wait to pass their messages on.
     pub(crate) fn suspended_calls(&self) -> usize {
         let ringing = self.suspended.values().map(|suspended| suspended.records.len().max(1));
-        ringing.chain(self.in_transit.values().map(|transit| transit.requests.len().min(1))).sum()
+        let stranded = self.in_transit.values().filter(|transit| !transit.requests.is_empty());
+        ringing.sum::<usize>() + stranded.count() + self.postponed.len()
     }
 
     /// The groups that have suspended calls.

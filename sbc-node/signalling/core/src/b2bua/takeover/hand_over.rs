@@ -13,6 +13,8 @@
 //! From the last round or the loss of the lease until one of these two changes, the group is *in
 //! transit*. Requests over its connections wait then, because no peer repeats them. A BYE waits too,
 //! because the end of its call could not be written.
+//!
+//! A new INVITE over UDP becomes no call at a leaving group. It waits, and goes to the next holder.
 
 use std::time::Duration;
 
@@ -21,7 +23,7 @@ use bytes::Bytes;
 use crate::b2bua::call::{Attempt, ExchangeKind, Leg, Phase, Setup, Stage};
 use crate::b2bua::env::{Cx, GroupState, StrandedRequest, Waiter};
 use crate::b2bua::view::CallView;
-use crate::contract::{HandOverRound, Input, StoreId};
+use crate::contract::{HandOverRound, Input, MessageOwner, Output, StoreId};
 use crate::net::{Flow, Transport};
 use crate::sip::{Message, Method};
 
@@ -48,6 +50,15 @@ pub(crate) fn end_transit(cx: &mut Cx<'_>, group: u32, state: GroupState) {
     for StrandedRequest { flow, data, until } in cx.env.node.groups.end_transit(group, state) {
         if cx.now < until {
             receive_again(cx, flow, data);
+        }
+    }
+    for StrandedRequest { flow, data, until } in cx.env.node.groups.take_postponed(group) {
+        match state {
+            _ if cx.now >= until => {}
+            GroupState::Absent => {
+                cx.env.out.push_back(Output::FindNode { wanted: MessageOwner::Holder, flow, data });
+            }
+            GroupState::Here | GroupState::Leaving => receive_again(cx, flow, data),
         }
     }
 }
@@ -109,16 +120,24 @@ pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
             return true;
         }
     }
-    if strands(cx, flow, message) {
-        return true;
-    }
-    // A caller retransmits an INVITE over UDP (RFC 3261 §17.1.1.2), and then reaches the next
-    // holder of the address.
-    message.method() == Some(&Method::Invite)
+    strands(cx, flow, message) || leaves_to_next_holder(cx, flow, message)
+}
+
+/// Keeps or drops a datagram that would begin a call at an address on the move. Returns true if it did.
+fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
+    let is_new_call = message.method() == Some(&Method::Invite)
         && flow.transport == Transport::Udp
         && cx.group_state(flow) != GroupState::Here
         && message.to_tag().is_none()
-        && !cx.env.txn.is_retransmission(message)
+        && !cx.env.txn.is_retransmission(message);
+    // The caller's retransmissions would reach the next holder too, but each lost one doubles its
+    // wait (RFC 3261 §17.1.1.2).
+    if is_new_call && cx.group_state(flow) == GroupState::Leaving && !cx.env.node.is_sent_here {
+        let (data, until) = (message.as_bytes().clone(), cx.now + STRANDED_WAIT);
+        let group = cx.group_of_flow(flow);
+        cx.env.node.groups.postpone(group, StrandedRequest { flow: *flow, data, until });
+    }
+    is_new_call
 }
 
 /// The finished write of a call whose 2xx is still withheld: see

@@ -10,7 +10,8 @@ use super::world::*;
 use crate::consult::{Consulting, Findings, Reply};
 use crate::contract::HandOverRound::{self, Last, Patient};
 use crate::contract::{
-    AdoptMode, Command, EndCause, EndedBy, GroupChange, Input, ReplicatedCall, WallClock,
+    AdoptMode, Command, EndCause, EndedBy, GroupChange, Input, MessageOwner, ReplicatedCall,
+    WallClock,
 };
 use crate::media::Side;
 use crate::net::{ConnId, Flow, Transport};
@@ -477,9 +478,32 @@ fn rfc3261_17_1_1_2_a_new_invite_is_left_to_the_next_holder() {
         w.nothing(Who::A);
         w.nothing(Who::B);
     }
-    w.group_is(GroupChange::Held);
-    w.says(Who::A, &text);
-    w.expect(Who::B, "INVITE");
+    w.group_is(moved(&[]));
+    let [(MessageOwner::Holder, flow, data)] = &w.elsewhere[..] else {
+        panic!("passed on: {:?}", w.elsewhere);
+    };
+
+    let mut next = node(2);
+    next.input(Input::Message { flow: *flow, data: data.clone() });
+    next.expect(Who::B, "INVITE");
+    next.says(Who::A, &text);
+    next.nothing(Who::B);
+}
+
+#[test]
+fn a_new_invite_outlasts_a_move_that_is_called_off_but_not_a_long_one() {
+    for (wait_ms, rings) in [(1_900, true), (2_000, false)] {
+        let mut w = node(1);
+        let text = invite_text(&mut w, &sdp(SDP_A));
+        w.hand_over(Patient);
+        w.says(Who::A, &text);
+        w.ms(wait_ms);
+        w.group_is(GroupChange::Held);
+        if rings {
+            w.expect(Who::B, "INVITE");
+        }
+        w.nothing(Who::B);
+    }
 }
 
 #[test]
