@@ -32,7 +32,7 @@ pub(crate) struct Facts {
     tried: Option<CdrLeg>,
     status: u16,
     reason: Cow<'static, str>,
-    has_ended: bool,
+    ended_by: Option<EndedBy>,
     end_reason: Option<Box<str>>,
     replicated: bool,
     written: Written,
@@ -127,9 +127,9 @@ impl Facts {
         !matches!(self.status, 401 | 407) || self.written != Written::Never
     }
 
-    /// Whether the call has ended here, while the replicated state may still have its record.
-    pub(crate) fn has_stale_record(&self) -> bool {
-        self.has_ended && self.written != Written::Never
+    /// Who has ended the call here, if the replicated state may still have its record.
+    pub(crate) fn end_of_record(&self) -> Option<EndedBy> {
+        self.ended_by.filter(|_| self.written != Written::Never)
     }
 
     /// A route has refused the call before any target was tried.
@@ -257,13 +257,13 @@ impl Facts {
         self.end_reason = reason.map(Into::into);
     }
 
-    pub(crate) fn ended(&mut self) {
-        self.has_ended = true;
+    pub(crate) fn ended(&mut self, by: EndedBy) {
+        self.ended_by = Some(by);
     }
 
     /// Another node decides whether the call has ended, so it may come back.
     pub(crate) fn end_handed_over(&mut self) {
-        self.has_ended = false;
+        self.ended_by = None;
     }
 
     /// The attempts and the last leg that was tried, for the final CDR.

@@ -234,7 +234,7 @@ impl Call {
     fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
         self.recordings.end(cx, Scope::of(self.view()), by);
         let media = self.release(cx);
-        self.facts.ended();
+        self.facts.ended(by);
         if self.facts.needs_cdr() {
             match self.facts.is_completed() {
                 true => cx.env.stats.completed += 1,

@@ -39,11 +39,11 @@ impl CallTable {
         call.follow_up(cx, &self.hasher);
         if call.view().is_over() {
             call.forget(cx);
-            if call.facts.has_stale_record() {
+            if let Some(by) = call.facts.end_of_record() {
                 if self.ended.len() >= ENDED_MAX {
                     self.ended.pop_front();
                 }
-                self.ended.push_back(key.id);
+                self.ended.push_back((key.id, by));
             }
             self.slots.remove(key.index as usize);
             // A call that moved to another node may have come back while its last

@@ -180,6 +180,7 @@ impl CallTable {
             self.with(cx, key, Call::leave);
             self.by_id.remove(&id);
         }
+        self.ended.retain(|(ended, by)| *ended != id || !is_overruled(*by));
     }
 
     /// Handles a failed write of a call after the node has lost its lease, and with it its floating
@@ -235,7 +236,9 @@ impl Call {
             Phase::Ending(ending) => {
                 // The other node reports the outcome of a transfer. If that has failed, the call goes
                 // on, and may come back here.
-                if ending.transfer.take().is_some() {
+                if ending.transfer.take().is_some()
+                    || self.facts.end_of_record().is_some_and(is_overruled)
+                {
                     self.facts.end_handed_over();
                 }
                 return;
@@ -292,6 +295,12 @@ impl Call {
         cx.env.txn.forget(setup.server);
         self.release(cx);
     }
+}
+
+/// Whether an end here stops counting when another node has the call. A node that wakes up from a stall
+/// runs the timers of calls that have moved on, and these calls may come back.
+fn is_overruled(by: EndedBy) -> bool {
+    matches!(by, EndedBy::Sbc(_))
 }
 
 /// Handles the 2xx of an attempt if the call would have no audio, and then returns true.

@@ -34,7 +34,7 @@ use super::recording::{Recordings, Scope};
 use super::takeover::repeated::AnsweredInvites;
 use super::view::{CallView, CallViews};
 use crate::call_id::CallId;
-use crate::contract::ClockStep;
+use crate::contract::{ClockStep, EndedBy};
 
 /// Calls of one shard.
 #[derive(Default)]
@@ -43,7 +43,7 @@ pub(crate) struct CallTable {
     by_id: HashMap<CallId, u32>,
     /// The calls that ended last, oldest first. Until the end of a call is written, its record is
     /// still in the replicated state, and the call must not be restored from it.
-    ended: VecDeque<CallId>,
+    ended: VecDeque<(CallId, EndedBy)>,
     answered_elsewhere: AnsweredInvites,
     /// Requests outside dialogs that are being forwarded.
     pub(crate) relays: Relays,
@@ -103,7 +103,7 @@ impl CallTable {
 
     /// Whether a call has ended here recently.
     fn has_ended(&self, id: CallId) -> bool {
-        self.ended.contains(&id)
+        self.ended.iter().any(|(ended, _)| *ended == id)
     }
 
     /// Puts a new call into the table.

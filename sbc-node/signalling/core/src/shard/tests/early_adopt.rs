@@ -59,6 +59,23 @@ fn tag_of(call: &Ringing) -> &str {
 }
 
 #[test]
+fn a_call_that_timed_out_at_a_stalled_node_comes_back_answered() {
+    let (mut stalled, call) = ring("", None);
+    let mut next = survivor(&call);
+    next.answer(Who::B, &call.invite, 200, "bobtag", &sdp(SDP_B));
+    let record = next.records.last().unwrap().clone();
+    let adopt = || Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Address };
+
+    stalled.ms(70_000);
+    assert_eq!(stalled.cdrs.len(), 1);
+    stalled.input(adopt());
+    assert_eq!(stalled.core.stats().calls, 0, "its end is not written yet");
+    stalled.input(Input::Command(Command::Forget(record.id)));
+    stalled.input(adopt());
+    assert_eq!(stalled.core.stats().calls, 1);
+}
+
+#[test]
 fn the_answer_comes_through_the_survivor() {
     let (_, call) = ring("", Some((180, "")));
     let mut w = survivor(&call);
