@@ -11,7 +11,7 @@ use super::step::Step;
 use sbc_cluster::Timing;
 use sbc_edge::floating::{Lifetime, PERMIT_MARGIN, Placed};
 
-/// After this long without a fresh confirmation, an older one is accepted.
+/// After this long without a fresh confirmation, an older one may be accepted.
 const LATE: Duration = Duration::from_millis(400);
 /// Two confirmations whose times are closer than this are the same one.
 const SAME_CONFIRMATION: Duration = Duration::from_millis(1);
@@ -103,6 +103,8 @@ pub(super) struct Addresses {
     round: Round,
     /// The time at which the confirmation for the last round was requested.
     confirmed_at: Option<Instant>,
+    /// The time at which the due round has first refused a confirmation as too old.
+    refused_at: Option<Instant>,
     announce_at: Vec<Instant>,
     pending: Option<DeviceOrder>,
 }
@@ -130,6 +132,7 @@ impl Addresses {
             unknown_gone_at: now + expiry,
             round: Round::Unneeded,
             confirmed_at: None,
+            refused_at: None,
             announce_at: Vec::new(),
             pending: None,
         }
@@ -168,6 +171,7 @@ impl Addresses {
         }
         if !self.is_active() {
             self.round = Round::Unneeded;
+            self.refused_at = None;
             self.announce_at.clear();
             return None;
         }
@@ -192,7 +196,10 @@ impl Addresses {
 
     fn begin_round(&mut self, step: &mut Step<'_, impl Host>) {
         let now = step.now;
-        let Some(age) = step.facts.lease_age else { return };
+        let Some(age) = step.facts.lease_age else {
+            self.refused_at = None;
+            return;
+        };
         let since = match self.round {
             Round::Running { .. } => return,
             Round::Due { since } => since,
@@ -205,7 +212,8 @@ impl Addresses {
             return;
         }
         if age > self.lifetime.fresh {
-            if now < since + LATE {
+            if !self.is_starved(now, age) {
+                self.refused_at.get_or_insert(now);
                 return;
             }
             step.status.address_late += 1;
@@ -218,6 +226,14 @@ impl Addresses {
         }
         self.round = Round::Running { since: now };
         self.confirmed_at = Some(confirmed_at);
+        self.refused_at = None;
+    }
+
+    /// Whether no fresh confirmation is to be expected. One that has waited through an outage proves
+    /// nothing, so this one must have been requested after an old one was seen.
+    fn is_starved(&self, now: Instant, age: Duration) -> bool {
+        matches!(self.round, Round::Due { since } if now >= since + LATE)
+            && self.refused_at.is_some_and(|refused_at| refused_at + age < now)
     }
 
     /// Takes the result of the last order.
@@ -274,12 +290,9 @@ impl Addresses {
 
     /// Whether an address is taken, or the lease's confirmation allows that in this step.
     pub(super) fn is_ready(&self, step: &Step<'_, impl Host>, ip: IpAddr) -> bool {
-        let is_fresh = step.facts.lease_age.is_some_and(|age| age <= self.lifetime.fresh);
-        let is_round_due = match self.round {
-            Round::Unneeded => is_fresh,
-            Round::Due { since } => is_fresh || step.now >= since + LATE,
-            Round::Running { .. } => true,
-        };
+        let is_usable = |age| age <= self.lifetime.fresh || self.is_starved(step.now, age);
+        let is_round_due = matches!(self.round, Round::Running { .. })
+            || step.facts.lease_age.is_some_and(is_usable);
         is_round_due || self.all.iter().any(|a| a.placed.address == ip && a.is_taken())
     }
 

@@ -111,6 +111,36 @@ fn a_lease_that_returns_does_not_refresh_an_address_that_has_gone_elsewhere() {
     assert_eq!((w.holder(1), w.holder(2)), (Some(2), Some(1)));
 }
 
+/// Gives node 1 a confirmation that it has asked for 60 ms ago.
+fn confirm_late(w: &mut World) {
+    w.node(1).confirmed_at = w.now - Duration::from_millis(60);
+    w.give(1, Input::Tick);
+}
+
+#[test]
+fn a_confirmation_that_has_waited_through_an_outage_refreshes_no_address() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.node(1).is_cut_off = true;
+    w.run_ms(500);
+    confirm_late(&mut w);
+    w.run_ms(40);
+    w.node(1).is_stopped = true;
+    w.run_ms(2_000);
+    assert_eq!((w.holder(1), w.node(1).machine.status().address_late), (Some(2), 0));
+}
+
+#[test]
+fn a_node_whose_confirmations_are_all_old_keeps_its_address() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.node(1).is_cut_off = true;
+    for _ in 0..30 {
+        w.run_ms(100);
+        confirm_late(&mut w);
+        assert_eq!(w.holder(1), Some(1));
+    }
+    assert_ne!(w.node(1).machine.status().address_late, 0);
+}
+
 #[test]
 fn a_fence_closes_before_the_short_delay_has_passed_since_the_last_confirmation() {
     let mut w = World::new(&[ONE]);
