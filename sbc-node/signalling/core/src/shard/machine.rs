@@ -177,6 +177,7 @@ impl Core {
                 // Calls outlive connections.
                 if let Some(conn) = flow.conn {
                     cx.env.peers.closed(&flow);
+                    cx.env.node.groups.conn_closed(conn);
                     super::users::conn_closed(&mut cx, conn);
                     self.calls.conn_closed(&mut cx, conn);
                 }

@@ -12,7 +12,7 @@ use crate::b2bua::call::Leg;
 use crate::call_id::CallId;
 use crate::contract::{ClockStep, ReplicatedCall};
 use crate::ids::ShardHint;
-use crate::net::Flow;
+use crate::net::{ConnId, Flow};
 
 /// Messages that wait for the move of one group. Further ones are dropped.
 const PARKED_MAX: usize = 16_384;
@@ -37,23 +37,36 @@ pub(crate) struct SuspendedCalls {
     pub(crate) parked: Vec<(Flow, Bytes)>,
 }
 
-/// A request that came to an address on the move.
+/// A new INVITE that came to a leaving address over UDP.
 #[derive(Debug)]
-pub(crate) struct StrandedRequest {
+pub(crate) struct PostponedInvite {
     pub(crate) flow: Flow,
     pub(crate) data: Bytes,
     /// Later it is dropped.
     pub(crate) until: Instant,
 }
 
-/// The time in which the next holder of an absent group is not known.
+/// A request that came to an address in transit.
 #[derive(Debug)]
+pub(crate) struct StrandedRequest {
+    pub(crate) flow: Flow,
+    pub(crate) data: Bytes,
+    /// Later it is dropped.
+    pub(crate) until: Instant,
+    /// It takes the place of `until` if the request's connection outlasts the transit.
+    pub(crate) until_connected: Instant,
+}
+
+/// The time in which the next holder of an absent group is not known.
+#[derive(Debug, Default)]
 struct Transit {
     /// The group has been in transit since this process started. The former process may have left its
     /// addresses on the devices.
     is_first: bool,
     /// Oldest first.
     requests: Vec<StrandedRequest>,
+    /// Their connections, while these are open.
+    conns: HashSet<ConnId>,
     /// The legs of ended calls whose BYE has failed meanwhile.
     byes: Vec<(Leg, ShardHint)>,
 }
@@ -64,8 +77,8 @@ pub(crate) struct AddressGroups {
     states: HashMap<u32, GroupState>,
     suspended: BTreeMap<u32, SuspendedCalls>,
     in_transit: BTreeMap<u32, Transit>,
-    /// The datagrams with new INVITEs that came to a leaving group, oldest first.
-    postponed: BTreeMap<u32, Vec<StrandedRequest>>,
+    /// Oldest first.
+    postponed: BTreeMap<u32, Vec<PostponedInvite>>,
 }
 
 impl AddressGroups {
@@ -80,7 +93,7 @@ impl AddressGroups {
     /// The addresses of a group are gone, and may yet come back.
     pub(crate) fn begin_transit(&mut self, group: u32) {
         let is_first = self.states.insert(group, GroupState::Absent).is_none();
-        let transit = Transit { is_first, requests: Vec::new(), byes: Vec::new() };
+        let transit = Transit { is_first, ..Transit::default() };
         self.in_transit.entry(group).or_insert(transit);
     }
 
@@ -95,22 +108,29 @@ impl AddressGroups {
 
     /// Keeps a request until the end of its group's transit.
     pub(crate) fn strand(&mut self, group: u32, request: StrandedRequest) {
-        if let Some(Transit { requests, .. }) = self.in_transit.get_mut(&group)
+        if let Some(Transit { requests, conns, .. }) = self.in_transit.get_mut(&group)
             && requests.len() < PARKED_MAX
         {
+            conns.extend(request.flow.conn);
             requests.push(request);
         }
     }
 
+    pub(crate) fn conn_closed(&mut self, conn: ConnId) {
+        for transit in self.in_transit.values_mut() {
+            transit.conns.remove(&conn);
+        }
+    }
+
     /// Keeps a new INVITE for the next holder of its group.
-    pub(crate) fn postpone(&mut self, group: u32, invite: StrandedRequest) {
+    pub(crate) fn postpone(&mut self, group: u32, invite: PostponedInvite) {
         let invites = self.postponed.entry(group).or_default();
         if invites.len() < PARKED_MAX {
             invites.push(invite);
         }
     }
 
-    pub(crate) fn take_postponed(&mut self, group: u32) -> Vec<StrandedRequest> {
+    pub(crate) fn take_postponed(&mut self, group: u32) -> Vec<PostponedInvite> {
         self.postponed.remove(&group).unwrap_or_default()
     }
 
@@ -128,10 +148,24 @@ impl AddressGroups {
         transit.map(|transit| std::mem::take(&mut transit.byes)).unwrap_or_default()
     }
 
-    /// The group has a holder again. Returns the requests that have waited.
-    pub(crate) fn end_transit(&mut self, group: u32, state: GroupState) -> Vec<StrandedRequest> {
+    /// The group has a holder again. Returns the requests that have waited, but not for too long.
+    pub(crate) fn end_transit(
+        &mut self,
+        now: Instant,
+        group: u32,
+        state: GroupState,
+    ) -> Vec<(Flow, Bytes)> {
         self.set(group, state);
-        self.in_transit.remove(&group).map(|transit| transit.requests).unwrap_or_default()
+        let Transit { requests, conns, .. } = self.in_transit.remove(&group).unwrap_or_default();
+        let is_awaited = |request: &StrandedRequest| {
+            let is_connected = request.flow.conn.is_some_and(|conn| conns.contains(&conn));
+            now < if is_connected { request.until_connected } else { request.until }
+        };
+        requests
+            .into_iter()
+            .filter(is_awaited)
+            .map(|request| (request.flow, request.data))
+            .collect()
     }
 
     pub(crate) fn suspend(&mut self, record: ReplicatedCall) {

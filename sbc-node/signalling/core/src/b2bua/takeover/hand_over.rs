@@ -21,14 +21,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::b2bua::call::{Attempt, ExchangeKind, Leg, Phase, Setup, Stage};
-use crate::b2bua::env::{Cx, GroupState, StrandedRequest, Waiter};
+use crate::b2bua::env::{Cx, GroupState, PostponedInvite, StrandedRequest, Waiter};
 use crate::b2bua::view::CallView;
 use crate::contract::{HandOverRound, Input, MessageOwner, Output, StoreId};
 use crate::net::{Flow, Transport};
 use crate::sip::{Message, Method};
 
-/// The longest wait of a request other than BYE for the end of a transit. By then its connection was
-/// reset, and its sender may have given up: a 2xx would get no ACK.
+/// The longest wait of a request other than BYE for the end of a transit, if its connection was reset.
+/// Its sender may have given up then: a 2xx would get no ACK.
 const STRANDED_WAIT: Duration = Duration::from_secs(2);
 
 /// The next step of a call while an address group leaves.
@@ -47,12 +47,10 @@ pub(crate) enum Step {
 }
 
 pub(crate) fn end_transit(cx: &mut Cx<'_>, group: u32, state: GroupState) {
-    for StrandedRequest { flow, data, until } in cx.env.node.groups.end_transit(group, state) {
-        if cx.now < until {
-            receive_again(cx, flow, data);
-        }
+    for (flow, data) in cx.env.node.groups.end_transit(cx.now, group, state) {
+        receive_again(cx, flow, data);
     }
-    for StrandedRequest { flow, data, until } in cx.env.node.groups.take_postponed(group) {
+    for PostponedInvite { flow, data, until } in cx.env.node.groups.take_postponed(group) {
         match state {
             _ if cx.now >= until => {}
             GroupState::Absent => {
@@ -85,7 +83,9 @@ fn strands(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     let group = cx.group_of_flow(flow);
     let Some(wait) = wait_in_transit(cx, group, flow, message) else { return false };
     let data = message.as_bytes().clone();
-    cx.env.node.groups.strand(group, StrandedRequest { flow: *flow, data, until: cx.now + wait });
+    // A stall can keep a connection from being reset. Its peer then repeats nothing, and waits on.
+    let (until, until_connected) = (cx.now + wait, cx.now + cx.env.txn.config().timers.f);
+    cx.env.node.groups.strand(group, StrandedRequest { flow: *flow, data, until, until_connected });
     true
 }
 
@@ -135,7 +135,7 @@ fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
     if is_new_call && cx.group_state(flow) == GroupState::Leaving && !cx.env.node.is_sent_here {
         let (data, until) = (message.as_bytes().clone(), cx.now + STRANDED_WAIT);
         let group = cx.group_of_flow(flow);
-        cx.env.node.groups.postpone(group, StrandedRequest { flow: *flow, data, until });
+        cx.env.node.groups.postpone(group, PostponedInvite { flow: *flow, data, until });
     }
     is_new_call
 }

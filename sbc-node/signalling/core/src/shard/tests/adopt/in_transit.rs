@@ -27,8 +27,12 @@ fn call_in_cluster() -> (World, UpCall) {
     call_with(Settings { node: Some(1), ..settings(1) })
 }
 
+fn connection_of_b() -> Flow {
+    Flow { transport: Transport::Tcp, conn: Some(ConnId(7)), ..Who::B.flow() }
+}
+
 fn b_says_over_tcp(w: &mut World, call: &UpCall, method: &str, rest: &str) {
-    let flow = Flow { transport: Transport::Tcp, conn: Some(ConnId(7)), ..Who::B.flow() };
+    let flow = connection_of_b();
     let text = b_request(w, &call.invite, "bobtag", method, 1, rest);
     w.input(Input::Message { flow, data: wire_form(&text.replace("/UDP", "/TCP")).into() });
 }
@@ -85,13 +89,20 @@ fn a_request_over_a_connection_follows_its_call_to_the_next_node() {
 }
 
 #[test]
-fn only_a_bye_waits_for_long_until_its_address_is_back() {
-    for (method, away_ms, is_passed_on) in
-        [("INFO", 1_000, true), ("INFO", 5_000, false), ("BYE", 5_000, true)]
-    {
+fn after_a_reset_only_a_bye_waits_for_long_until_its_address_is_back() {
+    for (method, is_reset, away_ms, is_passed_on) in [
+        ("INFO", true, 1_000, true),
+        ("INFO", true, 5_000, false),
+        ("INFO", false, 5_000, true),
+        ("INFO", false, 32_000, false),
+        ("BYE", true, 5_000, true),
+    ] {
         let (mut w, call) = call_in_cluster();
         group_is(&mut w, GroupChange::Lost);
         b_says_over_tcp(&mut w, &call, method, "");
+        if is_reset {
+            w.input(Input::ConnClosed { flow: connection_of_b() });
+        }
         w.ms(away_ms);
         w.nothing(Who::A);
         group_is(&mut w, GroupChange::Held);
