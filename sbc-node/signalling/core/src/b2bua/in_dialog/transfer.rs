@@ -131,7 +131,10 @@ impl Bridge<'_> {
         let has_session = self.leg(side.other()).is_some_and(|leg| leg.sdp.is_agreed());
         let has_first_offer = !has_session && self.pending_offer(side.other(), true).is_some();
         let busy = self.is_in_transfer() || has_first_offer;
-        let refusal = match (busy, other_method, forwards) {
+        // The node before us has had this REFER, and the call is still here: its transfer has failed.
+        let seq = request.cseq().map_or(0, |cseq| cseq.number);
+        let is_copy = self.leg(side).is_some_and(|leg| leg.dialog.has_inherited_request(seq));
+        let refusal = match (busy || is_copy, other_method, forwards) {
             // Another node may have this call.
             _ if cx.env.node.lacks_majority => Some(503),
             (true, _, _) => Some(491),
@@ -157,7 +160,6 @@ impl Bridge<'_> {
             out.header(HeaderName::ReferSub, "false");
         }
         cx.respond(self.view().recipient(side), pending.server, 202, out.finish());
-        let seq = request.cseq().map_or(0, |c| c.number);
         self.begin_transfer(cx, step, Transfer::new(side, seq, is_silent));
         self.notify_progress(cx, 100);
     }

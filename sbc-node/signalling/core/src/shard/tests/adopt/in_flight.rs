@@ -427,6 +427,20 @@ fn rfc3515_2_4_4_the_next_node_reports_the_failure_of_an_interrupted_transfer() 
     hang_up(&mut w, &call);
 }
 
+#[test]
+fn a_refer_whose_202_was_lost_does_not_begin_its_failed_transfer_again() {
+    let (mut old, call) = call_with(settings(1));
+    transfer(&mut old, &call);
+    let mut w = take_over(&old);
+    let notify = w.expect(Who::A, "NOTIFY");
+    w.answer(Who::A, &notify, 200, "", "");
+    a_says(&mut w, &call, "REFER", 102, REFER_TO);
+    w.expect(Who::A, "491");
+    w.nothing(Who::B);
+    a_says(&mut w, &call, "REFER", 103, REFER_TO);
+    w.expect(Who::A, "202");
+}
+
 /// B accepts the re-INVITE that connects it with the target.
 fn transferee_accepts(w: &mut World) {
     let mut sent = crate::shard::tests::hoster::received(w, Who::B).into_iter();
