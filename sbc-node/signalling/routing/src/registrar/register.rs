@@ -166,8 +166,12 @@ fn carry_out(
         return Ok(Done { aor, leaves: true, arrival: None });
     }
     let mut unseen = Vec::new();
+    let removes = !matches!(&wish, Wish::Contacts(all) if all.iter().all(|it| it.seconds > 0));
     let (new, leaves) = match wish {
         Wish::Nothing => return Ok(Done { aor, leaves: false, arrival: None }),
+        _ if !flow.transport.is_reliable() && table.is_overtaken(now, &aor, message) => {
+            return Err(out_of_order());
+        }
         Wish::Contacts(contacts)
             if granted.is_none() && is_done(table, now, &aor, message, &contacts) =>
         {
@@ -188,6 +192,9 @@ fn carry_out(
     let arrival = Arrival::of(&aor, flow, table.of(&aor), &new);
     table.replace_for(Some((flow, message)), now, &aor, new).map_err(full)?;
     table.delete_unseen(&aor, unseen);
+    if removes {
+        table.note_removal(now, &aor, message);
+    }
     Ok(Done { aor, leaves, arrival })
 }
 

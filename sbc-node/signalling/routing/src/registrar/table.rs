@@ -8,6 +8,7 @@
 
 mod moves;
 mod pings;
+mod removals;
 mod wakes;
 mod writes;
 
@@ -34,6 +35,7 @@ use crate::timer::{TimerKey, TimerWheel};
 pub use moves::PhoneMove;
 use moves::{Departures, Moves};
 use pings::ping_id;
+use removals::Removals;
 
 /// One address of record. A name of usual length and the first binding are stored inline, because
 /// the time of a lookup is the number of dependent memory reads.
@@ -192,6 +194,7 @@ pub struct Bindings {
     /// Slots of the addresses of record with a contact on each connection.
     by_conn: HashMap<ConnId, SmallVec<[u32; 2]>>,
     departures: Departures,
+    removals: Removals,
     moves: Moves,
     due: VecDeque<Due>,
     stats: Stats,
@@ -229,6 +232,7 @@ impl Bindings {
             wheel: TimerWheel::with_capacity(epoch, capacity),
             by_conn: HashMap::new(),
             departures: Departures::default(),
+            removals: Removals::default(),
             moves: Moves { waiting: Vec::new(), next: epoch },
             due: VecDeque::new(),
             stats: Stats::default(),

@@ -237,6 +237,20 @@ fn rfc3261_10_3_an_old_request_of_the_same_call_id_changes_nothing() {
 }
 
 #[test]
+fn a_late_copy_does_not_bring_a_removed_binding_back() {
+    for removal in ["Contact: <sip:a@h>;expires=0\r\n", "Contact: *\r\nExpires: 0\r\n"] {
+        let mut b = Bench::new(policy());
+        let first = b.message("Contact: <sip:a@h>\r\n");
+        b.send(&first);
+        b.register(removal);
+        assert_eq!((b.send(&first).status, b.contacts("alice").len()), (500, 0));
+        // A phone may restart with the same Call-ID.
+        b.run(6);
+        assert_eq!((b.send(&first).status, b.contacts("alice").len()), (200, 1));
+    }
+}
+
+#[test]
 fn rfc3261_10_3_all_or_nothing() {
     let mut b = Bench::new(policy());
     b.register("Contact: <sip:a@h1>\r\n");
