@@ -5,7 +5,7 @@
 //! what it knows then.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(crate) struct BindingWriter {
     names: Arc<Names>,
     stats: Arc<StoreStats>,
     failed: Mutex<BTreeMap<Box<str>, Failed>>,
+    /// The number of the next write.
+    writes: AtomicU64,
 }
 
 /// The failed writes of a user.
@@ -54,14 +56,27 @@ struct Deletion {
     gone: Gone,
     /// The log index of the row that was to be deleted.
     row: Option<u64>,
+    /// The number of its write.
+    write: u64,
+}
+
+impl Deletion {
+    /// Whether a committed write has registered the contact again. The shard cannot tell that later: after
+    /// a failure of the disk, its own rows are those of an earlier run.
+    fn is_undone_by(&self, write: &Write) -> bool {
+        self.write < write.number && write.contacts.contains(&self.gone.contact)
+    }
 }
 
 /// The commands of one record, until all of them are answered.
 struct Write {
+    number: u64,
     shard: usize,
     aor: Box<str>,
     /// The id by which the shard waits for the result.
     waiter: Option<StoreId>,
+    /// The contacts that it registers.
+    contacts: Vec<u64>,
     deletions: Vec<Deletion>,
     /// The number of commands without an answer, and the worst answer so far.
     progress: Mutex<(usize, WriteOutcome)>,
@@ -99,8 +114,8 @@ impl BindingWriter {
         names: Arc<Names>,
         stats: Arc<StoreStats>,
     ) -> Arc<BindingWriter> {
-        let failed = Mutex::default();
-        let writer = Arc::new(BindingWriter { handle, delivery, names, stats, failed });
+        let (failed, writes) = (Mutex::default(), AtomicU64::default());
+        let writer = Arc::new(BindingWriter { handle, delivery, names, stats, failed, writes });
         tokio::spawn(supervised("writes of bindings", repeat_failed(Arc::downgrade(&writer))));
         writer
     }
@@ -115,13 +130,16 @@ impl BindingWriter {
     ) {
         let key = aor_key(&record.aor);
         let commands = self.commands(key, &record);
+        let number = self.writes.fetch_add(1, Ordering::Relaxed);
         let deletion = |gone: &Gone| {
             let row = self.handle.read(|tables| row(tables, key, gone.contact).map(Binding::index));
-            Deletion { gone: *gone, row }
+            Deletion { gone: *gone, row, write: number }
         };
         let write = Arc::new(Write {
+            number,
             shard,
             waiter: wait.map(|_| id),
+            contacts: record.bindings.iter().map(|it| contact_key(&it.contact)).collect(),
             deletions: record.gone.iter().map(deletion).collect(),
             aor: record.aor,
             progress: Mutex::new((commands.len(), WriteOutcome::Committed)),
@@ -175,7 +193,12 @@ impl BindingWriter {
 
     fn finish(&self, write: &Write, outcome: WriteOutcome) {
         let is_settled = match outcome {
-            WriteOutcome::Committed => true,
+            WriteOutcome::Committed => {
+                if let Some(failed) = self.failed().get_mut(&write.aor) {
+                    failed.deletions.retain(|deletion| !deletion.is_undone_by(write));
+                }
+                true
+            }
             WriteOutcome::Refused => false,
             WriteOutcome::Failed => self.keep_failed(write),
         };
@@ -249,5 +272,47 @@ async fn repeat_failed(writer: Weak<BindingWriter>) {
             writer.repeat_some();
         }
         had_lease = has_lease;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sbc_cluster::{Cluster, Config};
+
+    use super::*;
+
+    const AOR: &str = "alice@example.com";
+
+    fn write(number: u64, contacts: &[u64], gone: &[u64]) -> Write {
+        let deletion = |contact: &u64| Deletion {
+            gone: Gone { contact: *contact, own_only: false },
+            row: None,
+            write: number,
+        };
+        Write {
+            number,
+            shard: 0,
+            aor: AOR.into(),
+            waiter: None,
+            contacts: contacts.to_vec(),
+            deletions: gone.iter().map(deletion).collect(),
+            progress: Mutex::new((0, WriteOutcome::Committed)),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_deletion_is_dropped_when_its_contact_has_registered_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
+        let delivery = Arc::new(Delivery::new(Vec::new()));
+        let writer = BindingWriter::start(handle.clone(), delivery, Arc::default(), Arc::default());
+        writer.finish(&write(1, &[], &[7, 8, 9]), WriteOutcome::Failed);
+        writer.finish(&write(0, &[7], &[]), WriteOutcome::Committed);
+        writer.finish(&write(2, &[8], &[]), WriteOutcome::Committed);
+        writer.finish(&write(3, &[9], &[]), WriteOutcome::Failed);
+        let open: Vec<u64> =
+            writer.failed()[AOR].deletions.iter().map(|it| it.gone.contact).collect();
+        assert_eq!(open, [7, 9]);
+        handle.stop();
     }
 }
