@@ -248,16 +248,25 @@ impl EndedCalls {
 }
 
 /// A call that has had no media since it was taken over had ended before: its BYE went to the former
-/// node. It is billed until that node was last seen.
+/// node. It is billed until that node was last seen. A call that a peer disowns right after the takeover
+/// has ended at some time in the hand-over delay, and is billed until its middle.
 fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
     // A node that completes another one's hang-up takes the call over after its end.
     let taken_ms = cdr.billing.takeovers.iter().rfind(|at_ms| **at_ms <= cdr.ended_ms);
     let (Some(&taken_ms), Some(answered_ms)) = (taken_ms, cdr.answered_ms) else {
         return cdr.ended_ms;
     };
-    let was_silent = cdr.ended_by == EndedBy::Sbc(EndCause::MediaTimeout)
-        && cdr.ended_ms <= taken_ms + media_timeout_ms + TIMEOUT_LATE_MS;
-    if was_silent { taken_ms.saturating_sub(handover_ms).max(answered_ms) } else { cdr.ended_ms }
+    let carried_ms = cdr.ended_ms - taken_ms;
+    let surplus_ms = match cdr.ended_by {
+        EndedBy::Sbc(EndCause::MediaTimeout)
+            if carried_ms <= media_timeout_ms + TIMEOUT_LATE_MS =>
+        {
+            carried_ms + handover_ms
+        }
+        EndedBy::Sbc(EndCause::PeerGone) if carried_ms <= handover_ms / 2 => handover_ms / 2,
+        EndedBy::Sbc(_) | EndedBy::Caller | EndedBy::Callee => return cdr.ended_ms,
+    };
+    cdr.ended_ms.saturating_sub(surplus_ms).max(answered_ms)
 }
 
 /// Without a lease, the BYEs of this node may not have reached the peers.
