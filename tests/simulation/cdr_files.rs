@@ -69,7 +69,8 @@ impl World {
             return;
         };
         let handle = self.nodes[node].process().expect("it runs").handle();
-        search.is_partial = self.reachable(node).count() < handle.read(|it| it.nodes().count());
+        let members = handle.read(|tables| tables.nodes().count());
+        search.unread = members.saturating_sub(self.reachable(node).count());
         for other in self.reachable(node).map(|other| &self.nodes[other]) {
             for text in other.copies.values().chain([&other.cdr_text()]) {
                 let calls =

@@ -272,13 +272,13 @@ pub async fn serve_searches(archive: Arc<Archive>, mut requests: mpsc::Receiver<
         let since_ms = started_ms.saturating_sub(CLOCKS_APART_MS);
         let filter = pb::CdrFilter { since_ms, until_ms: 0, calls };
         let Ok(survey) = Survey::take(&archive, archive.other_members(), LIST_WITHIN).await else {
-            request.is_partial = true;
+            request.unread = usize::MAX;
             continue;
         };
-        request.is_partial = survey.absent.iter().any(|absent| !absent.takes_no_part);
+        request.unread = survey.absent.iter().filter(|absent| !absent.takes_no_part).count();
         let mut scan = Scan::new(&survey, &filter);
         while let Some(part) = scan.next().await {
-            request.is_partial |= part.is_err();
+            request.unread += usize::from(part.is_err());
             let text = part.unwrap_or_default();
             request.found.extend(lines(&text).filter_map(RecordKey::of).map(|key| key.call));
         }

@@ -32,7 +32,7 @@ const NOTE_AFTER: Duration = Duration::from_millis(200);
 /// The time for which a node in doubt waits for another one that holds a CDR of the same call. Of two
 /// such nodes one waits twice as long, and then finds the CDR of the other.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The longest time for which a CDR waits for a node that may have its only copy, and the pause between
+/// The longest time for which a CDR waits for nodes that may have all its copies, and the pause between
 /// the searches.
 const ABSENT_PATIENCE: Duration = Duration::from_secs(120);
 const SEARCH_AGAIN: Duration = Duration::from_secs(2);
@@ -287,18 +287,19 @@ impl Ledger {
         }
     }
 
-    /// Takes the result of the search: the calls that have a CDR, in ascending order. `is_partial`: some
-    /// member's files were not read.
+    /// Takes the result of the search: the calls that have a CDR, in ascending order. The files of
+    /// `unread` members were not read.
     pub(super) fn searched(
         &mut self,
         now: Instant,
         replica: &impl Replica,
         found: &[CallId],
-        is_partial: bool,
+        unread: usize,
     ) {
         self.is_searching = false;
         let may_wait = |entry: &Entry| {
-            is_partial && entry.end.doubt == Doubt::LostDisk && now < entry.since + ABSENT_PATIENCE
+            let disks = if entry.end.doubt == Doubt::LostDisk { 1 } else { 2 };
+            unread >= disks && now < entry.since + ABSENT_PATIENCE
         };
         for call in self.calls_where(|entry| entry.stage == Stage::Searching) {
             if found.binary_search(&call).is_ok() {

@@ -84,7 +84,7 @@ enum Job {
     Answered(CallId, Result<CommandResult, ProposeError>),
     Searched {
         found: Vec<CallId>,
-        is_partial: bool,
+        unread: usize,
     },
     /// Answered once every CDR is in the writer's queue, an item or a note.
     Flush(SyncSender<()>),
@@ -96,8 +96,8 @@ pub struct SearchRequest {
     pub lines: Vec<Bytes>,
     /// The calls that have a CDR.
     pub found: Vec<CallId>,
-    /// Some member's files were not read.
-    pub is_partial: bool,
+    /// The number of members whose files were not read, or more.
+    pub unread: usize,
     jobs: Sender<Job>,
 }
 
@@ -106,7 +106,7 @@ impl Drop for SearchRequest {
         let mut found = std::mem::take(&mut self.found);
         found.sort_unstable();
         // The node may have stopped.
-        let _ = self.jobs.send(Job::Searched { found, is_partial: self.is_partial });
+        let _ = self.jobs.send(Job::Searched { found, unread: self.unread });
     }
 }
 
@@ -452,9 +452,7 @@ impl Settler {
                 self.enter(now, end.map(KeptStep::End));
             }
             Job::Answered(call, result) => self.ledger.answered(now, replica, call, result),
-            Job::Searched { found, is_partial } => {
-                self.ledger.searched(now, replica, &found, is_partial)
-            }
+            Job::Searched { found, unread } => self.ledger.searched(now, replica, &found, unread),
             Job::Flush(done) => {
                 self.note_all(now);
                 // The caller may no longer wait.
@@ -548,8 +546,7 @@ impl Settler {
                 Output::Write { call, line, mark } => self.unqueued.push_back((call, line, mark)),
                 Output::Search(lines) => {
                     let jobs = self.ended.jobs.clone();
-                    let search =
-                        SearchRequest { lines, found: Vec::new(), is_partial: false, jobs };
+                    let search = SearchRequest { lines, found: Vec::new(), unread: 0, jobs };
                     drop(self.searches.try_send(search));
                 }
                 Output::Note(end) => notes::add(&mut self.notes, &end),

@@ -142,7 +142,7 @@ impl World {
     fn step(&mut self, at: usize, event: Event) {
         let mut reachable = self.nodes.iter().filter(|node| !node.is_cut_off);
         let has_cdr = reachable.any(|node| node.file.len() + node.unsynced.len() > 0);
-        let is_partial = self.nodes.iter().any(|node| node.is_cut_off);
+        let unread = self.nodes.iter().filter(|node| node.is_cut_off).count();
         let node = &mut self.nodes[at];
         let view = View { tables: &self.tables, node: at, has_lease: !node.is_cut_off };
         match event {
@@ -158,7 +158,7 @@ impl World {
                 }
                 Some(_) => {
                     let found = Vec::from_iter(has_cdr.then_some(CALL));
-                    node.ledger.searched(self.now, &view, &found, is_partial);
+                    node.ledger.searched(self.now, &view, &found, unread);
                     // Reading a file syncs it.
                     (0..NODES).for_each(|node| self.step(node, Event::Sync));
                 }
@@ -370,6 +370,20 @@ fn a_node_that_has_lost_its_disk_waits_for_the_one_with_the_copy_but_not_forever
         assert_eq!(world.settle(), wanted);
         assert!(world.is_clean());
     }
+}
+
+#[test]
+fn a_node_in_doubt_waits_while_both_nodes_with_a_copy_are_away() {
+    let mut world = World::new();
+    world.tables.owner = None;
+    for at in [1, 2] {
+        world.nodes[at] = Node { is_cut_off: true, file: vec!["copy".into()], ..Node::new(at) };
+    }
+    world.end(0, true, Doubt::Always);
+    world.run_for(10);
+    world.nodes[2].is_cut_off = false;
+    assert_eq!(world.settle(), ["copy", "copy"]);
+    assert!(world.is_clean());
 }
 
 #[test]
