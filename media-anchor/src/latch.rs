@@ -105,6 +105,8 @@ enum State {
 struct Probation {
     incumbent: Option<Incumbent>,
     candidates: Vec<Candidate>,
+    /// An offer/answer has cut a probation short. Its source may be about to leave, like an incumbent.
+    is_repeated: bool,
 }
 
 /// A source that is relayed, but whose packets may be the last ones from its port. A peer that changes
@@ -155,6 +157,8 @@ impl SideLatch {
         let moved = rtp != self.signalled && (relearn || !restored);
         let other_mode = self.mode.is_some_and(|known| known != mode);
         let incumbent = self.incumbent(moved).filter(|known| may_be(mode, rtp, known.addr));
+        let is_repeated =
+            matches!(&self.state, State::Learning(probation) if probation.has_begun());
         (self.signalled, self.mode) = (rtp, Some(mode));
         self.state = match (std::mem::take(&mut self.state), rtp) {
             // A hold by c=0.0.0.0 keeps the learnt address, unless `relearn` is set.
@@ -174,7 +178,11 @@ impl SideLatch {
                 | State::Latched { .. }
                 | State::Provisional { .. },
                 Some(_),
-            ) => State::Learning(Box::new(Probation { incumbent, candidates: Vec::new() })),
+            ) => State::Learning(Box::new(Probation {
+                incumbent,
+                candidates: Vec::new(),
+                is_repeated,
+            })),
         };
     }
 
@@ -265,7 +273,8 @@ impl SideLatch {
                 if rival.is_some_and(|known| known.was_heard_within(now, config.grace)) {
                     return Judgement::Probation;
                 }
-                if rival.is_some() && !config.window.is_zero() {
+                let may_leave = rival.is_some() || (probation.is_repeated && !from_signalled);
+                if may_leave && !config.window.is_zero() {
                     probation.succeed(now, src);
                     return Judgement::Latched;
                 }
@@ -411,6 +420,11 @@ impl Incumbent {
 }
 
 impl Probation {
+    /// Whether a source has sent.
+    fn has_begun(&self) -> bool {
+        self.is_repeated || !self.candidates.is_empty()
+    }
+
     /// Makes a consistent source the incumbent.
     fn succeed(&mut self, now: Instant, addr: SocketAddr) {
         self.incumbent =
@@ -440,7 +454,8 @@ impl Probation {
                 if follows(candidate.ident, ident) {
                     candidate.ident = ident;
                     candidate.count = candidate.count.saturating_add(1);
-                } else {
+                } else if !follows(ident, candidate.ident) {
+                    // It is not merely a packet that the last one has overtaken.
                     *candidate = fresh;
                 }
                 *candidate

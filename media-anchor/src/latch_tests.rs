@@ -170,6 +170,14 @@ fn a_source_must_be_consistent() {
 }
 
 #[test]
+fn an_overtaken_packet_neither_counts_nor_starts_the_probation_again() {
+    let mut bench = Bench::new(Mode::Force);
+    let judged = [10, 12, 11, 14].map(|seq| bench.raw(0, 2, Some((1, seq))));
+    assert_eq!(judged[..3], [Judgement::Probation; 3]);
+    assert_eq!(judged[3], Judgement::Latched);
+}
+
+#[test]
 fn raw_media_needs_two_packets() {
     let mut bench = Bench::new(Mode::Force);
     assert_eq!(bench.raw(0, 2, None), Judgement::Probation);
@@ -395,6 +403,16 @@ fn rfc3264_8_3_1_late_packets_from_the_former_port_do_not_latch_it_again() {
             assert_eq!(bench.talk(5_000, 9_000..10_000, &config), Judgement::Stranger);
         }
     }
+}
+
+#[test]
+fn a_source_that_was_on_probation_at_an_answer_may_still_change_its_port() {
+    let mut bench = Bench::new(Mode::Force);
+    assert_eq!(bench.talk(5_000, 0..20, &CONFIG), Judgement::Probation);
+    bench.latch.signal(Some(signalled()), Mode::Force, true);
+    assert_eq!(bench.talk(5_000, 20..200, &CONFIG), Judgement::Accept);
+    assert_eq!(bench.talk(5_002, 200..4_000, &CONFIG), Judgement::Accept);
+    assert_eq!(bench.latch.settled(bench.start).map(|src| src.port()), Some(5_002));
 }
 
 #[test]

@@ -206,6 +206,13 @@ fn a_late_packet_in_the_kernel_does_not_set_the_source_back() {
     );
 }
 
+#[test]
+fn a_phone_whose_first_packets_are_out_of_order_is_found_at_its_next_port() {
+    let behind_nat = Phone { latch: Latch::Force, ..Phone::PLAIN };
+    let refresh = Step::Refresh { side: Side::B, lag: 1 };
+    play(3_212_741_730_634_010_676, [Phone::PLAIN, behind_nat], &[(refresh, 1)]);
+}
+
 proptest! {
     #[test]
     fn services_in_any_order_on_a_faulty_network_give_one_source(
