@@ -194,9 +194,10 @@ impl GroupMoves {
         self.step.is_some()
     }
 
-    /// Whether the addresses of a group may be gone, and no other node has been seen to hold it.
-    pub(super) fn is_vacant(&self, group: u32) -> bool {
-        matches!(self.places.get(&group), Some(Place::Vacant { .. } | Place::Released))
+    /// Whether the addresses of a group may be gone, and the shards still wait for its next holder.
+    pub(super) fn is_in_transit(&self, group: u32) -> bool {
+        let place = self.places.get(&group);
+        matches!(place, Some(Place::Vacant { .. } | Place::Released | Place::Moving { .. }))
     }
 
     /// Whether no call needs the addresses of a group on this node any more.

@@ -68,7 +68,7 @@ impl Groups {
         };
         let tenure = |(group, addresses): (&u32, &Vec<IpAddr>)| {
             // The shards send what they have withheld when a group is back, and no ACK is repeated.
-            let is_returning = self.moves.is_vacant(*group) && addresses.iter().any(is_missing);
+            let is_returning = self.moves.is_in_transit(*group) && addresses.iter().any(is_missing);
             match tenure(step, holding, addresses) {
                 Tenure::Held if is_returning => (*group, Tenure::Vacant),
                 tenure => (*group, tenure),
@@ -97,10 +97,15 @@ impl Groups {
             Order::Lost(group) => {
                 step.broadcast(Command::Group { group, change: GroupChange::Lost })
             }
-            Order::Moved(group) | Order::Returned(group) => {
-                // The calls that come back with a group are adopted like those of another node.
-                let stays = (order == Order::Moved(group)).then_some(step.id);
-                let change = GroupChange::Moved { calls: calls_of(step, group, stays) };
+            Order::Returned(group) => {
+                // The calls that come back are adopted like those of another node. A parked message
+                // does that at once, and the reset must not hit the connections that they open.
+                step.push(self.disconnect(None, &[group], AddressLoss::Certain));
+                let change = GroupChange::Moved { calls: calls_of(step, group, None) };
+                step.broadcast(Command::Group { group, change });
+            }
+            Order::Moved(group) => {
+                let change = GroupChange::Moved { calls: calls_of(step, group, Some(step.id)) };
                 step.broadcast(Command::Group { group, change });
                 // Close connections that were opened at the last moment, or whose address left
                 // without a move.

@@ -223,6 +223,24 @@ fn the_shards_get_a_released_group_back_only_with_its_address() {
 }
 
 #[test]
+fn the_shards_get_a_group_that_returns_from_another_node_only_with_its_address() {
+    let held = CoreCommand::Group { group: 1, change: GroupChange::Held };
+    for wait_ms in (20..200).step_by(10) {
+        let mut w = World::new(&[ONE, ONE]);
+        w.write(2, Command::move_addresses(1, NodeId(2)));
+        w.run_ms(wait_ms);
+        w.node(1).commands.clear();
+        w.write(2, Command::move_addresses(1, NodeId(1)));
+        for _ in 0..200 {
+            w.run_ms(1);
+            let is_held = w.node(1).commands.contains(&held);
+            assert!(!is_held || w.holder(1) == Some(1), "after {wait_ms} ms");
+        }
+        assert!(w.node(1).commands.contains(&held));
+    }
+}
+
+#[test]
 fn a_shard_that_refuses_calls_for_no_reason_is_reopened() {
     let mut w = World::new(&[ONE]);
     w.node(1).is_draining = true;

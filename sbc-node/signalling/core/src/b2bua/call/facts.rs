@@ -127,7 +127,7 @@ impl Facts {
         !matches!(self.status, 401 | 407) || self.written != Written::Never
     }
 
-    /// Who has ended the call here, if the replicated state may still have its record.
+    /// The party that has ended the call here, if the replicated state may still have its record.
     pub(crate) fn end_of_record(&self) -> Option<EndedBy> {
         self.ended_by.filter(|_| self.written != Written::Never)
     }
