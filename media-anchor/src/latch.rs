@@ -455,7 +455,7 @@ impl Probation {
                     candidate.ident = ident;
                     candidate.count = candidate.count.saturating_add(1);
                 } else if !follows(ident, candidate.ident) {
-                    // It is not merely a packet that the last one has overtaken.
+                    // A packet that is only out of order keeps the count. Any other resets it.
                     *candidate = fresh;
                 }
                 *candidate

@@ -6,8 +6,8 @@
 //! peer ◀─ node 1                        ◀─ transmit ─ node 2
 //! ```
 //!
-//! A message is passed on at most once, and may be lost like a datagram. Only a new INVITE follows its
-//! address through each move.
+//! A message is passed on at most once, and may be lost like a datagram. The exception is a new INVITE
+//! over UDP, which is passed on with each move of its address.
 //!
 //! Looking up a dialog of another node needs no message: every node has the records of all dialogs.
 

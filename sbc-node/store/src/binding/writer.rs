@@ -61,8 +61,8 @@ struct Deletion {
 }
 
 impl Deletion {
-    /// Whether a committed write has registered the contact again. The shard cannot tell that later: after
-    /// a failure of the disk, its own rows are those of an earlier run.
+    /// Whether a committed write has registered the contact again. The shard's own check is not
+    /// enough: after a failure of the disk, its contacts no longer count as its own.
     fn is_undone_by(&self, write: &Write) -> bool {
         self.write < write.number && write.contacts.contains(&self.gone.contact)
     }

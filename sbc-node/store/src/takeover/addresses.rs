@@ -229,8 +229,8 @@ impl Addresses {
         self.refused_at = None;
     }
 
-    /// Whether no fresh confirmation is to be expected. One that has waited through an outage proves
-    /// nothing, so this one must have been requested after an old one was seen.
+    /// Whether confirmations keep arriving too old. A single one may only have waited through an outage.
+    /// So the confirmation of this `age` must have been requested after another was refused.
     fn is_starved(&self, now: Instant, age: Duration) -> bool {
         matches!(self.round, Round::Due { since } if now >= since + LATE)
             && self.refused_at.is_some_and(|refused_at| refused_at + age < now)

@@ -98,8 +98,8 @@ impl Groups {
                 step.broadcast(Command::Group { group, change: GroupChange::Lost })
             }
             Order::Returned(group) => {
-                // The calls that come back are adopted like those of another node. A parked message
-                // does that at once, and the reset must not hit the connections that they open.
+                // The calls that come back are adopted like those of another node. The reset comes
+                // first: a parked message has its call adopted at once, and that may open a connection.
                 step.push(self.disconnect(None, &[group], AddressLoss::Certain));
                 let change = GroupChange::Moved { calls: calls_of(step, group, None) };
                 step.broadcast(Command::Group { group, change });
