@@ -27,16 +27,23 @@ pub(super) fn reply(cx: &mut Cx<'_>, answered: AnsweredRegister) {
 /// Sends the responses that waited for a write; false if it is not a write of bindings.
 pub(super) fn committed(cx: &mut Cx<'_>, id: StoreId, commit: Commit) -> bool {
     let Some(write) = cx.users.held_registers.finish(id) else { return false };
+    if commit == Commit::Done {
+        cx.users.held_registers.majority_is_back();
+    }
+    // A refresh is not withheld, because that would take a contact away that calls can reach.
+    let is_withheld = commit == Commit::NoLease
+        && cx.users.held_registers.awaits_majority(cx.now)
+        && !write.is_refresh;
     for answered in write.waiting {
         match commit {
             Commit::Done => send(cx, &answered),
-            Commit::NoLease if floats(cx, &answered.flow) => {
+            Commit::NoLease if is_withheld || floats(cx, &answered.flow) => {
                 if let (Some(registrar), Ok(call_id)) =
                     (&mut cx.users.registrar, answered.request.call_id())
                 {
                     registrar.bindings().take_back(cx.now, &write.aor, call_id, &write.contacts);
                 }
-                leave_to_next_holder(cx, answered);
+                make_phone_repeat(cx, answered);
             }
             Commit::Late | Commit::NoLease => {
                 cx.env.stats.registers_unreplicated += 1;
@@ -73,9 +80,9 @@ fn floats(cx: &Cx<'_>, flow: &Flow) -> bool {
     listeners.any(|listener| listener.local == flow.local && listener.group != 0)
 }
 
-/// The next holder of the address does not know the binding, so the phone must ask it. Over UDP the
-/// retransmission does so without any delay by Retry-After.
-fn leave_to_next_holder(cx: &mut Cx<'_>, mut answered: AnsweredRegister) {
+/// No other node knows the binding, so the phone must ask again: the next holder of the address, or this
+/// node when it has a majority. Over UDP the retransmission does so without any delay by Retry-After.
+fn make_phone_repeat(cx: &mut Cx<'_>, mut answered: AnsweredRegister) {
     if answered.flow.transport.is_reliable() {
         answered.reply = RegistrarReply::new(503, "");
         answered.reply.headers.push((HeaderName::RetryAfter, "1".to_owned()));

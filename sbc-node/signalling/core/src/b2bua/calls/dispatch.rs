@@ -455,6 +455,9 @@ impl CallTable {
             Command::TakeOver => cx.env.node.takeover_begins(cx.now),
             Command::NoMajority(on) => {
                 cx.env.node.lacks_majority = *on;
+                if !on {
+                    cx.users.held_registers.majority_is_back();
+                }
                 let waits = |call: CallView<'_>| {
                     !on && call.phase.up().is_some_and(|up| up.put_off.is_some())
                 };

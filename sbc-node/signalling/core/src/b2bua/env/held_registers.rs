@@ -1,7 +1,7 @@
 //! Holds the 200 to a REGISTER until its bindings are committed, so that a takeover does not undo what
 //! a phone was promised. A refresh that writes nothing does not wait.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 
@@ -15,6 +15,9 @@ use crate::transaction::ServerId;
 /// The longest wait for a commit. It outlasts an election, and a lease: a node that is cut off must
 /// notice that before it answers.
 const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+/// The time for which a node without a majority confirms no change of contacts. A transaction over UDP
+/// lasts longer, so one of its retransmissions is answered.
+const MAJORITY_WITHIN: Duration = Duration::from_secs(20);
 /// The most responses of a shard that wait. Further ones leave at once.
 const HELD_MAX: usize = 32_768;
 
@@ -58,6 +61,8 @@ struct Write {
     id: StoreId,
     /// The keys of the contacts that it writes or deletes.
     contacts: Vec<u64>,
+    /// It deletes nothing, and its request has added nothing.
+    is_refresh: bool,
     waiting: Vec<AnsweredRegister>,
 }
 
@@ -66,6 +71,8 @@ pub(crate) struct FinishedWrite {
     pub(crate) aor: Box<str>,
     /// The keys of its contacts, without those that a later write has too.
     pub(crate) contacts: Vec<u64>,
+    /// An earlier write has its contacts already, for a shorter time.
+    pub(crate) is_refresh: bool,
     pub(crate) waiting: Vec<AnsweredRegister>,
 }
 
@@ -76,6 +83,8 @@ pub(crate) struct HeldRegisters {
     writes: HashMap<Box<str>, Vec<Write>>,
     aors: HashMap<StoreId, Box<str>>,
     held: usize,
+    /// The time of the first write that has failed since the node last had a majority.
+    failing_since: Option<Instant>,
 }
 
 impl HeldRegisters {
@@ -83,10 +92,20 @@ impl HeldRegisters {
         self.writes.is_empty()
     }
 
-    fn begin(&mut self, id: StoreId, record: &AorRecord) {
+    /// Notes a write without a lease. Returns whether the majority is missing only for a short time so far.
+    pub(crate) fn awaits_majority(&mut self, now: Instant) -> bool {
+        now < *self.failing_since.get_or_insert(now) + MAJORITY_WITHIN
+    }
+
+    pub(crate) fn majority_is_back(&mut self) {
+        self.failing_since = None;
+    }
+
+    fn begin(&mut self, id: StoreId, record: &AorRecord, reply: &RegistrarReply) {
         let written = record.bindings.iter().map(|binding| contact_key(&binding.contact));
         let contacts = written.chain(record.gone.iter().map(|gone| gone.contact)).collect();
-        let write = Write { id, contacts, waiting: Vec::new() };
+        let is_refresh = record.gone.is_empty() && reply.arrival.is_none();
+        let write = Write { id, contacts, is_refresh, waiting: Vec::new() };
         self.writes.entry(record.aor.clone()).or_default().push(write);
         self.aors.insert(id, record.aor.clone());
     }
@@ -96,14 +115,14 @@ impl HeldRegisters {
     pub(crate) fn finish(&mut self, id: StoreId) -> Option<FinishedWrite> {
         let aor = self.aors.remove(&id)?;
         let writes = self.writes.get_mut(&aor)?;
-        let Write { mut contacts, waiting, .. } =
+        let Write { mut contacts, is_refresh, waiting, .. } =
             writes.remove(writes.iter().position(|write| write.id == id)?);
         contacts.retain(|key| writes.iter().all(|other| !other.contacts.contains(key)));
         if writes.is_empty() {
             self.writes.remove(&aor);
         }
         self.held -= waiting.len();
-        Some(FinishedWrite { aor, contacts, waiting })
+        Some(FinishedWrite { aor, contacts, is_refresh, waiting })
     }
 
     /// The replicated state of a user without the contacts that are being written: the log will have
@@ -127,7 +146,7 @@ impl Cx<'_> {
             self.users.registrar.as_mut().and_then(|r| r.bindings().take_write(&aor))
         {
             let id = StoreId(self.next_id());
-            self.users.held_registers.begin(id, &record);
+            self.users.held_registers.begin(id, &record, &answered.reply);
             let record = Record::Aor(Box::new(record));
             self.env.out.push_back(Output::Store { id, wait: Some(COMMIT_WITHIN), record });
         }

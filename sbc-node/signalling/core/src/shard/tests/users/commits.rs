@@ -1,7 +1,7 @@
 //! The 200 to a REGISTER waits for the commit of its bindings, and failed writes are repeated.
 
 use super::{register, settings};
-use crate::contract::Input;
+use crate::contract::{Command, Input};
 use crate::registrar::{AorState, ReplicatedBinding, contact_key};
 use crate::shard::tests::world::*;
 use crate::sip::HeaderName;
@@ -26,6 +26,16 @@ fn commit(w: &mut World, replicated: bool) {
 fn lose_lease(w: &mut World) {
     let id = w.held.pop_front().expect("a write");
     w.input(Input::StoredWithoutLease(id));
+}
+
+/// A node with fixed addresses that has been without a majority for so long that it serves alone.
+fn alone() -> World {
+    let mut w = node(0);
+    w.says(Who::B, &text(REMOVAL).replace("reg-1", "reg-0").replace("bKsame", "bKfirst"));
+    lose_lease(&mut w);
+    w.ms(20_000);
+    w.nothing(Who::B);
+    w
 }
 
 fn is_registered(w: &mut World) -> bool {
@@ -131,11 +141,11 @@ fn a_removal_is_written_though_the_node_has_not_seen_the_contact_yet() {
 }
 
 #[test]
-fn a_late_commit_or_an_address_that_stays_gets_a_200_that_is_counted() {
+fn a_late_commit_or_a_long_time_without_a_majority_gets_a_200_that_is_counted() {
     let mut slow = node(1);
     register(&mut slow, Who::B, 1, CONTACT);
     commit(&mut slow, false);
-    let mut alone = node(0);
+    let mut alone = alone();
     register(&mut alone, Who::B, 1, CONTACT);
     lose_lease(&mut alone);
     for mut w in [slow, alone] {
@@ -145,8 +155,38 @@ fn a_late_commit_or_an_address_that_stays_gets_a_200_that_is_counted() {
 }
 
 #[test]
-fn a_repeated_write_has_the_present_state() {
+fn at_an_address_that_stays_a_change_waits_for_the_majority_anew_in_each_outage() {
+    for contact in [CONTACT, REMOVAL] {
+        let mut w = alone();
+        w.input(Input::Command(Command::NoMajority(false)));
+        for _ in 0..5 {
+            w.says(Who::B, &text(contact));
+            lose_lease(&mut w);
+            w.ms(4_000);
+            w.nothing(Who::B);
+            assert!(!is_registered(&mut w));
+        }
+        w.says(Who::B, &text(contact));
+        lose_lease(&mut w);
+        w.expect(Who::B, "200");
+    }
+}
+
+#[test]
+fn at_an_address_that_stays_a_refresh_does_not_wait_for_the_majority() {
     let mut w = node(0);
+    register(&mut w, Who::B, 1, CONTACT);
+    commit(&mut w, true);
+    w.expect(Who::B, "200");
+    register(&mut w, Who::B, 3, CONTACT);
+    lose_lease(&mut w);
+    w.expect(Who::B, "200");
+    assert!(is_registered(&mut w));
+}
+
+#[test]
+fn a_repeated_write_has_the_present_state() {
+    let mut w = alone();
     register(&mut w, Who::B, 1, CONTACT);
     lose_lease(&mut w);
     register(&mut w, Who::B, 2, REMOVAL);
