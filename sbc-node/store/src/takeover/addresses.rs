@@ -81,9 +81,11 @@ impl FloatingAddress {
 enum Round {
     /// No address is taken or missing.
     Unneeded,
-    /// `since` is the time of the last round, or the time at which an address was first missing.
     Due {
+        /// The time of the last round, or the time at which an address was first missing.
         since: Instant,
+        /// The time at which it has first refused a confirmation of this lease as too old.
+        refused_at: Option<Instant>,
     },
     Running {
         since: Instant,
@@ -103,8 +105,6 @@ pub(super) struct Addresses {
     round: Round,
     /// The time at which the confirmation for the last round was requested.
     confirmed_at: Option<Instant>,
-    /// The time at which the due round has first refused a confirmation as too old.
-    refused_at: Option<Instant>,
     announce_at: Vec<Instant>,
     pending: Option<DeviceOrder>,
 }
@@ -132,7 +132,6 @@ impl Addresses {
             unknown_gone_at: now + expiry,
             round: Round::Unneeded,
             confirmed_at: None,
-            refused_at: None,
             announce_at: Vec::new(),
             pending: None,
         }
@@ -171,7 +170,6 @@ impl Addresses {
         }
         if !self.is_active() {
             self.round = Round::Unneeded;
-            self.refused_at = None;
             self.announce_at.clear();
             return None;
         }
@@ -186,7 +184,7 @@ impl Addresses {
             if let Some(address) = self.all.iter().find(|a| a.is_missing()) {
                 return Some(DeviceOrder::Take(address.placed.clone()));
             }
-            self.round = Round::Due { since };
+            self.round = Round::Due { since, refused_at: None };
             return Some(DeviceOrder::Refresh);
         }
         let planned = self.announce_at.len();
@@ -197,15 +195,17 @@ impl Addresses {
     fn begin_round(&mut self, step: &mut Step<'_, impl Host>) {
         let now = step.now;
         let Some(age) = step.facts.lease_age else {
-            self.refused_at = None;
+            if let Round::Due { refused_at, .. } = &mut self.round {
+                *refused_at = None;
+            }
             return;
         };
-        let since = match self.round {
+        let (since, refused_at) = match self.round {
             Round::Running { .. } => return,
-            Round::Due { since } => since,
-            Round::Unneeded => now,
+            Round::Due { since, refused_at } => (since, refused_at),
+            Round::Unneeded => (now, None),
         };
-        self.round = Round::Due { since };
+        self.round = Round::Due { since, refused_at };
         let confirmed_at = now.checked_sub(age).unwrap_or(now);
         let is_used = self.confirmed_at.is_some_and(|last| confirmed_at < last + SAME_CONFIRMATION);
         if is_used && !self.is_taking() {
@@ -213,7 +213,7 @@ impl Addresses {
         }
         if age > self.lifetime.fresh {
             if !self.is_starved(now, age) {
-                self.refused_at.get_or_insert(now);
+                self.round = Round::Due { since, refused_at: refused_at.or(Some(now)) };
                 return;
             }
             step.status.address_late += 1;
@@ -226,14 +226,13 @@ impl Addresses {
         }
         self.round = Round::Running { since: now };
         self.confirmed_at = Some(confirmed_at);
-        self.refused_at = None;
     }
 
     /// Whether confirmations keep arriving too old. A single one may only have waited through an outage.
     /// So the confirmation of this `age` must have been requested after another was refused.
     fn is_starved(&self, now: Instant, age: Duration) -> bool {
-        matches!(self.round, Round::Due { since } if now >= since + LATE)
-            && self.refused_at.is_some_and(|refused_at| refused_at + age < now)
+        let Round::Due { since, refused_at: Some(refused_at) } = self.round else { return false };
+        now >= since + LATE && refused_at + age < now
     }
 
     /// Takes the result of the last order.

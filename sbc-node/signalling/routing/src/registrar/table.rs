@@ -6,6 +6,7 @@
 //! set by the new one in a single step, so that a REGISTER takes effect wholly or not at all
 //! (RFC 3261 §10.3).
 
+mod generations;
 mod moves;
 mod pings;
 mod removals;

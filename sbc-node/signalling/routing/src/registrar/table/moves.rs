@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashMap;
-
 use super::Bindings;
+use super::generations::Generations;
 use crate::net::Flow;
 use crate::registrar::binding::{Binding, LocatedContact};
 
@@ -36,31 +35,21 @@ pub(super) struct Moves {
 }
 
 /// The binding that each user has lost last, with the time. A phone may close its connection or
-/// unregister before it registers from its new network. The older generation is dropped when the recent
-/// one is full.
+/// unregister before it registers from its new network.
 #[derive(Debug, Default)]
-pub(super) struct Departures {
-    recent: HashMap<Box<str>, (u32, Binding)>,
-    older: HashMap<Box<str>, (u32, Binding)>,
-}
+pub(super) struct Departures(Generations<Box<str>, (u32, Binding), DEPARTURES_MAX>);
 
 impl Departures {
     pub(super) fn insert(&mut self, now_s: u32, aor: &str, binding: &Binding) {
-        if self.recent.len() >= DEPARTURES_MAX {
-            self.older = std::mem::take(&mut self.recent);
-        }
-        self.recent.insert(aor.into(), (now_s, binding.copy()));
+        self.0.insert(aor.into(), (now_s, binding.copy()));
     }
 
     /// Removes the former binding of the phone that has registered `new`.
     fn take(&mut self, now_s: u32, aor: &str, new: &Binding) -> Option<Binding> {
-        [&mut self.recent, &mut self.older].into_iter().find_map(|generation| {
-            let (left_s, former) = generation.get(aor)?;
-            if now_s.saturating_sub(*left_s) > RETURNS_WITHIN_S || !new.succeeds(former) {
-                return None;
-            }
-            generation.remove(aor).map(|(_, former)| former)
-        })
+        let returns = |(left_s, former): &(u32, Binding)| {
+            now_s.saturating_sub(*left_s) <= RETURNS_WITHIN_S && new.succeeds(former)
+        };
+        self.0.take_if(aor, returns).map(|(_, former)| former)
     }
 }
 

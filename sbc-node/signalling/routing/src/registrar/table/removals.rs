@@ -6,9 +6,8 @@
 use std::hash::BuildHasher as _;
 use std::time::Instant;
 
-use hashbrown::HashMap;
-
 use super::Bindings;
+use super::generations::Generations;
 use crate::sip::Message;
 
 /// Removals in one generation.
@@ -18,18 +17,13 @@ const COPIES_S: u32 = 5;
 
 /// A REGISTER that has removed a contact.
 #[derive(Clone, Copy, Debug)]
-struct Removal {
+pub(super) struct Removal {
     at_s: u32,
     cseq: u32,
 }
 
-/// The last removal of each sender, by its hash. The older generation is dropped when the recent one is
-/// full.
-#[derive(Debug, Default)]
-pub(super) struct Removals {
-    recent: HashMap<u64, Removal>,
-    older: HashMap<u64, Removal>,
-}
+/// The last removal of each sender, by its hash.
+pub(super) type Removals = Generations<u64, Removal, REMOVALS_MAX>;
 
 impl Bindings {
     /// The sender of a REGISTER, and the CSeq. A phone that restarts with a fixed Call-ID has another tag.
@@ -46,11 +40,7 @@ impl Bindings {
     ) {
         let Some((sender, cseq)) = self.sender(aor, register) else { return };
         let at_s = self.seconds(now);
-        let Removals { recent, older } = &mut self.removals;
-        if recent.len() >= REMOVALS_MAX {
-            *older = std::mem::take(recent);
-        }
-        recent.insert(sender, Removal { at_s, cseq });
+        self.removals.insert(sender, Removal { at_s, cseq });
     }
 
     /// Whether the sender of a REGISTER has just removed a contact by a later one.
@@ -60,9 +50,8 @@ impl Bindings {
         aor: &str,
         register: &Message,
     ) -> bool {
-        let Removals { recent, older } = &self.removals;
         let Some((sender, cseq)) = self.sender(aor, register) else { return false };
-        let removal = recent.get(&sender).or_else(|| older.get(&sender));
+        let removal = self.removals.get(&sender);
         removal.is_some_and(|it| cseq < it.cseq && self.seconds(now) <= it.at_s + COPIES_S)
     }
 }
