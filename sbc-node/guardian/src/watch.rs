@@ -104,7 +104,7 @@ async fn act(data: &Path, charge: Charge, report: Report, vitals: &Vitals) -> an
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
-    remove_all(&addresses).await?;
+    remove_all(&addresses)?;
     drop(mandate);
     let Report { node, boot, term, led, members } = report;
     let removed = addresses.iter().map(|placed| placed.address.to_string()).collect();

@@ -323,10 +323,8 @@ fn start_takeover(
     ward: Ward,
 ) -> anyhow::Result<RunningTakeover> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let devices = {
-        let _inside = runtime.enter();
-        KernelDevices::open(config, fencing.into_permit()).context("floating addresses")?
-    };
+    let devices = KernelDevices::open(config, handle.clone(), fencing.into_permit())
+        .context("floating addresses")?;
     let takeover = Driver::new(handle, delivery, config, devices);
     let taken = takeover.handle();
     let (ended, end) = oneshot::channel();

@@ -3,7 +3,8 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
 
 use media_sockets::Messages;
@@ -51,32 +52,52 @@ fn placed(address: &str) -> Placed {
 #[test]
 fn an_address_is_taken_and_released() {
     in_namespace(async || {
-        let mut floating = Floating::new(60).expect("netlink");
+        let mut floating = Floating::new(60, || true).expect("netlink");
         for address in ["192.0.2.9", "2001:db8::9"] {
             let placed = placed(address);
-            floating.take(&placed).await.expect("take");
-            floating.take(&placed).await.expect("taking twice is the same");
+            floating.take(&placed).expect("take");
+            floating.take(&placed).expect("taking twice is the same");
             assert!(ip("addr show dev f0").contains(address));
-            assert!(floating.refresh().await.failed.is_empty());
-            assert!(floating.release(&placed).await.expect("release"));
+            assert!(floating.refresh().failed.is_empty());
+            assert!(floating.release(&placed).expect("release"));
             assert!(!ip("addr show dev f0").contains(address));
-            assert!(!floating.release(&placed).await.expect("releasing twice is the same"));
+            assert!(!floating.release(&placed).expect("releasing twice is the same"));
         }
         assert!(ip("addr show dev f0").contains("192.0.2.1/24"), "the device's own address stays");
     });
 }
 
 #[test]
+fn a_refresh_that_a_stall_interrupts_brings_no_address_back() {
+    in_namespace(async || {
+        let looks_left = Arc::new(AtomicI32::new(i32::MAX));
+        let left = Arc::clone(&looks_left);
+        let has_lease = move || left.fetch_sub(1, Ordering::Relaxed) > 0;
+        let mut floating = Floating::new(60, has_lease).expect("netlink");
+        let addresses = ["192.0.2.9", "192.0.2.8", "2001:db8::9"];
+        for address in addresses {
+            floating.take(&placed(address)).expect("take");
+        }
+        ip("addr flush dev f0");
+        looks_left.store(1, Ordering::Relaxed);
+        assert!(floating.refresh().failed.is_empty());
+        assert_eq!(addresses.into_iter().filter(|address| is_there(address)).count(), 1);
+        assert!(matches!(floating.take(&placed("192.0.2.7")), Err(FloatingError::Late)));
+        assert!(!is_there("192.0.2.7"));
+    });
+}
+
+#[test]
 fn an_address_with_a_fence_is_taken_only_while_its_permit_runs() {
     in_namespace(async || {
-        let mut floating = Floating::new(60).expect("netlink");
+        let mut floating = Floating::new(60, || true).expect("netlink");
         floating.fence(Permit::open("fence_of_a_test").expect("nftables"));
         let placed = placed("192.0.2.9");
-        assert!(matches!(floating.take(&placed).await, Err(FloatingError::Late)));
-        assert!(floating.refresh().await.back.is_empty() && !is_there("192.0.2.9"));
+        assert!(matches!(floating.take(&placed), Err(FloatingError::Late)));
+        assert!(floating.refresh().back.is_empty() && !is_there("192.0.2.9"));
         floating.permit(Instant::now() + Duration::from_secs(3_600));
-        assert_eq!(floating.refresh().await.back, std::slice::from_ref(&placed));
-        assert!(floating.release(&placed).await.expect("release"));
+        assert_eq!(floating.refresh().back, std::slice::from_ref(&placed));
+        assert!(floating.release(&placed).expect("release"));
     });
 }
 
@@ -101,13 +122,13 @@ fn a_datagram_that_a_lapse_of_the_lease_holds_back_does_not_fail_its_transaction
         let (addresses, peer) = ([placed.address], [192, 0, 2, 2]);
         assert!(fails(&[], peer) && !fails(&addresses, peer), "the address is off its device");
 
-        let mut floating = Floating::new(3_600).expect("netlink");
+        let mut floating = Floating::new(3_600, || true).expect("netlink");
         floating.fence(Permit::open("fence_of_a_test").expect("nftables"));
         floating.permit(Instant::now() + Duration::from_secs(3_600));
-        floating.take(&placed).await.expect("take");
+        floating.take(&placed).expect("take");
         assert!(fails(&addresses, [198, 51, 100, 1]), "there is no route");
         floating.permit(Instant::now());
-        assert!(floating.refresh().await.failed.is_empty());
+        assert!(floating.refresh().failed.is_empty());
         assert!(!fails(&addresses, peer), "the fence has closed");
     });
 }
@@ -192,12 +213,12 @@ fn the_kernel_drops_an_address_that_is_not_refreshed() {
 /// Takes addresses and refreshes them once after `phase_ms`. Returns whether the kernel kept one of
 /// them longer than it should.
 async fn kept_too_long(lifetime: Lifetime, addresses: [&str; 2], phase_ms: u64) -> bool {
-    let mut floating = Floating::new(lifetime.seconds).expect("netlink");
+    let mut floating = Floating::new(lifetime.seconds, || true).expect("netlink");
     for address in addresses {
-        floating.take(&placed(address)).await.expect("take");
+        floating.take(&placed(address)).expect("take");
     }
     tokio::time::sleep(Duration::from_millis(phase_ms)).await;
-    assert!(floating.refresh().await.failed.is_empty());
+    assert!(floating.refresh().failed.is_empty());
     let begin = Instant::now();
     for address in addresses {
         while is_there(address) {
@@ -228,9 +249,9 @@ fn lifetime_lateness_and_freshness_fill_the_hand_over() {
 #[test]
 fn a_device_that_does_not_exist_is_named() {
     in_namespace(async || {
-        let mut floating = Floating::new(1).expect("netlink");
+        let mut floating = Floating::new(1, || true).expect("netlink");
         let nowhere = Placed { device: "f9".to_owned(), ..placed("192.0.2.9") };
-        match floating.take(&nowhere).await {
+        match floating.take(&nowhere) {
             Err(FloatingError::NoDevice(name)) => assert_eq!(name, "f9"),
             other => panic!("{other:?}"),
         }
@@ -243,37 +264,37 @@ fn the_addresses_of_other_devices_survive_the_loss_of_a_device() {
         ip("link add f8 type veth peer name f9");
         ip("link set f8 up");
         ip("link set f9 up");
-        let mut floating = Floating::new(60).expect("netlink");
+        let mut floating = Floating::new(60, || true).expect("netlink");
         let lost = Placed { device: "f8".to_owned(), ..placed("192.0.2.20") };
-        floating.take(&lost).await.expect("take");
+        floating.take(&lost).expect("take");
         let others: Vec<String> = (9..17).map(|n| format!("192.0.2.{n}")).collect();
         for address in &others {
-            floating.take(&placed(address)).await.expect("take");
+            floating.take(&placed(address)).expect("take");
             ip(&format!("addr del {address}/32 dev f0"));
         }
         ip("link del f8");
-        let refreshed = floating.refresh().await;
+        let refreshed = floating.refresh();
         assert!(matches!(&refreshed.failed[..], [FloatingError::NoDevice(name)] if name == "f8"));
         assert!(others.iter().all(|address| is_there(address)), "all others are refreshed");
         assert!(floating.announce_held().is_empty());
-        assert!(floating.refresh().await.failed.is_empty(), "a failure is reported once");
+        assert!(floating.refresh().failed.is_empty(), "a failure is reported once");
         // The device is gone, and its address with it.
-        assert!(!floating.release(&lost).await.expect("released"));
+        assert!(!floating.release(&lost).expect("released"));
     });
 }
 
 #[test]
 fn an_address_that_failed_is_taken_once_its_device_is_there() {
     in_namespace(async || {
-        let mut floating = Floating::new(60).expect("netlink");
+        let mut floating = Floating::new(60, || true).expect("netlink");
         let late = Placed { device: "f8".to_owned(), ..placed("192.0.2.20") };
-        floating.take(&late).await.expect_err("no device yet");
-        assert!(floating.refresh().await.back.is_empty());
+        floating.take(&late).expect_err("no device yet");
+        assert!(floating.refresh().back.is_empty());
         for _ in 0..2 {
             ip("link add f8 type veth peer name f9");
             ip("link set f8 up");
             ip("link set f9 up");
-            assert_eq!(floating.refresh().await.back, std::slice::from_ref(&late));
+            assert_eq!(floating.refresh().back, std::slice::from_ref(&late));
             assert!(is_there("192.0.2.20"));
             ip("link del f8");
         }

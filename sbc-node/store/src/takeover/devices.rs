@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::future::Future;
 use std::net::IpAddr;
 
+use sbc_cluster::Handle;
 use sbc_config::ClusterConfig;
 use sbc_edge::floating::{Floating, FloatingError, Mac, Permit, Placed, Probe};
 
@@ -29,18 +30,18 @@ pub struct KernelDevices {
 }
 
 impl KernelDevices {
-    /// Must be called inside the runtime that is to run the orders.
-    ///
     /// # Errors
     /// If netlink cannot be opened although addresses are to float.
     pub fn open(
         config: &ClusterConfig,
+        cluster: Handle,
         permit: Option<Permit>,
     ) -> Result<KernelDevices, FloatingError> {
         if config.addresses.is_empty() {
             return Ok(KernelDevices::default());
         }
-        let mut floating = Floating::new(lifetime(config.timing.handover).seconds)?;
+        let mut floating =
+            Floating::new(lifetime(config.timing.handover).seconds, move || cluster.lease_valid())?;
         if let Some(permit) = permit {
             floating.fence(permit);
         }
@@ -56,13 +57,13 @@ impl Devices for KernelDevices {
         match order {
             DeviceOrder::Permit(until) => floating.permit(until),
             DeviceOrder::Take(placed) => {
-                if let Err(error) = floating.take(&placed).await {
+                if let Err(error) = floating.take(&placed) {
                     tracing::error!(address = %placed.address, %error, "could not take a floating address: trying again");
                     report.failing.push(placed.address);
                 }
             }
             DeviceOrder::Refresh => {
-                let refreshed = floating.refresh().await;
+                let refreshed = floating.refresh();
                 for error in refreshed.failed {
                     tracing::error!(%error, "a floating address could not be refreshed: trying again");
                 }
@@ -70,7 +71,7 @@ impl Devices for KernelDevices {
                 report.failing = floating.failing().map(address).collect();
             }
             DeviceOrder::Release(placed) => {
-                if let Err(error) = floating.release(&placed).await {
+                if let Err(error) = floating.release(&placed) {
                     tracing::error!(address = %placed.address, %error, "could not release a floating address");
                     report.failing.push(placed.address);
                 }

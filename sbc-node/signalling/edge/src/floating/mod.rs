@@ -8,10 +8,10 @@
 
 mod announce;
 mod frames;
+mod netlink;
 mod packet_socket;
 mod permit;
 mod probe;
-mod remove;
 mod watch;
 
 use std::collections::HashMap;
@@ -19,11 +19,10 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use announce::Announcer;
+use netlink::Netlink;
+pub use netlink::remove_all;
 pub use permit::{PERMIT_MARGIN, Permit};
 pub use probe::{Mac, Probe};
-use remove::remove;
-pub use remove::remove_all;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, CacheInfo};
 pub use watch::Watch;
 
 /// One address on one device.
@@ -75,7 +74,7 @@ pub enum FloatingError {
     #[error("looking up the device {device}: {source}")]
     LookUp { device: String, source: nix::Error },
     #[error("{device}: {address}: {source}")]
-    Netlink { address: IpAddr, device: String, source: rtnetlink::Error },
+    Netlink { address: IpAddr, device: String, source: std::io::Error },
     #[error("announcing {address} on {device}: {source}")]
     Announce { address: IpAddr, device: String, source: std::io::Error },
     #[error("opening netlink: {0}")]
@@ -113,7 +112,8 @@ pub struct Refreshed {
 }
 
 struct Kernel {
-    handle: rtnetlink::Handle,
+    netlink: Netlink,
+    has_lease: Box<dyn Fn() -> bool + Send>,
     /// The kernel's lifetime for an address that is not refreshed, in whole seconds, at least 1.
     lifetime_s: u32,
     announcer: Announcer,
@@ -122,12 +122,16 @@ struct Kernel {
 }
 
 impl Floating {
-    /// Opens netlink; must be called inside a tokio runtime.
-    pub fn new(lifetime_s: u32) -> Result<Floating, FloatingError> {
-        let (connection, handle, _) = rtnetlink::new_connection().map_err(FloatingError::Open)?;
-        tokio::spawn(connection);
+    /// Opens netlink. An address is added, refreshed or announced only right after `has_lease` was true,
+    /// because the process may have stalled since it decided to do so.
+    pub fn new(
+        lifetime_s: u32,
+        has_lease: impl Fn() -> bool + Send + 'static,
+    ) -> Result<Floating, FloatingError> {
+        let (netlink, has_lease) = (Netlink::open()?, Box::new(has_lease));
         let announcer = Announcer::new().map_err(FloatingError::Packet)?;
-        let kernel = Kernel { handle, lifetime_s: lifetime_s.max(1), announcer, permit: None };
+        let kernel =
+            Kernel { netlink, has_lease, lifetime_s: lifetime_s.max(1), announcer, permit: None };
         Ok(Floating { kernel, held: HashMap::new() })
     }
 
@@ -146,11 +150,9 @@ impl Floating {
     /// Adds the address for one lifetime and announces it on the network. Also takes an address
     /// that is already there, left by a process that died. After an error, each refresh tries again
     /// until the address is released.
-    pub async fn take(&mut self, placed: &Placed) -> Result<(), FloatingError> {
-        let put = match self.kernel.apply_permit(&[placed.address]) {
-            Ok(()) => self.kernel.put(placed).await,
-            Err(error) => Err(error),
-        };
+    pub fn take(&mut self, placed: &Placed) -> Result<(), FloatingError> {
+        let put =
+            self.kernel.apply_permit(&[placed.address]).and_then(|()| self.kernel.put(placed));
         let held = put.as_ref().map_or(Placement::Failing, |index| Placement::On(*index));
         self.held.insert(placed.clone(), held);
         put.map(drop)
@@ -158,28 +160,25 @@ impl Floating {
 
     /// Gives every held address another lifetime. Must be called more often than the lifetime, and
     /// only while the lease is valid. An address that fails does not stop the others.
-    pub async fn refresh(&mut self) -> Refreshed {
+    pub fn refresh(&mut self) -> Refreshed {
         let mut refreshed = Refreshed::default();
         let addresses: Vec<IpAddr> = self.held.keys().map(|placed| placed.address).collect();
         if let Err(error) = self.kernel.apply_permit(&addresses) {
-            return self.withdraw(error).await;
+            return self.withdraw(error);
         }
         for (placed, held) in &mut self.held {
-            // Another node may have the addresses by now, and the fence covers them only for a time.
-            if self.kernel.is_late() {
-                break;
-            }
             if let Placement::On(index) = held
-                && self.kernel.set(placed, *index).await.is_ok()
+                && self.kernel.set(placed, *index).is_ok()
             {
                 continue;
             }
             // The device may have been made again, with another index.
-            match (self.kernel.put(placed).await, *held) {
+            match (self.kernel.put(placed), *held) {
                 (Ok(index), _) => {
                     *held = Placement::On(index);
                     refreshed.back.push(placed.clone());
                 }
+                (Err(FloatingError::Late), _) => break,
                 (Err(error), Placement::On(_)) => {
                     *held = Placement::Failing;
                     refreshed.failed.push(error);
@@ -192,13 +191,13 @@ impl Floating {
 
     /// Takes all addresses off their devices, because their fence may be missing. Each refresh tries
     /// again.
-    async fn withdraw(&mut self, error: FloatingError) -> Refreshed {
+    fn withdraw(&mut self, error: FloatingError) -> Refreshed {
         let mut refreshed = Refreshed::default();
         if self.held.values().any(|held| matches!(held, Placement::On(_))) {
             refreshed.failed.push(error);
         }
         for (placed, held) in &mut self.held {
-            let deleted = remove(&self.kernel.handle, placed).await;
+            let deleted = self.kernel.netlink.remove(placed);
             if matches!(held, Placement::On(_)) {
                 refreshed.failed.extend(deleted.err());
             }
@@ -218,9 +217,9 @@ impl Floating {
     }
 
     /// Removes the address; true if it was there.
-    pub async fn release(&mut self, placed: &Placed) -> Result<bool, FloatingError> {
+    pub fn release(&mut self, placed: &Placed) -> Result<bool, FloatingError> {
         self.held.remove(placed);
-        let was_there = remove(&self.kernel.handle, placed).await?;
+        let was_there = self.kernel.netlink.remove(placed)?;
         if let Some(permit) = &mut self.kernel.permit {
             permit.lift(placed.address);
         }
@@ -239,17 +238,15 @@ impl Kernel {
         self.permit.as_mut().map_or(Ok(()), |permit| permit.apply(addresses))
     }
 
+    /// Whether another node may have the addresses by now. A fence covers them only for a time.
     fn is_late(&self) -> bool {
-        self.permit.as_ref().is_some_and(Permit::has_ended)
+        !(self.has_lease)() || self.permit.as_ref().is_some_and(Permit::has_ended)
     }
 
     /// Adds the address to its device and announces it; returns the device's index.
-    async fn put(&self, placed: &Placed) -> Result<u32, FloatingError> {
-        if self.is_late() {
-            return Err(FloatingError::Late);
-        }
+    fn put(&self, placed: &Placed) -> Result<u32, FloatingError> {
         let index = device_index(&placed.device)?;
-        self.set(placed, index).await?;
+        self.set(placed, index)?;
         self.announce(placed, index)?;
         Ok(index)
     }
@@ -268,29 +265,9 @@ impl Kernel {
         })
     }
 
-    async fn set(&self, placed: &Placed, index: u32) -> Result<(), FloatingError> {
-        let mut request =
-            self.handle.address().add(index, placed.address, full(placed.address)).replace();
-        let mut lifetime = CacheInfo::default();
-        lifetime.ifa_valid = self.lifetime_s;
-        // The address must not become the source of traffic that is not bound to it. For
-        // IPv6, a preferred lifetime of 0 marks it as deprecated; for IPv4 the kernel ignores
-        // this and chooses by route.
-        lifetime.ifa_preferred = if placed.address.is_ipv6() { 0 } else { self.lifetime_s };
-        let attributes = &mut request.message_mut().attributes;
-        attributes.push(AddressAttribute::CacheInfo(lifetime));
-        attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
-        request.execute().await.map_err(|source| FloatingError::Netlink {
-            address: placed.address,
-            device: placed.device.clone(),
-            source,
-        })
+    fn set(&self, placed: &Placed, index: u32) -> Result<(), FloatingError> {
+        self.netlink.set(placed, index, self.lifetime_s, || self.is_late())
     }
-}
-
-/// The prefix length of a host address: the route comes from the device's own address.
-fn full(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
 }
 
 fn device_index(device: &str) -> Result<u32, FloatingError> {
