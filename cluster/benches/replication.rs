@@ -178,6 +178,7 @@ fn rest(node: &Handle) {
         let status = node.status().core;
         if status.snapshot != last || status.log_bytes > LOG_BYTES + KEPT_BYTES {
             (last, since) = (status.snapshot, Instant::now());
+            node.take_snapshot();
         }
         since.elapsed() > Duration::from_secs(2)
     });

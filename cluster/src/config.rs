@@ -154,7 +154,7 @@ impl Default for Timing {
 pub struct Limits {
     /// The most proposals that may wait. More are refused as overloaded.
     pub pending: usize,
-    /// A snapshot is taken when the log has grown by this much.
+    /// The least growth of the log between two snapshots. Large ones come less often.
     pub snapshot_log_bytes: u64,
     /// Log kept behind a snapshot, so that a follower that is slightly behind needs no snapshot.
     pub keep_log_bytes: u64,

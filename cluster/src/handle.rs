@@ -14,6 +14,7 @@ use sbc_proto::cluster::v1::command::Op;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use zeroize::Zeroizing;
 
+use crate::backlog::Backlog;
 use crate::channel::{Channel, Connection, PeerStatus, RelayError};
 use crate::clock;
 use crate::command::Command;
@@ -219,6 +220,18 @@ impl Handle {
             nodes,
             digest,
         }
+    }
+
+    /// This node's waiting and committed writes, for a [`crate::BacklogMeter`].
+    pub fn backlog(&self) -> Backlog {
+        let status = self.shared.published.status.load();
+        let waiting = status.pending + self.shared.mailbox.proposals();
+        Backlog { waiting, committed: status.done_seq }
+    }
+
+    /// The time for which [`Handle::propose`] waits.
+    pub fn commit_wait(&self) -> Duration {
+        self.shared.timing.propose
     }
 
     /// The present fault of the disk that has the node's directory.

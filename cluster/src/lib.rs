@@ -17,6 +17,7 @@
 //! simulated/ a node without threads or I/O, for simulations of whole nodes
 //! ```
 
+mod backlog;
 mod channel;
 mod clock;
 mod cluster;
@@ -44,6 +45,7 @@ mod store;
 mod time_of_day;
 mod types;
 
+pub use backlog::{Backlog, BacklogMeter};
 pub use channel::{Caller, Connection, PeerStatus, RelayError};
 pub use cluster::Cluster;
 pub use command::Command;

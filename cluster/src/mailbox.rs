@@ -6,7 +6,7 @@
 //! it again; proposals are refused; everything else waits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::time::Duration;
 
@@ -58,6 +58,8 @@ struct Bell {
     ring: Notify,
     /// Whether the driver gathers a batch. It then looks for proposals by itself.
     is_gathering: AtomicBool,
+    /// The proposals in the queue.
+    proposals: AtomicUsize,
 }
 
 /// The sending end of the driver's queues.
@@ -78,7 +80,11 @@ pub(crate) struct Inbox {
 impl Inbox {
     /// The next message, if there is one.
     pub(crate) fn try_recv(&self) -> Result<Message, TryRecvError> {
-        self.urgent.try_recv().or_else(|_| self.queue.try_recv())
+        let message = self.urgent.try_recv().or_else(|_| self.queue.try_recv())?;
+        if matches!(message, Message::Propose { .. }) {
+            self.bell.proposals.fetch_sub(1, Ordering::Relaxed);
+        }
+        Ok(message)
     }
 
     /// Waits for the next message; `Empty` if none came within `wait`. While the driver `is_gathering`,
@@ -170,7 +176,12 @@ impl Mailbox {
     /// Proposes a command. `reply` is called on this thread if the mailbox does not take it.
     pub(crate) fn propose(&self, command: pb::Command, timeout: Duration, reply: Reply) {
         let message = Message::Propose { command, timeout, reply };
-        match self.queue.try_send(message) {
+        self.bell.proposals.fetch_add(1, Ordering::Relaxed);
+        let sent = self.queue.try_send(message);
+        if sent.is_err() {
+            self.bell.proposals.fetch_sub(1, Ordering::Relaxed);
+        }
+        match sent {
             Ok(()) => {
                 fence(Ordering::SeqCst);
                 if !self.bell.is_gathering.load(Ordering::Relaxed) {
@@ -187,11 +198,18 @@ impl Mailbox {
         }
     }
 
+    /// The proposals that the driver has not taken yet.
+    pub(crate) fn proposals(&self) -> usize {
+        self.bell.proposals.load(Ordering::Relaxed)
+    }
+
     /// Queues a result of the disk.
     pub(crate) fn report(&self, done: Done) {
         let message = match done {
             Done::Persisted(number) => Message::Input(Input::Persisted(number)),
-            Done::SnapshotTaken(position) => Message::Input(Input::SnapshotTaken(position)),
+            Done::SnapshotTaken { position, bytes } => {
+                Message::Input(Input::SnapshotTaken { position, bytes })
+            }
             Done::SnapshotFailed(e) => {
                 tracing::error!(error = %e, "snapshot not written");
                 Message::Input(Input::SnapshotFailed)
@@ -285,6 +303,18 @@ mod tests {
         });
         let all = urgent.into_iter().chain([MessageType::MsgAppend, MessageType::MsgPropose]);
         assert!(taken.eq(all));
+    }
+
+    #[test]
+    fn proposals_count_while_they_are_in_the_queue() {
+        let (mailbox, inbox) = Mailbox::with_capacity(3);
+        assert!(mailbox.try_input(Input::Tick));
+        for _ in 0..3 {
+            mailbox.propose(pb::Command::default(), Duration::ZERO, Box::new(drop));
+        }
+        assert_eq!(mailbox.proposals(), 2, "the third was refused");
+        let left = std::iter::from_fn(|| inbox.try_recv().ok().map(|_| mailbox.proposals()));
+        assert!(left.eq([2, 1, 0]));
     }
 
     #[tokio::test]

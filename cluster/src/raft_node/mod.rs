@@ -88,6 +88,10 @@ const WRITES_MAX: usize = 4_096;
 /// Time between a snapshot that could not be written and the next one.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(5);
 
+/// The log grows to this many times the size of the last snapshot before the next one, so that snapshots
+/// stay a fixed share of what is written.
+pub(crate) const LOG_PER_SNAPSHOT: u64 = 2;
+
 /// Settings of the core.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftNodeConfig {
@@ -106,7 +110,7 @@ pub(crate) struct RaftNodeConfig {
     pub(crate) balance_after: Option<Duration>,
     /// The wall clock at [`Time`] zero, in Unix milliseconds, until [`RaftNode::set_wall_origin`].
     pub(crate) wall_origin_ms: i64,
-    /// A snapshot is taken when the log has grown by this much.
+    /// The least growth of the log between two snapshots.
     pub(crate) snapshot_log_bytes: u64,
     /// Log kept behind a snapshot, so that a follower that is slightly behind needs no snapshot.
     pub(crate) keep_log_bytes: u64,
@@ -144,7 +148,10 @@ pub(crate) enum Input {
     /// Writes up to this number are durable.
     Persisted(u64),
     /// The snapshot requested by [`Output::TakeSnapshot`] is on disk.
-    SnapshotTaken(Position),
+    SnapshotTaken {
+        position: Position,
+        bytes: u64,
+    },
     /// That snapshot could not be written.
     SnapshotFailed,
     /// The result of sending a snapshot to a peer.
@@ -272,6 +279,8 @@ pub(crate) struct RaftNode {
     next_snapshot: Time,
     /// Log bytes that do not count towards the next snapshot.
     snapshot_base_bytes: u64,
+    /// The growth of the log at which the next snapshot is due.
+    snapshot_after_bytes: u64,
     leader: Option<NodeId>,
     term: u64,
     role: StateRole,
@@ -344,7 +353,6 @@ impl RaftNode {
         hard_state.commit = hard_state.commit.max(applied);
         hard_state.term = hard_state.term.max(recovered.snapshot.term);
         let log = MirrorLog::new(recovered.snapshot, hard_state, recovered.entries);
-        let snapshot_base_bytes = 0;
         let mut tables = recovered.tables;
         tables.read_up_to(config.format);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -380,7 +388,8 @@ impl RaftNode {
             installing: None,
             taking_snapshot: false,
             next_snapshot: now,
-            snapshot_base_bytes,
+            snapshot_base_bytes: 0,
+            snapshot_after_bytes: config.snapshot_log_bytes,
             leader: None,
             role: StateRole::Follower,
             counters: Counters::default(),
@@ -437,7 +446,7 @@ impl RaftNode {
                 self.incoming = None;
             }
             Input::Persisted(number) => self.persisted(number),
-            Input::SnapshotTaken(position) => self.snapshot_taken(position),
+            Input::SnapshotTaken { position, bytes } => self.snapshot_taken(position, bytes),
             Input::SnapshotFailed => {
                 self.taking_snapshot = false;
                 self.next_snapshot = self.now + SNAPSHOT_AGAIN;
@@ -593,7 +602,7 @@ impl RaftNode {
         let bytes = self.raft.store().bytes();
         match self.disk.pending() {
             0 => false,
-            writes => writes > WRITES_MAX || bytes > 4 * self.config.snapshot_log_bytes,
+            writes => writes > WRITES_MAX || bytes > 4 * self.snapshot_after_bytes,
         }
     }
 
@@ -682,6 +691,7 @@ impl RaftNode {
             leaving: self.leaving(),
             peers,
             pending: self.session.len(),
+            done_seq: self.session.done_seq(),
         }
     }
 }
@@ -707,4 +717,6 @@ pub struct RaftNodeStatus {
     pub peers: BTreeMap<NodeId, (u64, bool)>,
     /// Proposals of this node that are not applied yet.
     pub pending: usize,
+    /// The sequence number of this node's last proposal that is applied.
+    pub done_seq: u64,
 }

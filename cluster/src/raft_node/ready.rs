@@ -12,7 +12,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{Ready, StateRole};
 
-use super::{Output, Persist, RaftNode, RaftNodeError, Unpersisted};
+use super::{LOG_PER_SNAPSHOT, Output, Persist, RaftNode, RaftNodeError, Unpersisted};
 use crate::event::Event;
 use crate::state::{Applied, Effect, Position};
 use crate::types::{BindingChange, DialogKey, NodeId, Table};
@@ -431,7 +431,7 @@ impl RaftNode {
             return;
         }
         let grown = self.raft.store().bytes().saturating_sub(self.snapshot_base_bytes);
-        if self.raft.store().take_wanted() || grown >= self.config.snapshot_log_bytes {
+        if self.raft.store().take_wanted() || grown >= self.snapshot_after_bytes {
             self.take_snapshot();
         }
     }
@@ -461,7 +461,7 @@ impl RaftNode {
         self.outputs.push_back(Output::TakeSnapshot { rows, position });
     }
 
-    pub(super) fn snapshot_taken(&mut self, position: Position) {
+    pub(super) fn snapshot_taken(&mut self, position: Position, bytes: u64) {
         // Ignore a snapshot that was begun before the disk failed.
         if !std::mem::take(&mut self.taking_snapshot) || position.index > self.applied {
             return;
@@ -473,6 +473,7 @@ impl RaftNode {
         let snapshot = self.raft.store().snapshot_index();
         // Entries written while the snapshot was being written count towards the next one.
         self.snapshot_base_bytes = self.raft.store().bytes().min(keep);
+        self.snapshot_after_bytes = self.config.snapshot_log_bytes.max(LOG_PER_SNAPSHOT * bytes);
         self.outputs.push_back(Output::Compact { snapshot, entries });
     }
 }

@@ -92,6 +92,11 @@ impl Session {
         self.pending.len()
     }
 
+    /// The sequence number of the last proposal that is known to be applied.
+    pub(super) fn done_seq(&self) -> u64 {
+        self.done
+    }
+
     /// The sequence number of the latest proposal; 0 before the first.
     pub(super) fn last_seq(&self) -> u64 {
         self.next_seq - 1

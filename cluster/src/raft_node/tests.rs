@@ -341,9 +341,8 @@ fn a_lease_of_a_node_that_is_on_its_way_up_is_waited_for() {
     assert!(!core.is_live(node) && now >= granted + Timing::DEFAULT.handover);
 }
 
-#[test]
-fn a_snapshot_that_failed_is_tried_again_after_a_pause() {
-    let mut now = Time::ZERO;
+/// A cluster of one that takes snapshots as often as it may.
+fn eager_for_snapshots() -> RaftNode {
     let row = Node::founder("n1".to_owned(), "n1:1".to_owned(), FORMAT_VERSION);
     let alone = Recovered {
         tables: Tables::genesis(b"0123456789abcdef", &[(NodeId(1), row)]),
@@ -352,7 +351,40 @@ fn a_snapshot_that_failed_is_tried_again_after_a_pause() {
         entries: Vec::new(),
     };
     let config = RaftNodeConfig { snapshot_log_bytes: 1, ..config() };
-    let mut core = RaftNode::new(config, alone, LeaseCell::default(), now).expect("a core");
+    RaftNode::new(config, alone, LeaseCell::default(), Time::ZERO).expect("a core")
+}
+
+#[test]
+fn a_large_snapshot_puts_off_the_next_one_and_a_small_one_does_not() {
+    let (mut core, mut now) = (eager_for_snapshots(), Time::ZERO);
+    let mut sizes = [50_000, 0].into_iter();
+    let mut taken_at = Vec::new();
+    for write in 0..200 {
+        now += TICK;
+        let put = Command::put_dialog(DialogKey([1; 16]), 0, &[], vec![7; 10_000].into());
+        let propose = Input::Propose { id: ReplyId(write), command: put.0, timeout: TICK };
+        core.handle(now, propose).expect("propose");
+        core.flush().expect("flush");
+        while let Some(output) = core.poll() {
+            let done = match output {
+                Output::Persist(persist) => Input::Persisted(persist.number),
+                Output::TakeSnapshot { position, .. } => {
+                    taken_at.push(write);
+                    Input::SnapshotTaken { position, bytes: sizes.next().unwrap_or(0) }
+                }
+                _ => continue,
+            };
+            core.handle(now, done).expect("handle");
+            core.flush().expect("flush");
+        }
+    }
+    let writes: Vec<u64> = taken_at.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert!(writes[0] >= 10 && writes[1] <= 2, "{writes:?}");
+}
+
+#[test]
+fn a_snapshot_that_failed_is_tried_again_after_a_pause() {
+    let (mut core, mut now) = (eager_for_snapshots(), Time::ZERO);
     let mut tried = Vec::new();
     while tried.len() < 3 {
         now += TICK;

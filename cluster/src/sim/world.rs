@@ -306,7 +306,8 @@ impl World {
                 }
                 let (rows, position) = *snapshot;
                 self.host(id).disk.save(&rows, &position);
-                self.give(id, Input::SnapshotTaken(position))
+                // Without a size, snapshots stay frequent.
+                self.give(id, Input::SnapshotTaken { position, bytes: 0 })
             }
             Happening::Start(id) => self.start(id),
             Happening::Worked(id, life) => self.worked(id, life),

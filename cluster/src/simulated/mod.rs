@@ -340,7 +340,7 @@ impl Member {
             Output::Compact { .. } if !self.has_room => {}
             Output::TakeSnapshot { rows, position } => {
                 self.disk.save(&rows, &position);
-                self.give(Input::SnapshotTaken(position));
+                self.give(Input::SnapshotTaken { position, bytes: 0 });
             }
             Output::Compact { snapshot, entries } => {
                 if let Some(number) = self.disk.compact(snapshot, entries) {

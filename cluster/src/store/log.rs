@@ -23,12 +23,12 @@ use raft::eraftpb::Entry;
 use super::files::sync_directory;
 use super::lock::Lock;
 use super::redb_log::RedbLog;
-use super::room::Room;
+use super::room::{Room, snapshot_bytes};
 use super::scrubber::Extent;
 use super::segments::{self, End, Replay, SegmentFiles, SegmentLog};
 use super::{Identity, LogState, LogStore, MADE, StoreError, next_boot, remove_if_present};
 use crate::clock;
-use crate::raft_node::Persist;
+use crate::raft_node::{LOG_PER_SNAPSHOT, Persist};
 use crate::state::{SEGMENTS, format_of_entry};
 
 pub(crate) const LOG: &str = "raft-log";
@@ -313,7 +313,9 @@ impl LogStore for Log {
 
     fn take_wants_snapshot(&mut self) -> bool {
         let Form::Segments { log, .. } = &mut self.form else { return false };
-        let is_large = log.take_wants_snapshot();
+        // The files have padding, so they may be larger than the entries for which the core waits.
+        let is_large = log.take_wants_snapshot()
+            && log_bytes(&self.dir) > (LOG_PER_SNAPSHOT + 1) * snapshot_bytes(&self.dir);
         if log.written_bytes() < self.check_room_at {
             return is_large;
         }

@@ -31,12 +31,10 @@ impl<'a> Room<'a> {
     /// `None` if the file system reports no size.
     pub(crate) fn of(dir: &'a Path) -> Option<Self> {
         let volume = statvfs(dir).ok().filter(|volume| volume.blocks() > 0)?;
-        let snapshots = fs::read_dir(dir.join(SNAPSHOTS)).into_iter().flatten().flatten();
-        let sizes = snapshots.filter_map(|file| file.metadata().ok()).map(|about| about.len());
         Some(Room {
             dir,
             free_bytes: volume.blocks_available().saturating_mul(volume.fragment_size()),
-            needed_bytes: SEGMENTS_BYTES + sizes.max().unwrap_or(0),
+            needed_bytes: SEGMENTS_BYTES + snapshot_bytes(dir),
         })
     }
 
@@ -66,6 +64,12 @@ impl<'a> Room<'a> {
             let _ = remove_if_present(&path);
         }
     }
+}
+
+/// The size of the largest snapshot of the node in `dir`.
+pub(super) fn snapshot_bytes(dir: &Path) -> u64 {
+    let snapshots = fs::read_dir(dir.join(SNAPSHOTS)).into_iter().flatten().flatten();
+    snapshots.filter_map(|file| file.metadata().ok()).map(|about| about.len()).max().unwrap_or(0)
 }
 
 /// Takes blocks without writing them, so that the next append does not wait.

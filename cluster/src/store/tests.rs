@@ -261,6 +261,23 @@ fn a_log_goes_on_across_files_and_a_snapshot_deletes_them() {
 }
 
 #[test]
+fn beside_a_large_snapshot_the_files_of_the_log_grow_further_before_they_ask_for_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut opened = made(dir.path());
+    let large = std::fs::File::create(dir.path().join(files::SNAPSHOTS).join("large")).unwrap();
+    large.set_len(36 << 20).unwrap();
+    let mut write = |index| {
+        let mut write = entries(index..=index, 1);
+        write.entries[0].data = vec![7; 2 << 20].into();
+        opened.log.write(&[write]).unwrap();
+        opened.log.take_wants_snapshot()
+    };
+    assert!((2..100).any(&mut write));
+    let mib = log_bytes(dir.path()) >> 20;
+    assert!((109..=120).contains(&mib), "{mib} MiB");
+}
+
+#[test]
 fn an_unfinished_file_does_not_stay_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let files = |dir: &Path| std::fs::read_dir(dir).unwrap().count();

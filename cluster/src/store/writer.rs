@@ -31,7 +31,10 @@ pub(crate) enum Job {
 /// The result of a job.
 pub(crate) enum Done {
     Persisted(u64),
-    SnapshotTaken(Position),
+    SnapshotTaken {
+        position: Position,
+        bytes: u64,
+    },
     SnapshotFailed(StoreError),
     /// The files of the log are large, however small its entries are, or room is short.
     SnapshotWanted,
@@ -180,7 +183,7 @@ fn write_snapshot(
     let spawned = std::thread::Builder::new().name("sbc-snapshot".to_owned()).spawn(move || {
         usual_priority();
         match snapshots.save(&rows, &position) {
-            Ok(_) => report(Done::SnapshotTaken(position)),
+            Ok(bytes) => report(Done::SnapshotTaken { position, bytes }),
             Err(e) => report(Done::SnapshotFailed(e)),
         }
     });

@@ -1,14 +1,37 @@
 //! A cluster of one, without options or network. Committed writes are there after a restart.
 
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{Cluster, Command, CommandResult, Config, DialogKey, Event};
+use sbc_cluster::{Backlog, Cluster, Command, CommandResult, Config, DialogKey, Event};
+use sbc_kit::until;
 
 const WAIT: Duration = Duration::from_secs(10);
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("runtime")
+}
+
+#[test]
+fn the_backlog_has_each_write_until_it_is_committed() {
+    let dir = tempfile::tempdir().expect("tempdir");
+    let node = Cluster::start(Config::new(dir.path(), "a")).expect("start");
+    let write = || Command::delete_dialog(DialogKey([7; 16]));
+    // A reply runs on the node's thread, and holds it up.
+    let turn = Arc::new(Barrier::new(2));
+    let held = Arc::clone(&turn);
+    node.submit(write(), WAIT, move |_| {
+        held.wait();
+        held.wait();
+    });
+    turn.wait();
+    let before = node.backlog();
+    (0..1_000).for_each(|_| node.submit(write(), WAIT, drop));
+    let meanwhile = node.backlog();
+    turn.wait();
+    assert_eq!(meanwhile, Backlog { waiting: before.waiting + 1_000, ..before });
+    until("an empty backlog", WAIT, || node.backlog() == Backlog { waiting: 0, committed: 1_001 });
 }
 
 #[test]

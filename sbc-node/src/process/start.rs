@@ -229,7 +229,8 @@ pub(super) fn start(
     }
     let shards = Arc::new(Shards { handles, stats: stats.clone() });
     sinks.start(deliveries, &events, &shards);
-    runtime.spawn(supervised("load", load::measure(Arc::clone(&border), stats)));
+    let member = cluster.as_ref().map(|cluster| cluster.handle.clone());
+    runtime.spawn(supervised("load", load::measure(Arc::clone(&border), stats, member)));
     let parts = Parts {
         shards,
         anchor,

@@ -271,9 +271,9 @@ pub(super) struct FraudProfile {
 
 /// `[overload]`
 ///
-/// Load is the worse of queue delay and CPU. Above the low values, new calls are refused in
-/// proportion to the load, and REGISTERs only in the upper half. Requests inside dialogs and
-/// emergency calls are never refused.
+/// Load is the worst of queue delay, CPU, and a cluster's delay of commits. Above the low values,
+/// new calls are refused in proportion to the load, and REGISTERs only in the upper half. Requests
+/// inside dialogs and emergency calls are never refused.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Overload {

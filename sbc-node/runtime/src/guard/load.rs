@@ -1,9 +1,10 @@
-//! The node's load: the queue delay of messages in the sockets, and the CPU use.
+//! The node's load: the queue delay of messages in the sockets, the CPU use, and the delay of commits.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_base::metrics::number;
+use sbc_cluster::{BacklogMeter, Handle};
 use sbc_edge::telemetry::metrics::ProcessUse;
 use sbc_edge::telemetry::shard_stats::ShardStats;
 
@@ -13,7 +14,7 @@ use super::Border;
 const EVERY: Duration = Duration::from_millis(100);
 
 /// Measures until the task is dropped, and passes the load on to the guard and overload control.
-pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>) {
+pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>, cluster: Option<Handle>) {
     // Delay the first tick: the kernel accounts CPU time in steps of milliseconds, so a shorter
     // span may look busy.
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + EVERY, EVERY);
@@ -21,13 +22,19 @@ pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let cores = number(u64::try_from(cores).unwrap_or(1));
     let mut before = Busy::now();
+    let mut commits = BacklogMeter::new(before.at);
     loop {
         ticks.tick().await;
         let now = Busy::now();
         let cpu = now.since(&before, cores);
         let delay = stats.iter().map(|s| s.queue_delay_us.get()).max().unwrap_or(0);
         let delay = Duration::from_micros(delay);
-        border.overload().observe(delay, cpu);
+        let overload = border.overload();
+        if let Some(cluster) = &cluster {
+            overload
+                .observe_commits(commits.delay(now.at, cluster.backlog()), cluster.commit_wait());
+        }
+        overload.observe(delay, cpu);
         border.guard.observe(delay, cpu);
         before = now;
     }

@@ -140,6 +140,8 @@ impl Source for Border {
         samples! { out;
             /// Load as overload control sees it: 0 is normal, 1 is too much.
             gauge "sbc_overload_load" = overload.load();
+            /// Load as overload control sees it, by the cluster's delay of commits alone.
+            gauge "sbc_overload_commit_load" = overload.commit_load();
             /// Sources that pike blocked.
             counter "sbc_guard_pike_blocks" = counts.blocks();
             /// Nodes of pike's tree.

@@ -1,10 +1,10 @@
 //! Overload control: sheds work when the node cannot keep up.
 //!
-//! Load is the worse of queue delay and CPU use, smoothed. Each is scaled between its thresholds,
-//! from 0 (normal) to 1 (fully overloaded). New INVITEs are shed first. REGISTER is shed later, by
-//! random early drop. Requests inside dialogs and emergency calls are never shed. Retry-After grows
-//! with the load, and is spread so that callers do not all return together (the idea is that of RFC
-//! 7339; its feedback is not supported).
+//! Load is the worst of queue delay, CPU use and the delay of commits, smoothed. Each is scaled between
+//! its thresholds, from 0 (normal) to 1 (fully overloaded). New INVITEs are shed first. REGISTER is shed
+//! later, by random early drop. Requests inside dialogs and emergency calls are never shed. Retry-After
+//! grows with the load, and is spread so that callers do not all return together (the idea is that of
+//! RFC 7339; its feedback is not supported).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -60,8 +60,10 @@ pub enum Work {
 #[derive(Debug)]
 pub struct Overload {
     config: OverloadConfig,
-    /// The load from 0 (normal) to 1 (fully overloaded), as the bits of an `f64`.
+    /// The smoothed load from 0 (normal) to 1 (fully overloaded), as the bits of an `f64`.
     load: AtomicU64,
+    /// The present load by the delay of commits, in the same form.
+    commit_load: AtomicU64,
     /// Requests shed: new calls, others.
     shed: [AtomicU64; 2],
 }
@@ -79,7 +81,12 @@ const TRUNK_FROM: f64 = 0.5;
 
 impl Overload {
     pub fn new(config: OverloadConfig) -> Overload {
-        Overload { config, load: AtomicU64::new(0), shed: [const { AtomicU64::new(0) }; 2] }
+        Overload {
+            config,
+            load: AtomicU64::new(0),
+            commit_load: AtomicU64::new(0),
+            shed: [const { AtomicU64::new(0) }; 2],
+        }
     }
 
     /// One measurement: how long the oldest waiting message has waited, and the share of the cores
@@ -88,18 +95,32 @@ impl Overload {
         let c = &self.config;
         let delay =
             share(queue_delay.as_secs_f64(), c.delay_low.as_secs_f64(), c.delay_high.as_secs_f64());
-        let now = delay.max(share(cpu, c.cpu_low, c.cpu_high));
-        let mut load = self.load();
+        let now = delay.max(share(cpu, c.cpu_low, c.cpu_high)).max(self.commit_load());
+        let mut load = self.smoothed_load();
         load += SMOOTHING * (now - load);
         let load = if load < 0.001 { 0.0 } else { load };
         self.load.store(load.to_bits(), Ordering::Relaxed);
+    }
+
+    /// Takes the time that a new write would wait for its commit. It counts at once, because answers
+    /// leave unprotected after `commit_wait`, long before a smoothed load would have risen.
+    pub fn observe_commits(&self, delay: Duration, commit_wait: Duration) {
+        let low = self.config.delay_low.max(commit_wait / 4);
+        let high = self.config.delay_high.max(commit_wait / 2);
+        let load = share(delay.as_secs_f64(), low.as_secs_f64(), high.as_secs_f64());
+        self.commit_load.store(load.to_bits(), Ordering::Relaxed);
     }
 
     /// A copy with another configuration and the same load.
     pub fn reconfigured(&self, config: OverloadConfig) -> Overload {
         let copy = |cell: &AtomicU64| AtomicU64::new(cell.load(Ordering::Relaxed));
         let [calls, others] = &self.shed;
-        Overload { config, load: copy(&self.load), shed: [copy(calls), copy(others)] }
+        Overload {
+            config,
+            load: copy(&self.load),
+            commit_load: copy(&self.commit_load),
+            shed: [copy(calls), copy(others)],
+        }
     }
 
     /// New calls and other requests shed since the start.
@@ -109,6 +130,15 @@ impl Overload {
 
     /// The load from 0 (normal) to 1 (fully overloaded).
     pub fn load(&self) -> f64 {
+        self.smoothed_load().max(self.commit_load())
+    }
+
+    /// The load by the delay of commits alone.
+    pub fn commit_load(&self) -> f64 {
+        f64::from_bits(self.commit_load.load(Ordering::Relaxed))
+    }
+
+    fn smoothed_load(&self) -> f64 {
         f64::from_bits(self.load.load(Ordering::Relaxed))
     }
 
@@ -131,7 +161,7 @@ impl Overload {
 
     fn wait(&self, rng: &mut impl Rng) -> u32 {
         let max = self.config.retry_after_max.as_secs_f64();
-        let base = max * (0.1 + 0.9 * self.load());
+        let base = max * (0.1 + 0.9 * self.smoothed_load());
         let spread = base * (0.75 + 0.5 * rng.random::<f64>());
         u32::try_from(Duration::from_secs_f64(spread).as_secs()).unwrap_or(u32::MAX).max(1)
     }
@@ -193,6 +223,21 @@ mod tests {
         assert_eq!(waits.len(), 100);
         assert!(waits.iter().all(|w| (22..=37).contains(w)));
         assert!(waits.iter().max() > waits.iter().min());
+    }
+
+    #[test]
+    fn late_commits_shed_at_once_and_ask_for_a_short_pause() {
+        let ms = Duration::from_millis;
+        let o = loaded(0, 0.1);
+        o.observe_commits(ms(120), ms(500));
+        assert_eq!(taken(&o, Work::NewCall), 1_000);
+        o.observe_commits(ms(250), ms(2_000));
+        assert_eq!(taken(&o, Work::NewCall), 1_000, "answers may wait longer");
+        o.observe_commits(ms(250), ms(500));
+        assert_eq!([taken(&o, Work::TrunkCall), taken(&o, Work::Emergency)], [0, 1_000]);
+        assert!(matches!(o.admit(Work::TrunkCall, &mut StdRng::seed_from_u64(1)), Err(2 | 3)));
+        o.observe_commits(Duration::ZERO, ms(500));
+        assert_eq!(taken(&o, Work::NewCall), 1_000);
     }
 
     #[test]
