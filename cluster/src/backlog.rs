@@ -25,7 +25,7 @@ pub struct BacklogMeter {
     /// The last reading that showed progress, and its time.
     committed: u64,
     at: Instant,
-    /// The last two estimates. A single one may be of a short pause.
+    /// The last two estimates. The lesser one counts, because a short pause of commits raises only one.
     estimates: [Duration; 2],
 }
 

@@ -306,7 +306,7 @@ impl World {
                 }
                 let (rows, position) = *snapshot;
                 self.host(id).disk.save(&rows, &position);
-                // Without a size, snapshots stay frequent.
+                // The real size would make snapshots rare, and a run needs many.
                 self.give(id, Input::SnapshotTaken { position, bytes: 0 })
             }
             Happening::Start(id) => self.start(id),

@@ -313,7 +313,7 @@ impl LogStore for Log {
 
     fn take_wants_snapshot(&mut self) -> bool {
         let Form::Segments { log, .. } = &mut self.form else { return false };
-        // The files have padding, so they may be larger than the entries for which the core waits.
+        // The core counts entries, and the files also have padding. So their limit is higher.
         let is_large = log.take_wants_snapshot()
             && log_bytes(&self.dir) > (LOG_PER_SNAPSHOT + 1) * snapshot_bytes(&self.dir);
         if log.written_bytes() < self.check_room_at {

@@ -1,7 +1,7 @@
 //! The kernel's requests for adding and removing an address.
 //!
-//! They are made on the caller's thread, without a queue. A process may be stopped at any point, so as little
-//! as possible may lie between the last look at the lease and the system call.
+//! They are made on the caller's thread, without a queue. The system call must follow the check of the
+//! lease at once, because a process that stalls between them brings its address back.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

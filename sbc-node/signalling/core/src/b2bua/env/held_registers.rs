@@ -92,7 +92,7 @@ impl HeldRegisters {
         self.writes.is_empty()
     }
 
-    /// Notes a write without a lease. Returns whether the majority is missing only for a short time so far.
+    /// Notes a write without a lease. True until [`MAJORITY_WITHIN`] after the first one.
     pub(crate) fn awaits_majority(&mut self, now: Instant) -> bool {
         now < *self.failing_since.get_or_insert(now) + MAJORITY_WITHIN
     }
