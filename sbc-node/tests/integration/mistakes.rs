@@ -147,18 +147,22 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
     let node = Node::start();
     // A firewall drops what is sent to this peer.
     let silent = UdpSocket::bind("127.0.0.4:0").unwrap();
-    let probe = "probe = { interval = \"1h\", timeout = \"200ms\", down-after = 1 }";
+    let probe =
+        |wait| format!("probe = {{ interval = \"1h\", timeout = \"{wait}\", down-after = 1 }}");
     Certified::self_signed(&for_names(&["own.example"])).write(&node.dir, "own");
     let secure = sbc_kit::ports::free_local();
     add_registrar(
         &node,
         &format!(
-            "[[trunk]]\nname = \"silent\"\ninterface = \"outside\"\npeers = \"{}\"\n{probe}\n\
+            "[[trunk]]\nname = \"silent\"\ninterface = \"outside\"\npeers = \"{}\"\n{}\n\
              [[interface]]\nname = \"secure\"\nlisten = \"tls://{secure}\"\n\
              tls = {{ certificates = [{{ chain = \"own.pem\", key = \"own.key\" }}] }}\n\
-             [[trunk]]\nname = \"expired\"\ninterface = \"secure\"\npeers = \"tls://{}\"\n{probe}\n",
+             [[trunk]]\nname = \"expired\"\ninterface = \"secure\"\npeers = \"tls://{}\"\n{}\n",
             silent.local_addr().unwrap(),
+            probe("200ms"),
             expired(),
+            // A probe that ends before the handshake does names no cause.
+            probe("30s"),
         ),
     );
     let (code, out) = node.ctl_text("config reload");
