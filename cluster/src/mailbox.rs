@@ -23,6 +23,8 @@ const MESSAGES_MAX: usize = 65_536;
 const URGENT_MAX: usize = 4_096;
 /// The most messages that the driver takes before it handles outputs.
 const BURST_MAX: usize = 512;
+/// The most other messages that it takes after an urgent one.
+const AFTER_URGENT_MAX: usize = 16;
 
 /// Called once, on the driver's thread. It must hand the result over and return.
 pub(crate) type Reply = Box<dyn FnOnce(Result<Committed, ProposeError>) + Send>;
@@ -112,24 +114,33 @@ impl Inbox {
     }
 }
 
-/// The messages that the driver takes before it handles outputs. An urgent message ends the burst,
-/// so that its answer is sent at once.
+/// The messages that the driver takes before it handles outputs.
+///
+/// An urgent message ends the burst soon, so that its answer is sent. The urgent messages that wait with it
+/// share the frames of their answers: nodes that miss a lease ask more often, and would otherwise keep a
+/// leader that has fallen behind from catching up. A few others are always taken too, or the log would starve.
 pub(crate) struct Burst {
     first: Option<Message>,
     left: usize,
+    /// The messages that are not urgent and may still be taken.
+    others_left: usize,
 }
 
 impl Burst {
     pub(crate) fn new(first: Message) -> Self {
-        Burst { first: Some(first), left: BURST_MAX }
+        Burst { first: Some(first), left: BURST_MAX, others_left: BURST_MAX }
     }
 
     pub(crate) fn next(&mut self, inbox: &Inbox) -> Option<Message> {
+        if self.others_left == 0 {
+            return None;
+        }
         self.left = self.left.checked_sub(1)?;
         let message = self.first.take().or_else(|| inbox.try_recv().ok())?;
-        if message.is_urgent() {
-            self.left = 0;
-        }
+        self.others_left = match message.is_urgent() {
+            true => self.others_left.min(AFTER_URGENT_MAX),
+            false => self.others_left - 1,
+        };
         Some(message)
     }
 }
@@ -303,6 +314,23 @@ mod tests {
         });
         let all = urgent.into_iter().chain([MessageType::MsgAppend, MessageType::MsgPropose]);
         assert!(taken.eq(all));
+    }
+
+    #[test]
+    fn a_burst_has_all_urgent_messages_and_a_few_others() {
+        let (mailbox, inbox) = Mailbox::new();
+        for _ in 0..100 {
+            assert!(mailbox.try_input(message(MessageType::MsgAppend)));
+            assert!(mailbox.try_input(message(MessageType::MsgReadIndex)));
+        }
+        let urgent_and_others = || {
+            let mut burst = Burst::new(inbox.try_recv().expect("a message"));
+            let (urgent, others): (Vec<_>, Vec<_>) =
+                std::iter::from_fn(|| burst.next(&inbox)).partition(Message::is_urgent);
+            (urgent.len(), others.len())
+        };
+        assert_eq!(urgent_and_others(), (100, AFTER_URGENT_MAX));
+        assert_eq!(urgent_and_others(), (0, 100 - AFTER_URGENT_MAX));
     }
 
     #[test]

@@ -350,25 +350,23 @@ impl RaftNode {
         if node != self.config.id || boot != self.config.boot {
             return;
         }
-        let Some((sent, slack)) = self.lease.requests.remove(&LeaseRequest::unpack(word).seq)
-        else {
-            return;
-        };
+        let request = LeaseRequest::unpack(word);
+        let Some((sent, slack)) = self.lease.requests.remove(&request.seq) else { return };
+        let index = if request.renews { self.renewal_index(index) } else { index };
         self.lease.note_round_trip(self.now.saturating_sub(sent));
         let granted = Grant { until: sent + self.config.lease, counts_from: sent + slack };
         self.lease.waiting.push((index, granted));
         self.note_applied();
     }
 
-    /// As a leader: lowers the read index for a lease renewal to the last entry that changed an
-    /// owner. The node then need not apply every committed entry first.
-    pub(super) fn shorten_wait(&self, answer: &mut Message) {
-        if answer.get_msg_type() != MessageType::MsgReadIndexResp || answer.index > self.applied {
+    /// As a leader: lowers the read index in the answer to a renewal (`renewal.rs`).
+    pub(super) fn shorten_wait(&mut self, answer: &mut Message) {
+        if answer.get_msg_type() != MessageType::MsgReadIndexResp {
             return;
         }
         let request = answer.entries.first().and_then(|entry| parse(&entry.data));
         if request.is_some_and(|(_, _, word)| LeaseRequest::unpack(word).renews) {
-            answer.index = answer.index.min(self.owners_since);
+            answer.index = self.renewal_index(answer.index);
         }
     }
 

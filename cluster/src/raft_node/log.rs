@@ -113,6 +113,16 @@ impl MirrorLog {
         self.entries.iter().filter(|entry| entry.index > self.snapshot.index).cloned().collect()
     }
 
+    /// The entries after `after` up to the later index `last`; `None` if one of them is missing.
+    pub(super) fn between(
+        &self,
+        after: u64,
+        last: u64,
+    ) -> Option<impl DoubleEndedIterator<Item = &Entry>> {
+        let last = self.offset(last).filter(|last| *last < self.entries.len())?;
+        Some(self.entries.range(self.offset(after + 1)?..=last))
+    }
+
     /// The entries after `applied` up to `committed`, ending before the first that changes the
     /// membership.
     pub(super) fn normal_between(&self, applied: u64, committed: u64) -> Vec<Entry> {

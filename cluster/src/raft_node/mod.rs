@@ -11,6 +11,7 @@
 //! - `fence.rs`: calls that this node may no longer write
 //! - `late_binding.rs`: a leader fences the late writes of bindings
 //! - `lease.rs`: the lease, and the floating addresses that depend on it
+//! - `renewal.rs`: the entries that the renewal of a lease waits for
 //! - `earlier_leases.rs`: a new leader's knowledge of earlier leases, from its votes
 //! - `handover.rs`: the hand-over delay of each node
 //! - `death.rs`: a takeover and an election without delay, when a guardian reports a death
@@ -36,6 +37,7 @@ mod lease;
 mod log;
 mod outdated;
 mod ready;
+mod renewal;
 mod session;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -262,6 +264,7 @@ pub(crate) struct RaftNode {
     /// The index after which no entry has changed the owner of addresses or calls, or the state of
     /// a node.
     owners_since: u64,
+    lookahead: renewal::Lookahead,
     /// Whether more committed entries are waiting than one batch applies.
     is_behind: bool,
     now: Time,
@@ -380,6 +383,7 @@ impl RaftNode {
             applied,
             applied_at: now,
             owners_since: applied,
+            lookahead: renewal::Lookahead::default(),
             is_behind: false,
             now,
             outputs: VecDeque::new(),

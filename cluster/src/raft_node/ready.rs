@@ -338,7 +338,7 @@ impl RaftNode {
             self.answer(index, origin, applied.outcome);
         }
         for effect in applied.effects {
-            if matches!(effect, Effect::Moved { .. } | Effect::Addresses | Effect::Nodes) {
+            if effect.changes_owners() {
                 self.owners_since = index;
             }
             match effect {

@@ -203,6 +203,32 @@ fn propose(core: &mut RaftNode, now: Time, number: u64, command: Command) {
     core.handle(now, said).expect("a proposal");
 }
 
+#[test]
+fn a_renewal_waits_only_for_the_unapplied_entries_that_may_change_an_owner() {
+    let mut now = Time::from_secs(1);
+    let mut core = leader(&mut now);
+    settle(&mut core, &mut now);
+    let ban = |number: u64| Command::put_ban(&number.to_be_bytes(), TICK, Bytes::new());
+    let first = core.raft.raft.raft_log.last_index() + 1;
+    for number in 0..3_000 {
+        let command = if number == 2_000 { Command::drain(NodeId(2), false) } else { ban(number) };
+        let entry = pb::Proposal { command: Some(command.0), ..pb::Proposal::default() };
+        core.raft.propose(Vec::new(), entry.encode_to_vec()).expect("appended");
+    }
+    talk(&mut core, now);
+    let (drain, last) = (first + 2_000, first + 2_999);
+    assert!(core.raft.raft.raft_log.committed >= last && core.applied < drain - 1, "it is behind");
+
+    assert!(core.renewal_index(drain - 1) < first);
+    assert_eq!(core.renewal_index(last), drain);
+    assert_eq!(core.renewal_index(drain), drain);
+    assert_eq!(core.renewal_index(last + 100), last + 100, "later entries are unknown");
+    while core.is_behind {
+        talk(&mut core, now);
+    }
+    assert_eq!(core.renewal_index(last), drain);
+}
+
 /// The caller may switch the removed node off at once, so this node must not count it as a member
 /// after a restart.
 #[test]

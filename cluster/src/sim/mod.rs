@@ -272,7 +272,7 @@ fn a_node_that_is_cut_off_in_one_direction_loses_its_address_to_another() {
     }
 }
 
-/// All phones register at once, as after a power cut. Each registration costs ten times as much as
+/// All phones register at once, as after a power cut. Each registration costs twenty times as much as
 /// on an idle machine, so that the storm outlasts a lease on every node.
 #[test]
 fn a_storm_of_registrations_takes_no_lease() {
@@ -280,7 +280,7 @@ fn a_storm_of_registrations_takes_no_lease() {
         let mut world = World::calm(1, 3);
         world.log_bytes = 1 << 26;
         world.plant = plant;
-        let storm = world.register_at_once(8_000, 200).unwrap_or_else(|e| panic!("{e}"));
+        let storm = world.register_at_once(30_000, 400).unwrap_or_else(|e| panic!("{e}"));
         println!("{plant:?}: {storm:?}");
         if plant == Plant::OneQueue {
             assert!(!storm.lapsed.is_empty(), "the storm is too small: {storm:?}");

@@ -54,6 +54,26 @@ fn setting_key(key: &str) -> Result<&str> {
     name(key)
 }
 
+/// Whether a command is one of the frequent ones that change no owner, node or setting.
+pub(super) fn keeps_owners(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::PutDialog(_)
+            | Op::DeleteDialog(_)
+            | Op::PutBinding(_)
+            | Op::DeleteBinding(_)
+            | Op::PutBan(_)
+            | Op::DeleteBan(_)
+            | Op::SetCounts(_)
+            | Op::Reserve(_)
+            | Op::PutItem(_)
+            | Op::DeleteItem(_)
+            | Op::WriteRows(_)
+            | Op::PutContent(_)
+            | Op::Clock(_)
+    )
+}
+
 impl Tables {
     pub(super) fn execute(&mut self, writer: Writer, op: Op, effects: &mut Vec<Effect>) -> Result {
         match op {

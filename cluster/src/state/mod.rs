@@ -123,6 +123,19 @@ pub(crate) enum Effect {
     },
 }
 
+impl Effect {
+    /// Whether calls or addresses changed hands, or a node its state.
+    pub(crate) fn changes_owners(&self) -> bool {
+        matches!(self, Effect::Moved { .. } | Effect::Addresses | Effect::Nodes)
+    }
+}
+
+/// Whether an entry that is not applied yet may change an owner or a setting. True if that cannot be told.
+pub(crate) fn may_change_owners(entry: Bytes) -> bool {
+    let op = pb::Proposal::decode(entry).ok().and_then(|proposal| proposal.command?.op);
+    !op.as_ref().is_some_and(apply::keeps_owners)
+}
+
 /// The result of one entry.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Applied {
@@ -187,10 +200,12 @@ impl Tables {
             index,
         };
         let op = proposal.command.and_then(|command| command.op);
+        let keeps_owners = op.as_ref().is_some_and(apply::keeps_owners);
         let result = match op {
             Some(op) => self.execute(writer, op, &mut applied.effects),
             None => Err(Rejection::Unknown),
         };
+        debug_assert!(!(keeps_owners && applied.effects.iter().any(Effect::changes_owners)));
         applied.outcome = Some(result.unwrap_or_else(CommandResult::Rejected));
         Ok(applied)
     }
