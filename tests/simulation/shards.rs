@@ -184,6 +184,7 @@ impl NodeHandle for Link {
                 self.store.ending(&cdr);
                 self.store.ended(cdr, &self.cdrs);
             }
+            Event::Unprotected(cdr) => self.store.answered_unprotected(&cdr, &self.cdrs),
             Event::Refused(refused) => tracing::warn!("refused: {}", refused.why),
             _ => {}
         }

@@ -8,7 +8,7 @@ use raft::eraftpb::{Entry, EntryType};
 use super::RaftNode;
 use crate::state;
 
-/// What is known of committed entries that are not applied yet. They never change, so each is read once.
+/// The owners in committed entries that are not applied yet. They never change, so each is read once.
 #[derive(Default)]
 pub(super) struct Lookahead {
     /// The last index that was read.

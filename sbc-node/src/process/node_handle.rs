@@ -104,6 +104,7 @@ impl NodeHandle for ShardNodeHandle {
                 self.events.answered(&cdr);
                 self.cdrs.answered(&cdr);
             }
+            Event::Unprotected(cdr) => self.store.answered_unprotected(&cdr, &self.cdrs),
             Event::Connected { from, to, others } => {
                 self.observer.connected(from.as_ref(), &to, &others);
             }

@@ -43,6 +43,9 @@ use crate::{registrants, subscriptions, user_rows};
 const BACKGROUND: Duration = Duration::from_secs(5);
 /// The time for which a response waits for its commit while no majority confirms this node.
 const NO_QUORUM: Duration = Duration::from_millis(20);
+/// Most lapses of the lease are shorter than this, and the log may go on during one. The answer of a call
+/// therefore gets all of its wait for so long.
+const SHORT_LAPSE: Duration = Duration::from_secs(20);
 
 /// Writes calls to the cluster.
 pub struct ClusterStore {
@@ -212,6 +215,7 @@ fn is_live(tables: &Tables, node: NodeId) -> bool {
 impl Store for ClusterStore {
     fn write(&self, shard: usize, id: StoreId, wait: Option<Duration>, record: Record) -> bool {
         let is_last = matches!(&record, Record::Call(call) if call.end().is_some());
+        let is_answer = matches!(&record, Record::Call(call) if call.is_made_at_answer());
         let command = match record {
             Record::Call(mut call) => {
                 if call.early.is_none() && call.billing.nas.is_none() {
@@ -255,7 +259,9 @@ impl Store for ClusterStore {
         };
         let (delivery, stats) = (Arc::clone(&self.delivery), Arc::clone(&self.stats));
         // Without a majority, waiting is pointless; the write is still committed later.
-        let patience = match self.handle.lease_valid() {
+        let may_commit =
+            self.handle.lease_valid() || (is_answer && self.ended.lease_seen_ago() < SHORT_LAPSE);
+        let patience = match may_commit {
             true => wait,
             false => wait.map(|wait| wait.min(NO_QUORUM)),
         };
@@ -395,6 +401,10 @@ impl Store for ClusterStore {
     fn clock(&self, now: Instant) -> WallClock {
         let time = self.handle.clock().now();
         WallClock { at: now, unix_ms: time.unix_ms, offset_ms: time.offset_ms }
+    }
+
+    fn answered_unprotected(&self, cdr: &Cdr, sink: &CdrSink) {
+        self.ended.answered_unprotected(cdr, sink);
     }
 
     fn ending(&self, cdr: &Cdr) {

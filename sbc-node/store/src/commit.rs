@@ -67,6 +67,9 @@ pub trait Store: Send + Sync {
         WallClock::new(now, sbc_files::time::unix_ms())
     }
 
+    /// A call was answered without a commit. `cdr` is written to `sink` if it dies with this process.
+    fn answered_unprotected(&self, _cdr: &Cdr, _sink: &CdrSink) {}
+
     /// A call has ended, but its CDR may wait for the relay: [`Store::ended`] follows within seconds.
     fn ending(&self, _: &Cdr) {}
 

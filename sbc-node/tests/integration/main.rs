@@ -16,6 +16,7 @@ mod history;
 mod lookups;
 mod mistakes;
 mod mysql;
+mod no_majority;
 mod node;
 mod operate;
 mod owners;

@@ -13,7 +13,7 @@ use sbc_kit::http;
 use sbc_kit::ports::free_local;
 use serde_json::Value;
 
-fn stat(node: &Node, name: &str) -> f64 {
+pub(crate) fn stat(node: &Node, name: &str) -> f64 {
     let reply = node.ctl(&format!("stats {name}"));
     reply["stats"].as_array().unwrap().iter().filter_map(|s| s["value"].as_f64()).sum()
 }
@@ -335,7 +335,7 @@ fn a_crash_loses_no_record_of_an_answered_call() {
 }
 
 /// Two nodes that are a cluster, each with its own trunks.
-fn cluster() -> [Node; 2] {
+pub(crate) fn cluster() -> [Node; 2] {
     let channels = [free_local(), free_local()];
     let [first, second] = [0, 1].map(|index| {
         let node = Node::start();
@@ -398,40 +398,6 @@ fn a_node_that_is_up_is_not_logged_as_a_warning() {
     // The log level of these nodes is `warn`.
     let warnings = first.proc.output();
     assert!(!warnings.contains("a node is up"), "{warnings}");
-}
-
-#[test]
-fn a_node_without_a_majority_answers_calls_at_once_and_does_not_leave() {
-    let [first, mut second] = cluster();
-    let nodes = |up: bool| {
-        eventually("the members", || {
-            let status = first.ctl("cluster status");
-            let nodes = status["nodes"].as_array().unwrap();
-            // A learner is not part of the majority yet.
-            let both = nodes.len() == 2 && nodes.iter().all(|node| node["role"] != "learner");
-            (both && status["quorum"] == up).then_some(())
-        });
-    };
-    nodes(true);
-    second.proc.kill();
-    nodes(false);
-    // The phones do not wait for as long as `commit-wait`.
-    let (caller, callee) = (Phone::at(first.pbx), Phone::at(first.carrier));
-    caller.call(&callee, first.inside);
-    let calls = first.ctl("calls list");
-    let hangup = format!("calls hangup {}", calls["calls"][0]["id"].as_str().unwrap());
-    assert_eq!(first.ctl_text(&hangup).0, 0);
-    for phone in [&caller, &callee] {
-        phone.answer(&phone.receive("BYE "), 200, "OK", false);
-    }
-    for change in ["bans add 192.0.2.1", "bans remove 192.0.2.1", "bans flush"] {
-        let note = first.ctl(change)["note"].to_string();
-        assert!(note.contains("The node has no majority"), "{change}: {note}");
-    }
-    for leave in ["cluster leave", "node drain --wait --leave"] {
-        let (code, out) = first.ctl_text(leave);
-        assert!(code == 1 && !out.contains("drained"), "{leave}: {code} {out}");
-    }
 }
 
 /// The files below `dir`.

@@ -1,5 +1,5 @@
-//! A file of notes about calls, so that a crash loses none of their CDRs. `unfinished.rs` and
-//! `ended/notes.rs` each have one, and say what a note holds.
+//! A file of notes about calls, so that a crash loses none of their CDRs. `unfinished.rs`, `ended/notes.rs`
+//! and `ended/unprotected.rs` each have one, and say what a note holds.
 //!
 //! A line is a sign, the 16 digits of a call, and perhaps more: `+ID NOTE` adds a note, and `-ID`
 //! ends it. A crash or a full disk may tear a line, so the next write begins with a line end.
@@ -84,7 +84,12 @@ impl Journal {
         push_line(&mut self.lines, b'+', call, &[b" ", note]);
     }
 
-    /// Adds a line with a sign of the caller's own. [`Journal::flush`] may drop it.
+    /// Adds the line `@0 TIME`, which belongs to no call.
+    pub(crate) fn stamp(&mut self, time: u64) {
+        push_line(&mut self.lines, b'@', CallId(0), &[format!(" {time}").as_bytes()]);
+    }
+
+    /// Adds a line with a sign of the caller's own.
     pub(crate) fn mark(&mut self, sign: u8, call: CallId) {
         push_line(&mut self.lines, sign, call, &[]);
     }
@@ -120,7 +125,7 @@ impl Journal {
             return Ok(());
         }
         if self.noted.is_empty() {
-            self.lines = Vec::new();
+            (self.lines, self.bytes) = (Vec::new(), 0);
             return match fs::remove_file(&self.path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
@@ -131,6 +136,9 @@ impl Journal {
         self.file = None;
         self.may_be_torn = true;
         synced?;
+        if self.bytes >= self.compact_at {
+            self.compact()?;
+        }
         match self.path.parent() {
             Some(directory) if is_new => File::open(directory)?.sync_all(),
             Some(_) | None => Ok(()),
@@ -157,14 +165,18 @@ impl Journal {
         Ok(())
     }
 
-    /// Rewrites the file with the notes that have not ended.
+    /// Rewrites the file with the lines of the calls whose notes have not ended, and the last stamp.
     fn compact(&mut self) -> io::Result<()> {
-        let mut kept = Vec::new();
+        let (mut kept, mut stamp) = (Vec::new(), Vec::new());
         read_file(File::open(&self.path)?, |sign, call, rest| {
-            if sign == b'+' && self.noted.contains(&call) {
+            if sign == b'@' {
+                stamp.clear();
+                push_line(&mut stamp, sign, call, &[rest]);
+            } else if sign != b'-' && self.noted.contains(&call) {
                 push_line(&mut kept, sign, call, &[rest]);
             }
         })?;
+        kept.append(&mut stamp);
         // The next write opens the new file, which may be in place even after an error.
         self.file = None;
         replace_file(&self.path, &kept, Access::Group)?;
@@ -196,6 +208,23 @@ mod tests {
         unfinished.flush().unwrap();
         drop(unfinished);
         assert_eq!(calls(&recover(&records).unwrap()), ["3"]);
+    }
+
+    #[test]
+    fn a_file_that_is_committed_shrinks_too_and_keeps_marks_and_its_last_stamp() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("notes");
+        let mut journal = Journal::resume(path.clone(), HashSet::new());
+        journal.compact_at = 1;
+        for id in [1, 2] {
+            journal.add(CallId(id), b"note");
+            journal.mark(b'!', CallId(id));
+            journal.stamp(id);
+        }
+        journal.remove(CallId(1));
+        journal.commit().unwrap();
+        let left = "+0000000000000002 note\n!0000000000000002\n@0000000000000000 2\n";
+        assert_eq!(fs::read_to_string(path).unwrap(), left);
     }
 
     #[test]

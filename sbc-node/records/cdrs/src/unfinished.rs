@@ -43,6 +43,16 @@ fn read_note(rest: &[u8]) -> Option<(u64, String)> {
     Some((answered_ms.parse().ok()?, record.to_owned()))
 }
 
+/// The record of a note, for a call that has lasted so long; `None` if it is torn.
+pub(crate) fn with_end(record: &str, answered_ms: u64, duration_ms: u64) -> Option<String> {
+    let mut record: serde_json::Value = serde_json::from_str(record).ok()?;
+    let map = record.as_object_mut()?;
+    map.insert("ended".to_owned(), Utc(answered_ms.saturating_add(duration_ms)).to_string().into());
+    map.insert("duration_ms".to_owned(), duration_ms.into());
+    map.insert("billable_s".to_owned(), billable_s(duration_ms).into());
+    Some(record.to_string())
+}
+
 /// The records of the calls that were up when the process ended, one a line. The time of the last
 /// note counts as their end, because nothing more precise is known.
 pub(crate) fn recover(records: &Path) -> io::Result<Vec<u8>> {
@@ -64,19 +74,13 @@ pub(crate) fn recover(records: &Path) -> io::Result<Vec<u8>> {
     let mut lines = Vec::new();
     for (id, (answered_ms, record)) in up {
         // A crash may have cut off the last line. Its call is treated as not answered.
-        let Ok(mut record) = serde_json::from_str::<serde_json::Value>(&record) else { continue };
-        if recorded.contains(&id) {
-            continue;
+        if !recorded.contains(&id)
+            && let Some(record) =
+                with_end(&record, answered_ms, noted_ms.saturating_sub(answered_ms))
+        {
+            lines.extend_from_slice(record.as_bytes());
+            lines.push(b'\n');
         }
-        if let Some(map) = record.as_object_mut() {
-            let ended_ms = noted_ms.max(answered_ms);
-            let duration_ms = ended_ms - answered_ms;
-            map.insert("ended".to_owned(), Utc(ended_ms).to_string().into());
-            map.insert("duration_ms".to_owned(), duration_ms.into());
-            map.insert("billable_s".to_owned(), billable_s(duration_ms).into());
-        }
-        lines.extend_from_slice(record.to_string().as_bytes());
-        lines.push(b'\n');
     }
     let calls = lines.iter().filter(|b| **b == b'\n').count();
     tracing::warn!(calls, "the previous process ended during calls: writing their records now");

@@ -191,12 +191,18 @@ impl CdrSink {
     /// Notes that a call was answered, in case the process ends before the call. A full queue drops
     /// the note.
     pub fn answered(&self, cdr: &Cdr) {
-        if self.file.is_some() {
-            let mut note = Vec::with_capacity(LINE_BYTES);
-            let objects = self.objects.load();
-            unfinished::note(&mut note, cdr, &self.node, objects.as_deref().map(String::as_str));
+        if let Some(note) = self.note(cdr) {
             let _ = self.queue.try_send(Job::Answered(cdr.call, note));
         }
+    }
+
+    /// The note of an answered call; `None` if no records are written.
+    pub(crate) fn note(&self, cdr: &Cdr) -> Option<Vec<u8>> {
+        self.file.as_ref()?;
+        let mut note = Vec::with_capacity(LINE_BYTES);
+        let objects = self.objects.load();
+        unfinished::note(&mut note, cdr, &self.node, objects.as_deref().map(String::as_str));
+        Some(note)
     }
 
     /// Sets the place that recordings are moved to: `s3://BUCKET/PREFIX`.

@@ -38,6 +38,7 @@ impl dyn Script {
                 }
             }
             Event::Answered(_)
+            | Event::Unprotected(_)
             | Event::Connected { .. }
             | Event::Audio(_)
             | Event::Quality { .. }

@@ -10,6 +10,7 @@ mod ledger;
 mod notes;
 #[cfg(test)]
 mod tests;
+mod unprotected;
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,6 +34,7 @@ use tokio::sync::mpsc;
 pub use self::held::HeldCdr;
 use self::kept::{KeptCalls, KeptStep};
 use self::ledger::{DialogOwner, Doubt, End, Ledger, Output, Proposal, Replica};
+use self::unprotected::UnprotectedCalls;
 use crate::journal::Journal;
 use crate::writer::CdrSink;
 
@@ -80,7 +82,11 @@ enum Job {
     ReleaseAll,
     /// The last record of a call was not committed.
     Uncommitted,
+    /// A call was answered without a commit; its note.
+    Unprotected(CallId, Vec<u8>),
     Ended(End),
+    /// The CDR of a call has gone straight to the writer.
+    WrittenAtOnce(CallId),
     Answered(CallId, Result<CommandResult, ProposeError>),
     Searched {
         found: Vec<CallId>,
@@ -143,6 +149,19 @@ impl EndedCalls {
     /// Must be called with each new configuration.
     pub fn set_media_timeout(&self, timeout: Option<Duration>) {
         self.media_timeout_ms.store(timeout.map_or(0, millis), Ordering::Relaxed);
+    }
+
+    /// Notes a call that was answered without a commit, so that a crash does not lose its CDR.
+    pub fn answered_unprotected(&self, cdr: &Cdr, sink: &CdrSink) {
+        if let Some(note) = sink.note(cdr) {
+            self.send(Job::Unprotected(cdr.call, note));
+        }
+    }
+
+    /// The time since the node was last seen to have its lease, or since its start.
+    pub fn lease_seen_ago(&self) -> Duration {
+        let seen_ms = self.stats.lease_seen_ms.load(Ordering::Relaxed);
+        Duration::from_millis(self.handle.unix_ms().saturating_sub(seen_ms))
     }
 
     /// Marks a call as ended before its CDR is complete. The takeover's audit would otherwise delete
@@ -218,6 +237,7 @@ impl EndedCalls {
         self.handle.submit(Command::delete_dialog(dialog_key(cdr.call)), BACKGROUND, |_| {});
         self.calls.write().remove(&cdr.call);
         sink.push(cdr);
+        self.send(Job::WrittenAtOnce(cdr.call));
     }
 
     /// Whether all calls are settled.
@@ -339,6 +359,7 @@ pub struct Settler {
     kept: KeptCalls,
     ledger: Ledger,
     notes: Journal,
+    unprotected: UnprotectedCalls,
     delivery: Arc<Delivery>,
     sink: CdrSink,
     searches: mpsc::Sender<SearchRequest>,
@@ -377,12 +398,15 @@ impl Settler {
         };
         delivery.skip_ended(Arc::clone(&ended.calls));
         let now = Instant::now();
+        let mut unprotected = UnprotectedCalls::open(data, now)?;
+        left.iter().for_each(|end| unprotected.remove(end.call));
         let mut settler = Settler {
             ended: ended.clone(),
             jobs,
             kept: KeptCalls::default(),
             ledger: Ledger::new(lookup(name)),
             notes,
+            unprotected,
             delivery,
             sink,
             searches,
@@ -447,6 +471,8 @@ impl Settler {
                 self.enter(now, ends);
             }
             Job::Uncommitted => self.note_all(now),
+            Job::Unprotected(call, note) => self.unprotected.add(now, call, &note),
+            Job::WrittenAtOnce(call) => self.unprotected.remove(call),
             Job::Ended(end) => {
                 let end = self.kept.pass(end);
                 self.enter(now, end.map(KeptStep::End));
@@ -497,6 +523,8 @@ impl Settler {
             self.kept.take_ends()
         };
         self.enter(now, ends);
+        let died = self.unprotected.tick(now, &self.ended.handle);
+        self.enter(now, died.into_iter().map(KeptStep::End));
         let synced_mark = self.sink.stats.synced_mark.load(Ordering::Relaxed);
         let safe_mark = synced_mark.min(stats.copied_mark.load(Ordering::Relaxed));
         self.ledger.tick(now, &self.ended.handle, safe_mark);
@@ -513,7 +541,7 @@ impl Settler {
     }
 
     fn flush_notes(&mut self) {
-        if let Err(error) = self.notes.commit() {
+        if let Err(error) = self.notes.commit().and_then(|()| self.unprotected.commit()) {
             tracing::warn!(%error, "waiting CDRs are only in memory and would be lost in a crash");
         }
     }
@@ -538,6 +566,7 @@ impl Settler {
                 Output::Settled(call) => {
                     self.ended.calls.write().remove(&call);
                     self.delivery.note_settled(call);
+                    self.unprotected.remove(call);
                 }
                 Output::Forget { call, is_final } => {
                     let end = if is_final { EndElsewhere::Final } else { EndElsewhere::Tentative };

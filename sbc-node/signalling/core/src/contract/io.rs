@@ -431,6 +431,8 @@ pub enum Event {
     /// A call was answered on a standalone node. The record is kept in case the process ends before
     /// the call does.
     Answered(Box<Cdr>),
+    /// The same for a call in a cluster whose answer has left without a commit.
+    Unprotected(Box<Cdr>),
     /// A call was answered, on any kind of node.
     Connected {
         /// The caller's trunk; `None` for a transfer, which is not a new call from it.

@@ -95,6 +95,11 @@ impl ReplicatedCall {
         self.end().is_some() || self.sides.iter().any(is_changing)
     }
 
+    /// Whether the record was made at the moment of the callee's answer.
+    pub fn is_made_at_answer(&self) -> bool {
+        self.written_ms == Some(self.answered_ms)
+    }
+
     /// The end of the call, and the side whose record has it. Only its last record has one.
     pub fn end(&self) -> Option<(Side, ReplicatedEnd)> {
         Side::BOTH.into_iter().zip(&self.sides).find_map(|(side, of)| Some((side, of.end?)))

@@ -52,10 +52,11 @@ impl Call {
         };
         let Some(held) = setup.release(Awaited::Commit(store)) else { return };
         self.facts.answer_released(replicated);
+        self.relay_ok(cx, held.b, held.answered);
         if !replicated {
             cx.env.stats.unreplicated += 1;
+            cx.report_unprotected(self.view());
         }
-        self.relay_ok(cx, held.b, held.answered);
     }
 
     /// Sends the 2xx to the caller and drops the state of the set-up.

@@ -21,10 +21,18 @@ impl Cx<'_> {
 
     /// Reports a call that was just answered, with the CDR to be written if this process dies.
     pub(crate) fn report_answered(&mut self, call: CallView<'_>) {
+        self.event(Event::Answered(self.crash_cdr(call)));
+    }
+
+    /// The same for a call in a cluster that no other node may know.
+    pub(crate) fn report_unprotected(&mut self, call: CallView<'_>) {
+        self.event(Event::Unprotected(self.crash_cdr(call)));
+    }
+
+    fn crash_cdr(&self, call: CallView<'_>) -> Box<Cdr> {
         let attempts = call.facts.attempts().to_vec();
         let b = call.phase.b().map(CdrLeg::of);
-        let cdr = Cdr::of(call, self, EndedBy::Sbc(EndCause::Crash), Vec::new(), attempts, b);
-        self.event(Event::Answered(Box::new(cdr)));
+        Box::new(Cdr::of(call, self, EndedBy::Sbc(EndCause::Crash), Vec::new(), attempts, b))
     }
 }
 

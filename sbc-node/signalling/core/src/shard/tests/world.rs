@@ -502,7 +502,9 @@ impl World {
                         (None, _) => {}
                     }
                 }
-                Output::Event(Event::Answered(cdr)) => self.answered.push(*cdr),
+                Output::Event(Event::Answered(cdr) | Event::Unprotected(cdr)) => {
+                    self.answered.push(*cdr);
+                }
                 Output::Event(Event::Cdr(cdr)) => self.cdrs.push(*cdr),
                 Output::Event(Event::Trace(t)) => {
                     let line = String::from_utf8_lossy(&t.data);
