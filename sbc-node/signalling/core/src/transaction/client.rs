@@ -321,7 +321,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    pub(super) fn client_timer(&mut self, now: Instant, index: u32) {
+    pub(super) fn client_timer(&mut self, now: Instant, index: u32, due_at: Instant) {
         let Some((_, client)) = self.clients.get(index) else { return };
         match client.timers.fire() {
             Some(ClientTimer::ByUdp) => {
@@ -335,7 +335,16 @@ impl<O: Copy> TransactionLayer<O> {
                     false => self.settle_client(index),
                 }
             }
-            Some(timer) => self.step_client(now, index, Cause::Timer(timer)),
+            Some(timer) => {
+                // A stall has cost a BYE its retransmissions, and nothing else would end the peer's call.
+                let TimerConfig { t2, f, .. } = self.config.timers;
+                let is_repeat = timer == ClientTimer::NonInvite(nict::Timer::E);
+                if is_repeat && client.method == Method::Bye && now > due_at + t2 {
+                    let end = ClientTimer::NonInvite(nict::Timer::F);
+                    client.timers.start(&mut self.wheel, now, (end.place(), end), f);
+                }
+                self.step_client(now, index, Cause::Timer(timer));
+            }
             None => {}
         }
     }

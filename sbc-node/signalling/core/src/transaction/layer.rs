@@ -141,9 +141,9 @@ impl<O: Copy> TransactionLayer<O> {
 
     /// Fires every timer that is due.
     pub fn handle_tick(&mut self, now: Instant) {
-        while let Some((_, due)) = self.wheel.pop(now) {
+        while let Some((at, due)) = self.wheel.pop(now) {
             match due {
-                Due::Client(index) => self.client_timer(now, index),
+                Due::Client(index) => self.client_timer(now, index, at),
                 Due::Server(index) => self.server_timer(now, index),
             }
         }

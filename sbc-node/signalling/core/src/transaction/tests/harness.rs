@@ -173,6 +173,13 @@ impl Bench {
         self.now = end;
     }
 
+    /// Moves the clock to `ms` after the start in one step, as for a process that did not run.
+    pub(super) fn stall_to(&mut self, ms: u64) {
+        self.now = self.t0 + Duration::from_millis(ms);
+        self.layer.handle_tick(self.now);
+        self.drain();
+    }
+
     /// Runs until no timer is left, and asserts that the layer is idle.
     pub(super) fn run_dry(&mut self) {
         while let Some(at) = self.layer.deadline() {

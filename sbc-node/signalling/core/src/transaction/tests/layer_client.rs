@@ -163,6 +163,21 @@ fn rfc3261_17_1_2_2_non_invite_unanswered_over_udp() {
 }
 
 #[test]
+fn a_bye_gets_its_time_again_after_a_stall_and_other_requests_do_not() {
+    let after_stall = |method| {
+        let mut b = Bench::new(Udp);
+        b.request(method, 0, Large::Udp);
+        b.stall_to(40_000);
+        b.run_dry();
+        b.ladder()
+    };
+    let bye = after_stall(Method::Bye);
+    assert_eq!(bye[1..3], ["40000 -> BYE", "41000 -> BYE"]);
+    assert_eq!(bye.last().unwrap(), "72000 ! client timeout");
+    assert_eq!(after_stall(Method::Info).last().unwrap(), "40000 ! client timeout");
+}
+
+#[test]
 fn rfc3261_17_1_2_2_proceeding_retransmits_every_t2() {
     let mut b = Bench::new(Udp);
     b.request(Method::Info, 0, Large::Udp);
