@@ -8,7 +8,8 @@ use raft::eraftpb::{Entry, EntryType};
 use super::RaftNode;
 use crate::state;
 
-/// The owners in committed entries that are not applied yet. They never change, so each is read once.
+/// A search for changes of owners among the entries that are committed but not applied. Committed entries
+/// never change, so each is read once.
 #[derive(Default)]
 pub(super) struct Lookahead {
     /// The last index that was read.

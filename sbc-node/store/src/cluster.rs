@@ -43,8 +43,8 @@ use crate::{registrants, subscriptions, user_rows};
 const BACKGROUND: Duration = Duration::from_secs(5);
 /// The time for which a response waits for its commit while no majority confirms this node.
 const NO_QUORUM: Duration = Duration::from_millis(20);
-/// Most lapses of the lease are shorter than this, and the log may go on during one. The answer of a call
-/// therefore gets all of its wait for so long.
+/// The time after the end of the lease in which answers still get all of `commit-wait`. The lease may be
+/// back soon, and the log may go on without it.
 const SHORT_LAPSE: Duration = Duration::from_secs(20);
 
 /// Writes calls to the cluster.
@@ -258,7 +258,7 @@ impl Store for ClusterStore {
             }
         };
         let (delivery, stats) = (Arc::clone(&self.delivery), Arc::clone(&self.stats));
-        // Without a majority, waiting is pointless; the write is still committed later.
+        // A write that is not waited for is still committed later.
         let may_commit =
             self.handle.lease_valid() || (is_answer && self.ended.lease_seen_ago() < SHORT_LAPSE);
         let patience = match may_commit {

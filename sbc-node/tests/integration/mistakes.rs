@@ -161,7 +161,7 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
             silent.local_addr().unwrap(),
             probe("200ms"),
             expired(),
-            // A probe that ends before the handshake does names no cause.
+            // The probe must outlast the handshake, or the peer counts as silent.
             probe("30s"),
         ),
     );

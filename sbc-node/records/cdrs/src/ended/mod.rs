@@ -399,6 +399,7 @@ impl Settler {
         delivery.skip_ended(Arc::clone(&ended.calls));
         let now = Instant::now();
         let mut unprotected = UnprotectedCalls::open(data, now)?;
+        // The note of an end has the true duration.
         left.iter().for_each(|end| unprotected.remove(end.call));
         let mut settler = Settler {
             ended: ended.clone(),

@@ -59,7 +59,7 @@ impl UnprotectedCalls {
         Ok(UnprotectedCalls { journal, started: now, stamp_at: now, up: BTreeMap::new(), left })
     }
 
-    /// `note` is that of `unfinished.rs`.
+    /// Notes an answered call. `note` is `ANSWERED RECORD`, as in `unfinished.rs`.
     pub(super) fn add(&mut self, now: Instant, call: CallId, note: &[u8]) {
         if self.up.len() < UNSETTLED_MAX {
             let since = format!("{} ", millis(now - self.started));
@@ -93,7 +93,7 @@ impl UnprotectedCalls {
         let known = self.up.keys().chain(self.left.keys()).filter(|call| is_known(call));
         let done: Vec<CallId> = overdue.map(|(call, _)| call).chain(known).copied().collect();
         done.into_iter().for_each(|call| self.remove(call));
-        // The commit may have succeeded after all, and the call have ended at another node.
+        // In doubt: if the commit succeeded after all, another node may have written the CDR.
         let end = |(call, line)| End { call, line, is_final: false, doubt: Doubt::Always };
         std::mem::take(&mut self.left).into_iter().map(end).collect()
     }
