@@ -12,6 +12,7 @@ use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::in_dialog::own_offer;
 use crate::b2bua::parts::Bridge;
+use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::EndCause;
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
@@ -19,6 +20,8 @@ use crate::sip::{HeaderName, Message, Method};
 /// The limits of the wait after a Retry-After. The call has no audio meanwhile.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// The shortest wait before a leg that must move looks again whether its address group is back.
+const TRANSIT_RETRY: Duration = Duration::from_millis(100);
 
 impl Bridge<'_> {
     /// Sends our own refresh, now or once no offer is open: an UPDATE if that is enough and the peer
@@ -26,9 +29,14 @@ impl Bridge<'_> {
     pub(crate) fn refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8) {
         let is_blocked = self.phase.up().is_some() && self.pending_offer(side, false).is_some();
         let is_ending = matches!(*self.phase, Phase::Ending(_));
+        let is_passing = self.phase.up().is_some() && is_in_transit(cx, self.view());
         let Some(mut agent) = self.agent(side, fork).filter(|_| !is_ending) else { return };
         if is_blocked {
             return agent.back_off(cx);
+        }
+        // No record could have the CSeq of this re-INVITE, and it would cross that of the next node.
+        if is_passing && agent.leg.moved {
+            return agent.leg.dialog.refresh_at(cx.move_turn().max(cx.now + TRANSIT_RETRY));
         }
         agent.leg.dialog.begin_refresh();
         let has_offer = agent.leg.moved || agent.leg.sdp.has_trial();

@@ -734,6 +734,23 @@ fn a_bye_at_an_address_in_transit_waits_until_its_end_can_be_written() {
 }
 
 #[test]
+fn the_reinvite_of_a_takeover_waits_while_its_address_is_in_transit() {
+    let mut old = node(1);
+    let invite = ringing(&mut old);
+    old.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let mut record = Box::new(old.records.pop().unwrap());
+    record.b.contact = "sip:192.0.2.99".into();
+    let mut w = node(2);
+    w.hand_over(Last);
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    w.ms(1000);
+    w.nothing(Who::B);
+    w.group_is(GroupChange::Held);
+    w.ms(100);
+    w.expect(Who::B, "INVITE");
+}
+
+#[test]
 fn an_invite_over_a_connection_waits_for_the_first_holder_of_its_address() {
     for has_just_started in [true, false] {
         let mut w = node_with(1, Settings { tcp: true, ..Settings::new() });
