@@ -169,7 +169,9 @@ impl Core {
                 self.env.node.is_sent_here = false;
                 return;
             }
-            Input::Refusal { flow, response } => cx.env.txn.send_unless_served(flow, &response),
+            Input::Refusal { flow, response } => {
+                cx.env.txn.send_unless_served(now, flow, &response);
+            }
             Input::SendFailed { token, error } => {
                 cx.env.txn.handle_send_failed(now, token, error);
             }

@@ -12,6 +12,7 @@ use rand::Rng;
 
 use super::client::Client;
 use super::matching::{Fingerprint, Matcher};
+use super::relayed_refusals::RelayedRefusals;
 use super::server::{OpenCancel, RequestKey, Server};
 use super::table::{self, Table};
 use super::{Config, Event, Stats};
@@ -47,6 +48,7 @@ pub struct TransactionLayer<O> {
     pub(super) known: Arc<KnownServers>,
     pub(super) servers: Table<Server<O>>,
     pub(super) by_fingerprint: HashMap<Fingerprint, u32>,
+    pub(super) relayed_refusals: RelayedRefusals,
     /// Number of server transactions that are REGISTERs.
     pub(super) registers: usize,
     /// Fingerprints of requests outside dialogs, to recognise merged requests.
@@ -76,6 +78,7 @@ impl<O: Copy> TransactionLayer<O> {
             known: Arc::default(),
             servers: Table::new(config.max_servers),
             by_fingerprint: HashMap::new(),
+            relayed_refusals: RelayedRefusals::default(),
             registers: 0,
             originals: HashSet::new(),
             open_cancel: None,

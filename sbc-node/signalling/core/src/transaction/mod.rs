@@ -29,6 +29,7 @@ mod large;
 mod layer;
 mod matching;
 mod ok_retransmit;
+mod relayed_refusals;
 mod reply_route;
 mod server;
 mod table;

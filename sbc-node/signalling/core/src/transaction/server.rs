@@ -368,11 +368,14 @@ impl<O: Copy> TransactionLayer<O> {
     }
 
     /// Sends another node's response to an INVITE, unless that INVITE has a transaction here.
-    pub fn send_unless_served(&mut self, flow: Flow, response: &Message) {
-        let key = RequestKey(self.matcher.server(response).map_or(Key::None, Key::Made));
-        if !self.knows(key) {
-            self.transmit(Destination::Flow(flow), response.as_bytes().clone());
+    pub fn send_unless_served(&mut self, now: Instant, flow: Flow, response: &Message) {
+        if let Ok(invite) = self.matcher.server(response) {
+            if self.by_fingerprint.contains_key(&invite) {
+                return;
+            }
+            self.relayed_refusals.note(invite, response.as_bytes(), now + self.config.timers.b);
         }
+        self.transmit(Destination::Flow(flow), response.as_bytes().clone());
     }
 
     /// The key of a message, for callers that look its transaction up several times.
@@ -409,6 +412,10 @@ impl<O: Copy> TransactionLayer<O> {
         if let Some(&index) = self.by_fingerprint.get(&key) {
             self.stats.request_retransmissions += 1;
             return self.step_server(now, index, Cause::Repeat, &mut Context::default());
+        }
+        if let Some(refusal) = self.relayed_refusals.find(now, key) {
+            self.stats.request_retransmissions += 1;
+            return self.answer_apart(&flow, &message, refusal);
         }
         if !self.has_room(&message) {
             self.stats.refused_full += 1;

@@ -260,6 +260,13 @@ fn the_refusal_of_the_former_holder_is_sent_unless_this_node_has_the_invite() {
         w.input(Input::Refusal { flow: Who::A.flow(), response: Box::new(refusal.clone()) });
         assert_eq!(w.next(Who::A).and_then(|sent| sent.status()), (!has_invite).then_some(503));
     }
+
+    let mut w = settings(2).begin();
+    w.input(Input::Refusal { flow: Who::A.flow(), response: Box::new(refusal) });
+    w.expect(Who::A, "503");
+    w.says(Who::A, &invite);
+    w.expect(Who::A, "503");
+    w.nothing(Who::B);
 }
 
 #[test]
