@@ -13,6 +13,7 @@ use super::line::{self, Line};
 use super::media::{Direction, Media, Protocol};
 use super::rewrite::StreamAnchor;
 use super::session::Sdp;
+use crate::lines::line_starts;
 
 /// The scheme that protects the packets of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -242,16 +243,18 @@ fn candidates(lines: &[Line<'_>]) -> Vec<Candidate> {
     all
 }
 
-/// The prefixes of SDP lines with media secrets, from the preceding LF up to the secret.
-const SECRETS: [&[u8]; 4] = [b"\na=crypto:", b"\na=ice-pwd:", b"\na=key-mgmt:", b"\nk="];
+/// The beginnings of SDP attributes with media secrets.
+const SECRET_ATTRIBUTES: [&[u8]; 3] = [b"crypto:", b"ice-pwd:", b"key-mgmt:"];
 
 /// Whether an SDP, or a message with one, contains secrets of its media, such as SRTP keys.
 pub fn has_keys(text: &[u8]) -> bool {
     // Peers write the names of attributes in any letter case.
-    memchr::memchr_iter(b'\n', text).any(|at| {
-        SECRETS.iter().any(|start| {
-            text.get(at..at + start.len()).is_some_and(|line| line.eq_ignore_ascii_case(start))
-        })
+    line_starts(text).any(|start| match text.get(start..) {
+        Some([b'k' | b'K', b'=', ..]) => true,
+        Some([b'a' | b'A', b'=', attribute @ ..]) => SECRET_ATTRIBUTES.iter().any(|name| {
+            attribute.get(..name.len()).is_some_and(|own| own.eq_ignore_ascii_case(name))
+        }),
+        _ => false,
     })
 }
 
@@ -347,6 +350,7 @@ mod tests {
     fn srtp_keys_and_ice_passwords_are_noticed() {
         assert!(has_keys(b"v=0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:abc\r\n"));
         assert!(has_keys(b"v=0\r\na=Crypto:1 AES_CM_128_HMAC_SHA1_80 inline:abc\r\n"));
+        assert!(has_keys(b"v=0\nk=clear:abc"));
         assert!(has_keys(BROWSER.as_bytes()));
         assert!(!has_keys(b"v=0\r\na=mid:0\r\n"));
     }
