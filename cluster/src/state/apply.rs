@@ -134,7 +134,7 @@ impl Tables {
             }
             None => {}
         }
-        let dialog = Dialog::new(writer.node, writer.index, op.group, &op.lookups, value);
+        let dialog = Dialog::new(&key, writer.node, writer.index, op.group, &op.lookups, value);
         self.put_dialog(key, dialog);
         Ok(CHANGED)
     }

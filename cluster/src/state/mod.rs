@@ -13,6 +13,7 @@
 //! - `snapshot.rs`: the file form of the tables
 //! - `changes.rs`: recent changes of dialogs and items
 //! - `cow.rs`: the copy-on-write map that the large tables use
+//! - `lookups.rs`: the index by which a request finds its dialog
 //! - `packed.rs`: compact storage for the rarely used part of a row
 //! - `digest.rs`: fingerprints of rows
 //! - `recover.rs`: recovery as a cluster of one
@@ -25,6 +26,7 @@ mod changes;
 mod cow;
 mod digest;
 mod items;
+mod lookups;
 mod ownership;
 mod packed;
 mod record;

@@ -32,18 +32,19 @@ fn take(bytes: &mut &[u8]) -> u64 {
 }
 
 impl Packed {
-    /// Stores `numbers`, then `hashes` of eight bytes each, then the value. The reader must know
+    /// Stores `numbers`, then `hashes` of eight bytes each, then `parts`. The reader must know
     /// how many there are.
-    pub(super) fn new(numbers: &[u64], hashes: &[u64], value: &[u8]) -> Packed {
+    pub(super) fn new(numbers: &[u64], hashes: &[u64], parts: &[&[u8]]) -> Packed {
         let head = NUMBER_BYTES_MAX * numbers.len() + size_of_val(hashes);
-        let mut bytes = Vec::with_capacity(head + value.len());
+        let mut bytes =
+            Vec::with_capacity(head + parts.iter().map(|part| part.len()).sum::<usize>());
         for number in numbers {
             put(*number, &mut bytes);
         }
         for hash in hashes {
             bytes.extend_from_slice(&hash.to_le_bytes());
         }
-        bytes.extend_from_slice(value);
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
         Packed(bytes.into())
     }
 
@@ -71,7 +72,7 @@ mod tests {
     #[test]
     fn numbers_come_back_and_take_what_they_need() {
         let numbers = [0, 1, 0x7f, 0x80, 0x3fff, 0x4000, u64::MAX >> 1, u64::MAX];
-        let packed = Packed::new(&numbers, &[u64::MAX - 1, 7], b"value");
+        let packed = Packed::new(&numbers, &[u64::MAX - 1, 7], &[b"val", b"ue"]);
         let (read, rest) = packed.numbers();
         assert_eq!(read, numbers);
         let (hashes, value) = rest.split_at(16);

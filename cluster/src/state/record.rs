@@ -17,7 +17,7 @@ pub struct Dialog {
     pub owner: NodeId,
     /// The address group that the call is anchored on; 0 if it may move to any node.
     pub group: u32,
-    /// Log index, number of lookups, the lookups, the value.
+    /// Log index, number of lookups, the lookups, the fingerprint without the owner, the value.
     rest: Packed,
 }
 
@@ -158,16 +158,6 @@ impl ChunkKey for BindingKey {
     }
 }
 
-/// A lookup hash of a dialog.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Lookup(pub(super) u64);
-
-impl ChunkKey for Lookup {
-    fn hash(&self) -> u64 {
-        spread(self.0, 0)
-    }
-}
-
 impl ChunkKey for BanKey {
     fn hash(&self) -> u64 {
         let digest = Hasher::new(0).bytes(self).finish();
@@ -206,21 +196,26 @@ impl DialogKey {
 
 impl Dialog {
     pub(super) fn new(
+        key: &DialogKey,
         owner: NodeId,
         index: u64,
         group: u32,
         lookups: &[u64],
         value: &[u8],
     ) -> Dialog {
-        let rest = Packed::new(&[index, lookups.len() as u64], lookups, value);
+        let hasher = Hasher::new(1).bytes(&key.0).u64(index).u64(u64::from(group));
+        let hasher = lookups.iter().fold(hasher, |hasher, lookup| hasher.u64(*lookup));
+        let print = hasher.bytes(value).finish().to_le_bytes();
+        let rest = Packed::new(&[index, lookups.len() as u64], lookups, &[&print, value]);
         Dialog { owner, group, rest }
     }
 
-    fn parts(&self) -> (u64, &[[u8; 8]], &[u8]) {
+    fn parts(&self) -> (u64, &[[u8; 8]], &[u8], u128) {
         let ([index, lookups], rest) = self.rest.numbers();
         let bytes = usize::try_from(lookups).unwrap_or(0) * size_of::<u64>();
-        let (lookups, value) = rest.split_at_checked(bytes).unwrap_or((&[], rest));
-        (index, lookups.as_chunks().0, value)
+        let (lookups, rest) = rest.split_at_checked(bytes).unwrap_or((&[], rest));
+        let (print, value) = rest.split_first_chunk().unwrap_or((&[0; 16], rest));
+        (index, lookups.as_chunks().0, value, u128::from_le_bytes(*print))
     }
 
     /// The log index of the last write.
@@ -241,12 +236,7 @@ impl Dialog {
     /// The sum of one part for the row and one for the owner, so that thousands of calls can change
     /// their owner without being hashed.
     pub(crate) fn fingerprint(&self, key: &DialogKey) -> u128 {
-        let mut hasher = Hasher::new(1).bytes(&key.0).u64(self.index()).u64(u64::from(self.group));
-        for lookup in self.lookups() {
-            hasher = hasher.u64(lookup);
-        }
-        let row = hasher.bytes(self.value()).finish();
-        row.wrapping_add(key.owned_by(self.owner))
+        self.parts().3.wrapping_add(key.owned_by(self.owner))
     }
 }
 
@@ -258,7 +248,7 @@ impl Binding {
         flow: bool,
         value: &[u8],
     ) -> Binding {
-        Binding { expires_ms, flow, rest: Packed::new(&[index, owner.0, boot], &[], value) }
+        Binding { expires_ms, flow, rest: Packed::new(&[index, owner.0, boot], &[], &[value]) }
     }
 
     /// The log index of the last write.

@@ -111,9 +111,11 @@ impl Tables {
     fn load(&mut self, record: Record) -> Option<()> {
         match record {
             Record::Dialog(row) => {
+                let key = DialogKey((&*row.id).try_into().ok()?);
                 let owner = NodeId(row.owner);
-                let dialog = Dialog::new(owner, row.index, row.group, &row.lookups, &row.value);
-                self.put_dialog(DialogKey((&*row.id).try_into().ok()?), dialog);
+                let dialog =
+                    Dialog::new(&key, owner, row.index, row.group, &row.lookups, &row.value);
+                self.put_dialog(key, dialog);
             }
             Record::Binding(row) => {
                 let key =

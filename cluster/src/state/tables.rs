@@ -10,8 +10,9 @@ use super::OLDEST_FORMAT;
 use super::changes::{ChangePlace, Changes};
 use super::cow::CowMap;
 use super::digest::Hasher;
+use super::lookups::Lookups;
 use super::record::{
-    Address, Ban, BanKey, Binding, BindingKey, Count, Dialog, Item, ItemKey, Lookup, Node, Token,
+    Address, Ban, BanKey, Binding, BindingKey, Count, Dialog, Item, ItemKey, Node, Token,
 };
 use super::versions::Versions;
 use crate::types::{AorKey, DialogKey, NodeId, Table};
@@ -24,7 +25,7 @@ pub(super) const RESERVED: &str = "cluster/";
 pub struct Tables {
     /// The part that a snapshot holds. Cloning it costs a few thousand references.
     pub(super) rows: Rows,
-    by_lookup: CowMap<Lookup, DialogKey>,
+    by_lookup: Lookups,
     changes: Changes<DialogKey>,
     pub(super) item_changes: Changes<ItemKey>,
     /// The highest format version that this node reads. Not replicated.
@@ -88,7 +89,7 @@ impl Tables {
                 cluster_id: cluster_id.into(),
                 digest: 0,
             },
-            by_lookup: CowMap::new(),
+            by_lookup: Lookups::new(),
             changes: Changes::new(),
             item_changes: Changes::new(),
             reads: super::FORMAT_VERSION,
@@ -111,7 +112,7 @@ impl Tables {
 
     /// The dialog that was written last with this lookup hash.
     pub fn find_dialog(&self, lookup: u64) -> Option<(DialogKey, &Dialog)> {
-        let key = *self.by_lookup.get(&Lookup(lookup))?;
+        let key = self.by_lookup.get(lookup)?;
         Some((key, self.rows.dialogs.get(&key)?))
     }
 
@@ -323,11 +324,11 @@ impl Tables {
         self.rows.digest = self.rows.digest.wrapping_add(dialog.fingerprint(&key));
         if let Some(old) = self.rows.dialogs.insert(key, dialog.clone()) {
             let dropped = old.lookups().filter(|old| dialog.lookups().all(|new| new != *old));
-            self.remove_lookups(&key, dropped);
+            dropped.for_each(|lookup| self.by_lookup.remove(lookup, &key));
             self.rows.digest = self.rows.digest.wrapping_sub(old.fingerprint(&key));
         }
         for lookup in dialog.lookups() {
-            self.by_lookup.insert(Lookup(lookup), key);
+            self.by_lookup.insert(lookup, key);
         }
         self.changes.note(key);
     }
@@ -346,19 +347,10 @@ impl Tables {
         let Some(old) = self.rows.dialogs.remove(key) else {
             return false;
         };
-        self.remove_lookups(key, old.lookups());
+        old.lookups().for_each(|lookup| self.by_lookup.remove(lookup, key));
         self.rows.digest = self.rows.digest.wrapping_sub(old.fingerprint(key));
         self.changes.note(*key);
         true
-    }
-
-    /// A lookup that a later dialog has taken stays.
-    fn remove_lookups(&mut self, key: &DialogKey, lookups: impl Iterator<Item = u64>) {
-        for lookup in lookups.map(Lookup) {
-            if self.by_lookup.get(&lookup) == Some(key) {
-                self.by_lookup.remove(&lookup);
-            }
-        }
     }
 
     pub(super) fn put_binding(&mut self, key: BindingKey, binding: Binding) {
