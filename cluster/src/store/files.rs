@@ -108,6 +108,31 @@ fn write_through<T>(
     })
 }
 
+/// The most bytes that [`Syncing`] leaves in the page cache.
+const UNSYNCED_MAX: usize = 4 << 20;
+
+/// Syncs a file as it grows. The writes of the log would wait behind one sync of a large snapshot.
+struct Syncing<'a> {
+    file: &'a mut BufWriter<File>,
+    unsynced: usize,
+}
+
+impl io::Write for Syncing<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced >= UNSYNCED_MAX {
+            self.file.get_ref().sync_data()?;
+            self.unsynced = 0;
+        }
+        let written = self.file.write(bytes)?;
+        self.unsynced += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
 /// A snapshot from another node, until it has been checked. Any remainder of the file is deleted
 /// when this is dropped.
 pub(crate) struct Incoming {
@@ -177,7 +202,7 @@ impl Snapshots {
 
     pub(crate) fn save(&self, rows: &Frozen, at: &Position) -> Result<u64, StoreError> {
         let name = Snapshots::name(at.index);
-        let fill = |file: &mut _| rows.write(at, file);
+        let fill = |file: &mut _| rows.write(at, &mut Syncing { file, unsynced: 0 });
         let bytes = write_through(&self.unfinished(&name), &self.dir, &name, fill)?;
         *self.latest.lock() = (at.index, rows.digest());
         Ok(bytes)
