@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use sbc_cluster::{Command, DialogKey, Tables};
+use sbc_cluster::{Command, DialogKey, Table, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, Written};
 use sbc_edge::cluster::keys::{call_of, dialog_key};
@@ -23,6 +23,8 @@ use crate::replicated_call::LostAt;
 
 /// The pause between two audits.
 pub(super) const AUDIT_EVERY: Duration = Duration::from_secs(2);
+/// An audit visits every call, so its pause grows by `AUDIT_EVERY` for each such number in the cluster.
+const CALLS_PER_PAUSE: usize = 25_000;
 /// The pause before the census that confirms a difference.
 const RECOUNT_AFTER: Duration = Duration::from_millis(250);
 
@@ -95,7 +97,7 @@ impl Audit {
     ) -> bool {
         let Phase::Counting { suspected } = &mut self.phase else { return false };
         let suspected = suspected.take();
-        self.rest(step.now);
+        self.rest(step);
         let Some(shards) = shards else { return false };
         // Without a lease the tables may be behind.
         if !step.facts.has_lease() {
@@ -132,7 +134,7 @@ impl Audit {
     ) {
         let Phase::Settling { missing } = &mut self.phase else { return };
         let mut missing = std::mem::take(missing);
-        self.rest(step.now);
+        self.rest(step);
         // These calls may be among those that have come since. The next audit decides.
         if !adoptions.is_idle() {
             return;
@@ -155,8 +157,10 @@ impl Audit {
         adoptions.add(step, step.id, self.adopted.iter().copied().map(dialog_key).collect());
     }
 
-    fn rest(&mut self, now: Instant) {
-        self.phase = Phase::Idle { until: now + AUDIT_EVERY, suspected: None };
+    fn rest(&mut self, step: &Step<'_, impl Host>) {
+        let calls = step.host.read(|tables| tables.len(Table::Dialogs));
+        let pause = AUDIT_EVERY * u32::try_from(1 + calls / CALLS_PER_PAUSE).unwrap_or(1);
+        self.phase = Phase::Idle { until: step.now + pause, suspected: None };
     }
 }
 

@@ -607,3 +607,18 @@ proptest! {
         prop_assert!(w.nodes.iter().all(|node| !node.is_draining));
     }
 }
+
+#[test]
+fn a_cluster_with_many_calls_is_audited_less_often() {
+    let mut w = World::new(&[ONE]);
+    for call in 1..=75_000 {
+        w.answer(1, call, 0);
+    }
+    w.run_ms(2_100);
+    let call = w.answer(1, 75_001, 0);
+    w.node(1).calls.remove(&call);
+    w.run_ms(REPAIR_MS);
+    assert!(w.carriers(call).is_empty());
+    w.run_ms(REPAIR_MS);
+    assert_eq!(w.carriers(call), [1]);
+}
