@@ -260,11 +260,16 @@ impl MediaAnchor {
         }
     }
 
+    /// Unlike [`MediaAnchor::totals`], this visits no port.
+    pub fn service_totals(&self) -> ServiceTotals {
+        self.shared.services.totals()
+    }
+
     /// Totals over all sessions.
     pub fn totals(&self) -> Totals {
         let addresses = &self.shared.addresses;
         let flooded = addresses.steering().map_or(0, Steering::dropped);
-        let services = self.shared.services.totals();
+        let services = self.service_totals();
         let mut totals =
             Totals { ports: addresses.counts(), flooded, services, ..Totals::default() };
         for thread in &self.totals {

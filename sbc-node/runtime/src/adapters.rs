@@ -44,7 +44,7 @@ impl Component for MediaAnchor {
     }
 
     fn alarms(&self) -> Vec<Alarm> {
-        let problems = self.totals().services.recording_problem.into_iter();
+        let problems = self.service_totals().recording_problem.into_iter();
         problems.map(|why| Alarm::new(AlarmKind::Recording, "recording-failing", why)).collect()
     }
 }

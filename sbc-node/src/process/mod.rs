@@ -319,7 +319,7 @@ async fn finish_recordings(context: &Context, until: Instant) {
     let mut look = tokio::time::interval(Duration::from_millis(50));
     look.tick().await;
     loop {
-        let is_done = context.anchor.totals().services.recordings_open == 0;
+        let is_done = context.anchor.service_totals().recordings_open == 0;
         // The report of a file reaches its shard a moment after the file is closed.
         look.tick().await;
         if is_done || Instant::now() >= until {
