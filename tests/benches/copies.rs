@@ -12,7 +12,7 @@
 //! A call costs more at a lower rate. The last column shows this: the single node with a third of the
 //! calls, which is the least that one of three active nodes could take.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use sbc_tests::load::{delays, median, number};
 use sbc_tests::node::Node;
 use sbc_tests::sipp::{Sipp, filled};
 use sbc_tests::three::{Plan, Three};
+use sbc_tests::usage::Usage;
 
 /// The parts that nodes have in a round, as columns of the table.
 const PARTS: [&str; 10] = [
@@ -40,45 +41,6 @@ const PARTS: [&str; 10] = [
 const BUSIEST: usize = 7;
 /// The time over which an idle node is measured.
 const IDLE: Duration = Duration::from_secs(3);
-
-/// The use of processors by a process.
-#[derive(Clone, Default)]
-struct Usage {
-    /// Microseconds of each group of threads. Threads whose names differ only in a number are one group.
-    threads: BTreeMap<String, f64>,
-    /// The times that a thread was given a processor.
-    wake_ups: f64,
-}
-
-impl Usage {
-    fn of(node: &Node) -> Usage {
-        let mut usage = Usage::default();
-        let tasks = format!("/proc/{}/task", node.proc.pid());
-        for task in std::fs::read_dir(tasks).expect("the node runs").flatten() {
-            let read = |name: &str| std::fs::read_to_string(task.path().join(name));
-            // A thread may have ended meanwhile.
-            let (Ok(name), Ok(stat)) = (read("comm"), read("schedstat")) else { continue };
-            let name = name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
-            let stat: Vec<f64> = stat.split_whitespace().filter_map(|n| n.parse().ok()).collect();
-            *usage.threads.entry(name.to_owned()).or_default() += stat[0] / 1_000.0;
-            usage.wake_ups += stat[2];
-        }
-        usage
-    }
-
-    /// The use since `before`, for each of `units`.
-    fn since(mut self, before: &Usage, units: f64) -> Usage {
-        for (name, time) in &mut self.threads {
-            *time = (*time - before.threads.get(name).copied().unwrap_or(0.0)) / units;
-        }
-        self.wake_ups = (self.wake_ups - before.wake_ups) / units;
-        self
-    }
-
-    fn all(&self) -> f64 {
-        self.threads.values().sum()
-    }
-}
 
 /// The result of one node in one round.
 struct Sample {

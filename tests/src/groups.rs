@@ -16,9 +16,8 @@ const PHONE: &str = "10.1.0.20";
 /// Calls that begin in a second.
 const RATE: u64 = 50;
 
-/// Gives a node's interfaces an address of each group, and adds the trunks of all calls and a registrar
-/// with the phones of the crossing ones.
-pub fn configured(config: &str, groups: usize) -> String {
+/// Gives a node's interfaces an address of each group.
+pub fn with_addresses(config: &str, groups: usize) -> String {
     let mut text = String::new();
     let mut config = config.to_owned();
     for (net, device) in [(1, "to-swo"), (2, "to-swi")] {
@@ -33,6 +32,14 @@ pub fn configured(config: &str, groups: usize) -> String {
         }
         config = config.replace(&first, &listen);
     }
+    config.replacen("[[route]]", &format!("{text}[[route]]"), 1)
+}
+
+/// Like [`with_addresses`], and adds the trunks of all calls and a registrar with the phones of the
+/// crossing ones.
+pub fn configured(config: &str, groups: usize) -> String {
+    let config = with_addresses(config, groups);
+    let mut text = String::new();
     for group in 1..=groups {
         for kind in Kind::ALL {
             let number = lane(group, kind);

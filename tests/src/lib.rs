@@ -21,6 +21,7 @@ pub mod rtpengine;
 pub mod sipp;
 pub mod slow;
 pub mod three;
+pub mod usage;
 
 pub use sbc_kit::command::binary;
 pub use sbc_kit::{node, proc, wait_for};

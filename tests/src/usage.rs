@@ -1,0 +1,57 @@
+//! The use of processors by a node, thread by thread.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nix::time::clock_getcpuclockid;
+
+use crate::node::Node;
+
+/// The name under which threads count once they have ended.
+pub const ENDED: &str = "ended threads";
+
+#[derive(Clone, Default)]
+pub struct Usage {
+    /// Microseconds of each group of threads. Threads whose names differ only in a number are one group.
+    pub threads: BTreeMap<String, f64>,
+    /// The times that a thread was given a processor.
+    pub wake_ups: f64,
+}
+
+impl Usage {
+    pub fn of(node: &Node) -> Usage {
+        let mut usage = Usage::default();
+        let pid = node.proc.pid();
+        let tasks = format!("/proc/{pid}/task");
+        for task in std::fs::read_dir(tasks).expect("the node runs").flatten() {
+            let read = |name: &str| std::fs::read_to_string(task.path().join(name));
+            // A thread may have ended meanwhile.
+            let (Ok(name), Ok(stat)) = (read("comm"), read("schedstat")) else { continue };
+            let name = name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
+            let stat: Vec<f64> = stat.split_whitespace().filter_map(|n| n.parse().ok()).collect();
+            *usage.threads.entry(name.to_owned()).or_default() += stat[0] / 1_000.0;
+            usage.wake_ups += stat[2];
+        }
+        let clock = clock_getcpuclockid(pid);
+        let whole = Duration::from(clock.and_then(|clock| clock.now()).expect("the node runs"));
+        usage.threads.insert(ENDED.to_owned(), whole.as_secs_f64() * 1e6 - usage.all());
+        usage
+    }
+
+    /// The use since `before`, for each of `units`.
+    #[must_use]
+    pub fn since(mut self, before: &Usage, units: f64) -> Usage {
+        for name in before.threads.keys() {
+            self.threads.entry(name.clone()).or_default();
+        }
+        for (name, time) in &mut self.threads {
+            *time = (*time - before.threads.get(name).copied().unwrap_or(0.0)) / units;
+        }
+        self.wake_ups = (self.wake_ups - before.wake_ups) / units;
+        self
+    }
+
+    pub fn all(&self) -> f64 {
+        self.threads.values().sum()
+    }
+}
