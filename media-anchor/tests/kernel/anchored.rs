@@ -14,6 +14,7 @@ use media_anchor::{
     DropReason, Event, EventSink, Handle, InterfaceId, Latch, MediaAnchor, Remote, SessionId, Side,
     SideSpec, StreamKind,
 };
+use sbc_kit::again;
 
 use crate::call::{opened, waits};
 use crate::netns::{Net, available};
@@ -143,7 +144,7 @@ impl Bench {
             let sockets = [&self.a, &self.b];
             sockets[from].send_to(data, to).expect("sends");
             let mut got = [0; 2048];
-            let (len, src) = sockets[into].recv_from(&mut got).expect("relayed");
+            let (len, src) = again(|| sockets[into].recv_from(&mut got)).expect("relayed");
             assert_eq!((&got[..len], src), (&data[..], self.to[into]));
         }
     }

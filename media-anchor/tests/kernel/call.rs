@@ -6,6 +6,7 @@ use std::sync::Arc;
 use media_anchor::kernel::{KernelConfig, KernelMode, Report, open};
 use media_anchor::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload, Tuple};
 use media_anchor::{Component, InterfaceId, SessionId, Side, StreamKind};
+use sbc_kit::again;
 
 use crate::netns::Net;
 
@@ -137,7 +138,7 @@ pub(crate) fn apply(offload: &mut dyn Offload, changes: &[FlowChange]) -> Vec<Fl
 /// Receives one datagram. Panics after two seconds.
 pub(crate) fn receive(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
     let mut buf = [0; 2048];
-    let (len, from) = socket.recv_from(&mut buf).expect("a datagram within two seconds");
+    let (len, from) = again(|| socket.recv_from(&mut buf)).expect("a datagram within two seconds");
     (buf[..len].to_vec(), from)
 }
 

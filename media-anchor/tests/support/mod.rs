@@ -142,7 +142,7 @@ impl Endpoint {
     pub(crate) fn receive_for(&self, time: Duration) -> Option<(Vec<u8>, SocketAddr)> {
         self.rtp.set_read_timeout(Some(time)).expect("takes a timeout");
         let mut buffer = [0; 4096];
-        let (len, src) = self.rtp.recv_from(&mut buffer).ok()?;
+        let (len, src) = sbc_kit::again(|| self.rtp.recv_from(&mut buffer)).ok()?;
         Some((buffer[..len].to_vec(), src))
     }
 

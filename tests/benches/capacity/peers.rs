@@ -5,6 +5,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
+use sbc_kit::again;
 use sbc_sip::sdp::{self, Sdp};
 use sbc_sip::sip::{self, HeaderName, Limits, Message, Method};
 use sbc_tests::net::{Net, socket_in};
@@ -64,7 +65,8 @@ impl End {
         let mut done = HashSet::new();
         let mut buffer = [0; 4096];
         while done.len() < count {
-            let (length, from) = self.sip.recv_from(&mut buffer).expect("a message of the SBC");
+            let (length, from) =
+                again(|| self.sip.recv_from(&mut buffer)).expect("a message of the SBC");
             let message = sip::parse(buffer[..length].to_vec().into(), &Limits::default());
             let message = message.expect("SIP");
             assert!(message.status().is_none_or(|status| status < 300), "{message:?}");
@@ -140,7 +142,7 @@ impl Peers {
         }
         for end in ends {
             for _ in &wave.dialogs {
-                end.rtp.recv(&mut packet).expect("a relayed packet");
+                again(|| end.rtp.recv(&mut packet)).expect("a relayed packet");
             }
         }
         2 * wave.dialogs.len() as u64
