@@ -1,4 +1,4 @@
-//! The index from a lookup hash to its dialog. No snapshot has it, so it needs neither order nor copies.
+//! The index from a lookup hash to its dialog. It is not part of a snapshot, so a plain hash table will do.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use super::digest::spread;
 use crate::types::DialogKey;
 
-/// The index has so many tables, so that the growth of one holds the log up only for a moment.
+/// The number of hash tables. One large table would hold up the log while it grows.
 const PARTS: usize = 256;
 
 #[derive(Clone)]

@@ -49,7 +49,7 @@ impl Cost {
         self.each.iter().map(Usage::all).fold(0.0, f64::max)
     }
 
-    /// The busiest thread of which more cores would not have more.
+    /// The busiest thread that exists only once, however many cores a node has.
     fn serial(&self) -> f64 {
         let is_parallel =
             |name: &str| name == "shard" || name.starts_with("media") || name == ENDED;

@@ -117,7 +117,7 @@ impl System {
         self.three.node(1).sum("sbc_cluster_peer_sent_bytes_total") / 2.0 / self.peers.calls as f64
     }
 
-    /// The events in which a cluster has done less than it should, as a line of text.
+    /// A line with the numbers of calls, of answers without a commit, and of lapsed leases.
     pub(crate) fn shortfalls(&self) -> String {
         let count = |metric| -> u64 {
             self.three.nodes.iter().flatten().map(|node| node.metric(metric, "")).sum()

@@ -23,7 +23,7 @@ use crate::replicated_call::LostAt;
 
 /// The pause between two audits.
 pub(super) const AUDIT_EVERY: Duration = Duration::from_secs(2);
-/// An audit visits every call, so its pause grows by `AUDIT_EVERY` for each such number in the cluster.
+/// This many calls in the cluster add one `AUDIT_EVERY` to the pause, because an audit visits them all.
 const CALLS_PER_PAUSE: usize = 25_000;
 /// The pause before the census that confirms a difference.
 const RECOUNT_AFTER: Duration = Duration::from_millis(250);

@@ -20,7 +20,7 @@ use crate::sip::{HeaderName, Message, Method};
 /// The limits of the wait after a Retry-After. The call has no audio meanwhile.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// The shortest wait before a leg that must move looks again whether its address group is back.
+/// The shortest wait before a re-INVITE is tried again while its address group is in transit.
 const TRANSIT_RETRY: Duration = Duration::from_millis(100);
 
 impl Bridge<'_> {
