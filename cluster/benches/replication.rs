@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_cluster::{AorKey, Cluster, Command, Config, DialogKey, Discovery, Handle, Origin, Table};
+use sbc_kit::noise;
 
 /// Counts allocated bytes.
 struct Counting;
@@ -85,7 +86,7 @@ fn key(n: u64) -> DialogKey {
 }
 
 fn dialog(n: u64) -> Command {
-    let value = Bytes::from(vec![u8::try_from(n % 251).unwrap_or(0); RECORD_BYTES]);
+    let value = Bytes::from(noise(n, RECORD_BYTES));
     Command::put_dialog(key(n), 0, &[n, n ^ u64::MAX, n.rotate_left(32)], value)
 }
 

@@ -9,8 +9,11 @@ use prost::Message as _;
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 use sbc_proto::cluster::v1 as pb;
+use sbc_proto::cluster::v1::command::Op;
 
 use crate::channel::content;
+use crate::state::batch::Packer;
+use crate::state::patch::Base;
 use crate::state::{FORMAT_VERSION, Node, Position, Tables};
 pub use crate::store::{fuzz_log, seed_log};
 use crate::types::NodeId;
@@ -78,4 +81,20 @@ fn written(tables: &Tables) -> Vec<u8> {
 /// A valid snapshot to mutate.
 pub fn seed_snapshot() -> Vec<u8> {
     written(&tables())
+}
+
+/// A valid batch to mutate: a dialog, a patch of it, and its delete.
+pub fn seed_batch() -> pb::Batch {
+    let id = Bytes::from_static(&[8; 16]);
+    let value = |last: u8| Bytes::from_iter((0..40).chain([last]));
+    let first = pb::PutDialog { id: id.clone(), group: 0, lookups: vec![5], value: value(1) };
+    let patch = Base::of_write(&first).patch(&pb::PutDialog { value: value(2), ..first.clone() });
+    let ops = [
+        Some(Op::PutDialog(first)),
+        patch.map(Op::PatchDialog),
+        Some(Op::DeleteDialog(pb::DeleteDialog { id })),
+    ];
+    let mut packer = Packer::default();
+    ops.into_iter().for_each(|op| packer.add(&pb::Command { op }));
+    packer.finish()
 }

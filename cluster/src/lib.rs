@@ -61,10 +61,11 @@ pub use seal::SealError;
 #[doc(hidden)]
 pub use state::TestTables;
 pub use state::{
-    Address, AddressList, Ban, BanKey, Binding, BindingKey, BindingRows, Change, ChangePlace,
-    Content, Dialog, FILES_MAX, FORMAT_VERSION, ITEMS, Item, ItemKey, ItemRows, Manifest, Next,
-    Node, NodeState, OperatorPart, PART_BYTES, PATH_BYTES_MAX, ROWS_BYTES_MAX, ROWS_MAX, RowWrite,
-    SnapshotError, Tables, Unconfirmed, VERSION_BYTES_MAX, VERSIONS, Version, Versions,
+    Address, AddressList, BATCHES, Ban, BanKey, Binding, BindingKey, BindingRows, Change,
+    ChangePlace, Content, Dialog, FILES_MAX, FORMAT_VERSION, ITEMS, Item, ItemKey, ItemRows,
+    Manifest, Next, Node, NodeState, OperatorPart, PART_BYTES, PATH_BYTES_MAX, ROWS_BYTES_MAX,
+    ROWS_MAX, RowWrite, SnapshotError, Tables, Unconfirmed, VERSION_BYTES_MAX, VERSIONS, Version,
+    Versions,
 };
 pub use store::{Damage, StoreError, log_bytes};
 pub use time_of_day::{Clock, TimeOfDay};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use raft::eraftpb::{Entry, Message};
 
 use super::{RaftNode, Time, late_binding};
+use crate::state::batch;
 use crate::types::NodeId;
 
 /// The batching delay at the rate at which batches begin. It grows with the rate, to twice as much.
@@ -31,8 +32,9 @@ pub(super) struct Gather {
     in_last_window: u32,
     /// The time at which the next batch may leave.
     next_at: Time,
-    /// As a leader: the proposals of other nodes that wait, and their size.
+    /// As a leader: the entries of other nodes that wait, the proposals in them, and their size.
     entries: Vec<Entry>,
+    forwarded: usize,
     bytes: usize,
 }
 
@@ -85,7 +87,9 @@ impl RaftNode {
             if let Some(data) = late_binding::fenced(&tables, &entry.data) {
                 entry.data = data;
             }
-            self.gather.note(self.now);
+            let proposals = batch::commands_in(entry.data.clone());
+            (0..proposals).for_each(|_| self.gather.note(self.now));
+            self.gather.forwarded += proposals;
             self.gather.bytes += entry.data.len();
             self.gather.entries.push(entry);
         }
@@ -95,7 +99,7 @@ impl RaftNode {
     /// Sends the batch of proposals, unless its delay is still running.
     pub(super) fn send_gathered(&mut self) {
         if self.now >= self.gather.next_at || self.gather.bytes > BYTES_MAX {
-            let has_own = self.gather.count > self.gather.entries.len();
+            let has_own = self.gather.count > std::mem::take(&mut self.gather.forwarded);
             self.gather.end_batch(self.now);
             // The proposals of a single node are batched already.
             if !has_own && self.feed.proposers(self.now) == 1 {

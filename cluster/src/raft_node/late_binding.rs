@@ -1,8 +1,8 @@
 //! Writes of bindings that reach the leader after their node was declared down.
 //!
 //! A node drops such writes when its lease ends, but a stalled connection may still deliver one. By then
-//! the phone may have registered at another node. All members must apply an entry alike, and every release
-//! fences only the bindings of connections. So the leader turns the write into one of those.
+//! the phone may have registered at another node. All members must apply an entry alike, and before format 8
+//! the tables fence only the bindings of connections. So the leader turns the write into one of those.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -7,7 +7,7 @@
 //! - `ready.rs`: processes what raft-rs hands out (a `Ready`), in one fixed order
 //! - `gather.rs`: batches proposals under load
 //! - `feed.rs`: decides when a leader's entries go to each follower
-//! - `session.rs`: this node's own proposals and their answers
+//! - `session.rs`: this node's own proposals and their answers; `session/entries.rs` makes their entries
 //! - `fence.rs`: calls that this node may no longer write
 //! - `late_binding.rs`: a leader fences the late writes of bindings
 //! - `lease.rs`: the lease, and the floating addresses that depend on it

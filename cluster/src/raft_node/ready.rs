@@ -17,21 +17,21 @@ use crate::event::Event;
 use crate::state::{Applied, Effect, Position};
 use crate::types::{BindingChange, DialogKey, NodeId, Table};
 
-/// The approximate number of entries applied before messages are handled again: one millisecond of
+/// The approximate number of commands applied before messages are handled again: one millisecond of
 /// work, or a few on a busy machine.
 const APPLY_AT_ONCE: u64 = 64;
 
 impl RaftNode {
     /// Returns with [`RaftNode::is_behind`] set if more entries wait than are applied at once.
     pub(super) fn process_ready(&mut self) -> Result<(), RaftNodeError> {
-        let until = self.applied + APPLY_AT_ONCE;
+        let until = self.counters.committed + APPLY_AT_ONCE;
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
             self.note_role();
             let messages = ready.take_messages();
             self.send(messages);
             self.install_snapshot(&ready);
-            self.apply(ready.take_committed_entries())?;
+            self.apply(ready.take_committed_entries(), u64::MAX)?;
             self.append(&mut ready);
             self.apply_ahead(until)?;
             for read in ready.take_read_states() {
@@ -41,7 +41,7 @@ impl RaftNode {
             self.advance_apply();
             self.fix_election_timeout();
             self.send_persisted();
-            if self.applied >= until {
+            if self.counters.committed >= until {
                 self.is_behind = true;
                 return Ok(());
             }
@@ -49,7 +49,7 @@ impl RaftNode {
         // Apply the entries left over from the last call. The log is complete only while no `Ready`
         // is pending.
         self.apply_ahead(until)?;
-        self.is_behind = self.applied >= until;
+        self.is_behind = self.counters.committed >= until;
         Ok(())
     }
 
@@ -255,15 +255,17 @@ impl RaftNode {
     /// raft-rs hands out entries only once they are durable here as well; [`RaftNode::apply`] then
     /// skips those that were applied already. Changes of the membership are left to raft-rs.
     fn apply_ahead(&mut self, until: u64) -> Result<(), RaftNodeError> {
-        let committed = self.raft.raft.raft_log.committed.min(until);
+        let commands_max = until.saturating_sub(self.counters.committed);
+        let committed = self.raft.raft.raft_log.committed.min(self.applied + commands_max);
         if self.installing.is_some() || committed <= self.applied {
             return Ok(());
         }
         let entries = self.raft.store().normal_between(self.applied, committed);
-        self.apply(entries)
+        self.apply(entries, commands_max)
     }
 
-    fn apply(&mut self, mut entries: Vec<Entry>) -> Result<(), RaftNodeError> {
+    /// Stops after the entry with which the number of commands reaches `commands_max`.
+    fn apply(&mut self, mut entries: Vec<Entry>, commands_max: u64) -> Result<(), RaftNodeError> {
         entries.retain(|entry| entry.index > self.applied);
         if entries.is_empty() {
             return Ok(());
@@ -274,11 +276,14 @@ impl RaftNode {
             let tables = std::sync::Arc::clone(&self.tables);
             let mut tables = tables.write();
             for entry in entries {
+                if results.len() as u64 >= commands_max {
+                    break;
+                }
                 self.applied = entry.index;
                 match entry.get_entry_type() {
                     EntryType::EntryNormal if entry.data.is_empty() => {}
                     EntryType::EntryNormal => {
-                        results.push((entry.index, tables.apply(entry.index, entry.data)?));
+                        results.extend(tables.apply(entry.index, entry.data)?);
                     }
                     EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                         self.apply_conf_change(&entry);
@@ -288,8 +293,8 @@ impl RaftNode {
         }
         // Report calls that moved to other nodes before granting a lease that waited for these
         // entries.
-        for (index, applied) in results {
-            self.note_result(index, applied);
+        for applied in results {
+            self.note_result(applied);
         }
         self.note_applied();
         Ok(())
@@ -332,7 +337,8 @@ impl RaftNode {
         }
     }
 
-    fn note_result(&mut self, index: u64, applied: Applied) {
+    fn note_result(&mut self, applied: Applied) {
+        let index = applied.index;
         self.counters.committed += 1;
         if let Some(origin) = applied.origin {
             self.answer(index, origin, applied.outcome);
@@ -365,6 +371,7 @@ impl RaftNode {
                 Effect::Binding { key, change, last } => {
                     self.event(Event::BindingChanged { key, change, last });
                 }
+                Effect::PatchMissed => self.note_missed_patch(applied.origin),
             }
         }
     }

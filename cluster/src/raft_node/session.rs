@@ -5,7 +5,9 @@
 //! is replicated a little later. Writes of bindings end with the lease instead. The phone may go to
 //! another node then, and the tables could not tell that the late write is the older one.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod entries;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use prost::Message as _;
@@ -26,14 +28,16 @@ pub(crate) struct ReplyId(pub(crate) u64);
 const GIVE_UP: Duration = Duration::from_secs(30);
 /// Sent proposals are sent again if none is applied for this long.
 const RESEND: Duration = Duration::from_millis(300);
-/// The most proposals that are sent and not applied.
-const WINDOW: usize = 4_096;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Session {
     pending: BTreeMap<u64, Pending>,
     /// The next deadline of each pending proposal: first for its answer, then for giving it up.
     deadlines: BTreeSet<(Time, u64)>,
+    /// The last pending write or delete of each dialog.
+    last_of_dialog: HashMap<DialogKey, u64>,
+    /// Proposals up to this sequence number are not sent as patches, because one of them has missed.
+    whole_until: u64,
     removals: Vec<Removal>,
     next_seq: u64,
     /// Sequence number of the last proposal known to be applied.
@@ -52,6 +56,8 @@ struct Pending {
     command: pb::Command,
     epoch: u64,
     bytes: usize,
+    /// The write or delete of the same dialog that was pending when this one was proposed.
+    follows: Option<u64>,
 }
 
 impl Pending {
@@ -78,6 +84,8 @@ impl Session {
         Session {
             pending: BTreeMap::new(),
             deadlines: BTreeSet::new(),
+            last_of_dialog: HashMap::new(),
+            whole_until: 0,
             removals: Vec::new(),
             next_seq: 1,
             done: 0,
@@ -113,7 +121,10 @@ impl Session {
         self.resend_all();
     }
 
-    fn insert(&mut self, seq: u64, pending: Pending) {
+    fn insert(&mut self, seq: u64, mut pending: Pending) {
+        if let Some(key) = row_of(&pending.command) {
+            pending.follows = self.last_of_dialog.insert(key, seq);
+        }
         self.deadlines.insert((pending.deadline(), seq));
         self.pending.insert(seq, pending);
     }
@@ -121,7 +132,21 @@ impl Session {
     fn remove(&mut self, seq: u64) -> Option<Pending> {
         let pending = self.pending.remove(&seq)?;
         self.deadlines.remove(&(pending.deadline(), seq));
+        if let Some(key) = row_of(&pending.command)
+            && self.last_of_dialog.get(&key) == Some(&seq)
+        {
+            self.last_of_dialog.remove(&key);
+        }
         Some(pending)
+    }
+
+    /// Takes the caller that still waits for a proposal. The proposal is then retried without it.
+    fn take_reply(&mut self, seq: u64) -> Option<ReplyId> {
+        let pending = self.pending.get_mut(&seq)?;
+        self.deadlines.remove(&(pending.deadline(), seq));
+        let reply = pending.reply.take();
+        self.deadlines.insert((pending.deadline(), seq));
+        reply
     }
 
     fn remove_where(&mut self, is_chosen: impl Fn(u64, &Pending) -> bool) -> Vec<Pending> {
@@ -165,7 +190,7 @@ impl RaftNode {
         let reply = Some(id);
         let due = self.now + timeout;
         self.gather.note(self.now);
-        self.session.insert(seq, Pending { reply, due, command, epoch, bytes });
+        self.session.insert(seq, Pending { reply, due, command, epoch, bytes, follows: None });
     }
 
     /// Drops the pending writes of bindings, at the end of the lease.
@@ -191,9 +216,7 @@ impl RaftNode {
     /// Sends `entries` of other nodes and the proposals of this one, in as few Raft messages as they
     /// fit into.
     pub(super) fn send_proposals(&mut self, mut entries: Vec<Entry>) {
-        let (own, last) = self.unsent();
-        let count = own.len();
-        entries.extend(own);
+        let (last, count) = self.add_unsent(&mut entries);
         if entries.is_empty() || !self.step_proposals(entries) {
             return;
         }
@@ -206,40 +229,13 @@ impl RaftNode {
         }
     }
 
-    /// The next proposals of this node as entries, and the sequence number of the last.
-    fn unsent(&self) -> (Vec<Entry>, u64) {
-        let mut entries = Vec::new();
-        let mut last = self.session.sent;
-        if self.leader.is_none() || self.session.in_flight >= WINDOW {
-            return (entries, last);
+    /// A patch of this node was not applied, and so no later proposal will be.
+    pub(super) fn note_missed_patch(&mut self, origin: Option<Origin>) {
+        let own = origin.filter(|it| (it.node, it.boot) == (self.config.id, self.config.boot));
+        if own.is_some_and(|origin| origin.seq > self.session.whole_until) {
+            self.session.whole_until = self.session.last_seq();
+            self.session.resend_all();
         }
-        let mut prev = self
-            .session
-            .pending
-            .range(..=self.session.sent)
-            .next_back()
-            .map_or(self.session.done, |(seq, _)| *seq);
-        let version = self.format();
-        let mut bytes = 0;
-        for (&seq, pending) in self.session.pending.range(self.session.sent + 1..) {
-            if self.session.in_flight + entries.len() >= WINDOW || bytes > 16 * BATCH_BYTES_MAX {
-                break;
-            }
-            bytes += pending.bytes;
-            let proposal = pb::Proposal {
-                version,
-                node: self.config.id.0,
-                boot: self.config.boot,
-                seq,
-                prev,
-                epoch: pending.epoch,
-                command: Some(pending.command.clone()),
-            };
-            prev = seq;
-            last = seq;
-            entries.push(Entry { data: proposal.encode_to_vec().into(), ..Entry::default() });
-        }
-        (entries, last)
     }
 
     /// Hands entries to raft-rs, which appends them or forwards them to the leader. False if it did
@@ -352,11 +348,9 @@ impl RaftNode {
         debug_assert_eq!(self.session.deadlines.len(), self.session.pending.len());
         while let Some(&(due, seq)) = self.session.deadlines.first()
             && due <= self.now
-            && let Some(mut pending) = self.session.remove(seq)
         {
-            match pending.reply.take() {
+            match self.session.take_reply(seq) {
                 Some(id) => {
-                    self.session.insert(seq, pending);
                     self.counters.timeouts += 1;
                     let error = match self.leader {
                         Some(_) => ProposeError::Timeout,
@@ -364,7 +358,10 @@ impl RaftNode {
                     };
                     self.reply(Some(id), Err(error));
                 }
-                None => self.session.in_flight = self.session.in_flight.saturating_sub(1),
+                None => {
+                    self.session.remove(seq);
+                    self.session.in_flight = self.session.in_flight.saturating_sub(1);
+                }
             }
         }
         let stalled = self.session.in_flight > 0
@@ -392,4 +389,14 @@ fn writes_binding(command: &pb::Command) -> bool {
 fn dialog_of(command: &pb::Command) -> Option<(DialogKey, u32)> {
     let Some(Op::PutDialog(op)) = &command.op else { return None };
     op.id[..].try_into().ok().map(|key| (DialogKey(key), op.group))
+}
+
+/// The call that a command writes or deletes.
+fn row_of(command: &pb::Command) -> Option<DialogKey> {
+    let (Op::PutDialog(pb::PutDialog { id, .. }) | Op::DeleteDialog(pb::DeleteDialog { id })) =
+        command.op.as_ref()?
+    else {
+        return None;
+    };
+    id[..].try_into().ok().map(DialogKey)
 }

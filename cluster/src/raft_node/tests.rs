@@ -3,6 +3,7 @@
 use prost::Message as _;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType, HardState};
+use sbc_kit::noise;
 
 use super::*;
 use crate::command::Command;
@@ -387,7 +388,7 @@ fn a_large_snapshot_puts_off_the_next_one_and_a_small_one_does_not() {
     let mut taken_at = Vec::new();
     for write in 0..200 {
         now += TICK;
-        let put = Command::put_dialog(DialogKey([1; 16]), 0, &[], vec![7; 10_000].into());
+        let put = Command::put_dialog(DialogKey([1; 16]), 0, &[], noise(write, 10_000).into());
         let propose = Input::Propose { id: ReplyId(write), command: put.0, timeout: TICK };
         core.handle(now, propose).expect("propose");
         core.flush().expect("flush");
@@ -499,4 +500,63 @@ fn an_address_that_is_declared_while_its_group_moves_goes_along() {
     propose(&mut core, now, 4, Command::new(pb::command::Op::ReleaseAddresses(release)));
     settle(&mut core, &mut now);
     assert_eq!(rows().map(|row| row.holder), [Some(NodeId(2)); 2]);
+}
+
+/// The results of all proposals, and the number of entries and of their bytes.
+fn commit_all(core: &mut RaftNode, commands: Vec<Command>) -> (Vec<CommandResult>, u64, u64) {
+    let (now, first, bytes) = (core.now, core.applied, core.raft.store().bytes());
+    (0..).zip(commands).for_each(|(number, command)| propose(core, now, number, command));
+    let mut noted = Vec::new();
+    while core.session.len() > 0 {
+        talk_and_note(core, now, &mut noted);
+    }
+    let outcome = |output| match output {
+        Output::Reply { result, .. } => Some(result.expect("committed").outcome),
+        _ => None,
+    };
+    let outcomes = noted.into_iter().filter_map(outcome).collect();
+    (outcomes, core.applied - first, core.raft.store().bytes() - bytes)
+}
+
+/// A write of 2,000 bytes that cannot be compressed, of which the middle one is `state`.
+fn record(state: u8) -> Command {
+    let mut value = noise(1, 2_000);
+    value[1_000] = state;
+    Command::put_dialog(DialogKey([7; 16]), 0, &[7], value.into())
+}
+
+fn state(core: &RaftNode) -> Option<u8> {
+    Some(core.tables.read().dialog(&DialogKey([7; 16]))?.value()[1_000])
+}
+
+const DONE: CommandResult = CommandResult::Done { changed: true };
+
+#[test]
+fn the_writes_of_one_turn_share_an_entry_and_changes_of_a_call_are_small() {
+    let mut core = leader(&mut Time::default());
+    let (outcomes, entries, bytes) = commit_all(&mut core, (1..=3).map(record).collect());
+    assert_eq!((outcomes, entries, state(&core)), (vec![DONE; 3], 1, Some(3)));
+    assert!(bytes < 2_500, "{bytes}");
+    let (outcomes, _, bytes) = commit_all(&mut core, vec![record(4)]);
+    assert_eq!((outcomes, state(&core)), (vec![DONE], Some(4)));
+    assert!(bytes < 250, "{bytes}");
+    let again = vec![Command::delete_dialog(DialogKey([7; 16])), record(5)];
+    let (outcomes, entries, _) = commit_all(&mut core, again);
+    assert_eq!((outcomes, entries, state(&core)), (vec![DONE; 2], 1, Some(5)));
+}
+
+#[test]
+fn a_write_whose_patch_misses_is_sent_again_whole() {
+    let mut core = leader(&mut Time::default());
+    let too_many_lookups = |state| {
+        let Some(pb::command::Op::PutDialog(write)) = record(state).0.op else { panic!("a write") };
+        Command::put_dialog(DialogKey([7; 16]), 0, &[7; 9], write.value)
+    };
+    let writes = vec![too_many_lookups(1), too_many_lookups(2), record(3), record(4)];
+    let (outcomes, entries, _) = commit_all(&mut core, writes);
+    let rejected = CommandResult::Rejected(Rejection::Malformed);
+    assert_eq!(
+        (outcomes, entries, state(&core)),
+        (vec![rejected, rejected, DONE, DONE], 2, Some(4))
+    );
 }

@@ -12,7 +12,8 @@ use super::world::World;
 use crate::command::Command;
 use crate::config::Timing;
 use crate::raft_node::{Input, RaftNode};
-use crate::state::FORMAT_VERSION;
+use crate::state::BATCHES;
+use crate::state::batch::Packer;
 use crate::types::{AorKey, NodeId};
 
 impl World {
@@ -126,7 +127,9 @@ fn a_write_of_a_binding_that_arrives_after_its_node_was_declared_down_changes_no
         let ttl = Duration::from_secs(600);
         Command::put_binding(aor, contact, ttl, false, Bytes::from_static(b"contact"))
     };
-    for late in [Command::delete_binding(aor, 1), put(2)] {
+    let writes = [Command::delete_binding(aor, 1), put(2)];
+    let in_each_format = |late: Command| [(late.clone(), BATCHES - 1), (late, BATCHES)];
+    for (late, version) in writes.into_iter().flat_map(in_each_format) {
         let mut world = World::calm(0, 3);
         let (victim, leader) = world.settle(false).expect("settles");
         let tables = world.host(leader).core.as_ref().map(RaftNode::tables).expect("it runs");
@@ -137,15 +140,16 @@ fn a_write_of_a_binding_that_arrives_after_its_node_was_declared_down_changes_no
         world.pass(1).expect("runs");
 
         let (boot, prev) = tables.read().session_of(victim);
-        let proposal = pb::Proposal {
-            version: FORMAT_VERSION,
-            node: victim.0,
-            boot,
-            seq: prev + 1,
-            prev,
-            epoch,
-            command: Some(late.0),
-        };
+        let (node, seq) = (victim.0, prev + 1);
+        let mut proposal =
+            pb::Proposal { version, node, boot, seq, prev, epoch, ..pb::Proposal::default() };
+        if version < BATCHES {
+            proposal.command = Some(late.0);
+        } else {
+            let mut packer = Packer::default();
+            packer.add(&late.0);
+            proposal.batch = Some(packer.finish());
+        }
         let mut message = Message { from: victim.0, to: leader.0, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         message.entries.push(Entry { data: proposal.encode_to_vec().into(), ..Entry::default() });

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ADDRESSES;
+use super::client::value_of;
 use super::world::World;
 use crate::raft_node::RaftNode;
 use crate::types::NodeId;
@@ -140,8 +141,11 @@ impl World {
         for (key, version) in &self.record.acked {
             match tables.dialog(key) {
                 Some(dialog) => {
-                    let bytes: [u8; 8] = dialog.value().try_into().expect("a version");
-                    let found = u64::from_be_bytes(bytes);
+                    let bytes = dialog.value().first_chunk().expect("a version");
+                    let found = u64::from_be_bytes(*bytes);
+                    if dialog.value() != value_of(*key, found) {
+                        return Err(format!("{id} has a value of {key:?} that nobody wrote"));
+                    }
                     if found < *version {
                         return Err(format!("{id} lost {key:?}: {found} instead of {version}"));
                     }

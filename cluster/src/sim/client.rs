@@ -10,6 +10,12 @@ use crate::command::Command;
 use crate::raft_node::{Input, RaftNode, ReplyId};
 use crate::types::{DialogKey, NodeId};
 
+/// The value of a dialog: its version, a part that stays, and one that stays for a while.
+pub(super) fn value_of(key: DialogKey, version: u64) -> Bytes {
+    let slow = key.rank(NodeId(version / 64));
+    [&version.to_be_bytes()[..], &key.0, &slow.to_be_bytes(), &key.0].concat().into()
+}
+
 impl World {
     /// One write to a random node: a new dialog, or the change or end of one that the node owns.
     pub(super) fn client(&mut self) -> Result<(), String> {
@@ -75,8 +81,9 @@ impl World {
         self.host(id).wrote.insert(key);
         // A call keeps its group.
         let group = u32::from(key.0[7]) % 3;
-        let value = Bytes::copy_from_slice(&version.to_be_bytes());
-        let command = Command::put_dialog(key, group, &[version], value);
+        // Most writes keep the lookup too, and so become patches.
+        let lookup = if version.is_multiple_of(4) { version } else { key.rank(NodeId(0)) };
+        let command = Command::put_dialog(key, group, &[lookup], value_of(key, version));
         self.propose(id, command, Some((key, version, false))).map(drop)
     }
 

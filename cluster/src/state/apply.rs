@@ -9,10 +9,10 @@ use sbc_proto::cluster::v1::command::Op;
 use super::cow::CHUNKS;
 use super::record::{Ban, BanKey, Binding, BindingKey, Count, Dialog, Token};
 use super::tables::{RESERVED, Tables};
-use super::{Effect, Writer};
+use super::{BATCHES, Effect, Writer};
 use crate::types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};
 
-const VALUE_BYTES_MAX: usize = 256 * 1024;
+pub(super) const VALUE_BYTES_MAX: usize = 256 * 1024;
 const BAN_KEY_BYTES_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 256;
 const LOOKUPS_MAX: usize = 8;
@@ -59,6 +59,7 @@ pub(super) fn keeps_owners(op: &Op) -> bool {
     matches!(
         op,
         Op::PutDialog(_)
+            | Op::PatchDialog(_)
             | Op::DeleteDialog(_)
             | Op::PutBinding(_)
             | Op::DeleteBinding(_)
@@ -78,6 +79,8 @@ impl Tables {
     pub(super) fn execute(&mut self, writer: Writer, op: Op, effects: &mut Vec<Effect>) -> Result {
         match op {
             Op::PutDialog(op) => self.exec_put_dialog(writer, &op),
+            // `entry.rs` turns the patches of a batch into whole writes, and no other patch is valid.
+            Op::PatchDialog(_) => Err(Rejection::Unknown),
             Op::DeleteDialog(op) => self.exec_delete_dialog(writer, &op),
             Op::PutBinding(op) => self.exec_put_binding(writer, &op, effects),
             Op::DeleteBinding(op) => self.exec_delete_binding(writer, &op, effects),
@@ -119,6 +122,16 @@ impl Tables {
         }
     }
 
+    /// Refuses a write of a binding from before its node was declared down: the phone may have registered
+    /// at another node since. In earlier formats the leader does this (`raft_node/late_binding.rs`).
+    fn fence_late(&self, writer: Writer) -> Result<()> {
+        let is_late = self.node(writer.node).is_some_and(|node| node.epoch > writer.epoch);
+        if is_late && writer.version >= BATCHES {
+            return Err(Rejection::Fenced);
+        }
+        Ok(())
+    }
+
     fn exec_put_dialog(&mut self, writer: Writer, op: &pb::PutDialog) -> Result {
         let key = DialogKey(key16(&op.id)?);
         let value = value(&op.value)?;
@@ -157,6 +170,7 @@ impl Tables {
     ) -> Result {
         let key = BindingKey { aor: AorKey(key16(&op.aor)?), contact: op.contact };
         let value = value(&op.value)?;
+        self.fence_late(writer)?;
         if op.flow {
             // A node that was declared down cannot bind contacts to its connections until it is up
             // again.
@@ -181,6 +195,7 @@ impl Tables {
         effects: &mut Vec<Effect>,
     ) -> Result {
         let aor = AorKey(key16(&op.aor)?);
+        self.fence_late(writer)?;
         let first = BindingKey { aor, contact: if op.all { 0 } else { op.contact } };
         let keys: Vec<BindingKey> = self
             .rows

@@ -4,6 +4,9 @@
 //!
 //! - `tables.rs`: the rows, their digest and indexes
 //! - `record.rs`: the types of the rows
+//! - `entry.rs`: a log entry, and the sessions by which its commands apply once and in order
+//! - `batch.rs`: many commands in one entry
+//! - `patch.rs`: a write of a dialog as its difference from the row
 //! - `apply.rs`: commands for dialogs, bindings, bans, counts, settings and tokens
 //! - `items.rs`: commands for items, and how they are found
 //! - `versions/`: the versions of the configuration, their contents, and their commands
@@ -22,13 +25,16 @@
 mod address_lists;
 mod apply;
 mod balance;
+pub(crate) mod batch;
 mod changes;
 mod cow;
 mod digest;
+mod entry;
 mod items;
 mod lookups;
 mod ownership;
 mod packed;
+pub(crate) mod patch;
 mod record;
 mod recover;
 mod snapshot;
@@ -38,16 +44,12 @@ mod test_tables;
 mod tests;
 mod versions;
 
-use bytes::Bytes;
-use prost::Message as _;
-use raft::eraftpb::{Entry, EntryType};
-use sbc_proto::cluster::v1 as pb;
-
 pub use address_lists::AddressList;
 pub use changes::ChangePlace;
 pub(crate) use digest::Hasher;
 #[cfg(test)]
 pub(crate) use digest::spread;
+pub(crate) use entry::{Applied, Origin, UnsupportedVersion, format_of_entry, may_change_owners};
 pub use items::{ItemRows, ROWS_BYTES_MAX, ROWS_MAX, RowWrite};
 pub(crate) use record::node_id;
 pub use record::{
@@ -62,7 +64,7 @@ pub use versions::{
     VERSION_BYTES_MAX, Version, Versions,
 };
 
-use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};
+use crate::types::{BindingChange, DialogKey, NodeId, Table};
 
 /// The highest version of commands and snapshots that this build reads. It writes the highest one
 /// that every member reads ([`Tables::format`]).
@@ -72,7 +74,8 @@ use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, T
 /// - 5: there are items ([`ITEMS`]).
 /// - 6: there are versions of the configuration ([`VERSIONS`]).
 /// - 7: each member's log is in segments ([`SEGMENTS`]).
-pub const FORMAT_VERSION: u32 = 7;
+/// - 8: an entry has many commands, and a dialog is changed by a patch ([`BATCHES`]).
+pub const FORMAT_VERSION: u32 = 8;
 
 /// The lowest version that a member or a snapshot may have. No release wrote an earlier one.
 pub(crate) const OLDEST_FORMAT: u32 = 3;
@@ -89,13 +92,8 @@ pub const VERSIONS: u32 = 6;
 /// First version in which no member can go back to a release that reads only `log.redb`.
 pub(crate) const SEGMENTS: u32 = 7;
 
-/// The version of a log entry; `None` unless it holds a command.
-pub(crate) fn format_of_entry(entry: &Entry) -> Option<u32> {
-    if entry.get_entry_type() != EntryType::EntryNormal {
-        return None;
-    }
-    pb::Proposal::decode(entry.data.clone()).ok().map(|proposal| proposal.version)
-}
+/// First version with batches and patches. Its members also read CDRs that share an item.
+pub const BATCHES: u32 = 8;
 
 /// A change that other parts of the node may have to act upon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,114 +121,14 @@ pub(crate) enum Effect {
         /// The deleted row.
         last: Option<Binding>,
     },
+    /// A patch does not fit its row, so its proposer must send the whole value.
+    PatchMissed,
 }
 
 impl Effect {
     /// Whether calls or addresses changed hands, or a node its state.
     pub(crate) fn changes_owners(&self) -> bool {
         matches!(self, Effect::Moved { .. } | Effect::Addresses | Effect::Nodes)
-    }
-}
-
-/// Whether an entry that is not applied yet may change an owner or a setting. True if that cannot be told.
-pub(crate) fn may_change_owners(entry: Bytes) -> bool {
-    let op = pb::Proposal::decode(entry).ok().and_then(|proposal| proposal.command?.op);
-    !op.as_ref().is_some_and(apply::keeps_owners)
-}
-
-/// The result of one entry.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Applied {
-    /// The proposal that the entry came from; `None` for entries without a session.
-    pub(crate) origin: Option<Origin>,
-    /// `None` if the entry was a duplicate or out of order. Nothing was done then, and the proposer
-    /// must check its session.
-    pub(crate) outcome: Option<CommandResult>,
-    pub(crate) effects: Vec<Effect>,
-}
-
-/// Identifies a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Origin {
-    pub(crate) node: NodeId,
-    pub(crate) boot: u64,
-    pub(crate) seq: u64,
-}
-
-/// The log holds an entry that this build cannot read. Going on would make its tables differ from
-/// those of the other nodes.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("log entry {index} has format version {version}, this build reads up to {reads}")]
-pub(crate) struct UnsupportedVersion {
-    pub(crate) index: u64,
-    pub(crate) version: u32,
-    pub(crate) reads: u32,
-}
-
-impl Tables {
-    /// Applies the entry at `index`. An entry that does not decode is rejected, as the same bytes
-    /// fail on every node.
-    pub(crate) fn apply(&mut self, index: u64, data: Bytes) -> Result<Applied, UnsupportedVersion> {
-        let mut applied = Applied {
-            origin: None,
-            outcome: Some(CommandResult::Rejected(Rejection::Malformed)),
-            effects: Vec::new(),
-        };
-        let Ok(proposal) = pb::Proposal::decode(data) else {
-            return Ok(applied);
-        };
-        let reads = self.reads;
-        if proposal.version > reads {
-            return Err(UnsupportedVersion { index, version: proposal.version, reads });
-        }
-        if proposal.node != 0 {
-            applied.origin = Some(Origin {
-                node: NodeId(proposal.node),
-                boot: proposal.boot,
-                seq: proposal.seq,
-            });
-            if !self.admit(&proposal, &mut applied.effects) {
-                applied.outcome = None;
-                return Ok(applied);
-            }
-        }
-        let writer = Writer {
-            version: proposal.version,
-            node: NodeId(proposal.node),
-            boot: proposal.boot,
-            epoch: proposal.epoch,
-            index,
-        };
-        let op = proposal.command.and_then(|command| command.op);
-        let keeps_owners = op.as_ref().is_some_and(apply::keeps_owners);
-        let result = match op {
-            Some(op) => self.execute(writer, op, &mut applied.effects),
-            None => Err(Rejection::Unknown),
-        };
-        debug_assert!(!(keeps_owners && applied.effects.iter().any(Effect::changes_owners)));
-        applied.outcome = Some(result.unwrap_or_else(CommandResult::Rejected));
-        Ok(applied)
-    }
-
-    /// Advances a session by one proposal. False for a duplicate, and for a proposal whose
-    /// predecessor was not applied: the predecessor was lost, and both will be sent again.
-    fn admit(&mut self, proposal: &pb::Proposal, effects: &mut Vec<Effect>) -> bool {
-        let node = NodeId(proposal.node);
-        let (boot, seq) = self.session(node).unwrap_or((0, 0));
-        let last = match proposal.boot.cmp(&boot) {
-            std::cmp::Ordering::Less => return false,
-            std::cmp::Ordering::Equal => seq,
-            std::cmp::Ordering::Greater => 0,
-        };
-        if proposal.seq <= last || proposal.prev > last {
-            return false;
-        }
-        self.set_session(node, proposal.boot, proposal.seq);
-        if proposal.boot > boot && boot != 0 {
-            // The process started again, so its earlier connections are gone.
-            self.void_flows(node, proposal.boot, effects);
-        }
-        true
     }
 }
 

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod balance;
+mod batches;
 mod items;
 mod join;
 mod versions;
@@ -61,13 +62,15 @@ impl Machine {
             prev: *seq - 1,
             epoch,
             command: Some(command.0),
+            batch: None,
         };
         proposal.encode_to_vec().into()
     }
 
     fn apply(&mut self, data: Bytes) -> Applied {
         self.index += 1;
-        self.tables.apply(self.index, data).unwrap()
+        let [applied] = self.tables.apply(self.index, data).unwrap().try_into().unwrap();
+        applied
     }
 
     fn write(&mut self, writer: u64, command: Command) -> CommandResult {

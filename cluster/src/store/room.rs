@@ -18,6 +18,8 @@ use super::{log_bytes, remove_if_present};
 const RESERVE: &str = "reserve";
 /// The room for a start, and for the segments that are added until a snapshot is written.
 const SEGMENTS_BYTES: u64 = 16 << 20;
+/// New calls take about this many times as much in a snapshot as in the log.
+const COMPRESSION: u64 = 4;
 
 /// The free space of the volume of a node's directory.
 pub(crate) struct Room<'a> {
@@ -38,9 +40,9 @@ impl<'a> Room<'a> {
         })
     }
 
-    /// Whether a later snapshot might not fit. The tables may have grown by as much as the log has.
+    /// Whether a later snapshot might not fit. The tables may have grown by all that the log holds.
     pub(super) fn is_short(&self) -> bool {
-        self.free_bytes < 2 * self.needed_bytes + log_bytes(self.dir)
+        self.free_bytes < 2 * self.needed_bytes + COMPRESSION * log_bytes(self.dir)
     }
 
     /// Deletes the reserve if its room is needed.

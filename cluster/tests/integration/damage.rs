@@ -10,7 +10,7 @@ use bytes::Bytes;
 use sbc_cluster::{
     Cluster, Command, Config, DialogKey, DiskFault, FORMAT_VERSION, Handle, Origin, StartError,
 };
-use sbc_kit::until;
+use sbc_kit::{noise, until};
 
 use crate::bootstrap::{self, SECRET, free_ports, start_all};
 use crate::nodes::{config, joins, put, runtime};
@@ -85,7 +85,7 @@ fn files_that_are_written_and_deleted_during_a_check_are_not_damaged() {
     put(&node, 1);
     let runtime = runtime();
     for n in 0..200 {
-        let write = Command::put_dialog(DialogKey([2; 16]), 0, &[], Bytes::from(vec![n; 60_000]));
+        let write = Command::put_dialog(DialogKey([2; 16]), 0, &[], Bytes::from(noise(n, 60_000)));
         runtime.block_on(node.propose_within(write, WAIT)).expect("commit");
     }
     assert_eq!(node.damages_found(), 0);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use sbc_cluster::{
     Cluster, Command, CommandResult, Config, DialogKey, DiskFault, Event, Handle, ProposeError,
 };
-use sbc_kit::until;
+use sbc_kit::{noise, until};
 
 const WAIT: Duration = Duration::from_secs(30);
 fn mount(dir: &Path, size: &str) {
@@ -42,7 +42,7 @@ fn a_full_disk_ends_the_nodes_part_and_loses_nothing() {
         std::fs::write(dir.path().join("filler"), vec![1; 16 * 1024 * 1024]).expect("room");
         let mut acknowledged = 0;
         let refused = loop {
-            let value = Bytes::from(vec![7; 60_000]);
+            let value = Bytes::from(noise(0, 60_000));
             let put = Command::put_dialog(key(acknowledged), 0, &[], value);
             match node.propose_within(put, WAIT).await {
                 Ok(committed) => {
@@ -97,7 +97,7 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
         while !node.lease_valid() {
             events.next().await.expect("it runs");
         }
-        let put = |n| Command::put_dialog(key(n), 0, &[], Bytes::from(vec![7; 60_000]));
+        let put = |n| Command::put_dialog(key(n), 0, &[], Bytes::from(noise(0, 60_000)));
         node.propose_within(put(0), WAIT).await.expect("commit");
         let mut events = node.subscribe();
         let filler = dir.path().join("filler");

@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
+use sbc_cluster::BATCHES;
 use sbc_cluster::fuzz::{
-    fuzz_entries, fuzz_frame, fuzz_log, fuzz_snapshot, seed_log, seed_snapshot,
+    fuzz_entries, fuzz_frame, fuzz_log, fuzz_snapshot, seed_batch, seed_log, seed_snapshot,
 };
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
@@ -13,8 +14,15 @@ use sbc_proto::cluster::v1::peer_frame::Body;
 
 fn entry(seq: u64, op: Op) -> Vec<u8> {
     let command = Some(pb::Command { op: Some(op) });
-    let proposal =
-        pb::Proposal { version: 1, node: 1, boot: 1, seq, prev: seq - 1, epoch: 1, command };
+    framed(&pb::Proposal { command, ..header(seq) })
+}
+
+fn header(seq: u64) -> pb::Proposal {
+    let prev = seq - 1;
+    pb::Proposal { version: 1, node: 1, boot: 1, seq, prev, epoch: 1, ..pb::Proposal::default() }
+}
+
+fn framed(proposal: &pb::Proposal) -> Vec<u8> {
     let bytes = proposal.encode_to_vec();
     [vec![u8::try_from(bytes.len()).expect("short")], bytes].concat()
 }
@@ -33,6 +41,7 @@ fn log() -> Vec<u8> {
         entry(5, Op::Clock(pb::Clock { now_ms: 70, wall_clocks: None })),
         entry(6, Op::NodeDown(pb::NodeDown { id: 2, epoch: 1 })),
         entry(7, Op::SetFormat(pb::SetFormat { id: 1, format: 4 })),
+        framed(&pb::Proposal { version: BATCHES, batch: Some(seed_batch()), ..header(8) }),
     ]
     .concat()
 }

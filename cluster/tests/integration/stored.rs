@@ -4,21 +4,24 @@
 //!
 //! - `6.tar.xz` has two bans in its snapshot and two more in `log.redb`.
 //! - `7.tar.xz` is that directory after its migration, with two more bans in a segment.
+//! - `8.tar.xz` goes on from there with batches: two more bans, and a dialog that two patches have changed.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use sbc_cluster::{Cluster, Config, FORMAT_VERSION, Table, Tables};
+use sbc_cluster::{Cluster, Config, DialogKey, FORMAT_VERSION, Table, Tables};
 use sbc_kit::until;
 
 use crate::nodes::put;
 
 const WAIT: Duration = Duration::from_secs(30);
+const STORED: DialogKey = DialogKey([88; 16]);
+const PATCHED: &[u8] = b"the record of a call, which is long enough for a patch: ended";
 
 #[test]
 fn the_directory_of_each_format_opens_and_goes_on_in_segments() {
-    for (format, bans) in [(6, 4), (7, 6)] {
+    for (format, bans, stored_call) in [(6, 4, None), (7, 6, None), (8, 8, Some(PATCHED))] {
         let dir = tempfile::tempdir().expect("a directory");
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
         let mut tar = Command::new("tar");
@@ -29,7 +32,10 @@ fn the_directory_of_each_format_opens_and_goes_on_in_segments() {
             until("the present format", WAIT, || node.read(Tables::format) == FORMAT_VERSION);
             put(&node, call);
             let rows = node.read(|tables| (tables.len(Table::Bans), tables.len(Table::Dialogs)));
-            assert_eq!(rows, (bans, usize::from(call)), "format {format}");
+            let dialogs = usize::from(call) + usize::from(stored_call.is_some());
+            assert_eq!(rows, (bans, dialogs), "format {format}");
+            let value = node.read(|tables| Some(tables.dialog(&STORED)?.value().to_vec()));
+            assert_eq!(value.as_deref(), stored_call, "format {format}");
             node.stop();
             assert!(!dir.path().join("log.redb").exists(), "format {format}");
         }

@@ -50,6 +50,7 @@ pub const KINDS: &[ItemKind] = &[
     saved(OWNERS, "", one, false),
     saved(SETTINGS, "settings of users", one, false),
     left_out(b"acme/request/"),
+    left_out(b"cdr/bundle/"),
     left_out(b"cdr/held/"),
     left_out(b"cloud/node/"),
     left_out(b"console/session/"),

@@ -11,9 +11,11 @@ pub mod http;
 pub mod mariadb;
 pub mod message;
 pub mod node;
+mod noise;
 pub mod phone;
 pub mod ports;
 pub mod proc;
 mod wait;
 
+pub use noise::noise;
 pub use wait::{PATIENCE, again, eventually, until, wait_for};

@@ -87,7 +87,7 @@ pub(super) trait Replica {
 pub(super) enum Proposal {
     Hold(HeldCdr),
     DeleteDialog,
-    /// Deletes the item of this holder.
+    /// Takes the CDR out of the items of this holder.
     Release(u64),
 }
 
@@ -474,7 +474,10 @@ impl Ledger {
             Stage::New => {
                 self.items += usize::from(!entry.has_item);
                 entry.has_item = true;
-                (Stage::Holding, Proposal::Hold(HeldCdr::new(call, self.holder, *is_final, line)))
+                (
+                    Stage::Holding,
+                    Proposal::Hold(HeldCdr::new(call, self.holder, *is_final, line.clone())),
+                )
             }
             Stage::Held => match replica.owner(call) {
                 // The owner ends the call when it sees the item, or by itself if it runs an earlier release.

@@ -4,7 +4,9 @@
 //! `ledger.rs` makes the decisions, without I/O or clocks. [`Settler`] carries them out, and the shards
 //! reach it by [`EndedCalls`].
 
+mod bundle;
 mod held;
+mod items;
 mod kept;
 mod ledger;
 mod notes;
@@ -24,7 +26,7 @@ use bytes::Bytes;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::SUPERVISOR;
-use sbc_cluster::{Command, CommandResult, Handle, ProposeError, RowWrite, Tables, VERSIONS};
+use sbc_cluster::{Command, CommandResult, Handle, ProposeError, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Cdr, EndCause, EndedBy, Written};
 use sbc_edge::cluster::keys::{dialog_key, lookup};
@@ -32,6 +34,7 @@ use sbc_edge::shard::delivery::{CallSet, Delivery, EndElsewhere};
 use tokio::sync::mpsc;
 
 pub use self::held::HeldCdr;
+use self::items::{ItemWriter, Release};
 use self::kept::{KeptCalls, KeptStep};
 use self::ledger::{DialogOwner, Doubt, End, Ledger, Output, Proposal, Replica};
 use self::unprotected::UnprotectedCalls;
@@ -76,6 +79,8 @@ pub struct EndStats {
     lease_seen_ms: AtomicU64,
 }
 
+type Outcome = Result<CommandResult, ProposeError>;
+
 enum Job {
     Keep(CallId),
     Release(CallId),
@@ -87,7 +92,10 @@ enum Job {
     Ended(End),
     /// The CDR of a call has gone straight to the writer.
     WrittenAtOnce(CallId),
-    Answered(CallId, Result<CommandResult, ProposeError>),
+    /// The result of a command with the proposals of these calls.
+    Answered(Vec<CallId>, Outcome),
+    /// The same for a release.
+    Released(Vec<CallId>, Outcome),
     Searched {
         found: Vec<CallId>,
         unread: usize,
@@ -356,6 +364,7 @@ impl Replica for Handle {
 pub struct Settler {
     ended: EndedCalls,
     jobs: Receiver<Job>,
+    items: ItemWriter,
     kept: KeptCalls,
     ledger: Ledger,
     notes: Journal,
@@ -404,6 +413,7 @@ impl Settler {
         let mut settler = Settler {
             ended: ended.clone(),
             jobs,
+            items: ItemWriter::default(),
             kept: KeptCalls::default(),
             ledger: Ledger::new(lookup(name)),
             notes,
@@ -478,7 +488,13 @@ impl Settler {
                 let end = self.kept.pass(end);
                 self.enter(now, end.map(KeptStep::End));
             }
-            Job::Answered(call, result) => self.ledger.answered(now, replica, call, result),
+            Job::Answered(calls, result) => {
+                calls.into_iter().for_each(|call| self.ledger.answered(now, replica, call, result));
+            }
+            Job::Released(calls, result) => {
+                self.items.released();
+                self.work(Job::Answered(calls, result));
+            }
             Job::Searched { found, unread } => self.ledger.searched(now, replica, &found, unread),
             Job::Flush(done) => {
                 self.note_all(now);
@@ -498,7 +514,7 @@ impl Settler {
     }
 
     fn delete_dialog(&self, call: CallId) {
-        self.propose(vec![call], Command::delete_dialog(dialog_key(call)));
+        self.propose(vec![call], Command::delete_dialog(dialog_key(call)), Job::Answered);
     }
 
     /// Puts the CDRs that are only in memory on the disk.
@@ -548,18 +564,17 @@ impl Settler {
     }
 
     fn carry_out(&mut self) {
-        // A full table refuses a command with a new item, so deletes have commands of their own.
-        let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
         while let Some(output) = self.ledger.poll() {
             match output {
-                Output::Propose(call, Proposal::Hold(cdr)) => puts.push((call, cdr.put())),
+                Output::Propose(_, Proposal::Hold(cdr)) => held.push(cdr),
                 Output::Propose(call, Proposal::DeleteDialog) => {
                     if !self.kept.defers_delete(call) {
                         self.delete_dialog(call);
                     }
                 }
                 Output::Propose(call, Proposal::Release(holder)) => {
-                    deletes.push((call, held::delete(call, holder)))
+                    self.items.release(call, holder)
                 }
                 Output::Ended(call) => {
                     self.ended.calls.write().insert(call);
@@ -587,8 +602,8 @@ impl Settler {
                 }
             }
         }
-        self.write_items(deletes);
-        self.write_items(puts);
+        self.release_items();
+        self.hold(&held);
         while let Some((call, line, mark)) = self.unqueued.front()
             && self.sink.offer(*call, line.to_vec()).is_ok()
         {
@@ -597,21 +612,36 @@ impl Settler {
         }
     }
 
-    /// Writes or deletes the items of these calls. From format 6 on, one log entry has many.
-    fn write_items(&self, writes: Vec<(CallId, RowWrite)>) {
-        let may_join = writes.len() > 1 && self.ended.handle.read(Tables::format) >= VERSIONS;
-        for (calls, command) in held::commands(writes, may_join) {
-            self.propose(calls, command);
+    fn hold(&mut self, cdrs: &[HeldCdr]) {
+        if cdrs.is_empty() {
+            return;
+        }
+        let handle = &self.ended.handle;
+        let run = (handle.id(), handle.boot());
+        for (calls, command) in self.items.hold(handle.read(Tables::format), run, cdrs) {
+            self.propose(calls, command, Job::Answered);
         }
     }
 
-    fn propose(&self, calls: Vec<CallId>, command: Command) {
+    fn release_items(&mut self) {
+        if !self.items.has_release() {
+            return;
+        }
+        let release = self.ended.handle.read(|tables| self.items.next_release(tables));
+        match release.map(Release::finish) {
+            Some((calls, Some(command))) => self.propose(calls, command, Job::Released),
+            Some((calls, None)) => {
+                self.ended.send(Job::Released(calls, Ok(CommandResult::Done { changed: false })));
+            }
+            None => {}
+        }
+    }
+
+    fn propose(&self, calls: Vec<CallId>, command: Command, job: fn(Vec<CallId>, Outcome) -> Job) {
         let jobs = self.ended.jobs.clone();
         self.ended.handle.submit(command, ANSWER_WITHIN, move |result| {
-            for call in calls {
-                // The node may have stopped.
-                let _ = jobs.send(Job::Answered(call, result.map(|committed| committed.outcome)));
-            }
+            // The node may have stopped.
+            let _ = jobs.send(job(calls, result.map(|committed| committed.outcome)));
         });
     }
 }

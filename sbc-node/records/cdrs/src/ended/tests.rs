@@ -258,7 +258,7 @@ fn a_call_that_ends_again_after_a_restart_has_a_cdr_though_the_earlier_delete_co
 #[test]
 fn a_final_end_replaces_the_tentative_one_of_an_earlier_run() {
     let mut world = World::new();
-    world.tables.items.insert(0, HeldCdr::new(CALL, 0, false, b"too short"));
+    world.tables.items.insert(0, HeldCdr::new(CALL, 0, false, "too short".into()));
     world.end(0, true, Doubt::Never);
     assert_eq!(world.settle(), ["n0"]);
     assert!(world.is_clean());
