@@ -72,6 +72,9 @@ pub struct Overload {
 ///
 /// With ten measurements a second, a burst of half a second moves the load by a quarter.
 const SMOOTHING: f64 = 0.05;
+/// The load falls by this much more with each measurement that is normal. Smoothing alone would leave a
+/// rest that sheds for another ten seconds.
+const RECOVERY: f64 = 0.005;
 /// REGISTER is dropped only above this load, with growing probability.
 const REGISTER_FROM: f64 = 0.5;
 /// No new subscription is taken above this load.
@@ -98,7 +101,9 @@ impl Overload {
         let now = delay.max(share(cpu, c.cpu_low, c.cpu_high)).max(self.commit_load());
         let mut load = self.smoothed_load();
         load += SMOOTHING * (now - load);
-        let load = if load < 0.001 { 0.0 } else { load };
+        if now == 0.0 {
+            load = (load - RECOVERY).max(0.0);
+        }
         self.load.store(load.to_bits(), Ordering::Relaxed);
     }
 
@@ -241,11 +246,13 @@ mod tests {
     }
 
     #[test]
-    fn it_recovers() {
-        let o = loaded(500, 1.0);
-        for _ in 0..400 {
-            o.observe(Duration::ZERO, 0.1);
+    fn shedding_ends_within_five_seconds_and_sooner_after_a_slight_overload() {
+        for (delay_ms, measurements) in [(500, 50), (40, 15)] {
+            let o = loaded(delay_ms, 0.1);
+            (0..measurements / 2).for_each(|_| o.observe(Duration::ZERO, 0.1));
+            assert!(o.load() > 0.0, "a short calm ends nothing");
+            (0..measurements - measurements / 2).for_each(|_| o.observe(Duration::ZERO, 0.1));
+            assert_eq!(o.load(), 0.0, "{delay_ms} ms");
         }
-        assert_eq!(o.load(), 0.0);
     }
 }
