@@ -300,13 +300,9 @@ impl Tables {
         self.rows.digest()
     }
 
-    pub(super) fn session(&self, node: NodeId) -> Option<(u64, u64)> {
-        self.rows.sessions.get(&node).copied()
-    }
-
     /// Boot and sequence number of a node's last applied proposal.
     pub(crate) fn session_of(&self, node: NodeId) -> (u64, u64) {
-        self.session(node).unwrap_or((0, 0))
+        self.rows.sessions.get(&node).copied().unwrap_or((0, 0))
     }
 
     pub(super) fn set_session(&mut self, node: NodeId, boot: u64, seq: u64) {

@@ -79,7 +79,7 @@ pub struct EndStats {
     lease_seen_ms: AtomicU64,
 }
 
-type Outcome = Result<CommandResult, ProposeError>;
+type ProposalResult = Result<CommandResult, ProposeError>;
 
 enum Job {
     Keep(CallId),
@@ -93,9 +93,9 @@ enum Job {
     /// The CDR of a call has gone straight to the writer.
     WrittenAtOnce(CallId),
     /// The result of a command with the proposals of these calls.
-    Answered(Vec<CallId>, Outcome),
-    /// The same for a release.
-    Released(Vec<CallId>, Outcome),
+    Answered(Vec<CallId>, ProposalResult),
+    /// The result of the command that has released the CDRs of these calls.
+    Released(Vec<CallId>, ProposalResult),
     Searched {
         found: Vec<CallId>,
         unread: usize,
@@ -637,7 +637,12 @@ impl Settler {
         }
     }
 
-    fn propose(&self, calls: Vec<CallId>, command: Command, job: fn(Vec<CallId>, Outcome) -> Job) {
+    fn propose(
+        &self,
+        calls: Vec<CallId>,
+        command: Command,
+        job: fn(Vec<CallId>, ProposalResult) -> Job,
+    ) {
         let jobs = self.ended.jobs.clone();
         self.ended.handle.submit(command, ANSWER_WITHIN, move |result| {
             // The node may have stopped.
