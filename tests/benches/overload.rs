@@ -19,12 +19,12 @@ const BY_DELAYS: &str = "\n[overload]\ncpu-low = 0.999\ncpu-high = 1.0\n";
 const NEVER: &str = "delay-low = \"50s\"\ndelay-high = \"60s\"\n";
 
 fn row(name: &str, edit: fn(&Path, String) -> String, is_leading: bool) {
-    let (rate, seconds) = (number("RATE", "400"), number("BENCH_SECONDS", "20"));
+    let (rate, seconds) = (number("RATE", "1000"), number("BENCH_SECONDS", "20"));
     let three = Three::with(Plan { edit, ..Plan::default() });
     let holder = three.holder();
     let leader = if is_leading { holder } else { holder % 3 + 1 };
     three.lead(leader);
-    let limit = format!("tbf rate {}mbit burst 64k latency 50ms", number("MBIT", "20"));
+    let limit = format!("tbf rate {}mbit burst 64k latency 50ms", number("MBIT", "6"));
     run("tc", &format!("-n {} qdisc add dev to-swc root {limit}", three.ns(leader)));
     let _callee = three.callee("uas-answer.xml", "-buff_size 4194304");
     let args = format!(
