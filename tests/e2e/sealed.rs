@@ -56,6 +56,13 @@ fn srtp_keys_are_sealed_and_move_with_their_call() {
         (shared.metric(1, "sbc_cluster_writes_committed_total") >= 1).then_some(())
     });
 
+    // The log is compressed, so only a snapshot is sure to show a record as it was written.
+    for node in &shared.nodes {
+        let has_record = || node.try_ctl("cluster status")?["dialogs"].as_u64().filter(|n| *n == 1);
+        wait_for("the record at each node", LONG, has_record);
+        node.ctl("cluster snapshot");
+    }
+
     let mut first = shared.nodes.remove(0);
     first.proc.signal(Signal::SIGKILL);
     first.proc.wait(LONG);

@@ -42,7 +42,7 @@ fn a_full_disk_ends_the_nodes_part_and_loses_nothing() {
         std::fs::write(dir.path().join("filler"), vec![1; 16 * 1024 * 1024]).expect("room");
         let mut acknowledged = 0;
         let refused = loop {
-            let value = Bytes::from(noise(0, 60_000));
+            let value = Bytes::from(noise(acknowledged, 60_000));
             let put = Command::put_dialog(key(acknowledged), 0, &[], value);
             match node.propose_within(put, WAIT).await {
                 Ok(committed) => {
@@ -97,7 +97,7 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
         while !node.lease_valid() {
             events.next().await.expect("it runs");
         }
-        let put = |n| Command::put_dialog(key(n), 0, &[], Bytes::from(noise(0, 60_000)));
+        let put = |n| Command::put_dialog(key(n), 0, &[], Bytes::from(noise(n, 60_000)));
         node.propose_within(put(0), WAIT).await.expect("commit");
         let mut events = node.subscribe();
         let filler = dir.path().join("filler");
@@ -136,8 +136,7 @@ fn churn(node: &Handle, dir: &Path, mib: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("runtime").block_on(async {
         for n in 0..mib * 16 {
-            let put =
-                Command::put_dialog(key(0), 0, &[], Bytes::from(n.to_be_bytes().repeat(8_000)));
+            let put = Command::put_dialog(key(0), 0, &[], Bytes::from(noise(n, 64_000)));
             node.propose_within(put, WAIT).await.expect("commit");
             // On a tmpfs and a busy machine, the log could outrun the thread of the snapshot.
             until("a short log", WAIT, || sbc_cluster::log_bytes(&dir.join("node")) <= 20 << 20);

@@ -10,7 +10,7 @@ use sbc_cluster::{
     NodeState, Origin, Rejection, StartError,
 };
 use sbc_kit::ports::free_local;
-use sbc_kit::until;
+use sbc_kit::{noise, until};
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -33,7 +33,7 @@ fn key(n: u8) -> DialogKey {
 }
 
 async fn put(node: &Handle, n: u8, group: u32) {
-    let value = Bytes::from(vec![n; 1_200]);
+    let value = Bytes::from(noise(n.into(), 1_200));
     let command = Command::put_dialog(key(n), group, &[u64::from(n)], value);
     let committed = node.propose_within(command, WAIT).await.expect("commit");
     assert_eq!(committed.outcome, CommandResult::Done { changed: true });
