@@ -140,7 +140,7 @@ impl Session {
         Some(pending)
     }
 
-    /// Takes the caller that still waits for a proposal. The proposal is then retried without it.
+    /// Takes the id that a proposal's answer is for. The proposal stays, and is retried until it is given up.
     fn take_reply(&mut self, seq: u64) -> Option<ReplyId> {
         let pending = self.pending.get_mut(&seq)?;
         self.deadlines.remove(&(pending.deadline(), seq));
@@ -229,7 +229,7 @@ impl RaftNode {
         }
     }
 
-    /// A patch of this node was not applied, and so no later proposal will be.
+    /// Sends the pending proposals again without patches, if the patch that has missed is this node's.
     pub(super) fn note_missed_patch(&mut self, origin: Option<Origin>) {
         let own = origin.filter(|it| (it.node, it.boot) == (self.config.id, self.config.boot));
         if own.is_some_and(|origin| origin.seq > self.session.whole_until) {

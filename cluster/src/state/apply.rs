@@ -79,7 +79,7 @@ impl Tables {
     pub(super) fn execute(&mut self, writer: Writer, op: Op, effects: &mut Vec<Effect>) -> Result {
         match op {
             Op::PutDialog(op) => self.exec_put_dialog(writer, &op),
-            // `entry.rs` turns the patches of a batch into whole writes, and no other patch is valid.
+            // From format 8 on, `entry.rs` has replaced each patch by a whole write.
             Op::PatchDialog(_) => Err(Rejection::Unknown),
             Op::DeleteDialog(op) => self.exec_delete_dialog(writer, &op),
             Op::PutBinding(op) => self.exec_put_binding(writer, &op, effects),

@@ -70,7 +70,7 @@ pub(crate) fn may_change_owners(entry: Bytes) -> bool {
     !proposal.command.and_then(|command| command.op).as_ref().is_some_and(keeps_owners)
 }
 
-/// In an entry of an earlier format the field is unknown, and so it is skipped.
+/// Takes the batch of an entry. Formats before 8 do not know the field, so their entries have none.
 fn take_batch(proposal: &mut pb::Proposal) -> Option<pb::Batch> {
     let has_batches = proposal.version >= BATCHES;
     proposal.batch.take_if(|_| has_batches)

@@ -170,6 +170,9 @@ fn three_with_a_key(dir: &Path) -> (Vec<Config>, Vec<Handle>) {
     let ports = free_ports(3);
     let configs: Vec<_> = (0..3).map(|n| bootstrap::config(dir, n, &ports, SECRET)).collect();
     let nodes = start_all(&configs);
+    // Two nodes may get their votes in one joint change, and the founder must stay until that has ended.
+    // A write that follows the change in the log shows its end.
+    until("the votes", WAIT, || nodes.iter().all(|node| node.status().core.voters.len() == 3));
     put(&nodes[0], 1);
     for node in &nodes {
         until("three voters", WAIT, || node.status().core.voters.len() == 3 && has_call(node, 1));

@@ -194,6 +194,7 @@ fn command(rows: Vec<RowWrite>) -> Command {
 mod tests {
     use proptest::prelude::*;
     use sbc_cluster::{Table, TestTables};
+    use sbc_kit::noise;
 
     use super::*;
 
@@ -207,11 +208,6 @@ mod tests {
 
     fn cdr(call: u64, holder: u64, line: impl Into<Bytes>) -> HeldCdr {
         HeldCdr::new(CallId(call), holder, call.is_multiple_of(2), line.into())
-    }
-
-    /// Bytes that LZ4 cannot compress.
-    fn noise(bytes: usize) -> Vec<u8> {
-        std::iter::repeat_with(rand::random).take(bytes).collect()
     }
 
     impl World {
@@ -254,7 +250,8 @@ mod tests {
     #[test]
     fn a_cdr_that_is_too_large_fails_alone() {
         let cdrs = [900, 900, 70_000, 900, 900].into_iter().zip(1..);
-        let cdrs: Vec<HeldCdr> = cdrs.map(|(bytes, call)| cdr(call, 1, noise(bytes))).collect();
+        let cdrs: Vec<HeldCdr> =
+            cdrs.map(|(bytes, call)| cdr(call, 1, noise(call, bytes))).collect();
         for format in [VERSIONS, BATCHES] {
             assert_eq!(World::new().hold(format, &cdrs), [(2, true), (1, false), (2, true)]);
         }
@@ -265,7 +262,8 @@ mod tests {
     fn a_backlog_is_held_and_released_within_the_limits_of_commands() {
         for (format, bytes, items) in [(VERSIONS, 0, 3_000), (BATCHES, 2_000, 108)] {
             let mut world = World::new();
-            let cdrs: Vec<HeldCdr> = (0..3_000).map(|call| cdr(call, 1, noise(bytes))).collect();
+            let cdrs: Vec<HeldCdr> =
+                (0..3_000).map(|call| cdr(call, 1, noise(call, bytes))).collect();
             assert!(world.hold(format, &cdrs).iter().all(|(_, is_applied)| *is_applied));
             assert_eq!(world.items(), items);
             assert_eq!(world.release(1, (0..3_000).step_by(2)).iter().sum::<usize>(), 1_500);

@@ -95,7 +95,7 @@ enum Job {
     /// The result of a command with the proposals of these calls.
     Answered(Vec<CallId>, ProposalResult),
     /// The result of the command that has released the CDRs of these calls.
-    Released(Vec<CallId>, ProposalResult),
+    ItemsReleased(Vec<CallId>, ProposalResult),
     Searched {
         found: Vec<CallId>,
         unread: usize,
@@ -491,7 +491,7 @@ impl Settler {
             Job::Answered(calls, result) => {
                 calls.into_iter().for_each(|call| self.ledger.answered(now, replica, call, result));
             }
-            Job::Released(calls, result) => {
+            Job::ItemsReleased(calls, result) => {
                 self.items.released();
                 self.work(Job::Answered(calls, result));
             }
@@ -629,9 +629,10 @@ impl Settler {
         }
         let release = self.ended.handle.read(|tables| self.items.next_release(tables));
         match release.map(Release::finish) {
-            Some((calls, Some(command))) => self.propose(calls, command, Job::Released),
+            Some((calls, Some(command))) => self.propose(calls, command, Job::ItemsReleased),
             Some((calls, None)) => {
-                self.ended.send(Job::Released(calls, Ok(CommandResult::Done { changed: false })));
+                self.ended
+                    .send(Job::ItemsReleased(calls, Ok(CommandResult::Done { changed: false })));
             }
             None => {}
         }
