@@ -79,7 +79,9 @@ class Hook:
         return (self.place / pod["metadata"]["name"] / "log").read_text()
 
     def set_status(self, pod, **status):
-        self.api.merge(f"{CORE}/pods/{pod['metadata']['name']}/status", {"status": status})
+        """The controller may have replaced the pod meanwhile. By its uid, the API then refuses the status."""
+        patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
+        self.api.merge(f"{CORE}/pods/{pod['metadata']['name']}/status", patch)
 
     def run_node(self):
         """Starts the set's pod, if it is a new one."""
