@@ -310,7 +310,7 @@ impl Network for Stack {
             match self.notices.recv() {
                 Ok(messages) => {
                     for message in messages {
-                        match notice(&message) {
+                        match notice(&message, &self.addrs) {
                             Notice::Nothing => {}
                             Notice::Links => look_again = true,
                             Notice::Everything => changes.all = true,
@@ -360,7 +360,12 @@ enum Notice {
     Route(Prefix),
 }
 
-fn notice(message: &NlMsgView<'_>) -> Notice {
+/// `addrs` has the known local addresses, each with its device.
+fn notice(message: &NlMsgView<'_>, addrs: &HashMap<IpAddr, u32>) -> Notice {
+    // The lifetime of each floating address is renewed many times a second.
+    if parse_addr(message).is_some_and(|(ip, index)| addrs.get(&ip) == Some(&index)) {
+        return Notice::Nothing;
+    }
     match message.kind {
         libc::RTM_NEWLINK | libc::RTM_DELLINK | libc::RTM_NEWADDR | libc::RTM_DELADDR => {
             Notice::Links
@@ -475,6 +480,24 @@ fn attr_ip(buf: &mut MsgBuf, kind: u16, ip: IpAddr) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_renewal_of_a_known_address_on_its_device_is_ignored() {
+        let known = HashMap::from([(IpAddr::from([192, 0, 2, 1]), 7)]);
+        let is_ignored = |kind, host: u8, device: u32| {
+            let header = [[2, 32, 0, 0], device.to_ne_bytes()];
+            // IFA_LOCAL, with its length before it.
+            let attribute = [8_u16, 2].map(u16::to_ne_bytes);
+            let payload =
+                [header.as_flattened(), attribute.as_flattened(), &[192, 0, 2, host]].concat();
+            let message = NlMsgView { kind, flags: 0, seq: 0, payload: &payload };
+            matches!(notice(&message, &known), Notice::Nothing)
+        };
+        assert!(is_ignored(libc::RTM_NEWADDR, 1, 7));
+        assert!(!is_ignored(libc::RTM_NEWADDR, 2, 7));
+        assert!(!is_ignored(libc::RTM_NEWADDR, 1, 8));
+        assert!(!is_ignored(libc::RTM_DELADDR, 1, 7));
+    }
 
     #[test]
     fn prefixes_contain_by_their_length() {
