@@ -39,9 +39,13 @@ async fn export(
 
 async fn list_files(
     context: Arc<Context>,
-    _: pb::ListCdrFilesRequest,
+    request: pb::ListCdrFilesRequest,
 ) -> Result<pb::ListCdrFilesReply, Status> {
-    archive(&context)?.list().await
+    let archive = archive(&context)?;
+    if request.wants_copy {
+        archive.wake_copier();
+    }
+    archive.list().await
 }
 
 async fn read_file(

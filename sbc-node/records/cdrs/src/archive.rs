@@ -12,7 +12,7 @@ use sbc_base::metrics::{Sample, Source, samples};
 use sbc_cluster::Handle;
 use sbc_edge::cluster::members::{self, Member};
 use sbc_proto::admin::v1 as pb;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tonic::Status;
 
 use crate::damage;
@@ -40,6 +40,10 @@ pub struct Archive {
 #[derive(Default)]
 pub(crate) struct Copying {
     pub(crate) takes_copies: AtomicBool,
+    /// This node has CDRs without a copy.
+    pub(crate) wants_copy: AtomicBool,
+    /// Another node has such CDRs.
+    pub(crate) copy_wanted: Notify,
     pub(crate) bytes: AtomicU64,
     pub(crate) uncopied_bytes: AtomicU64,
     pub(crate) errors: AtomicU64,
@@ -85,6 +89,11 @@ impl Archive {
             list.waiting += self.writer.queued.load(Ordering::Relaxed);
         }
         Ok(list)
+    }
+
+    /// Ends the rest of the task that takes copies, because another node has new CDRs.
+    pub fn wake_copier(&self) {
+        self.copying.copy_wanted.notify_one();
     }
 
     /// # Errors

@@ -9,6 +9,7 @@ use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_cluster::Handle;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
+use tokio::time::sleep;
 
 use crate::archive::Archive;
 use crate::config::CdrConfig;
@@ -19,6 +20,9 @@ use crate::room::{Volume, VolumeUser};
 use crate::survey::Survey;
 
 const ROUND_EVERY: Duration = Duration::from_millis(300);
+/// The longest rest after a round that has found nothing to do. A node of an earlier release does not ask
+/// for copies, and may wait this long.
+const REST_MAX: Duration = Duration::from_secs(3);
 /// The time that another node may take to list its files.
 const LIST_WITHIN: Duration = Duration::from_secs(2);
 /// A round fetches little more than this, so that new records never wait long behind old files.
@@ -55,6 +59,8 @@ pub struct Copier {
     /// For the files that have changed lately, and for all.
     recent_goal: Option<Goal>,
     whole_goal: Option<Goal>,
+    /// The files of all nodes in the last round, if that round saw every node and no missing copy.
+    settled_lists: Option<Vec<pb::ListCdrFilesReply>>,
 }
 
 impl Copier {
@@ -76,18 +82,48 @@ impl Copier {
             failure: None,
             recent_goal: None,
             whole_goal: None,
+            settled_lists: None,
         })
     }
 
     /// Runs as long as the runtime.
     pub async fn run(mut self) {
+        let mut log_writes = self.handle.writes();
+        let mut progress = self.writer_progress();
         loop {
-            self.round().await;
-            tokio::time::sleep(ROUND_EVERY).await;
+            let before = std::mem::replace(&mut progress, self.writer_progress());
+            let copying = &self.archive.copying;
+            let lacks_copy = copying.uncopied_bytes.load(Ordering::Relaxed) > 0;
+            copying.wants_copy.store(lacks_copy || progress != before, Ordering::Relaxed);
+            let is_calm = self.round().await;
+            sleep(ROUND_EVERY).await;
+            if is_calm {
+                tokio::select! {
+                    () = sleep(REST_MAX) => {}
+                    () = self.writer_passes(progress) => {}
+                    () = self.archive.copying.copy_wanted.notified() => {}
+                    // A member may have come or gone.
+                    () = log_writes.next() => {}
+                }
+            }
         }
     }
 
-    async fn round(&mut self) {
+    /// Changes with each CDR that this node writes, and with each mark that it syncs.
+    fn writer_progress(&self) -> [u64; 2] {
+        let writer = &self.archive.writer;
+        [&writer.written, &writer.synced_mark].map(|count| count.load(Ordering::Relaxed))
+    }
+
+    async fn writer_passes(&self, progress: [u64; 2]) {
+        while self.writer_progress() == progress {
+            sleep(ROUND_EVERY).await;
+        }
+    }
+
+    /// Returns whether all files are as in the round before, and nothing is left to do.
+    async fn round(&mut self) -> bool {
+        let former_lists = self.settled_lists.take();
         // Read before the files are listed, so that the list includes the records up to it.
         let mark = self.archive.writer.synced_mark.load(Ordering::Relaxed);
         let mut others = self.archive.other_members();
@@ -107,6 +143,10 @@ impl Copier {
                 }
                 alarms.extend(self.watch_own_files(&survey, mark, members > apart));
                 self.keep_copies(&survey).await;
+                let is_copied = self.archive.copying.uncopied_bytes.load(Ordering::Relaxed) == 0;
+                if is_copied && survey.absent.len() == apart && self.failure.is_none() {
+                    self.settled_lists = Some(survey.lists);
+                }
             }
             Err(status) => {
                 self.fail(status.message());
@@ -120,6 +160,7 @@ impl Copier {
                 .map(|(why, _)| Alarm::new(AlarmKind::CdrCopies, "cdr-copies-failing", why)),
         );
         *self.archive.copying.alarms.lock() = alarms;
+        former_lists.is_some() && former_lists == self.settled_lists
     }
 
     /// Reports which CDRs have their copy, and returns the alarm for those that lack it.
@@ -249,4 +290,40 @@ impl Copier {
 /// The Unix time that lies `age` back, in milliseconds.
 fn ms_ago(age: Duration) -> u64 {
     unix_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use sbc_cluster::{Cluster, Config};
+
+    use super::*;
+    use crate::record::tests::line;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_round_is_calm_only_if_no_file_has_changed_since_the_round_before() {
+        let dir = tempfile::tempdir().expect("directory");
+        let data = dir.path().join("cluster");
+        let handle = Cluster::start(Config::new(&data, "n1")).expect("starts");
+        let file = dir.path().join("cdr.jsonl");
+        let cluster = Some((handle.clone(), Arc::default()));
+        let archive = Arc::new(Archive::new("n1", (&file, 9), Arc::default(), cluster));
+        let config = CdrConfig {
+            file: file.clone(),
+            rotate_bytes: 1 << 20,
+            rotate_every: None,
+            keep: 9,
+            sinks: Vec::new(),
+        };
+        let mut copier = Copier::new(&archive, &config, data).expect("a member");
+        // The first round decides whether the node takes copies, which the second one lists.
+        copier.round().await;
+        let mut records = String::new();
+        for call in 1..3 {
+            records += &line(call, call);
+            std::fs::write(&file, &records).expect("written");
+            assert!(!copier.round().await, "CDR {call}");
+            assert!(copier.round().await, "after CDR {call}");
+        }
+        handle.stop();
+    }
 }

@@ -1,6 +1,7 @@
 //! Asks all nodes which files of CDRs they have, and reads these files.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -55,7 +56,9 @@ impl Survey {
             lists: vec![archive.list().await?],
             absent: Vec::new(),
         };
-        let answers = join_all(others.iter().map(|member| list(member, within))).await;
+        let wants_copy = archive.copying.wants_copy.load(Ordering::Relaxed);
+        let request = pb::ListCdrFilesRequest { wants_copy };
+        let answers = join_all(others.iter().map(|member| list(member, request, within))).await;
         for (Member { name, channel, .. }, answer) in others.into_iter().zip(answers) {
             match answer {
                 Ok(list) => {
@@ -91,11 +94,15 @@ impl Survey {
     }
 }
 
-async fn list(member: &Member, within: Duration) -> Result<pb::ListCdrFilesReply, Status> {
+async fn list(
+    member: &Member,
+    request: pb::ListCdrFilesRequest,
+    within: Duration,
+) -> Result<pb::ListCdrFilesReply, Status> {
     let channel = member.channel.clone().map_err(Status::unavailable)?;
     // The list has some 50 bytes for each of up to 100,000 files of each node.
     let mut client = CdrsClient::new(channel).max_decoding_message_size(32 << 20);
-    answer(within, client.list_files(pb::ListCdrFilesRequest {})).await
+    answer(within, client.list_files(request)).await
 }
 
 async fn answer<T>(
