@@ -218,8 +218,8 @@ pub struct Table {
     limited: Vec<GroupId>,
     routes: Vec<Route>,
     index: RouteIndex,
-    /// Whether a route answers with 302.
-    pub has_redirects: bool,
+    /// The places of the routes that answer with 302.
+    redirecting: Vec<usize>,
     /// The R-URI hosts that routes name, in lower case.
     domains: HashSet<String>,
     /// Kept across reloads.
@@ -263,7 +263,7 @@ impl Table {
             limited: Vec::new(),
             routes: Vec::new(),
             index: RouteIndex::default(),
-            has_redirects: config.routes.iter().any(|route| route.redirect.is_some()),
+            redirecting: Vec::new(),
             domains: HashSet::new(),
             rows: config.rows.or_else(|| previous.map(|p| p.rows.clone())).unwrap_or_default(),
             sources: Sources::default(),
@@ -506,6 +506,9 @@ impl Table {
         // A request finds its source there by bisection.
         config.matches.trunks.sort();
         self.domains.extend(config.matches.domains.iter().map(|host| host.to_ascii_lowercase()));
+        if config.redirect.is_some() {
+            self.redirecting.push(self.routes.len());
+        }
         self.routes.push(Route { config, target });
     }
 

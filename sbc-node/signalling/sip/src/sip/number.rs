@@ -4,8 +4,9 @@
 
 use std::borrow::Cow;
 
-use super::scan::{Params, hex, is_user_byte, percent_decode};
+use super::scan::{Params, hex, is_user_byte, is_usual_user, percent_decode};
 use super::uri::{Scheme, UriRef};
+use crate::lines::any;
 
 /// Parameters of a number that name trunk groups (RFC 4904). They mean nothing on the other leg.
 const LOCAL: [&str; 2] = ["tgrp", "trunk-context"];
@@ -103,7 +104,7 @@ impl<'a> UriRef<'a> {
 /// separators `-.()` and blanks.
 pub fn bare_user(user: &str, phone: bool) -> Cow<'_, str> {
     let odd = |b| matches!(b, b';' | b'%' | b'-' | b'.' | b'(' | b')' | b':');
-    if !user.bytes().any(odd) {
+    if !any(user.as_bytes(), odd) {
         return Cow::Borrowed(user);
     }
     if user.get(..SERVICE.len()).is_some_and(|head| head.eq_ignore_ascii_case(SERVICE)) {
@@ -165,6 +166,9 @@ fn is_number(text: &str) -> bool {
 /// Appends a text as a user part or a part of it, escaping what is not allowed there
 /// (RFC 3261 §25.1). Escapes that it has already stay.
 pub fn push_escaped(out: &mut String, text: &str) {
+    if is_usual_user(text.as_bytes()) {
+        return out.push_str(text);
+    }
     for (at, c) in text.char_indices() {
         let legal = match c {
             // The parser accepts `#` and `%` unescaped, but we must not write them so.

@@ -164,7 +164,7 @@ fn route(
 
 fn redirecting(cx: &Cx<'_>, candidate: &Candidate, query: &RouteQuery<'_>) -> Redirecting {
     let table = cx.env.routing.table();
-    if candidate.pickup.is_some() || (candidate.redirect.is_none() && !table.has_redirects) {
+    if candidate.pickup.is_some() || (candidate.redirect.is_none() && !table.has_redirects()) {
         return Redirecting::Never;
     }
     let is_emergency = query.emergency || table.is_emergency(query.ruri_user);

@@ -77,12 +77,14 @@ impl Table {
 
     /// Whether a route with `redirect` takes calls of this trunk.
     pub fn may_redirect(&self, source: &Trunk) -> bool {
-        self.has_redirects
-            && self.routes.iter().map(|route| &route.config).any(|route| {
-                route.redirect.is_some()
-                    && route.matches.takes_trunk(source)
-                    && route.matches.takes_realm(source)
-            })
+        self.redirecting.iter().filter_map(|at| self.routes.get(*at)).any(|route| {
+            route.config.matches.takes_trunk(source) && route.config.matches.takes_realm(source)
+        })
+    }
+
+    /// Whether any route answers with 302.
+    pub fn has_redirects(&self) -> bool {
+        !self.redirecting.is_empty()
     }
 
     /// Whether the called number is an emergency number, as dialled or after `translate-in`.
