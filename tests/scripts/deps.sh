@@ -24,10 +24,10 @@ containers=(podman runc containernetworking-plugins mmdebstrap python3-venv dock
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
     python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
-    mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp)
+    mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind)
 # Another build than Debian's will do, and conflicts with its package.
 command -v npm >/dev/null || tests+=(npm)
-peers=(valgrind kamailio-extra-modules asterisk-core-sounds-en-wav python3-dev)
+peers=(kamailio-extra-modules asterisk-core-sounds-en-wav python3-dev)
 
 purpose=${1:-test}
 case $purpose in
@@ -155,6 +155,15 @@ kubernetes() {
     conda kubernetes kubernetes-server=1.34 kubernetes-helm=4.2 etcd && conda helm3 kubernetes-helm=3.14
 }
 
+# A peer of the benchmarks, with the Python that its makers ship. It has no package, so it is compiled.
+siphon() {
+    local place=$PWD/target/siphon
+    [ ! -x "$place/bin/siphon" ] || return 0
+    conda siphon-python python-freethreading=3.14 || return
+    echo "deps: building siphon-sip into target/siphon"
+    PYO3_PYTHON=$place-python/bin/python3 cargo install -q --root "$place" siphon-sip@1.15.11 --no-default-features
+}
+
 # Runs an installation whose failure leaves the other tests usable. CI needs every tool.
 for_tests() {
     "$@" && return
@@ -179,5 +188,6 @@ test | bench)
     for_tests asterisk
     for_tests conda seaweedfs seaweedfs=4.18
     [ "$purpose" != bench ] || python_peer pesq pesq==0.0.4 numpy
+    [ "$purpose" != bench ] || for_tests siphon
     ;;
 esac
