@@ -2,6 +2,7 @@
 //! presence of a colleague and to its own mailbox. It runs on a node with a log on disk (a cluster of
 //! one), then on one without; `LOG=yes` or `LOG=no` selects one.
 //!
+//! - Subscriptions are offered at up to `PACE` (12,000) a second, and more slowly while the node refuses some.
 //! - Memory is the resident size once the transactions are over, with the registrations. T1 is
 //!   100 ms, so that the transactions of the initial rush last 6.4 s and leave little memory behind.
 //! - A refresh is a SUBSCRIBE, its 200, the NOTIFY and its 200. `REFRESHES` (40,000) of them come at
@@ -47,10 +48,16 @@ fn measure(has_log: bool) {
 
     let mut watchers = Watchers::new(phones.socket, all);
     let begin = Instant::now();
-    let pace = number("PACE", "8000") as u64;
+    let cpu_before = cpu(&nodes);
+    let pace = number("PACE", "12000") as u64;
     let (tally, mut lapses) = count_lapses(|| watchers.subscribe(0..all, 3_600, pace));
     let took = begin.elapsed();
     settled();
+    println!(
+        "new subscriptions: {:.0} a second, {:.0} for each second of CPU",
+        all as f64 / took.as_secs_f64(),
+        all as f64 / (cpu(&nodes) - cpu_before)
+    );
     let kib = resident_kib(nodes[0].id());
     println!(
         "{count} phones with {:.0} subscriptions, {} a log, in {:.0} s ({} asked again): {} MiB resident, \
