@@ -8,8 +8,6 @@ use std::time::{Duration, Instant};
 
 /// Fewer waiting writes are no backlog.
 const WAITING_MIN: u32 = 128;
-/// Commits come in batches, so a shorter time says little about their rate.
-const SPAN_MIN: Duration = Duration::from_millis(45);
 /// This long without a commit is an outage. An election takes longer.
 const OUTAGE: Duration = Duration::from_millis(300);
 
@@ -24,45 +22,36 @@ pub struct Backlog {
 /// Turns readings of [`crate::Handle::backlog`] into a delay.
 #[derive(Debug)]
 pub struct BacklogMeter {
-    /// The commits at the beginning of the present span, and its time.
+    /// The last reading that showed progress, and its time.
     committed: u64,
     at: Instant,
-    /// The time for one write in the last two spans. The lesser one counts, because a short pause of
-    /// commits raises only one.
-    per_write: [Duration; 2],
-    delay: Duration,
+    /// The last two estimates. The lesser one counts, because a short pause of commits raises only one.
+    estimates: [Duration; 2],
 }
 
 impl BacklogMeter {
     pub fn new(now: Instant) -> Self {
-        BacklogMeter {
-            committed: 0,
-            at: now,
-            per_write: [Duration::ZERO; 2],
-            delay: Duration::ZERO,
-        }
+        BacklogMeter { committed: 0, at: now, estimates: [Duration::ZERO; 2] }
     }
 
     /// Takes a reading. It must be called several times a second.
     pub fn delay(&mut self, now: Instant, backlog: Backlog) -> Duration {
         let commits = u32::try_from(backlog.committed.saturating_sub(self.committed));
         let waiting = u32::try_from(backlog.waiting).unwrap_or(u32::MAX);
-        let span = now.saturating_duration_since(self.at);
-        match span.checked_div(commits.unwrap_or(u32::MAX)) {
-            _ if waiting < WAITING_MIN => self.end_span(now, backlog, [Duration::ZERO; 2]),
-            Some(_) if span < SPAN_MIN => {}
-            Some(per_write) => self.end_span(now, backlog, [self.per_write[1], per_write]),
-            None if span < OUTAGE => return self.delay,
-            None => self.end_span(now, backlog, [Duration::ZERO; 2]),
-        }
-        self.delay = self.per_write[0].min(self.per_write[1]).saturating_mul(waiting);
-        self.delay
+        let elapsed = now.saturating_duration_since(self.at);
+        let estimate = elapsed.saturating_mul(waiting).checked_div(commits.unwrap_or(u32::MAX));
+        self.estimates = match estimate {
+            _ if waiting < WAITING_MIN => [Duration::ZERO; 2],
+            Some(estimate) => [self.estimates[1], estimate],
+            None if elapsed < OUTAGE => return self.lesser(),
+            None => [Duration::ZERO; 2],
+        };
+        (self.committed, self.at) = (backlog.committed, now);
+        self.lesser()
     }
 
-    fn end_span(&mut self, now: Instant, backlog: Backlog, per_write: [Duration; 2]) {
-        self.committed = backlog.committed;
-        self.at = now;
-        self.per_write = per_write;
+    fn lesser(&self) -> Duration {
+        self.estimates[0].min(self.estimates[1])
     }
 }
 
@@ -72,15 +61,11 @@ mod tests {
 
     /// The delays in milliseconds, for the waiting writes and the new commits of each 100 ms.
     fn delays<const N: usize>(readings: [(usize, u64); N]) -> [u128; N] {
-        delays_every(100, readings)
-    }
-
-    fn delays_every<const N: usize>(ms: u64, readings: [(usize, u64); N]) -> [u128; N] {
         let mut now = Instant::now();
         let mut meter = BacklogMeter::new(now);
         let mut committed = 0;
         readings.map(|(waiting, commits)| {
-            now += Duration::from_millis(ms);
+            now += Duration::from_millis(100);
             committed += commits;
             meter.delay(now, Backlog { waiting, committed }).as_millis()
         })
@@ -89,13 +74,7 @@ mod tests {
     #[test]
     fn a_backlog_counts_from_its_second_reading_and_ends_at_once() {
         let readings = [(500, 500), (1_000, 500), (1_500, 500), (500, 500), (100, 500)];
-        assert_eq!(delays(readings), [0, 200, 300, 100, 0]);
-    }
-
-    #[test]
-    fn frequent_readings_follow_the_waiting_writes_but_not_single_batches() {
-        let readings = [(200, 40), (200, 10), (200, 40), (200, 10), (300, 2), (250, 48), (200, 9)];
-        assert_eq!(delays_every(25, readings), [0, 0, 0, 200, 300, 250, 200]);
+        assert_eq!(delays(readings), [0, 100, 200, 100, 0]);
     }
 
     #[test]
@@ -113,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_backlog_outlasts_a_pause_of_commits_but_not_an_outage() {
-        let readings = [(750, 250), (750, 250), (750, 0), (750, 500), (750, 0), (750, 0), (750, 0)];
+        let readings = [(900, 300), (900, 300), (900, 0), (900, 600), (900, 0), (900, 0), (900, 0)];
         assert_eq!(delays(readings), [0, 300, 300, 300, 300, 300, 0]);
     }
 }

@@ -12,9 +12,6 @@ use super::Border;
 
 /// Time between two measurements.
 const EVERY: Duration = Duration::from_millis(100);
-/// The time between two readings of the backlog while writes wait. At twice the rate of commits, their
-/// delay grows by as much.
-const BACKLOG_EVERY: Duration = Duration::from_millis(25);
 
 /// Measures until the task is dropped, and passes the load on to the guard and overload control.
 pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>, cluster: Option<Handle>) {
@@ -26,25 +23,17 @@ pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>, cluster: 
     let cores = number(u64::try_from(cores).unwrap_or(1));
     let mut before = Busy::now();
     let mut commits = BacklogMeter::new(before.at);
-    let mut are_writes_waiting = false;
     loop {
-        let is_tick = tokio::select! {
-            _ = ticks.tick() => true,
-            () = tokio::time::sleep(BACKLOG_EVERY), if are_writes_waiting => false,
-        };
-        let overload = border.overload();
-        if let Some(cluster) = &cluster {
-            let backlog = cluster.backlog();
-            are_writes_waiting = backlog.waiting > 0;
-            overload.observe_commits(commits.delay(Instant::now(), backlog), cluster.commit_wait());
-        }
-        if !is_tick {
-            continue;
-        }
+        ticks.tick().await;
         let now = Busy::now();
         let cpu = now.since(&before, cores);
         let delay = stats.iter().map(|s| s.queue_delay_us.get()).max().unwrap_or(0);
         let delay = Duration::from_micros(delay);
+        let overload = border.overload();
+        if let Some(cluster) = &cluster {
+            overload
+                .observe_commits(commits.delay(now.at, cluster.backlog()), cluster.commit_wait());
+        }
         overload.observe(delay, cpu);
         border.guard.observe(delay, cpu);
         before = now;
