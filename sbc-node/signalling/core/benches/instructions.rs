@@ -17,6 +17,8 @@
 
 #[path = "common/call.rs"]
 mod call;
+#[path = "common/callgrind.rs"]
+mod callgrind;
 #[path = "common/message.rs"]
 mod message;
 #[path = "common/register.rs"]
@@ -27,7 +29,6 @@ use std::hint::black_box;
 use std::io::Read;
 use std::net::SocketAddr;
 use std::os::fd::FromRawFd;
-use std::process::Command;
 use std::time::Duration;
 
 use call::{Bench, Meter, STEPS_PER_SECOND, Stream, hang_up, set_up};
@@ -113,16 +114,10 @@ impl Meter for Instructions {
             return work();
         }
         let before = self.counter.as_mut().map_or(0, Counter::read);
-        let done = counted(work);
+        let done = callgrind::counted(work);
         self.spent += self.counter.as_mut().map_or(0, Counter::read) - before;
         done
     }
-}
-
-/// Callgrind collects while this function runs. It is selected by name, so it must not be inlined.
-#[inline(never)]
-fn counted<T>(work: impl FnOnce() -> T) -> T {
-    black_box(work())
 }
 
 fn repeat<T>(meter: &mut Instructions, mut work: impl FnMut() -> T) -> u32 {
@@ -227,23 +222,9 @@ fn operate(name: &str, counter: Option<Counter>) -> (u64, u32) {
 /// Runs an operation in a child process under callgrind. Returns the instructions and the misses of
 /// the first-level instruction cache; `None` without valgrind.
 fn simulate(name: &str) -> Option<(u64, u64)> {
-    let program = std::env::current_exe().expect("our own path");
-    let run = Command::new("valgrind")
-        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null", "--collect-atstart=no"])
-        .args(["--toggle-collect=*instructions*counted*", "--cache-sim=yes"])
-        .args(["--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"])
-        .arg(program)
-        .env(CHILD, name)
-        .output()
-        .ok()?;
-    let said = String::from_utf8_lossy(&run.stderr);
-    let collected = said.lines().find_map(|line| line.split_once("Collected :"));
+    let caches = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"];
     // The columns are Ir, Dr, Dw, I1mr and further ones.
-    let counts: Vec<u64> = collected
-        .map(|(_, all)| all.split_whitespace().filter_map(|n| n.parse().ok()).collect())
-        .unwrap_or_default();
-    assert!(run.status.success() && counts.len() > 3, "callgrind: {said}");
-    Some((counts[0], counts[3]))
+    callgrind::totals(&caches, (CHILD, name)).map(|totals| (totals[0], totals[3]))
 }
 
 fn main() {

@@ -7,8 +7,9 @@
 #[path = "../benches/common/call.rs"]
 #[expect(dead_code, reason = "only the benchmarks use the stream of calls")]
 mod call;
+#[path = "../benches/common/callgrind.rs"]
+mod callgrind;
 
-use std::hint::black_box;
 use std::process::Command;
 use std::time::Duration;
 
@@ -17,8 +18,9 @@ use call::{Bench, Meter, hang_up, set_up};
 /// The instructions of a call with a media session, as `.ci/run` builds it with [`COMPILER`] on x86-64.
 const RECORDED: u64 = 1_544_000;
 const COMPILER: &str = "rustc 1.95.";
-/// The allowed change in percent. Another compiler or other settings make other code, and get the second.
+/// The allowed change of that build's count, in percent.
 const TOLERANCE: u64 = 3;
+/// The allowed rise with another compiler or other settings, which make different code.
 const TOLERANCE_OF_OTHER_BUILDS: u64 = 30;
 
 const CALLS: u32 = 20;
@@ -31,14 +33,8 @@ struct Callgrind {
 
 impl Meter for Callgrind {
     fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        if self.is_warm { counted(work) } else { work() }
+        if self.is_warm { callgrind::counted(work) } else { work() }
     }
-}
-
-/// Callgrind collects while this function runs. It is selected by name, so it must not be inlined.
-#[inline(never)]
-fn counted<T>(work: impl FnOnce() -> T) -> T {
-    black_box(work())
 }
 
 fn make_calls() {
@@ -49,22 +45,6 @@ fn make_calls() {
         let (contact, to) = set_up(&mut bench, n);
         hang_up(&mut bench, n, &contact, &to);
     }
-}
-
-/// Runs the test again under callgrind; `None` without valgrind.
-fn instructions_per_call() -> Option<u64> {
-    let run = Command::new("valgrind")
-        .args(["--tool=callgrind", "--callgrind-out-file=/dev/null", "--collect-atstart=no"])
-        .arg("--toggle-collect=instructions::counted")
-        .arg(std::env::current_exe().expect("the path of this test"))
-        .env(CHILD, "1")
-        .output()
-        .ok()?;
-    let report = String::from_utf8_lossy(&run.stderr);
-    let total = report.lines().find_map(|line| line.split_once("Collected :"));
-    let total: u64 = total.and_then(|(_, total)| total.trim().parse().ok()).unwrap_or(0);
-    assert!(run.status.success() && total > 0, "callgrind: {report}");
-    Some(total / u64::from(CALLS))
 }
 
 fn is_the_recorded_build() -> bool {
@@ -79,9 +59,10 @@ fn a_call_takes_the_recorded_number_of_instructions() {
     if std::env::var_os(CHILD).is_some() {
         return make_calls();
     }
-    let Some(count) = instructions_per_call() else {
+    let Some(totals) = callgrind::totals(&[], (CHILD, "1")) else {
         return sbc_skip::skip("instructions", "no valgrind here");
     };
+    let count = totals[0] / u64::from(CALLS);
     let is_exact = is_the_recorded_build();
     let tolerance = if is_exact { TOLERANCE } else { TOLERANCE_OF_OTHER_BUILDS };
     assert!(
