@@ -41,11 +41,7 @@ async fn list_files(
     context: Arc<Context>,
     request: pb::ListCdrFilesRequest,
 ) -> Result<pb::ListCdrFilesReply, Status> {
-    let archive = archive(&context)?;
-    if request.wants_copy {
-        archive.wake_copier();
-    }
-    archive.list().await
+    archive(&context)?.list_for_peer(request).await
 }
 
 async fn read_file(

@@ -91,9 +91,18 @@ impl Archive {
         Ok(list)
     }
 
-    /// Ends the rest of the task that takes copies, because another node has new CDRs.
-    pub fn wake_copier(&self) {
-        self.copying.copy_wanted.notify_one();
+    /// Lists the files for another node. If that wants a copy, an idle copier begins its next round now.
+    ///
+    /// # Errors
+    /// If the directories cannot be read.
+    pub async fn list_for_peer(
+        self: &Arc<Self>,
+        request: pb::ListCdrFilesRequest,
+    ) -> Result<pb::ListCdrFilesReply, Status> {
+        if request.wants_copy {
+            self.copying.copy_wanted.notify_one();
+        }
+        self.list().await
     }
 
     /// # Errors

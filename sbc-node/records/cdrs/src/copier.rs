@@ -20,8 +20,8 @@ use crate::room::{Volume, VolumeUser};
 use crate::survey::Survey;
 
 const ROUND_EVERY: Duration = Duration::from_millis(300);
-/// The longest rest after a round that has found nothing to do. A node of an earlier release does not ask
-/// for copies, and may wait this long.
+/// The longest pause after a round that has found nothing to do. A node that does not set `wants_copy` in its
+/// requests may wait this long for a copy.
 const REST_MAX: Duration = Duration::from_secs(3);
 /// The time that another node may take to list its files.
 const LIST_WITHIN: Duration = Duration::from_secs(2);

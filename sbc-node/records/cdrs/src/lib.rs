@@ -28,6 +28,8 @@ mod scrub;
 pub mod sinks;
 mod survey;
 #[cfg(test)]
+mod test_node;
+#[cfg(test)]
 mod tests;
 mod unfinished;
 pub mod writer;

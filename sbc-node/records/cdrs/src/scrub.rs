@@ -149,67 +149,14 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::time::UNIX_EPOCH;
 
-    use futures_util::stream::Empty;
-    use sbc_cluster::NodeId;
     use sbc_proto::admin::v1 as pb;
-    use sbc_proto::admin::v1::cdrs_server::{Cdrs, CdrsServer};
-    use tonic::transport::server::TcpIncoming;
-    use tonic::transport::{Endpoint, Server};
-    use tonic::{Request, Response};
 
     use super::*;
     use crate::record::tests::line;
     use crate::sinks::Follower;
-
-    struct Service(Arc<Archive>);
-
-    #[tonic::async_trait]
-    impl Cdrs for Service {
-        type ExportStream = Empty<Result<pb::ExportCdrsReply, Status>>;
-
-        async fn export(
-            &self,
-            _: Request<pb::ExportCdrsRequest>,
-        ) -> Result<Response<Self::ExportStream>, Status> {
-            Err(Status::unimplemented("not between nodes"))
-        }
-
-        async fn list_files(
-            &self,
-            _: Request<pb::ListCdrFilesRequest>,
-        ) -> Result<Response<pb::ListCdrFilesReply>, Status> {
-            self.0.list().await.map(Response::new)
-        }
-
-        async fn read_file(
-            &self,
-            request: Request<pb::ReadCdrFileRequest>,
-        ) -> Result<Response<pb::ReadCdrFileReply>, Status> {
-            self.0.read(request.into_inner()).await.map(Response::new)
-        }
-    }
-
-    /// A node that serves its files on loopback.
-    struct Node {
-        archive: Arc<Archive>,
-        member: Member,
-        current: PathBuf,
-    }
+    use crate::test_node::Node;
 
     impl Node {
-        fn start(dir: &Path, name: &str) -> Node {
-            fs::create_dir(dir.join(name)).unwrap();
-            let current = dir.join(name).join("cdr.jsonl");
-            let archive = Arc::new(Archive::new(name, (&current, 9), Arc::default(), None));
-            let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
-            let url = format!("http://{}", incoming.local_addr().unwrap());
-            let service = CdrsServer::new(Service(Arc::clone(&archive)));
-            tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
-            let channel = Ok(Endpoint::from_shared(url).unwrap().connect_lazy());
-            let member = Member { id: NodeId(1), name: name.to_owned(), channel };
-            Node { archive, member, current }
-        }
-
         /// Copies all files of `origin`, and returns the paths of the copies.
         fn copy(&self, origin: &Node) -> Vec<PathBuf> {
             let copy = |file: &pb::CdrFile| {

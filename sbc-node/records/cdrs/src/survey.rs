@@ -116,3 +116,23 @@ async fn answer<T>(
         Ok(Err(_)) | Err(_) => Err(Status::unavailable("does not answer")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::test_node::Node;
+
+    #[tokio::test]
+    async fn only_a_node_that_wants_a_copy_wakes_the_copiers_of_the_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let (a, b) = (Node::start(dir.path(), "a"), Node::start(dir.path(), "b"));
+        for wants_copy in [false, true, false] {
+            a.archive.copying.wants_copy.store(wants_copy, Ordering::Relaxed);
+            Survey::take(&a.archive, vec![b.member.clone()], Duration::MAX).await.unwrap();
+            let wake = b.archive.copying.copy_wanted.notified().now_or_never();
+            assert_eq!(wake.is_some(), wants_copy);
+        }
+    }
+}
