@@ -29,7 +29,7 @@ const SCRIPT: &str = "function on_request(req)\n\
     req:set('X-Account', req.from.user)\nend\n";
 
 const SYSTEMS: &str =
-    "sbc,kamailio,sbc-script,sbc-history,sbc-media,kamailio-rtpengine,sbc-cluster";
+    "sbc,kamailio,siphon,sbc-script,sbc-history,sbc-media,kamailio-rtpengine,sbc-cluster";
 
 struct Sut {
     name: String,
@@ -166,6 +166,22 @@ fn start_cluster(dir: &Path) -> Vec<Child> {
     Vec::from([1, 2, 3].map(member))
 }
 
+/// Starts the B2BUA siphon-sip, if `deps.sh bench` has built it.
+fn start_siphon(dir: &Path) -> Option<Child> {
+    let program = root().join("target/siphon/bin/siphon");
+    if !program.exists() {
+        return None;
+    }
+    for name in ["siphon.yaml", "siphon_b2bua.py"] {
+        std::fs::copy(root().join("tests/peers").join(name), dir.join(name)).expect("copy");
+    }
+    let python = root().join("target/siphon-python");
+    let home = format!("PYTHONHOME={}", python.display());
+    let libraries = format!("LD_LIBRARY_PATH={}/lib", python.display());
+    let args = [&home, &libraries, &*program.to_string_lossy(), "--config", "siphon.yaml"];
+    Some(pinned(0, "env", &args, dir))
+}
+
 fn start(system: &str, dir: &Path) -> Option<Sut> {
     let mut processes = Vec::new();
     match system {
@@ -206,6 +222,7 @@ fn start(system: &str, dir: &Path) -> Option<Sut> {
             }
             processes.push(pinned(0, "kamailio", &args, dir));
         }
+        "siphon" => processes.push(start_siphon(dir)?),
         other => panic!("unknown system {other}"),
     }
     let mut sut = Sut { name: system.to_owned(), processes };

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs every benchmark; each prints its own table and method.
 # Usage: bench.sh DIRECTORY-OF-THE-BINARIES
-# Kamailio and rtpengine are measured in the same run if they are installed.
+# Kamailio, rtpengine and siphon-sip are measured in the same run if they are installed.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tests/scripts/deps.sh bench

@@ -155,6 +155,15 @@ kubernetes() {
     conda kubernetes kubernetes-server=1.34 kubernetes-helm=4.2 etcd && conda helm3 kubernetes-helm=3.14
 }
 
+# A peer of the benchmarks, with the Python that its makers ship. It has no package, so it is compiled.
+siphon() {
+    local place=$PWD/target/siphon
+    [ ! -x "$place/bin/siphon" ] || return 0
+    conda siphon-python python-freethreading=3.14 || return
+    echo "deps: building siphon-sip into target/siphon"
+    PYO3_PYTHON=$place-python/bin/python3 cargo install -q --root "$place" siphon-sip@1.15.11 --no-default-features
+}
+
 # Runs an installation whose failure leaves the other tests usable. CI needs every tool.
 for_tests() {
     "$@" && return
@@ -179,5 +188,6 @@ test | bench)
     for_tests asterisk
     for_tests conda seaweedfs seaweedfs=4.18
     [ "$purpose" != bench ] || python_peer pesq pesq==0.0.4 numpy
+    [ "$purpose" != bench ] || for_tests siphon
     ;;
 esac
