@@ -1,9 +1,8 @@
 //! Measures what a cluster does with more calls than it can commit.
 //!
-//! Method: two cores are full long before the log is. So the leader may send only `MBIT` megabits a second
-//! to the other nodes. SIPp offers `RATE` calls a second for `BENCH_SECONDS`, each held for a second, to the
-//! leader or to a follower. The node's own counters give the result. The last row has overload control
-//! switched off.
+//! Method: two cores are full long before the log is, so the leader gets a [`Bottleneck`]. SIPp offers `RATE`
+//! calls a second for `BENCH_SECONDS`, each held for a second, to the leader or to a follower. The node's own
+//! counters give the result.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,14 +17,47 @@ use sbc_tests::three::{LONG, Plan, Three};
 const BY_DELAYS: &str = "\n[overload]\ncpu-low = 0.999\ncpu-high = 1.0\n";
 const NEVER: &str = "delay-low = \"50s\"\ndelay-high = \"60s\"\n";
 
-fn row(name: &str, edit: fn(&Path, String) -> String, is_leading: bool) {
+#[derive(Clone, Copy, Debug)]
+enum Bottleneck {
+    /// The leader may send `MBIT` megabits a second to the other nodes.
+    Link,
+    /// Its Raft thread gets `RAFT_PERCENT` of a core.
+    Thread,
+}
+
+impl Bottleneck {
+    fn apply(self, three: &Three, leader: usize) {
+        match self {
+            Bottleneck::Link => {
+                let limit = format!("tbf rate {}mbit burst 64k latency 50ms", number("MBIT", "6"));
+                run("tc", &format!("-n {} qdisc add dev to-swc root {limit}", three.ns(leader)));
+            }
+            Bottleneck::Thread => {
+                let period_ns = 5_000_000;
+                let share_ns = period_ns * number("RAFT_PERCENT", "4") / 100;
+                let thread = raft_thread(three, leader);
+                run("chrt", &format!("-R --deadline -T {share_ns} -P {period_ns} -p 0 {thread}"));
+            }
+        }
+    }
+}
+
+fn raft_thread(three: &Three, node: usize) -> String {
+    let tasks = format!("/proc/{}/task", three.node(node).proc.pid());
+    let mut tasks = std::fs::read_dir(tasks).expect("the node runs").flatten();
+    let raft = tasks.find(|task| {
+        std::fs::read_to_string(task.path().join("comm")).is_ok_and(|name| name == "sbc-raft\n")
+    });
+    raft.expect("a Raft thread").file_name().to_string_lossy().into_owned()
+}
+
+fn row(bottleneck: Bottleneck, name: &str, edit: fn(&Path, String) -> String, is_leading: bool) {
     let (rate, seconds) = (number("RATE", "1000"), number("BENCH_SECONDS", "20"));
     let three = Three::with(Plan { edit, ..Plan::default() });
     let holder = three.holder();
     let leader = if is_leading { holder } else { holder % 3 + 1 };
     three.lead(leader);
-    let limit = format!("tbf rate {}mbit burst 64k latency 50ms", number("MBIT", "6"));
-    run("tc", &format!("-n {} qdisc add dev to-swc root {limit}", three.ns(leader)));
+    bottleneck.apply(&three, leader);
     let _callee = three.callee("uas-answer.xml", "-buff_size 4194304");
     let args = format!(
         "-i 10.1.0.10 -mi 10.1.0.10 -p 5060 -s 1234 -r {rate} -m {} -l 50000 -d 1000 \
@@ -41,7 +73,10 @@ fn row(name: &str, edit: fn(&Path, String) -> String, is_leading: bool) {
     let refused = count("sbc_overload_shed_requests_total");
     let unprotected = count("sbc_calls_unprotected_total");
     let lapses = count("sbc_cluster_lease_lapses_total");
-    println!("| {name} | {} | {refused} | {answered} | {unprotected} | {lapses} |", rate * seconds);
+    let offered = rate * seconds;
+    println!(
+        "| {bottleneck:?} | {name} | {offered} | {refused} | {answered} | {unprotected} | {lapses} |"
+    );
 }
 
 fn main() {
@@ -49,10 +84,14 @@ fn main() {
         return;
     }
     println!(
-        "| calls go to | offered | refused | answered | of these unprotected | lapsed leases |"
+        "| bottleneck | calls go to | offered | refused | answered | of these unprotected | lapsed leases |"
     );
-    println!("|---|---|---|---|---|---|");
-    row("the leader", |_, config| config + BY_DELAYS, true);
-    row("a follower", |_, config| config + BY_DELAYS, false);
-    row("a follower without overload control", |_, config| config + BY_DELAYS + NEVER, false);
+    println!("|---|---|---|---|---|---|---|");
+    let controlled = |_: &Path, config| config + BY_DELAYS;
+    let uncontrolled = |_: &Path, config| config + BY_DELAYS + NEVER;
+    row(Bottleneck::Link, "the leader", controlled, true);
+    row(Bottleneck::Link, "a follower", controlled, false);
+    row(Bottleneck::Link, "a follower without overload control", uncontrolled, false);
+    row(Bottleneck::Thread, "the leader", controlled, true);
+    row(Bottleneck::Thread, "the leader without overload control", uncontrolled, true);
 }
