@@ -12,6 +12,7 @@ use sbc_tests::load::number;
 use sbc_tests::net::run;
 use sbc_tests::sipp::Sipp;
 use sbc_tests::three::{LONG, Plan, Three};
+use sbc_tests::usage::raft_thread;
 
 /// The nodes and SIPp share the cores, so the use of them says nothing here.
 const BY_DELAYS: &str = "\n[overload]\ncpu-low = 0.999\ncpu-high = 1.0\n";
@@ -35,20 +36,12 @@ impl Bottleneck {
             Bottleneck::Thread => {
                 let period_ns = 5_000_000;
                 let share_ns = period_ns * number("RAFT_PERCENT", "4") / 100;
-                let thread = raft_thread(three, leader);
+                let folder = raft_thread(three.node(leader));
+                let thread = folder.file_name().expect("a thread's id").to_string_lossy();
                 run("chrt", &format!("-R --deadline -T {share_ns} -P {period_ns} -p 0 {thread}"));
             }
         }
     }
-}
-
-fn raft_thread(three: &Three, node: usize) -> String {
-    let tasks = format!("/proc/{}/task", three.node(node).proc.pid());
-    let mut tasks = std::fs::read_dir(tasks).expect("the node runs").flatten();
-    let raft = tasks.find(|task| {
-        std::fs::read_to_string(task.path().join("comm")).is_ok_and(|name| name == "sbc-raft\n")
-    });
-    raft.expect("a Raft thread").file_name().to_string_lossy().into_owned()
 }
 
 fn row(bottleneck: Bottleneck, name: &str, edit: fn(&Path, String) -> String, is_leading: bool) {

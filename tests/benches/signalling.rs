@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use sbc_tests::load::{
     cpu, delays, end, env, find, median, outcome, pinned, pinned_node, udp_bound,
 };
+use sbc_tests::usage::threads;
 use sbc_tests::{root, wait_for};
 
 /// A small script that runs for each call.
@@ -115,12 +116,11 @@ fn reaped() -> f64 {
 
 /// The CPU seconds of the threads that are named as shards; none in other software.
 fn shards_cpu(sut: &Sut) -> f64 {
-    let tasks = sut.processes.iter().map(|child| format!("/proc/{}/task", child.id()));
-    let threads = tasks.flat_map(std::fs::read_dir).flatten().flatten();
-    let nanoseconds = threads.filter_map(|thread| {
-        let read = |name: &str| std::fs::read_to_string(thread.path().join(name)).ok();
-        read("comm").filter(|name| name.starts_with("shard-"))?;
-        read("schedstat")?.split(' ').next()?.parse::<f64>().ok()
+    let all = sut.processes.iter().flat_map(|child| threads(child.id()));
+    let shards = all.filter(|(name, _)| name.starts_with("shard-"));
+    let nanoseconds = shards.filter_map(|(_, folder)| {
+        let stat = std::fs::read_to_string(folder.join("schedstat")).ok()?;
+        stat.split(' ').next()?.parse::<f64>().ok()
     });
     nanoseconds.sum::<f64>() / 1e9
 }

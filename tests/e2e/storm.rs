@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use sbc_tests::net::socket_in;
 use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Plan, Three};
+use sbc_tests::usage::raft_thread;
 use sbc_tests::{can_make_namespaces, wait_for};
 
 const PHONES: usize = 8_000;
@@ -85,12 +86,9 @@ fn storm(three: &Three) -> usize {
 
 /// Whether the thread that keeps the lease runs before the others.
 fn has_priority(node: &Node) -> bool {
-    let tasks = std::fs::read_dir(format!("/proc/{}/task", node.proc.pid())).expect("it runs");
-    let stats = tasks.flatten().filter_map(|t| std::fs::read_to_string(t.path().join("stat")).ok());
+    let stat = std::fs::read_to_string(raft_thread(node).join("stat")).expect("it runs");
     let nice = |stat: &str| stat.rsplit_once(')')?.1.split(' ').nth(17)?.parse::<i32>().ok();
-    stats
-        .filter(|stat| stat.contains("(sbc-raft)"))
-        .any(|stat| nice(&stat).is_some_and(|nice| nice < -10))
+    nice(&stat).is_some_and(|nice| nice < -10)
 }
 
 #[test]

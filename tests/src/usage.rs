@@ -1,6 +1,8 @@
 //! The use of processors by a node, thread by thread.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::time::clock_getcpuclockid;
@@ -9,6 +11,20 @@ use crate::node::Node;
 
 /// The name under which threads count once they have ended.
 pub const ENDED: &str = "ended threads";
+
+/// The name and the folder in /proc of each thread of a process.
+pub fn threads(pid: impl Display) -> impl Iterator<Item = (String, PathBuf)> {
+    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process runs");
+    tasks.flatten().filter_map(|task| {
+        let name = std::fs::read_to_string(task.path().join("comm")).ok()?;
+        Some((name.trim().to_owned(), task.path()))
+    })
+}
+
+/// The folder in /proc of a node's Raft thread.
+pub fn raft_thread(node: &Node) -> PathBuf {
+    threads(node.proc.pid()).find(|(name, _)| name == "sbc-raft").expect("a Raft thread").1
+}
 
 #[derive(Clone, Default)]
 pub struct Usage {
@@ -22,12 +38,10 @@ impl Usage {
     pub fn of(node: &Node) -> Usage {
         let mut usage = Usage::default();
         let pid = node.proc.pid();
-        let tasks = format!("/proc/{pid}/task");
-        for task in std::fs::read_dir(tasks).expect("the node runs").flatten() {
-            let read = |name: &str| std::fs::read_to_string(task.path().join(name));
+        for (name, folder) in threads(pid) {
             // A thread may have ended meanwhile.
-            let (Ok(name), Ok(stat)) = (read("comm"), read("schedstat")) else { continue };
-            let name = name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
+            let Ok(stat) = std::fs::read_to_string(folder.join("schedstat")) else { continue };
+            let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
             let stat: Vec<f64> = stat.split_whitespace().filter_map(|n| n.parse().ok()).collect();
             *usage.threads.entry(name.to_owned()).or_default() += stat[0] / 1_000.0;
             usage.wake_ups += stat[2];
