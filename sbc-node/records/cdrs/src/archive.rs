@@ -91,7 +91,7 @@ impl Archive {
         Ok(list)
     }
 
-    /// Lists the files for another node. If that wants a copy, an idle copier begins its next round now.
+    /// Lists the files for another node. If it has CDRs without a copy, this node's copier wakes up.
     ///
     /// # Errors
     /// If the directories cannot be read.
