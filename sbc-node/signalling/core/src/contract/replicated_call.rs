@@ -19,7 +19,7 @@ use crate::dialog::Dialog;
 use crate::media::{Play, Remote, Side, SourceCheckpoint, SrtpKeys, StreamKind, Tally};
 use crate::net::Transport;
 use crate::routing::RecordPolicy;
-use crate::sip::Message;
+use crate::sip::{Message, Method};
 use crate::user_id::UserId;
 
 /// A call as it is replicated. [`ReplicatedCall::early`] is set while it has no final response.
@@ -69,11 +69,14 @@ impl ReplicatedCall {
     /// Whether a message of this call belongs to the node that owns the record, whichever node
     /// began its transaction. The owner has the transactions of an unanswered call, answers the
     /// requests in its dialogs, and acknowledges the final response to any INVITE in them (RFC 3261
-    /// §13.2.2.4).
+    /// §13.2.2.4). It also has to recognise a late copy of the INVITE.
     pub fn expects(&self, message: &Message) -> bool {
         if let Some(early) = &self.early {
             let mut tags = early.attempts.iter().map(|attempt| &*attempt.leg.dialog.local_tag);
             return message.is_request() || tags.any(|tag| tag == message.from_tag());
+        }
+        if message.method() == Some(&Method::Invite) && message.to_tag().is_none() {
+            return *self.a.dialog.remote_tag == *message.from_tag();
         }
         if message.is_request() {
             let is_called = |leg: &&ReplicatedLeg| Some(&*leg.dialog.local_tag) == message.to_tag();

@@ -80,6 +80,18 @@ fn a_late_copy_of_the_invite_makes_no_second_call_at_the_next_node() {
 }
 
 #[test]
+fn a_copy_of_the_invite_that_another_node_passes_on_has_its_call_adopted_first() {
+    let (mut old, _) = call_with(settings(1));
+    let copy = wire_form(&invite_text(&mut old, &sdp(SDP_A)));
+    let is_expected = |text: String| {
+        let invite = crate::sip::parse(text.into(), &Default::default()).unwrap();
+        old.records[0].expects(&invite)
+    };
+    assert!(!is_expected(copy.replace(";tag=", ";tag=other")));
+    assert!(is_expected(copy));
+}
+
+#[test]
 fn a_node_without_a_majority_refuses_nothing_that_another_one_has_passed_on() {
     let (_, call) = call_with(settings(1));
     let mut w = settings(2).begin();
