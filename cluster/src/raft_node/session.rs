@@ -47,6 +47,8 @@ pub(super) struct Session {
     in_flight: usize,
     progress_at: Time,
     backoff: Duration,
+    /// On a leader whose proposals have stalled: the last index of its log at that time.
+    stalled_at: Option<u64>,
 }
 
 struct Pending {
@@ -93,6 +95,7 @@ impl Session {
             in_flight: 0,
             progress_at: Time::ZERO,
             backoff: RESEND,
+            stalled_at: None,
         }
     }
 
@@ -113,6 +116,7 @@ impl Session {
     pub(super) fn resend_all(&mut self) {
         self.sent = 0;
         self.in_flight = 0;
+        self.stalled_at = None;
     }
 
     /// The leader hears this node again. New proposals must not wait behind those that were lost.
@@ -290,6 +294,7 @@ impl RaftNode {
         session.done = session.done.max(origin.seq);
         session.progress_at = self.now;
         session.backoff = RESEND;
+        session.stalled_at = None;
         if let Some(pending) = session.remove(origin.seq) {
             session.in_flight = session.in_flight.saturating_sub(1);
             let committed = Committed { index, outcome };
@@ -366,12 +371,19 @@ impl RaftNode {
         }
         let stalled = self.session.in_flight > 0
             && self.now.saturating_sub(self.session.progress_at) > self.session.backoff;
-        if stalled {
+        if stalled && !self.awaits_own_log() {
             self.counters.resent += 1;
             self.session.progress_at = self.now;
             self.session.backoff = Backoff::new(RESEND, RESEND * 8).after(self.session.backoff);
             self.session.resend_all();
         }
+    }
+
+    /// Whether the stalled proposals are in this leader's log and not applied yet. They cannot be lost there,
+    /// and copies would only add to the load that delays them.
+    fn awaits_own_log(&mut self) -> bool {
+        let last = self.raft.raft.raft_log.last_index();
+        self.is_leader() && self.applied < *self.session.stalled_at.get_or_insert(last)
     }
 
     fn reply(&mut self, id: Option<ReplyId>, result: Result<Committed, ProposeError>) {

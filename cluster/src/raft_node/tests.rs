@@ -546,6 +546,24 @@ fn the_writes_of_one_turn_share_an_entry_and_changes_of_a_call_are_small() {
 }
 
 #[test]
+fn a_leader_does_not_repeat_the_writes_that_wait_in_its_own_log() {
+    let mut now = Time::default();
+    let mut core = leader(&mut now);
+    propose(&mut core, now, 1, record(1));
+    core.flush().expect("flush");
+    let last = core.progress().last;
+    // The peers answer nothing, but not for as long as an election takes.
+    for _ in 0..14 {
+        now += TICK;
+        core.handle(now, Input::Tick).expect("a tick");
+        core.flush().expect("flush");
+    }
+    let status = core.progress();
+    assert_eq!((status.is_leader, status.pending, status.last), (true, 1, last));
+    assert_eq!(core.counters().resent, 0);
+}
+
+#[test]
 fn a_write_whose_patch_misses_is_sent_again_whole() {
     let mut core = leader(&mut Time::default());
     let too_many_lookups = |state| {
