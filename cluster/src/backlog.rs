@@ -3,13 +3,24 @@
 //! It is the number of waiting writes over their rate of commits, so it shows any cause: this node's
 //! thread, the leader, a disk or a link. It is zero where fewer writes would not help: when few wait,
 //! however slow they are, and when none is committed, as in an election.
+//!
+//! A full log commits in bursts, and the pauses between them look like the start of an election. So the
+//! meter first needs proof of an overload: writes wait long although commits go on. For some time after
+//! that, pauses count too.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// Fewer waiting writes are no backlog.
 const WAITING_MIN: u32 = 128;
-/// This long without a commit is an outage. An election takes longer.
-const OUTAGE: Duration = Duration::from_millis(300);
+/// The rate of commits is that of this span. Without any commit in it, the log is out of service.
+const SPAN: Duration = Duration::from_secs(1);
+/// The wait from which a reading is a sign of overload.
+const SLOW: Duration = Duration::from_millis(100);
+/// Two signs within this time are proof, if the backlog has grown. An election takes longer.
+const PROOF_WITHIN: Duration = Duration::from_millis(350);
+/// The time for which proof holds after the last sign.
+const PROOF_HOLDS: Duration = Duration::from_secs(5);
 
 /// This node's own writes at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,39 +30,55 @@ pub struct Backlog {
     pub committed: u64,
 }
 
-/// Turns readings of [`crate::Handle::backlog`] into a delay.
-#[derive(Debug)]
-pub struct BacklogMeter {
-    /// The last reading that showed progress, and its time.
-    committed: u64,
+impl Backlog {
+    /// The time until the next reading. It is short while a backlog builds up, because each call that is
+    /// admitted meanwhile adds to it.
+    pub fn next_reading(self) -> Duration {
+        let is_busy = self.waiting >= WAITING_MIN as usize / 4;
+        Duration::from_millis(if is_busy { 20 } else { 100 })
+    }
+}
+
+/// A reading at which writes had been committed, and the others had a long wait ahead.
+#[derive(Clone, Copy, Debug)]
+struct Sign {
     at: Instant,
-    /// The last two estimates. The lesser one counts, because a short pause of commits raises only one.
-    estimates: [Duration; 2],
+    waiting: usize,
+}
+
+/// Turns readings of [`crate::Handle::backlog`] into a delay.
+#[derive(Debug, Default)]
+pub struct BacklogMeter {
+    /// The count of commits at each reading of the last [`SPAN`], oldest first.
+    readings: VecDeque<(Instant, u64)>,
+    last_sign: Option<Sign>,
+    is_proven: bool,
 }
 
 impl BacklogMeter {
-    pub fn new(now: Instant) -> Self {
-        BacklogMeter { committed: 0, at: now, estimates: [Duration::ZERO; 2] }
-    }
-
-    /// Takes a reading. It must be called several times a second.
+    /// Takes a reading. The next one is due after [`Backlog::next_reading`].
     pub fn delay(&mut self, now: Instant, backlog: Backlog) -> Duration {
-        let commits = u32::try_from(backlog.committed.saturating_sub(self.committed));
-        let waiting = u32::try_from(backlog.waiting).unwrap_or(u32::MAX);
-        let elapsed = now.saturating_duration_since(self.at);
-        let estimate = elapsed.saturating_mul(waiting).checked_div(commits.unwrap_or(u32::MAX));
-        self.estimates = match estimate {
-            _ if waiting < WAITING_MIN => [Duration::ZERO; 2],
-            Some(estimate) => [self.estimates[1], estimate],
-            None if elapsed < OUTAGE => return self.lesser(),
-            None => [Duration::ZERO; 2],
-        };
-        (self.committed, self.at) = (backlog.committed, now);
-        self.lesser()
+        let has_progress = self.readings.back().is_some_and(|last| last.1 < backlog.committed);
+        self.readings.retain(|(at, _)| now - *at <= SPAN);
+        let wait = self.estimate(now, backlog).unwrap_or_default();
+        self.readings.push_back((now, backlog.committed));
+
+        self.is_proven &= self.last_sign.is_some_and(|sign| now - sign.at <= PROOF_HOLDS);
+        if has_progress && wait >= SLOW {
+            let earlier = self.last_sign.replace(Sign { at: now, waiting: backlog.waiting });
+            // The backlog that an election leaves behind only shrinks.
+            self.is_proven |= earlier.is_some_and(|sign| {
+                now - sign.at <= PROOF_WITHIN && sign.waiting < backlog.waiting
+            });
+        }
+        if self.is_proven { wait } else { Duration::ZERO }
     }
 
-    fn lesser(&self) -> Duration {
-        self.estimates[0].min(self.estimates[1])
+    fn estimate(&self, now: Instant, backlog: Backlog) -> Option<Duration> {
+        let (since, committed) = *self.readings.front()?;
+        let commits = u32::try_from(backlog.committed.saturating_sub(committed)).ok()?;
+        let waiting = u32::try_from(backlog.waiting).ok().filter(|count| *count >= WAITING_MIN)?;
+        (now - since).saturating_mul(waiting).checked_div(commits)
     }
 }
 
@@ -59,40 +86,53 @@ impl BacklogMeter {
 mod tests {
     use super::*;
 
-    /// The delays in milliseconds, for the waiting writes and the new commits of each 100 ms.
-    fn delays<const N: usize>(readings: [(usize, u64); N]) -> [u128; N] {
+    /// A second at 2,000 writes a second.
+    const CALM: [(usize, u64); 10] = [(20, 200); 10];
+    /// The log takes half of 4,000 writes a second.
+    const OVERLOAD: [(usize, u64); 2] = [(220, 200), (420, 200)];
+
+    /// The delays in milliseconds after `before`, for the waiting writes and the new commits of each 100 ms.
+    fn delays(before: &[&[(usize, u64)]], readings: &[(usize, u64)]) -> Vec<u128> {
         let mut now = Instant::now();
-        let mut meter = BacklogMeter::new(now);
+        let mut meter = BacklogMeter::default();
         let mut committed = 0;
-        readings.map(|(waiting, commits)| {
+        let mut read = |&(waiting, commits): &(usize, u64)| {
             now += Duration::from_millis(100);
             committed += commits;
             meter.delay(now, Backlog { waiting, committed }).as_millis()
-        })
+        };
+        before.concat().iter().for_each(|reading| _ = read(reading));
+        readings.iter().map(read).collect()
     }
 
     #[test]
     fn a_backlog_counts_from_its_second_reading_and_ends_at_once() {
-        let readings = [(500, 500), (1_000, 500), (1_500, 500), (500, 500), (100, 500)];
-        assert_eq!(delays(readings), [0, 100, 200, 100, 0]);
+        let readings = [(220, 200), (420, 200), (600, 200), (400, 200), (100, 200)];
+        assert_eq!(delays(&[&CALM], &readings), [0, 210, 300, 200, 0]);
     }
 
     #[test]
     fn slow_commits_of_few_writes_are_no_backlog() {
-        assert_eq!(delays([(120, 20); 4]), [0; 4]);
+        assert_eq!(delays(&[], &[(100, 20), (110, 20), (120, 20), (127, 20)]), [0; 4]);
     }
 
     #[test]
     fn an_election_under_load_is_no_backlog() {
-        let lost = [(20, 900), (900, 20), (1_800, 0), (2_700, 0), (3_600, 0), (4_500, 0)];
-        let elected = [(5_000, 400), (30, 6_000)];
-        let all: [_; 8] = [&lost[..], &elected].concat().try_into().expect("eight readings");
-        assert_eq!(delays(all), [0; 8]);
+        let lost = [(210, 10), (410, 0), (610, 0), (810, 0), (1_010, 0)];
+        let elected = [(1_150, 60), (900, 450), (500, 600), (20, 680)];
+        assert_eq!(delays(&[&CALM], &[&lost[..], &elected].concat()), [0; 9]);
     }
 
     #[test]
-    fn a_backlog_outlasts_a_pause_of_commits_but_not_an_outage() {
-        let readings = [(900, 300), (900, 300), (900, 0), (900, 600), (900, 0), (900, 0), (900, 0)];
-        assert_eq!(delays(readings), [0, 300, 300, 300, 300, 300, 0]);
+    fn in_an_overload_a_pause_of_commits_counts_until_it_is_an_outage() {
+        let paused = delays(&[&CALM, &OVERLOAD], &[(400, 0); 10]);
+        assert_eq!(paused, [222, 250, 285, 333, 400, 500, 666, 1_000, 2_000, 0]);
+    }
+
+    #[test]
+    fn the_next_burst_of_an_overload_counts_at_once_but_not_a_much_later_one() {
+        let burst = [(450, 0)];
+        assert_eq!(delays(&[&CALM, &OVERLOAD, &CALM], &burst), [250]);
+        assert_eq!(delays(&[&CALM, &OVERLOAD, &CALM.repeat(5)], &burst), [0]);
     }
 }

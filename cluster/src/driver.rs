@@ -342,6 +342,7 @@ impl Driver {
 
     fn publish_status(&mut self) {
         self.published.status.store(Arc::new(self.core.progress()));
+        self.inbox.note_published();
         self.published.counters.store(Arc::new(self.core.counters()));
         self.repair.fault.take_if(|(_, until)| *until <= clock::now());
         let damaged = self.repair.fault.as_ref().map(|(fault, _)| fault.clone());

@@ -5,6 +5,7 @@
 //! A full mailbox means that the node is overloaded. Network input is then dropped, and Raft sends
 //! it again; proposals are refused; everything else waits.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
@@ -60,7 +61,7 @@ struct Bell {
     ring: Notify,
     /// Whether the driver gathers a batch. It then looks for proposals by itself.
     is_gathering: AtomicBool,
-    /// The proposals in the queue.
+    /// See [`Mailbox::proposals`].
     proposals: AtomicUsize,
 }
 
@@ -77,6 +78,8 @@ pub(crate) struct Inbox {
     queue: Receiver<Message>,
     urgent: Receiver<Message>,
     bell: Arc<Bell>,
+    /// The proposals that were taken since the driver last published its status.
+    taken: Cell<usize>,
 }
 
 impl Inbox {
@@ -84,9 +87,14 @@ impl Inbox {
     pub(crate) fn try_recv(&self) -> Result<Message, TryRecvError> {
         let message = self.urgent.try_recv().or_else(|_| self.queue.try_recv())?;
         if matches!(message, Message::Propose { .. }) {
-            self.bell.proposals.fetch_sub(1, Ordering::Relaxed);
+            self.taken.set(self.taken.get() + 1);
         }
         Ok(message)
+    }
+
+    /// The driver has published a status, which counts the proposals that it has taken.
+    pub(crate) fn note_published(&self) {
+        self.bell.proposals.fetch_sub(self.taken.take(), Ordering::Relaxed);
     }
 
     /// Waits for the next message; `Empty` if none came within `wait`. While the driver `is_gathering`,
@@ -155,7 +163,8 @@ impl Mailbox {
         let (queue, queued) = sync_channel(messages_max);
         let (urgent, first) = sync_channel(URGENT_MAX);
         let bell = Arc::<Bell>::default();
-        let inbox = Inbox { queue: queued, urgent: first, bell: Arc::clone(&bell) };
+        let taken = Cell::default();
+        let inbox = Inbox { queue: queued, urgent: first, bell: Arc::clone(&bell), taken };
         (Mailbox { queue, urgent, bell }, inbox)
     }
 
@@ -209,7 +218,7 @@ impl Mailbox {
         }
     }
 
-    /// The proposals that the driver has not taken yet.
+    /// The proposals that the driver's published status does not count yet.
     pub(crate) fn proposals(&self) -> usize {
         self.bell.proposals.load(Ordering::Relaxed)
     }
@@ -334,15 +343,17 @@ mod tests {
     }
 
     #[test]
-    fn proposals_count_while_they_are_in_the_queue() {
+    fn proposals_count_until_the_status_has_them() {
         let (mailbox, inbox) = Mailbox::with_capacity(3);
         assert!(mailbox.try_input(Input::Tick));
         for _ in 0..3 {
             mailbox.propose(pb::Command::default(), Duration::ZERO, Box::new(drop));
         }
         assert_eq!(mailbox.proposals(), 2, "the third was refused");
-        let left = std::iter::from_fn(|| inbox.try_recv().ok().map(|_| mailbox.proposals()));
-        assert!(left.eq([2, 1, 0]));
+        assert_eq!(std::iter::from_fn(|| inbox.try_recv().ok()).take(2).count(), 2);
+        assert_eq!(mailbox.proposals(), 2, "a turn of the driver may be long");
+        inbox.note_published();
+        assert_eq!(mailbox.proposals(), 1);
     }
 
     #[tokio::test]

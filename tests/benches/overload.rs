@@ -1,8 +1,8 @@
 //! Measures what a cluster does with more calls than it can commit.
 //!
-//! Method: two cores are full long before the log is, so the leader gets a [`Bottleneck`]. SIPp offers `RATE`
-//! calls a second for `BENCH_SECONDS`, each held for a second, to the leader or to a follower. The node's own
-//! counters give the result.
+//! Method: two cores are full long before the log is, so the leader gets a [`Bottleneck`]. SIPp offers about twice
+//! the calls that the cluster can then commit for `BENCH_SECONDS`, each held for a second, to the leader or to a
+//! follower. The node's own counters give the result.
 
 use std::path::Path;
 use std::time::Duration;
@@ -44,14 +44,42 @@ impl Bottleneck {
     }
 }
 
-fn row(bottleneck: Bottleneck, name: &str, edit: fn(&Path, String) -> String, is_leading: bool) {
-    let (rate, seconds) = (number("RATE", "1000"), number("BENCH_SECONDS", "20"));
-    let three = Three::with(Plan { edit, ..Plan::default() });
+#[derive(Clone, Copy)]
+struct Case {
+    bottleneck: Bottleneck,
+    /// The calls that are offered in a second.
+    rate: u64,
+    /// Whether the calls go to the leader.
+    is_leading: bool,
+    is_controlled: bool,
+    /// The time for which the callee rings.
+    ring_ms: u64,
+    /// The congestion control of TCP between the nodes. The default differs between machines.
+    tcp: &'static str,
+}
+
+fn start(case: Case) -> Three {
+    let edit: fn(&Path, String) -> String = match case.is_controlled {
+        true => |_, config| config + BY_DELAYS,
+        false => |_, config| config + BY_DELAYS + NEVER,
+    };
+    let three = Three::without_nodes(Plan { edit, ..Plan::default() });
+    for node in 1..=3 {
+        let route = format!("10.3.0.0/24 dev to-swc congctl {}", case.tcp);
+        run("ip", &format!("-n {} route change {route}", three.ns(node)));
+    }
+    three.with_nodes()
+}
+
+fn row(case: Case) {
+    let Case { bottleneck, rate, is_leading, is_controlled, ring_ms, tcp } = case;
+    let seconds = number("BENCH_SECONDS", "20");
+    let three = start(case);
     let holder = three.holder();
     let leader = if is_leading { holder } else { holder % 3 + 1 };
     three.lead(leader);
     bottleneck.apply(&three, leader);
-    let _callee = three.callee("uas-answer.xml", "-buff_size 4194304");
+    let _callee = three.callee("uas-ring-answer.xml", &format!("-d {ring_ms} -buff_size 4194304"));
     let args = format!(
         "-i 10.1.0.10 -mi 10.1.0.10 -p 5060 -s 1234 -r {rate} -m {} -l 50000 -d 1000 \
          -buff_size 4194304 -recv_timeout 10s -default_behaviors all,-bye 10.1.0.100:5060",
@@ -67,8 +95,11 @@ fn row(bottleneck: Bottleneck, name: &str, edit: fn(&Path, String) -> String, is
     let unprotected = count("sbc_calls_unprotected_total");
     let lapses = count("sbc_cluster_lease_lapses_total");
     let offered = rate * seconds;
+    let to = if is_leading { "the leader" } else { "a follower" };
+    let control = if is_controlled { "on" } else { "off" };
     println!(
-        "| {bottleneck:?} | {name} | {offered} | {refused} | {answered} | {unprotected} | {lapses} |"
+        "| {bottleneck:?} | {tcp} | {to} | {ring_ms} | {control} | {offered} | {refused} | {answered} | \
+         {unprotected} | {lapses} |"
     );
 }
 
@@ -77,14 +108,30 @@ fn main() {
         return;
     }
     println!(
-        "| bottleneck | calls go to | offered | refused | answered | of these unprotected | lapsed leases |"
+        "| bottleneck | TCP | calls go to | ringing, ms | overload control | offered | refused | answered | \
+         of these unprotected | lapsed leases |"
     );
-    println!("|---|---|---|---|---|---|---|");
-    let controlled = |_: &Path, config| config + BY_DELAYS;
-    let uncontrolled = |_: &Path, config| config + BY_DELAYS + NEVER;
-    row(Bottleneck::Link, "the leader", controlled, true);
-    row(Bottleneck::Link, "a follower", controlled, false);
-    row(Bottleneck::Link, "a follower without overload control", uncontrolled, false);
-    row(Bottleneck::Thread, "the leader", controlled, true);
-    row(Bottleneck::Thread, "the leader without overload control", uncontrolled, true);
+    println!("|---|---|---|---|---|---|---|---|---|---|");
+    let link = Case {
+        bottleneck: Bottleneck::Link,
+        rate: 1_000,
+        is_leading: false,
+        is_controlled: true,
+        ring_ms: 0,
+        tcp: "cubic",
+    };
+    // The leader's link then carries the copies of its CDRs too.
+    let shared_link = Case { rate: 550, is_leading: true, ..link };
+    let thread = Case { bottleneck: Bottleneck::Thread, is_leading: true, ..link };
+    let cases = [
+        link,
+        Case { is_controlled: false, ..link },
+        shared_link,
+        Case { tcp: "bbr", ..shared_link },
+        thread,
+        Case { is_controlled: false, ..thread },
+        Case { rate: 1_400, is_leading: false, ..thread },
+        Case { ring_ms: 3_000, ..thread },
+    ];
+    cases.into_iter().for_each(row);
 }

@@ -15,6 +15,23 @@ const EVERY: Duration = Duration::from_millis(100);
 
 /// Measures until the task is dropped, and passes the load on to the guard and overload control.
 pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>, cluster: Option<Handle>) {
+    match cluster {
+        Some(cluster) => _ = tokio::join!(shards(&border, &stats), commits(&border, &cluster)),
+        None => shards(&border, &stats).await,
+    }
+}
+
+async fn commits(border: &Border, cluster: &Handle) {
+    let mut meter = BacklogMeter::default();
+    loop {
+        let backlog = cluster.backlog();
+        let delay = meter.delay(Instant::now(), backlog);
+        border.overload().observe_commits(delay, cluster.commit_wait());
+        tokio::time::sleep(backlog.next_reading()).await;
+    }
+}
+
+async fn shards(border: &Border, stats: &[Arc<ShardStats>]) {
     // Delay the first tick: the kernel accounts CPU time in steps of milliseconds, so a shorter
     // span may look busy.
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + EVERY, EVERY);
@@ -22,19 +39,13 @@ pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>, cluster: 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let cores = number(u64::try_from(cores).unwrap_or(1));
     let mut before = Busy::now();
-    let mut commits = BacklogMeter::new(before.at);
     loop {
         ticks.tick().await;
         let now = Busy::now();
         let cpu = now.since(&before, cores);
         let delay = stats.iter().map(|s| s.queue_delay_us.get()).max().unwrap_or(0);
         let delay = Duration::from_micros(delay);
-        let overload = border.overload();
-        if let Some(cluster) = &cluster {
-            overload
-                .observe_commits(commits.delay(now.at, cluster.backlog()), cluster.commit_wait());
-        }
-        overload.observe(delay, cpu);
+        border.overload().observe(delay, cpu);
         border.guard.observe(delay, cpu);
         before = now;
     }
