@@ -147,6 +147,11 @@ impl Addresses {
         state.policy.allows(addr, state.own(addr))
     }
 
+    /// See [`Policy::is_internal`].
+    pub(crate) fn is_internal(&self, from: Option<IpAddr>, to: IpAddr) -> bool {
+        self.state.load().policy.is_internal(from, to)
+    }
+
     /// If `addr` names one of our media ports, by its local or advertised address, returns the port
     /// with its local address.
     pub(crate) fn media_port(&self, addr: SocketAddr) -> Option<SocketAddr> {
@@ -296,7 +301,7 @@ mod tests {
             dscp: Dscp::default(),
         };
         let mut config = Config::new(vec![interface]);
-        config.policy = AddressPolicy { allow_local, deny: Vec::new() };
+        config.policy = AddressPolicy { allow_local, ..AddressPolicy::default() };
         Addresses::new(&config, None)
     }
 

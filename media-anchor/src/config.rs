@@ -99,6 +99,15 @@ pub struct AddressPolicy {
     pub allow_local: bool,
     /// Additional refused prefixes.
     pub deny: Vec<(IpAddr, u8)>,
+    pub internal: Option<InternalMedia>,
+}
+
+/// The loopback addresses between the relay and a peer inside the process. Only the ports at `relay` may
+/// send to loopback without `allow_local`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InternalMedia {
+    pub relay: IpAddr,
+    pub peer: IpAddr,
 }
 
 /// The conditions for moving flows into the kernel.

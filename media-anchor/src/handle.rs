@@ -284,7 +284,7 @@ impl Handle {
         let entry = self.sessions.get(&id).ok_or(MediaError::Unknown)?;
         let known = entry.side(index, side).ok_or(MediaError::Unknown)?;
         let stream = u8::try_from(index).map_err(|_| MediaError::Unknown)?;
-        let (mut reached, linked) = self.reached(id, remote, known.taken)?;
+        let (mut reached, linked) = self.reached(id, remote, Some(known))?;
         // A recorder sends nothing that its address could be learnt from.
         if COPY_STREAMS.contains(&index) {
             reached.latch = Latch::Off;
@@ -338,20 +338,22 @@ impl Handle {
     /// # Errors
     /// `Forbidden` with the first refused address.
     pub fn check(&self, id: SessionId, remote: &Remote) -> Result<(), MediaError> {
-        self.reached(id, remote, false).map(drop)
+        self.reached(id, remote, None).map(drop)
     }
 
     /// The actual destination for media that SDP wants at `remote`, and whether that is another
     /// session of this node. SDP may name one of our own
-    /// media ports if another session owns it. If this call was `taken` over, the port may also be
+    /// media ports if another session owns it. If the `side` was taken over, the port may also be
     /// free, because the other call may still follow.
     fn reached(
         &self,
         id: SessionId,
         remote: &Remote,
-        taken: bool,
+        side: Option<SidePorts>,
     ) -> Result<(Remote, bool), MediaError> {
         let addresses = &self.shared.addresses;
+        let taken = side.is_some_and(|side| side.taken);
+        let from = side.map(|side| side.rtp.ip());
         if let Some((named, port)) = remote.rtp.and_then(|r| Some((r, addresses.media_port(r)?))) {
             let given = match addresses.owner(port) {
                 Some(owner) => owner.session != id,
@@ -365,7 +367,8 @@ impl Handle {
         }
         let rtcp = remote.rtcp.filter(|_| !remote.rtcp_mux);
         let mut named = [remote.rtp, rtcp].into_iter().flatten();
-        match named.find(|addr| !addresses.usable(*addr)) {
+        match named.find(|addr| !addresses.usable(*addr) && !addresses.is_internal(from, addr.ip()))
+        {
             Some(addr) => Err(MediaError::Forbidden(addr)),
             None => Ok((*remote, false)),
         }

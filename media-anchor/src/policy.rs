@@ -33,6 +33,16 @@ impl Policy {
         Policy { config }
     }
 
+    /// Whether media from our address `from` to `to` stays inside the process. `None` stands for a side
+    /// without a port, which is checked again once it has one.
+    pub(crate) fn is_internal(&self, from: Option<IpAddr>, to: IpAddr) -> bool {
+        self.config.internal.is_some_and(|internal| match from {
+            // After a takeover, SDP names the peer inside the former process for a moment.
+            Some(from) => from == internal.relay && to.is_loopback(),
+            None => to == internal.peer,
+        })
+    }
+
     /// Whether media may be sent to `addr`.
     pub(crate) fn allows(&self, addr: SocketAddr, own: Own) -> bool {
         let ip = addr.ip().to_canonical();
@@ -89,7 +99,7 @@ mod tests {
 
     #[test]
     fn what_is_always_refused() {
-        let policy = Policy::new(AddressPolicy { allow_local: true, deny: Vec::new() });
+        let policy = Policy::new(AddressPolicy { allow_local: true, ..AddressPolicy::default() });
         for addr in [
             "0.0.0.0:4000",
             "0.1.2.3:4000",
@@ -112,7 +122,7 @@ mod tests {
     #[test]
     fn local_addresses_need_the_knob() {
         let strict = Policy::new(AddressPolicy::default());
-        let local = Policy::new(AddressPolicy { allow_local: true, deny: Vec::new() });
+        let local = Policy::new(AddressPolicy { allow_local: true, ..AddressPolicy::default() });
         for addr in ["127.0.0.1:4000", "[::1]:4000", "[::ffff:127.0.0.1]:4000"] {
             assert!(!allows(&strict, addr, Own::No), "{addr}");
             assert!(allows(&local, addr, Own::No), "{addr}");
@@ -127,7 +137,7 @@ mod tests {
             (IpAddr::from([10, 9, 0, 0]), 16),
             ("2001:db8:bad::".parse().unwrap_or(IpAddr::from([0; 16])), 48),
         ];
-        let policy = Policy::new(AddressPolicy { allow_local: false, deny });
+        let policy = Policy::new(AddressPolicy { deny, ..AddressPolicy::default() });
         for addr in ["192.0.2.1:4000", "10.8.1.1:4000", "[2001:db8::1]:4000", "[fd00::1]:4000"] {
             assert!(allows(&policy, addr, Own::No), "{addr}");
         }
@@ -140,5 +150,16 @@ mod tests {
     fn a_prefix_of_length_zero_holds_everything_of_its_family() {
         assert!(in_prefix(IpAddr::from([1, 2, 3, 4]), IpAddr::from([0; 4]), 0));
         assert!(!in_prefix(IpAddr::from([1; 16]), IpAddr::from([0; 4]), 0));
+    }
+
+    #[test]
+    fn only_the_internal_ports_reach_the_peer_inside_the_process() {
+        let [relay, peer, outer] =
+            [[127, 200, 0, 0], [127, 200, 0, 1], [192, 0, 2, 1]].map(IpAddr::from);
+        let internal = Some(crate::config::InternalMedia { relay, peer });
+        let policy = Policy::new(AddressPolicy { internal, ..AddressPolicy::default() });
+        assert!(policy.is_internal(Some(relay), peer) && policy.is_internal(None, peer));
+        assert!(!policy.is_internal(Some(outer), peer) && !policy.is_internal(Some(relay), outer));
+        assert!(!policy.allows((peer, 53).into(), Own::No));
     }
 }

@@ -11,6 +11,7 @@ mod bans;
 mod basic;
 mod bgp;
 mod border;
+mod bots;
 mod budgets;
 mod causes;
 mod cdrs;

@@ -434,6 +434,9 @@ impl Engine {
             Command::Remote { id, stream, side, remote, linked, relearn } => {
                 let change = |side: &mut SideState| side.signal(&remote, linked, relearn);
                 self.remote(now, id, stream, side, change);
+                if let Some(peer) = remote.rtp {
+                    self.claim_internal_source(id, (stream, side), peer.ip());
+                }
             }
             Command::Inherit { id, stream } => self.inherit(id, stream),
             Command::Restore { id, stream, side, latched } => {

@@ -1,6 +1,7 @@
 //! Joins the RTP sources (`source/`) to the engine: their checkpoints go to signalling, and their
 //! renumbering into the kernel's flows.
 
+use std::net::IpAddr;
 use std::time::Instant;
 
 use media_types::{Side, SourceCheckpoint, StreamKind};
@@ -26,6 +27,25 @@ impl Engine {
         source.restore(now, clock, checkpoint);
         if !is_dormant {
             source.take_over(now);
+        }
+    }
+
+    /// Makes the audio of a peer inside the process ours from its start. That peer ends with its node, and
+    /// the other endpoint must hear the next one as the same source.
+    pub(super) fn claim_internal_source(
+        &mut self,
+        id: SessionId,
+        (index, side): (u8, Side),
+        peer: IpAddr,
+    ) {
+        if !peer.is_loopback() {
+            return;
+        }
+        let addresses = self.addresses.clone();
+        let Some(stream) = self.session_mut(id).and_then(|s| s.stream_mut(index)) else { return };
+        let Some(bound) = stream.side(side).bound else { return };
+        if addresses.is_internal(Some(bound.rtp.ip()), peer) {
+            stream.side_mut(side.other()).source.claim();
         }
     }
 

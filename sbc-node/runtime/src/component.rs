@@ -10,10 +10,10 @@ use sbc_base::alarm::Alarm;
 use sbc_config::Config;
 
 /// The second step of a change of the configuration, which cannot fail.
-pub(crate) type Activation = Box<dyn FnOnce() + Send>;
+pub type Activation = Box<dyn FnOnce() + Send>;
 
 /// A part of a running node. Each method does nothing unless the component needs it.
-pub(crate) trait Component: Send + Sync {
+pub trait Component: Send + Sync {
     /// Spawns its tasks, each of them [`supervised`](sbc_base::supervisor::supervised). Called once,
     /// inside the runtime and before the shards run.
     fn start(self: Arc<Self>) {}

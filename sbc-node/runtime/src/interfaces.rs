@@ -68,7 +68,7 @@ pub(crate) fn open_new(
         format!("interface {}: cannot listen on {transport}://{local}", interface.name)
     };
     for interface in after {
-        for listener in interface.listeners.iter().filter(|l| !open_now(l) && !ours(l)) {
+        for listener in interface.sockets().filter(|l| !open_now(l) && !ours(l)) {
             let datagram = listener.transport == Transport::Udp;
             let free = sockopt::probe(listener.local, datagram, settings);
             free.with_context(|| named(interface, listener))?;
@@ -76,7 +76,7 @@ pub(crate) fn open_new(
     }
     let mut opened: Vec<Vec<Opened>> = (0..shards).map(|_| Vec::new()).collect();
     for interface in after {
-        for listener in interface.listeners.iter().filter(|l| !open_now(l)) {
+        for listener in interface.sockets().filter(|l| !open_now(l)) {
             let named = || named(interface, listener);
             for shard in &mut opened {
                 shard.push(listen::open(interface.id, listener, settings).with_context(named)?);

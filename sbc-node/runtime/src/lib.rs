@@ -43,6 +43,7 @@ pub mod switches;
 pub mod users;
 pub mod versions;
 
+pub use component::{Activation, Component};
 pub use context::{Context, NodeState, Parts};
 pub use in_force::Running;
 pub use users::{ChangedByUser, UserChange, UsersError};

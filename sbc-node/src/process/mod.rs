@@ -5,6 +5,8 @@
 
 mod allocator;
 mod archive;
+#[cfg_attr(not(feature = "full"), path = "no_bots.rs")]
+mod bots;
 mod node_handle;
 mod shards;
 mod start;
@@ -125,7 +127,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     };
     let (up, is_up) = oneshot::channel();
     let early = runtime.spawn(signals.leave_early(is_up));
-    let Started { context, cdrs, threads, ends } = start::start(path, loaded, log, &runtime)?;
+    let Started { context, cdrs, bots, threads, ends } = start::start(path, loaded, log, &runtime)?;
     drop(up);
     let signals = runtime.block_on(early)?;
     let systemd = Systemd::of_environment();
@@ -157,6 +159,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
         cluster.stop(&runtime);
     }
     cdrs.stop();
+    bots.stop();
     runtime.shutdown_timeout(Duration::from_millis(200));
     tracing::info!("stopped");
     Ok(code)

@@ -34,6 +34,7 @@ use sbc_runtime::ChangedByUser;
 use sbc_store::commit::Store;
 use tokio::sync::mpsc;
 
+use super::bots::Bots;
 use crate::anchor::{MediaEvent, MediaEvents};
 
 /// The time for which a shard that ends waits for the last files of its calls.
@@ -59,6 +60,7 @@ pub(super) struct ShardNodeHandle {
     pub(super) refusals: Refusals,
     /// `None` without HEP and traces.
     pub(super) tap: Option<Tap>,
+    pub(super) bots: Arc<Bots>,
 }
 
 impl ShardNodeHandle {
@@ -248,6 +250,10 @@ impl NodeHandle for ShardNodeHandle {
 
     fn send_by_holder(&mut self, flow: &Flow, data: &Bytes) -> Option<bool> {
         self.store.send_by_holder(flow, data)
+    }
+
+    fn send_internal(&mut self, flow: &Flow, data: Bytes) -> bool {
+        self.bots.receive(self.shard, flow, data)
     }
 
     fn is_held_elsewhere(&self, address: IpAddr) -> bool {

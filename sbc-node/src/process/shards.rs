@@ -10,7 +10,7 @@ use rand::Rng;
 use sbc_cdrs::pending::PendingCdrs;
 use sbc_cdrs::writer::CdrSink;
 use sbc_core::contract::WallClock;
-use sbc_core::net::Transport;
+use sbc_core::net::{Interface, Transport};
 use sbc_core::shard::Core;
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::queue::{Handle, Mailbox};
@@ -30,6 +30,7 @@ use sbc_store::commit::Store;
 use sbc_store::registrants::PROBING_SHARD;
 use tokio::sync::mpsc;
 
+use super::bots::Bots;
 use super::node_handle::ShardNodeHandle;
 use crate::anchor::ShardAnchor;
 
@@ -59,6 +60,7 @@ pub(super) struct ShardParts {
     pub(super) users: Option<mpsc::Sender<Question>>,
     pub(super) services: mpsc::Sender<PendingQuestion>,
     pub(super) settings: mpsc::Sender<ChangedByUser>,
+    pub(super) bots: Arc<Bots>,
 }
 
 impl ShardParts {
@@ -68,7 +70,7 @@ impl ShardParts {
     /// A listener that cannot be opened.
     pub(super) fn build(&self, mailboxes: Vec<Mailbox<Core>>) -> anyhow::Result<Vec<Shard<Core>>> {
         let interfaces: Arc<[_]> = Arc::from(self.core.interfaces.clone());
-        for listener in interfaces.iter().flat_map(|i| &i.listeners) {
+        for listener in interfaces.iter().flat_map(Interface::sockets) {
             let is_udp = listener.transport == Transport::Udp;
             transport::sockopt::probe(listener.local, is_udp, &self.transport)
                 .with_context(|| format!("cannot open the listeners: {}", listener.local))?;
@@ -93,6 +95,7 @@ impl ShardParts {
                 events: self.events.clone(),
                 refusals: self.refusals.clone(),
                 tap: self.tap.clone(),
+                bots: Arc::clone(&self.bots),
             };
             let shard = Shard::new(run::Parts {
                 index,

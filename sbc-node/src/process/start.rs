@@ -51,6 +51,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::archive;
+use super::bots::Bots;
 use super::shards::{self, ShardEnd, ShardParts};
 use crate::console;
 
@@ -61,6 +62,7 @@ const SETTINGS_MAX: usize = 1_024;
 pub(super) struct Started {
     pub(super) context: Arc<Context>,
     pub(super) cdrs: CdrWriter,
+    pub(super) bots: Arc<Bots>,
     pub(super) threads: Vec<JoinHandle<()>>,
     pub(super) ends: mpsc::Receiver<ShardEnd>,
 }
@@ -195,6 +197,8 @@ pub(super) fn start(
     let policies = Arc::clone(&transport.policies);
     let peer_certificates = transport.certificates.clone();
     let (settings, changed_settings) = mpsc::channel(SETTINGS_MAX);
+    let shards = Arc::new(Shards { handles: handles.clone(), stats: stats.clone() });
+    let bots = metrics.with(Bots::start(&shards, &config)?);
     let shared = ShardParts {
         core: Arc::clone(&core),
         clock: WallClock::new(Instant::now(), unix_ms()),
@@ -212,8 +216,9 @@ pub(super) fn start(
         tap,
         resolver,
         users,
-        services: services::start(&services, handles.clone()),
+        services: services::start(&services, handles),
         settings,
+        bots: Arc::clone(&bots),
     };
     let built = shared.build(mailboxes)?;
     drop(shared);
@@ -227,7 +232,6 @@ pub(super) fn start(
             replicate(Arc::clone(&scripts), cluster.handle.clone()),
         ));
     }
-    let shards = Arc::new(Shards { handles, stats: stats.clone() });
     sinks.start(deliveries, &events, &shards);
     let member = cluster.as_ref().map(|cluster| cluster.handle.clone());
     runtime.spawn(supervised("load", load::measure(Arc::clone(&border), stats, member)));
@@ -263,6 +267,7 @@ pub(super) fn start(
         policies,
         dns,
         standby,
+        bots: bots.clone(),
         changed_settings,
     };
     let context = assembly::start(parts, inputs);
@@ -277,7 +282,7 @@ pub(super) fn start(
         interfaces = context.running.load().core.interfaces.len(),
         "running"
     );
-    Ok(Started { context, cdrs, threads, ends })
+    Ok(Started { context, cdrs, bots, threads, ends })
 }
 
 /// Brings the answers of the resolver to the shards that asked.

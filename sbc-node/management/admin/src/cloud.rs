@@ -86,7 +86,7 @@ fn peers(config: &Config) -> Peers {
                 .iter()
                 .filter_map(Peer::ip)
                 .chain(sources.filter(|ip| !ip.is_unspecified()));
-            for listener in &interface.listeners {
+            for listener in interface.sockets() {
                 peers.entry(listener.local.ip()).or_default().extend(named.clone());
             }
         }

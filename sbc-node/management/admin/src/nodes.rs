@@ -68,7 +68,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         .await;
     let running = context.running.load_full();
     let listeners = running.core.interfaces.iter().flat_map(|interface| {
-        interface.listeners.iter().map(|l| pb::ListenerStatus {
+        interface.sockets().map(|l| pb::ListenerStatus {
             interface: interface.name.to_string(),
             realm: interface.realm.to_string(),
             transport: l.transport.to_string(),

@@ -131,7 +131,7 @@ fn file_config(
     {
         cx.dependent(origin.span(), "configuration = \"cluster\" needs [cluster]");
     }
-    let interfaces = interface::convert(cx, file);
+    let interfaces = interface::convert(cx, file, &node.name);
     let trunks = trunk::convert(cx, file, &interfaces);
     let with_plus = file.trunk.iter().chain(&file.class).map(Spanned::get_ref).filter(|trunk| {
         trunk.translate_in.iter().any(|rule| rule.replace.get_ref().starts_with('+'))
@@ -165,7 +165,7 @@ fn file_config(
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
     let sip_limits = sip_limits(cx, &file.sip);
     let max_subscriptions = presence::relayed_max(node.shards);
-    let media = interface::media(cx, file, &interfaces, node.shards);
+    let media = interface::media(cx, file, &interfaces, &node);
     let connection_policies = secure::connection_policies(cx, file, &interfaces);
     let portal = Arc::new(portal::convert(cx, file, &routing));
     let mentioned = mentioned::all(cx, file, &interfaces, &routing);
@@ -184,6 +184,7 @@ fn file_config(
         script: services::script(cx, file),
         signer: stir::key(cx, file),
         services,
+        bots: super::bot::convert(cx, file),
         guard,
         ban_set,
         overload: guard::overload(cx, &file.overload),

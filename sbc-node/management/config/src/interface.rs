@@ -12,7 +12,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::value::{Advertise, Listen};
-use super::{floating, raw};
+use super::{NodeConfig, bot, floating, raw};
 
 /// Maximum number of interfaces of a node, including those that reloads have removed since its
 /// start.
@@ -27,7 +27,7 @@ pub(super) struct InterfaceParts {
 
 /// Converts the interfaces in the order of their names, so that ids do not depend on the order of
 /// the file. Names that the running node knows keep their ids; new ones come after them.
-pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<InterfaceParts> {
+pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, node: &str) -> Vec<InterfaceParts> {
     if file.interface.is_empty() {
         cx.dependent(0..0, "there is no [[interface]]");
     }
@@ -43,19 +43,26 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<InterfacePa
     }
     let known = cx.surroundings.interfaces;
     let mut next = known.len();
-    let mut interfaces = Vec::new();
-    for raw in sorted {
-        let index = known.iter().position(|name| **name == **raw.name.get_ref());
-        let index = index.unwrap_or_else(|| {
+    let mut index_of = |wanted: &str| {
+        known.iter().position(|name| **name == *wanted).unwrap_or_else(|| {
             next += 1;
             next - 1
-        });
+        })
+    };
+    let mut interfaces = Vec::new();
+    for raw in sorted {
+        let index = index_of(raw.name.get_ref());
         if index >= INTERFACES_MAX {
             let message =
                 format!("more than {INTERFACES_MAX} interfaces since the node was started");
             cx.problem(raw.name.span(), message);
         }
         interfaces.push(parts(cx, index, file, raw));
+    }
+    if bot::exists(file) {
+        let id = InterfaceId(u16::try_from(index_of(bot::INTERFACE)).unwrap_or(u16::MAX));
+        let (interface, media) = bot::interface(id, node);
+        interfaces.push(InterfaceParts { interface, media: vec![media] });
     }
     interfaces
 }
@@ -235,7 +242,7 @@ pub(super) fn media(
     cx: &mut Context<'_>,
     file: &raw::File,
     interfaces: &[InterfaceParts],
-    shards: usize,
+    node: &NodeConfig,
 ) -> media_anchor::config::Config {
     let m = &file.media;
     let default = Dscp::default();
@@ -255,7 +262,7 @@ pub(super) fn media(
     let cores = cx.surroundings.cores.max(1);
     media_anchor::config::Config {
         relay_threads: cx.bounded(m.relay_threads.as_ref(), cores, 1..=256),
-        shards,
+        shards: node.shards,
         max_sessions: cx.bounded(m.max_sessions.as_ref(), base.max_sessions, 1..=1_000_000),
         workers: cx.bounded(m.codec_threads.as_ref(), cores, 1..=256),
         transcode_max: cx.bounded(m.transcode_max.as_ref(), 10_000, 0..=1_000_000),
@@ -270,6 +277,7 @@ pub(super) fn media(
         policy: AddressPolicy {
             allow_local: m.allow_local,
             deny: m.deny.iter().map(|n| (n.0.addr(), n.0.prefix_len())).collect(),
+            internal: bot::exists(file).then(|| bot::media_addresses(&node.name)),
         },
         recordings: super::recording::directory(cx, file),
         steer: m.sockets == raw::MediaSockets::Auto,

@@ -10,6 +10,7 @@
 mod acme;
 mod alarms;
 mod audio;
+mod bot;
 mod captures;
 mod class;
 mod cloud;
@@ -79,6 +80,7 @@ use sbc_core::routing::{BuildError, RouteTarget, Table};
 use sbc_files::tables::Text;
 
 pub use alarms::AlarmThresholds;
+pub use bot::BotConfig;
 pub use console::{ConsoleConfig, OidcConfig};
 pub use control::ControlConfig;
 pub use decks::DeckFiles;
@@ -126,6 +128,7 @@ pub struct Config {
     pub signer: Option<sbc_policy::stir::KeyConfig>,
     /// The services for new calls.
     pub services: sbc_policy::services::ServicesConfig,
+    pub bots: Vec<BotConfig>,
     pub guard: sbc_core::guard::GuardConfig,
     pub ban_set: BanSetConfig,
     pub overload: sbc_core::guard::OverloadConfig,

@@ -36,6 +36,8 @@ pub(super) struct Trunk {
     /// are resolved by RFC 3263. A trunk without peers only sends requests to the SBC.
     #[serde(default)]
     pub(super) peers: Vec<Spanned<PeerText>>,
+    /// A [voice bot](bots.md) in place of `interface` and `peers`.
+    pub(super) bot: Option<Spanned<super::bot::Bot>>,
     /// The sources of its requests: `ADDR`, `NET/LEN`, `ADDR:PORT` or `NET/LEN:PORT` (source
     /// port), `tcp://…`. The longest network on the interface wins. Default: the peers.
     #[serde(default)]
@@ -242,6 +244,9 @@ pub(super) struct Trunk {
 impl Trunk {
     /// The name of its interface; empty if it has none, which `trunk.rs` reports.
     pub(super) fn interface_name(&self) -> &str {
+        if self.bot.is_some() {
+            return super::bot::INTERFACE;
+        }
         self.interface.as_ref().map_or("", |name| name.get_ref())
     }
 }

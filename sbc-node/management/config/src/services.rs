@@ -307,6 +307,17 @@ pub(super) fn endpoint(
     if let Err(problem) = sbc_http::check(url.get_ref().expose()) {
         cx.problem(url.span(), problem);
     }
+    credentials(cx, url, ca, secret, token)
+}
+
+/// Like [`endpoint`], for a URL that the caller has checked.
+pub(super) fn credentials(
+    cx: &mut Context<'_>,
+    url: &Spanned<UrlText>,
+    ca: Option<&Spanned<PathBuf>>,
+    secret: Option<&Spanned<SecretText>>,
+    token: Option<&Spanned<SecretText>>,
+) -> Endpoint {
     for text in [secret, token].into_iter().flatten() {
         if text.get_ref().expose().is_empty() {
             cx.problem(text.span(), "the text is empty");

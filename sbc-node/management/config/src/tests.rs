@@ -8,6 +8,7 @@ use super::*;
 mod acme;
 mod alarms;
 mod audio;
+mod bots;
 mod changes;
 mod console;
 mod lookups;

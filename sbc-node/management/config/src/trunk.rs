@@ -16,7 +16,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
-use super::{CallCheck, captures, decks, raw, registrar};
+use super::{CallCheck, bot, captures, decks, raw, registrar};
 
 /// All trunks of the file, in its order.
 pub(super) fn convert(
@@ -28,6 +28,9 @@ pub(super) fn convert(
         let trunk = trunk.get_ref();
         let mut config = one(cx, file, trunk, interfaces);
         config.audio = super::audio::of_trunk(cx, file, trunk);
+        if trunk.bot.is_some() {
+            bot::complete(&mut config);
+        }
         if config.users && trunk.latch == Latch::Auto {
             // Most phones are behind NAT, and the address in their SDP is then wrong.
             config.latch = Latch::Force;
@@ -67,16 +70,17 @@ fn one(
     let lacks_class = raw.class.as_ref().is_some_and(|name| {
         file.class.iter().all(|class| class.get_ref().name.get_ref() != name.get_ref())
     });
+    let needs_peers = !lacks_class && raw.bot.is_none();
     let parts = interfaces.iter().find(|d| *d.interface.name == *raw.interface_name());
     match &raw.interface {
         Some(name) if parts.is_none() => {
             cx.dependent(name.span(), format!("there is no interface \"{name}\""));
         }
         Some(_) => {}
-        None if lacks_class => {}
+        None if !needs_peers => {}
         None => cx.dependent(raw.name.span(), "missing key \"interface\""),
     }
-    if raw.peers.is_empty() && raw.sources.is_empty() && users.is_none() && !lacks_class {
+    if raw.peers.is_empty() && raw.sources.is_empty() && users.is_none() && needs_peers {
         cx.dependent(raw.name.span(), "the trunk has neither peers nor sources");
     }
     if raw.outbound_only && (users.is_some() || !raw.sources.is_empty()) {

@@ -2,7 +2,7 @@
 //! value; the edge owns the socket behind it.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -309,6 +309,9 @@ impl Host {
     }
 }
 
+/// Our address towards a peer inside the process. No socket has it: its messages pass by queues.
+pub const INTERNAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 83, 66, 67)), 5060);
+
 /// A listening socket of the edge, and the address that we advertise for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
@@ -343,6 +346,11 @@ pub struct Interface {
 }
 
 impl Interface {
+    /// The listeners that need a socket.
+    pub fn sockets(&self) -> impl Iterator<Item = &Listener> {
+        self.listeners.iter().filter(|listener| listener.local != INTERNAL)
+    }
+
     /// The listeners with the transport and address family of `target`. Retired ones come last.
     fn fitting(&self, target: &Target) -> impl Iterator<Item = &Listener> + Clone {
         let (transport, is_ipv4) = (target.transport, target.addr.is_ipv4());

@@ -27,6 +27,14 @@ credentials = [
 rates = { sql = "SELECT 1", database = "host=db.example password=§" }
 headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
 
+[[trunk]]
+name = "assistant"
+bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§" }
+
+[[class]]
+name = "bots"
+bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§" }
+
 [[class]]
 name = "clouds"
 credentials = [

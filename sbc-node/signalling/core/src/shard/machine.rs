@@ -490,6 +490,11 @@ impl Core {
         self.calls.find(id).map(CallSummary::of)
     }
 
+    /// The call in which a dialog has this local tag.
+    pub fn call_of(&self, tag: &str) -> Option<CallId> {
+        self.env.dialogs.find(tag).map(|dialog| dialog.call.id)
+    }
+
     /// Changes a call that is up. Drain [`Core::poll`] afterwards.
     ///
     /// # Errors

@@ -71,7 +71,7 @@ impl<M: Machine> Shard<M> {
     pub(super) fn listen(&mut self, interfaces: Arc<[Interface]>) -> io::Result<()> {
         let mut opened = Vec::new();
         for interface in interfaces.iter() {
-            for listener in &interface.listeners {
+            for listener in interface.sockets() {
                 opened.push(open(interface.id, listener, &self.transport)?);
             }
         }

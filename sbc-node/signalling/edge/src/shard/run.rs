@@ -110,6 +110,10 @@ pub trait NodeHandle: Send {
         let _ = (flow, data);
         None
     }
+    /// Gives a message to the peer inside the process; false if there is none.
+    fn send_internal(&mut self, _: &Flow, _: Bytes) -> bool {
+        false
+    }
     /// Whether another node holds a floating address.
     fn is_held_elsewhere(&self, _: IpAddr) -> bool {
         false

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use sbc_core::contract::{Destination, Input, SendError, SendToken};
-use sbc_core::net::{ConnId, Flow, InterfaceId, Target, Transport};
+use sbc_core::net::{ConnId, Flow, INTERNAL, InterfaceId, Target, Transport};
 
 use super::Machine;
 use super::command::Command;
@@ -59,6 +59,13 @@ impl<M: Machine> Shard<M> {
         token: Option<SendToken>,
         now: Instant,
     ) -> Result<(), SendError> {
+        if flow.local == INTERNAL {
+            return self
+                .node
+                .send_internal(&flow, data)
+                .then_some(())
+                .ok_or(SendError::Unreachable);
+        }
         let is_elsewhere = || self.node.is_held_elsewhere(flow.local.ip());
         if token.is_some_and(|token| !self.held_back.may_send(now, token, is_elsewhere)) {
             return Err(SendError::Unreachable);
@@ -126,7 +133,7 @@ impl<M: Machine> Shard<M> {
         let remote = target.addr;
         match target.transport {
             Transport::Udp => {
-                let bound = || self.udp.iter().flatten().map(UdpListener::local);
+                let bound = || self.udp.iter().flatten().map(UdpListener::local).chain([INTERNAL]);
                 let local = self.local_for(interface, &target, bound);
                 let local = local.ok_or(SendError::Unreachable)?;
                 let flow = Flow { interface, transport: Transport::Udp, local, remote, conn: None };

@@ -8,7 +8,7 @@ use crate::b2bua::env::Cx;
 use crate::contract::{ReplicatedCall, ReplicatedLeg};
 use crate::dialog::Dialog;
 use crate::invite_dialog::InviteDialog;
-use crate::net::{InterfaceId, Listener, Target};
+use crate::net::{INTERNAL, InterfaceId, Listener, Target};
 use crate::routing::Trunk;
 use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
@@ -97,6 +97,10 @@ pub(super) fn interface_by_name(cx: &Cx<'_>, name: &str) -> Option<InterfaceId> 
 /// lack the Contact; for them this is `true`, and only the media decides.
 pub(crate) fn knows_our_contact(cx: &Cx<'_>, record: &ReplicatedLeg) -> bool {
     let Some(id) = interface_by_name(cx, &record.interface) else { return false };
+    // A peer inside the process has ended with the former node, and a re-INVITE makes the next one.
+    if record.our_address == Some(INTERNAL) {
+        return false;
+    }
     record.contact.is_empty() || listener_of(cx, id, record).is_some()
 }
 

@@ -1,0 +1,213 @@
+//! A configured bot, and the opening of a WebSocket to it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use parking_lot::Mutex;
+use sbc_base::secret::Secret;
+use sbc_stream::{Stream, Tls};
+use sha1::Sha1;
+use socket2::SockRef;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
+use tokio_tungstenite::tungstenite::handshake::client::Request;
+use tokio_tungstenite::tungstenite::http::{HeaderValue, header};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::{WebSocketStream, client_async_with_config, tungstenite};
+
+use crate::stats::{Stats, count};
+
+pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+/// The kernel would otherwise keep minutes of audio for a bot that does not read.
+const SEND_BUFFER_BYTES: usize = 32 * 1024;
+const READ_BUFFER_BYTES: usize = 4 * 1024;
+
+pub(crate) type Socket = WebSocketStream<Stream>;
+
+/// The keys of a trunk's `bot`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BotSettings {
+    pub trunk: Arc<str>,
+    /// See [`Path::peer`](crate::Path::peer).
+    pub peer: SocketAddr,
+    pub url: String,
+    pub ca: Option<PathBuf>,
+    pub secret: Option<Secret>,
+    pub token: Option<Secret>,
+    pub timeout: Duration,
+    pub on_loss: Option<Arc<str>>,
+}
+
+/// The reason why a bot cannot be used. It never has the URL or the token.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error("its url cannot be used")]
+    Url,
+    #[error("its token cannot be sent in a header")]
+    Token,
+    #[error(transparent)]
+    Authorities(#[from] io::Error),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
+
+/// The reason why no WebSocket was opened. Callers may see these words, so they name no host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error("Bot Cannot Be Reached")]
+    Unreachable,
+    #[error("Bot Does Not Answer In Time")]
+    Timeout,
+    #[error("TLS With The Bot Failed")]
+    Tls,
+    #[error("Bot Refuses The WebSocket With HTTP {0}")]
+    Refused(u16),
+    #[error("Bot Does Not Speak WebSocket")]
+    Protocol,
+}
+
+/// The part of a bot that outlasts changes of its settings.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) stats: Arc<Stats>,
+    /// The cause, if the last attempt to connect has failed.
+    pub(crate) failure: Mutex<Option<String>>,
+}
+
+/// A bot that is ready for calls.
+pub struct Bot {
+    pub(crate) settings: BotSettings,
+    pub(crate) health: Arc<Health>,
+    /// `None` for `ws://`.
+    tls: Option<Tls>,
+}
+
+impl Bot {
+    /// Reads the authorities, so it may block.
+    ///
+    /// # Errors
+    /// See [`SetupError`].
+    pub fn new(settings: BotSettings) -> Result<Bot, SetupError> {
+        let tls = match request(&settings)?.uri().scheme_str() {
+            Some("ws") => None,
+            Some("wss") => Some(Tls::new(sbc_files::tls::authorities(settings.ca.as_deref())?)?),
+            Some(_) | None => return Err(SetupError::Url),
+        };
+        Ok(Bot { settings, health: Arc::default(), tls })
+    }
+
+    pub(crate) async fn connect(&self, within: Duration) -> Result<Socket, ConnectError> {
+        let opened = tokio::time::timeout(within, self.open()).await;
+        let late = || (ConnectError::Timeout, format!("no answer in {} ms", within.as_millis()));
+        match opened.unwrap_or_else(|_| Err(late())) {
+            Ok(socket) => {
+                count(&self.health.stats.connected);
+                *self.health.failure.lock() = None;
+                Ok(socket)
+            }
+            Err((error, cause)) => {
+                count(&self.health.stats.failed);
+                if self.health.failure.lock().replace(cause.clone()).is_none() {
+                    tracing::warn!(trunk = %self.settings.trunk, %cause, "cannot connect to a bot");
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// The error has the cause for the operator too.
+    async fn open(&self) -> Result<Socket, (ConnectError, String)> {
+        let unreachable = |error: io::Error| (ConnectError::Unreachable, error.to_string());
+        let request = request(&self.settings).map_err(io::Error::other).map_err(unreachable)?;
+        let host = request.uri().host().unwrap_or_default();
+        let port = request.uri().port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let tcp = sbc_stream::tcp(host, port).await.map_err(unreachable)?;
+        SockRef::from(&tcp).set_send_buffer_size(SEND_BUFFER_BYTES).map_err(unreachable)?;
+        let mut stream: Stream = Box::new(tcp);
+        if let Some(tls) = &self.tls {
+            let secured = tls.secure(stream, host).await;
+            stream = secured.map_err(|error| (ConnectError::Tls, format!("TLS: {error}")))?;
+        }
+        match client_async_with_config(request, stream, Some(limits())).await {
+            Ok((socket, _)) => Ok(socket),
+            Err(tungstenite::Error::Http(response)) => {
+                let status = response.status();
+                Err((ConnectError::Refused(status.as_u16()), format!("it answers HTTP {status}")))
+            }
+            Err(error) => Err((ConnectError::Protocol, error.to_string())),
+        }
+    }
+}
+
+pub(crate) fn limits() -> WebSocketConfig {
+    WebSocketConfig::default()
+        .read_buffer_size(READ_BUFFER_BYTES)
+        .write_buffer_size(0)
+        .max_message_size(Some(MESSAGE_BYTES_MAX))
+        .max_frame_size(Some(MESSAGE_BYTES_MAX))
+}
+
+fn request(settings: &BotSettings) -> Result<Request, SetupError> {
+    let mut request = settings.url.as_str().into_client_request().map_err(|_| SetupError::Url)?;
+    let value = |text: String| HeaderValue::try_from(text).map_err(|_| SetupError::Token);
+    if let Some(token) = &settings.token {
+        let bearer = value(format!("Bearer {}", token.expose()))?;
+        request.headers_mut().insert(header::AUTHORIZATION, bearer);
+    }
+    if let Some(secret) = &settings.secret {
+        request
+            .headers_mut()
+            .insert("x-twilio-signature", value(signature(secret, &settings.url))?);
+    }
+    Ok(request)
+}
+
+/// Twilio's signature of a request without parameters.
+fn signature(secret: &Secret, url: &str) -> String {
+    // HMAC takes keys of any length.
+    let Ok(mac) = Hmac::<Sha1>::new_from_slice(secret.expose().as_bytes()) else {
+        return String::new();
+    };
+    BASE64.encode(&mac.chain_update(url).finalize().into_bytes())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn settings(url: &str) -> BotSettings {
+        BotSettings {
+            trunk: "assistant".into(),
+            peer: ([127, 1, 2, 3], 5060).into(),
+            url: url.to_owned(),
+            ca: None,
+            secret: None,
+            token: None,
+            timeout: Duration::from_secs(3),
+            on_loss: None,
+        }
+    }
+
+    #[test]
+    fn the_request_has_the_token_and_the_signature_that_twilios_library_computes() {
+        let request = request(&BotSettings {
+            secret: Some(Secret::new("12345")),
+            token: Some(Secret::new("t0")),
+            ..settings("wss://bot.example.net/ws?tenant=7")
+        });
+        let request = request.expect("a request");
+        assert_eq!(request.headers()["authorization"], "Bearer t0");
+        assert_eq!(request.headers()["x-twilio-signature"], "n+DHf+DYV6InS/xQYgnu3rtz4Nk=");
+    }
+
+    #[test]
+    fn a_token_with_a_line_break_is_refused() {
+        let token = Some(Secret::new("t0\r\nHost: x"));
+        let bot = Bot::new(BotSettings { token, ..settings("ws://127.0.0.1/") });
+        assert!(matches!(bot, Err(SetupError::Token)));
+    }
+}

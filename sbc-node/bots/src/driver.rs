@@ -1,0 +1,100 @@
+//! The task of one call: connects its [`Session`] to the shards, the relay, the bot and the clock.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Instant;
+
+use sbc_sip::sip::Message;
+use tokio::sync::mpsc;
+
+use crate::bot::Bot;
+use crate::link::Link;
+use crate::sbc::{Path, Sbc};
+use crate::session::{Input, Output, Session};
+
+/// The packets of the relay that are read for one frame.
+const PACKETS_MAX: usize = 64;
+
+/// The RTP port of a call. It is read at each frame, so that a packet costs no wake-up.
+pub(crate) struct RtpPort {
+    socket: UdpSocket,
+    pub(crate) address: SocketAddr,
+}
+
+impl RtpPort {
+    pub(crate) fn open(address: SocketAddr) -> io::Result<RtpPort> {
+        let socket = UdpSocket::bind(address)?;
+        socket.set_nonblocking(true)?;
+        let address = socket.local_addr()?;
+        // A connected socket takes packets of nobody else. The relay's port comes with the offer.
+        socket.connect(address)?;
+        Ok(RtpPort { socket, address })
+    }
+}
+
+pub(crate) struct Driver {
+    pub(crate) session: Session,
+    pub(crate) bot: Arc<Bot>,
+    pub(crate) sbc: Arc<dyn Sbc>,
+    pub(crate) path: Path,
+    pub(crate) rtp: RtpPort,
+    /// It closes when the call has left this node.
+    pub(crate) inbox: mpsc::Receiver<(Path, Message)>,
+}
+
+impl Driver {
+    pub(crate) async fn run(mut self) {
+        let mut link = Link::default();
+        let mut timer = std::pin::pin!(tokio::time::sleep_until(Instant::now().into()));
+        loop {
+            self.drain(&mut link);
+            let Some(deadline) = self.session.deadline() else { return };
+            if timer.deadline() != deadline.into() {
+                timer.as_mut().reset(deadline.into());
+            }
+            let input = tokio::select! {
+                biased;
+                received = self.inbox.recv() => match received {
+                    Some((path, message)) => {
+                        self.path = path;
+                        Input::Sip(Box::new(message))
+                    }
+                    None => Input::Left,
+                },
+                () = &mut timer => {
+                    self.receive_rtp();
+                    link.refill();
+                    Input::Tick
+                }
+                event = link.next() => Input::Link(event),
+            };
+            self.session.handle(Instant::now(), input);
+        }
+    }
+
+    fn receive_rtp(&mut self) {
+        let now = Instant::now();
+        let mut packet = [0; 2_048];
+        for _ in 0..PACKETS_MAX {
+            let Ok(length) = self.rtp.socket.recv(&mut packet) else { return };
+            self.session.handle(now, Input::Rtp(&packet[..length]));
+        }
+    }
+
+    fn drain(&mut self, link: &mut Link) {
+        while let Some(output) = self.session.poll() {
+            match output {
+                Output::Sip(message) => self.sbc.send(self.path, message),
+                Output::Relay(address) => {
+                    if let Err(error) = self.rtp.socket.connect(address) {
+                        tracing::error!(%error, "the gateway to bots cannot reach the relay");
+                    }
+                }
+                // The relay closes its port a moment before the BYE comes.
+                Output::Rtp(packet) => _ = self.rtp.socket.send(&packet),
+                Output::Link(order) => link.carry_out(order, &self.bot),
+            }
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! The WebSocket of one call, with the bounds on a bot that floods or does not read.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{SinkExt as _, StreamExt as _};
+use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
+use tokio_tungstenite::tungstenite::{Error, Message};
+
+use crate::bot::{Bot, ConnectError, Socket};
+use crate::session::{CloseCode, LinkEvent, LinkOrder, Loss};
+use crate::stats::{Stats, count};
+
+/// The frames of audio that wait for a bot: 2 s. The oldest one gives way.
+const FRAMES_MAX: usize = 100;
+/// The bytes that wait for a bot. Only its own marks can reach this.
+const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The bytes that are read in each frame of 20 ms, 300 times real time. A flood thus delays no other call.
+const CREDIT_BYTES: isize = 64 * 1024;
+/// The least that a message costs.
+const MESSAGE_COST_BYTES: usize = 256;
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) enum Link {
+    #[default]
+    Down,
+    Connecting(BoxFuture<'static, Result<Connection, ConnectError>>),
+    Open(Box<Connection>),
+}
+
+impl Link {
+    pub(crate) fn carry_out(&mut self, order: LinkOrder, bot: &Arc<Bot>) {
+        match (order, &mut *self) {
+            (LinkOrder::Connect(within), _) => {
+                let bot = Arc::clone(bot);
+                *self = Link::Connecting(Box::pin(async move {
+                    Ok(Connection::new(bot.connect(within).await?, &bot.health.stats))
+                }));
+            }
+            (LinkOrder::Close(code), _) => {
+                if let Link::Open(connection) = std::mem::take(self) {
+                    tokio::spawn(tokio::time::timeout(CLOSE_WITHIN, connection.close(code)));
+                }
+            }
+            (LinkOrder::Audio(text), Link::Open(connection)) => connection.queue(text, true),
+            (LinkOrder::Text(text), Link::Open(connection)) => connection.queue(text, false),
+            (LinkOrder::Ping, Link::Open(connection)) => {
+                connection.outbox.push_front((Message::Ping(Bytes::new()), false));
+            }
+            (_, Link::Down | Link::Connecting(_)) => {}
+        }
+    }
+
+    /// Allows more to be read. Call it for each frame.
+    pub(crate) fn refill(&mut self) {
+        if let Link::Open(connection) = self {
+            connection.credit = CREDIT_BYTES.min(connection.credit + CREDIT_BYTES);
+        }
+    }
+
+    /// Sends what is queued, and waits for the next event. It may be cancelled.
+    pub(crate) async fn next(&mut self) -> LinkEvent {
+        poll_fn(|cx| match self {
+            Link::Down => Poll::Pending,
+            Link::Open(connection) => connection.poll(cx),
+            Link::Connecting(connecting) => {
+                let (link, event) = match ready!(connecting.as_mut().poll(cx)) {
+                    Ok(connection) => (Link::Open(Box::new(connection)), LinkEvent::Opened),
+                    Err(error) => (Link::Down, LinkEvent::Failed(error)),
+                };
+                *self = link;
+                Poll::Ready(event)
+            }
+        })
+        .await
+    }
+}
+
+pub(crate) struct Connection {
+    socket: Socket,
+    /// The messages that wait, and whether each is audio.
+    outbox: VecDeque<(Message, bool)>,
+    frames: usize,
+    bytes: usize,
+    credit: isize,
+    stats: Arc<Stats>,
+}
+
+impl Connection {
+    fn new(socket: Socket, stats: &Arc<Stats>) -> Connection {
+        count(&stats.open);
+        let stats = Arc::clone(stats);
+        let outbox = VecDeque::new();
+        Connection { socket, outbox, frames: 0, bytes: 0, credit: CREDIT_BYTES, stats }
+    }
+
+    fn queue(&mut self, text: String, is_audio: bool) {
+        self.bytes += text.len();
+        self.frames += usize::from(is_audio);
+        self.outbox.push_back((Message::text(text), is_audio));
+        if self.frames > FRAMES_MAX
+            && let Some(oldest) = self.outbox.iter().position(|(_, is_audio)| *is_audio)
+        {
+            self.take(oldest);
+            count(&self.stats.not_sent);
+        }
+    }
+
+    fn take(&mut self, index: usize) -> Option<Message> {
+        let (message, is_audio) = self.outbox.remove(index)?;
+        self.bytes -= message.len();
+        self.frames -= usize::from(is_audio);
+        Some(message)
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<LinkEvent> {
+        if self.bytes > OUTBOX_BYTES_MAX {
+            return Poll::Ready(LinkEvent::Lost(Loss::Deaf));
+        }
+        // A failed write is no loss yet: the bot's last audio and its close frame may still be unread.
+        let _ = self.poll_send(cx);
+        while self.credit > 0 {
+            let event = match ready!(self.socket.poll_next_unpin(cx)) {
+                Some(Ok(message)) => {
+                    let cost = message.len().max(MESSAGE_COST_BYTES);
+                    self.credit = self.credit.saturating_sub_unsigned(cost);
+                    event_of(message)
+                }
+                Some(Err(Error::Capacity(_))) => Some(LinkEvent::Lost(Loss::TooLarge)),
+                Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => {
+                    Some(LinkEvent::Lost(Loss::Broken))
+                }
+                Some(Err(Error::Protocol(_) | Error::Utf8(_))) => {
+                    Some(LinkEvent::Lost(Loss::Garbled))
+                }
+                Some(Err(_)) => Some(LinkEvent::Lost(Loss::Broken)),
+            };
+            if let Some(event) = event {
+                return Poll::Ready(event);
+            }
+        }
+        Poll::Pending
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        while !self.outbox.is_empty() {
+            ready!(self.socket.poll_ready_unpin(cx))?;
+            if let Some(message) = self.take(0) {
+                self.socket.start_send_unpin(message)?;
+            }
+        }
+        self.socket.poll_flush_unpin(cx)
+    }
+
+    async fn close(mut self: Box<Self>, code: CloseCode) {
+        let frame = CloseFrame { code: (code as u16).into(), reason: "".into() };
+        self.outbox.push_back((Message::Close(Some(frame)), false));
+        let _ = poll_fn(|cx| self.poll_send(cx)).await;
+        // RFC 6455 §7.1.1: the server closes first. A reset could destroy our last messages.
+        while let Some(Ok(_)) = self.socket.next().await {}
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.stats.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn event_of(message: Message) -> Option<LinkEvent> {
+    match message {
+        Message::Text(text) => Some(LinkEvent::Text(text.as_str().to_owned())),
+        Message::Binary(_) => Some(LinkEvent::Binary),
+        Message::Pong(_) => Some(LinkEvent::Pong),
+        Message::Close(frame) => Some(match frame.map(|frame| u16::from(frame.code)) {
+            None | Some(1_000) => LinkEvent::HungUp,
+            Some(code) => LinkEvent::Lost(Loss::Closed(code)),
+        }),
+        Message::Ping(_) | Message::Frame(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use sbc_stream::Stream;
+    use tokio_tungstenite::tungstenite::protocol::Role;
+
+    use super::*;
+    use crate::bot::{MESSAGE_BYTES_MAX, limits};
+
+    /// Our connection and the bot's end, with room for this many bytes between them.
+    async fn pair(bytes: usize) -> (Connection, Socket) {
+        let (ours, theirs) = tokio::io::duplex(bytes);
+        let ours = Socket::from_raw_socket(Box::new(ours) as Stream, Role::Client, Some(limits()));
+        let theirs = Socket::from_raw_socket(Box::new(theirs) as Stream, Role::Server, None);
+        (Connection::new(ours.await, &Arc::default()), theirs.await)
+    }
+
+    fn ready_event(connection: &mut Connection) -> Option<LinkEvent> {
+        tokio::task::unconstrained(poll_fn(|cx| connection.poll(cx))).now_or_never()
+    }
+
+    #[tokio::test]
+    async fn a_bot_that_does_not_read_loses_the_oldest_audio_and_nothing_else() {
+        let (mut ours, mut bot) = pair(1).await;
+        for number in 0..500 {
+            ours.queue(number.to_string(), number != 7);
+            assert_eq!(ready_event(&mut ours), None);
+        }
+        let stats = Arc::clone(&ours.stats);
+        tokio::spawn(Box::new(ours).close(CloseCode::Normal));
+        let mut read = Vec::new();
+        while let Some(Ok(Message::Text(text))) = bot.next().await {
+            read.push(text.parse::<u32>().expect("a number"));
+        }
+        assert_eq!(read, Vec::from_iter([0, 7].into_iter().chain(400..500)));
+        assert_eq!(stats.not_sent.load(Ordering::Relaxed), 398);
+    }
+
+    #[tokio::test]
+    async fn a_bot_that_reads_none_of_its_marks_is_lost() {
+        let (mut ours, _bot) = pair(1).await;
+        (0..3_000).for_each(|_| ours.queue("m".repeat(1_000), false));
+        assert_eq!(ready_event(&mut ours), Some(LinkEvent::Lost(Loss::Deaf)));
+    }
+
+    #[tokio::test]
+    async fn a_flood_is_read_in_portions() {
+        let (ours, mut bot) = pair(1 << 20).await;
+        for _ in 0..600 {
+            bot.send(Message::text("{}")).await.expect("sent");
+        }
+        let mut link = Link::Open(Box::new(ours));
+        let portions = [(); 3].map(|()| {
+            link.refill();
+            std::iter::from_fn(|| tokio::task::unconstrained(link.next()).now_or_never()).count()
+        });
+        assert_eq!(portions, [256, 256, 88]);
+    }
+
+    #[tokio::test]
+    async fn only_a_normal_close_is_a_hang_up() {
+        let close = |code: u16| Some(CloseFrame { code: code.into(), reason: "".into() });
+        let ends = [
+            (Some(Message::Close(None)), LinkEvent::HungUp),
+            (Some(Message::Close(close(1_000))), LinkEvent::HungUp),
+            (Some(Message::Close(close(1_011))), LinkEvent::Lost(Loss::Closed(1_011))),
+            (
+                Some(Message::text("x".repeat(MESSAGE_BYTES_MAX + 1))),
+                LinkEvent::Lost(Loss::TooLarge),
+            ),
+            (None, LinkEvent::Lost(Loss::Broken)),
+        ];
+        for (last, event) in ends {
+            let (mut ours, mut bot) = pair(2 * MESSAGE_BYTES_MAX).await;
+            if let Some(last) = last {
+                bot.send(last).await.expect("sent");
+            }
+            drop(bot);
+            ours.queue("audio".to_owned(), true);
+            assert_eq!(ready_event(&mut ours), Some(event));
+        }
+    }
+}

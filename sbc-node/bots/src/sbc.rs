@@ -1,0 +1,28 @@
+//! The gateway's view of the rest of the node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use media_types::InterfaceId;
+
+/// The way by which a SIP message has come to the gateway, and by which its answer goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Path {
+    pub shard: usize,
+    pub interface: InterfaceId,
+    /// The address that stands for the bot in its trunk. No socket has it.
+    pub peer: SocketAddr,
+}
+
+/// The shards of this node.
+pub trait Sbc: Send + Sync + 'static {
+    /// Gives a SIP message to a shard, without blocking. It may be lost, but must never reach another
+    /// node: the call may have moved there, and has another connection to its bot then.
+    fn send(&self, path: Path, message: Bytes);
+
+    /// For each of the core's tags, the id of its call, if that is on this node. `None` if a shard does not
+    /// answer.
+    fn calls(&self, tags: Arc<[Arc<str>]>) -> BoxFuture<'_, Option<Vec<Option<String>>>>;
+}

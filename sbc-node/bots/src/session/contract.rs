@@ -1,0 +1,97 @@
+//! The inputs and outputs of a [`Session`](super::Session).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sbc_sip::sip::Message;
+
+use super::playout::Budget;
+use crate::bot::{BotSettings, ConnectError};
+use crate::stats::Stats;
+
+/// The status and the reason phrase with which an INVITE is refused.
+pub(crate) type Refusal = (u16, &'static str);
+
+pub(crate) struct Setup {
+    pub(crate) settings: BotSettings,
+    /// The id of the call in CDRs and in the API.
+    pub(crate) call: String,
+    /// Our RTP port.
+    pub(crate) rtp: SocketAddr,
+    /// A random number for tags and ids.
+    pub(crate) seed: u64,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) budget: Budget,
+}
+
+pub(crate) enum Input<'a> {
+    Sip(Box<Message>),
+    Rtp(&'a [u8]),
+    Link(LinkEvent),
+    /// The deadline has come.
+    Tick,
+    /// The shards no longer have the call, and have sent no BYE.
+    Left,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LinkEvent {
+    Opened,
+    Failed(ConnectError),
+    Text(String),
+    Binary,
+    Pong,
+    /// The bot has closed the WebSocket normally.
+    HungUp,
+    Lost(Loss),
+}
+
+/// The reason why an open WebSocket is of no use any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Loss {
+    #[error("the connection broke")]
+    Broken,
+    #[error("the bot closed it with code {0}")]
+    Closed(u16),
+    #[error("the bot answers no ping")]
+    Silent,
+    #[error("the bot does not read")]
+    Deaf,
+    #[error("the bot sent a message above 1 MiB")]
+    TooLarge,
+    #[error("the bot breaks the rules of WebSocket")]
+    Garbled,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Sip(Bytes),
+    /// RTP goes to this port of the relay from now on, and comes only from it.
+    Relay(SocketAddr),
+    Rtp(Vec<u8>),
+    Link(LinkOrder),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum LinkOrder {
+    /// Opens a WebSocket within this time.
+    Connect(Duration),
+    /// A message that may be dropped.
+    Audio(String),
+    Text(String),
+    Ping,
+    /// Also ends an attempt to connect. No event follows.
+    Close(CloseCode),
+}
+
+/// RFC 6455 §7.4.1, and the registry of IANA.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CloseCode {
+    Normal = 1_000,
+    Error = 1_011,
+    TooLarge = 1_009,
+    /// Another node goes on with the call.
+    Restart = 1_012,
+}

@@ -1,0 +1,163 @@
+//! The gateway's side of a SIP dialog with the core. The core is the only peer, so there are no routes
+//! and no forks.
+//!
+//! Our Contact holds the parameters for the bot. The core replicates it with the dialog, and its re-INVITE
+//! after a takeover brings them to the next node's gateway.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use data_encoding::BASE64URL_NOPAD;
+use sbc_sip::sip::{self, Builder, HeaderName, Message, Method, NameAddr};
+
+use super::Refusal;
+use crate::twilio::Parameters;
+
+const PARAMETER_BYTES_MAX: usize = 1_024;
+/// RFC 3261 §17.1.1.1: T1, and 64 times that.
+const REPEAT_EVERY: Duration = Duration::from_millis(500);
+const REPEAT_FOR: Duration = Duration::from_secs(32);
+
+pub(super) struct Dialog {
+    pub(super) parameters: Parameters,
+    peer: SocketAddr,
+    contact: String,
+    call_id: String,
+    tag: String,
+    local: String,
+    remote: String,
+    target: String,
+    seq: u32,
+}
+
+impl Dialog {
+    /// `invite` begins the dialog, or continues one of another node.
+    pub(super) fn new(invite: &Message, peer: SocketAddr, tag: u64) -> Result<Dialog, Refusal> {
+        const MALFORMED: Refusal = (400, "");
+        let header = |name| invite.header(name).ok_or(MALFORMED);
+        let tag = invite.to_tag().map_or_else(|| format!("{tag:x}"), str::to_owned);
+        let (parameters, local) = match invite.to_tag() {
+            Some(_) => (resumed(invite).ok_or((481, ""))?, header(HeaderName::To)?.to_owned()),
+            None => (parameters(invite), format!("{};tag={tag}", header(HeaderName::To)?)),
+        };
+        let packed = serde_json::to_vec(&parameters).map_err(|_| MALFORMED)?;
+        if packed.len() > PARAMETER_BYTES_MAX {
+            return Err((503, "Headers For The Bot Exceed 1 KiB"));
+        }
+        Ok(Dialog {
+            parameters,
+            peer,
+            contact: format!("<sip:bot@{peer};p={}>", BASE64URL_NOPAD.encode(&packed)),
+            call_id: header(HeaderName::CallId)?.to_owned(),
+            tag,
+            local,
+            remote: header(HeaderName::From)?.to_owned(),
+            target: invite.contact().ok().flatten().ok_or(MALFORMED)?.uri_str.to_owned(),
+            // The core's numbers leap at each takeover, so ours follow those of the former gateway.
+            seq: invite.cseq().map_err(|_| MALFORMED)?.number,
+        })
+    }
+
+    pub(super) fn response(&self, request: &Message, status: u16, reason: &str) -> Builder {
+        sip::response(request, status, reason, Some(&self.tag), None)
+    }
+
+    pub(super) fn answer(&self, invite: &Message, sdp: &str) -> Bytes {
+        let mut ok = self.response(invite, 200, "");
+        ok.header(HeaderName::Contact, &self.contact);
+        ok.header(HeaderName::Allow, "INVITE, ACK, CANCEL, BYE, NOTIFY, OPTIONS");
+        ok.finish_with("application/sdp", sdp.as_bytes())
+    }
+
+    /// Begins our next request, and returns its CSeq.
+    pub(super) fn request(&mut self, method: &Method) -> (Builder, u32) {
+        self.seq += 1;
+        let Dialog { peer, tag, seq, .. } = &*self;
+        let mut out = Builder::request(method, &self.target);
+        out.header(HeaderName::Via, format_args!("SIP/2.0/UDP {peer};branch=z9hG4bK{tag}.{seq}"));
+        out.header(HeaderName::MaxForwards, "70");
+        out.header(HeaderName::From, &self.local);
+        out.header(HeaderName::To, &self.remote);
+        out.header(HeaderName::CallId, &self.call_id);
+        out.header(HeaderName::CSeq, format_args!("{seq} {}", method.as_str()));
+        (out, *seq)
+    }
+
+    /// The REFER that transfers the caller to a number, and its CSeq.
+    pub(super) fn refer(&mut self, to: &str, headers: &Parameters) -> (Bytes, u32) {
+        let (mut out, seq) = self.request(&Method::Refer);
+        let sbc = sip::UriRef::parse(&self.target).map_or("invalid", |uri| uri.host());
+        out.header(HeaderName::Contact, &self.contact);
+        out.header(HeaderName::ReferTo, format_args!("<sip:{}@{sbc}>", sip::escape_user(to)));
+        for (name, value) in headers {
+            out.other(name, value);
+        }
+        (out.finish(), seq)
+    }
+}
+
+/// Whether a bot may ask for this transfer. Its headers are context, and cannot be those that the core acts on.
+pub(super) fn is_transfer(to: &str, headers: &Parameters) -> bool {
+    let is_context = |(name, value): (&String, &String)| {
+        let is_custom = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("X-"));
+        (is_custom || name.eq_ignore_ascii_case("User-to-User"))
+            && sip::is_token(name)
+            && !value.contains(char::is_control)
+    };
+    let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    (1..=64).contains(&to.len()) && bytes <= PARAMETER_BYTES_MAX && headers.iter().all(is_context)
+}
+
+/// The numbers of a call, and the headers that the trunks' policies have let cross.
+fn parameters(invite: &Message) -> Parameters {
+    let mut all = Parameters::new();
+    let is_context =
+        |id| matches!(id, HeaderName::Other | HeaderName::UserToUser | HeaderName::Diversion);
+    for header in invite.headers().filter(|header| is_context(header.id)) {
+        let value = all.entry(header.name.to_owned()).or_default();
+        if !value.is_empty() {
+            value.push_str(", ");
+        }
+        value.push_str(header.value);
+    }
+    let asserted = invite.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
+    let from = asserted.or(invite.from().ok()).and_then(|from| from.uri().ok());
+    for (name, uri) in [("from_number", from), ("to_number", invite.request_uri().ok())] {
+        let number = uri.map(|uri| uri.user_decoded().into_owned()).unwrap_or_default();
+        all.insert(name.to_owned(), number);
+    }
+    // Only the gateway may say this.
+    all.remove("resumed");
+    all
+}
+
+fn resumed(invite: &Message) -> Option<Parameters> {
+    let packed = invite.request_uri().ok()?.params().get("p")?;
+    serde_json::from_slice(&BASE64URL_NOPAD.decode(packed.as_bytes()).ok()?).ok()
+}
+
+/// A message that is repeated until it is answered, because the queue of a shard may be full.
+pub(super) struct Repeated {
+    pub(super) seq: u32,
+    message: Bytes,
+    at: Instant,
+    until: Instant,
+}
+
+impl Repeated {
+    pub(super) fn new(now: Instant, seq: u32, message: Bytes) -> Repeated {
+        Repeated { seq, message, at: now + REPEAT_EVERY, until: now + REPEAT_FOR }
+    }
+
+    pub(super) fn due(&mut self, now: Instant) -> Option<Bytes> {
+        (self.at <= now).then(|| {
+            self.at = now + REPEAT_EVERY;
+            self.message.clone()
+        })
+    }
+
+    pub(super) fn has_timed_out(&self, now: Instant) -> bool {
+        self.until <= now
+    }
+}

@@ -1,0 +1,41 @@
+//! The counters of a bot, and their metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use sbc_base::metrics::{Sample, samples};
+
+#[derive(Debug, Default)]
+pub(crate) struct Stats {
+    pub(crate) open: AtomicU64,
+    pub(crate) connected: AtomicU64,
+    pub(crate) failed: AtomicU64,
+    pub(crate) lost: AtomicU64,
+    pub(crate) ignored: AtomicU64,
+    pub(crate) not_played: AtomicU64,
+    pub(crate) not_sent: AtomicU64,
+}
+
+pub(crate) fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+impl Stats {
+    pub(crate) fn samples(&self, trunk: &str, out: &mut Vec<Sample>) {
+        samples! { out;
+            /// Open WebSockets to the bot of a trunk.
+            gauge "sbc_bot_connections" {trunk} = &self.open;
+            /// WebSockets that were opened.
+            counter "sbc_bot_connects" {trunk} = &self.connected;
+            /// Attempts to open one that failed.
+            counter "sbc_bot_connect_failures" {trunk} = &self.failed;
+            /// WebSockets that ended during their call, other than by the bot's hang-up.
+            counter "sbc_bot_connections_lost" {trunk} = &self.lost;
+            /// Messages of the bot that were not understood.
+            counter "sbc_bot_ignored_messages" {trunk} = &self.ignored;
+            /// Messages of the bot that found its queue full.
+            counter "sbc_bot_overflowed_messages" {trunk} = &self.not_played;
+            /// Frames of 20 ms that were dropped because the bot did not read.
+            counter "sbc_bot_unsent_frames" {trunk} = &self.not_sent;
+        }
+    }
+}

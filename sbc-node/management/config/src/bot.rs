@@ -1,0 +1,208 @@
+//! `bot` of a trunk, and the internal interface that leads to the gateway to bots.
+//!
+//! To the core a bot is a SIP peer at an address that stands for its trunk's name. Each node derives the
+//! same address, so the dialog of a call finds its bot after a takeover.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
+use sbc_core::media::{AudioCodec, Latch};
+use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
+use sbc_core::routing::{DtmfMode, MediaSecurity, Peer, Transfers, TrunkConfig};
+use sbc_http::{Endpoint, Url};
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+use toml::Spanned;
+
+use super::convert::Context;
+use super::secret::{SecretText, UrlText};
+use super::value::Span;
+use super::{Document, raw, services};
+
+/// The name and the realm of the internal interface. No interface of the file can have it.
+pub(super) const INTERFACE: &str = "(bots)";
+/// The headers that cross to a bot and from it, unless its trunk names others.
+const CONTEXT: [&str; 2] = ["X-*", "User-to-User"];
+
+/// `[trunk.bot]`
+///
+/// The trunk leads to a WebSocket server that speaks Twilio's Media Streams ([bots.md](bots.md)). It then has
+/// no `interface` and no `peers`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Bot {
+    /// `"wss://HOST/PATH"`, or `ws://…` without TLS.
+    url: Spanned<UrlText>,
+    /// PEM file of authorities for its certificate. Default: the system's.
+    ca: Option<Spanned<PathBuf>>,
+    /// Signs the URL in `X-Twilio-Signature`, like Twilio's auth token. Default: none.
+    secret: Option<Spanned<SecretText>>,
+    /// Sent as `Authorization: Bearer`. Default: none.
+    token: Option<Spanned<SecretText>>,
+    /// Longest time to open the WebSocket; then the call goes to the next target. Default: `"3s"`.
+    timeout: Option<Spanned<Span>>,
+    /// The number to which the caller is transferred when the bot is lost, by the routes of this trunk.
+    /// Default: the call ends.
+    on_loss: Option<Spanned<String>>,
+}
+
+/// The bot of a trunk.
+#[derive(Clone, Debug)]
+pub struct BotConfig {
+    pub trunk: Arc<str>,
+    /// The peer of the trunk.
+    pub peer: SocketAddr,
+    pub endpoint: Endpoint,
+    pub timeout: Duration,
+    pub on_loss: Option<Arc<str>>,
+}
+
+pub(super) fn exists(file: &raw::File) -> bool {
+    file.trunk.iter().any(|trunk| trunk.get_ref().bot.is_some())
+}
+
+/// A loopback address for a name, outside 127.0.0.0/9, in which other programs listen.
+fn address_of(name: &str) -> [u8; 4] {
+    let hash = Sha256::digest(name);
+    [127, 128 + hash[0] % 127, hash[1], hash[2]]
+}
+
+/// The addresses of the relay and of the gateway. They differ between nodes that share a machine.
+pub(super) fn media_addresses(node: &str) -> InternalMedia {
+    let [a, b, c, d] = address_of(node);
+    let address = |last: u8| IpAddr::from(Ipv4Addr::new(a, b, c, d & !1 | last));
+    InternalMedia { relay: address(0), peer: address(1) }
+}
+
+fn peer_of(trunk: &str) -> SocketAddr {
+    (address_of(trunk), INTERNAL.port()).into()
+}
+
+pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterface) {
+    let listener = Listener {
+        transport: Transport::Udp,
+        local: INTERNAL,
+        advertise_host: Host::Ip(INTERNAL.ip()),
+        advertise_port: INTERNAL.port(),
+        retired: false,
+        group: 0,
+    };
+    let interface = Interface {
+        id,
+        name: INTERFACE.into(),
+        realm: INTERFACE.into(),
+        listeners: vec![listener],
+        media: true,
+        media_groups: vec![0],
+        elsewhere: Arc::default(),
+        full_ice: false,
+        large_by_tcp: false,
+    };
+    let local = media_addresses(node).relay;
+    let v4 = Some(MediaAddr { local, advertise: local });
+    // Below the ports that the kernel gives to clients.
+    let ports = 10_000..=31_999;
+    (interface, MediaInterface { id, group: 0, v4, v6: None, ports, dscp: Dscp::default() })
+}
+
+/// Gives the trunk of a bot the peer and the media of the gateway.
+pub(super) fn complete(config: &mut TrunkConfig) {
+    let peer = peer_of(&config.name);
+    let host = peer.ip().to_string().into();
+    config.peers = vec![Peer { host, port: Some(peer.port()), transport: Some(Transport::Udp) }];
+    config.codecs.allow = vec!["PCMU".into()];
+    config.audio.transcode = [AudioCodec::Pcmu].into_iter().collect();
+    config.audio.dtmf = DtmfMode::Rfc4733;
+    config.media_security = Some(MediaSecurity::Plain);
+    config.latch = Latch::Off;
+    config.early_offer = true;
+    if config.transfers == Transfers::Pass {
+        config.transfers = Transfers::CarryOut;
+    }
+    for names in [&mut config.headers.accept, &mut config.headers.pass] {
+        if names.is_empty() {
+            *names = CONTEXT.into_iter().map(Into::into).collect();
+        }
+    }
+}
+
+pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<BotConfig> {
+    let trunks = file.trunk.iter().map(Spanned::get_ref);
+    let with_bot = trunks.filter_map(|trunk| Some((trunk, trunk.bot.as_ref()?)));
+    with_bot.map(|(trunk, bot)| one(cx, file, trunk, bot)).collect()
+}
+
+fn one(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    trunk: &raw::Trunk,
+    bot: &Spanned<Bot>,
+) -> BotConfig {
+    cx.needs_full_build(bot.span(), "gateway to bots");
+    if cx.document(&bot.span()) == Document::Provisioned {
+        cx.problem(bot.span(), "a provisioned trunk can only have the bot of its class");
+    }
+    if file.calls.anchor_media == Some(false) {
+        cx.problem(bot.span(), "a bot needs the media to pass the SBC: anchor-media is off");
+    }
+    for key in keys_of_peers(file, trunk) {
+        cx.problem(bot.span(), format!("a trunk with a bot takes no {key}"));
+    }
+    let raw = bot.get_ref();
+    if let Err(problem) = check_url(raw.url.get_ref().expose()) {
+        cx.problem(raw.url.span(), problem);
+    }
+    if let Some(number) = &raw.on_loss {
+        if !(1..=64).contains(&number.get_ref().len()) {
+            cx.problem(number.span(), "on-loss is a number of 1 to 64 characters");
+        }
+        if !trunk.refer || trunk.transfers == Transfers::Refuse {
+            cx.problem(number.span(), "on-loss is a transfer, which this trunk refuses");
+        }
+    }
+    let Bot { url, ca, secret, token, .. } = raw;
+    BotConfig {
+        trunk: trunk.name.get_ref().as_str().into(),
+        peer: peer_of(trunk.name.get_ref()),
+        endpoint: services::credentials(cx, url, ca.as_ref(), secret.as_ref(), token.as_ref()),
+        timeout: cx.span(raw.timeout.as_ref(), Duration::from_secs(3)),
+        on_loss: raw.on_loss.as_ref().map(|number| number.get_ref().as_str().into()),
+    }
+}
+
+/// The keys of a trunk that describe a SIP peer, or that [`complete`] would override.
+fn keys_of_peers(file: &raw::File, trunk: &raw::Trunk) -> impl Iterator<Item = &'static str> {
+    let codecs = &trunk.codecs;
+    let keys = [
+        ("interface", trunk.interface.is_some()),
+        ("peers", !trunk.peers.is_empty()),
+        ("sources", !trunk.sources.is_empty()),
+        ("outbound-only", trunk.outbound_only),
+        ("probe", trunk.probe.0.is_some()),
+        ("register", !trunk.register.is_empty()),
+        ("phones", super::registrar::domain(file, trunk.name.get_ref()).is_some()),
+        ("media-security", trunk.media_security.is_some()),
+        ("media-family", !matches!(trunk.media_family, raw::MediaFamily::Auto)),
+        ("dtmf", trunk.dtmf != DtmfMode::Auto),
+        ("codecs", codecs.allow.len() + codecs.deny.len() + codecs.transcode.len() > 0),
+    ];
+    keys.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key)
+}
+
+/// The error does not quote the URL, which may hold credentials.
+fn check_url(url: &str) -> Result<(), String> {
+    let parsed = Url::parse(url).map_err(|error| format!("the url is not valid: {error}"))?;
+    if !url.starts_with("wss://") && !url.starts_with("ws://") {
+        return Err("the url of a bot begins with wss:// or ws://".to_owned());
+    }
+    if !parsed.username().is_empty() || parsed.password().is_some() {
+        return Err("the url of a bot takes no user and password: use token or secret".to_owned());
+    }
+    if !url.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err("the url has a blank or a character outside ASCII: write it with %".to_owned());
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Trunks that lead to voice bots.
+
+use std::path::Path;
+
+use crate::{Config, Surroundings, check_in};
+
+fn checked(node: &str, trunks: &str) -> Result<Config, Vec<String>> {
+    let text = format!("[[interface]]\nname = \"out\"\nlisten = \"udp://192.0.2.1\"\n{trunks}");
+    let base = Path::new("/");
+    let around = Surroundings { base, env: &|_| None, hostname: node, cores: 1, interfaces: &[] };
+    let config = check_in(&text, &around);
+    config.map_err(|problems| problems.into_iter().map(|problem| problem.message).collect())
+}
+
+fn bot(name: &str, more: &str) -> String {
+    format!("[[trunk]]\nname = \"{name}\"\nbot = {{ url = \"wss://bot.example/ws\" }}\n{more}\n")
+}
+
+#[test]
+fn a_bot_has_the_same_peer_on_each_node_and_each_node_its_own_media_addresses() {
+    let one = checked("n1", &(bot("a", "") + &bot("b", ""))).expect("valid");
+    let other = checked("n2", &bot("b", "")).expect("valid");
+    assert_ne!(one.bots[0].peer, one.bots[1].peer);
+    assert_eq!(one.bots[1].peer, other.bots[0].peer);
+    assert_ne!(one.media.policy.internal, other.media.policy.internal);
+    assert!(one.mistakes.is_empty(), "{:?}", one.mistakes);
+}
+
+#[test]
+fn a_node_without_bots_has_no_internal_interface() {
+    let config = checked("n1", "").expect("valid");
+    assert_eq!((config.interfaces.len(), config.media.policy.internal), (1, None));
+}
+
+#[test]
+fn keys_that_a_bot_cannot_have_are_named() {
+    let with_url = |url: &str| bot("a", "").replace("wss://bot.example/ws", url);
+    for (trunk, problem) in [
+        (bot("a", "interface = \"out\""), "a trunk with a bot takes no interface"),
+        (bot("a", "codecs = { allow = \"G722\" }"), "a trunk with a bot takes no codecs"),
+        (bot("a", "[calls]\nanchor-media = false"), "anchor-media is off"),
+        (bot("a", "refer = false").replace(" }", ", on-loss = \"1\" }"), "this trunk refuses"),
+        (with_url("https://bot.example/ws"), "begins with wss://"),
+        (with_url("wss://u:p@bot.example/"), "use token or secret"),
+        (with_url("wss://bot.example/a b"), "write it with %"),
+    ] {
+        let problems = checked("n1", &trunk).err().unwrap_or_default();
+        assert!(problems.len() == 1 && problems[0].contains(problem), "{trunk}: {problems:?}");
+    }
+}

@@ -1,0 +1,108 @@
+//! Connects the gateway to voice bots with the shards and the configuration. The gateway starts with the
+//! first trunk that has a bot.
+
+use std::sync::{Arc, OnceLock};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use sbc_base::alarm::Alarm;
+use sbc_base::metrics::{Sample, Source};
+use sbc_bots::{Bot, BotSettings, Gateway, Path, Sbc};
+use sbc_config::{BotConfig, Config};
+use sbc_core::contract::Input;
+use sbc_core::net::{Flow, INTERNAL, Transport};
+use sbc_core::shard::Core;
+use sbc_edge::shard::command::Command;
+use sbc_edge::shard::shards::Shards;
+use sbc_runtime::{Activation, Component};
+
+pub(super) struct Bots {
+    shards: Arc<Shards>,
+    gateway: OnceLock<Arc<Gateway>>,
+}
+
+impl Bots {
+    pub(super) fn start(shards: &Arc<Shards>, config: &Config) -> anyhow::Result<Arc<Bots>> {
+        let bots = Arc::new(Bots { shards: Arc::clone(shards), gateway: OnceLock::new() });
+        Arc::clone(&bots).prepare(config, config)?();
+        Ok(bots)
+    }
+
+    /// Takes a message that a shard sends on the internal interface; false if there is no gateway.
+    pub(super) fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+        let Some(gateway) = self.gateway.get() else { return false };
+        gateway.receive(Path { shard, interface: flow.interface, peer: flow.remote }, data);
+        true
+    }
+
+    pub(super) fn stop(&self) {
+        if let Some(gateway) = self.gateway.get() {
+            gateway.stop();
+        }
+    }
+}
+
+impl Component for Bots {
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let bots = new.bots.iter().map(bot).collect::<anyhow::Result<Vec<Bot>>>()?;
+        // A gateway without bots does nothing, so it may stay if the configuration is refused.
+        if let (Some(media), None) = (new.media.policy.internal, self.gateway.get()) {
+            let shards = Arc::new(ToShards(Arc::clone(&self.shards)));
+            let gateway = Gateway::start(shards, media.peer).context("the gateway to bots")?;
+            self.gateway.get_or_init(|| gateway);
+        }
+        Ok(Box::new(move || {
+            if let Some(gateway) = self.gateway.get() {
+                gateway.configure(bots);
+            }
+        }))
+    }
+
+    fn alarms(&self) -> Vec<Alarm> {
+        self.gateway.get().map(|gateway| gateway.alarms()).unwrap_or_default()
+    }
+}
+
+impl Source for Bots {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        if let Some(gateway) = self.gateway.get() {
+            gateway.samples(out);
+        }
+    }
+}
+
+fn bot(config: &BotConfig) -> anyhow::Result<Bot> {
+    let BotConfig { trunk, peer, endpoint, timeout, on_loss } = config.clone();
+    let (url, ca, secret, token) = (endpoint.url, endpoint.ca, endpoint.secret, endpoint.token);
+    Bot::new(BotSettings { trunk, peer, url, ca, secret, token, timeout, on_loss })
+        .with_context(|| format!("the bot of trunk \"{}\"", config.trunk))
+}
+
+struct ToShards(Arc<Shards>);
+
+impl Sbc for ToShards {
+    fn send(&self, Path { shard, interface, peer }: Path, data: Bytes) {
+        let transport = Transport::Udp;
+        let flow = Flow { interface, transport, local: INTERNAL, remote: peer, conn: None };
+        if let Some(shard) = self.0.handles.get(shard) {
+            // With a full queue the message is lost, like a datagram.
+            let _ = shard.command(Command::Input(Input::Here { flow, data }));
+        }
+    }
+
+    fn calls(&self, tags: Arc<[Arc<str>]>) -> BoxFuture<'_, Option<Vec<Option<String>>>> {
+        Box::pin(async move {
+            let mut calls = vec![None; tags.len()];
+            let find = move |core: &Core| Vec::from_iter(tags.iter().map(|tag| core.call_of(tag)));
+            let answers = self.0.ask(move |core, _, _| find(core)).await;
+            if answers.len() < self.0.len() {
+                return None;
+            }
+            for (_, found) in answers {
+                calls.iter_mut().zip(found).for_each(|(call, found)| *call = call.or(found));
+            }
+            Some(calls.into_iter().map(|call| call.map(|id| id.to_string())).collect())
+        })
+    }
+}
