@@ -1,6 +1,8 @@
-//! Calls to voice bots: audio and DTMF in both directions, transfers, a lost bot, and a lost node.
+//! Calls to voice bots: audio and DTMF in both directions, transfers, listeners, a lost bot, and a lost node.
 
 mod server;
+
+use std::path::Path;
 
 use media_types::AudioCodec::{Opus, Pcma, Pcmu};
 use sbc_tests::three::{Plan, Three};
@@ -9,10 +11,12 @@ use serde_json::json;
 
 use self::server::Server;
 use crate::codecs::LONG;
-use crate::codecs::lines::{ANY_CODEC, CALLER_HZ, Call, Lines};
+use crate::codecs::lines::{ANY_CODEC, CALLEE_HZ, CALLER_HZ, Call, Lines};
 use crate::codecs::softphone::Softphone;
 
 const SERVER: &str = "10.2.0.10:8080";
+const TRANSCRIBER: &str = "10.2.0.10:8081";
+const RECORDED: &str = "record = \"always\"";
 const BOTS: &str = r#"
 [[trunk]]
 name = "closed"
@@ -29,6 +33,14 @@ trunks = ["closed", "assistant"]
 [[route]]
 ruri = "2"
 target = "bots"
+
+[[trunk]]
+name = "transcriber"
+bot = { url = "ws://10.2.0.10:8081/" }
+
+[[recording.recorder]]
+name = "transcript"
+trunks = "transcriber"
 "#;
 
 /// Waits for the echo of a tone that the caller has not sent before.
@@ -51,7 +63,7 @@ fn take_transfer(call: &mut Call) -> String {
 }
 
 #[test]
-fn callers_with_any_codec_talk_with_a_bot_and_reach_a_person_from_it() {
+fn callers_with_any_codec_talk_with_a_bot_reach_a_person_from_it_and_are_transcribed() {
     if !can_make_namespaces("bots") {
         return;
     }
@@ -59,7 +71,7 @@ fn callers_with_any_codec_talk_with_a_bot_and_reach_a_person_from_it() {
         "{ANY_CODEC}\nheaders = {{ pass = \"X-Intent\" }}\n{BOTS}\n\
          [[route]]\nsource = \"assistant\"\nruri = \"1\"\ntarget = \"to-0\""
     );
-    let lines = Lines::new(&[["", &person], ["", ""], ["", ""]]);
+    let lines = Lines::new(&[["", &person], ["", ""], ["", ""], [RECORDED, ANY_CODEC]]);
     let server = Server::start(&lines.bed.net.ns("in"), SERVER);
 
     let mut callers =
@@ -110,15 +122,28 @@ fn callers_with_any_codec_talk_with_a_bot_and_reach_a_person_from_it() {
     drop(server);
     take_transfer(&mut call);
     assert_eq!(lines.node().metric("sbc_bot_connections_lost_total", "assistant"), 1);
+
+    let transcriber = Server::start(&lines.bed.net.ns("in"), TRANSCRIBER);
+    let mut call = lines.phones(3, [Pcma, Opus]).connect();
+    let listener = transcriber.next();
+    listener.wait_hears("inbound", CALLER_HZ);
+    listener.wait_hears("outbound", CALLEE_HZ);
+    call.wait_both_hear();
+    call.end();
+    listener.first("stop");
     lines.bed.finish();
 }
 
 #[test]
-fn a_bot_gets_its_call_again_after_a_kill_and_after_a_drain() {
+fn a_bot_and_a_listener_get_their_call_again_after_a_kill_and_after_a_drain() {
     if !can_make_namespaces("bots in a cluster") {
         return;
     }
-    let mut three = Three::with(Plan { routes: BOTS, ..Plan::default() });
+    let edit = |_: &Path, config: String| {
+        config.replace("ruri = \"2\"", "ruri = \"2\"\nrecord = \"always\"")
+    };
+    let mut three = Three::with(Plan { routes: BOTS, edit, ..Plan::default() });
+    let transcriber = Server::start(&three.net.ns("in"), TRANSCRIBER);
     let server = Server::start(&three.net.ns("in"), SERVER);
     let [own, sbc] =
         ["10.1.0.10:5070", "10.1.0.100:5060"].map(|it| it.parse().expect("an address"));
@@ -128,6 +153,8 @@ fn a_bot_gets_its_call_again_after_a_kill_and_after_a_drain() {
     caller.expect(200);
     let mut start = server.next().first("start");
     wait_echo(&caller, CALLER_HZ);
+    let listener = transcriber.next().first("start");
+    assert_eq!(listener["customParameters"]["to_number"], "2000");
     start["customParameters"]["resumed"] = "true".into();
     let resumed = |hz| {
         let bot = server.next();
@@ -135,6 +162,10 @@ fn a_bot_gets_its_call_again_after_a_kill_and_after_a_drain() {
             assert_eq!(bot.first("start")[key], start[key]);
         }
         wait_echo(&caller, hz);
+        let listener = transcriber.next();
+        assert_eq!(listener.first("start")["callSid"], start["callSid"]);
+        listener.wait_hears("inbound", hz);
+        listener.wait_hears("outbound", hz);
         bot
     };
 

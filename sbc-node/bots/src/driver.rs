@@ -16,7 +16,7 @@ use crate::session::{Input, Output, Session};
 /// The packets of the relay that are read for one frame.
 const PACKETS_MAX: usize = 64;
 
-/// The RTP port of a call. It is read at each frame, so that a packet costs no wake-up.
+/// The RTP port of a track. It is read at each frame, so that a packet costs no wake-up.
 pub(crate) struct RtpPort {
     socket: UdpSocket,
     pub(crate) address: SocketAddr,
@@ -38,7 +38,8 @@ pub(crate) struct Driver {
     pub(crate) bot: Arc<Bot>,
     pub(crate) sbc: Arc<dyn Sbc>,
     pub(crate) path: Path,
-    pub(crate) rtp: RtpPort,
+    /// One for each track.
+    pub(crate) ports: Vec<RtpPort>,
     /// It closes when the call has left this node.
     pub(crate) inbox: mpsc::Receiver<(Path, Message)>,
 }
@@ -76,9 +77,11 @@ impl Driver {
     fn receive_rtp(&mut self) {
         let now = Instant::now();
         let mut packet = [0; 2_048];
-        for _ in 0..PACKETS_MAX {
-            let Ok(length) = self.rtp.socket.recv(&mut packet) else { return };
-            self.session.handle(now, Input::Rtp(&packet[..length]));
+        for (track, port) in self.ports.iter().enumerate() {
+            for _ in 0..PACKETS_MAX {
+                let Ok(length) = port.socket.recv(&mut packet) else { break };
+                self.session.handle(now, Input::Rtp(track, &packet[..length]));
+            }
         }
     }
 
@@ -86,13 +89,13 @@ impl Driver {
         while let Some(output) = self.session.poll() {
             match output {
                 Output::Sip(message) => self.sbc.send(self.path, message),
-                Output::Relay(address) => {
-                    if let Err(error) = self.rtp.socket.connect(address) {
+                Output::Relay(track, address) => {
+                    if let Err(error) = self.ports[track].socket.connect(address) {
                         tracing::error!(%error, "the gateway to bots cannot reach the relay");
                     }
                 }
                 // The relay closes its port a moment before the BYE comes.
-                Output::Rtp(packet) => _ = self.rtp.socket.send(&packet),
+                Output::Rtp(packet) => _ = self.ports[0].socket.send(&packet),
                 Output::Link(order) => link.carry_out(order, &self.bot),
             }
         }

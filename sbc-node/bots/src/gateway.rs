@@ -19,9 +19,9 @@ use tokio::sync::mpsc;
 use crate::bot::Bot;
 use crate::driver::{Driver, RtpPort};
 use crate::sbc::{Path, Sbc};
-use crate::session::{Budget, Session, Setup};
+use crate::session::{Budget, Session, Setup, role};
 
-/// Each call has two descriptors.
+/// Each has two or three descriptors.
 const CALLS_MAX: usize = 10_000;
 /// The SIP messages that wait for one call. The core repeats a request that is dropped.
 const INBOX_MAX: usize = 32;
@@ -133,8 +133,9 @@ impl Gateway {
         let found = self.sbc.calls([invite.from_tag().into()].into()).await;
         // The core repeats the INVITE if it still has the call.
         let Some(call) = found.and_then(|mut calls| calls.pop().flatten()) else { return };
-        let rtp = match RtpPort::open(SocketAddr::new(self.media, 0)) {
-            Ok(rtp) => rtp,
+        let open = |_| RtpPort::open(SocketAddr::new(self.media, 0));
+        let ports: Vec<RtpPort> = match role(&invite).tracks().iter().map(open).collect() {
+            Ok(ports) => ports,
             Err(error) => {
                 tracing::warn!(%error, "the gateway to bots cannot open a port");
                 return self.respond(path, &invite, 503, "No Port For The Bot");
@@ -143,14 +144,14 @@ impl Gateway {
         let setup = Setup {
             settings: bot.settings.clone(),
             call,
-            rtp: rtp.address,
+            ports: ports.iter().map(|port| port.address).collect(),
             seed: rand::random(),
             stats: Arc::clone(&bot.health.stats),
             budget: self.budget.clone(),
         };
         match Session::new(Instant::now(), setup, &invite) {
             Ok(session) => {
-                Driver { session, bot, sbc: Arc::clone(&self.sbc), path, rtp, inbox }.run().await;
+                Driver { session, bot, sbc: Arc::clone(&self.sbc), path, ports, inbox }.run().await;
             }
             Err((status, reason)) => self.respond(path, &invite, status, reason),
         }

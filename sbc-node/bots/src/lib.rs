@@ -7,10 +7,12 @@
 //! ```
 //!
 //! The core knows a bot only as the peer of a trunk, so limits, failover, transcoding, transfers and
-//! takeover need no second implementation. `session` has all decisions about a call, and no I/O.
+//! takeover need no second implementation. A bot that is a recorder gets a SIPREC INVITE, and only listens.
+//! `session` has all decisions about a call, and no I/O.
 
 mod bot;
 mod driver;
+pub mod fuzz;
 mod gateway;
 mod link;
 mod sbc;

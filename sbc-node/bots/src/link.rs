@@ -18,7 +18,7 @@ use crate::bot::{Bot, ConnectError, Socket};
 use crate::session::{CloseCode, LinkEvent, LinkOrder, Loss};
 use crate::stats::{Stats, count};
 
-/// The frames of audio that wait for a bot: 2 s. The oldest one gives way.
+/// The frames of audio that wait for a bot: 2 s of one track. The oldest one gives way.
 const FRAMES_MAX: usize = 100;
 /// The bytes that wait for a bot. Only its own marks can reach this.
 const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -26,7 +26,7 @@ const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
 const CREDIT_BYTES: isize = 64 * 1024;
 /// The least that a message costs.
 const MESSAGE_COST_BYTES: usize = 256;
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) enum Link {

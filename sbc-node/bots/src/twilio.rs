@@ -9,6 +9,26 @@ use serde_json::{Value, json};
 /// The names and values that a bot gets with `start`, or adds to a transfer.
 pub(crate) type Parameters = BTreeMap<String, String>;
 
+/// The part that a bot has in a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It talks with the caller.
+    Party,
+    /// It gets the audio of the caller and of the callee.
+    Listener,
+}
+
+impl Role {
+    pub(crate) fn tracks(self) -> &'static [&'static str] {
+        match self {
+            Role::Party => &TRACKS[..1],
+            Role::Listener => &TRACKS,
+        }
+    }
+}
+
+const TRACKS: [&str; 2] = ["inbound", "outbound"];
+
 /// A message of a bot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -80,13 +100,14 @@ pub(crate) struct Names<'a> {
 pub(crate) struct Writer {
     sid: String,
     sequence: u64,
-    chunks: u64,
-    samples: usize,
+    role: Role,
+    /// The frames so far, of each track.
+    chunks: [u64; 2],
 }
 
 impl Writer {
-    pub(crate) fn new(id: u128) -> Writer {
-        Writer { sid: format!("MZ{id:032x}"), sequence: 0, chunks: 0, samples: 0 }
+    pub(crate) fn new(id: u128, role: Role) -> Writer {
+        Writer { sid: format!("MZ{id:032x}"), sequence: 0, role, chunks: [0; 2] }
     }
 
     pub(crate) fn start(&mut self, names: &Names<'_>, parameters: &Parameters) -> String {
@@ -94,21 +115,22 @@ impl Writer {
             "streamSid": self.sid,
             "accountSid": names.trunk,
             "callSid": names.call,
-            "tracks": ["inbound"],
+            "tracks": self.role.tracks(),
             "customParameters": parameters,
             "mediaFormat": { "encoding": "audio/x-mulaw", "sampleRate": 8_000, "channels": 1 },
         });
         self.message("start", &start)
     }
 
-    pub(crate) fn media(&mut self, audio: &[u8]) -> String {
-        let timestamp_ms = self.samples / 8;
-        self.samples += audio.len();
-        self.chunks += 1;
+    /// A frame of 20 ms. `track` is an index into [`Role::tracks`].
+    pub(crate) fn media(&mut self, track: usize, frame: &[u8]) -> String {
+        let timestamp_ms = self.chunks[track] * 20;
+        self.chunks[track] += 1;
         let media = format!(
-            r#"{{"track":"inbound","chunk":"{}","timestamp":"{timestamp_ms}","payload":"{}"}}"#,
-            self.chunks,
-            BASE64.encode(audio)
+            r#"{{"track":"{}","chunk":"{}","timestamp":"{timestamp_ms}","payload":"{}"}}"#,
+            TRACKS[track],
+            self.chunks[track],
+            BASE64.encode(frame)
         );
         self.envelope("media", &media)
     }

@@ -1,11 +1,15 @@
 //! A bot that echoes the caller, and sends what a test tells it to. At the path `/closed` it answers 403.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use data_encoding::BASE64;
+use media_dsp::{Decoder, Rate};
+use media_types::AudioCodec;
 use parking_lot::Mutex;
 use sbc_tests::net::inside;
 use sbc_tests::wait_for;
@@ -15,6 +19,7 @@ use tungstenite::protocol::CloseFrame;
 use tungstenite::{Error, Message, WebSocket, http};
 
 use crate::codecs::LONG;
+use crate::codecs::ear::{FrameContent, has_tone, hear};
 
 const POLL: Duration = Duration::from_millis(10);
 
@@ -31,6 +36,8 @@ struct Shared {
 pub(super) struct Connection {
     /// All messages but the audio.
     events: Mutex<Vec<Value>>,
+    /// The frames of each track, judged by their tone.
+    audio: Mutex<BTreeMap<String, Vec<FrameContent>>>,
     unsent: Mutex<Vec<Message>>,
     close_code: Mutex<Option<u16>>,
 }
@@ -71,6 +78,9 @@ impl Drop for Server {
 
 impl Shared {
     fn serve(&self, stream: TcpStream) {
+        if self.is_stopped.load(Ordering::Relaxed) {
+            return;
+        }
         #[expect(clippy::result_large_err, reason = "the type of the library")]
         let admit = |request: &Request, response: Response| match request.uri().path() {
             "/closed" => Err(http::Response::builder().status(403).body(None).expect("a response")),
@@ -100,6 +110,7 @@ impl Connection {
                 if event["event"] != "media" {
                     self.events.lock().push(event);
                 } else if socket.can_write() {
+                    self.note_audio(&event["media"]);
                     socket.send(Message::Text(text)).ok()?;
                 }
             }
@@ -109,6 +120,18 @@ impl Connection {
             Err(_) => return None,
         }
         Some(())
+    }
+
+    fn note_audio(&self, media: &Value) {
+        let text = |key: &str| media[key].as_str().expect("a text");
+        let frame = BASE64.decode(text("payload").as_bytes()).expect("base64");
+        let mut samples = Vec::new();
+        Decoder::new(AudioCodec::Pcmu, Rate::Narrow).decode(&frame, &mut samples).expect("µ-law");
+        self.audio.lock().entry(text("track").to_owned()).or_default().push(hear(&samples));
+    }
+
+    pub(super) fn wait_hears(&self, track: &str, hz: u32) {
+        wait_for(track, LONG, || has_tone(self.audio.lock().get(track)?, hz).then_some(()));
     }
 
     pub(super) fn send(&self, message: &Value) {

@@ -18,8 +18,8 @@ pub(crate) struct Setup {
     pub(crate) settings: BotSettings,
     /// The id of the call in CDRs and in the API.
     pub(crate) call: String,
-    /// Our RTP port.
-    pub(crate) rtp: SocketAddr,
+    /// Our RTP port for each track.
+    pub(crate) ports: Vec<SocketAddr>,
     /// A random number for tags and ids.
     pub(crate) seed: u64,
     pub(crate) stats: Arc<Stats>,
@@ -28,7 +28,8 @@ pub(crate) struct Setup {
 
 pub(crate) enum Input<'a> {
     Sip(Box<Message>),
-    Rtp(&'a [u8]),
+    /// A packet of the track with this index.
+    Rtp(usize, &'a [u8]),
     Link(LinkEvent),
     /// The deadline has come.
     Tick,
@@ -68,8 +69,9 @@ pub(crate) enum Loss {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Output {
     Sip(Bytes),
-    /// RTP goes to this port of the relay from now on, and comes only from it.
-    Relay(SocketAddr),
+    /// From now on the track with this index has this port of the relay, and takes packets only from it.
+    Relay(usize, SocketAddr),
+    /// A packet for the port of the first track.
     Rtp(Vec<u8>),
     Link(LinkOrder),
 }

@@ -7,7 +7,7 @@ use media_types::Digit;
 use super::playout::{CUE_BYTES, Cue, Playout};
 use super::{BotState, CallState, CloseCode, LinkEvent, LinkOrder, Loss, Output, Session, dialog};
 use crate::stats::count;
-use crate::twilio::{self, Names, Order, Writer};
+use crate::twilio::{self, Names, Order, Role, Writer};
 
 /// A ping must be answered before the next one.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -22,6 +22,7 @@ impl Session {
                 self.refuse(503, &error.to_string());
             }
             LinkEvent::Failed(_) => self.retry(now),
+            LinkEvent::Text(_) | LinkEvent::Binary if self.role == Role::Listener => {}
             LinkEvent::Text(text) => match twilio::read(&text) {
                 Ok(order) => self.obey(now, order),
                 Err(cause) => self.ignore(cause),
@@ -46,8 +47,8 @@ impl Session {
             parameters.insert("resumed".to_owned(), "true".to_owned());
         }
         self.connections += 1;
-        let mut writer =
-            Writer::new(u128::from(self.setup.seed) << 64 | u128::from(self.connections));
+        let id = u128::from(self.setup.seed) << 64 | u128::from(self.connections);
+        let mut writer = Writer::new(id, self.role);
         let names = Names { trunk: &self.setup.settings.trunk, call: &self.setup.call };
         let start = writer.start(&names, &parameters);
         self.order(LinkOrder::Text(twilio::CONNECTED.to_owned()));
@@ -156,10 +157,9 @@ impl Session {
         }
     }
 
-    /// Sends the caller's audio and digits. They are dropped while no WebSocket is open.
+    /// Sends the audio and the digits of each track. They are dropped while no WebSocket is open.
     pub(super) fn pass_on_hearing(&mut self, now: Instant) {
-        let CallState::Up(hearing) = &mut self.call else { return };
-        hearing.tick(now);
+        let CallState::Up(tracks) = &mut self.call else { return };
         let mut writer = match &mut self.bot {
             BotState::Open { writer, .. } => Some(writer),
             BotState::Connecting
@@ -167,13 +167,16 @@ impl Session {
             | BotState::Lost
             | BotState::Gone { .. } => None,
         };
-        while let Some(frame) = hearing.next_frame() {
-            let audio = writer.as_mut().map(|writer| LinkOrder::Audio(writer.media(&frame)));
-            self.out.extend(audio.map(Output::Link));
-        }
-        while let Some(digit) = hearing.next_digit() {
-            let dtmf = writer.as_mut().map(|writer| LinkOrder::Text(writer.dtmf(digit)));
-            self.out.extend(dtmf.map(Output::Link));
+        for (track, hearing) in tracks.iter_mut().enumerate() {
+            hearing.tick(now);
+            while let Some(frame) = hearing.next_frame() {
+                let audio = writer.as_mut().map(|writer| writer.media(track, &frame));
+                self.out.extend(audio.map(LinkOrder::Audio).map(Output::Link));
+            }
+            while let Some(digit) = hearing.next_digit() {
+                let dtmf = writer.as_mut().map(|writer| writer.dtmf(digit));
+                self.out.extend(dtmf.map(LinkOrder::Text).map(Output::Link));
+            }
         }
     }
 

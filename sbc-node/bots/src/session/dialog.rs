@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
-use sbc_sip::sip::{self, Builder, HeaderName, Message, Method, NameAddr};
+use sbc_sip::sip::{self, Builder, HeaderName, Message, Method};
 
 use super::Refusal;
+use super::invite::parameters;
 use crate::twilio::Parameters;
 
 const PARAMETER_BYTES_MAX: usize = 1_024;
@@ -107,29 +108,6 @@ pub(super) fn is_transfer(to: &str, headers: &Parameters) -> bool {
     };
     let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     (1..=64).contains(&to.len()) && bytes <= PARAMETER_BYTES_MAX && headers.iter().all(is_context)
-}
-
-/// The numbers of a call, and the headers that the trunks' policies have let cross.
-fn parameters(invite: &Message) -> Parameters {
-    let mut all = Parameters::new();
-    let is_context =
-        |id| matches!(id, HeaderName::Other | HeaderName::UserToUser | HeaderName::Diversion);
-    for header in invite.headers().filter(|header| is_context(header.id)) {
-        let value = all.entry(header.name.to_owned()).or_default();
-        if !value.is_empty() {
-            value.push_str(", ");
-        }
-        value.push_str(header.value);
-    }
-    let asserted = invite.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
-    let from = asserted.or(invite.from().ok()).and_then(|from| from.uri().ok());
-    for (name, uri) in [("from_number", from), ("to_number", invite.request_uri().ok())] {
-        let number = uri.map(|uri| uri.user_decoded().into_owned()).unwrap_or_default();
-        all.insert(name.to_owned(), number);
-    }
-    // Only the gateway may say this.
-    all.remove("resumed");
-    all
 }
 
 fn resumed(invite: &Message) -> Option<Parameters> {

@@ -1,4 +1,4 @@
-//! Turns the caller's packets into audio without holes, and into DTMF digits.
+//! Turns the packets of one track into audio without holes, and into DTMF digits.
 //!
 //! Loss, hold and silence suppression become silence: a bot finds the end of a sentence by it, and
 //! proxies close idle connections.
@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use media_dsp::{DtmfEvent, EventReader, Header, Sorted, Sorter, SorterLimits};
+use media_dsp::{DtmfEvent, EventReader, Header, Sorted, Sorter, SorterLimits, change_law};
+use media_types::AudioCodec;
 
-use super::rtp::{self, FRAME, FRAME_BYTES, Frame, PCMU, SILENCE};
+use super::rtp::{self, FRAME, FRAME_BYTES, Frame, PCMA, PCMU, SILENCE};
 
 const REORDER: Duration = Duration::from_millis(40);
 /// Silence is added once the audio is this far behind the clock. It must outlast a packet of 60 ms.
@@ -88,7 +89,11 @@ impl Hearing {
             });
         }
         // Packets without audio count too, or their sequence numbers would look like a loss.
-        let audio = if header.payload_type == PCMU { payload.to_vec() } else { Vec::new() };
+        let is_audio = matches!(header.payload_type, PCMU | PCMA);
+        let mut audio = if is_audio { payload.to_vec() } else { Vec::new() };
+        if header.payload_type == PCMA {
+            change_law(AudioCodec::Pcma, AudioCodec::Pcmu, &mut audio);
+        }
         let out = |sorted| self.timeline.take(sorted);
         self.sorter.push(now, header.ssrc, header.sequence, (header, audio), out);
     }

@@ -12,10 +12,11 @@ mod contract;
 mod conversation;
 mod dialog;
 mod hearing;
+mod invite;
 mod offer;
 mod playout;
 mod retries;
-mod rtp;
+pub(crate) mod rtp;
 mod signalling;
 #[cfg(test)]
 mod tests;
@@ -32,13 +33,14 @@ pub(crate) use self::contract::{
 };
 use self::dialog::{Dialog, Repeated};
 use self::hearing::Hearing;
+pub(crate) use self::invite::role;
 use self::offer::Agreed;
 pub(crate) use self::playout::Budget;
 use self::playout::Playout;
 use self::retries::Retries;
 use self::rtp::FRAME;
 use self::voice::Voice;
-use crate::twilio::{Parameters, Writer};
+use crate::twilio::{Parameters, Role, Writer};
 
 /// The frames that are made up for after a pause of the process. More would reach the caller as a burst.
 const LATE_FRAMES_MAX: u32 = 5;
@@ -50,7 +52,8 @@ enum CallState {
     Ringing(Box<Message>),
     /// Audio begins with the ACK, so that the caller hears the whole greeting.
     Answered,
-    Up(Box<Hearing>),
+    /// With the state of each track.
+    Up(Vec<Hearing>),
     /// Our BYE has no response yet.
     Ending,
     Over,
@@ -84,6 +87,8 @@ pub(crate) struct Session {
     call: CallState,
     bot: BotState,
     dialog: Dialog,
+    role: Role,
+    /// The first stream, on which the bot speaks.
     agreed: Agreed,
     /// The CSeq of the last INVITE, and our last response to it.
     last_invite: (u32, Bytes),
@@ -108,7 +113,9 @@ impl Session {
     /// Begins with the INVITE of a new call, or with the re-INVITE after a takeover.
     pub(crate) fn new(now: Instant, setup: Setup, invite: &Message) -> Result<Session, Refusal> {
         let dialog = Dialog::new(invite, setup.settings.peer, setup.seed)?;
-        let (agreed, _) = offer::answer(invite.body(), setup.rtp, 0).ok_or((488, ""))?;
+        let role = role(invite);
+        let answer = offer::answer(invite::sdp(invite), role, &setup.ports, 0);
+        let agreed = answer.and_then(|(streams, _)| streams.first().copied()).ok_or((488, ""))?;
         let seq = invite.cseq().map_or(0, |cseq| cseq.number);
         let trying = dialog.response(invite, 100, "").finish();
         let [ssrc @ .., _, _, _, _] = setup.seed.to_be_bytes();
@@ -116,6 +123,7 @@ impl Session {
             call: CallState::Ringing(Box::new(invite.clone())),
             bot: BotState::Connecting,
             dialog,
+            role,
             agreed,
             last_invite: (seq, trying.clone()),
             ok: None,
@@ -148,10 +156,11 @@ impl Session {
         match (input, &mut self.call) {
             (_, CallState::Over) => {}
             (Input::Sip(message), _) => self.receive_sip(now, &message),
-            (Input::Rtp(packet), CallState::Up(hearing)) => {
-                hearing.receive(now, packet, self.agreed.events.map(|events| events.payload_type));
+            (Input::Rtp(track, packet), CallState::Up(tracks)) => {
+                let events = self.agreed.events.map(|events| events.payload_type);
+                tracks[track].receive(now, packet, events);
             }
-            (Input::Rtp(_), _) => {}
+            (Input::Rtp(..), _) => {}
             (Input::Link(event), _) => self.follow_link(now, event),
             (Input::Tick, _) => self.tick(now),
             (Input::Left, _) => {
@@ -209,7 +218,7 @@ impl Session {
         match &mut self.bot {
             BotState::Lost => {
                 self.bot = BotState::Gone { is_lost: true, bye_at: None };
-                if let Some(to) = self.setup.settings.on_loss.clone() {
+                if let (Some(to), Role::Party) = (self.setup.settings.on_loss.clone(), self.role) {
                     self.refer(now, &to, &Parameters::new());
                 }
             }

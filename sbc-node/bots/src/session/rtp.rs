@@ -7,14 +7,15 @@ use media_dsp::Header;
 pub(super) const FRAME: Duration = Duration::from_millis(20);
 pub(super) const FRAME_BYTES: usize = 160;
 pub(super) const FRAME_TICKS: u32 = 160;
-/// The payload type of µ-law, and its sample of silence.
 pub(super) const PCMU: u8 = 0;
+pub(super) const PCMA: u8 = 8;
+/// In µ-law.
 pub(super) const SILENCE: u8 = 0xff;
 
 pub(super) type Frame = [u8; FRAME_BYTES];
 
 /// The header and the payload of a packet.
-pub(super) fn read(packet: &[u8]) -> Option<(Header, &[u8])> {
+pub(crate) fn read(packet: &[u8]) -> Option<(Header, &[u8])> {
     let (&[flags, kind, s0, s1, t0, t1, t2, t3, ssrc @ ..], rest) =
         packet.split_first_chunk::<12>()?;
     if flags >> 6 != 2 {
@@ -38,7 +39,7 @@ pub(super) fn read(packet: &[u8]) -> Option<(Header, &[u8])> {
     Some((header, payload))
 }
 
-pub(super) fn write(header: Header, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn write(header: Header, payload: &[u8]) -> Vec<u8> {
     let start = [0x80, u8::from(header.marker) << 7 | header.payload_type];
     let Header { sequence, timestamp, ssrc, .. } = header;
     [&start[..], &sequence.to_be_bytes(), &timestamp.to_be_bytes(), &ssrc.to_be_bytes(), payload]

@@ -7,6 +7,7 @@ use sbc_sip::sip::{HeaderName, Message, Method};
 
 use super::dialog::Repeated;
 use super::hearing::Hearing;
+use super::invite::sdp;
 use super::{CallState, Output, Session, offer};
 use crate::twilio::Parameters;
 
@@ -22,7 +23,9 @@ impl Session {
             Some(Method::Ack) => {
                 let is_awaited = self.ok.take_if(|ok| ok.seq == cseq.number).is_some();
                 if is_awaited && matches!(self.call, CallState::Answered) {
-                    self.call = CallState::Up(Box::new(Hearing::new(now)));
+                    self.call = CallState::Up(
+                        self.role.tracks().iter().map(|_| Hearing::new(now)).collect(),
+                    );
                 }
             }
             Some(Method::Cancel) => {
@@ -64,10 +67,12 @@ impl Session {
     }
 
     fn answer(&mut self, now: Instant, seq: u32, invite: &Message) {
-        let response = match offer::answer(invite.body(), self.setup.rtp, seq) {
-            Some((agreed, sdp)) => {
-                self.agreed = agreed;
-                self.out.push_back(Output::Relay(agreed.relay));
+        let response = match offer::answer(sdp(invite), self.role, &self.setup.ports, seq) {
+            Some((streams, sdp)) => {
+                self.agreed = streams.first().copied().unwrap_or(self.agreed);
+                for (track, stream) in streams.iter().enumerate() {
+                    self.out.push_back(Output::Relay(track, stream.relay));
+                }
                 let ok = self.dialog.answer(invite, &sdp);
                 self.ok = Some(Repeated::new(now, seq, ok.clone()));
                 ok

@@ -39,7 +39,7 @@ fn setup(on_loss: Option<&str>) -> Setup {
     Setup {
         settings: BotSettings { on_loss: on_loss.map(Arc::from), ..settings("ws://bot/") },
         call: "c0ffee".to_owned(),
-        rtp: ([127, 9, 0, 2], 40_000).into(),
+        ports: vec![([127, 9, 0, 2], 40_000).into()],
         seed: 7,
         stats: Arc::default(),
         budget: Budget::default(),
@@ -93,7 +93,9 @@ impl World {
                     assert!(sip::validate(&message).is_ok(), "{message:?}");
                     self.sip.push(message);
                 }
-                Output::Relay(address) => assert_eq!(address.port(), 20_000),
+                Output::Relay(track, address) => {
+                    assert_eq!(usize::from(address.port()), 20_000 + 2 * track)
+                }
                 Output::Rtp(packet) => {
                     let (header, payload) = rtp::read(&packet).expect("RTP");
                     self.packets.push((header, payload.to_vec()));
@@ -140,7 +142,7 @@ impl World {
 
     fn caller(&mut self, payload_type: u8, sequence: u16, timestamp: u32, payload: &[u8]) {
         let header = Header { payload_type, sequence, timestamp, ssrc: 5, marker: false };
-        self.handle(Input::Rtp(&rtp::write(header, payload)));
+        self.handle(Input::Rtp(0, &rtp::write(header, payload)));
     }
 
     fn frames(&mut self, count: u32) {
@@ -458,6 +460,55 @@ fn a_stalled_process_sends_no_long_burst_and_loses_no_audio_of_the_bot() {
     assert_eq!(runs(&w.played()), [(1, 1_600)]);
 }
 
+#[test]
+fn a_listener_gets_both_tracks_in_one_law_and_no_dtmf_and_can_do_nothing_rfc7866() {
+    let stream = |port, law| {
+        format!(
+            "m=audio {port} RTP/AVP {law} 101\r\na=rtpmap:101 telephone-event/8000\r\na=sendonly\r\n"
+        )
+    };
+    let (session, _) = OFFER.split_once("m=").expect("streams");
+    let body = format!(
+        "--b\r\nContent-Type: application/sdp\r\n\r\n{session}{}{}\r\n\
+         --b\r\nContent-Type: application/rs-metadata+xml\r\n\r\n\
+         <recording><nameID aor=\"sip:100@a\"/><nameID aor=\"sip:200@b\"/></recording>\r\n--b--\r\n",
+        stream(20_000, 0),
+        stream(20_002, 8),
+    );
+    let siprec = "Require: siprec\r\nContent-Type: multipart/mixed;boundary=b\r\n";
+    let ports = [40_000, 40_004].map(|port| ([127, 9, 0, 2], port).into()).into();
+    let invite = request("INVITE", (NUMBER, ""), 1, siprec, &body);
+    let mut w = World::invited(Setup { ports, ..setup(Some("100")) }, &invite);
+    w.link(LinkEvent::Opened);
+    let answer = String::from_utf8_lossy(w.sip[1].body()).into_owned();
+    let streams = answer.lines().filter(|line| line.starts_with("m="));
+    assert!(streams.eq(["m=audio 40000 RTP/AVP 0", "m=audio 40004 RTP/AVP 8"]), "{answer}");
+    let start = w.events("start")[0];
+    assert_eq!(start["tracks"], json!(["inbound", "outbound"]));
+    assert_eq!(start["customParameters"], json!({ "from_number": "100", "to_number": "200" }));
+
+    w.core("ACK", 1, "");
+    w.sip.clear();
+    w.bot(&json!({ "event": "transfer", "to": "1" }));
+    w.caller(0, 1, 0, &[1; 160]);
+    w.caller(101, 2, 160, &[5, 10, 0, 0]);
+    // The loudest positive sample of each law.
+    let header = Header { payload_type: 8, ..Header::default() };
+    w.handle(Input::Rtp(1, &rtp::write(header, &[0xaa; 160])));
+    w.frames(1);
+    let tracks = w.events("media").into_iter().map(|media| [&media["track"], &media["chunk"]]);
+    assert_eq!(Vec::from_iter(tracks), [["inbound", "1"], ["outbound", "1"]]);
+    assert_eq!(runs(&w.heard()), [(1, 160), (0x80, 160)]);
+    assert!(w.packets.is_empty() && w.sip.is_empty() && w.events("dtmf").is_empty());
+
+    for _ in 0..6 {
+        w.link(LinkEvent::Opened);
+        w.link(LinkEvent::Lost(Loss::Broken));
+    }
+    w.frames(12);
+    w.responds("BYE", 200);
+}
+
 fn nonsense() -> impl Strategy<Value = String> {
     let event = prop::sample::select(vec!["media", "mark", "clear", "transfer", "keys", "other"]);
     let text =
@@ -480,12 +531,14 @@ proptest! {
     ) {
         let mut w = World::up(None);
         for (text, mut packet) in steps {
+            crate::fuzz::fuzz_input(text.as_bytes());
             w.link(LinkEvent::Text(text));
             if let [flags, kind, ..] = &mut packet[..] {
                 *flags = 0x80 | *flags & 0x31;
                 *kind = [0, 101, *kind][usize::from(*kind % 3)];
             }
-            w.handle(Input::Rtp(&packet));
+            crate::fuzz::fuzz_input(&packet);
+            w.handle(Input::Rtp(0, &packet));
             w.frames(1);
         }
         let (sent, heard) = (w.packets.len(), w.heard().len());

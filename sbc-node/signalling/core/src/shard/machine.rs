@@ -490,9 +490,9 @@ impl Core {
         self.calls.find(id).map(CallSummary::of)
     }
 
-    /// The call in which a dialog has this local tag.
+    /// The call in which the dialog of a leg or a recorder has this local tag.
     pub fn call_of(&self, tag: &str) -> Option<CallId> {
-        self.env.dialogs.find(tag).map(|dialog| dialog.call.id)
+        self.env.dialogs.call_of(tag)
     }
 
     /// Changes a call that is up. Drain [`Core::poll`] afterwards.

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::wiretap::{Known, Traced, Wiretap};
 use crate::b2bua::call::{CallKey, DialogRef, FORK_OVER, RecorderBye, RecorderId};
+use crate::call_id::CallId;
 use crate::contract::TraceSide;
 use crate::media::Side;
 use crate::net::ConnId;
@@ -43,6 +44,10 @@ impl DialogTable {
     /// Whether a leg or a recorder of a call has this local tag.
     pub(crate) fn knows(&self, tag: &str) -> bool {
         self.traced(tag).is_some()
+    }
+
+    pub(crate) fn call_of(&self, tag: &str) -> Option<CallId> {
+        self.traced(tag).map(|traced| traced.call)
     }
 
     pub(crate) fn begun(&mut self, tag: Arc<str>, call: CallKey, side: Side, fork: u8) {

@@ -1,0 +1,63 @@
+//! Reads the core's INVITEs: those of calls, and those of SIPREC (RFC 7866), which make a bot a listener.
+
+use sbc_sip::sip::value::ContentType;
+use sbc_sip::sip::{self, HeaderName, Message, NameAddr, UriRef};
+
+use crate::twilio::{Parameters, Role};
+
+pub(crate) fn role(invite: &Message) -> Role {
+    if invite.lists(HeaderName::Require, "siprec") { Role::Listener } else { Role::Party }
+}
+
+/// The offer. It is empty if there is none.
+pub(super) fn sdp(invite: &Message) -> &[u8] {
+    if invite.is_sdp() { invite.body() } else { part(invite, "sdp").unwrap_or_default() }
+}
+
+fn part<'a>(invite: &'a Message, subtype: &str) -> Option<&'a [u8]> {
+    let kind = invite.first::<ContentType<'_>>(HeaderName::ContentType).ok()??;
+    let mut parts = sip::parse_multipart(&kind, invite.body()).ok()?.into_iter();
+    let part =
+        parts.find(|part| part.content_type().is_some_and(|it| it.is("application", subtype)));
+    Some(part?.body)
+}
+
+/// The numbers of a call, and the headers that the trunks' policies have let cross.
+pub(super) fn parameters(invite: &Message) -> Parameters {
+    let mut all = Parameters::new();
+    let is_context =
+        |id| matches!(id, HeaderName::Other | HeaderName::UserToUser | HeaderName::Diversion);
+    for header in invite.headers().filter(|header| is_context(header.id)) {
+        let value = all.entry(header.name.to_owned()).or_default();
+        if !value.is_empty() {
+            value.push_str(", ");
+        }
+        value.push_str(header.value);
+    }
+    let [from, to] = match role(invite) {
+        Role::Party => numbers(invite),
+        Role::Listener => participants(invite).unwrap_or_default(),
+    };
+    all.extend([("from_number".to_owned(), from), ("to_number".to_owned(), to)]);
+    // Only the gateway may say this.
+    all.remove("resumed");
+    all
+}
+
+fn number(uri: Option<UriRef<'_>>) -> String {
+    uri.map(|uri| uri.user_decoded().into_owned()).unwrap_or_default()
+}
+
+fn numbers(invite: &Message) -> [String; 2] {
+    let asserted = invite.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
+    let from = asserted.or(invite.from().ok()).and_then(|from| from.uri().ok());
+    [from, invite.request_uri().ok()].map(number)
+}
+
+/// The numbers in the metadata (RFC 7865), which names the senders of the two tracks first.
+fn participants(invite: &Message) -> Option<[String; 2]> {
+    let metadata = std::str::from_utf8(part(invite, "rs-metadata+xml")?).ok()?;
+    let document = roxmltree::Document::parse(metadata).ok()?;
+    let mut uris = document.descendants().filter_map(|node| node.attribute("aor"));
+    Some([(); 2].map(|()| number(uris.next().and_then(|uri| UriRef::parse(uri).ok()))))
+}
