@@ -10,6 +10,7 @@ programs. SEEDS sets how many sequences of random values are tried. Prints one l
 
 import base64
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -309,7 +310,9 @@ def notes(mode, text):
 def one_mode(api, mode):
     done = install(api, mode)
     check(f"{mode}: helm install", done.returncode == 0, done.stdout + done.stderr)
-    check(f"{mode}: without a warning", "warning" not in done.stderr.lower(), done.stderr)
+    # Helm's client may log the end of its own watch, which says nothing about the chart.
+    said = re.sub(r'.*"Warning: watch ended with error".*context canceled.*', "", done.stderr)
+    check(f"{mode}: without a warning", "warning" not in said.lower(), done.stderr)
     notes(mode, done.stdout)
     replicas = api.get(set_of(api))["spec"]["replicas"]
     life(api, mode, replicas)
