@@ -285,11 +285,7 @@ fn a_thousand_phones_register_and_each_is_called() {
     };
     assert_eq!(register(600), PHONES);
 
-    // These calls are so short that the ACK of a repeated 200 may follow the BYE.
-    let late_ack = r#"<label id="ended"/><recv request="ACK" timeout="200" ontimeout="over" next="ended"/>
-        <label id="over"/><nop/>"#;
-    let scenario =
-        sipp::filled(dir, "uas-answer.xml", r#"<timewait milliseconds="200"/>"#, late_ack);
+    let scenario = sipp::callee_of_short_calls(dir);
     let callee = start("out", "callee", &scenario, "-i 10.1.0.10 -p 5070");
     wait_listening(&edge.net.ns("out"), 5070);
     let at = "[service]@[remote_ip]:[remote_port]";
