@@ -21,7 +21,7 @@ use crate::driver::{Driver, RtpPort};
 use crate::sbc::{Path, Sbc};
 use crate::session::{Budget, Session, Setup, role};
 
-/// Each has two or three descriptors.
+/// A call has two file descriptors, and a listener three.
 const CALLS_MAX: usize = 10_000;
 /// The SIP messages that wait for one call. The core repeats a request that is dropped.
 const INBOX_MAX: usize = 32;

@@ -55,7 +55,7 @@ impl Dialog {
             local,
             remote: header(HeaderName::From)?.to_owned(),
             target: invite.contact().ok().flatten().ok_or(MALFORMED)?.uri_str.to_owned(),
-            // The core's numbers leap at each takeover, so ours follow those of the former gateway.
+            // Begin at the core's CSeq. It jumps at each takeover, so it is above the former gateway's.
             seq: invite.cseq().map_err(|_| MALFORMED)?.number,
         })
     }

@@ -102,7 +102,7 @@ impl Hearing {
         self.events.expire(now);
         let timeline = &mut self.timeline;
         self.sorter.expire(now, |sorted| timeline.take(sorted));
-        // A caller whose clock is fast must not earn a pause without silence.
+        // Limit the lead of a caller whose clock is fast. It would delay the silence in the next pause.
         timeline.reached = timeline.reached.min(now + FRAME);
         if timeline.reached + STALL < now {
             timeline.reached = now;

@@ -61,7 +61,7 @@ enum CallState {
 
 enum BotState {
     Connecting,
-    /// The next attempt to connect has this time.
+    /// The next attempt to connect begins at `start`, and must succeed by `end`.
     Waiting {
         start: Instant,
         end: Instant,
@@ -98,7 +98,7 @@ pub(crate) struct Session {
     request: Option<Repeated>,
     is_transferring: bool,
     transfers: u32,
-    /// The WebSockets that the call has had. One of another node counts too.
+    /// The number of WebSockets that the call has had. After a takeover it begins at 1.
     connections: u32,
     retries: Retries,
     playout: Playout,

@@ -13,7 +13,7 @@ use crate::twilio::Parameters;
 /// Two minutes.
 pub(super) const AUDIO_BYTES_MAX: usize = 120 * 8_000;
 pub(super) const CUES_MAX: usize = 1_000;
-/// The most that a cue has of the bot's text. Each counts this much in the [`Budget`].
+/// The limit on the text of a cue, and the size with which each cue counts in the [`Budget`].
 pub(super) const CUE_BYTES: usize = 1_024;
 const NODE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
