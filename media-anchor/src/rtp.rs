@@ -11,7 +11,6 @@ use media_crypto::srtp::GROWTH_MAX;
 use media_dsp::Header;
 use media_types::{AudioCodec, AudioFormat};
 
-const FIXED_HEADER: usize = 12;
 const SENDER_REPORT: u8 = 200;
 const RECEIVER_REPORT: u8 = 201;
 const BLOCK: usize = 24;
@@ -28,31 +27,8 @@ pub(crate) struct RtpHeader {
 impl RtpHeader {
     /// The offset of the payload in its packet, if the header is complete.
     pub(crate) fn payload_at(&self, packet: &[u8]) -> Option<usize> {
-        header_len(packet).filter(|len| *len <= packet.len())
+        Header::length_in(packet).filter(|len| *len <= packet.len())
     }
-}
-
-/// The length of an RTP header with its sources and its extension.
-fn header_len(data: &[u8]) -> Option<usize> {
-    let first = data.first()?;
-    let len = 12 + usize::from(first & 0x0f) * 4;
-    if first & 0x10 == 0 {
-        return Some(len);
-    }
-    let [_, _, hi, lo] = data.get(len..)?.first_chunk::<4>()?;
-    Some(len + 4 + usize::from(u16::from_be_bytes([*hi, *lo])) * 4)
-}
-
-/// The header of an RTP packet, and its payload without padding.
-pub(crate) fn split(packet: &[u8]) -> Option<(Header, &[u8])> {
-    let Packet::Rtp(RtpHeader { payload_type, sequence, timestamp, ssrc }) = classify(packet)
-    else {
-        return None;
-    };
-    let [flags, kind] = packet.first_chunk()?;
-    let padding = if flags & 0x20 == 0 { 0 } else { usize::from(*packet.last()?) };
-    let payload = packet.get(header_len(packet)?..packet.len().checked_sub(padding)?)?;
-    Some((Header { marker: kind & 0x80 != 0, payload_type, sequence, timestamp, ssrc }, payload))
 }
 
 /// The header of an RTP packet whose payload may be encrypted, and whether the payload has the
@@ -63,17 +39,13 @@ pub(crate) fn glance(packet: &[u8]) -> Option<(Header, bool)> {
         return None;
     };
     let marker = packet.get(1)? & 0x80 != 0;
-    let is_event = header_len(packet)? + 4 == packet.len();
+    let is_event = Header::length_in(packet)? + 4 == packet.len();
     Some((Header { marker, payload_type, sequence, timestamp, ssrc }, is_event))
 }
 
 /// A new RTP packet, with room for its encryption.
 pub(crate) fn build(header: Header, payload: &[u8]) -> Vec<u8> {
-    let mut packet = Vec::with_capacity(FIXED_HEADER + payload.len() + GROWTH_MAX);
-    packet.resize(FIXED_HEADER, 0x80);
-    set_header(&mut packet, header);
-    packet.extend_from_slice(payload);
-    packet
+    header.packet(payload, GROWTH_MAX)
 }
 
 /// A copy of a packet, with room for its encryption.
@@ -81,16 +53,6 @@ pub(crate) fn copy(packet: &[u8]) -> Vec<u8> {
     let mut copy = Vec::with_capacity(packet.len() + GROWTH_MAX);
     copy.extend_from_slice(packet);
     copy
-}
-
-/// Overwrites the fields of a packet's fixed header.
-pub(crate) fn set_header(packet: &mut [u8], header: Header) {
-    if let Some(fixed) = packet.first_chunk_mut::<FIXED_HEADER>() {
-        fixed[1] = u8::from(header.marker) << 7 | header.payload_type & 0x7f;
-        fixed[2..4].copy_from_slice(&header.sequence.to_be_bytes());
-        fixed[4..8].copy_from_slice(&header.timestamp.to_be_bytes());
-        fixed[8..].copy_from_slice(&header.ssrc.to_be_bytes());
-    }
 }
 
 /// The codec of a payload type: one of `formats`, or a static one (RFC 3551 §6).
@@ -228,7 +190,7 @@ fn classify_rtcp(data: &[u8], fixed: &[u8; 4]) -> Packet {
 
 fn classify_rtp(data: &[u8]) -> Packet {
     let Some(h) = data.first_chunk::<12>() else { return Packet::Other };
-    if header_len(data).is_none_or(|len| len > data.len()) {
+    if Header::length_in(data).is_none_or(|len| len > data.len()) {
         return Packet::Other;
     }
     Packet::Rtp(RtpHeader {
@@ -319,9 +281,9 @@ mod tests {
             let mut scaled = data.clone();
             scale_reports(&mut scaled, |same| same, |same| same);
             proptest::prop_assert_eq!(&scaled, &data);
-            if let Some((header, payload)) = split(&data) {
+            if let Some((header, payload)) = Header::split(&data) {
                 let built = build(header, payload);
-                proptest::prop_assert_eq!(split(&built), Some((header, payload)));
+                proptest::prop_assert_eq!(Header::split(&built), Some((header, payload)));
             }
             match classify(&data) {
                 Packet::Rtp(header) => {

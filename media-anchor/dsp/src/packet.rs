@@ -1,4 +1,6 @@
-//! The RTP header fields and timestamp arithmetic that this crate needs.
+//! The fixed RTP header, and timestamp arithmetic.
+
+const FIXED_BYTES: usize = 12;
 
 /// The fields of the fixed RTP header (RFC 3550 §5.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -8,6 +10,61 @@ pub struct Header {
     pub sequence: u16,
     pub timestamp: u32,
     pub ssrc: u32,
+}
+
+impl Header {
+    /// The length that the header of a packet claims, with its sources and its extension.
+    #[inline]
+    pub fn length_in(packet: &[u8]) -> Option<usize> {
+        let first = packet.first()?;
+        let length = FIXED_BYTES + usize::from(first & 0x0f) * 4;
+        if first & 0x10 == 0 {
+            return Some(length);
+        }
+        let [_, _, high, low] = packet.get(length..)?.first_chunk::<4>()?;
+        Some(length + 4 + usize::from(u16::from_be_bytes([*high, *low])) * 4)
+    }
+
+    /// The header of an RTP packet, and its payload without padding. `None` for RTCP (RFC 5761 §4).
+    #[inline]
+    pub fn split(packet: &[u8]) -> Option<(Header, &[u8])> {
+        let &[flags, kind, s0, s1, t0, t1, t2, t3, ssrc @ ..] =
+            packet.first_chunk::<FIXED_BYTES>()?;
+        if flags >> 6 != 2 || (192..=223).contains(&kind) {
+            return None;
+        }
+        let padding = if flags & 0x20 == 0 { 0 } else { usize::from(*packet.last()?) };
+        let payload = packet.get(Header::length_in(packet)?..packet.len().checked_sub(padding)?)?;
+        let header = Header {
+            marker: kind & 0x80 != 0,
+            payload_type: kind & 0x7f,
+            sequence: u16::from_be_bytes([s0, s1]),
+            timestamp: u32::from_be_bytes([t0, t1, t2, t3]),
+            ssrc: u32::from_be_bytes(ssrc),
+        };
+        Some((header, payload))
+    }
+
+    /// A new packet, with room for `spare_bytes` more.
+    #[inline]
+    pub fn packet(self, payload: &[u8], spare_bytes: usize) -> Vec<u8> {
+        let mut packet = Vec::with_capacity(FIXED_BYTES + payload.len() + spare_bytes);
+        packet.resize(FIXED_BYTES, 0x80);
+        self.write_to(&mut packet);
+        packet.extend_from_slice(payload);
+        packet
+    }
+
+    /// Overwrites these fields in a packet.
+    #[inline]
+    pub fn write_to(self, packet: &mut [u8]) {
+        if let Some(fixed) = packet.first_chunk_mut::<FIXED_BYTES>() {
+            fixed[1] = u8::from(self.marker) << 7 | self.payload_type & 0x7f;
+            fixed[2..4].copy_from_slice(&self.sequence.to_be_bytes());
+            fixed[4..8].copy_from_slice(&self.timestamp.to_be_bytes());
+            fixed[8..].copy_from_slice(&self.ssrc.to_be_bytes());
+        }
+    }
 }
 
 /// The reason why a payload cannot be used.

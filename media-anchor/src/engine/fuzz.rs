@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use media_crypto::ice::{Credentials, Mode, Peer};
 use media_crypto::srtp::GROWTH_MAX;
 use media_crypto::{Fingerprint, Role, fuzz, stun};
+use media_dsp::Header;
 use media_types::{
     AudioCodec, AudioFormat, DtmfForm, DtmfUse, EventFormat, Ice, InterfaceId, Keys, Latch,
     Processing, Protection, RecordingFile, Remote, Side, StreamKind, Tap, Transcoding,
@@ -16,7 +17,6 @@ use super::{At, Bound, Command, Engine, Output, Process, Protect, TICK, Verdict}
 use crate::address::Addresses;
 use crate::config::{Config, Learning, OffloadConfig};
 use crate::ids::{Component, SessionId};
-use crate::rtp;
 
 const ID: SessionId = SessionId(1);
 
@@ -124,8 +124,8 @@ fn fuzz_processing(data: &[u8]) {
         while let Some(output) = engine.poll() {
             match output {
                 Output::Job(job) => engine.done(now, job.run()),
-                Output::Relay { data, .. } => assert!(rtp::split(&data).is_some()),
-                Output::Send { data, .. } => assert!(rtp::split(&data).is_some()),
+                Output::Relay { data, .. } => assert!(Header::split(&data).is_some()),
+                Output::Send { data, .. } => assert!(Header::split(&data).is_some()),
                 _ => {}
             }
         }

@@ -202,7 +202,7 @@ fn media(stream: &mut Stream, now: Instant, at: At, buffer: &mut [u8], len: usiz
         && let Some((header, is_event)) = rtp::glance(packet)
     {
         match stream.side_mut(at.side.other()).source.relay(now, header, is_event) {
-            Some(sent) => rtp::set_header(packet, sent),
+            Some(sent) => sent.write_to(packet),
             None => return Verdict::Consumed,
         }
     }

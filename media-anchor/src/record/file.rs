@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use media_dsp::{Medium, PartFile, Recording};
+use media_dsp::{Header, Medium, PartFile, Recording};
 use media_types::{AudioCodec, AudioFormat, RecordedFile, RecordingFault, Side};
 use smallvec::SmallVec;
 
@@ -161,7 +161,7 @@ impl File {
         side: Side,
         data: &[u8],
     ) -> Option<RecordingFault> {
-        let (header, payload) = rtp::split(data)?;
+        let (header, payload) = Header::split(data)?;
         let track = &mut self.tracks[slot(side)];
         let last_at = track.last_at.replace(at).unwrap_or(at);
         let codec = rtp::codec_of(&track.formats, header.payload_type);

@@ -55,7 +55,7 @@ impl Copier {
 
     /// Takes a packet that is not a telephone event.
     pub(super) fn audio(&mut self, context: &mut StreamContext, packet: &[u8]) {
-        let Some((header, payload)) = rtp::split(packet) else { return };
+        let Some((header, payload)) = Header::split(packet) else { return };
         // A packet without a payload only keeps a NAT open (RFC 6263).
         if payload.is_empty() {
             return self.enter(context, Input::Removed(header));
@@ -75,7 +75,7 @@ impl Copier {
             self.enter(context, Input::Audio(packet.to_vec()));
         } else if let Some(payload_type) = accepted {
             let mut packet = rtp::copy(packet);
-            rtp::set_header(&mut packet, Header { payload_type, ..header });
+            Header { payload_type, ..header }.write_to(&mut packet);
             self.enter(context, Input::Audio(packet));
         }
     }

@@ -88,7 +88,7 @@ impl Gateway {
         let step = if side == sides.t38 {
             FaxStep::Udptl(data.to_vec())
         } else {
-            let Some((header, payload)) = rtp::split(data) else { return };
+            let Some((header, payload)) = Header::split(data) else { return };
             // Events and comfort noise mean nothing to a fax.
             let codec = rtp::codec_of(formats, header.payload_type);
             let Some(codec) = codec.filter(|codec| is_g711(*codec)) else { return };

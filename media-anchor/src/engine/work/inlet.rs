@@ -198,7 +198,7 @@ impl Inlet {
         processing: &Processing,
         packet: &[u8],
     ) -> Pieces {
-        let (Some(lane), Some((header, payload))) = (&self.lane, rtp::split(packet)) else {
+        let (Some(lane), Some((header, payload))) = (&self.lane, Header::split(packet)) else {
             return smallvec![Piece::Audio(rtp::copy(packet))];
         };
         // A packet without a payload only keeps a NAT open (RFC 6263).
@@ -232,7 +232,7 @@ impl Inlet {
         format: EventFormat,
         packet: &[u8],
     ) -> Pieces {
-        let Some((header, payload)) = rtp::split(packet) else { return Pieces::new() };
+        let Some((header, payload)) = Header::split(packet) else { return Pieces::new() };
         let mut keys = Pieces::new();
         if self.rule.reads == Some(DtmfForm::Events) {
             let reader = self.reader(format.clock_hz);

@@ -63,7 +63,7 @@ impl Input {
     fn split(&self) -> Option<(Header, &[u8])> {
         match self {
             Input::Audio(packet) | Input::Event { packet, .. } | Input::Shared(packet) => {
-                rtp::split(packet)
+                Header::split(packet)
             }
             Input::Removed(header) => Some((*header, &[])),
         }
@@ -164,17 +164,17 @@ impl Job {
         let pieces = match self.input {
             Input::Audio(packet) => convert(&mut transcoder, &packet),
             Input::Event { mut packet, later } => {
-                if let Some((header, _)) = rtp::split(&packet) {
+                if let Some((header, _)) = Header::split(&packet) {
                     let timestamp = header.timestamp.wrapping_sub(later);
                     let began = transcoder.pass(Header { timestamp, ..header });
                     let timestamp = began.timestamp.wrapping_add(later);
-                    rtp::set_header(&mut packet, Header { timestamp, ..began });
+                    Header { timestamp, ..began }.write_to(&mut packet);
                 }
                 smallvec![Piece::Event(packet)]
             }
             Input::Shared(packet) => {
                 // The transcoder must not take the packet's number for a loss.
-                if let Some((header, _)) = rtp::split(&packet) {
+                if let Some((header, _)) = Header::split(&packet) {
                     transcoder.pass(header);
                 }
                 smallvec![Piece::Audio(packet)]
@@ -201,7 +201,7 @@ impl Job {
 
 /// Transcodes a packet of audio or comfort noise.
 pub(super) fn convert(transcoder: &mut Transcoder, packet: &[u8]) -> Pieces {
-    let Some((header, payload)) = rtp::split(packet) else { return smallvec![Piece::Bad(None)] };
+    let Some((header, payload)) = Header::split(packet) else { return smallvec![Piece::Bad(None)] };
     let mut pieces = Pieces::new();
     let result = transcoder.convert(header, payload, |converted| {
         pieces.push(match converted {

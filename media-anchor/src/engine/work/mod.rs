@@ -27,7 +27,7 @@ mod taps;
 
 use std::time::Instant;
 
-use media_dsp::DtmfEvent;
+use media_dsp::{DtmfEvent, Header};
 use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, Processing, Side};
 
 use crate::events::Event;
@@ -239,7 +239,7 @@ impl Work {
         if processing.t38.is_some() {
             return self.gateway.packet(context, side, &[], packet);
         }
-        match (rtp::split(packet), screen) {
+        match (Header::split(packet), screen) {
             (None, _) => context.refuse(side, DropReason::Garbage),
             (Some((header, _)), Some(screen)) => {
                 screen.push(context.now, processing, header, packet)
@@ -272,7 +272,7 @@ impl Work {
 
     /// Takes an RTP packet that the other side and recordings may get.
     fn pass(&mut self, context: &mut StreamContext, side: Side, packet: &[u8]) {
-        let Some((header, payload)) = rtp::split(packet) else { return };
+        let Some((header, payload)) = Header::split(packet) else { return };
         let processing = &self.ends[slot(side)].processing;
         let event = inlet::event_format(processing, header.payload_type);
         self.taps.packet(context, side, processing, packet, event.is_some());

@@ -15,7 +15,6 @@ use super::player::{Frame, Player};
 use super::taps::Taps;
 use crate::events::Event;
 use crate::offload::UserspaceReason;
-use crate::rtp;
 use crate::stats::DropReason;
 
 pub(super) struct Outlet {
@@ -143,14 +142,14 @@ impl Outlet {
         if !context.relays(from) {
             return context.refuse(from, DropReason::Direction);
         }
-        let Some((header, _)) = rtp::split(&packet) else { return };
+        let Some((header, _)) = Header::split(&packet) else { return };
         let now = context.now;
         let Some(source) = context.source(from.other()) else { return };
         if self.is_keying() || (self.is_playing(now) && !is_event) {
             return source.skip(now, header);
         }
         if let Some(sent) = source.relay(now, header, is_event) {
-            rtp::set_header(&mut packet, sent);
+            sent.write_to(&mut packet);
             context.relay(from, packet);
         }
     }

@@ -177,7 +177,7 @@ impl Screen {
         let (follows_loss, is_late) =
             (matches!(sorted, Sorted::AfterLoss(_)), matches!(sorted, Sorted::Late(_)));
         let (Sorted::Next(packet) | Sorted::AfterLoss(packet) | Sorted::Late(packet)) = sorted;
-        let Some((header, payload)) = rtp::split(&packet) else { return };
+        let Some((header, payload)) = Header::split(&packet) else { return };
         let (ms, is_secret) = if let Some(format) = event_format(from, header.payload_type) {
             (0, self.event(now, from, format, header, payload))
         } else if payload.is_empty() || from.comfort_noise == Some(header.payload_type) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use media_dsp::Header;
 use media_types::{AudioCodec, Processing, Side};
 use smallvec::SmallVec;
 
@@ -13,7 +14,6 @@ use super::inlet::event_format;
 use super::lane::Done;
 use crate::ids::slot;
 use crate::record::{FileId, Order, Step};
-use crate::rtp;
 
 #[derive(Default)]
 pub(super) struct Taps {
@@ -125,7 +125,7 @@ impl Taps {
     ) {
         let tap = &mut self.sides[slot(side)];
         if is_event {
-            let Some((header, _)) = rtp::split(packet) else { return };
+            let Some((header, _)) = Header::split(packet) else { return };
             let Some(format) = event_format(processing, header.payload_type) else { return };
             return tap.copiers.iter_mut().for_each(|copier| copier.event(context, format, packet));
         }

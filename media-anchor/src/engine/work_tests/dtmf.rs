@@ -59,7 +59,7 @@ impl Call {
 /// The code and the duration of each event in the packets that has ended.
 pub(super) fn events(packets: &[Vec<u8>], format: EventFormat) -> Vec<(u8, u16)> {
     let mut ended = Vec::new();
-    for (header, payload) in packets.iter().map(|packet| rtp::split(packet).unwrap()) {
+    for (header, payload) in packets.iter().map(|packet| Header::split(packet).unwrap()) {
         if header.payload_type == format.payload_type && payload[1] & 0x80 != 0 {
             ended.push((
                 header.timestamp,

@@ -278,7 +278,7 @@ impl Call {
                 sent = sent.renumbered(renumbering);
             }
             let LastPacket { ssrc, sequence, timestamp, .. } = sent;
-            rtp::set_header(&mut packet, Header { ssrc, sequence, timestamp, ..header });
+            Header { ssrc, sequence, timestamp, ..header }.write_to(&mut packet);
             let is_late = |last: LastPacket| sequence.wrapping_sub(last.sequence) > 0xff00;
             if !counters.last.is_some_and(is_late) {
                 counters.last = Some(sent);
@@ -357,14 +357,14 @@ fn is_at(side: Side, addr: SocketAddr) -> bool {
 }
 
 fn headers(packets: &[Vec<u8>]) -> Vec<Header> {
-    packets.iter().map(|packet| rtp::split(packet).unwrap().0).collect()
+    packets.iter().map(|packet| Header::split(packet).unwrap().0).collect()
 }
 
 /// The audio in the packets of a format, at 8 kHz.
 fn decoded(packets: &[Vec<u8>], format: AudioFormat) -> Vec<i16> {
     let mut decoder = Decoder::new(format.codec, Rate::Narrow);
     let mut samples = Vec::new();
-    for (header, payload) in packets.iter().map(|packet| rtp::split(packet).unwrap()) {
+    for (header, payload) in packets.iter().map(|packet| Header::split(packet).unwrap()) {
         if header.payload_type == format.payload_type {
             decoder.decode(payload, &mut samples).unwrap();
         }

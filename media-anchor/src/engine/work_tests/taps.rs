@@ -156,7 +156,7 @@ fn a_recorder_gets_its_own_payload_type_and_no_format_that_it_declined_rfc_3264_
     let mut call = copied(OPUS, RecorderCopy { stream: 8, accepted, ..RecorderCopy::default() });
     call.run(200);
     let relabelled = call.heard(Side::B).into_iter().map(|packet| {
-        let (header, payload) = rtp::split(&packet).unwrap();
+        let (header, payload) = Header::split(&packet).unwrap();
         rtp::build(Header { payload_type: 96, ..header }, payload)
     });
     assert_eq!(call.copies(), relabelled.collect::<Vec<_>>());

@@ -167,7 +167,7 @@ fn rfc3389_comfort_noise_passes_or_becomes_noise() {
         let header = Header { payload_type: 13, ..call.talker(Side::A).advance() };
         call.send(Side::A, &rtp::build(header, &[40]));
         let heard = call.heard(Side::B);
-        let (last, payload) = rtp::split(heard.last().unwrap()).unwrap();
+        let (last, payload) = Header::split(heard.last().unwrap()).unwrap();
         assert_eq!((last.sequence, last.payload_type), (header.sequence, theirs.unwrap_or(8)));
         assert_eq!(payload.len(), if theirs.is_some() { 1 } else { 160 });
     }
