@@ -69,6 +69,7 @@ fn cdr(n: u64, ended_by: EndedBy) -> Box<Cdr> {
         reason: "OK".to_owned(),
         ended_by,
         end_reason: None,
+        bot: None,
         codecs: vec!["PCMA".to_owned()],
         media: Vec::new(),
         replicated: false,

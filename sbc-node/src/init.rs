@@ -221,6 +221,7 @@ fn fill(file: &Path, template: &Template, answers: &[String]) -> Result<Made, St
         match made {
             File::Certificate(example) => certificate(file, &value(example))?,
             File::JoinKey => join_key(file)?,
+            File::EchoBot => echo_bot(file)?,
         }
     }
     values.extend(logins.iter().map(|(user, _, ha1)| (user.example, ha1.as_str())));
@@ -281,6 +282,17 @@ fn join_key(config: &Path) -> Result<(), String> {
     let key = format!("{:032x}{:032x}\n", rand::random::<u128>(), rand::random::<u128>());
     create(&path, &key)?;
     say!("{}: written; all nodes need the same one", path.display());
+    Ok(())
+}
+
+/// Writes the example of a voice bot beside the configuration, unless it is there.
+fn echo_bot(config: &Path) -> Result<(), String> {
+    let path = config.with_file_name("echo_bot.py");
+    if path.exists() {
+        return Ok(());
+    }
+    create(&path, include_str!("../../deploy/examples/bot/echo_bot.py"))?;
+    say!("{}: written; run it with python3, which needs the package websockets", path.display());
     Ok(())
 }
 

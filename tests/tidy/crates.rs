@@ -24,8 +24,15 @@ const ABOVE_THE_CORE: &[&str] = &[
 ];
 
 /// The core and all crates that it may depend on. None of them gives it a socket, a clock or a file.
-const WITHOUT_IO: &[&str] =
-    &["media-crypto", "media-types", "sbc-base", "sbc-core", "sbc-routing", "sbc-sip"];
+const WITHOUT_IO: &[&str] = &[
+    "media-crypto",
+    "media-types",
+    "sbc-base",
+    "sbc-bot-types",
+    "sbc-core",
+    "sbc-routing",
+    "sbc-sip",
+];
 
 pub(super) struct Crate {
     /// From the root of the repository.

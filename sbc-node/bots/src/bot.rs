@@ -1,8 +1,6 @@
 //! A configured bot, and the opening of a WebSocket to it.
 
 use std::io;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +8,7 @@ use data_encoding::BASE64;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use parking_lot::Mutex;
 use sbc_base::secret::Secret;
+use sbc_bot_types::BotSettings;
 use sbc_stream::{Stream, Tls};
 use sha1::Sha1;
 use socket2::SockRef;
@@ -28,20 +27,6 @@ const READ_BUFFER_BYTES: usize = 4 * 1024;
 
 pub(crate) type Socket = WebSocketStream<Stream>;
 
-/// The keys of a trunk's `bot`.
-#[derive(Clone, PartialEq, Eq)]
-pub struct BotSettings {
-    pub trunk: Arc<str>,
-    /// See [`Path::peer`](crate::Path::peer).
-    pub peer: SocketAddr,
-    pub url: String,
-    pub ca: Option<PathBuf>,
-    pub secret: Option<Secret>,
-    pub token: Option<Secret>,
-    pub timeout: Duration,
-    pub on_loss: Option<Arc<str>>,
-}
-
 /// The reason why a bot cannot be used. It never has the URL or the token.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
@@ -57,7 +42,7 @@ pub enum SetupError {
 
 /// The reason why no WebSocket was opened. Callers may see these words, so they name no host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub enum ConnectError {
     #[error("Bot Cannot Be Reached")]
     Unreachable,
     #[error("Bot Does Not Answer In Time")]
@@ -184,6 +169,7 @@ pub(crate) mod tests {
             trunk: "assistant".into(),
             peer: ([127, 1, 2, 3], 5060).into(),
             url: url.to_owned(),
+            protocol: sbc_bot_types::BotProtocol::Twilio,
             ca: None,
             secret: None,
             token: None,

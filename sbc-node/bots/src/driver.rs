@@ -5,8 +5,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Instant;
 
+use sbc_bot_types::NotCalled;
 use sbc_sip::sip::Message;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::bot::Bot;
 use crate::link::Link;
@@ -42,6 +43,8 @@ pub(crate) struct Driver {
     pub(crate) ports: Vec<RtpPort>,
     /// It closes when the call has left this node.
     pub(crate) inbox: mpsc::Receiver<(Path, Message)>,
+    /// Takes the result of an outgoing call's begin.
+    pub(crate) begun: Option<oneshot::Sender<Result<(), NotCalled>>>,
 }
 
 impl Driver {
@@ -96,7 +99,14 @@ impl Driver {
                 }
                 // The relay closes its port a moment before the BYE comes.
                 Output::Rtp(packet) => _ = self.ports[0].socket.send(&packet),
-                Output::Link(order) => link.carry_out(order, &self.bot),
+                Output::Link(order) => {
+                    if let Some(event) = link.carry_out(order, &self.bot) {
+                        self.session.handle(Instant::now(), Input::Link(event));
+                    }
+                }
+                Output::Report(tag, report) => self.sbc.report(self.path, tag, report),
+                // The call goes on if nobody waits for this any more.
+                Output::Begun(result) => _ = self.begun.take().map(|begun| begun.send(result)),
             }
         }
     }

@@ -1,17 +1,31 @@
 //! The entry point for fuzzing all that a bot and a caller send.
 
-use crate::session::rtp;
-use crate::twilio::{self, Order};
+use media_dsp::Header;
+use sbc_bot_types::BotProtocol;
 
-/// Reads the data as a message of a bot, and as an RTP packet.
+use crate::protocol::{self, Data, Order, Role};
+
+/// Reads the data as a message of a bot in each protocol, and as an RTP packet.
 ///
 /// # Panics
-/// If a result is larger than its input, or a packet changes when it is written and read again.
+/// If a result is larger than its input, a mark would not return as JSON, or a packet changes when it is
+/// written and read again.
 pub fn fuzz_input(data: &[u8]) {
-    if let Ok(Order::Audio(audio)) = twilio::read(&String::from_utf8_lossy(data)) {
-        assert!(audio.len() < data.len());
+    for protocol in [BotProtocol::Twilio, BotProtocol::Vonage] {
+        let mut messages = protocol::messages(protocol, 0, Role::Party);
+        let text = String::from_utf8_lossy(data).into_owned();
+        for message in [Data::Text(text), Data::Binary(data.to_vec())] {
+            match messages.read(message) {
+                Ok(Order::Audio(audio)) => assert!(audio.len() <= data.len()),
+                Ok(Order::Mark(mark)) => {
+                    let reply = messages.mark(&mark);
+                    assert!(serde_json::from_str::<serde::de::IgnoredAny>(&reply).is_ok());
+                }
+                Ok(Order::Clear | Order::Transfer { .. } | Order::Keys(_)) | Err(_) => {}
+            }
+        }
     }
-    if let Some((header, payload)) = rtp::read(data) {
-        assert_eq!(rtp::read(&rtp::write(header, payload)), Some((header, payload)));
+    if let Some((header, payload)) = Header::split(data) {
+        assert_eq!(Header::split(&header.packet(payload, 0)), Some((header, payload)));
     }
 }

@@ -13,11 +13,13 @@ use parking_lot::{Mutex, RwLock};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
 use sbc_base::supervisor::supervised;
+use sbc_bot_types::{NotCalled, OutgoingCall};
 use sbc_sip::sip::{self, Limits, Message, Method};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::bot::Bot;
 use crate::driver::{Driver, RtpPort};
+use crate::protocol::Role;
 use crate::sbc::{Path, Sbc};
 use crate::session::{Budget, Session, Setup, role};
 
@@ -29,8 +31,16 @@ const INBOX_MAX: usize = 32;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_millis(300);
 
-/// The queue of each call, by the core's tag.
-type Calls = HashMap<Arc<str>, mpsc::Sender<(Path, Message)>>;
+type Inbox = mpsc::Receiver<(Path, Message)>;
+
+/// A call has the core's tag as its key, or the Call-ID if the gateway has begun it.
+type Calls = HashMap<Arc<str>, Call>;
+
+struct Call {
+    sender: mpsc::Sender<(Path, Message)>,
+    /// The core's tag. An outgoing call has none before its answer.
+    tag: Option<Arc<str>>,
+}
 
 /// See the crate's documentation. It has threads of its own, which last as long as the process.
 pub struct Gateway {
@@ -82,15 +92,28 @@ impl Gateway {
     /// Takes a SIP message of a shard. It does not block.
     pub fn receive(self: &Arc<Self>, path: Path, data: Bytes) {
         let Ok(message) = sip::parse(data, &Limits::default()) else { return };
-        let tag = if message.is_request() { Some(message.from_tag()) } else { message.to_tag() };
-        let call = tag.and_then(|tag| self.calls.lock().get(tag).cloned());
-        match (call, message.method()) {
+        match (self.queue_of(&message), message.method()) {
             (Some(call), _) => _ = call.try_send((path, message)),
             (None, Some(Method::Invite)) => self.begin(path, message),
             (None, Some(Method::Ack) | None) => {}
             // After a takeover these may come before the re-INVITE, and 481 would end the call.
             (None, Some(_)) => self.respond(path, &message, 200, ""),
         }
+    }
+
+    fn queue_of(&self, message: &Message) -> Option<mpsc::Sender<(Path, Message)>> {
+        let tag = if message.is_request() { Some(message.from_tag()) } else { message.to_tag() };
+        let mut calls = self.calls.lock();
+        if let Some(call) = tag.and_then(|tag| calls.get(tag)) {
+            return Some(call.sender.clone());
+        }
+        let call = calls.get_mut(message.call_id().ok()?)?;
+        if let (None, Some(200..300), Ok("INVITE")) =
+            (&call.tag, message.status(), message.cseq().map(|cseq| cseq.method))
+        {
+            call.tag = tag.map(Arc::from);
+        }
+        Some(call.sender.clone())
     }
 
     fn respond(&self, path: Path, request: &Message, status: u16, reason: &str) {
@@ -104,57 +127,93 @@ impl Gateway {
             return self.respond(path, &invite, status, "Bot Is Not Configured");
         };
         let tag: Arc<str> = invite.from_tag().into();
-        let (sender, inbox) = mpsc::channel(INBOX_MAX);
-        {
-            let mut calls = self.calls.lock();
-            if calls.len() >= CALLS_MAX {
-                return self.respond(path, &invite, 503, "Too Many Calls To Bots");
-            }
-            calls.insert(Arc::clone(&tag), sender);
+        let Some(inbox) = self.admit(&tag, Some(Arc::clone(&tag))) else {
+            return self.respond(path, &invite, 503, "Too Many Calls To Bots");
+        };
+        let gateway = Arc::clone(self);
+        self.spawn(tag, async move { gateway.answer(bot, path, invite, inbox).await });
+    }
+
+    /// Enters a call into the table; `None` if that is full.
+    fn admit(&self, key: &Arc<str>, tag: Option<Arc<str>>) -> Option<Inbox> {
+        let mut calls = self.calls.lock();
+        if calls.len() >= CALLS_MAX {
+            return None;
         }
+        let (sender, inbox) = mpsc::channel(INBOX_MAX);
+        calls.insert(Arc::clone(key), Call { sender, tag });
+        Some(inbox)
+    }
+
+    /// Runs the task of a call, which owns its inbox, and then removes the call.
+    fn spawn(self: &Arc<Self>, key: Arc<str>, task: impl Future<Output = ()> + Send + 'static) {
         let gateway = Arc::clone(self);
         self.runtime.spawn(async move {
-            gateway.carry(bot, path, invite, inbox).await;
+            task.await;
             // A call that has left and come back has another task by now.
             let mut calls = gateway.calls.lock();
-            if calls.get(&tag).is_some_and(mpsc::Sender::is_closed) {
-                calls.remove(&tag);
+            if calls.get(&key).is_some_and(|call| call.sender.is_closed()) {
+                calls.remove(&key);
             }
         });
     }
 
-    async fn carry(
-        &self,
-        bot: Arc<Bot>,
-        path: Path,
-        invite: Message,
-        inbox: mpsc::Receiver<(Path, Message)>,
-    ) {
+    /// Opens the ports of a call.
+    fn prepare(&self, bot: &Bot, call: String, role: Role) -> Option<(Setup, Vec<RtpPort>)> {
+        let open = |_| RtpPort::open(SocketAddr::new(self.media, 0));
+        let ports: io::Result<Vec<RtpPort>> = role.tracks().iter().map(open).collect();
+        let ports = ports
+            .inspect_err(|error| tracing::warn!(%error, "the gateway to bots cannot open a port"))
+            .ok()?;
+        let addresses = ports.iter().map(|port| port.address).collect();
+        let setup = Setup {
+            stats: Arc::clone(&bot.health.stats),
+            budget: self.budget.clone(),
+            ..Setup::new(bot.settings.clone(), call, addresses, rand::random())
+        };
+        Some((setup, ports))
+    }
+
+    async fn answer(&self, bot: Arc<Bot>, path: Path, invite: Message, inbox: Inbox) {
         let found = self.sbc.calls([invite.from_tag().into()].into()).await;
         // The core repeats the INVITE if it still has the call.
         let Some(call) = found.and_then(|mut calls| calls.pop().flatten()) else { return };
-        let open = |_| RtpPort::open(SocketAddr::new(self.media, 0));
-        let ports: Vec<RtpPort> = match role(&invite).tracks().iter().map(open).collect() {
-            Ok(ports) => ports,
-            Err(error) => {
-                tracing::warn!(%error, "the gateway to bots cannot open a port");
-                return self.respond(path, &invite, 503, "No Port For The Bot");
-            }
+        let Some((setup, ports)) = self.prepare(&bot, call, role(&invite)) else {
+            return self.respond(path, &invite, 503, "No Port For The Bot");
         };
-        let setup = Setup {
-            settings: bot.settings.clone(),
-            call,
-            ports: ports.iter().map(|port| port.address).collect(),
-            seed: rand::random(),
-            stats: Arc::clone(&bot.health.stats),
-            budget: self.budget.clone(),
-        };
-        match Session::new(Instant::now(), setup, &invite) {
+        match Session::invited(Instant::now(), setup, &invite) {
             Ok(session) => {
-                Driver { session, bot, sbc: Arc::clone(&self.sbc), path, ports, inbox }.run().await;
+                let sbc = Arc::clone(&self.sbc);
+                Driver { session, bot, sbc, path, ports, inbox, begun: None }.run().await;
             }
             Err((status, reason)) => self.respond(path, &invite, status, reason),
         }
+    }
+
+    /// Connects to a bot and calls for it. Returns the id of the call once the core has responded.
+    ///
+    /// # Errors
+    /// See [`NotCalled`].
+    pub async fn call(self: &Arc<Self>, call: OutgoingCall) -> Result<String, NotCalled> {
+        let unavailable = |why: &str| NotCalled::Unavailable(why.to_owned());
+        let bot = self.bots.read().values().find(|bot| *bot.settings.trunk == call.trunk).cloned();
+        let bot = bot.ok_or(NotCalled::NoBot)?;
+        let new = self.sbc.new_call(bot.settings.peer).await;
+        let new = new.ok_or_else(|| unavailable("the node does not answer"))?;
+        let prepared = self.prepare(&bot, new.id.clone(), Role::Party);
+        let (setup, ports) = prepared.ok_or_else(|| unavailable("the node has no free port"))?;
+        let session = Session::calling(Instant::now(), setup, &new, call)?;
+        let key: Arc<str> = new.call_id.into();
+        let inbox = self.admit(&key, None);
+        let inbox = inbox.ok_or_else(|| unavailable("the node has too many calls with bots"))?;
+        let (sender, begun) = oneshot::channel();
+        let (sbc, path) = (Arc::clone(&self.sbc), new.path);
+        self.spawn(
+            key,
+            Driver { session, bot, sbc, path, ports, inbox, begun: Some(sender) }.run(),
+        );
+        begun.await.unwrap_or_else(|_| Err(unavailable("the node stops")))?;
+        Ok(new.id)
     }
 
     /// No SIP message says that a call has moved to another node.
@@ -162,16 +221,17 @@ impl Gateway {
         let mut missed = HashSet::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let tags: Arc<[Arc<str>]> = self.calls.lock().keys().cloned().collect();
+            let tags: Arc<[Arc<str>]> =
+                self.calls.lock().values().filter_map(|call| call.tag.clone()).collect();
             if tags.is_empty() {
                 continue;
             }
             let Some(found) = self.sbc.calls(Arc::clone(&tags)).await else { continue };
             let missing = tags.iter().zip(found).filter(|(_, call)| call.is_none());
             let missing: HashSet<Arc<str>> = missing.map(|(tag, _)| Arc::clone(tag)).collect();
-            let mut calls = self.calls.lock();
-            for tag in missing.intersection(&missed) {
-                calls.remove(tag);
+            let has_left = |tag: &Arc<str>| missing.contains(tag) && missed.contains(tag);
+            if !missing.is_empty() {
+                self.calls.lock().retain(|_, call| !call.tag.as_ref().is_some_and(has_left));
             }
             missed = missing;
         }

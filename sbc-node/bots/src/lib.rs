@@ -1,8 +1,8 @@
 //! The gateway to voice bots: a SIP peer inside the process, which carries the audio of each call over a
-//! WebSocket in the messages of Twilio's Media Streams.
+//! WebSocket, in the messages of Twilio or of Vonage.
 //!
 //! ```text
-//! shard ── SIP, by queues ──▶ gateway ─▶ driver ─┬─ session ── twilio
+//! shard ── SIP, by queues ──▶ gateway ─▶ driver ─┬─ session ── protocol
 //! relay ◀─ RTP, by loopback ────────────▶        └─ link ◀── WebSocket ──▶ bot
 //! ```
 //!
@@ -15,11 +15,12 @@ mod driver;
 pub mod fuzz;
 mod gateway;
 mod link;
+mod protocol;
 mod sbc;
-mod session;
+pub mod session;
 mod stats;
-mod twilio;
 
-pub use bot::{Bot, BotSettings, SetupError};
+pub use bot::{Bot, ConnectError, SetupError};
 pub use gateway::Gateway;
-pub use sbc::{Path, Sbc};
+pub use protocol::Data;
+pub use sbc::{NewCall, Path, Sbc};

@@ -15,6 +15,7 @@ use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use crate::bot::{Bot, ConnectError, Socket};
+use crate::protocol::Data;
 use crate::session::{CloseCode, LinkEvent, LinkOrder, Loss};
 use crate::stats::{Stats, count};
 
@@ -37,7 +38,7 @@ pub(crate) enum Link {
 }
 
 impl Link {
-    pub(crate) fn carry_out(&mut self, order: LinkOrder, bot: &Arc<Bot>) {
+    pub(crate) fn carry_out(&mut self, order: LinkOrder, bot: &Arc<Bot>) -> Option<LinkEvent> {
         match (order, &mut *self) {
             (LinkOrder::Connect(within), _) => {
                 let bot = Arc::clone(bot);
@@ -50,13 +51,18 @@ impl Link {
                     tokio::spawn(tokio::time::timeout(CLOSE_WITHIN, connection.close(code)));
                 }
             }
-            (LinkOrder::Audio(text), Link::Open(connection)) => connection.queue(text, true),
-            (LinkOrder::Text(text), Link::Open(connection)) => connection.queue(text, false),
+            (LinkOrder::Audio(data), Link::Open(connection)) => {
+                return connection.queue(data, true);
+            }
+            (LinkOrder::Text(text), Link::Open(connection)) => {
+                return connection.queue(Data::Text(text), false);
+            }
             (LinkOrder::Ping, Link::Open(connection)) => {
                 connection.outbox.push_front((Message::Ping(Bytes::new()), false));
             }
             (_, Link::Down | Link::Connecting(_)) => {}
         }
+        None
     }
 
     /// Allows more to be read. Call it for each frame.
@@ -102,16 +108,19 @@ impl Connection {
         Connection { socket, outbox, frames: 0, bytes: 0, credit: CREDIT_BYTES, stats }
     }
 
-    fn queue(&mut self, text: String, is_audio: bool) {
-        self.bytes += text.len();
+    fn queue(&mut self, data: Data, is_audio: bool) -> Option<LinkEvent> {
+        let message = match data {
+            Data::Text(text) => Message::text(text),
+            Data::Binary(bytes) => Message::binary(bytes),
+        };
+        self.bytes += message.len();
         self.frames += usize::from(is_audio);
-        self.outbox.push_back((Message::text(text), is_audio));
-        if self.frames > FRAMES_MAX
-            && let Some(oldest) = self.outbox.iter().position(|(_, is_audio)| *is_audio)
-        {
-            self.take(oldest);
-            count(&self.stats.not_sent);
+        self.outbox.push_back((message, is_audio));
+        if self.frames <= FRAMES_MAX {
+            return None;
         }
+        self.take(self.outbox.iter().position(|(_, is_audio)| *is_audio)?);
+        Some(LinkEvent::Unsent)
     }
 
     fn take(&mut self, index: usize) -> Option<Message> {
@@ -177,8 +186,8 @@ impl Drop for Connection {
 
 fn event_of(message: Message) -> Option<LinkEvent> {
     match message {
-        Message::Text(text) => Some(LinkEvent::Text(text.as_str().to_owned())),
-        Message::Binary(_) => Some(LinkEvent::Binary),
+        Message::Text(text) => Some(LinkEvent::Data(Data::Text(text.as_str().to_owned()))),
+        Message::Binary(bytes) => Some(LinkEvent::Data(Data::Binary(bytes.into()))),
         Message::Pong(_) => Some(LinkEvent::Pong),
         Message::Close(frame) => Some(match frame.map(|frame| u16::from(frame.code)) {
             None | Some(1_000) => LinkEvent::HungUp,
@@ -212,24 +221,24 @@ mod tests {
     #[tokio::test]
     async fn a_bot_that_does_not_read_loses_the_oldest_audio_and_nothing_else() {
         let (mut ours, mut bot) = pair(1).await;
+        let mut unsent = Vec::new();
         for number in 0..500 {
-            ours.queue(number.to_string(), number != 7);
+            unsent.extend(ours.queue(Data::Text(number.to_string()), number != 7));
             assert_eq!(ready_event(&mut ours), None);
         }
-        let stats = Arc::clone(&ours.stats);
         tokio::spawn(Box::new(ours).close(CloseCode::Normal));
         let mut read = Vec::new();
         while let Some(Ok(Message::Text(text))) = bot.next().await {
             read.push(text.parse::<u32>().expect("a number"));
         }
         assert_eq!(read, Vec::from_iter([0, 7].into_iter().chain(400..500)));
-        assert_eq!(stats.not_sent.load(Ordering::Relaxed), 398);
+        assert_eq!(unsent, vec![LinkEvent::Unsent; 398]);
     }
 
     #[tokio::test]
     async fn a_bot_that_reads_none_of_its_marks_is_lost() {
         let (mut ours, _bot) = pair(1).await;
-        (0..3_000).for_each(|_| ours.queue("m".repeat(1_000), false));
+        (0..3_000).for_each(|_| _ = ours.queue(Data::Text("m".repeat(1_000)), false));
         assert_eq!(ready_event(&mut ours), Some(LinkEvent::Lost(Loss::Deaf)));
     }
 
@@ -266,7 +275,7 @@ mod tests {
                 bot.send(last).await.expect("sent");
             }
             drop(bot);
-            ours.queue("audio".to_owned(), true);
+            ours.queue(Data::Binary(vec![0; 640]), true);
             assert_eq!(ready_event(&mut ours), Some(event));
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use media_types::InterfaceId;
+use sbc_bot_types::BotReport;
 
 /// The way by which a SIP message has come to the gateway, and by which its answer goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,11 +17,28 @@ pub struct Path {
     pub peer: SocketAddr,
 }
 
+/// The names and the way of a call that a bot is about to make.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewCall {
+    pub path: Path,
+    /// The core's SIP address.
+    pub sbc: SocketAddr,
+    pub call_id: String,
+    /// The id of the call in CDRs and in the API.
+    pub id: String,
+}
+
 /// The shards of this node.
 pub trait Sbc: Send + Sync + 'static {
     /// Gives a SIP message to a shard, without blocking. It may be lost, but must never reach another
     /// node: the call may have moved there, and has another connection to its bot then.
     fn send(&self, path: Path, message: Bytes);
+
+    /// Gives a shard the report for the CDR of the call in which it has this tag, without blocking.
+    fn report(&self, path: Path, tag: String, report: BotReport);
+
+    /// Names a call of the bot with this [`Path::peer`]. `None` if no shard answers.
+    fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>>;
 
     /// For each of the core's tags, the id of its call, if that is on this node. `None` if a shard does not
     /// answer.

@@ -50,8 +50,6 @@ pub struct Inputs {
     pub policies: Arc<ConnectionPolicies>,
     pub dns: Arc<Client>,
     pub standby: Option<Standby>,
-    /// The gateway to voice bots, which not every build has.
-    pub bots: Arc<dyn Component>,
     pub changed_settings: mpsc::Receiver<ChangedByUser>,
 }
 
@@ -91,7 +89,7 @@ pub fn start(parts: Parts, inputs: Inputs) -> Arc<Context> {
         anchor.clone(),
         inputs.services,
         inputs.policies,
-        inputs.bots,
+        parts.bots.clone(),
         certificates.clone(),
         switches.clone(),
         users.clone(),

@@ -29,6 +29,7 @@ use tonic::Status;
 use crate::agreement::Agreement;
 use crate::alarms;
 use crate::audit::AuditLog;
+use crate::bots::BotGateway;
 use crate::cdr_search::CdrFinder;
 use crate::certificates::Certificates;
 use crate::guard::Border;
@@ -90,6 +91,7 @@ pub struct Parts {
     pub rows: Option<Arc<ClusterRows>>,
     /// The guard of this node, with its lists and bans.
     pub border: Arc<Border>,
+    pub bots: Arc<dyn BotGateway>,
     pub metrics: Metrics,
 }
 

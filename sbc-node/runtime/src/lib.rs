@@ -16,6 +16,7 @@ mod agreement;
 mod alarms;
 pub mod assembly;
 pub mod audit;
+pub mod bots;
 mod cdr_search;
 mod certificates;
 mod component;

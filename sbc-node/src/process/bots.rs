@@ -1,6 +1,7 @@
 //! Connects the gateway to voice bots with the shards and the configuration. The gateway starts with the
 //! first trunk that has a bot.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
@@ -8,13 +9,15 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use sbc_base::alarm::Alarm;
 use sbc_base::metrics::{Sample, Source};
-use sbc_bots::{Bot, BotSettings, Gateway, Path, Sbc};
-use sbc_config::{BotConfig, Config};
+use sbc_bot_types::{BotReport, BotSettings, NotCalled, OutgoingCall};
+use sbc_bots::{Bot, Gateway, NewCall, Path, Sbc};
+use sbc_config::Config;
 use sbc_core::contract::Input;
 use sbc_core::net::{Flow, INTERNAL, Transport};
-use sbc_core::shard::Core;
+use sbc_core::shard::{Core, InternalCall};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
+use sbc_runtime::bots::BotGateway;
 use sbc_runtime::{Activation, Component};
 
 pub(super) struct Bots {
@@ -64,6 +67,12 @@ impl Component for Bots {
     }
 }
 
+impl BotGateway for Bots {
+    fn call(&self, call: OutgoingCall) -> BoxFuture<'_, Result<String, NotCalled>> {
+        Box::pin(async move { self.gateway.get().ok_or(NotCalled::NoBot)?.call(call).await })
+    }
+}
+
 impl Source for Bots {
     fn samples(&self, out: &mut Vec<Sample>) {
         if let Some(gateway) = self.gateway.get() {
@@ -72,11 +81,8 @@ impl Source for Bots {
     }
 }
 
-fn bot(config: &BotConfig) -> anyhow::Result<Bot> {
-    let BotConfig { trunk, peer, endpoint, timeout, on_loss } = config.clone();
-    let (url, ca, secret, token) = (endpoint.url, endpoint.ca, endpoint.secret, endpoint.token);
-    Bot::new(BotSettings { trunk, peer, url, ca, secret, token, timeout, on_loss })
-        .with_context(|| format!("the bot of trunk \"{}\"", config.trunk))
+fn bot(settings: &BotSettings) -> anyhow::Result<Bot> {
+    Bot::new(settings.clone()).with_context(|| format!("the bot of trunk \"{}\"", settings.trunk))
 }
 
 struct ToShards(Arc<Shards>);
@@ -89,6 +95,24 @@ impl Sbc for ToShards {
             // With a full queue the message is lost, like a datagram.
             let _ = shard.command(Command::Input(Input::Here { flow, data }));
         }
+    }
+
+    fn report(&self, path: Path, tag: String, report: BotReport) {
+        if let Some(shard) = self.0.handles.get(path.shard) {
+            // With a full queue the CDR has an earlier report.
+            let _ = shard.command(Command::Job(Box::new(move |core: &mut Core, _, _| {
+                core.note_bot(&tag, report);
+            })));
+        }
+    }
+
+    fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>> {
+        Box::pin(async move {
+            let InternalCall { shard, interface, call_id, id } =
+                self.0.ask_any(|core, _, _| core.name_internal_call()).await??;
+            let path = Path { shard: usize::try_from(shard).ok()?, interface, peer };
+            Some(NewCall { path, sbc: INTERNAL, call_id, id: id.to_string() })
+        })
     }
 
     fn calls(&self, tags: Arc<[Arc<str>]>) -> BoxFuture<'_, Option<Vec<Option<String>>>> {

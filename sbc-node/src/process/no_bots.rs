@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use sbc_base::metrics::{Sample, Source};
+use sbc_bot_types::{NotCalled, OutgoingCall};
 use sbc_config::Config;
 use sbc_core::net::Flow;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::Component;
+use sbc_runtime::bots::BotGateway;
 
 pub(super) struct Bots;
 
@@ -24,6 +27,12 @@ impl Bots {
 }
 
 impl Component for Bots {}
+
+impl BotGateway for Bots {
+    fn call(&self, _: OutgoingCall) -> BoxFuture<'_, Result<String, NotCalled>> {
+        Box::pin(std::future::ready(Err(NotCalled::NoBot)))
+    }
+}
 
 impl Source for Bots {
     fn samples(&self, _: &mut Vec<Sample>) {}

@@ -253,6 +253,7 @@ pub(super) fn start(
         cluster,
         rows,
         border,
+        bots: bots.clone(),
         metrics,
     };
     let (path, loaded_ms) = (path.to_owned(), unix_ms());
@@ -267,7 +268,6 @@ pub(super) fn start(
         policies,
         dns,
         standby,
-        bots: bots.clone(),
         changed_settings,
     };
     let context = assembly::start(parts, inputs);

@@ -5,16 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sbc_bot_types::{BotReport, BotSettings, NotCalled};
 use sbc_sip::sip::Message;
 
 use super::playout::Budget;
-use crate::bot::{BotSettings, ConnectError};
+use crate::bot::ConnectError;
+use crate::protocol::Data;
 use crate::stats::Stats;
 
 /// The status and the reason phrase with which an INVITE is refused.
-pub(crate) type Refusal = (u16, &'static str);
+pub type Refusal = (u16, &'static str);
 
-pub(crate) struct Setup {
+/// The surroundings of a session.
+pub struct Setup {
     pub(crate) settings: BotSettings,
     /// The id of the call in CDRs and in the API.
     pub(crate) call: String,
@@ -26,7 +29,14 @@ pub(crate) struct Setup {
     pub(crate) budget: Budget,
 }
 
-pub(crate) enum Input<'a> {
+impl Setup {
+    /// For a session with counters and a budget of its own.
+    pub fn new(settings: BotSettings, call: String, ports: Vec<SocketAddr>, seed: u64) -> Setup {
+        Setup { settings, call, ports, seed, stats: Arc::default(), budget: Budget::default() }
+    }
+}
+
+pub enum Input<'a> {
     Sip(Box<Message>),
     /// A packet of the track with this index.
     Rtp(usize, &'a [u8]),
@@ -38,11 +48,12 @@ pub(crate) enum Input<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LinkEvent {
+pub enum LinkEvent {
     Opened,
     Failed(ConnectError),
-    Text(String),
-    Binary,
+    Data(Data),
+    /// A frame was dropped, because the bot does not read.
+    Unsent,
     Pong,
     /// The bot has closed the WebSocket normally.
     HungUp,
@@ -51,7 +62,7 @@ pub(crate) enum LinkEvent {
 
 /// The reason why an open WebSocket is of no use any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Loss {
+pub enum Loss {
     #[error("the connection broke")]
     Broken,
     #[error("the bot closed it with code {0}")]
@@ -66,22 +77,38 @@ pub(crate) enum Loss {
     Garbled,
 }
 
+impl Loss {
+    /// RFC 6455 §7.4.1.
+    pub(super) fn close_code(self) -> u16 {
+        match self {
+            Loss::Closed(code) => code,
+            Loss::Broken | Loss::Silent | Loss::Deaf => 1_006,
+            Loss::TooLarge => 1_009,
+            Loss::Garbled => 1_002,
+        }
+    }
+}
+
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Output {
+pub enum Output {
     Sip(Bytes),
     /// From now on the track with this index has this port of the relay, and takes packets only from it.
     Relay(usize, SocketAddr),
     /// A packet for the port of the first track.
     Rtp(Vec<u8>),
     Link(LinkOrder),
+    /// For the CDR of the call in which the core has this tag.
+    Report(String, BotReport),
+    /// An outgoing call has its first response, or has failed before.
+    Begun(Result<(), NotCalled>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum LinkOrder {
+pub enum LinkOrder {
     /// Opens a WebSocket within this time.
     Connect(Duration),
     /// A message that may be dropped.
-    Audio(String),
+    Audio(Data),
     Text(String),
     Ping,
     /// Also ends an attempt to connect. No event follows.
@@ -90,7 +117,7 @@ pub(crate) enum LinkOrder {
 
 /// RFC 6455 §7.4.1, and the registry of IANA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CloseCode {
+pub enum CloseCode {
     Normal = 1_000,
     Error = 1_011,
     TooLarge = 1_009,

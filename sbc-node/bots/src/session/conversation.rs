@@ -3,11 +3,15 @@
 use std::time::{Duration, Instant};
 
 use media_types::Digit;
+use sbc_bot_types::NotCalled;
 
+use super::audio::FRAME;
+use super::dialog::{is_context, is_number};
 use super::playout::{CUE_BYTES, Cue, Playout};
-use super::{BotState, CallState, CloseCode, LinkEvent, LinkOrder, Loss, Output, Session, dialog};
+use super::report::milliseconds;
+use super::{BotState, CallState, CloseCode, LinkEvent, LinkOrder, Loss, Output, Session};
+use crate::protocol::{self, Data, Messages, Mistake, Names, Order, Role};
 use crate::stats::count;
-use crate::twilio::{self, Names, Order, Role, Writer};
 
 /// A ping must be answered before the next one.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -17,23 +21,25 @@ const DIGITS_MAX: usize = 64;
 impl Session {
     pub(super) fn follow_link(&mut self, now: Instant, event: LinkEvent) {
         match event {
-            LinkEvent::Opened => self.start(now),
-            LinkEvent::Failed(error) if matches!(self.call, CallState::Ringing(_)) => {
-                self.refuse(503, &error.to_string());
-            }
-            LinkEvent::Failed(_) => self.retry(now),
-            LinkEvent::Text(_) | LinkEvent::Binary if self.role == Role::Listener => {}
-            LinkEvent::Text(text) => match twilio::read(&text) {
-                Ok(order) => self.obey(now, order),
-                Err(cause) => self.ignore(cause),
+            LinkEvent::Opened => self.open(now),
+            LinkEvent::Failed(error) => match self.call {
+                CallState::Ringing(_) => self.refuse(503, &error.to_string()),
+                CallState::Dialling(_) => self.fail_call(NotCalled::Unavailable(error.to_string())),
+                _ => self.retry(now),
             },
-            LinkEvent::Binary => self.ignore("it is a binary frame"),
+            LinkEvent::Data(_) if self.role == Role::Listener => {}
+            LinkEvent::Data(data) => self.read(now, data),
+            LinkEvent::Unsent => {
+                count(&self.setup.stats.not_sent);
+                self.reporter.add_dropped(milliseconds(FRAME));
+            }
             LinkEvent::Pong => {
                 if let BotState::Open { awaits_pong, .. } = &mut self.bot {
                     *awaits_pong = false;
                 }
             }
             LinkEvent::HungUp => {
+                self.reporter.current.close_code = Some(CloseCode::Normal as u16);
                 self.order(LinkOrder::Close(CloseCode::Normal));
                 self.bot = BotState::Gone { is_lost: false, bye_at: None };
             }
@@ -41,28 +47,41 @@ impl Session {
         }
     }
 
-    fn start(&mut self, now: Instant) {
-        let mut parameters = self.dialog.parameters.clone();
-        if self.connections > 0 {
-            parameters.insert("resumed".to_owned(), "true".to_owned());
+    fn open(&mut self, now: Instant) {
+        let report = &mut self.reporter.current;
+        match report.connect_ms {
+            None => report.connect_ms = Some(milliseconds(now - self.began)),
+            Some(_) => report.reconnections += 1,
         }
         self.connections += 1;
         let id = u128::from(self.setup.seed) << 64 | u128::from(self.connections);
-        let mut writer = Writer::new(id, self.role);
-        let names = Names { trunk: &self.setup.settings.trunk, call: &self.setup.call };
-        let start = writer.start(&names, &parameters);
-        self.order(LinkOrder::Text(twilio::CONNECTED.to_owned()));
-        self.order(LinkOrder::Text(start));
-        self.bot = BotState::Open { writer, ping_at: now + PING_EVERY, awaits_pong: false };
+        let messages = protocol::messages(self.setup.settings.protocol, id, self.role);
+        self.bot = BotState::Open { messages, ping_at: now + PING_EVERY, awaits_pong: false };
+        self.tell(|messages| messages.connected());
+        if matches!(self.call, CallState::Dialling(_)) {
+            return self.send_invite(now);
+        }
+        self.start_conversation(now);
         self.accept(now);
+    }
+
+    pub(super) fn start_conversation(&mut self, now: Instant) {
+        let BotState::Open { messages, .. } = &mut self.bot else { return };
+        let mut parameters = self.dialog.parameters.clone();
+        if self.connections > 1 {
+            parameters.insert("resumed".to_owned(), "true".to_owned());
+        }
+        let names = Names { trunk: &self.setup.settings.trunk, call: &self.setup.call };
+        let start = messages.start(&names, &parameters);
+        self.order(LinkOrder::Text(start));
+        self.started.get_or_insert(now);
     }
 
     /// Tells the bot that the call is over.
     pub(super) fn stop_bot(&mut self) {
-        if let BotState::Open { writer, .. } = &mut self.bot {
-            let stop =
-                writer.stop(&Names { trunk: &self.setup.settings.trunk, call: &self.setup.call });
-            self.order(LinkOrder::Text(stop));
+        if let (BotState::Open { messages, .. }, Some(_)) = (&mut self.bot, self.started) {
+            let names = Names { trunk: &self.setup.settings.trunk, call: &self.setup.call };
+            self.out.extend(messages.stop(&names).map(LinkOrder::Text).map(Output::Link));
         }
         self.order(LinkOrder::Close(CloseCode::Normal));
         self.bot = BotState::Gone { is_lost: false, bye_at: None };
@@ -75,7 +94,13 @@ impl Session {
         let code = if loss == Loss::TooLarge { CloseCode::TooLarge } else { CloseCode::Error };
         self.order(LinkOrder::Close(code));
         // The next connection knows nothing of this one's audio and marks.
-        self.playout = Playout::new(self.setup.budget.clone());
+        self.playout = Playout::new(self.format, self.setup.budget.clone());
+        self.reporter.current.close_code = Some(loss.close_code());
+        // Nobody has answered yet, so the call is cancelled.
+        if matches!(self.call, CallState::Dialling(_)) {
+            self.bot = BotState::Gone { is_lost: true, bye_at: None };
+            return;
+        }
         self.retries.note_loss(now);
         self.retry(now);
     }
@@ -87,6 +112,7 @@ impl Session {
         }
         let (trunk, call) = (&self.setup.settings.trunk, &self.setup.call);
         tracing::warn!(%trunk, %call, "a call has lost its bot");
+        self.reporter.current.is_lost = true;
         self.bot = BotState::Lost;
     }
 
@@ -112,23 +138,41 @@ impl Session {
         }
     }
 
+    fn read(&mut self, now: Instant, data: Data) {
+        let BotState::Open { messages, .. } = &self.bot else { return };
+        match messages.read(data) {
+            Ok(order) => self.obey(now, order),
+            Err(mistake) => self.ignore(mistake),
+        }
+    }
+
+    /// False if there is no room.
+    fn queue_audio(&mut self, now: Instant, audio: &[u8]) -> bool {
+        if audio.starts_with(b"RIFF") {
+            self.complain("its audio begins with a WAV header, and must be bare samples");
+        }
+        let since_start = self.started.map_or(0, |started| milliseconds(now - started));
+        self.reporter.current.first_audio_ms.get_or_insert(since_start);
+        let has_room = self.playout.add_audio(audio);
+        if !has_room {
+            self.reporter.add_dropped(self.format.milliseconds(audio.len()));
+        }
+        has_room
+    }
+
     fn obey(&mut self, now: Instant, order: Order) {
         let has_room = match order {
-            Order::Audio(audio) => {
-                if audio.starts_with(b"RIFF") {
-                    self.complain("the audio begins with a WAV header: send bare µ-law at 8 kHz");
-                }
-                self.playout.add_audio(&audio)
-            }
+            Order::Audio(audio) => self.queue_audio(now, &audio),
             Order::Mark(name) if name.len() > CUE_BYTES => {
-                return self.ignore("the name of its mark exceeds 1 KiB");
+                return self.ignore("its mark exceeds 1 KiB");
             }
             Order::Mark(name) => self.playout.add_cue(Cue::Mark(name)),
             Order::Clear => {
                 self.playout.clear();
+                self.tell(|messages| messages.cleared());
                 true
             }
-            Order::Transfer { to, headers } if !dialog::is_transfer(&to, &headers) => {
+            Order::Transfer { to, headers } if !is_number(&to) || !is_context(&headers) => {
                 self.ignore("a transfer takes a number, and 1 KiB of X- headers and User-to-User");
                 return self.report_transfer(400);
             }
@@ -150,7 +194,7 @@ impl Session {
             && let Some(cue) = self.playout.next_cue()
         {
             match cue {
-                Cue::Mark(name) => self.tell(|writer| writer.mark(&name)),
+                Cue::Mark(name) => self.tell(|messages| Some(messages.mark(&name))),
                 Cue::Keys(digits) => self.voice.press(digits),
                 Cue::Transfer { to, headers } => self.transfer(now, &to, &headers),
             }
@@ -160,8 +204,8 @@ impl Session {
     /// Sends the audio and the digits of each track. They are dropped while no WebSocket is open.
     pub(super) fn pass_on_hearing(&mut self, now: Instant) {
         let CallState::Up(tracks) = &mut self.call else { return };
-        let mut writer = match &mut self.bot {
-            BotState::Open { writer, .. } => Some(writer),
+        let mut messages = match &mut self.bot {
+            BotState::Open { messages, .. } => Some(messages),
             BotState::Connecting
             | BotState::Waiting { .. }
             | BotState::Lost
@@ -170,28 +214,27 @@ impl Session {
         for (track, hearing) in tracks.iter_mut().enumerate() {
             hearing.tick(now);
             while let Some(frame) = hearing.next_frame() {
-                let audio = writer.as_mut().map(|writer| writer.media(track, &frame));
+                let audio = messages.as_mut().map(|messages| messages.media(track, frame));
                 self.out.extend(audio.map(LinkOrder::Audio).map(Output::Link));
             }
-            while let Some(digit) = hearing.next_digit() {
-                let dtmf = writer.as_mut().map(|writer| writer.dtmf(digit));
+            while let Some(event) = hearing.next_dtmf() {
+                let dtmf = messages.as_mut().and_then(|messages| messages.dtmf(event));
                 self.out.extend(dtmf.map(LinkOrder::Text).map(Output::Link));
             }
         }
     }
 
     pub(super) fn report_transfer(&mut self, status: u16) {
-        self.tell(|writer| writer.transfer_failed(status));
+        self.tell(|messages| Some(messages.transfer_failed(status)));
     }
 
-    fn tell(&mut self, write: impl FnOnce(&mut Writer) -> String) {
-        if let BotState::Open { writer, .. } = &mut self.bot {
-            let text = write(writer);
-            self.order(LinkOrder::Text(text));
+    fn tell(&mut self, write: impl FnOnce(&mut dyn Messages) -> Option<String>) {
+        if let BotState::Open { messages, .. } = &mut self.bot {
+            self.out.extend(write(messages.as_mut()).map(LinkOrder::Text).map(Output::Link));
         }
     }
 
-    fn ignore(&mut self, cause: &str) {
+    fn ignore(&mut self, cause: Mistake) {
         count(&self.setup.stats.ignored);
         self.complain(cause);
     }
@@ -201,8 +244,10 @@ impl Session {
         self.complain("the queue of its audio and marks is full");
     }
 
-    fn complain(&mut self, cause: &str) {
-        if !std::mem::replace(&mut self.has_complained, true) {
+    /// Only the first mistake of a call is logged and reported.
+    fn complain(&mut self, cause: Mistake) {
+        if self.reporter.current.mistake.is_none() {
+            self.reporter.current.mistake = Some(cause);
             let (trunk, call) = (&self.setup.settings.trunk, &self.setup.call);
             tracing::warn!(%trunk, %call, %cause, "a bot has sent a bad message");
         }

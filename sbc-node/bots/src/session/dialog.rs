@@ -9,16 +9,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
+use sbc_bot_types::{NotCalled, OutgoingCall, Parameters};
 use sbc_sip::sip::{self, Builder, HeaderName, Message, Method};
 
 use super::Refusal;
-use super::invite::parameters;
-use crate::twilio::Parameters;
+use super::invite::{parameters, with_numbers};
+use crate::sbc::NewCall;
 
 const PARAMETER_BYTES_MAX: usize = 1_024;
+const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, NOTIFY, OPTIONS";
+/// The CSeq of an outgoing call's INVITE.
+const FIRST_SEQ: u32 = 1;
 /// RFC 3261 §17.1.1.1: T1, and 64 times that.
 const REPEAT_EVERY: Duration = Duration::from_millis(500);
-const REPEAT_FOR: Duration = Duration::from_secs(32);
+pub(super) const REPEAT_FOR: Duration = Duration::from_secs(32);
 
 pub(super) struct Dialog {
     pub(super) parameters: Parameters,
@@ -28,6 +32,8 @@ pub(super) struct Dialog {
     tag: String,
     local: String,
     remote: String,
+    /// Empty until an outgoing call has its answer.
+    pub(super) remote_tag: String,
     target: String,
     seq: u32,
 }
@@ -42,22 +48,79 @@ impl Dialog {
             Some(_) => (resumed(invite).ok_or((481, ""))?, header(HeaderName::To)?.to_owned()),
             None => (parameters(invite), format!("{};tag={tag}", header(HeaderName::To)?)),
         };
-        let packed = serde_json::to_vec(&parameters).map_err(|_| MALFORMED)?;
-        if packed.len() > PARAMETER_BYTES_MAX {
-            return Err((503, "Headers For The Bot Exceed 1 KiB"));
-        }
         Ok(Dialog {
+            contact: contact(peer, &parameters).ok_or((503, "Headers For The Bot Exceed 1 KiB"))?,
             parameters,
             peer,
-            contact: format!("<sip:bot@{peer};p={}>", BASE64URL_NOPAD.encode(&packed)),
             call_id: header(HeaderName::CallId)?.to_owned(),
             tag,
             local,
             remote: header(HeaderName::From)?.to_owned(),
+            remote_tag: invite.from_tag().to_owned(),
             target: invite.contact().ok().flatten().ok_or(MALFORMED)?.uri_str.to_owned(),
             // Begin at the core's CSeq. It jumps at each takeover, so it is above the former gateway's.
             seq: invite.cseq().map_err(|_| MALFORMED)?.number,
         })
+    }
+
+    pub(super) fn outgoing(
+        new: &NewCall,
+        call: &OutgoingCall,
+        tag: u64,
+    ) -> Result<Dialog, NotCalled> {
+        let OutgoingCall { to, caller, headers, .. } = call;
+        if !is_number(to) || !is_number(caller) {
+            return Err(NotCalled::Number);
+        }
+        if !is_context(headers) {
+            return Err(NotCalled::Headers);
+        }
+        let (peer, sbc) = (new.path.peer, new.sbc.ip());
+        let parameters = with_numbers(headers.clone(), caller.clone(), to.clone());
+        let target = format!("sip:{}@{sbc}", sip::escape_user(to));
+        Ok(Dialog {
+            contact: contact(peer, &parameters).ok_or(NotCalled::Headers)?,
+            parameters,
+            peer,
+            call_id: new.call_id.clone(),
+            tag: format!("{tag:x}"),
+            local: format!("<sip:{}@{}>;tag={tag:x}", sip::escape_user(caller), peer.ip()),
+            remote: format!("<{target}>"),
+            remote_tag: String::new(),
+            target,
+            seq: FIRST_SEQ,
+        })
+    }
+
+    /// The INVITE of an outgoing call, and its CSeq.
+    pub(super) fn invite(&self, headers: &Parameters, sdp: &str) -> (Bytes, u32) {
+        let (mut out, seq) = self.in_first_transaction(&Method::Invite);
+        out.header(HeaderName::Contact, &self.contact).header(HeaderName::Allow, ALLOW);
+        for (name, value) in headers {
+            out.other(name, value);
+        }
+        (out.finish_with("application/sdp", sdp.as_bytes()), seq)
+    }
+
+    /// Begins that INVITE or its CANCEL, and returns its CSeq.
+    pub(super) fn in_first_transaction(&self, method: &Method) -> (Builder, u32) {
+        (self.head(method, FIRST_SEQ, FIRST_SEQ, &self.remote), FIRST_SEQ)
+    }
+
+    /// Takes the 2xx to that INVITE (RFC 3261 §12.1.2).
+    pub(super) fn confirm(&mut self, ok: &Message) {
+        ok.header(HeaderName::To).unwrap_or_default().clone_into(&mut self.remote);
+        ok.to_tag().unwrap_or_default().clone_into(&mut self.remote_tag);
+        if let Ok(Some(contact)) = ok.contact() {
+            contact.uri_str.clone_into(&mut self.target);
+        }
+    }
+
+    /// RFC 3261 §17.1.1.3: only the ACK of a failure belongs to the INVITE's transaction.
+    pub(super) fn ack(&self, response: &Message) -> Bytes {
+        let branch = if response.status() >= Some(300) { FIRST_SEQ } else { 0 };
+        let to = response.header(HeaderName::To).unwrap_or(&self.remote);
+        self.head(&Method::Ack, FIRST_SEQ, branch, to).finish()
     }
 
     pub(super) fn response(&self, request: &Message, status: u16, reason: &str) -> Builder {
@@ -67,22 +130,27 @@ impl Dialog {
     pub(super) fn answer(&self, invite: &Message, sdp: &str) -> Bytes {
         let mut ok = self.response(invite, 200, "");
         ok.header(HeaderName::Contact, &self.contact);
-        ok.header(HeaderName::Allow, "INVITE, ACK, CANCEL, BYE, NOTIFY, OPTIONS");
+        ok.header(HeaderName::Allow, ALLOW);
         ok.finish_with("application/sdp", sdp.as_bytes())
     }
 
     /// Begins our next request, and returns its CSeq.
     pub(super) fn request(&mut self, method: &Method) -> (Builder, u32) {
         self.seq += 1;
-        let Dialog { peer, tag, seq, .. } = &*self;
+        (self.head(method, self.seq, self.seq, &self.remote), self.seq)
+    }
+
+    fn head(&self, method: &Method, seq: u32, branch: u32, to: &str) -> Builder {
+        let Dialog { peer, tag, .. } = self;
         let mut out = Builder::request(method, &self.target);
-        out.header(HeaderName::Via, format_args!("SIP/2.0/UDP {peer};branch=z9hG4bK{tag}.{seq}"));
+        let via = format_args!("SIP/2.0/UDP {peer};branch=z9hG4bK{tag}.{branch}");
+        out.header(HeaderName::Via, via);
         out.header(HeaderName::MaxForwards, "70");
         out.header(HeaderName::From, &self.local);
-        out.header(HeaderName::To, &self.remote);
+        out.header(HeaderName::To, to);
         out.header(HeaderName::CallId, &self.call_id);
         out.header(HeaderName::CSeq, format_args!("{seq} {}", method.as_str()));
-        (out, *seq)
+        out
     }
 
     /// The REFER that transfers the caller to a number, and its CSeq.
@@ -98,16 +166,27 @@ impl Dialog {
     }
 }
 
-/// Whether a bot may ask for this transfer. Its headers are context, and cannot be those that the core acts on.
-pub(super) fn is_transfer(to: &str, headers: &Parameters) -> bool {
-    let is_context = |(name, value): (&String, &String)| {
+pub(super) fn is_number(number: &str) -> bool {
+    (1..=64).contains(&number.len())
+}
+
+/// Whether a bot may add these headers. They cannot be those that the core acts on.
+pub(super) fn is_context(headers: &Parameters) -> bool {
+    let is_allowed = |(name, value): (&String, &String)| {
         let is_custom = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("X-"));
         (is_custom || name.eq_ignore_ascii_case("User-to-User"))
             && sip::is_token(name)
             && !value.contains(char::is_control)
     };
     let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-    (1..=64).contains(&to.len()) && bytes <= PARAMETER_BYTES_MAX && headers.iter().all(is_context)
+    bytes <= PARAMETER_BYTES_MAX && headers.iter().all(is_allowed)
+}
+
+/// `None` if the parameters are too large.
+fn contact(peer: SocketAddr, parameters: &Parameters) -> Option<String> {
+    let packed = serde_json::to_vec(parameters).ok()?;
+    let fits = packed.len() <= PARAMETER_BYTES_MAX;
+    fits.then(|| format!("<sip:bot@{peer};p={}>", BASE64URL_NOPAD.encode(&packed)))
 }
 
 fn resumed(invite: &Message) -> Option<Parameters> {

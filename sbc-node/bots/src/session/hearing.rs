@@ -6,18 +6,19 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use media_dsp::{DtmfEvent, EventReader, Header, Sorted, Sorter, SorterLimits, change_law};
-use media_types::AudioCodec;
+use media_dsp::{DtmfEvent, EventReader, Header, Sorted, Sorter, SorterLimits};
 
-use super::rtp::{self, FRAME, FRAME_BYTES, Frame, PCMA, PCMU, SILENCE};
+use super::audio::{FRAME, FRAME_TICKS, Format, ToBot};
 
 const REORDER: Duration = Duration::from_millis(40);
 /// Silence is added once the audio is this far behind the clock. It must outlast a packet of 60 ms.
 const LAG_MAX: Duration = Duration::from_millis(100);
 /// A longer pause of this process is not made up for.
 const STALL: Duration = Duration::from_secs(1);
-/// The most samples that stand for lost packets.
+/// The most ticks that stand for lost packets.
 const GAP_MAX: u32 = 1_600;
+/// RFC 3551 §3. DTMF is the only format with such a payload type.
+const DYNAMIC_TYPES: std::ops::RangeFrom<u8> = 96..;
 
 /// Call [`Hearing::receive`] for each packet. Call [`Hearing::tick`] for each frame, and then take the
 /// frames and digits.
@@ -25,10 +26,12 @@ pub(super) struct Hearing {
     sorter: Sorter<(Header, Vec<u8>)>,
     events: EventReader,
     timeline: Timeline,
-    digits: VecDeque<char>,
+    digits: VecDeque<DtmfEvent>,
 }
 
 struct Timeline {
+    format: Format,
+    converter: ToBot,
     samples: VecDeque<u8>,
     /// The timestamp that follows the last audio, with the silence that was added since.
     next_timestamp: Option<u32>,
@@ -37,31 +40,35 @@ struct Timeline {
 }
 
 impl Timeline {
-    fn add(&mut self, audio: impl ExactSizeIterator<Item = u8>) {
-        let ticks = u32::try_from(audio.len()).unwrap_or(0);
+    fn advance(&mut self, ticks: u32) {
         self.reached += Duration::from_micros(125) * ticks;
         self.next_timestamp = self.next_timestamp.map(|next| next.wrapping_add(ticks));
-        self.samples.extend(audio);
+    }
+
+    fn add_silence(&mut self, ticks: u32) {
+        self.samples.extend(std::iter::repeat_n(self.format.silence(), self.format.bytes(ticks)));
+        self.advance(ticks);
     }
 
     fn take(&mut self, sorted: Sorted<(Header, Vec<u8>)>) {
-        let (Sorted::Next((header, audio)) | Sorted::AfterLoss((header, audio))) = sorted else {
+        let (Sorted::Next((header, payload)) | Sorted::AfterLoss((header, payload))) = sorted
+        else {
             return;
         };
-        if audio.is_empty() {
-            return;
-        }
+        let Ok(ticks @ 1..) = u32::try_from(payload.len()) else { return };
+        let Some(audio) = self.converter.convert(header.payload_type, payload) else { return };
         let gap = self.next_timestamp.map_or(0, |next| header.timestamp.wrapping_sub(next));
         if gap <= GAP_MAX {
-            self.add((0..gap).map(|_| SILENCE));
+            self.add_silence(gap);
         }
         self.next_timestamp = Some(header.timestamp);
-        self.add(audio.into_iter());
+        self.samples.extend(audio);
+        self.advance(ticks);
     }
 }
 
 impl Hearing {
-    pub(super) fn new(now: Instant) -> Hearing {
+    pub(super) fn new(now: Instant, format: Format) -> Hearing {
         let limits = SorterLimits {
             first_wait: REORDER,
             shortest_wait: REORDER,
@@ -72,34 +79,30 @@ impl Hearing {
             sorter: Sorter::new(limits),
             // A digit that is down already has reached the bot by the former node.
             events: EventReader::after_takeover(8_000, now),
-            timeline: Timeline { samples: VecDeque::new(), next_timestamp: None, reached: now },
+            timeline: Timeline {
+                format,
+                converter: ToBot::new(format),
+                samples: VecDeque::new(),
+                next_timestamp: None,
+                reached: now,
+            },
             digits: VecDeque::new(),
         }
     }
 
-    /// `events` is the payload type of DTMF.
-    pub(super) fn receive(&mut self, now: Instant, packet: &[u8], events: Option<u8>) {
-        let Some((header, payload)) = rtp::read(packet) else { return };
-        if Some(header.payload_type) == events {
+    pub(super) fn receive(&mut self, now: Instant, packet: &[u8], takes_dtmf: bool) {
+        let Some((header, payload)) = Header::split(packet) else { return };
+        if takes_dtmf && DYNAMIC_TYPES.contains(&header.payload_type) {
             // A payload that is too short has no digit.
-            let _ = self.events.read(now, header, payload, |event| {
-                if let DtmfEvent::Down(digit) = event {
-                    self.digits.push_back(digit.key());
-                }
-            });
+            let _ = self.events.read(now, header, payload, |event| self.digits.push_back(event));
         }
         // Packets without audio count too, or their sequence numbers would look like a loss.
-        let is_audio = matches!(header.payload_type, PCMU | PCMA);
-        let mut audio = if is_audio { payload.to_vec() } else { Vec::new() };
-        if header.payload_type == PCMA {
-            change_law(AudioCodec::Pcma, AudioCodec::Pcmu, &mut audio);
-        }
         let out = |sorted| self.timeline.take(sorted);
-        self.sorter.push(now, header.ssrc, header.sequence, (header, audio), out);
+        self.sorter.push(now, header.ssrc, header.sequence, (header, payload.to_vec()), out);
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
-        self.events.expire(now);
+        self.digits.extend(self.events.expire(now));
         let timeline = &mut self.timeline;
         self.sorter.expire(now, |sorted| timeline.take(sorted));
         // Limit the lead of a caller whose clock is fast. It would delay the silence in the next pause.
@@ -108,17 +111,17 @@ impl Hearing {
             timeline.reached = now;
         }
         while timeline.reached + LAG_MAX < now {
-            timeline.add([SILENCE; FRAME_BYTES].into_iter());
+            timeline.add_silence(FRAME_TICKS);
         }
     }
 
-    pub(super) fn next_frame(&mut self) -> Option<Frame> {
-        let samples = &mut self.timeline.samples;
-        (samples.len() >= FRAME_BYTES)
-            .then(|| std::array::from_fn(|_| samples.pop_front().unwrap_or(SILENCE)))
+    pub(super) fn next_frame(&mut self) -> Option<Vec<u8>> {
+        let Timeline { samples, format, .. } = &mut self.timeline;
+        let bytes = format.bytes(FRAME_TICKS);
+        (samples.len() >= bytes).then(|| samples.drain(..bytes).collect())
     }
 
-    pub(super) fn next_digit(&mut self) -> Option<char> {
+    pub(super) fn next_dtmf(&mut self) -> Option<DtmfEvent> {
         self.digits.pop_front()
     }
 }

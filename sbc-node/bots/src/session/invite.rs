@@ -1,15 +1,16 @@
 //! Reads the core's INVITEs: those of calls, and those of SIPREC (RFC 7866), which make a bot a listener.
 
+use sbc_bot_types::Parameters;
 use sbc_sip::sip::value::ContentType;
 use sbc_sip::sip::{self, HeaderName, Message, NameAddr, UriRef};
 
-use crate::twilio::{Parameters, Role};
+use crate::protocol::Role;
 
 pub(crate) fn role(invite: &Message) -> Role {
     if invite.lists(HeaderName::Require, "siprec") { Role::Listener } else { Role::Party }
 }
 
-/// The offer. It is empty if there is none.
+/// The SDP of a message. It is empty if there is none.
 pub(super) fn sdp(invite: &Message) -> &[u8] {
     if invite.is_sdp() { invite.body() } else { part(invite, "sdp").unwrap_or_default() }
 }
@@ -38,9 +39,13 @@ pub(super) fn parameters(invite: &Message) -> Parameters {
         Role::Party => numbers(invite),
         Role::Listener => participants(invite).unwrap_or_default(),
     };
-    all.extend([("from_number".to_owned(), from), ("to_number".to_owned(), to)]);
     // Only the gateway may say this.
     all.remove("resumed");
+    with_numbers(all, from, to)
+}
+
+pub(super) fn with_numbers(mut all: Parameters, from: String, to: String) -> Parameters {
+    all.extend([("from_number".to_owned(), from), ("to_number".to_owned(), to)]);
     all
 }
 

@@ -1,22 +1,25 @@
-//! One call to a bot, without I/O. This file has its state and its clock; `signalling.rs` has its SIP, and
+//! One call with a bot, without I/O. This file has its state and its clock; `signalling.rs` has its SIP, and
 //! `conversation.rs` its WebSocket.
 //!
 //! ```text
 //! call:  Ringing ─ the bot accepts ─▶ Answered ─ ACK ─▶ Up ─ our BYE ─▶ Ending ─▶ Over
+//!        Dialling ─ the callee answers ─────────────────┘
 //! bot:   Connecting ─▶ Open ─ loss ─▶ Waiting ─▶ Connecting …
 //!                        │               └─ no attempt is left ─▶ Lost ─ on-loss ─┐
 //!                        └─ normal close ─▶ Gone ◀────────────────────────────────┘
 //! ```
 
+mod audio;
 mod contract;
 mod conversation;
+mod dialling;
 mod dialog;
 mod hearing;
 mod invite;
 mod offer;
 mod playout;
+mod report;
 mod retries;
-pub(crate) mod rtp;
 mod signalling;
 #[cfg(test)]
 mod tests;
@@ -26,21 +29,23 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sbc_bot_types::Parameters;
 use sbc_sip::sip::Message;
 
-pub(crate) use self::contract::{
-    CloseCode, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, Setup,
-};
+use self::audio::{FRAME, Format};
+pub use self::contract::{CloseCode, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, Setup};
+use self::dialling::Dialling;
 use self::dialog::{Dialog, Repeated};
 use self::hearing::Hearing;
 pub(crate) use self::invite::role;
-use self::offer::Agreed;
+use self::offer::Media;
 pub(crate) use self::playout::Budget;
 use self::playout::Playout;
+use self::report::Reporter;
 use self::retries::Retries;
-use self::rtp::FRAME;
 use self::voice::Voice;
-use crate::twilio::{Parameters, Role, Writer};
+use crate::protocol::{Messages, Role};
+use crate::sbc::NewCall;
 
 /// The frames that are made up for after a pause of the process. More would reach the caller as a burst.
 const LATE_FRAMES_MAX: u32 = 5;
@@ -48,6 +53,7 @@ const LATE_FRAMES_MAX: u32 = 5;
 const LINGER: Duration = Duration::from_millis(200);
 
 enum CallState {
+    Dialling(Dialling),
     /// The INVITE waits for the WebSocket.
     Ringing(Box<Message>),
     /// Audio begins with the ACK, so that the caller hears the whole greeting.
@@ -67,7 +73,7 @@ enum BotState {
         end: Instant,
     },
     Open {
-        writer: Writer,
+        messages: Box<dyn Messages>,
         ping_at: Instant,
         awaits_pong: bool,
     },
@@ -82,19 +88,19 @@ enum BotState {
 
 /// Call [`Session::handle`], then [`Session::poll`] until it returns `None`, and give it an [`Input::Tick`]
 /// at its [`Session::deadline`].
-pub(crate) struct Session {
+pub struct Session {
     setup: Setup,
     call: CallState,
     bot: BotState,
     dialog: Dialog,
     role: Role,
-    /// The first stream, on which the bot speaks.
-    agreed: Agreed,
-    /// The CSeq of the last INVITE, and our last response to it.
-    last_invite: (u32, Bytes),
+    format: Format,
+    media: Media,
+    /// The CSeq of the core's last INVITE, and our last response to it.
+    last_invite: Option<(u32, Bytes)>,
     /// Our 2xx that lacks its ACK.
     ok: Option<Repeated>,
-    /// Our REFER or BYE that lacks its response.
+    /// Our request that lacks its response.
     request: Option<Repeated>,
     is_transferring: bool,
     transfers: u32,
@@ -104,41 +110,27 @@ pub(crate) struct Session {
     playout: Playout,
     voice: Voice,
     frame_at: Instant,
-    /// Each call logs only the first mistake of its bot.
-    has_complained: bool,
+    began: Instant,
+    /// The time of the first `start` on this node.
+    started: Option<Instant>,
+    reporter: Reporter,
+    /// Whether [`Output::Begun`] is still to come.
+    awaits_begin: bool,
     out: VecDeque<Output>,
 }
 
 impl Session {
     /// Begins with the INVITE of a new call, or with the re-INVITE after a takeover.
-    pub(crate) fn new(now: Instant, setup: Setup, invite: &Message) -> Result<Session, Refusal> {
+    ///
+    /// # Errors
+    /// The response to an INVITE that cannot be taken.
+    pub fn invited(now: Instant, setup: Setup, invite: &Message) -> Result<Session, Refusal> {
         let dialog = Dialog::new(invite, setup.settings.peer, setup.seed)?;
         let role = role(invite);
-        let answer = offer::answer(invite::sdp(invite), role, &setup.ports, 0);
-        let agreed = answer.and_then(|(streams, _)| streams.first().copied()).ok_or((488, ""))?;
-        let seq = invite.cseq().map_or(0, |cseq| cseq.number);
-        let trying = dialog.response(invite, 100, "").finish();
-        let [ssrc @ .., _, _, _, _] = setup.seed.to_be_bytes();
-        let mut session = Session {
-            call: CallState::Ringing(Box::new(invite.clone())),
-            bot: BotState::Connecting,
-            dialog,
-            role,
-            agreed,
-            last_invite: (seq, trying.clone()),
-            ok: None,
-            request: None,
-            is_transferring: false,
-            transfers: 0,
-            connections: 0,
-            retries: Retries::default(),
-            playout: Playout::new(setup.budget.clone()),
-            voice: Voice::new(u32::from_be_bytes(ssrc)),
-            frame_at: now + FRAME,
-            has_complained: false,
-            out: VecDeque::new(),
-            setup,
-        };
+        let media = Media::accepting(invite::sdp(invite), role, &setup).ok_or((488, ""))?;
+        let call = CallState::Ringing(Box::new(invite.clone()));
+        let mut session = Session::with(now, setup, call, dialog, role, media);
+        session.connect_relay();
         if invite.to_tag().is_some() {
             // The caller is connected already, and a failure is a loss like any other.
             session.connections = 1;
@@ -146,19 +138,54 @@ impl Session {
             session.retries.note_loss(now);
             session.retry(now);
         } else {
-            session.out.push_back(Output::Sip(trying));
+            session.respond_to_invite(invite, 100);
             session.order(LinkOrder::Connect(session.setup.settings.timeout));
         }
         Ok(session)
     }
 
-    pub(crate) fn handle(&mut self, now: Instant, input: Input<'_>) {
+    fn with(
+        now: Instant,
+        setup: Setup,
+        call: CallState,
+        dialog: Dialog,
+        role: Role,
+        media: Media,
+    ) -> Session {
+        let format = Format::of(setup.settings.protocol);
+        let [ssrc @ .., _, _, _, _] = setup.seed.to_be_bytes();
+        Session {
+            call,
+            bot: BotState::Connecting,
+            dialog,
+            role,
+            format,
+            media,
+            last_invite: None,
+            ok: None,
+            request: None,
+            is_transferring: false,
+            transfers: 0,
+            connections: 0,
+            retries: Retries::default(),
+            playout: Playout::new(format, setup.budget.clone()),
+            voice: Voice::new(u32::from_be_bytes(ssrc), format),
+            frame_at: now + FRAME,
+            began: now,
+            started: None,
+            reporter: Reporter::default(),
+            awaits_begin: false,
+            out: VecDeque::new(),
+            setup,
+        }
+    }
+
+    pub fn handle(&mut self, now: Instant, input: Input<'_>) {
         match (input, &mut self.call) {
             (_, CallState::Over) => {}
             (Input::Sip(message), _) => self.receive_sip(now, &message),
             (Input::Rtp(track, packet), CallState::Up(tracks)) => {
-                let events = self.agreed.events.map(|events| events.payload_type);
-                tracks[track].receive(now, packet, events);
+                tracks[track].receive(now, packet, self.role == Role::Party);
             }
             (Input::Rtp(..), _) => {}
             (Input::Link(event), _) => self.follow_link(now, event),
@@ -170,12 +197,12 @@ impl Session {
         }
     }
 
-    pub(crate) fn poll(&mut self) -> Option<Output> {
+    pub fn poll(&mut self) -> Option<Output> {
         self.out.pop_front()
     }
 
     /// The time of the next frame, which is that of all timers too. `None` once the call is over.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub fn deadline(&self) -> Option<Instant> {
         (!matches!(self.call, CallState::Over)).then_some(self.frame_at)
     }
 
@@ -194,17 +221,25 @@ impl Session {
         }
         self.pass_on_hearing(now);
         self.watch_link(now);
+        self.watch_dialling(now);
         self.repeat_sip(now);
+        self.report(now);
         self.end_without_bot(now);
     }
 
-    fn play_frame(&mut self, now: Instant) {
-        if !matches!(self.call, CallState::Up(_)) {
-            return;
+    fn report(&mut self, now: Instant) {
+        if let (CallState::Up(_), Role::Party) = (&self.call, self.role)
+            && let Some(report) = self.reporter.due(now)
+        {
+            self.out.push_back(Output::Report(self.dialog.remote_tag.clone(), report));
         }
+    }
+
+    fn play_frame(&mut self, now: Instant) {
+        let (CallState::Up(_), Some(stream)) = (&self.call, self.media.voice()) else { return };
         self.carry_out_cues(now);
-        let packet = self.voice.next_packet(self.frame_at, &mut self.playout, self.agreed.events);
-        if self.agreed.may_send {
+        let packet = self.voice.next_packet(self.frame_at, &mut self.playout, stream.events);
+        if stream.may_send {
             self.out.extend(packet.map(Output::Rtp));
         }
         self.carry_out_cues(now);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use media_types::Digit;
+use sbc_bot_types::Parameters;
 
-use super::rtp::{FRAME_BYTES, Frame, SILENCE};
-use crate::twilio::Parameters;
+use super::audio::{FRAME_TICKS, Format};
 
 /// Two minutes.
-pub(super) const AUDIO_BYTES_MAX: usize = 120 * 8_000;
+pub(super) const AUDIO_TICKS_MAX: u32 = 120 * 8_000;
 pub(super) const CUES_MAX: usize = 1_000;
 /// The limit on the text of a cue, and the size with which each cue counts in the [`Budget`].
 pub(super) const CUE_BYTES: usize = 1_024;
@@ -41,6 +41,7 @@ pub(super) enum Cue {
 }
 
 pub(super) struct Playout {
+    format: Format,
     audio: VecDeque<u8>,
     /// Each with the count of bytes that must have left the queue before it.
     cues: VecDeque<(usize, Cue)>,
@@ -51,8 +52,9 @@ pub(super) struct Playout {
 }
 
 impl Playout {
-    pub(super) fn new(budget: Budget) -> Playout {
+    pub(super) fn new(format: Format, budget: Budget) -> Playout {
         Playout {
+            format,
             audio: VecDeque::new(),
             cues: VecDeque::new(),
             left: 0,
@@ -63,8 +65,8 @@ impl Playout {
 
     /// False if there is no room.
     pub(super) fn add_audio(&mut self, audio: &[u8]) -> bool {
-        let fits =
-            self.audio.len() + audio.len() <= AUDIO_BYTES_MAX && self.budget.take(audio.len());
+        let room = self.format.bytes(AUDIO_TICKS_MAX) - self.audio.len();
+        let fits = audio.len() <= room && self.budget.take(audio.len());
         if fits {
             self.audio.extend(audio);
         }
@@ -90,13 +92,13 @@ impl Playout {
     }
 
     /// The next 20 ms, filled up with silence.
-    pub(super) fn next_frame(&mut self) -> Frame {
-        let mut frame = [SILENCE; FRAME_BYTES];
+    pub(super) fn next_frame(&mut self) -> Vec<u8> {
+        let mut frame = vec![self.format.silence(); self.format.bytes(FRAME_TICKS)];
         // Silence in the middle of a frame would be heard as a click.
-        self.has_waited = !self.has_waited && (1..FRAME_BYTES).contains(&self.audio.len());
+        self.has_waited = !self.has_waited && (1..frame.len()).contains(&self.audio.len());
         if !self.has_waited {
             frame.iter_mut().zip(&self.audio).for_each(|(sample, queued)| *sample = *queued);
-            self.remove(FRAME_BYTES.min(self.audio.len()));
+            self.remove(frame.len().min(self.audio.len()));
         }
         frame
     }
@@ -131,7 +133,7 @@ mod tests {
     fn all_queues_share_a_bound_and_give_their_room_back() {
         let budget = Budget::default();
         assert!(budget.take(NODE_BYTES_MAX - 2_000));
-        let [mut one, mut other] = [(); 2].map(|()| Playout::new(budget.clone()));
+        let [mut one, mut other] = [(); 2].map(|()| Playout::new(Format::Ulaw, budget.clone()));
         assert!(one.add_audio(&[1; 900]) && one.add_cue(Cue::Mark(String::new())));
         assert!(!other.add_audio(&[1; 100]));
         one.next_frame();

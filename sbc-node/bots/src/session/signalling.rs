@@ -3,13 +3,14 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use sbc_bot_types::Parameters;
 use sbc_sip::sip::{HeaderName, Message, Method};
 
 use super::dialog::Repeated;
 use super::hearing::Hearing;
 use super::invite::sdp;
-use super::{CallState, Output, Session, offer};
-use crate::twilio::Parameters;
+use super::offer::Media;
+use super::{CallState, Output, Session};
 
 /// Our CSeq must stay below that of the gateway after the next takeover.
 const TRANSFERS_MAX: u32 = 32;
@@ -18,16 +19,12 @@ impl Session {
     pub(super) fn receive_sip(&mut self, now: Instant, message: &Message) {
         let Ok(cseq) = message.cseq() else { return };
         match message.method() {
+            None if cseq.method == "INVITE" => {
+                self.follow_call(now, message);
+            }
             None => self.receive_response(cseq.number, message.status().unwrap_or(500)),
             Some(Method::Invite) => self.receive_invite(now, cseq.number, message),
-            Some(Method::Ack) => {
-                let is_awaited = self.ok.take_if(|ok| ok.seq == cseq.number).is_some();
-                if is_awaited && matches!(self.call, CallState::Answered) {
-                    self.call = CallState::Up(
-                        self.role.tracks().iter().map(|_| Hearing::new(now)).collect(),
-                    );
-                }
-            }
+            Some(Method::Ack) => self.receive_ack(now, cseq.number, message),
             Some(Method::Cancel) => {
                 self.respond(message, 200);
                 self.refuse(487, "");
@@ -54,32 +51,69 @@ impl Session {
     }
 
     fn receive_invite(&mut self, now: Instant, seq: u32, invite: &Message) {
-        match (seq.cmp(&self.last_invite.0), &self.call) {
-            (std::cmp::Ordering::Equal, _) => {
-                self.out.push_back(Output::Sip(self.last_invite.1.clone()));
+        match (&self.last_invite, &self.call) {
+            (Some((last, response)), _) if seq == *last => {
+                self.out.push_back(Output::Sip(response.clone()));
             }
-            (std::cmp::Ordering::Greater, CallState::Answered | CallState::Up(_)) => {
-                self.answer(now, seq, invite);
+            // RFC 3261 §12.2.2.
+            (Some((last, _)), _) if seq < *last => self.respond(invite, 500),
+            (_, CallState::Answered | CallState::Up(_)) if invite.body().is_empty() => {
+                self.media.reopen(self.role);
+                self.send_ok(now, invite);
             }
-            // RFC 3261 §12.2.2, §14.2.
+            (_, CallState::Answered | CallState::Up(_)) => match self.agree(sdp(invite)) {
+                true => self.send_ok(now, invite),
+                false => self.respond_to_invite(invite, 488),
+            },
+            // RFC 3261 §14.2.
             (_, _) => self.respond(invite, 500),
         }
     }
 
-    fn answer(&mut self, now: Instant, seq: u32, invite: &Message) {
-        let response = match offer::answer(sdp(invite), self.role, &self.setup.ports, seq) {
-            Some((streams, sdp)) => {
-                self.agreed = streams.first().copied().unwrap_or(self.agreed);
-                for (track, stream) in streams.iter().enumerate() {
-                    self.out.push_back(Output::Relay(track, stream.relay));
-                }
-                let ok = self.dialog.answer(invite, &sdp);
-                self.ok = Some(Repeated::new(now, seq, ok.clone()));
-                ok
-            }
-            None => self.dialog.response(invite, 488, "").finish(),
-        };
-        self.last_invite = (seq, response.clone());
+    fn receive_ack(&mut self, now: Instant, seq: u32, ack: &Message) {
+        if self.ok.take_if(|ok| ok.seq == seq).is_none() {
+            return;
+        }
+        // The answer to the offer in our 2xx. If it refuses the audio, the core ends the call.
+        if !ack.body().is_empty() {
+            self.agree(sdp(ack));
+        }
+        self.reporter.repeat();
+        if matches!(self.call, CallState::Answered) {
+            self.go_up(now);
+        }
+    }
+
+    pub(super) fn go_up(&mut self, now: Instant) {
+        let tracks = self.role.tracks().iter().map(|_| Hearing::new(now, self.format));
+        self.call = CallState::Up(tracks.collect());
+    }
+
+    /// Takes an offer or an answer of the core; false if it lacks our audio.
+    pub(super) fn agree(&mut self, sdp: &[u8]) -> bool {
+        let Some(media) = Media::accepting(sdp, self.role, &self.setup) else { return false };
+        self.media = media;
+        self.connect_relay();
+        true
+    }
+
+    pub(super) fn connect_relay(&mut self) {
+        let streams = self.media.agreed.iter().enumerate();
+        self.out.extend(streams.map(|(track, stream)| Output::Relay(track, stream.relay)));
+    }
+
+    fn send_ok(&mut self, now: Instant, invite: &Message) {
+        let seq = seq_of(invite);
+        // The core's CSeq grows over takeovers, and so must the version of our SDP.
+        let ok = self.dialog.answer(invite, &self.media.sdp(&self.setup, u64::from(seq) + 1));
+        self.ok = Some(Repeated::new(now, seq, ok.clone()));
+        self.last_invite = Some((seq, ok.clone()));
+        self.out.push_back(Output::Sip(ok));
+    }
+
+    pub(super) fn respond_to_invite(&mut self, invite: &Message, status: u16) {
+        let response = self.dialog.response(invite, status, "").finish();
+        self.last_invite = Some((seq_of(invite), response.clone()));
         self.out.push_back(Output::Sip(response));
     }
 
@@ -88,7 +122,7 @@ impl Session {
         if let CallState::Ringing(invite) = &self.call {
             let invite = invite.clone();
             self.call = CallState::Answered;
-            self.answer(now, self.last_invite.0, &invite);
+            self.send_ok(now, &invite);
         }
     }
 
@@ -101,7 +135,7 @@ impl Session {
         }
     }
 
-    fn send_request(&mut self, now: Instant, seq: u32, request: Bytes) {
+    pub(super) fn send_request(&mut self, now: Instant, seq: u32, request: Bytes) {
         self.request = Some(Repeated::new(now, seq, request.clone()));
         self.out.push_back(Output::Sip(request));
     }
@@ -110,10 +144,11 @@ impl Session {
         if self.request.take_if(|request| request.seq == seq && status >= 200).is_none() {
             return;
         }
-        if matches!(self.call, CallState::Ending) {
-            self.call = CallState::Over;
-        } else if status >= 300 {
-            self.fail_transfer(status);
+        match self.call {
+            CallState::Ending => self.call = CallState::Over,
+            CallState::Dialling(_) if status == 408 => self.time_out(),
+            _ if status >= 300 => self.fail_transfer(status),
+            _ => {}
         }
     }
 
@@ -164,6 +199,10 @@ impl Session {
             self.hang_up(now, false);
         }
     }
+}
+
+fn seq_of(request: &Message) -> u32 {
+    request.cseq().map_or(0, |cseq| cseq.number)
 }
 
 /// The status in a `message/sipfrag` (RFC 3515 §2.4.5).

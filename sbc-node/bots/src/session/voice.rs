@@ -6,20 +6,23 @@ use std::time::Instant;
 use media_dsp::{DtmfWriter, Header};
 use media_types::{Digit, EventFormat};
 
+use super::audio::{FRAME_TICKS, Format, FromBot};
 use super::playout::Playout;
-use super::rtp::{self, FRAME_TICKS, PCMU};
 
 pub(super) struct Voice {
     /// The header of the next packet of audio.
     header: Header,
+    converter: FromBot,
     digits: VecDeque<Digit>,
     writer: Option<DtmfWriter>,
 }
 
 impl Voice {
-    pub(super) fn new(ssrc: u32) -> Voice {
-        let header = Header { marker: true, payload_type: PCMU, ssrc, ..Header::default() };
-        Voice { header, digits: VecDeque::new(), writer: None }
+    pub(super) fn new(ssrc: u32, format: Format) -> Voice {
+        let converter = FromBot::new(format);
+        let payload_type = converter.payload_type();
+        let header = Header { marker: true, payload_type, ssrc, ..Header::default() };
+        Voice { header, converter, digits: VecDeque::new(), writer: None }
     }
 
     /// Must not be called while it [is dialling](Voice::is_dialling).
@@ -56,9 +59,9 @@ impl Voice {
             Some(writer) => writer.poll(at, header.timestamp).map(|digit| {
                 let (marker, payload_type) = (digit.marker, digit.payload_type);
                 let header = Header { marker, payload_type, timestamp: digit.timestamp, ..header };
-                rtp::write(header, digit.payload)
+                header.packet(digit.payload, 0)
             }),
-            None => Some(rtp::write(header, &playout.next_frame())),
+            None => Some(header.packet(&self.converter.convert(playout.next_frame()), 0)),
         };
         self.writer.take_if(|writer| !writer.is_busy());
         self.header.marker = false;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_bot_types::{NotCalled, OutgoingCall};
 use sbc_core::b2bua::{CallState, Control, Dial, NotDialled, Obstacle, Prompt};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, DtmfDigits, Input, RecordingAction};
@@ -31,6 +32,7 @@ const ROWS_MAX: usize = 10_000;
 const RUNGS_MAX: usize = 1_024;
 /// The maximum length of the name of the party that changes a recording.
 const BY_BYTES_MAX: usize = 128;
+const START_KEYS: &str = "a call takes from and to; that of a bot trunk, caller, to and headers";
 
 /// The time for which a ladder continues after the call's end, to catch the last responses.
 const LAST_RUNGS: Duration = Duration::from_secs(1);
@@ -253,6 +255,12 @@ pub(crate) async fn start(
     context: Arc<Context>,
     request: pb::StartCallRequest,
 ) -> Result<pb::StartCallReply, Status> {
+    if !request.trunk.is_empty() {
+        return start_for_bot(&context, request).await;
+    }
+    if request.from.is_empty() || !request.caller.is_empty() || !request.headers.is_empty() {
+        return Err(Status::invalid_argument(START_KEYS));
+    }
     let dial = Dial { user: request.from.trim().into(), to: request.to.trim().into() };
     let asked = dial.clone();
     let answer = context.shards.ask_any(move |core, now, anchor| core.dial(now, anchor, &dial));
@@ -265,6 +273,32 @@ pub(crate) async fn start(
     })?;
     tracing::info!(call = %id, from = %asked.user, to = %asked.to, "a call was started through the API");
     Ok(pb::StartCallReply { id: id.to_string() })
+}
+
+async fn start_for_bot(
+    context: &Context,
+    request: pb::StartCallRequest,
+) -> Result<pb::StartCallReply, Status> {
+    let pb::StartCallRequest { from, to, trunk, caller, headers } = request;
+    if !from.is_empty() {
+        return Err(Status::invalid_argument(START_KEYS));
+    }
+    let call = OutgoingCall {
+        trunk: trunk.clone(),
+        to: to.trim().to_owned(),
+        caller: caller.trim().to_owned(),
+        headers: headers.into_iter().collect(),
+    };
+    let id = context.bots.call(call).await.map_err(|why| match why {
+        NotCalled::NoBot => Status::not_found(why.to_string()),
+        NotCalled::Number | NotCalled::Headers => Status::invalid_argument(why.to_string()),
+        NotCalled::Unavailable(_) | NotCalled::Refused { status: 503, .. } => {
+            Status::unavailable(why.to_string())
+        }
+        NotCalled::Refused { .. } => Status::failed_precondition(why.to_string()),
+    })?;
+    tracing::info!(call = %id, %trunk, %to, "a call of a bot was started through the API");
+    Ok(pb::StartCallReply { id })
 }
 
 async fn trace(

@@ -202,12 +202,15 @@ pub(super) enum Calls {
     },
     /// Save a call as pcap or text, or its recording as WAV files, and print their paths.
     Export(super::export::Export),
-    /// Call the phones of a user, and then another party for it.
+    /// Call the phones of a user, and then another party for it; or let a voice bot call.
     Start {
-        /// The user: a name, a number or an address of record.
+        /// The user: a name, a number or an address of record. With --bot, the calling number.
         from: String,
-        /// Number or user to call once a phone is answered.
+        /// Number or user to call once a phone is answered, or the bot is connected.
         to: String,
+        /// The trunk of the bot that calls.
+        #[arg(long, value_name = "TRUNK")]
+        bot: Option<String>,
     },
     /// End a call on both sides.
     Hangup { id: String },

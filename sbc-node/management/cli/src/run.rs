@@ -163,8 +163,13 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
             let reply = client.show(pb::ShowCallRequest { id }).await?.into_inner();
             show(json, &reply, output::call)
         }
-        Calls::Start { from, to } => {
-            let reply = client.start(pb::StartCallRequest { from, to }).await?.into_inner();
+        Calls::Start { from, to, bot } => {
+            let call = pb::StartCallRequest { to, ..pb::StartCallRequest::default() };
+            let call = match bot {
+                Some(trunk) => pb::StartCallRequest { trunk, caller: from, ..call },
+                None => pb::StartCallRequest { from, ..call },
+            };
+            let reply = client.start(call).await?.into_inner();
             show(json, &reply, |reply| println!("{}", reply.id))
         }
         Calls::Hangup { id } => {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
-use sbc_core::media::{AudioCodec, Latch};
+use sbc_bot_types::{BotProtocol, BotSettings};
 use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
-use sbc_core::routing::{DtmfMode, MediaSecurity, Peer, Transfers, TrunkConfig};
-use sbc_http::{Endpoint, Url};
+use sbc_core::routing::{DtmfMode, Transfers, TrunkConfig};
+use sbc_http::Url;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use toml::Spanned;
@@ -24,18 +24,19 @@ use super::{Document, raw, services};
 
 /// The name and the realm of the internal interface. No interface of the file can have it.
 pub(super) const INTERFACE: &str = "(bots)";
-/// The headers that cross to a bot and from it, unless its trunk names others.
-const CONTEXT: [&str; 2] = ["X-*", "User-to-User"];
 
 /// `[trunk.bot]`
 ///
-/// The trunk leads to a WebSocket server that speaks Twilio's Media Streams ([bots.md](bots.md)). It then has
-/// no `interface` and no `peers`.
+/// The trunk leads to a WebSocket server ([bots.md](bots.md)). It then has no `interface` and no `peers`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Bot {
     /// `"wss://HOST/PATH"`, or `ws://…` without TLS.
     url: Spanned<UrlText>,
+    /// `"twilio"` for Twilio's Media Streams, at 8 kHz; `"vonage"` for Vonage's WebSockets, at 16 kHz.
+    /// Default: `"twilio"`.
+    #[serde(default)]
+    protocol: BotProtocol,
     /// PEM file of authorities for its certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs the URL in `X-Twilio-Signature`, like Twilio's auth token. Default: none.
@@ -47,17 +48,6 @@ pub(super) struct Bot {
     /// The number to which the caller is transferred when the bot is lost, by the routes of this trunk.
     /// Default: the call ends.
     on_loss: Option<Spanned<String>>,
-}
-
-/// The bot of a trunk.
-#[derive(Clone, Debug)]
-pub struct BotConfig {
-    pub trunk: Arc<str>,
-    /// The peer of the trunk.
-    pub peer: SocketAddr,
-    pub endpoint: Endpoint,
-    pub timeout: Duration,
-    pub on_loss: Option<Arc<str>>,
 }
 
 pub(super) fn exists(file: &raw::File) -> bool {
@@ -108,28 +98,11 @@ pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterfa
     (interface, MediaInterface { id, group: 0, v4, v6: None, ports, dscp: Dscp::default() })
 }
 
-/// Gives the trunk of a bot the peer and the media of the gateway.
-pub(super) fn complete(config: &mut TrunkConfig) {
-    let peer = peer_of(&config.name);
-    let host = peer.ip().to_string().into();
-    config.peers = vec![Peer { host, port: Some(peer.port()), transport: Some(Transport::Udp) }];
-    config.codecs.allow = vec!["PCMU".into()];
-    config.audio.transcode = [AudioCodec::Pcmu].into_iter().collect();
-    config.audio.dtmf = DtmfMode::Rfc4733;
-    config.media_security = Some(MediaSecurity::Plain);
-    config.latch = Latch::Off;
-    config.early_offer = true;
-    if config.transfers == Transfers::Pass {
-        config.transfers = Transfers::CarryOut;
-    }
-    for names in [&mut config.headers.accept, &mut config.headers.pass] {
-        if names.is_empty() {
-            *names = CONTEXT.into_iter().map(Into::into).collect();
-        }
-    }
+pub(super) fn complete(config: &mut TrunkConfig, bot: &Bot) {
+    config.lead_to_bot(peer_of(&config.name), bot.protocol.codec());
 }
 
-pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<BotConfig> {
+pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<BotSettings> {
     let trunks = file.trunk.iter().map(Spanned::get_ref);
     let with_bot = trunks.filter_map(|trunk| Some((trunk, trunk.bot.as_ref()?)));
     with_bot.map(|(trunk, bot)| one(cx, file, trunk, bot)).collect()
@@ -140,7 +113,7 @@ fn one(
     file: &raw::File,
     trunk: &raw::Trunk,
     bot: &Spanned<Bot>,
-) -> BotConfig {
+) -> BotSettings {
     cx.needs_full_build(bot.span(), "gateway to bots");
     if cx.document(&bot.span()) == Document::Provisioned {
         cx.problem(bot.span(), "a provisioned trunk can only have the bot of its class");
@@ -163,11 +136,20 @@ fn one(
             cx.problem(number.span(), "on-loss is a transfer, which this trunk refuses");
         }
     }
+    let name = trunk.name.get_ref().as_str();
+    if raw.protocol == BotProtocol::Vonage && file.recording.has_recorder_at(name) {
+        cx.problem(bot.span(), "a listener gets two tracks, which only protocol \"twilio\" has");
+    }
     let Bot { url, ca, secret, token, .. } = raw;
-    BotConfig {
-        trunk: trunk.name.get_ref().as_str().into(),
-        peer: peer_of(trunk.name.get_ref()),
-        endpoint: services::credentials(cx, url, ca.as_ref(), secret.as_ref(), token.as_ref()),
+    let endpoint = services::credentials(cx, url, ca.as_ref(), secret.as_ref(), token.as_ref());
+    BotSettings {
+        trunk: name.into(),
+        peer: peer_of(name),
+        url: endpoint.url,
+        protocol: raw.protocol,
+        ca: endpoint.ca,
+        secret: endpoint.secret,
+        token: endpoint.token,
         timeout: cx.span(raw.timeout.as_ref(), Duration::from_secs(3)),
         on_loss: raw.on_loss.as_ref().map(|number| number.get_ref().as_str().into()),
     }

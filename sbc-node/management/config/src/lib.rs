@@ -80,7 +80,6 @@ use sbc_core::routing::{BuildError, RouteTarget, Table};
 use sbc_files::tables::Text;
 
 pub use alarms::AlarmThresholds;
-pub use bot::BotConfig;
 pub use console::{ConsoleConfig, OidcConfig};
 pub use control::ControlConfig;
 pub use decks::DeckFiles;
@@ -128,7 +127,7 @@ pub struct Config {
     pub signer: Option<sbc_policy::stir::KeyConfig>,
     /// The services for new calls.
     pub services: sbc_policy::services::ServicesConfig,
-    pub bots: Vec<BotConfig>,
+    pub bots: Vec<sbc_bot_types::BotSettings>,
     pub guard: sbc_core::guard::GuardConfig,
     pub ban_set: BanSetConfig,
     pub overload: sbc_core::guard::OverloadConfig,

@@ -82,6 +82,13 @@ pub(super) struct S3 {
     ca: Option<Spanned<PathBuf>>,
 }
 
+impl Recording {
+    pub(super) fn has_recorder_at(&self, trunk: &str) -> bool {
+        let mut trunks = self.recorder.iter().flat_map(|recorder| &recorder.get_ref().trunks);
+        trunks.any(|name| name.get_ref() == trunk)
+    }
+}
+
 /// `[[recording.recorder]]`
 ///
 /// A recording server that gets calls by SIPREC, and its spares. Four at most; each works on its own.

@@ -62,6 +62,8 @@ pub enum File {
     Certificate(&'static str),
     /// `join.key`: the secret that all nodes of a cluster share.
     JoinKey,
+    /// `echo_bot.py`: a voice bot that repeats what it hears.
+    EchoBot,
 }
 
 /// A user of the registrar.
@@ -293,6 +295,14 @@ pub const TEMPLATES: &[Template] = &[
         include_str!("template/telnyx.toml"),
         &[OWN_ADDRESS, PUBLIC_ADDRESS, NAME, INSIDE_ADDRESS, PBX],
     ),
+    Template {
+        name: "bot",
+        about: "a carrier and a voice bot",
+        text: include_str!("template/bot.toml"),
+        questions: &[OWN_ADDRESS, PUBLIC_ADDRESS, CARRIER],
+        users: &[],
+        files: &[File::EchoBot],
+    },
 ];
 
 impl Template {

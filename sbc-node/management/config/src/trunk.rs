@@ -28,8 +28,8 @@ pub(super) fn convert(
         let trunk = trunk.get_ref();
         let mut config = one(cx, file, trunk, interfaces);
         config.audio = super::audio::of_trunk(cx, file, trunk);
-        if trunk.bot.is_some() {
-            bot::complete(&mut config);
+        if let Some(bot) = &trunk.bot {
+            bot::complete(&mut config, bot.get_ref());
         }
         if config.users && trunk.latch == Latch::Auto {
             // Most phones are behind NAT, and the address in their SDP is then wrong.

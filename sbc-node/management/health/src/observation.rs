@@ -217,6 +217,7 @@ mod tests {
             reason: String::new(),
             ended_by: EndedBy::Callee,
             end_reason: None,
+            bot: None,
             codecs: Vec::new(),
             media: Vec::new(),
             recordings: Vec::new(),

@@ -11,11 +11,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use data_encoding::HEXLOWER;
 use sbc_core::contract::{
-    AttemptCause, Cdr, CdrAttempt, CdrContact, CdrLeg, EndedBy, Gap, RecordingFailure,
+    AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, EndedBy, Gap, RecordingFailure,
     RecordingPart, RecordingTarget,
 };
 use sbc_core::grounds::{Grounds, LimitReached};
-use sbc_core::media::{FaxReport, Mos, SideStats, StreamStats};
+use sbc_core::media::{FaxReport, Mos, Side, SideStats, StreamStats};
 use sbc_core::net::TlsFault;
 use sbc_core::text::Dotted;
 use sbc_files::names;
@@ -133,6 +133,21 @@ use sbc_files::time::Utc;
 ///   transcoding.
 /// - `fax`: For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway): `result` (`complete`
 ///   if the last page was confirmed, else `failed`), the confirmed `pages`, `bit_rate` and `ecm`. Otherwise `null`.
+///
+/// ## Voice bots
+///
+/// An answered call with a [voice bot](bots.md) has `bot`. It covers the time since the last takeover.
+///
+/// - `side`: `a` if the bot has called, and `b` if it was called.
+/// - `connect_ms`: The time that the first WebSocket took to open; `null` if none has opened.
+/// - `first_audio_ms`: From `start` to the bot's first audio; `null` if it sent none.
+/// - `reconnections`: The WebSockets that were opened after a loss.
+/// - `dropped_ms`: The audio that found the bot's queue full, or that the bot did not read in time.
+/// - `close_code`: The code of the last WebSocket that ended before the call did: the bot's own, 1006 if
+///   the connection broke or fell silent, 1002 for an invalid frame, 1009 for a message that is too large.
+///   Otherwise `null`.
+/// - `lost`: Whether the SBC gave the bot up.
+/// - `mistake`: The fault of the bot's first bad message, as a phrase; `null` if it sent none.
 ///
 /// ## Recordings
 ///
@@ -254,6 +269,10 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
         json.raw(",\"contacts\":");
         json.list(&cdr.billing.contacts, Json::contact);
     }
+    if let Some(bot) = &cdr.bot {
+        json.raw(",\"bot\":");
+        json.bot(bot);
+    }
     if let Some(refused) = cdr.refused.as_ref().filter(|refused| !refused.about.is_empty()) {
         json.raw(",\"refusal_detail\":");
         json.text(&refused.about.to_string());
@@ -316,6 +335,26 @@ impl Json<'_> {
         self.raw("\"");
         self.0.extend_from_slice(&Utc(unix_ms).text());
         self.raw("\"");
+    }
+
+    fn bot(&mut self, CdrBot { side, report }: &CdrBot) {
+        self.raw("{\"side\":");
+        self.text(if *side == Side::A { "a" } else { "b" });
+        self.raw(",\"connect_ms\":");
+        self.maybe(report.connect_ms, Json::number);
+        self.raw(",\"first_audio_ms\":");
+        self.maybe(report.first_audio_ms, Json::number);
+        self.raw(",\"reconnections\":");
+        self.number(report.reconnections);
+        self.raw(",\"dropped_ms\":");
+        self.number(report.dropped_ms);
+        self.raw(",\"close_code\":");
+        self.maybe(report.close_code, Json::number);
+        self.raw(",\"lost\":");
+        self.raw(if report.is_lost { "true" } else { "false" });
+        self.raw(",\"mistake\":");
+        self.maybe(report.mistake, Json::text);
+        self.raw("}");
     }
 
     fn ip(&mut self, ip: IpAddr) {

@@ -101,6 +101,8 @@ pub struct CallRecord {
     pub codecs: Vec<String>,
     pub media: Vec<Stream>,
     pub recordings: Vec<Recording>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bot: Option<Bot>,
     pub protected: bool,
     pub transfer_of: Option<String>,
     pub takeovers: Vec<Utc>,
@@ -144,6 +146,7 @@ impl CallRecord {
             .chain(sent().map(|sent| &sent.unknown))
             .chain(sent().flat_map(|sent| &sent.fax).map(|fax| &fax.unknown))
             .chain(self.recordings.iter().map(|part| &part.unknown))
+            .chain(self.bot.iter().map(|bot| &bot.unknown))
             .chain(gaps.map(|gap| &gap.unknown));
         unknown.all(Unknown::is_empty)
             && self.ended_by.iter().all(EndedBy::is_known)
@@ -229,6 +232,23 @@ pub struct Leg {
     pub peer: Option<SocketAddr>,
     pub media_address: Option<IpAddr>,
     pub our_media_address: Option<IpAddr>,
+    #[serde(flatten)]
+    pub unknown: Unknown,
+}
+
+/// The course of a call with a voice bot.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Bot {
+    /// `a` or `b`.
+    pub side: String,
+    pub connect_ms: Option<u64>,
+    pub first_audio_ms: Option<u64>,
+    pub reconnections: u64,
+    pub dropped_ms: u64,
+    pub close_code: Option<u16>,
+    pub lost: bool,
+    pub mistake: Option<String>,
     #[serde(flatten)]
     pub unknown: Unknown,
 }

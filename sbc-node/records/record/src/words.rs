@@ -61,6 +61,7 @@ words! {
         Redirected = "redirected",
         NotRecorded = "not-recorded",
         RecordingLost = "recording-lost",
+        BotLost = "bot-lost",
         InternalError = "internal-error",
     }
 }

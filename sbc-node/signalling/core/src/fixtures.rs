@@ -100,6 +100,7 @@ pub fn cdr(call: u64) -> Box<Cdr> {
         reason: "OK".to_owned(),
         ended_by: EndedBy::Sbc(EndCause::Operator),
         end_reason: None,
+        bot: None,
         codecs: vec!["PCMA".to_owned()],
         media: vec![StreamStats::default()],
         replicated: false,

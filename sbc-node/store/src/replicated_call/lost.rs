@@ -62,6 +62,7 @@ pub fn cdr_of_lost(call: CallId, row: &[u8], at: LostAt, now_ms: u64) -> Cdr {
         reason: reason_phrase(status).to_owned(),
         ended_by: EndedBy::Sbc(EndCause::InternalError),
         end_reason: Some(REASON.to_owned()),
+        bot: None,
         codecs: Vec::new(),
         media: Vec::new(),
         recordings: Vec::new(),

@@ -1,20 +1,25 @@
 //! A session between a model of the core and a model of a bot, on virtual time.
 
+mod dialling;
+mod vonage;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use data_encoding::BASE64;
 use media_dsp::Header;
 use proptest::prelude::*;
+use sbc_bot_types::{BotReport, BotSettings, NotCalled};
 use sbc_sip::sip::{self, HeaderName, Limits};
 use serde_json::{Value, json};
 
-use super::playout::{AUDIO_BYTES_MAX, CUES_MAX};
-use super::rtp::SILENCE;
+use super::playout::{AUDIO_TICKS_MAX, CUES_MAX};
 use super::*;
+use crate::bot::ConnectError;
 use crate::bot::tests::settings;
-use crate::bot::{BotSettings, ConnectError};
+use crate::protocol::Data;
 
+const SILENCE: u8 = 0xff;
 const OFFER: &str = "v=0\r\no=- 1 1 IN IP4 127.9.0.1\r\ns=-\r\nc=IN IP4 127.9.0.1\r\nt=0 0\r\n\
                      m=video 20002 RTP/AVP 96\r\nm=audio 20000 RTP/AVP 0 101\r\n\
                      a=rtpmap:101 telephone-event/8000\r\n";
@@ -36,14 +41,8 @@ fn request(method: &str, (uri, to): (&str, &str), seq: u32, more: &str, body: &s
 }
 
 fn setup(on_loss: Option<&str>) -> Setup {
-    Setup {
-        settings: BotSettings { on_loss: on_loss.map(Arc::from), ..settings("ws://bot/") },
-        call: "c0ffee".to_owned(),
-        ports: vec![([127, 9, 0, 2], 40_000).into()],
-        seed: 7,
-        stats: Arc::default(),
-        budget: Budget::default(),
-    }
+    let settings = BotSettings { on_loss: on_loss.map(Arc::from), ..settings("ws://bot/") };
+    Setup::new(settings, "c0ffee".to_owned(), vec![([127, 9, 0, 2], 40_000).into()], 7)
 }
 
 /// The session, and its outputs that no test has taken yet.
@@ -54,15 +53,33 @@ struct World {
     packets: Vec<(Header, Vec<u8>)>,
     texts: Vec<Value>,
     orders: Vec<LinkOrder>,
+    binaries: Vec<Vec<u8>>,
+    reports: Vec<BotReport>,
+    begun: Vec<Result<(), NotCalled>>,
     answers_pings: bool,
 }
 
 impl World {
     fn invited(setup: Setup, invite: &Message) -> World {
         let now = Instant::now();
-        let session = Session::new(now, setup, invite).expect("a session");
-        let (sip, packets, texts, orders) = Default::default();
-        let mut world = World { session, now, sip, packets, texts, orders, answers_pings: true };
+        World::of(now, Session::invited(now, setup, invite).expect("a session"))
+    }
+
+    fn of(now: Instant, session: Session) -> World {
+        let (sip, packets, texts, orders, binaries, reports, begun) = Default::default();
+        let answers_pings = true;
+        let mut world = World {
+            session,
+            now,
+            sip,
+            packets,
+            texts,
+            orders,
+            binaries,
+            reports,
+            begun,
+            answers_pings,
+        };
         world.drain();
         world
     }
@@ -97,15 +114,21 @@ impl World {
                     assert_eq!(usize::from(address.port()), 20_000 + 2 * track)
                 }
                 Output::Rtp(packet) => {
-                    let (header, payload) = rtp::read(&packet).expect("RTP");
+                    let (header, payload) = Header::split(&packet).expect("RTP");
                     self.packets.push((header, payload.to_vec()));
                 }
-                Output::Link(LinkOrder::Text(text) | LinkOrder::Audio(text)) => {
+                Output::Link(LinkOrder::Text(text) | LinkOrder::Audio(Data::Text(text))) => {
                     self.texts.push(serde_json::from_str(&text).expect("JSON"));
                 }
                 Output::Link(LinkOrder::Ping) if self.answers_pings => {
                     self.session.handle(self.now, Input::Link(LinkEvent::Pong));
                 }
+                Output::Link(LinkOrder::Audio(Data::Binary(frame))) => self.binaries.push(frame),
+                Output::Report(tag, report) => {
+                    assert_eq!(tag, "core");
+                    self.reports.push(report);
+                }
+                Output::Begun(result) => self.begun.push(result),
                 Output::Link(order) => self.orders.push(order),
             }
         }
@@ -116,7 +139,7 @@ impl World {
     }
 
     fn bot(&mut self, message: &Value) {
-        self.link(LinkEvent::Text(message.to_string()));
+        self.link(LinkEvent::Data(Data::Text(message.to_string())));
     }
 
     fn says(&mut self, audio: &[u8]) {
@@ -142,7 +165,7 @@ impl World {
 
     fn caller(&mut self, payload_type: u8, sequence: u16, timestamp: u32, payload: &[u8]) {
         let header = Header { payload_type, sequence, timestamp, ssrc: 5, marker: false };
-        self.handle(Input::Rtp(0, &rtp::write(header, payload)));
+        self.handle(Input::Rtp(0, &header.packet(payload, 0)));
     }
 
     fn frames(&mut self, count: u32) {
@@ -233,7 +256,7 @@ fn a_bot_that_refuses_is_a_503_with_its_cause_and_a_cancel_ends_the_attempt() {
 fn too_many_headers_or_an_offer_without_pcmu_fail_the_target() {
     let refusal = |more: &str, offer: &str| {
         let invite = request("INVITE", (NUMBER, ""), 1, more, offer);
-        Session::new(Instant::now(), setup(None), &invite).err().map(|(status, _)| status)
+        Session::invited(Instant::now(), setup(None), &invite).err().map(|(status, _)| status)
     };
     assert_eq!(refusal(&format!("X-Long: {}\r\n", "x".repeat(1_000)), OFFER), Some(503));
     assert_eq!(refusal("", &OFFER.replace("AVP 0 ", "AVP 8 ")), Some(488));
@@ -259,7 +282,7 @@ fn pieces_are_joined_and_a_mark_returns_when_its_audio_is_played() {
 #[test]
 fn clear_stops_the_audio_at_once_and_returns_all_marks_also_of_a_full_queue() {
     let mut w = World::up(None);
-    w.says(&vec![1; AUDIO_BYTES_MAX]);
+    w.says(&vec![1; AUDIO_TICKS_MAX as usize]);
     w.says(&[2]);
     (0..=CUES_MAX).for_each(|_| w.marks("m"));
     assert_eq!(w.session.setup.stats.not_played.load(Ordering::Relaxed), 2);
@@ -305,6 +328,58 @@ fn a_call_on_hold_gets_no_packets_and_a_repeated_offer_the_same_answer() {
     w.core("INVITE", 4, OFFER);
     w.frames(1);
     assert_eq!((w.statuses(), w.packets.len()), (vec![200, 200, 488, 200], 1));
+}
+
+#[test]
+fn an_invite_without_sdp_gets_an_offer_with_all_lines_that_ends_a_hold_rfc3261_14_2() {
+    let mut w = World::up(None);
+    w.core("INVITE", 2, &format!("{OFFER}a=sendonly\r\n"));
+    w.core("INVITE", 3, "");
+    let offer = String::from_utf8_lossy(w.sip[1].body()).into_owned();
+    assert!(offer.contains("m=video 0 ") && offer.ends_with("a=sendrecv\r\n"), "{offer}");
+    w.frames(1);
+    w.core("ACK", 3, OFFER);
+    w.frames(1);
+    assert_eq!(w.packets.len(), 1);
+}
+
+#[test]
+fn rtcp_at_the_port_of_the_audio_disturbs_nothing_rfc5761() {
+    let mut w = World::up(None);
+    for number in 1..=4_u8 {
+        w.caller(0, number.into(), u32::from(number) * 160, &[number; 160]);
+        w.handle(Input::Rtp(0, &[&[0x80, 200, 0, 6][..], &[number; 24]].concat()));
+        w.frames(1);
+    }
+    assert_eq!(runs(&w.heard()), [1, 2, 3, 4].map(|sample| (sample, 160)));
+}
+
+#[test]
+fn the_core_has_each_event_for_the_cdr_at_once_and_dropped_audio_within_a_second() {
+    let mut w = World::ringing(None);
+    w.frames(2);
+    w.link(LinkEvent::Opened);
+    w.core("ACK", 1, "");
+    w.frames(5);
+    w.says(b"RIFF....");
+    w.link(LinkEvent::Data(Data::Binary(Vec::new())));
+    w.link(LinkEvent::Lost(Loss::Closed(1_011)));
+    w.link(LinkEvent::Opened);
+    w.frames(1);
+    w.says(&vec![1; AUDIO_TICKS_MAX as usize + 8]);
+    for _ in 0..50 {
+        w.link(LinkEvent::Unsent);
+        w.frames(1);
+    }
+    let connected = BotReport { connect_ms: Some(40), ..BotReport::default() };
+    let troubled = BotReport {
+        first_audio_ms: Some(100),
+        reconnections: 1,
+        close_code: Some(1_011),
+        mistake: Some("its audio begins with a WAV header, and must be bare samples"),
+        ..connected
+    };
+    assert_eq!(w.reports, [connected, troubled, BotReport { dropped_ms: 121_001, ..troubled }]);
 }
 
 #[test]
@@ -402,6 +477,7 @@ fn after_three_attempts_the_caller_goes_to_on_loss_and_if_that_fails_the_call_en
         w.frames(1);
     }
     assert_eq!(attempts_ms, [0, 1_000, 3_000]);
+    assert!(w.reports.last().is_some_and(|report| report.is_lost));
     let refer = w.responds("REFER", 202);
     assert_eq!(refer.header(HeaderName::ReferTo), Some("<sip:+4930100@127.0.0.9>"));
     w.frames(500);
@@ -494,7 +570,7 @@ fn a_listener_gets_both_tracks_in_one_law_and_no_dtmf_and_can_do_nothing_rfc7866
     w.caller(101, 2, 160, &[5, 10, 0, 0]);
     // The loudest positive sample of each law.
     let header = Header { payload_type: 8, ..Header::default() };
-    w.handle(Input::Rtp(1, &rtp::write(header, &[0xaa; 160])));
+    w.handle(Input::Rtp(1, &header.packet(&[0xaa; 160], 0)));
     w.frames(1);
     let tracks = w.events("media").into_iter().map(|media| [&media["track"], &media["chunk"]]);
     assert_eq!(Vec::from_iter(tracks), [["inbound", "1"], ["outbound", "1"]]);
@@ -515,7 +591,8 @@ fn nonsense() -> impl Strategy<Value = String> {
         prop_oneof![any::<String>(), "[0-9A-D*#]{0,70}", "X-[a-z]{1,3}", "([A-Za-z]{4}){0,99}"];
     let message = (event, text.clone(), text).prop_map(|(event, one, other)| {
         let message = json!({
-            "event": event, "media": { "payload": one }, "mark": { "name": one }, "to": one,
+            "event": event, "action": event.replace("mark", "notify"), "payload": one,
+            "media": { "payload": one }, "mark": { "name": one }, "to": one,
             "keys": one, "headers": { other: one },
         });
         message.to_string()
@@ -532,7 +609,7 @@ proptest! {
         let mut w = World::up(None);
         for (text, mut packet) in steps {
             crate::fuzz::fuzz_input(text.as_bytes());
-            w.link(LinkEvent::Text(text));
+            w.link(LinkEvent::Data(Data::Text(text)));
             if let [flags, kind, ..] = &mut packet[..] {
                 *flags = 0x80 | *flags & 0x31;
                 *kind = [0, 101, *kind][usize::from(*kind % 3)];

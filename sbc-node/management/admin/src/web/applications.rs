@@ -13,6 +13,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
+use sbc_bot_types::Parameters;
 use sbc_proto::admin::v1 as pb;
 use sbc_runtime::Context;
 use serde::Deserialize;
@@ -82,16 +83,25 @@ async fn export_search(
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Start {
+    #[serde(default)]
     from: String,
     to: String,
+    #[serde(default)]
+    trunk: String,
+    #[serde(default)]
+    caller: String,
+    #[serde(default)]
+    headers: Parameters,
 }
 
 async fn dial(
     State(context): State<Arc<Context>>,
     body: Bytes,
 ) -> Result<(StatusCode, Json<pb::StartCallReply>), Fault> {
-    let Start { from, to } = read(&body)?;
-    let reply = calls::start(context, pb::StartCallRequest { from, to }).await?;
+    let Start { from, to, trunk, caller, headers } = read(&body)?;
+    let headers = headers.into_iter().collect();
+    let request = pb::StartCallRequest { from, to, trunk, caller, headers };
+    let reply = calls::start(context, request).await?;
     Ok((StatusCode::ACCEPTED, Json(reply)))
 }
 

@@ -40,6 +40,11 @@ fn keys_that_a_bot_cannot_have_are_named() {
         (bot("a", "codecs = { allow = \"G722\" }"), "a trunk with a bot takes no codecs"),
         (bot("a", "[calls]\nanchor-media = false"), "anchor-media is off"),
         (bot("a", "refer = false").replace(" }", ", on-loss = \"1\" }"), "this trunk refuses"),
+        (
+            bot("a", "[[recording.recorder]]\nname = \"text\"\ntrunks = \"a\"")
+                .replace(" }", ", protocol = \"vonage\" }"),
+            "a listener gets two tracks",
+        ),
         (with_url("https://bot.example/ws"), "begins with wss://"),
         (with_url("wss://u:p@bot.example/"), "use token or secret"),
         (with_url("wss://bot.example/a b"), "write it with %"),

@@ -300,7 +300,8 @@ fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
 /// Without a lease, the BYEs of this node may not have reached the peers.
 fn is_final(ended_by: EndedBy, has_lease: bool) -> bool {
     match ended_by {
-        EndedBy::Caller | EndedBy::Callee => true,
+        // The gateway to bots has sent a BYE, like any peer.
+        EndedBy::Caller | EndedBy::Callee | EndedBy::Sbc(EndCause::BotLost) => true,
         // Only the records say whether a transfer has taken place.
         EndedBy::Sbc(EndCause::AddressMoved | EndCause::Transferred) => false,
         EndedBy::Sbc(_) => has_lease,

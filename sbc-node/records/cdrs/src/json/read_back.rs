@@ -158,6 +158,12 @@ prop_compose! {
         cdr.attempts = attempts;
         cdr.media = streams.into_iter().map(|(a, b)| StreamStats { a, b, ..StreamStats::default() }).collect();
         cdr.recordings = recordings;
+        cdr.bot = cdr.answered_ms.map(|_| {
+            let mut bot = CdrBot { side: Side::B, report: Default::default() };
+            (bot.report.connect_ms, bot.report.close_code) = (Some(12), Some(1_011));
+            (bot.report.dropped_ms, bot.report.mistake) = (40, Some("it is not JSON"));
+            Box::new(bot)
+        });
         cdr.ended_by = ended_by;
         cdr.refused = refused.map(|(cause, limit)| {
             let unusable_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();

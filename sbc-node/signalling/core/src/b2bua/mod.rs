@@ -65,7 +65,7 @@ pub(crate) use dialogs::acknowledge_inherited_failure;
 pub(crate) use env::names::{Settings, begin_own_request, contact as our_contact};
 pub(crate) use env::{
     AnsweredRegister, ClientResult, Cx, Env, InboundRequest, Incoming, NodeState, Purpose, Refuse,
-    ReplyPath, Sighting, Transactions, Users, users_trunk,
+    ReplyPath, Sighting, Transactions, Users, internal_call_id, users_trunk,
 };
 pub(crate) use inbound::refusal::{record_refused, refuse, refuse_insecure};
 pub(crate) use inbound::refused;

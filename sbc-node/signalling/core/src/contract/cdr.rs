@@ -5,6 +5,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use sbc_bot_types::BotReport;
+
 use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
 use crate::grounds::{Grounds, LimitReached};
@@ -80,6 +82,8 @@ pub enum EndCause {
     NotRecorded,
     /// The call must be recorded, and its recording broke off.
     RecordingLost,
+    /// The connection to a [voice bot](bots.md) was lost, and `on-loss` is not set or has failed.
+    BotLost,
     /// An error in the SBC itself: the log names its place.
     InternalError,
 }
@@ -107,6 +111,7 @@ impl EndCause {
             EndCause::Redirected => "redirected",
             EndCause::NotRecorded => "the required recording could not begin",
             EndCause::RecordingLost => "the required recording broke off",
+            EndCause::BotLost => "the bot was lost",
             EndCause::InternalError => "an error in the SBC itself ended the call",
         }
     }
@@ -133,6 +138,7 @@ impl EndCause {
             EndCause::Redirected => "redirected",
             EndCause::NotRecorded => "not-recorded",
             EndCause::RecordingLost => "recording-lost",
+            EndCause::BotLost => "bot-lost",
             EndCause::InternalError => "internal-error",
         }
     }
@@ -355,6 +361,13 @@ pub struct CdrAttempt {
     pub said: Option<Box<str>>,
 }
 
+/// A side of the call that is a voice bot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CdrBot {
+    pub side: Side,
+    pub report: BotReport,
+}
+
 /// A target in our 302.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CdrContact {
@@ -443,4 +456,5 @@ pub struct Cdr {
     pub billing: Billing,
     /// The reason why the call was refused before any target was tried.
     pub refused: Option<Refused>,
+    pub bot: Option<Box<CdrBot>>,
 }

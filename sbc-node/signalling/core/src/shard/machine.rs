@@ -40,9 +40,9 @@ use crate::transaction::{self, TransactionLayer};
 
 /// The sans-IO machine of one shard.
 pub struct Core {
-    env: Env,
+    pub(super) env: Env,
     users: Users,
-    calls: CallTable,
+    pub(super) calls: CallTable,
     /// Present only on the shard that probes the trunks.
     prober: Option<Prober>,
     /// Registers with trunks; present on the same shard as `prober`.
@@ -488,11 +488,6 @@ impl Core {
     /// A snapshot of one call.
     pub fn call(&self, id: CallId) -> Option<CallSummary> {
         self.calls.find(id).map(CallSummary::of)
-    }
-
-    /// The call in which the dialog of a leg or a recorder has this local tag.
-    pub fn call_of(&self, tag: &str) -> Option<CallId> {
-        self.env.dialogs.call_of(tag)
     }
 
     /// Changes a call that is up. Drain [`Core::poll`] afterwards.

@@ -4,6 +4,7 @@
 //! the calls, the registrar or the probes.
 
 mod guarded;
+mod internal_peers;
 mod machine;
 mod outside_ladder;
 mod own_requests;
@@ -18,6 +19,7 @@ mod stun_pings;
 mod tests;
 mod users;
 
+pub use internal_peers::InternalCall;
 pub use machine::Core;
 pub(crate) use probe::Prober;
 pub(crate) use registrant::Registrant;

@@ -2,16 +2,16 @@
 //!
 //! `group.rs` orders the trunks of a group; `health.rs` has the state of the peers.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use media_types::Latch;
+use media_types::{AudioCodec, Latch};
 use sbc_base::cidr::Cidr;
 
 use super::admission::{CallLimits, Gate};
-use super::audio::AudioPolicy;
+use super::audio::{AudioPolicy, DtmfMode};
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
 use super::policy::{
@@ -226,6 +226,27 @@ impl TrunkConfig {
         }
         let literal = self.peers.iter().filter_map(Peer::ip);
         literal.map(|ip| Source { net: Cidr::host(ip), transport: None, port: None }).collect()
+    }
+
+    /// Gives the trunk the peer and the media of the gateway to bots, which takes only `codec`.
+    pub fn lead_to_bot(&mut self, peer: SocketAddr, codec: AudioCodec) {
+        let host = peer.ip().to_string().into();
+        self.peers = vec![Peer { host, port: Some(peer.port()), transport: Some(Transport::Udp) }];
+        self.codecs.allow = vec![codec.name().into()];
+        self.audio.transcode = [codec].into_iter().collect();
+        self.audio.dtmf = DtmfMode::Rfc4733;
+        self.media_security = Some(MediaSecurity::Plain);
+        self.latch = Latch::Off;
+        self.early_offer = true;
+        if self.transfers == Transfers::Pass {
+            self.transfers = Transfers::CarryOut;
+        }
+        // The context of a call crosses, unless the trunk names other headers.
+        for names in [&mut self.headers.accept, &mut self.headers.pass] {
+            if names.is_empty() {
+                *names = ["X-*", "User-to-User"].into_iter().map(Into::into).collect();
+            }
+        }
     }
 
     /// Whether a body of type `kind` (such as `application/isup`) may cross to or from the trunk.

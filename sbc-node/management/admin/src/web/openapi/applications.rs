@@ -51,12 +51,19 @@ fn calls() -> Vec<Operation> {
         "keys": string(),
         "by": string(),
     });
+    let start = json!({
+        "from": { "type": "string", "description": "The user whose phones ring first." },
+        "to": string(),
+        "trunk": { "type": "string", "description": "In place of from: the trunk of a bot." },
+        "caller": { "type": "string", "description": "With trunk: the calling number." },
+        "headers": { "type": "object", "additionalProperties": string() },
+    });
     vec![
         Operation::new("listCalls", "GET /v1/calls", "The calls of the node")
             .query("filter", string(), "Only calls whose id, users or trunks contain this.")
             .reply(200, reference("ListCallsReply")),
-        Operation::new("startCall", "POST /v1/calls", "Ring a user, and then call a party for it")
-            .body(object(&["from", "to"], json!({ "from": string(), "to": string() })))
+        Operation::new("startCall", "POST /v1/calls", "Call a party for a user or for a voice bot")
+            .body(object(&["to"], start))
             .reply(202, reference("StartCallReply")),
         Operation::new("getCall", "GET /v1/calls/{id}", "One call with its legs and media")
             .segment("id", string(), "The call.")

@@ -76,7 +76,7 @@ pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
         // Acct-Terminate-Cause (RFC 2866 §5.10).
         cause: match (&record.ended_by, &record.cause) {
             (Some(EndedBy::Caller | EndedBy::Callee), _) => 1,
-            (_, Some(EndCause::PeerGone | EndCause::Crash)) => 2,
+            (_, Some(EndCause::PeerGone | EndCause::Crash | EndCause::BotLost)) => 2,
             (_, Some(EndCause::MediaTimeout)) => 4,
             (_, Some(EndCause::DurationLimit | EndCause::SessionExpired)) => 5,
             (_, Some(EndCause::Operator)) => 6,

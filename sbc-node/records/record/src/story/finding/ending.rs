@@ -90,6 +90,7 @@ fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static st
         | EndCause::Transferred
         | EndCause::FeatureCode
         | EndCause::Redirected
+        | EndCause::BotLost
         | EndCause::Other(_) => return None,
     })
 }

@@ -7,6 +7,7 @@
 //! `what` states only facts of the record. Possible reasons belong into `advice`, worded as such.
 
 mod audio;
+mod bot;
 mod ending;
 mod refusal;
 mod target;
@@ -33,11 +34,12 @@ impl Finding {
 type Rule = fn(&CallRecord) -> Option<Finding>;
 
 /// From the most certain cause to the least.
-const RULES: [Rule; 8] = [
+const RULES: [Rule; 9] = [
     refusal::refused_here,
     target::not_reached,
     target::refused,
     ending::ended_here,
+    bot::misbehaved,
     audio::side_is_silent,
     audio::media_was_lost,
     audio::audio_was_bad,
@@ -129,7 +131,11 @@ mod tests {
         let dropped = json!([{ "a": { "packets": 90 }, "b": { "dropped": 88 } }]);
         let dip =
             json!({ "mos": 4.1, "mos_worst": 2.2, "mos_worst_at": "2026-12-21T10:00:25.000Z" });
+        let bot = |bot: Value| record(json!({ "bot": bot }));
         let faults = [
+            (bot(json!({ "lost": true, "close_code": 1_011 })), "bot-lost", "with code 1011"),
+            (bot(json!({ "mistake": "it is not JSON" })), "bot-message", "alpha sent a bad"),
+            (bot(json!({ "dropped_ms": 1_500 })), "bot-audio", "1.5 s of the audio"),
             (audio(json!({ "mos": 3.1 })), "quality", "called side was bad, from trunk alpha"),
             (audio(json!({ "mos": 3.1 })), "quality", "3.1 of 5, with G729"),
             (record(json!({ "media": dropped })), "one-way-audio", "dropped 88 packets"),

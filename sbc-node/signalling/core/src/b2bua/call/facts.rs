@@ -9,9 +9,10 @@ use smallvec::SmallVec;
 use super::leg::Leg;
 use crate::call_id::CallId;
 use crate::contract::{
-    AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg, ClockStep, EndedBy, Refused, ReplicatedCall,
-    ReplicatedFailure, ReplicatedSetup, TAKEOVERS_MAX, Written,
+    AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep, EndCause, EndedBy, Refused,
+    ReplicatedCall, ReplicatedFailure, ReplicatedSetup, TAKEOVERS_MAX, Written,
 };
+use crate::media::Side;
 use crate::redact;
 use crate::script::Vars;
 use crate::sip::reason_phrase;
@@ -40,6 +41,7 @@ pub(crate) struct Facts {
     /// The refusal of a call for which no target was tried; such a call exists only for its
     /// announcement.
     refused: Option<Box<Refused>>,
+    bot: Option<Box<CdrBot>>,
 }
 
 impl Facts {
@@ -212,6 +214,13 @@ impl Facts {
         };
     }
 
+    /// Of two bots in a call, the called one counts.
+    pub(crate) fn bot_reported(&mut self, bot: CdrBot) {
+        if bot.side == Side::B || self.bot.as_ref().is_none_or(|known| known.side == bot.side) {
+            self.bot = Some(Box::new(bot));
+        }
+    }
+
     pub(crate) fn write_begun(&mut self) {
         if self.written == Written::Never {
             self.written = Written::Unsure;
@@ -273,6 +282,9 @@ impl Facts {
 
     /// The CDR of a call with the caller `a`. It lacks the names, the targets and the media.
     pub(crate) fn cdr(&self, call: CallId, a: &Leg, by: EndedBy, now_ms: u64) -> Cdr {
+        // The gateway hangs up in the place of a bot that it has lost.
+        let is_lost = |bot: &CdrBot| bot.report.is_lost && by == EndedBy::side(bot.side);
+        let is_bot_lost = self.bot.as_deref().is_some_and(is_lost);
         Cdr {
             call,
             started_ms: self.started_ms,
@@ -283,12 +295,13 @@ impl Facts {
             a: CdrLeg::of(a),
             status: self.status,
             reason: str::to_owned(&self.reason),
-            ended_by: by,
+            ended_by: if is_bot_lost { EndedBy::Sbc(EndCause::BotLost) } else { by },
             end_reason: self.end_reason().map(str::to_owned),
             replicated: self.replicated,
             written: self.written,
             billing: self.billing.clone(),
             refused: self.refused.as_deref().cloned(),
+            bot: self.bot.clone(),
             from: String::new(),
             to: String::new(),
             from_name: String::new(),

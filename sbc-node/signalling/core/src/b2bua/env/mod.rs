@@ -59,7 +59,7 @@ use crate::contract::{
     Destination, Direction, Event, Input, MessageOwner, Output, Record, ResolveId, ResolveQuery,
     StoreId, Trace, TraceSide, WallClock,
 };
-use crate::ids::{Branch, Ids};
+use crate::ids::{Branch, HintKey, Ids};
 use crate::media::{Anchor, Side};
 use crate::net::{Flow, InterfaceId, Listener, Target, Transport};
 use crate::redact;
@@ -247,6 +247,11 @@ pub(crate) struct Cx<'a> {
 pub(crate) fn new_call_id(cx: &mut Cx<'_>) -> CallId {
     use rand::Rng;
     CallId(cx.ids().rng().next_u64())
+}
+
+/// The id of a call from a peer inside the process, which needs it before the call has begun.
+pub(crate) fn internal_call_id(key: &HintKey, call_id: &str) -> CallId {
+    CallId(key.token(call_id))
 }
 
 /// The trunk with the rules for phones, if the request came by the interface on which

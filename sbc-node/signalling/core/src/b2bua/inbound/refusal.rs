@@ -108,6 +108,7 @@ pub(crate) fn cdr_without_call(
             _ => EndedBy::Sbc(EndCause::Refused),
         },
         end_reason: None,
+        bot: None,
         codecs: Vec::new(),
         media: Vec::new(),
         recordings: Vec::new(),

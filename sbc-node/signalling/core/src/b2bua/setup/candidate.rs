@@ -11,13 +11,15 @@ use super::announce::announcement;
 use super::invite::{self, Accepted, CallService, NewCall, NotYet};
 use super::{blocked, codes, pickup, users, verstat};
 use crate::b2bua::env::{
-    Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, new_call_id,
+    Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
+    new_call_id,
 };
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{refusal, tenancy};
 use crate::b2bua::message::{body, emergency, numbers};
 use crate::b2bua::view::CallViews;
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
+use crate::net::INTERNAL;
 use crate::routing::{Claims, Field, RejectCause, Trunk};
 use crate::rules::{Draft, Name, Part};
 use crate::script::{Hook, HookResult, Scene, Vars};
@@ -51,8 +53,12 @@ impl Candidate {
         let asserted = sender.asserted(&named);
         let emergency = is_emergency(cx, &sender.trunk, &named);
         numbers::internationalise(&mut request.message, &sender.trunk.config, Field::ALL);
+        let id = match request.flow.local == INTERNAL {
+            true => internal_call_id(cx.ids().hints(), received.call_id().unwrap_or_default()),
+            false => new_call_id(cx),
+        };
         let candidate = Box::new(Candidate {
-            id: new_call_id(cx),
+            id,
             request,
             received,
             named,

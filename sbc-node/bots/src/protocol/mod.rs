@@ -1,0 +1,97 @@
+//! The meaning of the messages between the gateway and a bot. Each protocol has a file for their form.
+
+mod twilio;
+mod vonage;
+
+use media_dsp::DtmfEvent;
+use sbc_bot_types::{BotProtocol, Parameters};
+use serde::de::DeserializeOwned;
+
+const TRACKS: [&str; 2] = ["inbound", "outbound"];
+
+/// The content of a message of a WebSocket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Data {
+    Text(String),
+    Binary(Vec<u8>),
+}
+
+/// The part that a bot has in a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It talks with the other side.
+    Party,
+    /// It gets the audio of the caller and of the callee.
+    Listener,
+}
+
+impl Role {
+    pub(crate) fn tracks(self) -> &'static [&'static str] {
+        match self {
+            Role::Party => &TRACKS[..1],
+            Role::Listener => &TRACKS,
+        }
+    }
+}
+
+/// A message of a bot.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Whole samples, in the protocol's format.
+    Audio(Vec<u8>),
+    /// The text that [`Messages::mark`] returns to the bot.
+    Mark(String),
+    Clear,
+    Transfer {
+        to: String,
+        headers: Parameters,
+    },
+    Keys(String),
+}
+
+/// The fault of a message, in words that quote nothing.
+pub(crate) type Mistake = &'static str;
+
+/// The names of a call in the messages to its bot.
+pub(crate) struct Names<'a> {
+    pub(crate) trunk: &'a str,
+    pub(crate) call: &'a str,
+}
+
+/// Reads and writes the messages of one connection. A protocol that lacks a message returns `None`.
+pub(crate) trait Messages: Send {
+    fn read(&self, data: Data) -> Result<Order, Mistake>;
+
+    /// The first message, which may come long before [`Messages::start`].
+    fn connected(&mut self) -> Option<String>;
+
+    fn start(&mut self, names: &Names<'_>, parameters: &Parameters) -> String;
+
+    /// A frame of 20 ms. `track` is an index into [`Role::tracks`].
+    fn media(&mut self, track: usize, frame: Vec<u8>) -> Data;
+
+    fn dtmf(&mut self, event: DtmfEvent) -> Option<String>;
+
+    fn mark(&mut self, mark: &str) -> String;
+
+    fn cleared(&mut self) -> Option<String>;
+
+    fn transfer_failed(&mut self, status: u16) -> String;
+
+    fn stop(&mut self, names: &Names<'_>) -> Option<String>;
+}
+
+/// `id` is unique to the connection.
+pub(crate) fn messages(protocol: BotProtocol, id: u128, role: Role) -> Box<dyn Messages> {
+    match protocol {
+        BotProtocol::Twilio => Box::new(twilio::Twilio::new(id, role)),
+        BotProtocol::Vonage => Box::new(vonage::Vonage),
+    }
+}
+
+fn json<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
+    serde_json::from_str(text).map_err(|error| match error.is_data() {
+        true => "a field is missing or has the wrong type",
+        false => "it is not JSON",
+    })
+}

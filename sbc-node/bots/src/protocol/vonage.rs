@@ -1,0 +1,84 @@
+//! The messages of the WebSockets of Vonage's Voice API, and the two that we add: `transfer` and `keys`.
+
+use media_dsp::DtmfEvent;
+use sbc_bot_types::Parameters;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Data, Messages, Mistake, Names, Order};
+
+#[derive(Deserialize)]
+struct Action {
+    action: String,
+    #[serde(default)]
+    payload: Value,
+    to: Option<String>,
+    #[serde(default)]
+    headers: Parameters,
+    keys: Option<String>,
+}
+
+pub(super) struct Vonage;
+
+impl Messages for Vonage {
+    fn read(&self, data: Data) -> Result<Order, Mistake> {
+        let action: Action = match data {
+            Data::Binary(audio) if audio.len().is_multiple_of(2) => return Ok(Order::Audio(audio)),
+            // All later samples would be noise.
+            Data::Binary(_) => return Err("its audio ends within a sample of 16 bits"),
+            Data::Text(text) => super::json(&text)?,
+        };
+        match action.action.as_str() {
+            "notify" => Ok(Order::Mark(action.payload.to_string())),
+            "clear" => Ok(Order::Clear),
+            "transfer" => {
+                let to = action.to.ok_or("transfer has no to")?;
+                Ok(Order::Transfer { to, headers: action.headers })
+            }
+            "keys" => Ok(Order::Keys(action.keys.ok_or("keys has no keys")?)),
+            _ => Err("its action is unknown"),
+        }
+    }
+
+    fn connected(&mut self) -> Option<String> {
+        None
+    }
+
+    fn start(&mut self, names: &Names<'_>, parameters: &Parameters) -> String {
+        // The parameters stand beside our keys, and must not replace one.
+        let mut message = json!(parameters);
+        message["event"] = "websocket:connected".into();
+        message["content-type"] = "audio/l16;rate=16000".into();
+        message["accountSid"] = names.trunk.into();
+        message["callSid"] = names.call.into();
+        message.to_string()
+    }
+
+    fn media(&mut self, _: usize, frame: Vec<u8>) -> Data {
+        Data::Binary(frame)
+    }
+
+    fn dtmf(&mut self, event: DtmfEvent) -> Option<String> {
+        let DtmfEvent::Up(digit) = event else { return None };
+        let (key, duration_ms) = (digit.key(), digit.duration_ms);
+        Some(
+            json!({ "event": "websocket:dtmf", "digit": key, "duration": duration_ms }).to_string(),
+        )
+    }
+
+    fn mark(&mut self, payload: &str) -> String {
+        format!(r#"{{"event":"websocket:notify","payload":{payload}}}"#)
+    }
+
+    fn cleared(&mut self) -> Option<String> {
+        Some(r#"{"event":"websocket:cleared"}"#.to_owned())
+    }
+
+    fn transfer_failed(&mut self, status: u16) -> String {
+        json!({ "event": "websocket:transfer", "status": status }).to_string()
+    }
+
+    fn stop(&mut self, _: &Names<'_>) -> Option<String> {
+        None
+    }
+}

@@ -1,0 +1,124 @@
+//! A call that the bot makes, up to its answer. The WebSocket opens first, so nobody is called for a bot that
+//! is down.
+
+use std::time::{Duration, Instant};
+
+use sbc_bot_types::{NotCalled, OutgoingCall, Parameters};
+use sbc_sip::sip::{Message, Method, StartLine};
+
+use super::dialog::{Dialog, REPEAT_FOR};
+use super::offer::Media;
+use super::{BotState, CallState, LinkOrder, NewCall, Output, Session, Setup, invite};
+use crate::protocol::Role;
+
+/// The core may forget a call without a response, when its node leaves the cluster.
+const RING_MAX: Duration = Duration::from_secs(300);
+
+pub(super) enum Dialling {
+    /// The WebSocket opens. The INVITE will have these headers.
+    Connecting(Parameters),
+    Calling {
+        until: Instant,
+    },
+    Cancelled {
+        until: Instant,
+    },
+}
+
+impl Session {
+    /// Begins a call of the bot. [`Output::Begun`] follows once.
+    ///
+    /// # Errors
+    /// Its numbers or its headers cannot be sent.
+    pub fn calling(
+        now: Instant,
+        setup: Setup,
+        new: &NewCall,
+        call: OutgoingCall,
+    ) -> Result<Session, NotCalled> {
+        let dialog = Dialog::outgoing(new, &call, setup.seed)?;
+        let (state, media) = (Dialling::Connecting(call.headers), Media::first(&setup));
+        let mut session =
+            Session::with(now, setup, CallState::Dialling(state), dialog, Role::Party, media);
+        session.awaits_begin = true;
+        session.order(LinkOrder::Connect(session.setup.settings.timeout));
+        Ok(session)
+    }
+
+    pub(super) fn send_invite(&mut self, now: Instant) {
+        let CallState::Dialling(Dialling::Connecting(headers)) = &self.call else { return };
+        let (invite, seq) = self.dialog.invite(headers, &self.media.sdp(&self.setup, 0));
+        self.send_request(now, seq, invite);
+        self.call = CallState::Dialling(Dialling::Calling { until: now + RING_MAX });
+    }
+
+    fn tell_begin(&mut self, result: Result<(), NotCalled>) {
+        if std::mem::take(&mut self.awaits_begin) {
+            self.out.push_back(Output::Begun(result));
+        }
+    }
+
+    /// Ends a call that has no answer.
+    pub(super) fn fail_call(&mut self, why: NotCalled) {
+        self.tell_begin(Err(why));
+        self.stop_bot();
+        self.call = CallState::Over;
+    }
+
+    /// Takes a response to our INVITE.
+    pub(super) fn follow_call(&mut self, now: Instant, response: &Message) {
+        let StartLine::Response { status, reason } = response.start_line() else { return };
+        let CallState::Dialling(state) = &self.call else {
+            // RFC 3261 §13.2.2.4: each copy of the 2xx gets an ACK.
+            if (200..300).contains(&status) {
+                self.out.push_back(Output::Sip(self.dialog.ack(response)));
+            }
+            return;
+        };
+        if status >= 200 || matches!(state, Dialling::Calling { .. }) {
+            self.request = None;
+        }
+        match status {
+            ..200 => self.tell_begin(Ok(())),
+            200..300 => {
+                self.tell_begin(Ok(()));
+                self.take_answer(now, response);
+            }
+            300.. => {
+                self.out.push_back(Output::Sip(self.dialog.ack(response)));
+                let (call, reason) = (self.setup.call.clone(), reason.to_owned());
+                self.fail_call(NotCalled::Refused { call, status, reason });
+            }
+        }
+    }
+
+    fn take_answer(&mut self, now: Instant, ok: &Message) {
+        self.dialog.confirm(ok);
+        self.out.push_back(Output::Sip(self.dialog.ack(ok)));
+        if !self.agree(invite::sdp(ok)) {
+            return self.hang_up(now, false);
+        }
+        // If the bot has gone meanwhile, the next frame hangs up.
+        self.go_up(now);
+        self.start_conversation(now);
+    }
+
+    /// Cancels a call that rings too long, or whose bot has gone.
+    pub(super) fn watch_dialling(&mut self, now: Instant) {
+        match self.call {
+            CallState::Dialling(Dialling::Calling { until })
+                if until <= now || !matches!(self.bot, BotState::Open { .. }) =>
+            {
+                let (cancel, seq) = self.dialog.in_first_transaction(&Method::Cancel);
+                self.send_request(now, seq, cancel.finish());
+                self.call = CallState::Dialling(Dialling::Cancelled { until: now + REPEAT_FOR });
+            }
+            CallState::Dialling(Dialling::Cancelled { until }) if until <= now => self.time_out(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn time_out(&mut self) {
+        self.fail_call(NotCalled::Unavailable("the node does not answer".to_owned()));
+    }
+}

@@ -1,0 +1,41 @@
+//! Keeps the core's copy of a call's [`BotReport`] current. The other side may hang up at any time, and the
+//! CDR is written at once.
+
+use std::time::{Duration, Instant};
+
+use sbc_bot_types::BotReport;
+
+/// Dropped audio alone is not reported more often.
+const DROPS_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Reporter {
+    pub(super) current: BotReport,
+    sent: Option<(BotReport, Instant)>,
+}
+
+impl Reporter {
+    pub(super) fn add_dropped(&mut self, milliseconds: u32) {
+        self.current.dropped_ms = self.current.dropped_ms.saturating_add(milliseconds);
+    }
+
+    /// A transfer may have brought the leg into another call, which has no copy.
+    pub(super) fn repeat(&mut self) {
+        self.sent = None;
+    }
+
+    pub(super) fn due(&mut self, now: Instant) -> Option<BotReport> {
+        if let Some((sent, at)) = self.sent {
+            let has_news = BotReport { dropped_ms: sent.dropped_ms, ..self.current } != sent;
+            if !has_news && (self.current == sent || now < at + DROPS_EVERY) {
+                return None;
+            }
+        }
+        self.sent = Some((self.current, now));
+        Some(self.current)
+    }
+}
+
+pub(super) fn milliseconds(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
+}

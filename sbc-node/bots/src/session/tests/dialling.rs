@@ -1,0 +1,127 @@
+//! Calls that the bot makes.
+
+use media_types::InterfaceId;
+use sbc_bot_types::OutgoingCall;
+
+use super::*;
+use crate::sbc::Path;
+
+fn calling(to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
+    let setup = setup(Some("100"));
+    let new = NewCall {
+        path: Path { shard: 0, interface: InterfaceId(1), peer: setup.settings.peer },
+        sbc: ([127, 0, 0, 9], 5_060).into(),
+        call_id: "c".to_owned(),
+        id: setup.call.clone(),
+    };
+    let call = OutgoingCall {
+        trunk: "assistant".to_owned(),
+        to: to.to_owned(),
+        caller: "+4930200".to_owned(),
+        headers: [(name.to_owned(), value.to_owned())].into(),
+    };
+    let now = Instant::now();
+    Ok(World::of(now, Session::calling(now, setup, &new, call)?))
+}
+
+/// The call once its WebSocket is open, and its INVITE.
+fn connected() -> (World, Message) {
+    let mut w = calling("+4940777", ("X-Case", "17")).expect("a session");
+    assert!(w.sip.is_empty());
+    w.link(LinkEvent::Opened);
+    let invite = w.sip.pop().expect("an INVITE");
+    (w, invite)
+}
+
+fn respond(w: &mut World, invite: &Message, status: u16) {
+    let mut response = sip::response(invite, status, "", (status > 100).then_some("core"), None);
+    response.header(HeaderName::Contact, "<sip:core@127.0.0.9>");
+    let response = response.finish_with("application/sdp", OFFER.as_bytes());
+    w.handle(Input::Sip(Box::new(parse(response))));
+}
+
+fn methods(w: &mut World) -> Vec<String> {
+    w.sip.drain(..).map(|sent| sent.method().expect("a request").as_str().to_owned()).collect()
+}
+
+fn branch(message: &Message) -> &str {
+    message.via().expect("a Via").branch()
+}
+
+#[test]
+fn the_bot_is_connected_first_and_starts_with_the_answer() {
+    let (mut w, invite) = connected();
+    assert_eq!(invite.request_uri_str(), "sip:+4940777@127.0.0.9");
+    assert_eq!(invite.other("X-Case"), Some("17"));
+    respond(&mut w, &invite, 183);
+    w.frames(1_000);
+    assert_eq!((w.texts.len(), w.sip.len(), w.packets.len()), (1, 0, 0));
+    respond(&mut w, &invite, 200);
+    respond(&mut w, &invite, 200);
+    assert_ne!(branch(&w.sip[0]), branch(&invite));
+    assert_eq!((methods(&mut w), &w.begun[..]), (vec!["ACK".to_owned(); 2], &[Ok(())][..]));
+    let parameters = json!({ "from_number": "+4930200", "to_number": "+4940777", "X-Case": "17" });
+    assert_eq!(w.events("start")[0]["customParameters"], parameters);
+
+    w.says(&[1; 160]);
+    w.link(LinkEvent::HungUp);
+    w.frames(12);
+    assert_eq!(runs(&w.played())[0], (1, 160));
+    let bye = w.responds("BYE", 200);
+    assert_eq!((bye.request_uri_str(), bye.to_tag()), ("sip:core@127.0.0.9", Some("core")));
+    assert!(w.is_over());
+}
+
+#[test]
+fn a_bot_that_is_down_and_a_refusal_of_the_core_are_errors() {
+    let mut w = calling("1", ("X-A", "")).expect("a session");
+    w.link(LinkEvent::Failed(ConnectError::Unreachable));
+    assert_eq!(w.begun, [Err(NotCalled::Unavailable("Bot Cannot Be Reached".to_owned()))]);
+    assert!(w.is_over() && w.sip.is_empty());
+
+    let (mut w, invite) = connected();
+    respond(&mut w, &invite, 404);
+    let [Err(why)] = &w.begun[..] else { panic!("one error") };
+    assert_eq!(why.to_string(), "call c0ffee is refused with 404 Not Found");
+    assert_eq!(branch(&w.sip[0]), branch(&invite));
+    assert_eq!(w.orders.last(), Some(&LinkOrder::Close(CloseCode::Normal)));
+    assert!(w.is_over() && w.events("stop").is_empty());
+}
+
+#[test]
+fn no_number_or_header_adds_a_line_to_the_invite() {
+    let long = "x".repeat(1_000);
+    for header in [("Route", "<sip:x>"), ("X-A", "1\r\nRoute: x"), ("X-A:", ""), ("X-A", &long)] {
+        assert_eq!(calling("1", header).err(), Some(NotCalled::Headers));
+    }
+    assert_eq!(calling("", ("X-A", "")).err(), Some(NotCalled::Number));
+    let mut w = calling("1@x>\r\nA: b", ("X-A", "")).expect("a session");
+    w.link(LinkEvent::Opened);
+    assert_eq!(w.sip[0].request_uri().expect("a URI").host(), "127.0.0.9");
+}
+
+#[test]
+fn a_bot_that_goes_cancels_its_call_and_an_answer_that_crosses_is_hung_up_rfc3261_9_1() {
+    for (end, status) in [(LinkEvent::HungUp, 487), (LinkEvent::Lost(Loss::Broken), 200)] {
+        let (mut w, invite) = connected();
+        respond(&mut w, &invite, 180);
+        w.link(end);
+        w.frames(1);
+        assert_eq!(branch(&w.responds("CANCEL", 200)), branch(&invite));
+        respond(&mut w, &invite, status);
+        w.frames(12);
+        assert_eq!(methods(&mut w), ["ACK", "BYE"][..if status == 200 { 2 } else { 1 }]);
+    }
+}
+
+#[test]
+fn a_call_that_the_core_forgets_comes_to_an_end() {
+    for rings in [false, true] {
+        let (mut w, invite) = connected();
+        if rings {
+            respond(&mut w, &invite, 180);
+        }
+        w.frames(50 * 333);
+        assert!(w.is_over() && w.begun.len() == 1);
+    }
+}

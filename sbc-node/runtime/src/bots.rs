@@ -1,0 +1,11 @@
+//! The gateway to voice bots as management uses it. The process supplies it, because not every build has one.
+
+use futures_util::future::BoxFuture;
+use sbc_bot_types::{NotCalled, OutgoingCall};
+
+use crate::component::Component;
+
+pub trait BotGateway: Component {
+    /// Connects to a bot and calls for it. Returns the id of the call once that has begun.
+    fn call(&self, call: OutgoingCall) -> BoxFuture<'_, Result<String, NotCalled>>;
+}

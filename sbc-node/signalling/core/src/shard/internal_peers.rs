@@ -1,0 +1,45 @@
+//! The questions and reports of the gateway to bots, which is a SIP peer inside the process.
+
+use sbc_bot_types::BotReport;
+
+use super::Core;
+use crate::b2bua::internal_call_id;
+use crate::call_id::CallId;
+use crate::ids::ShardHint;
+use crate::net::{INTERNAL, InterfaceId};
+
+/// The names of a call that a peer inside the process is about to make.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InternalCall {
+    /// The shard and the interface that must get its INVITE.
+    pub shard: u32,
+    pub interface: InterfaceId,
+    /// The Call-ID of that INVITE, from which the call gets `id`.
+    pub call_id: String,
+    pub id: CallId,
+}
+
+impl Core {
+    /// The call in which the dialog of a leg or a recorder has this local tag.
+    pub fn call_of(&self, tag: &str) -> Option<CallId> {
+        self.env.dialogs.call_of(tag)
+    }
+
+    /// `None` if the configuration has no internal interface.
+    pub fn name_internal_call(&mut self) -> Option<InternalCall> {
+        let mut interfaces = self.env.config.interfaces.iter();
+        let interface = interfaces.find(|it| it.listeners.iter().any(|l| l.local == INTERNAL))?.id;
+        let ids = self.env.txn.ids();
+        let hint = ShardHint(rand::Rng::next_u32(ids.rng()));
+        let call_id = ids.call_id(hint).as_str().to_owned();
+        let id = internal_call_id(ids.hints(), &call_id);
+        Some(InternalCall { shard: hint.shard(self.env.node.shards()), interface, call_id, id })
+    }
+
+    /// Keeps the report for the CDR of the call whose leg has this local tag.
+    pub fn note_bot(&mut self, tag: &str, report: BotReport) {
+        if let Some(dialog) = self.env.dialogs.find(tag) {
+            self.calls.bot_report(dialog, report);
+        }
+    }
+}
