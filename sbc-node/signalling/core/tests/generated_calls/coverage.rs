@@ -33,6 +33,7 @@ impl Family {
             | Action::ForwardedCall
             | Action::CallWithEarlyUpdate
             | Action::Pickup
+            | Action::BotCalls
             | Action::ClickToCall => Family::Call,
             Action::Invite(change) | Action::Update(change) => match change {
                 Change::Hold => Family::Hold,
@@ -45,7 +46,7 @@ impl Family {
             Action::Dtmf => Family::Dtmf,
             Action::Transfer(_) => Family::Transfer,
             Action::Takeover | Action::TakeoverByReinvite => Family::Takeover,
-            Action::HangUp => return None,
+            Action::HangUp | Action::LoseBot | Action::GiveBotUp => return None,
         })
     }
 
@@ -119,6 +120,11 @@ impl Coverage {
         for (kind, count) in &run.traffic {
             *self.traffic.entry(kind.clone()).or_default() += count;
         }
+    }
+
+    /// Whether a step has succeeded at least once.
+    pub(crate) fn has(&self, action: Action) -> bool {
+        self.actions.contains_key(&action)
     }
 
     /// The number of messages or events of one kind.

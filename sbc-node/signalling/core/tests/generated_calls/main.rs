@@ -6,6 +6,7 @@
 //! | `play.rs` | plays each step, and knows whether it must succeed |
 //! | `world.rs`, `node.rs` | the core with its configuration, the network and the clock |
 //! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs` | a model peer |
+//! | `bot.rs`, `bot_steps.rs` | the gateway to bots as a party, and the steps of its calls |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -16,6 +17,8 @@
 //! `CALL_SEED=n` plays one call and prints its ladder. `CALL_SEEDS=n` plays n calls on all cores, from
 //! `CALL_FIRST_SEED` on, and prints the counts of all pairings.
 
+mod bot;
+mod bot_steps;
 mod coverage;
 mod dialog;
 mod fault;
@@ -44,13 +47,15 @@ use std::thread;
 
 use coverage::Coverage;
 use play::{Ending, Played, Run, play};
-use script::{Action, Script};
+use script::{Action, BOT_ACTIONS, Change, Script};
 
 /// These scripts make about 2,000 calls, with their consultations and transfers.
 const SEEDS: u64 = 1_300;
 
 /// These have about as many crashes.
 const CRASH_SEEDS: u64 = 400;
+
+const BOT_SEEDS: u64 = 200;
 
 type Generator = fn(u64) -> Script;
 
@@ -154,6 +159,21 @@ fn generated_calls_survive_a_crash_within_a_transaction() {
     let seeds = variable("CALL_SEEDS").unwrap_or(CRASH_SEEDS);
     let crashes = play_all(Script::with_crashes, seeds).count("crashes");
     assert!(u64::try_from(crashes).is_ok_and(|crashes| crashes >= seeds / 2), "{crashes} crashes");
+}
+
+#[test]
+fn generated_calls_with_a_bot_keep_the_rules_and_its_connection() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(Script::with_bot, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(BOT_SEEDS);
+    let coverage = play_all(Script::with_bot, seeds);
+    let actions =
+        BOT_ACTIONS.iter().map(|(action, _)| *action).chain([Action::Call, Action::BotCalls]);
+    // A bot refuses each fax.
+    let missing = actions.filter(|it| !coverage.has(*it) && *it != Action::Invite(Change::Fax));
+    assert!(seeds < BOT_SEEDS || Vec::from_iter(missing).is_empty(), "a step has never succeeded");
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

@@ -12,7 +12,7 @@ use sbc_core::media::{Fingerprint, Keys, Side, SrtpKeys, StreamKind, Suite};
 use crate::dialog::{Dialog, State};
 use crate::fault::{Checked, ensure, fail};
 use crate::relay::{self, Dtmf, Port};
-use crate::script::{Feature, Party, RECORDER, name};
+use crate::script::{BOT, Feature, Party, RECORDER, name};
 use crate::sdp::{Format, Key, Kind};
 use crate::session::{Agreed, CERTIFICATE, Scheme};
 use crate::world::World;
@@ -27,6 +27,25 @@ pub(crate) struct Leg {
 impl World {
     pub(crate) fn dialog(&self, leg: Leg) -> &Dialog {
         &self.peers[leg.party].dialogs[leg.dialog]
+    }
+
+    pub(crate) fn is_bot(&self, leg: Leg) -> bool {
+        leg.party == BOT && self.gateway.is_some()
+    }
+
+    pub(crate) fn stream(&self, leg: Leg, kind: Kind) -> Option<Agreed<'_>> {
+        match &self.gateway {
+            Some(gateway) if leg.party == BOT => gateway.stream(kind),
+            Some(_) | None => self.dialog(leg).session.stream(kind),
+        }
+    }
+
+    pub(crate) fn holds(&self, leg: Leg) -> bool {
+        !self.is_bot(leg) && self.dialog(leg).session.holds()
+    }
+
+    pub(crate) fn wants_to_send(&self, leg: Leg) -> bool {
+        self.is_bot(leg) || self.dialog(leg).session.wants_to_send()
     }
 
     pub(crate) fn legs(&self, party: usize, state: State) -> Vec<Leg> {
@@ -69,7 +88,7 @@ pub(crate) struct End<'a> {
 impl Media {
     /// Completes the DTLS handshake of a leg, if both ends are ready for one.
     pub(crate) fn shake_hands(&mut self, world: &mut World, leg: Leg) -> Checked {
-        let audio = world.dialog(leg).session.stream(Kind::Audio);
+        let audio = world.stream(leg, Kind::Audio);
         let Some(audio) = audio.filter(|audio| audio.scheme() == Scheme::Dtls) else {
             return Ok(());
         };
@@ -134,8 +153,7 @@ impl Media {
 
     /// The stream of a leg that carries its audio or fax.
     pub(crate) fn main_end<'a>(&self, world: &'a World, leg: Leg) -> Checked<End<'a>> {
-        let session = &world.dialog(leg).session;
-        match (session.stream(Kind::Audio), session.stream(Kind::Image)) {
+        match (world.stream(leg, Kind::Audio), world.stream(leg, Kind::Image)) {
             (Some(stream), None) | (None, Some(stream)) => self.end(world, leg, stream),
             (_, _) => fail!("a leg has neither audio nor fax, or both", "{}", name(leg.party)),
         }
@@ -157,14 +175,13 @@ impl Media {
                 continue;
             }
             to.check_prompt()?;
-            let is_held = world.dialog(sender).session.holds() && to.stream.receives();
+            let is_held = world.holds(sender) && to.stream.receives();
             let has_music = to.party.has(Feature::TrunkHoldMusic)
                 && !to.party.has(Feature::OnlyListens)
                 && !from.party.has(Feature::OnlyListens);
             let plays = to.port.processing.play.is_some();
             ensure!(plays || !is_held || !has_music, "a peer on hold hears no music");
-            let is_wanted = world.dialog(sender).session.wants_to_send()
-                && !world.dialog(receiver).session.holds();
+            let is_wanted = world.wants_to_send(sender) && !world.holds(receiver);
             let arrives = from.reaches(&to);
             ensure!(arrives || !is_wanted, "audio does not get across", "{}", from.way(&to));
             if arrives {
@@ -179,8 +196,7 @@ impl Media {
 
     /// The relay must join the two video streams, if both legs have one.
     fn check_video(&self, world: &World, legs: [Leg; 2]) -> Checked {
-        let [Some(a), Some(b)] = legs.map(|leg| world.dialog(leg).session.stream(Kind::Video))
-        else {
+        let [Some(a), Some(b)] = legs.map(|leg| world.stream(leg, Kind::Video)) else {
             return Ok(());
         };
         self.end(world, legs[0], a)?.check_joined(&self.end(world, legs[1], b)?)
@@ -271,7 +287,7 @@ impl Media {
 
 /// A peer gets its audio from the port in the SBC's SDP, and from no other one.
 pub(crate) fn check_sources(world: &World, leg: Leg) -> Checked {
-    let Some(audio) = world.dialog(leg).session.stream(Kind::Audio) else { return Ok(()) };
+    let Some(audio) = world.stream(leg, Kind::Audio) else { return Ok(()) };
     for port in world.relay.sessions.values().flat_map(BTreeMap::values) {
         let sends_there =
             port.remote.is_some_and(|r| r.receives && r.rtp == Some(audio.own.address));

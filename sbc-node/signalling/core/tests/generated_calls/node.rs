@@ -8,7 +8,7 @@ use sbc_base::secret::Secret;
 use sbc_core::contract::{CallPolicy, Config, RegistrarConfig};
 use sbc_core::fixtures;
 use sbc_core::guard::{Guard, GuardConfig};
-use sbc_core::net::{Flow, Interface, InterfaceId, Transport};
+use sbc_core::net::{Flow, INTERNAL, Interface, InterfaceId, Transport};
 use sbc_core::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays};
 use sbc_core::routing::{
     Credential, DtmfMode, FaxMode, MediaSecurity, Peer, RecordMode, RecorderConfig,
@@ -18,7 +18,7 @@ use sbc_core::routing::{
 
 use crate::message::Message;
 use crate::relay;
-use crate::script::{Feature, Party, RECORDER, name};
+use crate::script::{BOT, Feature, Party, RECORDER, name};
 use crate::session::Scheme;
 use crate::session_timer::LONG_INTERVAL_S;
 
@@ -30,7 +30,12 @@ pub(crate) const DOMAIN: &str = "phones.example";
 
 pub(crate) const PICKUP_CODE: &str = "*8";
 
+const BOT_INTERFACE: InterfaceId = InterfaceId(2);
+
 pub(crate) fn sbc_address(interface: InterfaceId) -> SocketAddr {
+    if interface == BOT_INTERFACE {
+        return INTERNAL;
+    }
     let ip = if interface.0 == 0 { [10, 0, 0, 9] } else { [203, 0, 113, 9] };
     SocketAddr::from((ip, 5060))
 }
@@ -59,6 +64,10 @@ pub(crate) fn flow(party: usize) -> Flow {
     let interface = interface(party);
     let local = sbc_address(interface);
     Flow { interface, transport: Transport::Udp, local, remote: peer_address(party), conn: None }
+}
+
+pub(crate) fn flow_of_bot() -> Flow {
+    Flow { interface: BOT_INTERFACE, local: INTERNAL, ..flow(BOT) }
 }
 
 /// The REGISTER of a party. Its binding outlasts every script.
@@ -151,6 +160,10 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
             _ => {}
         }
     }
+    if party.has(Feature::Bot) {
+        trunk.interface = BOT_INTERFACE;
+        trunk.lead_to_bot(peer_address(BOT), relay::audio_codec(party.codecs[0]));
+    }
     trunk
 }
 
@@ -181,7 +194,8 @@ pub(crate) fn config(parties: &[Party], now: Instant) -> Config {
         routes: (0..RECORDER).map(route).collect(),
         ..RoutingConfig::default()
     };
-    let interfaces = vec![listening(InterfaceId(0)), listening(InterfaceId(1))];
+    let mut interfaces = vec![listening(InterfaceId(0)), listening(InterfaceId(1))];
+    interfaces.extend(parties[BOT].has(Feature::Bot).then(|| listening(BOT_INTERFACE)));
     let routing = Arc::new(Table::build(routing, None, now).expect("a routing table"));
     let calls = CallPolicy { recording: Arc::new(recording), ..CallPolicy::default() };
     let registrar = registrar(parties);

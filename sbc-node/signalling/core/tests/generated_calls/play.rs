@@ -180,18 +180,18 @@ fn play_once(script: &Script, takes_over: bool, has_ladder: bool) -> Run {
     run
 }
 
-struct Stage {
-    world: World,
+pub(crate) struct Stage {
+    pub(crate) world: World,
     media: Media,
     /// The two ends of the call, while it is up.
-    legs: Option<[Leg; 2]>,
-    is_recorded: bool,
+    pub(crate) legs: Option<[Leg; 2]>,
+    pub(crate) is_recorded: bool,
     /// `false` plays [`Action::Takeover`] as a pause.
     takes_over: bool,
 }
 
 impl Stage {
-    fn party(&self, party: usize) -> &Party {
+    pub(crate) fn party(&self, party: usize) -> &Party {
         &self.world.peers[party].party
     }
 
@@ -222,13 +222,21 @@ impl Stage {
             let end = self.media.main_end(&self.world, leg)?;
             played.parties.push(leg.party);
             played.services.extend(end.services());
-            played.summary.push(end.summary());
-            played.listed.extend(end.listed());
+            // The next node's gateway answers a new offer, and cannot know the former payload types.
+            if !self.world.is_bot(leg) {
+                played.summary.push(end.summary());
+                played.listed.extend(end.listed());
+            }
         }
         Ok(played)
     }
 
     fn act(&mut self, step: &Step) -> Checked<Ending> {
+        if self.world.gateway.is_some()
+            && let Some(ending) = self.act_with_bot(step)?
+        {
+            return Ok(ending);
+        }
         let sides = self.legs.map(|legs| [legs[step.side], legs[1 - step.side]]);
         match (step.action, sides) {
             (Action::Call | Action::ForwardedCall | Action::CallWithEarlyUpdate, _) => {
@@ -237,7 +245,9 @@ impl Stage {
             (Action::Pickup, _) => self.pick_up(),
             (Action::ClickToCall, _) => self.click_to_call(),
             (Action::HangUp, _) => self.hang_up(sides.map(|[leg, _]| leg)),
-            (_, None) => Ok(Ending::Skipped),
+            (Action::BotCalls | Action::LoseBot | Action::GiveBotUp, _) | (_, None) => {
+                Ok(Ending::Skipped)
+            }
             (Action::Invite(change), Some(sides)) => self.change(sides, change, false),
             (Action::Update(change), Some(sides)) => self.change(sides, change, true),
             (Action::Glare(change), Some(sides)) => self.glare(sides, change, step.gap_ms),
@@ -257,7 +267,10 @@ impl Stage {
     /// The two legs of the call are up, and no other dialog of a phone.
     fn check_dialogs(&self) -> Checked {
         let legs = self.legs.iter().flatten();
-        for leg in legs.clone() {
+        if let Some(gateway) = &self.world.gateway {
+            gateway.check(legs.clone().any(|leg| self.world.is_bot(*leg)))?;
+        }
+        for leg in legs.clone().filter(|leg| !self.world.is_bot(**leg)) {
             let Dialog { state, is_refresh_terminated, .. } = self.world.dialog(*leg);
             ensure!(*state == State::Confirmed, "the call ends", "at {}", name(leg.party));
             ensure!(!is_refresh_terminated, "a session refresh is refused", "487");
@@ -283,7 +296,7 @@ impl Stage {
     }
 
     /// Whether a call must succeed.
-    fn must_connect(&self, caller: usize, callee: usize) -> bool {
+    pub(crate) fn must_connect(&self, caller: usize, callee: usize) -> bool {
         let (caller, callee) = (self.party(caller), self.party(callee));
         if !caller.has(Feature::LateOffer) {
             return callee.can_answer(&caller.codecs);
@@ -297,7 +310,7 @@ impl Stage {
     }
 
     /// The newest confirmed dialog of a party, other than `except`.
-    fn answered(&self, party: usize, except: Option<Leg>) -> Option<Leg> {
+    pub(crate) fn answered(&self, party: usize, except: Option<Leg>) -> Option<Leg> {
         self.world.legs(party, State::Confirmed).into_iter().rfind(|leg| Some(*leg) != except)
     }
 
@@ -335,7 +348,7 @@ impl Stage {
         Ok(ending)
     }
 
-    fn begin(&mut self, legs: [Leg; 2]) {
+    pub(crate) fn begin(&mut self, legs: [Leg; 2]) {
         self.legs = Some(legs);
         self.is_recorded = legs.iter().any(|leg| self.party(leg.party).is_recorded());
     }
@@ -417,12 +430,12 @@ impl Stage {
     }
 
     fn faxes(&self, leg: Leg) -> bool {
-        self.world.dialog(leg).session.stream(Kind::Image).is_some()
+        self.world.stream(leg, Kind::Image).is_some()
     }
 
     /// Whether the call is neither a fax nor on hold.
     fn is_talking(&self, sides: [Leg; 2]) -> bool {
-        sides.iter().all(|leg| !self.faxes(*leg) && !self.world.dialog(*leg).session.holds())
+        sides.iter().all(|leg| !self.faxes(*leg) && !self.world.holds(*leg))
     }
 
     /// Does something that must neither begin nor end T.38 on a leg.
@@ -440,16 +453,18 @@ impl Stage {
     /// Whether a change must succeed; `None` if the peer would not ask for it now.
     fn must_change(&self, sides: [Leg; 2], change: Change) -> Option<bool> {
         let [own, other] = sides.map(|leg| self.party(leg.party));
-        let sessions = sides.map(|leg| &self.world.dialog(leg).session);
+        let session = |leg| &self.world.dialog(leg).session;
         let is_fax = sides.iter().any(|leg| self.faxes(*leg));
-        let is_plain = sessions.map(|s| s.streams().all(|stream| stream.scheme() == Scheme::Plain));
+        let is_plain = sides.map(|leg| {
+            self.world.is_bot(leg) || session(leg).streams().all(|it| it.scheme() == Scheme::Plain)
+        });
         match change {
             Change::Refresh | Change::NewVersion | Change::AskForOffer => Some(true),
             Change::Fax if self.faxes(sides[0]) => Some(other.can_answer(&own.codecs)),
             _ if is_fax => None,
             Change::Hold | Change::AllCodecs | Change::Move => Some(true),
             Change::OtherCodec => {
-                let codec = sessions[0].other_codec()?;
+                let codec = session(sides[0]).other_codec()?;
                 Some(own.has(Feature::TrunkTranscodes) || other.can_answer(&[codec]))
             }
             Change::Fax => {
@@ -461,9 +476,17 @@ impl Stage {
         }
     }
 
-    fn change(&mut self, mut sides: [Leg; 2], change: Change, by_update: bool) -> Checked<Ending> {
+    pub(crate) fn change(
+        &mut self,
+        mut sides: [Leg; 2],
+        change: Change,
+        by_update: bool,
+    ) -> Checked<Ending> {
         // The side that has T.38 begins and ends a fax.
         if change == Change::Fax && self.must_change(sides, change).is_none() {
+            if self.world.is_bot(sides[1]) {
+                return Ok(Ending::Skipped);
+            }
             sides.reverse();
         }
         let Some(must) = self.must_change(sides, change) else { return Ok(Ending::Skipped) };
@@ -504,7 +527,7 @@ impl Stage {
     /// One digit, with the signalling that it needs, must arrive once.
     fn dtmf(&mut self, sides: [Leg; 2]) -> Checked<Ending> {
         let [sender, receiver] = sides;
-        if !self.is_talking(sides) || !self.world.dialog(sender).session.wants_to_send() {
+        if !self.is_talking(sides) || !self.world.wants_to_send(sender) {
             return Ok(Ending::Skipped);
         }
         let from = self.media.main_end(&self.world, sender)?;
@@ -634,7 +657,12 @@ impl Stage {
     }
 
     /// The transferor calls the target. Returns its dialog, if the SBC has begun one.
-    fn consult(&mut self, transferor: Leg, uri: &str, kind: Transfer) -> Checked<Option<Leg>> {
+    pub(crate) fn consult(
+        &mut self,
+        transferor: Leg,
+        uri: &str,
+        kind: Transfer,
+    ) -> Checked<Option<Leg>> {
         self.world.peers[transferor.party].call(uri, None);
         if kind == Transfer::WhileRinging {
             self.world.run_for(RING_MS / 2)?;
@@ -649,7 +677,7 @@ impl Stage {
         Ok(answered)
     }
 
-    fn hang_up(&mut self, leg: Option<Leg>) -> Checked<Ending> {
+    pub(crate) fn hang_up(&mut self, leg: Option<Leg>) -> Checked<Ending> {
         if let Some(leg) = leg {
             self.world.peers[leg.party].hang_up(leg.dialog);
         }

@@ -11,6 +11,8 @@ use crate::sdp::Codec;
 
 /// The index of the recorder among the parties. The phones are before it; phone 0 calls phone 1.
 pub(crate) const RECORDER: usize = 4;
+/// The party that may be a voice bot instead of a phone.
+pub(crate) const BOT: usize = 1;
 
 /// A way in which a peer or its trunk differs from a plain phone on a trunk without settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +77,8 @@ pub(crate) enum Feature {
     NewPorts,
     /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
     Registers,
+    /// Is the gateway to a voice bot, whose one codec selects the protocol.
+    Bot,
     /// `media-security` names the peer's encryption. Without it, the peer accepts any at first.
     TrunkSecurity,
     TrunkOptionalSrtp,
@@ -281,6 +285,8 @@ pub(crate) enum Action {
     Pickup,
     /// The first step of a script: the SBC calls phone 1, and then phone 0 for it.
     ClickToCall,
+    /// The first step of a script: the bot calls phone 0.
+    BotCalls,
     Invite(Change),
     /// By re-INVITE if the peer has no UPDATE.
     Update(Change),
@@ -294,6 +300,10 @@ pub(crate) enum Action {
     Takeover,
     /// Another node goes on with media ports of its own.
     TakeoverByReinvite,
+    /// The WebSocket breaks, and the bot takes the next one.
+    LoseBot,
+    /// The WebSocket breaks, and the bot takes no other.
+    GiveBotUp,
     /// The last step of a script.
     HangUp,
 }
@@ -329,6 +339,28 @@ const ACTIONS: &[(Action, u32)] = &[
     (Action::Transfer(Transfer::ToBusy), 2),
     (Action::Takeover, 7),
     (Action::TakeoverByReinvite, 3),
+];
+
+/// The steps of a call with a bot, after the first.
+pub(crate) const BOT_ACTIONS: &[(Action, u32)] = &[
+    (Action::Invite(Change::Hold), 8),
+    (Action::Update(Change::Hold), 3),
+    (Action::Invite(Change::Refresh), 2),
+    (Action::Update(Change::Refresh), 2),
+    (Action::Invite(Change::AskForOffer), 6),
+    (Action::Invite(Change::OtherCodec), 5),
+    (Action::Invite(Change::AllCodecs), 2),
+    (Action::Invite(Change::Move), 2),
+    (Action::Invite(Change::Fax), 4),
+    (Action::Dtmf, 4),
+    (Action::Wait, 3),
+    (Action::Transfer(Transfer::Blind), 6),
+    (Action::Transfer(Transfer::Attended), 3),
+    (Action::Transfer(Transfer::ToBusy), 2),
+    (Action::Takeover, 8),
+    (Action::TakeoverByReinvite, 4),
+    (Action::LoseBot, 3),
+    (Action::GiveBotUp, 2),
 ];
 
 impl Action {
@@ -429,9 +461,30 @@ impl Script {
 
     /// The script of a seed, with a crash in most steps that change the session.
     pub(crate) fn with_crashes(seed: u64) -> Script {
-        let mut script = Script::generate(seed);
+        Script::generate(seed).crashing(seed)
+    }
+
+    /// The phones of a seed with a bot, in a call in either direction. Every third one has crashes.
+    pub(crate) fn with_bot(seed: u64) -> Script {
+        let mut parties = Script::generate(seed).parties;
+        parties.iter_mut().for_each(|party| party.features.retain(|f| *f != Registers));
+        let rng = &mut StdRng::seed_from_u64(seed.rotate_left(32));
+        let bot = &mut parties[BOT];
+        bot.codecs = vec![if rng.random() { Codec::Pcmu } else { Codec::G722 }];
+        bot.features.retain(|f| matches!(f, TrunkRecords | TrunkTrusted | TrunkAcceptsTimer));
+        bot.add(&[Bot, TrunkTranscodes, TrunkRfc4733, TrunkEarlyOffer]);
+        let mut steps = vec![Step::generate(rng, &[(Action::Call, 2), (Action::BotCalls, 1)])];
+        for _ in 0..rng.random_range(1..=6) {
+            steps.push(Step::generate(rng, BOT_ACTIONS));
+        }
+        steps.push(Step::generate(rng, &[(Action::HangUp, 1)]));
+        let script = Script { parties, steps };
+        if seed.is_multiple_of(3) { script.crashing(seed) } else { script }
+    }
+
+    fn crashing(mut self, seed: u64) -> Script {
         let rng = &mut StdRng::seed_from_u64(!seed);
-        for step in &mut script.steps {
+        for step in &mut self.steps {
             let inputs = match step.action {
                 Action::Invite(_) | Action::Update(_) => 6,
                 Action::Glare(_) => 12,
@@ -443,7 +496,7 @@ impl Script {
                 is_repeated: rng.random_ratio(1, 4),
             });
         }
-        script
+        self
     }
 
     /// The smallest script that `fails`, of those that this one becomes by leaving things out.
@@ -470,7 +523,8 @@ impl Script {
         let mut add = |change: &dyn Fn(&mut Script)| {
             let mut script = self.clone();
             change(&mut script);
-            if script != *self {
+            let keeps_bot = !self.parties[BOT].has(Bot) || script.parties[BOT] == self.parties[BOT];
+            if script != *self && keeps_bot {
                 all.push(script);
             }
         };

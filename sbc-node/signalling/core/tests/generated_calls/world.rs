@@ -14,6 +14,7 @@ use sbc_core::contract::{
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::shard::Core;
 
+use crate::bot::Gateway;
 use crate::fault::{Checked, ensure, fail};
 use crate::ladders::Ladders;
 use crate::message::Message;
@@ -21,7 +22,7 @@ use crate::monitor::Monitor;
 use crate::node;
 use crate::peer::Peer;
 use crate::relay;
-use crate::script::{Crash, Feature, Party, Step, name};
+use crate::script::{BOT, Crash, Feature, Party, Step, name};
 use crate::sdp::Sdp;
 use crate::session::Session;
 
@@ -50,6 +51,8 @@ pub(crate) struct World {
     nodes: u8,
     pub(crate) relay: FakeAnchor,
     pub(crate) peers: Vec<Peer>,
+    /// It takes the place of the peer [`BOT`].
+    pub(crate) gateway: Option<Gateway>,
     monitor: Monitor,
     ladders: Ladders,
     wire: VecDeque<Datagram>,
@@ -94,6 +97,7 @@ impl World {
             nodes: 1,
             relay: relay::anchor(2_002),
             peers: parties.iter().cloned().enumerate().map(|(at, p)| Peer::new(at, p)).collect(),
+            gateway: parties[BOT].has(Feature::Bot).then(|| Gateway::new(&parties[BOT])),
             monitor: Monitor::default(),
             ladders: Ladders::default(),
             wire: VecDeque::new(),
@@ -127,7 +131,7 @@ impl World {
 
     /// Counts an input towards the crash of the step. Returns whether the node is dead by then.
     fn dies_before(&mut self, input: &Input) -> bool {
-        if !matches!(input, Input::Message { .. } | Input::Stored { .. }) {
+        if !matches!(input, Input::Message { .. } | Input::Stored { .. }) && !is_of_bot(input) {
             return false;
         }
         let Some(crash) = self.crash.take_if(|crash| crash.after == 0) else {
@@ -148,7 +152,9 @@ impl World {
             if self.dies_before(&input) {
                 break;
             }
-            if let Input::Message { flow, data } = &input {
+            if let Input::Message { flow, data } | Input::Here { flow, data } = &input
+                && (matches!(input, Input::Message { .. }) || is_of_bot(&input))
+            {
                 self.ladders.on_wire(Direction::Received, flow.remote, data);
             }
             self.core.handle(now, input, &mut self.relay);
@@ -166,6 +172,31 @@ impl World {
         let begun = self.core.dial(now, &mut self.relay, &dial);
         ensure!(begun.is_ok(), "the SBC does not begin a call", "{begun:?}");
         self.input(Input::Tick)
+    }
+
+    /// Does nothing without a gateway.
+    pub(crate) fn with_gateway(
+        &mut self,
+        act: impl FnOnce(&mut Gateway, Instant, &mut Core) -> Checked,
+    ) -> Checked {
+        let Some(gateway) = &mut self.gateway else { return Ok(()) };
+        act(gateway, self.start + Duration::from_millis(self.now), &mut self.core)?;
+        for (tag, report) in gateway.reports.drain(..) {
+            self.core.note_bot(&tag, report);
+        }
+        self.peers[BOT].txn.outbox.append(&mut gateway.outbox);
+        Ok(())
+    }
+
+    /// A tick for each frame would take most of the time, so they are rare while no message is under way.
+    fn tick_of_gateway(&self) -> Option<u64> {
+        let gateway = self.gateway.as_ref().filter(|gateway| gateway.calls() > 0)?;
+        let pause_ms = match self.now - self.last_sent_at {
+            ..1_000 => 250,
+            1_000..15_000 => 1_200,
+            15_000.. => 15_000,
+        };
+        Some(gateway.ticked_at + pause_ms)
     }
 
     /// Does the edge's part. Returns its answer to the core.
@@ -266,7 +297,9 @@ impl World {
             u64::try_from(micros.div_ceil(1000)).expect("a call of minutes")
         });
         let peers = self.peers.iter().filter_map(Peer::deadline).min();
-        let next = [arrival, core, peers, self.deaths.front().copied()].into_iter().flatten().min();
+        let gateway = self.tick_of_gateway();
+        let next = [arrival, core, peers, gateway, self.deaths.front().copied()];
+        let next = next.into_iter().flatten().min();
         let Some(next) = next.filter(|next| *next <= end) else { return Ok(false) };
         self.set_clock(next);
         if self.deaths.pop_front_if(|at| *at <= next).is_some() {
@@ -276,19 +309,32 @@ impl World {
         } else if let Some(datagram) =
             self.wire.pop_front_if(|datagram| datagram.arrives_at <= next)
         {
-            if datagram.is_for_sbc {
-                let data = Bytes::from(datagram.message.to_string());
-                self.input(Input::Message { flow: node::flow(datagram.party), data })?;
-            } else {
-                self.peers[datagram.party].receive(&datagram.message)?;
-            }
+            self.deliver(&datagram)?;
         } else if core == Some(next) {
             self.input(Input::Tick)?;
+        } else if gateway == Some(next) {
+            let ticked_at = self.now;
+            self.with_gateway(|gateway, now, _| {
+                gateway.ticked_at = ticked_at;
+                gateway.tick(now)
+            })?;
         } else {
             self.peers.iter_mut().try_for_each(Peer::tick)?;
         }
         self.send_for_peers()?;
         Ok(true)
+    }
+
+    fn deliver(&mut self, Datagram { party, is_for_sbc, message, .. }: &Datagram) -> Checked {
+        let data = || Bytes::from(message.to_string());
+        match (is_for_sbc, *party == BOT && self.gateway.is_some()) {
+            (true, false) => self.input(Input::Message { flow: node::flow(*party), data: data() }),
+            (true, true) => self.input(Input::Here { flow: node::flow_of_bot(), data: data() }),
+            (false, false) => self.peers[*party].receive(message),
+            (false, true) => {
+                self.with_gateway(|gateway, now, core| gateway.receive(now, core, message))
+            }
+        }
     }
 
     pub(crate) fn run_for(&mut self, ms: u64) -> Checked {
@@ -321,6 +367,10 @@ impl World {
     fn replace_node(&mut self, mode: AdoptMode) -> Checked {
         self.note(format_args!("another node takes over"));
         self.nodes += 1;
+        if let Some(gateway) = &mut self.gateway {
+            gateway.die();
+            self.wire.retain(|datagram| datagram.party != BOT);
+        }
         self.monitor.take_over();
         self.ladders.take_over();
         self.core = new_core(&self.parties, self.start, self.now, self.nodes);
@@ -340,6 +390,10 @@ impl World {
         ensure!(self.core.is_idle(), "the core is not idle", "{:?}", self.core.transaction_stats());
         Ok(())
     }
+}
+
+fn is_of_bot(input: &Input) -> bool {
+    matches!(input, Input::Here { flow, .. } if *flow == node::flow_of_bot())
 }
 
 /// One line of the ladder.
