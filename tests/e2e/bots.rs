@@ -1,5 +1,7 @@
 //! Calls to voice bots: audio and DTMF in both directions, transfers, listeners, a lost bot, and a lost node.
 
+mod outgoing;
+mod python;
 mod server;
 
 use std::path::Path;

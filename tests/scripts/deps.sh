@@ -6,6 +6,7 @@
 #   systemd      for machines that run the package
 #   run          the programs with which `make run` shows calls
 #   run-browser  those, a browser and a phone
+#   run-bot      those of run, and the library of the example bot
 #   pgo          for the profile of deploy/pgo.sh, with the compiler's LLVM
 #   test         all that `make test` needs, from Debian, PyPI, npm and conda-forge
 #   kubernetes   only a Kubernetes API server and Helm, from conda-forge
@@ -38,12 +39,13 @@ package) want=("${packages[@]}") ;;
 systemd) want=("${packages[@]}" git iproute2 mmdebstrap podman runc) ;;
 run) want=("${calls[@]}") ;;
 run-browser) want=("${calls[@]}" "${phones[@]}") ;;
+run-bot) want=("${calls[@]}" python3-websockets) ;;
 pgo) want=("${calls[@]}" "llvm-$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')") ;;
 kubernetes) want=(iproute2 openssl python3-pip python3-yaml xz-utils) ;;
 kubelets) want=(iproute2 openssl python3-pip python3-yaml xz-utils git libcap2-bin tzdata containerd runc
     containernetworking-plugins iptables dnsmasq-base) ;;
 test | bench) want=("${calls[@]}" "${tests[@]}" "${images[@]}" "${packages[@]}" "${containers[@]}") ;;
-*) echo "deps: build, verify, image, package, systemd, run, run-browser, pgo, test, kubernetes, kubelets or bench" >&2; exit 2 ;;
+*) echo "deps: build, verify, image, package, systemd, run, run-browser, run-bot, pgo, test, kubernetes, kubelets or bench" >&2; exit 2 ;;
 esac
 [ "$purpose" != bench ] || want+=("${peers[@]}")
 
@@ -77,14 +79,23 @@ rust() {
     fi
 }
 
-# The versions are fixed, because a new release of a linter has new findings.
+# python_tools FOLDER SPEC...: packages of PyPI, with a Python of their own in target/FOLDER.
+python_tools() {
+    local place=target/$1 specs=("${@:2}")
+    [ "$(cat "$place/versions" 2>/dev/null)" != "${specs[*]}" ] || return 0
+    echo "deps: installing ${specs[*]} into $place"
+    python3 -m venv "$place" && "$place/bin/python" -m pip install -q --disable-pip-version-check "${specs[@]}" &&
+        echo "${specs[*]}" >"$place/versions"
+}
+
+# The versions are fixed, because a new release of a linter has new findings. mypy reads the types of websockets.
 python_linters() {
-    local place=target/lint-tools versions=(ruff==0.17.8 mypy==2.5.0)
-    [ "$(cat $place/versions 2>/dev/null)" != "${versions[*]}" ] || return 0
-    echo "deps: installing ${versions[*]} into $place"
-    python3 -m venv $place
-    $place/bin/python -m pip install -q --disable-pip-version-check "${versions[@]}"
-    echo "${versions[*]}" >$place/versions
+    python_tools lint-tools ruff==0.17.8 mypy==2.5.0 websockets==17.4
+}
+
+# The versions are fixed, because Pipecat's interfaces change often.
+bot_tools() {
+    python_tools bot-tools pipecat-ai==1.15.0 fastapi==0.170.4 uvicorn==0.58.0 twilio==9.14.1 websockets==17.4
 }
 
 chart_checkers() {
@@ -98,11 +109,7 @@ chart_checkers() {
 
 # The versions are fixed, because a new release makes other requests.
 api_tools() {
-    local place=target/api-tools versions=(schemathesis==4.32.5 hypothesis==6.178.0 jsonschema-rs==0.60.3 'moto[ec2,server]==5.2.7')
-    [ "$(cat $place/versions 2>/dev/null)" != "${versions[*]}" ] || return 0
-    echo "deps: installing ${versions[*]} into $place"
-    python3 -m venv $place && $place/bin/python -m pip install -q --disable-pip-version-check "${versions[@]}" &&
-        echo "${versions[*]}" >$place/versions
+    python_tools api-tools schemathesis==4.32.5 hypothesis==6.178.0 jsonschema-rs==0.60.3 'moto[ec2,server]==5.2.7'
 }
 
 # The version is fixed, because a new release has new rules.
@@ -181,6 +188,7 @@ test | bench)
     for_tests chart_checkers
     for_tests kubernetes
     for_tests api_tools
+    for_tests bot_tools
     for_tests axe
     for_tests python_peer sipvicious --no-deps sipvicious==0.3.8
     for_tests python_peer pjsua2 --only-binary :all: pjsua2-python==2.15.1.post1

@@ -7,6 +7,7 @@ pub mod agent;
 pub mod authority;
 pub mod baresip;
 pub mod bed;
+pub mod bots;
 pub mod capture;
 pub mod fake_cloud;
 pub mod groups;

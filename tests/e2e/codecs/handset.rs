@@ -46,6 +46,8 @@ pub(crate) struct State {
     pub(crate) tone_hz: Option<u32>,
     /// Each packet with a multiple of this sequence number is left out.
     pub(crate) lose_every: Option<u16>,
+    /// Each packet of a packet time with a multiple of this number leaves after the next one.
+    pub(crate) delay_every: Option<u32>,
     /// The headers of the received audio.
     pub(crate) headers: Vec<Header>,
     frames: Vec<FrameContent>,
@@ -154,6 +156,7 @@ fn run(socket: &UdpSocket, codec: AudioCodec, state: &Mutex<State>) {
     let mut mouth = Mouth { encoder: Encoder::new(codec, Rate::Narrow), ssrc, sequence: 65_500 };
     let mut decoder = Decoder::new(codec, Rate::Narrow);
     let began = Instant::now();
+    let mut delayed = None;
     for turn in 0.. {
         std::thread::sleep((began + PACKET * turn).saturating_duration_since(Instant::now()));
         let mut state = state.lock();
@@ -168,7 +171,12 @@ fn run(socket: &UdpSocket, codec: AudioCodec, state: &Mutex<State>) {
                 state.fault.get_or_insert(fault);
             }
         }
-        if let Some(packet) = mouth.packet(&mut state, agreed, turn) {
+        let packet = mouth.packet(&mut state, agreed, turn);
+        if state.delay_every.is_some_and(|every| turn % every == 0) {
+            delayed = packet;
+            continue;
+        }
+        for packet in packet.into_iter().chain(delayed.take()) {
             // The SBC may have closed its port already.
             drop(socket.send_to(&packet, agreed.to));
         }

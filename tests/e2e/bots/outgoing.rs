@@ -1,0 +1,114 @@
+//! Calls that a bot makes, and the CDR of a bot that misbehaves.
+
+use std::path::Path;
+
+use data_encoding::BASE64;
+use media_types::AudioCodec::Pcma;
+use sbc_kit::http;
+use sbc_tests::net::stream_in;
+use sbc_tests::three::{Plan, Three};
+use sbc_tests::{can_make_namespaces, wait_for};
+use serde_json::{Value, json};
+
+use super::server::Server;
+use super::{SERVER, wait_echo};
+use crate::codecs::LONG;
+use crate::codecs::lines::CALLEE_HZ;
+use crate::codecs::softphone::Softphone;
+
+const TOKEN: &str = "a-token-for-the-calls-of-bots";
+const BOT: &str = r#"
+[[trunk]]
+name = "assistant"
+max-calls = 1
+bot = { url = "ws://10.2.0.10:8080/" }
+
+[[trunk]]
+name = "closed"
+bot = { url = "ws://10.2.0.10:8080/closed" }
+
+[[trunk]]
+name = "customer"
+interface = "access"
+peers = "10.1.0.10:5070"
+sources = "10.1.0.10:5070"
+codecs = { transcode = "PCMA" }
+headers = { pass = "X-Case" }
+
+[[route]]
+source = "assistant"
+ruri = "4"
+target = "customer"
+"#;
+
+/// Asks a node for a call, and returns the status and the body of its response.
+fn post(three: &Three, node: usize, call: &Value) -> (u16, Value) {
+    let stream = stream_in(&three.ns(node), "127.0.0.1:8088");
+    stream.set_read_timeout(Some(LONG)).expect("a timeout");
+    let response = http::ask(stream, "POST /v1/calls", &[&http::bearer(TOKEN)], &call.to_string());
+    let response = response.expect("a response");
+    (http::status(&response), serde_json::from_str(http::body(&response)).expect("JSON"))
+}
+
+#[test]
+fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_the_cdr() {
+    if !can_make_namespaces("calls of bots") {
+        return;
+    }
+    let edit = |_: &Path, config: String| {
+        format!("{config}\n[control]\nlisten = \"127.0.0.1:8088\"\ntoken = \"{TOKEN}\"\n")
+    };
+    let mut three = Three::with(Plan { routes: BOT, edit, ..Plan::default() });
+    let server = Server::start(&three.net.ns("in"), SERVER);
+    let [own, sbc] =
+        ["10.1.0.10:5070", "10.1.0.100:5060"].map(|it| it.parse().expect("an address"));
+    let mut callee = Softphone::new(&three.net.ns("out"), own, sbc, Pcma, CALLEE_HZ);
+    let holder = three.holder();
+    let call = json!({ "trunk": "assistant", "to": "4777", "caller": "2000", "headers": { "X-Case": "17" } });
+
+    let (status, reply) = post(&three, holder, &call);
+    assert_eq!(status, 202, "{reply}");
+    let bot = server.next();
+    let invite = callee.invited();
+    assert!(invite.contains("\r\nX-Case: 17\r\n") && invite.contains("<sip:2000@"), "{invite}");
+    assert!(!invite.contains("127.") && bot.events("start").is_empty(), "{invite}");
+    callee.answer();
+    assert_eq!(bot.first("start")["callSid"], reply["id"]);
+    wait_echo(&callee, CALLEE_HZ);
+
+    for (key, value, status, words) in [
+        ("trunk", "customer", 404, "no trunk of this name has a bot"),
+        ("trunk", "closed", 503, "HTTP 403"),
+        ("caller", "", 400, "numbers of 1 to 64"),
+        ("from", "10", 400, "a call takes from and to"),
+        ("to", "5", 409, "is refused with 404"),
+        ("to", "4778", 503, "is refused with 503"),
+    ] {
+        let mut call = call.clone();
+        call[key] = value.into();
+        let (got, reply) = post(&three, holder, &call);
+        assert!(got == status && reply.to_string().contains(words), "{call}: {got} {reply}");
+    }
+    assert_eq!([server.next().close_code(), server.next().close_code()], [1_000; 2]);
+
+    three.kill(holder);
+    let bot = server.next();
+    let parameters =
+        json!({ "from_number": "2000", "to_number": "4777", "X-Case": "17", "resumed": "true" });
+    assert_eq!(bot.first("start")["customParameters"], parameters);
+    wait_echo(&callee, 600);
+
+    bot.send(&json!({ "event": "media", "media": { "payload": BASE64.encode(b"RIFF") } }));
+    bot.send(&json!({ "event": "mark", "mark": { "name": "read" } }));
+    bot.first("mark");
+    drop(server);
+    callee.gone();
+    let survivor = three.node(three.survivor(holder));
+    let record = wait_for("the CDR", LONG, || {
+        survivor.cdrs().into_iter().find(|record| record["call"] == reply["id"])
+    });
+    assert_eq!([&record["cause"], &record["bot"]["side"]], ["bot-lost", "a"], "{record}");
+    let (_, story) =
+        survivor.ctl_text(&format!("calls explain {}", reply["id"].as_str().expect("an id")));
+    assert!(story.contains("code 1006") && story.contains("WAV header"), "{story}");
+}
