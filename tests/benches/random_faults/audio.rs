@@ -15,6 +15,8 @@ use crate::message::sdp_line;
 const PTIME: Duration = Duration::from_millis(20);
 const SUITE: &str = "AES_CM_128_HMAC_SHA1_80";
 const HEADER: usize = 12;
+/// In A-law.
+const SILENCE: u8 = 0xd5;
 const PACKET: usize = HEADER + 160;
 
 pub(crate) struct Audio {
@@ -139,7 +141,8 @@ impl Audio {
                 // A packet that fails here is not heard, which shows as silence.
                 length = receiver.unprotect_rtp(&mut packet[..length]).unwrap_or(0);
             }
-            if length != PACKET {
+            // The gateway to bots sends silence while it has nothing else.
+            if length != PACKET || packet[HEADER..PACKET].iter().all(|sample| *sample == SILENCE) {
                 continue;
             }
             if !packet[HEADER..].starts_with(self.number.as_bytes()) {
@@ -157,7 +160,7 @@ impl Audio {
         let mut packet =
             [&[0x80, 8][..], &seq, &timestamp.to_be_bytes(), &ssrc, self.number.as_bytes()]
                 .concat();
-        packet.resize(PACKET + media_crypto::srtp::GROWTH_MAX, 0xd5);
+        packet.resize(PACKET + media_crypto::srtp::GROWTH_MAX, SILENCE);
         let length = match &mut self.srtp {
             Some(srtp) => srtp.sender.protect_rtp(&mut packet, PACKET).expect("SRTP"),
             None => PACKET,

@@ -8,7 +8,14 @@ use sbc_tests::three::Plan;
 use crate::transport::Protocol;
 
 /// The number of lines, each with one call at a time.
-pub(crate) const LINES: u8 = 12;
+pub(crate) const LINES: u8 = 15;
+/// The lines from this one on have the echo bot in place of a callee.
+const FIRST_BOT_LINE: u8 = 12;
+pub(crate) const BOT_HOST: &str = "10.2.0.10";
+
+pub(crate) fn has_bot(line: u8) -> bool {
+    line >= FIRST_BOT_LINE
+}
 
 /// The caller's and the callee's protocol on a line. A phone with TLS uses SRTP, so that the SBC
 /// decrypts on some lines and encrypts on others.
@@ -61,6 +68,12 @@ fn with_lines(dir: &Path, config: &str, relay: &str) -> String {
         for (((side, interface), host), protocol) in
             sides.into_iter().zip(hosts(line)).zip(protocols(line))
         {
+            if side == "callee" && has_bot(line) {
+                trunks += &format!(
+                    "[[trunk]]\nname = \"callee{line}\"\nbot = {{ url = \"ws://{BOT_HOST}:8765/\" }}\n"
+                );
+                continue;
+            }
             let security = if protocol == Protocol::Tls { "sdes" } else { "plain" };
             trunks += &format!(
                 "[[trunk]]\nname = \"{side}{line}\"\ninterface = \"{interface}\"\n\

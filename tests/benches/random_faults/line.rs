@@ -1,5 +1,5 @@
-//! A caller and a callee that make one call after another, and check each against the promises of the
-//! manual.
+//! A caller that makes one call after another, to a callee or to the echo bot. Each call is checked against
+//! the promises of the manual.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use sbc_tests::three::Three;
 
 use crate::audio::Audio;
-use crate::config::{LINES, hosts, prefix, protocols};
+use crate::config::{LINES, has_bot, hosts, prefix, protocols};
 use crate::phone::Phone;
 use crate::transport::{Protocol, Transport};
 
@@ -82,8 +82,8 @@ type Checked = Result<(), String>;
 pub(crate) struct Line {
     index: u8,
     namespaces: [String; 2],
-    /// The caller and the callee.
-    phones: [Phone; 2],
+    /// The caller, and the callee unless that is the bot.
+    phones: Vec<Phone>,
     /// Whether the call must stay up.
     is_up: bool,
     dice: StdRng,
@@ -94,20 +94,22 @@ pub(crate) struct Line {
 impl Line {
     pub(crate) fn all(three: &Three, seed: u64) -> Vec<Line> {
         let line = |index| {
-            let phones = [(0, "out", "to-swo"), (1, "in", "to-swi")].map(|(side, name, device)| {
-                let host = &hosts(index)[side];
-                three.net.address(name, device, &format!("{host}/24"));
-                Phone::new(Transport::new(
-                    &three.net.ns(name),
-                    host,
-                    protocols(index)[side],
-                    three.dir.path(),
-                ))
-            });
+            let sides = [(0, "out", "to-swo"), (1, "in", "to-swi")].into_iter();
+            let phones =
+                sides.take(if has_bot(index) { 1 } else { 2 }).map(|(side, name, device)| {
+                    let host = &hosts(index)[side];
+                    three.net.address(name, device, &format!("{host}/24"));
+                    Phone::new(Transport::new(
+                        &three.net.ns(name),
+                        host,
+                        protocols(index)[side],
+                        three.dir.path(),
+                    ))
+                });
             Line {
                 index,
                 namespaces: ["out", "in"].map(|name| three.net.ns(name)),
-                phones,
+                phones: phones.collect(),
                 is_up: false,
                 dice: StdRng::seed_from_u64(seed << 8 | u64::from(index)),
                 report: Report::default(),
@@ -143,7 +145,7 @@ impl Line {
         // Every fourth line keeps its call through all faults.
         let is_kept = self.index % 4 == 3;
         while !shared.is_over.load(Ordering::Relaxed) && (is_kept || self.dice.random_bool(0.6)) {
-            let side = self.dice.random_range(0..2);
+            let side = self.dice.random_range(0..self.phones.len());
             self.set_hold(shared, side, true)?;
             let time = Duration::from_millis(self.dice.random_range(100..1_500));
             self.wait(time, |_| false)?;
@@ -153,7 +155,7 @@ impl Line {
         }
         let _request = self.permit(shared)?;
         let shortest = last.elapsed();
-        let side = self.dice.random_range(0..2);
+        let side = self.dice.random_range(0..self.phones.len());
         self.is_up = false;
         self.phones[side].hang_up();
         self.wait(EFFECT_WITHIN, |phones| phones[side].status.is_some())?;
@@ -166,7 +168,7 @@ impl Line {
         if !matches!(self.phones[side].status, Some(200 | 481)) {
             return Err(format!("bye-unanswered: {:?}", self.phones[side].status));
         }
-        if !self.wait(EFFECT_WITHIN, |phones| !phones[1 - side].is_in_call())? {
+        if !self.wait(EFFECT_WITHIN, |phones| !phones.iter().any(Phone::is_in_call))? {
             return Err("bye-not-passed".to_owned());
         }
         Ok(())
@@ -186,11 +188,12 @@ impl Line {
         self.phones[0].dial(&entry);
         // Nothing is promised before the answer, so a call that takes long is given up.
         let patience = Duration::from_secs(5);
-        self.wait(patience, |[caller, callee]| callee.is_in_call() || caller.status.is_some())
-            .ok()?;
+        // The bot answers at once.
+        let has_answered = |phones: &[Phone]| phones.get(1).is_none_or(Phone::is_in_call);
+        self.wait(patience, |phones| has_answered(phones) || phones[0].status.is_some()).ok()?;
         let first = Instant::now();
-        self.wait(patience, |[caller, _]| caller.status.is_some()).ok()?;
-        let is_answered = self.phones[0].status == Some(200) && self.phones[1].is_in_call();
+        self.wait(patience, |phones| phones[0].status.is_some()).ok()?;
+        let is_answered = self.phones[0].status == Some(200) && has_answered(&self.phones);
         (is_answered && first.elapsed() < UNPROTECTED).then(|| (first, Instant::now()))
     }
 
@@ -237,8 +240,9 @@ impl Line {
             self.wait(EFFECT_WITHIN, |phones| phones[side].status.is_some())?;
             match self.phones[side].status {
                 Some(200) => {
-                    let knows = |phones: &[Phone; 2]| {
-                        phones[1 - side].audio.as_ref().is_some_and(|a| a.is_held() == holds)
+                    let knows = |phones: &[Phone]| {
+                        let is_told = |audio: &Audio| audio.is_held() == holds;
+                        phones.get(1 - side).is_none_or(|it| it.audio.as_ref().is_some_and(is_told))
                     };
                     return match self.wait(EFFECT_WITHIN, knows)? {
                         true => Ok(()),
@@ -269,7 +273,7 @@ impl Line {
     fn wait(
         &mut self,
         limit: Duration,
-        is_done: impl Fn(&[Phone; 2]) -> bool,
+        is_done: impl Fn(&[Phone]) -> bool,
     ) -> Result<bool, String> {
         let end = Instant::now() + limit;
         while !is_done(&self.phones) && Instant::now() < end {

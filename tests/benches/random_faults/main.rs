@@ -1,5 +1,5 @@
 //! Random faults against three real nodes, while phones call, hold, resume and hang up over UDP, TCP
-//! and TLS with SRTP. Prints the faults and each broken promise; `make faults` runs it on a release
+//! and TLS with SRTP, and talk with a voice bot. Prints the faults and each broken promise; `make faults` runs it on a release
 //! build.
 //!
 //! ```text
@@ -19,14 +19,15 @@ mod transport;
 use std::fs::File;
 use std::io::{Read as _, Seek as _};
 use std::panic::catch_unwind;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use line::{Line, Report, Shared};
-use sbc_tests::can_make_namespaces;
 use sbc_tests::load::number;
 use sbc_tests::net::inside;
 use sbc_tests::three::{LONG, Three};
+use sbc_tests::{bots, can_make_namespaces};
 use schedule::Schedule;
 use serde_json::Value;
 
@@ -37,15 +38,16 @@ fn main() {
     if !can_make_namespaces("random faults") {
         return;
     }
+    let Some(python) = bots::python("random faults") else { return };
     let first = number("FAULTS_SEED", "1");
     let seeds = first..first + number("FAULTS_SEEDS", "6");
     let failed: Vec<u64> =
-        seeds.filter(|seed| !catch_unwind(|| run(*seed)).unwrap_or(false)).collect();
+        seeds.filter(|seed| !catch_unwind(|| run(*seed, &python)).unwrap_or(false)).collect();
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
 }
 
 /// Whether all promises held.
-fn run(seed: u64) -> bool {
+fn run(seed: u64, python: &Path) -> bool {
     let (plan, relay) = config::plan(seed);
     println!("seed {seed}: failover by {}, kernel relay {relay}", plan.failover);
     let mut three = Three::with(plan);
@@ -54,6 +56,7 @@ fn run(seed: u64) -> bool {
         three.holder();
     }
     assert_eq!(three.any().ctl("status")["kernel_way"], relay, "the relay of this seed");
+    let _bot = bots::start_echo(python, &three.net.ns("in"), three.dir.path(), config::BOT_HOST);
     let shared = Shared::new(floats);
     let lines = Line::all(&three, seed);
     let routes: Vec<File> = (1..=3).map(|node| local_routes(&three.ns(node))).collect();
@@ -129,14 +132,18 @@ fn two_holders(mut routes: Vec<File>, is_over: &AtomicBool) -> Option<String> {
     None
 }
 
-/// Waits until no node has a call or a replicated dialog.
+/// Waits until no node has a call, a replicated dialog or a connection to the bot.
 fn leftovers(three: &Three) -> Option<String> {
     let left = || {
         (1..=3).find_map(|number| {
             let dialogs = three.node(number).ctl("cluster status")["dialogs"].clone();
             let calls = three.calls(number);
-            (calls != 0 || dialogs != 0)
-                .then(|| format!("leftover: n{number} has {calls} calls, {dialogs} dialogs"))
+            let bots = three.node(number).metric("sbc_bot_connections", "");
+            (calls != 0 || dialogs != 0 || bots != 0).then(|| {
+                format!(
+                    "leftover: n{number} has {calls} calls, {dialogs} dialogs, {bots} WebSockets"
+                )
+            })
         })
     };
     let end = Instant::now() + LONG;
