@@ -11,7 +11,7 @@ given = $(if $(filter command line,$(origin $1)),$($1))
 # rustc's allocator takes large pages where the kernel offers them: a build ends a fifth sooner.
 export MALLOC_CONF ?= thp:always
 
-.PHONY: help deps build-deps build image package run run-browser test test-kubernetes test-kubelets verify docs fix sim e2e soak faults fuzz bench install clean
+.PHONY: help deps build-deps build image package run run-browser run-bot test test-kubernetes test-kubelets verify docs fix sim e2e soak faults fuzz bench install clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
@@ -45,6 +45,11 @@ run: build ## carry real calls through a real SBC, visibly
 run-browser: build ## a browser calls a plain SIP phone through the SBC, visibly
 	@tests/scripts/deps.sh run-browser
 	@tests/scripts/demo-browser.sh $(BIN)
+
+run-bot: PROFILE = demo
+run-bot: build ## a caller talks with an echo bot while its node is killed, visibly
+	@tests/scripts/deps.sh run-bot
+	@tests/scripts/demo-bot.sh $(BIN)
 
 test: $(if $(filter-out e2e deploy,$(call given,PART)),build-deps,deps) ## run every test (PART: a crate, e2e, deploy or tidy; NAME: a text in their names)
 	@tests/scripts/test.sh "$(call given,PART)" "$(call given,NAME)"

@@ -3,10 +3,6 @@
 # it, the node that carries them is killed, and the calls continue. The web console shows all of it,
 # and explains some calls that fail. On a terminal the cluster then runs on until Enter is pressed.
 # Usage: demo.sh DIRECTORY-OF-THE-BINARIES
-#
-#   caller 10.1.0.10 ─┬─ n1 n2 n3 ─┬─ 10.2.0.10 callee
-#           10.1.0.100 (floating) 10.2.0.100
-#
 # Everything runs in network namespaces, which are removed at the end.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -27,59 +23,16 @@ fi
 spaces=(out in n1 n2 n3 net)
 source tests/scripts/demo-common.sh
 
-ctl() { local n=$1; shift; on "$n" "$bin/sbcctl" --socket "$dir/$n/sbc.sock" "$@"; }
+source tests/scripts/demo-cluster.sh
 
-say "Two networks, one channel network, three nodes between them"
-make_spaces
-for net in outside inside channel; do
-    ip -n "$tag-net" link add "$net" type bridge
-    ip -n "$tag-net" link set "$net" up
-done
-# plug NAMESPACE NETWORK ADDRESS: connects the namespace to the network's bridge.
-plug() {
-    ip link add "$2" netns "$tag-$1" type veth peer name "$1-$2" netns "$tag-net"
-    ip -n "$tag-net" link set "$1-$2" master "$2" up
-    ip -n "$tag-$1" addr add "$3" dev "$2"
-    ip -n "$tag-$1" link set "$2" up
-}
-plug out outside 10.1.0.10/24
-plug in inside 10.2.0.10/24
 for host in 21 22 23 30; do ip -n "$tag-in" addr add "10.2.0.$host/24" dev inside; done
 ip -n "$tag-out" addr add 10.1.0.66/24 dev outside
-for n in 1 2 3; do
-    plug "n$n" outside "10.1.0.1$n/24"
-    plug "n$n" inside "10.2.0.1$n/24"
-    plug "n$n" channel "10.3.0.1$n/24"
-done
-
-start_node() {
-    local n=$1 join=$2
-    mkdir -p "$dir/n$n"
-    sed -e "s#@DIR@#$dir/n$n#g" -e "s#@N@#$n#g" -e "s#@JOIN@#$join#" tests/scripts/demo.toml >"$dir/n$n/sbc.toml"
-    on "n$n" "$bin/sbc-node" check "$dir/n$n/sbc.toml"
-    # exec, so that the pid is the node's own.
-    (exec ip netns exec "$tag-n$n" "$bin/sbc-node" run --config "$dir/n$n/sbc.toml" >"$dir/n$n/log" 2>&1) &
-    node[n$n]=$!
-    until_true 60 ctl "n$n" status
-}
 password=$("$bin/sbc-node" account add demo --role administer --random --file "$dir/accounts")
 phones=(anna ben carla)
 for user in "${phones[@]}"; do
     echo "$password" | "$bin/sbcctl" users add "$user" --file "$dir/users" --realm example.com >/dev/null
 done
-say "n1 begins a cluster; n2 and n3 join with a single-use token each"
-"$bin/sbcctl" cluster init --name n1 --listen 10.3.0.11:7000 --data "$dir/n1/raft" >/dev/null
-start_node 1 ""
-for n in 2 3; do
-    token=$(ctl n1 cluster token)
-    start_node "$n" "join = { token = \"$token\", seeds = [\"10.3.0.11\"] }"
-done
-three_up() { [ "$(ctl n1 cluster status | grep -cE ' up +(leader|voter) ')" = 3 ]; }
-until_true 30 three_up
-held() { for n in n1 n2 n3; do [ -n "${node[$n]:-}" ] && ip -n "$tag-$n" -4 addr | grep 10.2.0.100/32 >/dev/null && echo "$n" && return; done; return 1; }
-until_true 30 held
-owner=$(held)
-ctl n1 cluster status
+start_cluster tests/scripts/demo.toml
 
 viewer=$([ "$owner" = n3 ] && echo n2 || echo n3)
 show_console() {
