@@ -217,6 +217,9 @@ impl Store for ClusterStore {
         let is_last = matches!(&record, Record::Call(call) if call.end().is_some());
         let is_answer = matches!(&record, Record::Call(call) if call.is_made_at_answer());
         let command = match record {
+            // The shard has yet to learn of that end. Its write could follow the delete of the dialog, and
+            // the call would get a second CDR.
+            Record::Call(call) if self.delivery.end_elsewhere(call.id).is_some() => return false,
             Record::Call(mut call) => {
                 if call.early.is_none() && call.billing.nas.is_none() {
                     call.billing.nas = self.nas.load().as_deref().copied();
@@ -420,5 +423,58 @@ impl Store for ClusterStore {
 
     fn find_dialog(&self, name: &DialogName) -> Option<Replaced> {
         link::find_dialog(&self.handle, name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::strategy::{Strategy as _, ValueTree as _};
+    use proptest::test_runner::TestRunner;
+    use sbc_cdrs::ended::{self, Settler};
+    use sbc_cdrs::writer::{CdrWriter, Settings};
+    use sbc_cluster::{Cluster, Config};
+    use sbc_edge::shard::delivery::EndElsewhere;
+
+    use super::*;
+    use crate::replicated_call;
+
+    #[tokio::test]
+    async fn a_call_that_another_process_has_ended_is_not_written_until_it_is_settled() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
+        let cdrs = CdrWriter::start(Settings::default(), "n1").expect("a writer");
+        let delivery = Arc::new(Delivery::new(Vec::new()));
+        let settler = Settler::new(ended::Parts {
+            handle: handle.clone(),
+            name: "n1",
+            data: dir.path(),
+            handover: Duration::ZERO,
+            delivery: Arc::clone(&delivery),
+            sink: cdrs.sink(),
+            searches: mpsc::channel(1).0,
+        });
+        let store = ClusterStore::new(Parts {
+            handle: handle.clone(),
+            delivery: Arc::clone(&delivery),
+            holders: Arc::default(),
+            names: Arc::default(),
+            mode: FailoverMode::Address,
+            linked: Arc::default(),
+            reservations: mpsc::channel(1).0,
+            ended: settler.expect("a settler").0,
+            nas: Arc::default(),
+            items: ClusterItems::new(handle.clone()),
+            stats: Arc::default(),
+        });
+        let generated = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
+        let call = Box::new(generated.expect("a call").current());
+        let is_written = || store.write(0, StoreId(1), None, Record::Call(call.clone()));
+
+        delivery.note_end_elsewhere(call.id, EndElsewhere::Final);
+        assert!(!is_written());
+        assert_eq!(store.stats.bytes.load(Ordering::Relaxed), 0);
+        delivery.note_settled(call.id);
+        assert!(is_written());
+        handle.stop();
     }
 }
