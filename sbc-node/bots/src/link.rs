@@ -23,10 +23,16 @@ use crate::stats::{Stats, count};
 const FRAMES_MAX: usize = 100;
 /// The bytes that wait for a bot. Only its own marks can reach this.
 const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The bytes that are read in each frame of 20 ms, 300 times real time. A flood thus delays no other call.
+/// The most bytes that are read in a frame of 20 ms, so that a burst delays no other call.
 const CREDIT_BYTES: isize = 64 * 1024;
+/// The bytes that are read at that speed: a full queue in each protocol.
+const RESERVE_BYTES_MAX: isize = 4 * 1024 * 1024;
+/// The bytes by which the reserve grows in a frame: ten times real time at 16 kHz. A flood gets no more.
+const INCOME_BYTES: isize = 6_400;
 /// The least that a message costs.
 const MESSAGE_COST_BYTES: usize = 256;
+/// The bytes that are read after our close frame. A flood would otherwise be read at full speed.
+const CLOSING_BYTES_MAX: usize = 512 * 1024;
 const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -68,7 +74,10 @@ impl Link {
     /// Allows more to be read. Call it for each frame.
     pub(crate) fn refill(&mut self) {
         if let Link::Open(connection) = self {
-            connection.credit = CREDIT_BYTES.min(connection.credit + CREDIT_BYTES);
+            let reserve = RESERVE_BYTES_MAX.min(connection.reserve + INCOME_BYTES);
+            let granted = reserve.min(CREDIT_BYTES).min(CREDIT_BYTES - connection.credit);
+            connection.credit += granted;
+            connection.reserve = reserve - granted;
         }
     }
 
@@ -96,7 +105,9 @@ pub(crate) struct Connection {
     outbox: VecDeque<(Message, bool)>,
     frames: usize,
     bytes: usize,
+    /// Negative after a large message.
     credit: isize,
+    reserve: isize,
     stats: Arc<Stats>,
 }
 
@@ -105,7 +116,15 @@ impl Connection {
         count(&stats.open);
         let stats = Arc::clone(stats);
         let outbox = VecDeque::new();
-        Connection { socket, outbox, frames: 0, bytes: 0, credit: CREDIT_BYTES, stats }
+        Connection {
+            socket,
+            outbox,
+            frames: 0,
+            bytes: 0,
+            credit: CREDIT_BYTES,
+            reserve: RESERVE_BYTES_MAX,
+            stats,
+        }
     }
 
     fn queue(&mut self, data: Data, is_audio: bool) -> Option<LinkEvent> {
@@ -139,8 +158,7 @@ impl Connection {
         while self.credit > 0 {
             let event = match ready!(self.socket.poll_next_unpin(cx)) {
                 Some(Ok(message)) => {
-                    let cost = message.len().max(MESSAGE_COST_BYTES);
-                    self.credit = self.credit.saturating_sub_unsigned(cost);
+                    self.credit = self.credit.saturating_sub_unsigned(cost(&message));
                     event_of(message)
                 }
                 Some(Err(Error::Capacity(_))) => Some(LinkEvent::Lost(Loss::TooLarge)),
@@ -174,7 +192,12 @@ impl Connection {
         self.outbox.push_back((Message::Close(Some(frame)), false));
         let _ = poll_fn(|cx| self.poll_send(cx)).await;
         // RFC 6455 §7.1.1: the server closes first. A reset could destroy our last messages.
-        while let Some(Ok(_)) = self.socket.next().await {}
+        let mut credit = CLOSING_BYTES_MAX;
+        while credit > 0
+            && let Some(Ok(message)) = self.socket.next().await
+        {
+            credit = credit.saturating_sub(cost(&message));
+        }
     }
 }
 
@@ -182,6 +205,10 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.stats.open.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+fn cost(message: &Message) -> usize {
+    message.len().max(MESSAGE_COST_BYTES)
 }
 
 fn event_of(message: Message) -> Option<LinkEvent> {
@@ -243,17 +270,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_flood_is_read_in_portions() {
-        let (ours, mut bot) = pair(1 << 20).await;
-        for _ in 0..600 {
+    async fn a_burst_is_read_in_portions_and_a_flood_in_small_ones() {
+        let (mut ours, mut bot) = pair(1 << 20).await;
+        ours.reserve = CREDIT_BYTES;
+        for _ in 0..1_000 {
             bot.send(Message::text("{}")).await.expect("sent");
         }
         let mut link = Link::Open(Box::new(ours));
-        let portions = [(); 3].map(|()| {
+        let portions = [(); 4].map(|()| {
             link.refill();
             std::iter::from_fn(|| tokio::task::unconstrained(link.next()).now_or_never()).count()
         });
-        assert_eq!(portions, [256, 256, 88]);
+        assert_eq!(portions, [256, 256, 75, 25]);
+    }
+
+    #[tokio::test]
+    async fn a_flood_is_not_read_on_after_our_close() {
+        let (ours, mut bot) = pair(1_024).await;
+        tokio::spawn(Box::new(ours).close(CloseCode::Error));
+        let mut sent = 0;
+        while sent < 10_000 && bot.send(Message::text("{}")).await.is_ok() {
+            sent += 1;
+        }
+        assert!((2_048..3_000).contains(&sent), "{sent}");
     }
 
     #[tokio::test]

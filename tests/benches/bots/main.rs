@@ -2,12 +2,13 @@
 //!
 //! The node runs on core 0. This program has the callers and the bot, on one thread on core 1, so both read
 //! one clock. Callers send PCMU without a pause, and the bot speaks Twilio's messages without TLS. In turns
-//! of 2 s the bot sends 2 s of audio in one message, and `clear` one second later.
+//! of 2 s the bot sends 2 s of audio in one message, and `clear` one second later. In the last row, four bots
+//! flood and read nothing; its delays are those of the other calls.
 //!
 //! ```text
-//! BOT_CALLS=100,500   the numbers of simultaneous calls
-//! BENCH_SECONDS=20    the time of each measurement
-//! BOT_KILLS=5         kills of the node that carries 100 calls, in a cluster of three on both cores
+//! BOT_CALLS=100,200,500   the numbers of simultaneous calls, unless the node refuses one before
+//! BENCH_SECONDS=20        the time of each measurement
+//! BOT_KILLS=5             kills of the node that carries 100 calls, in a cluster of three on both cores
 //! ```
 
 mod parties;
@@ -33,6 +34,7 @@ bot = { url = "ws://10.2.0.10:8080/" }
 ruri = "2"
 target = "assistant"
 "#;
+const BAD_BOTS: usize = 4;
 const KILLED_CALLS: usize = 100;
 
 fn main() {
@@ -43,9 +45,10 @@ fn main() {
         "| calls | cores | of these, the gateway | MB | to the bot | to the caller | `clear` | frames lost |"
     );
     println!("|---|---|---|---|---|---|---|---|");
-    for calls in env("BOT_CALLS", "100,500").split(',') {
-        steady(calls.parse().expect("BOT_CALLS has numbers"));
+    for calls in env("BOT_CALLS", "100,200,500").split(',') {
+        steady(calls.parse().expect("BOT_CALLS has numbers"), 0);
     }
+    steady(100, BAD_BOTS);
     let pauses: Vec<String> = (0..number("BOT_KILLS", "5")).map(|_| kill()).collect();
     println!(
         "Delays are p50 / p99 in ms.\nFrom a kill until the bot hears the last caller: {pauses:?} ms"
@@ -64,7 +67,7 @@ fn quantiles(times: &mut [Duration]) -> String {
     format!("{} / {}", at(50), at(99))
 }
 
-fn steady(calls: usize) {
+fn steady(calls: usize, bad_bots: usize) {
     // The node inherits the core.
     run_on(&[0]);
     let bed = Bed::prepared(V4, "udp", |_, config| {
@@ -73,7 +76,7 @@ fn steady(calls: usize) {
     run_on(&[1]);
     // Translating the advertised address would cost the callers' core more than their packets.
     run("ip", &format!("netns exec {} nft flush ruleset", bed.net.ns("out")));
-    let parties = Parties::start(&bed.net, V4.sbc_out, calls);
+    let parties = Parties::start(&bed.net, V4.sbc_out, calls, bad_bots);
     std::thread::sleep(Duration::from_secs(3));
     let time = Duration::from_secs(number("BENCH_SECONDS", "20"));
     let before = Usage::of(bed.node());
@@ -84,7 +87,8 @@ fn steady(calls: usize) {
     let megabytes = resident_kib(bed.node().proc.pid().as_raw().cast_unsigned()) / 1_000;
     let lost = 100.0 * sent.saturating_sub(to_bot.len()) as f64 / sent as f64;
     println!(
-        "| {calls} | {:.2} | {:.2} | {megabytes} | {} | {} | {} | {lost:.1} % |",
+        "| {} | {:.2} | {:.2} | {megabytes} | {} | {} | {} | {lost:.1} % |",
+        parties.calls,
         cores.all(),
         cores.threads["bots"],
         quantiles(&mut to_bot),
@@ -97,13 +101,13 @@ fn kill() -> String {
     run_on(&[0, 1]);
     let mut three = Three::with(Plan { routes: BOT, ..Plan::default() });
     let holder = three.holder();
-    let parties = Parties::start(&three.net, "10.1.0.100", KILLED_CALLS);
+    let parties = Parties::start(&three.net, "10.1.0.100", KILLED_CALLS, 0);
     std::thread::sleep(Duration::from_secs(3));
     let killed = Instant::now();
     three.kill(holder);
     let last = wait_for("the bot to hear all callers", LONG, || {
         let heard = parties.heard_again();
-        heard.iter().max().copied().filter(|_| heard.len() == KILLED_CALLS)
+        heard.iter().max().copied().filter(|_| heard.len() == parties.calls)
     });
     (last - killed).as_millis().to_string()
 }

@@ -11,7 +11,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use media_dsp::Header;
 use parking_lot::Mutex;
 use sbc_kit::dialog::Dialog;
-use sbc_kit::message::{header, media_of};
+use sbc_kit::message::{header, is_final, media_of, status};
 use sbc_kit::phone::Phone;
 use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::three::LONG;
@@ -39,6 +39,8 @@ pub(crate) struct Samples {
 
 struct Shared {
     began: Instant,
+    /// The bots of this many callers misbehave, and give no samples.
+    bad_bots: usize,
     samples: Mutex<Samples>,
     /// For each caller, the value of the samples that the bot has last asked for, and when.
     awaited: Mutex<HashMap<usize, (u8, Instant)>>,
@@ -48,27 +50,32 @@ struct Shared {
 
 /// They talk until this is dropped.
 pub(crate) struct Parties {
+    pub(crate) calls: usize,
     shared: Arc<Shared>,
     _runtime: Runtime,
 }
 
 impl Parties {
-    /// Makes the calls, one after another.
-    pub(crate) fn start(net: &Net, sbc: &str, calls: usize) -> Parties {
+    /// Makes calls one after another, up to `calls_max` or until the SBC refuses one.
+    pub(crate) fn start(net: &Net, sbc: &str, calls_max: usize, bad_bots: usize) -> Parties {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().expect("a runtime");
         let (samples, awaited, heard_again) = Default::default();
-        let shared = Arc::new(Shared { began: Instant::now(), samples, awaited, heard_again });
+        let shared =
+            Arc::new(Shared { began: Instant::now(), bad_bots, samples, awaited, heard_again });
         let listener = inside(&net.ns("in"), || TcpListener::bind("10.2.0.10:8080"));
         runtime.spawn(serve(listener.expect("a port"), Arc::clone(&shared)));
         let phone = Phone::new(socket_in(&net.ns("out"), "10.1.0.10:5060"));
-        for caller in 0..calls {
+        let mut calls = 0;
+        for caller in 0..calls_max {
             let socket = socket_in(&net.ns("out"), "10.1.0.10:0");
-            let answer = call(&phone, sbc, caller, socket.local_addr().expect("bound"));
+            let media = socket.local_addr().expect("bound");
+            let Some(answer) = call(&phone, sbc, caller, media) else { break };
+            calls += 1;
             socket.connect((sbc, media_of(&answer).port())).expect("a route");
             runtime.spawn(talk(socket, caller, Arc::clone(&shared)));
         }
-        Parties { shared, _runtime: runtime }
+        Parties { calls, shared, _runtime: runtime }
     }
 
     pub(crate) fn take_samples(&self) -> Samples {
@@ -80,8 +87,8 @@ impl Parties {
     }
 }
 
-/// Returns the SBC's answer.
-fn call(phone: &Phone, sbc: &str, caller: usize, media: SocketAddr) -> String {
+/// Returns the SBC's answer, or `None` for a refusal.
+fn call(phone: &Phone, sbc: &str, caller: usize, media: SocketAddr) -> Option<String> {
     let (own, id) = (format!("sip:{caller}@{}", phone.address), format!("call-{caller}"));
     let mut dialog = Dialog { seq: 1, ..Dialog::new(&id, &own, "a", &format!("sip:2000@{sbc}")) };
     let (ip, port) = (media.ip(), media.port());
@@ -90,12 +97,14 @@ fn call(phone: &Phone, sbc: &str, caller: usize, media: SocketAddr) -> String {
          a=rtpmap:101 telephone-event/8000\r\n"
     );
     phone.send((sbc, 5_060), &dialog.request("INVITE", &phone.via(&id)).contact(&own).sdp(&sdp));
-    let (answer, _) = phone.wait("an answer", LONG, |message| {
-        message.starts_with("SIP/2.0 200 ") && header(message, "Call-ID") == id
-    });
+    let (answer, _) = phone
+        .wait("an answer", LONG, |message| is_final(message) && header(message, "Call-ID") == id);
+    if status(&answer) != Some(200) {
+        return None;
+    }
     dialog.follow(&answer);
     phone.send((sbc, 5_060), &dialog.request("ACK", &phone.via(&format!("ack{id}"))).end());
-    answer
+    Some(answer)
 }
 
 async fn talk(socket: std::net::UdpSocket, caller: usize, shared: Arc<Shared>) {
@@ -112,7 +121,7 @@ async fn talk(socket: std::net::UdpSocket, caller: usize, shared: Arc<Shared>) {
                 header.timestamp += 160;
                 // No node may have the address at the moment.
                 drop(socket.try_send(&header.packet(&frame, 0)));
-                shared.samples.lock().sent += 1;
+                shared.samples.lock().sent += usize::from(caller >= shared.bad_bots);
             }
             Ok(172) = socket.recv(&mut packet) => {
                 if std::mem::replace(&mut heard, packet[12]) != heard {
@@ -166,6 +175,13 @@ async fn converse(stream: TcpStream, shared: Arc<Shared>) -> Option<()> {
     let mut socket = accepted.await.ok()?;
     let start = socket.by_ref().skip(1).next().await?.ok()?.into_text().ok()?;
     let caller: usize = value_of("from_number", &start)?.parse().ok()?;
+    if caller < shared.bad_bots {
+        // It reads nothing, and floods with small or with large nonsense.
+        let nonsense = Message::text("[".repeat(if caller % 2 == 0 { 10 } else { 500_000 }));
+        loop {
+            socket.send(nonsense.clone()).await.ok()?;
+        }
+    }
     let mut awaits_caller = start.contains("resumed");
     let speech = [1, 2].map(|value| {
         let payload = BASE64.encode(&[value; 16_000]);
