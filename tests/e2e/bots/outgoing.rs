@@ -66,6 +66,10 @@ fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_
     let holder = three.holder();
     let call = json!({ "trunk": "assistant", "to": "4777", "caller": "2000", "headers": { "X-Case": "17" } });
 
+    let (status, reply) = post(&three, holder % 3 + 1, &call);
+    assert_eq!(status, 503, "a node without the addresses: {reply}");
+    assert_eq!(server.next().close_code(), 1_000);
+
     let (status, reply) = post(&three, holder, &call);
     assert_eq!(status, 202, "{reply}");
     let bot = server.next();

@@ -103,7 +103,12 @@ impl Dialer<'_> {
             group => group,
         };
         let interface = cx.env.config.interfaces.get(usize::from(route.interface.0))?;
-        if cx.env.config.calls.anchor_media && !interface.has_media_for(group) {
+        // A caller whose address does not float may have reached a node that holds none for the target.
+        let is_held_elsewhere =
+            self.account.a.group == 0 && interface.elsewhere.has(interface.media_group(group));
+        if cx.env.config.calls.anchor_media
+            && (is_held_elsewhere || !interface.has_media_for(group))
+        {
             // The target's media would reach another node.
             return None;
         }
