@@ -1,4 +1,4 @@
-//! The SIP of a session: answers the core's requests, and sends BYE and REFER.
+//! The SIP of a session: answers the core's requests, and sends BYE and REFER. `dialling.rs` has our INVITE.
 
 use std::time::Instant;
 
@@ -19,9 +19,7 @@ impl Session {
     pub(super) fn receive_sip(&mut self, now: Instant, message: &Message) {
         let Ok(cseq) = message.cseq() else { return };
         match message.method() {
-            None if cseq.method == "INVITE" => {
-                self.follow_call(now, message);
-            }
+            None if cseq.method == "INVITE" => self.follow_call(now, message),
             None => self.receive_response(cseq.number, message.status().unwrap_or(500)),
             Some(Method::Invite) => self.receive_invite(now, cseq.number, message),
             Some(Method::Ack) => self.receive_ack(now, cseq.number, message),

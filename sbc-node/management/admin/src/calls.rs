@@ -292,7 +292,7 @@ async fn start_for_bot(
     let id = context.bots.call(call).await.map_err(|why| match why {
         NotCalled::NoBot => Status::not_found(why.to_string()),
         NotCalled::Number | NotCalled::Headers => Status::invalid_argument(why.to_string()),
-        NotCalled::Unavailable(_) | NotCalled::Refused { status: 503, .. } => {
+        NotCalled::Unavailable(_) | NotCalled::Refused { status: 500..600, .. } => {
             Status::unavailable(why.to_string())
         }
         NotCalled::Refused { .. } => Status::failed_precondition(why.to_string()),
