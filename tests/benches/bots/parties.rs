@@ -177,7 +177,8 @@ async fn converse(stream: TcpStream, shared: Arc<Shared>) -> Option<()> {
     let caller: usize = value_of("from_number", &start)?.parse().ok()?;
     if caller < shared.bad_bots {
         // It reads nothing, and floods with small or with large nonsense.
-        let nonsense = Message::text("[".repeat(if caller % 2 == 0 { 10 } else { 500_000 }));
+        let nonsense =
+            Message::text("[".repeat(if caller.is_multiple_of(2) { 10 } else { 500_000 }));
         loop {
             socket.send(nonsense.clone()).await.ok()?;
         }
