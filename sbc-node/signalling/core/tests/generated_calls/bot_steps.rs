@@ -126,7 +126,7 @@ impl Stage {
         let ending = self.after_failed_transfer(phone);
         let has_learned = ending == Ending::CallOver || self.bot_was_told("\"status\"");
         ensure!(has_learned, "a bot does not learn that its transfer has failed");
-        Ok(ending)
+        Ok(if is_busy && self.bot_was_told("486") { Ending::Done } else { ending })
     }
 
     fn give_bot_up(&mut self, phone: Leg) -> Checked<Ending> {

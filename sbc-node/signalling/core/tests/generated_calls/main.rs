@@ -173,7 +173,8 @@ fn generated_calls_with_a_bot_keep_the_rules_and_its_connection() {
         BOT_ACTIONS.iter().map(|(action, _)| *action).chain([Action::Call, Action::BotCalls]);
     // A bot refuses each fax.
     let missing = actions.filter(|it| !coverage.has(*it) && *it != Action::Invite(Change::Fax));
-    assert!(seeds < BOT_SEEDS || Vec::from_iter(missing).is_empty(), "a step has never succeeded");
+    let missing = Vec::from_iter(missing);
+    assert!(seeds < BOT_SEEDS || missing.is_empty(), "these have never succeeded: {missing:?}");
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.
