@@ -15,8 +15,6 @@ use crate::message::sdp_line;
 const PTIME: Duration = Duration::from_millis(20);
 const SUITE: &str = "AES_CM_128_HMAC_SHA1_80";
 const HEADER: usize = 12;
-/// In A-law.
-const SILENCE: u8 = 0xd5;
 const PACKET: usize = HEADER + 160;
 
 pub(crate) struct Audio {
@@ -31,6 +29,8 @@ pub(crate) struct Audio {
     theirs: Option<(u64, String)>,
     /// Whether this phone has put the call on hold.
     pub(crate) holds: bool,
+    /// Whether the other side is the echo bot.
+    pub(crate) hears_echo: bool,
     pub(crate) heard_at: Option<Instant>,
 }
 
@@ -67,6 +67,7 @@ impl Audio {
             version: 0,
             theirs: None,
             holds: false,
+            hears_echo: false,
             heard_at: None,
         }
     }
@@ -141,8 +142,9 @@ impl Audio {
                 // A packet that fails here is not heard, which shows as silence.
                 length = receiver.unprotect_rtp(&mut packet[..length]).unwrap_or(0);
             }
-            // The gateway to bots sends silence while it has nothing else.
-            if length != PACKET || packet[HEADER..PACKET].iter().all(|sample| *sample == SILENCE) {
+            // The gateway to bots adds silence, and its transcoder fades the audio in after a loss.
+            let has_number = packet[HEADER..][..self.number.len()].iter().all(u8::is_ascii_digit);
+            if length != PACKET || (self.hears_echo && !has_number) {
                 continue;
             }
             if !packet[HEADER..].starts_with(self.number.as_bytes()) {
@@ -160,7 +162,7 @@ impl Audio {
         let mut packet =
             [&[0x80, 8][..], &seq, &timestamp.to_be_bytes(), &ssrc, self.number.as_bytes()]
                 .concat();
-        packet.resize(PACKET + media_crypto::srtp::GROWTH_MAX, SILENCE);
+        packet.resize(PACKET + media_crypto::srtp::GROWTH_MAX, 0xd5);
         let length = match &mut self.srtp {
             Some(srtp) => srtp.sender.protect_rtp(&mut packet, PACKET).expect("SRTP"),
             None => PACKET,

@@ -180,8 +180,10 @@ impl Line {
         for (side, phone) in self.phones.iter_mut().enumerate() {
             let encrypts = protocols(self.index)[side] == Protocol::Tls;
             let host = &hosts(self.index)[side];
-            phone.audio =
-                Some(Audio::new(&self.namespaces[side], host, number, encrypts, &mut self.dice));
+            let mut audio =
+                Audio::new(&self.namespaces[side], host, number, encrypts, &mut self.dice);
+            audio.hears_echo = has_bot(self.index);
+            phone.audio = Some(audio);
             number.clone_into(&mut phone.number);
         }
         let entry = shared.entries.lock().expect("the entries").choose(&mut self.dice).cloned()?;
