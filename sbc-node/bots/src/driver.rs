@@ -43,7 +43,7 @@ pub(crate) struct Driver {
     pub(crate) ports: Vec<RtpPort>,
     /// It closes when the call has left this node.
     pub(crate) inbox: mpsc::Receiver<(Path, Message)>,
-    /// Takes the result of an outgoing call's begin.
+    /// Tells the API whether an outgoing call has begun. `None` for a call to the bot.
     pub(crate) begun: Option<oneshot::Sender<Result<(), NotCalled>>>,
 }
 

@@ -25,7 +25,7 @@ const FRAMES_MAX: usize = 100;
 const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The most bytes that are read in a frame of 20 ms, so that a burst delays no other call.
 const CREDIT_BYTES: isize = 64 * 1024;
-/// The bytes that are read at that speed: a full queue in each protocol.
+/// The largest burst that is read at [`CREDIT_BYTES`] a frame. It fills the queue in either protocol.
 const RESERVE_BYTES_MAX: isize = 4 * 1024 * 1024;
 /// The bytes by which the reserve grows in a frame: ten times real time at 16 kHz. A flood gets no more.
 const INCOME_BYTES: isize = 6_400;
@@ -105,8 +105,9 @@ pub(crate) struct Connection {
     outbox: VecDeque<(Message, bool)>,
     frames: usize,
     bytes: usize,
-    /// Negative after a large message.
+    /// The bytes that may still be read in this frame; negative after a large message.
     credit: isize,
+    /// The bytes from which each frame refills `credit`.
     reserve: isize,
     stats: Arc<Stats>,
 }

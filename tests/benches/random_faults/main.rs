@@ -1,6 +1,6 @@
 //! Random faults against three real nodes, while phones call, hold, resume and hang up over UDP, TCP
-//! and TLS with SRTP, and talk with a voice bot. Prints the faults and each broken promise; `make faults` runs it on a release
-//! build.
+//! and TLS with SRTP, and talk with a voice bot. Prints the faults and each broken promise;
+//! `make faults` runs it on a release build.
 //!
 //! ```text
 //! FAULTS_SEED=1       the first seed; it chooses the faults, the kind of failover and the relay

@@ -81,7 +81,7 @@ impl Media {
         (accepted.agreed.len() == setup.ports.len()).then_some(accepted)
     }
 
-    /// Prepares an offer within the call. A bot holds no call itself (RFC 3261 §14.2).
+    /// Resets the directions for an offer within the call: a bot never puts a call on hold (RFC 3261 §14.2).
     pub(super) fn reopen(&mut self, role: Role) {
         for line in &mut self.lines {
             if let Line::Audio { direction, .. } = line {

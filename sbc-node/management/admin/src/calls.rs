@@ -32,7 +32,8 @@ const ROWS_MAX: usize = 10_000;
 const RUNGS_MAX: usize = 1_024;
 /// The maximum length of the name of the party that changes a recording.
 const BY_BYTES_MAX: usize = 128;
-const START_KEYS: &str = "a call takes from and to; that of a bot trunk, caller, to and headers";
+const START_KEYS: &str =
+    "a call takes from and to; a bot's call takes trunk, caller, to and optional headers";
 
 /// The time for which a ladder continues after the call's end, to catch the last responses.
 const LAST_RUNGS: Duration = Duration::from_secs(1);
