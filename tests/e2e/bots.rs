@@ -2,7 +2,7 @@
 
 mod outgoing;
 mod python;
-mod server;
+pub(crate) mod server;
 
 use std::path::Path;
 

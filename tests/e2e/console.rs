@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use sbc_kit::command::is_installed;
+use sbc_tests::node::Node;
 use sbc_tests::three::{LONG, Load};
 use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::json;
@@ -23,14 +24,15 @@ const WIDE: (u32, u32) = (1280, 860);
 const NARROW: (u32, u32) = (390, 860);
 
 /// The menu, with words that each view has once the faults are planted and two calls are up.
-const VIEWS: [(&str, &str); 16] = [
+const VIEWS: [(&str, &str); 17] = [
     ("Overview", "3 of 3"),
     ("Search", "No route leads from trunk"),
     ("Live calls", "2 calls in progress"),
+    ("Queues", "2 of 2"),
     ("Trunks", "100 %"),
     ("Routes", "mobile"),
     ("Numbers", "0 numbers"),
-    ("Users", "2 users on"),
+    ("Users", "3 users on"),
     ("Registrations", "bob@"),
     ("Bans", " on n"),
     ("Blocked callers", "0 blocked callers"),
@@ -70,6 +72,7 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     operator.visits_all_views_by_mouse();
     operator.visits_all_views_by_keyboard_on_a_phone();
     operator.tests_routes(&faults);
+    operator.pauses_an_agent_and_sees_it_come_back(site.three.node(holder % 3 + 1));
     operator.changes_a_trunk_and_checks_the_configuration();
     operator.drains_a_node(holder % 3 + 1);
     site.three.wait_up(3);
@@ -234,6 +237,15 @@ impl Operator {
         self.sees("#ladder", "SIP/2.0 403");
         self.browser.click("#record summary", "");
         self.inspects("call-opened");
+    }
+
+    fn pauses_an_agent_and_sees_it_come_back(&mut self, other: &Node) {
+        self.opens("/queues", "2 of 2");
+        self.browser.follow("#agents button", "Pause");
+        self.sees("#outcome", "is paused");
+        self.opens("/queues", "1 of 2");
+        other.order("queues resume alice");
+        self.sees("#queues", "2 of 2");
     }
 
     fn visits_all_views_by_mouse(&mut self) {

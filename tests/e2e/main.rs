@@ -49,6 +49,7 @@ mod pods;
 mod policy;
 mod portals;
 mod provisioning;
+mod queues;
 mod rebind;
 mod recording;
 mod released;

@@ -149,7 +149,8 @@ impl Call {
     /// The call that an INVITE to the PBX belongs to. Callees have numbers from 100, and targets
     /// from 200.
     pub(crate) fn number_in(invite: &Message) -> Option<usize> {
-        invite.uri().get("sip:1".len().."sip:100".len())?.parse().ok()
+        let uri = invite.uri();
+        uri.strip_prefix("sip:1").or(uri.strip_prefix("sip:2"))?.get(.."00".len())?.parse().ok()
     }
 
     /// Lets another phone ring, and returns its index.

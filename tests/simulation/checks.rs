@@ -38,6 +38,7 @@ impl World {
             if self.holders.insert(group, node).is_some_and(|before| before != node) {
                 let calls = self.calls.iter_mut().filter(|call| call.group == group);
                 calls.for_each(|call| call.note_takeover(&mut self.report));
+                self.centre.note_takeover(address);
             }
         }
     }
@@ -117,7 +118,7 @@ impl World {
     }
 
     /// The address at which the audio of a phone arrives.
-    fn path(&self, phone: &Phone) -> Result<SocketAddr, &'static str> {
+    pub(crate) fn path(&self, phone: &Phone) -> Result<SocketAddr, &'static str> {
         let port = phone.peer_media().ok_or("it has no SDP")?;
         let node = &self.nodes[self.holder_of(port.ip()).ok_or("no machine has the address")?];
         let process = node.process().filter(|process| !process.is_stalled);
@@ -150,6 +151,9 @@ impl World {
             }
             if process.has_pending_cdrs() {
                 return found(Kind::Leftover, "has CDRs that wait");
+            }
+            if !process.queues.read(|dispatcher| dispatcher.is_idle()) {
+                return found(Kind::Leftover, "has rows or calls of the queue");
             }
             digests.insert(handle.read(|tables| tables.digest()));
         }

@@ -17,7 +17,8 @@
 //!
 //! `plan` draws the faults and `faults` causes them. `call`, `phone`, `registrant`, `transactions` and
 //! `connections` are the load. They and `checks` find violations, which `report` keeps and `story`
-//! explains. `changes` changes the configuration meanwhile, and has the checks of its versions.
+//! explains. `changes` changes the configuration meanwhile, and has the checks of its versions. `queue` has
+//! the callers and agents of a call queue, and their checks.
 
 mod call;
 mod cdr_files;
@@ -35,6 +36,7 @@ mod node;
 mod phone;
 mod plan;
 mod process;
+mod queue;
 mod registrant;
 mod relay;
 mod report;
@@ -53,13 +55,14 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, Plan};
+use plan::{Bug, Plan, QUEUE_SEEDS};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
 
 /// The seeds of `make test`.
 const USUAL_SEEDS: u64 = 200;
+const USUAL_QUEUE_SEEDS: u64 = 40;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -137,12 +140,39 @@ fn calls_survive_faults() {
         return assert_eq!(report.violations, []);
     }
     let count = variable("SEEDS").unwrap_or(USUAL_SEEDS);
+    let marks = play_without_violations(variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_SEEDS {
+        assert_reached(&marks, &Mark::ALL);
+        assert!(marks[&Mark::TrueCdr] > 8 * count, "few calls were judged to their end");
+    }
+}
+
+#[test]
+fn calls_survive_faults_in_a_queue_and_keep_their_order() {
+    // The test above plays a single seed, of any kind.
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_QUEUE_SEEDS);
+    let marks = play_without_violations(QUEUE_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_QUEUE_SEEDS {
+        assert_reached(&marks, &Mark::OF_QUEUES);
+        assert!(marks[&Mark::Served] > 3 * count, "few callers have reached an agent");
+    }
+}
+
+fn assert_reached(marks: &BTreeMap<Mark, u64>, wanted: &[Mark]) {
+    let missed: Vec<_> = wanted.iter().filter(|mark| !marks.contains_key(mark)).collect();
+    assert!(missed.is_empty(), "no run has reached {missed:?}");
+}
+
+/// Returns how often the runs have reached each situation.
+fn play_without_violations(first: u64, count: u64) -> BTreeMap<Mark, u64> {
     let mut marks: BTreeMap<Mark, u64> = BTreeMap::new();
     let mut broken: BTreeMap<Kind, u64> = BTreeMap::new();
     let mut first_story = None;
     let mut fingerprint = 0;
     let mut played = Duration::ZERO;
-    let first = variable("FIRST_SEED").unwrap_or(0);
     let seeds = Vec::from_iter(first..first + count);
     play_all(&seeds, |seed, Run { report, story }| {
         fingerprint ^= report.fingerprint;
@@ -157,16 +187,12 @@ fn calls_survive_faults() {
     let played_s = played.as_secs();
     println!("{count} seeds, fingerprint {fingerprint:016x}, {played_s} s played: {marks:?}");
     assert!(broken.is_empty(), "{broken:?}\n{}", first_story.unwrap_or_default());
-    if count >= USUAL_SEEDS {
-        let missed: Vec<_> = Mark::ALL.iter().filter(|mark| !marks.contains_key(mark)).collect();
-        assert!(missed.is_empty(), "no run has reached {missed:?}");
-        assert!(marks[&Mark::TrueCdr] > 8 * count, "few calls were judged to their end");
-    }
+    marks
 }
 
 #[test]
 fn a_seed_repeats_itself() {
-    for seed in 0..8 {
+    for seed in (0..8).chain([QUEUE_SEEDS]) {
         let [one, other] = [(); 2].map(|()| play(seed, None));
         let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
         let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);
@@ -187,5 +213,17 @@ fn the_checks_find_planted_bugs() {
     ] {
         let mut violations = (0..60).flat_map(|seed| play(seed, Some(bug)).report.violations);
         assert!(violations.any(|violation| violation.kind == kind), "{bug:?} is not found");
+    }
+    for (bug, mut missing) in [
+        (Bug::BlockedPorts, vec![Kind::CallerLost]),
+        (Bug::QueueOfEachNode, vec![Kind::Overtaken, Kind::ConnectedTwice]),
+    ] {
+        let seeds = QUEUE_SEEDS..QUEUE_SEEDS + 60;
+        let mut violations = seeds.flat_map(|seed| play(seed, Some(bug)).report.violations);
+        let are_found = violations.any(|violation| {
+            missing.retain(|kind| *kind != violation.kind);
+            missing.is_empty()
+        });
+        assert!(are_found, "{bug:?} leads to no {missing:?}");
     }
 }

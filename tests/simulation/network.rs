@@ -8,6 +8,8 @@ use sbc_core::net::InterfaceId;
 // The configuration numbers interfaces in the order of their names.
 pub(crate) const INSIDE: InterfaceId = InterfaceId(0);
 pub(crate) const OUTSIDE: InterfaceId = InterfaceId(1);
+/// The interface of the waiting room of queues, which follows those of the file.
+pub(crate) const INTERNAL: InterfaceId = InterfaceId(2);
 pub(crate) const GROUPS: [u32; 3] = [1, 2, 3];
 pub(crate) const SIP_PORT: u16 = 5060;
 

@@ -87,6 +87,10 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
     };
     let [outside, inside] = [OUTSIDE, INSIDE].map(listen);
     let [carrier, pbx] = [OUTSIDE, INSIDE].map(network::peer);
+    let queue_routes = match plan.agents {
+        0 => "",
+        _ => r#", { ruri = "3", target = "pbx" }, { ruri = "6", target = "phones" }"#,
+    };
     let mut text = format!(
         r#"node = {{ name = "n{number}", shards = {shards} }}
         cdr.file = "{home}/cdr.jsonl"
@@ -95,7 +99,7 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
           {{ name = "outside", listen = {outside:?}, media = {{ ports = "10000-59999" }} }},
           {{ name = "inside", listen = {inside:?}, media = {{ ports = "10000-59999" }} }},
         ]
-        route = [{{ ruri = "1", target = "pbx" }}, {{ ruri = "2", target = "pbx" }}]
+        route = [{{ ruri = "1", target = "pbx" }}, {{ ruri = "2", target = "pbx" }}{queue_routes}]
         [[trunk]]
         name = "carrier"
         interface = "outside"
@@ -107,7 +111,10 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
         transfers = "carry-out"
         "#
     );
-    if plan.registrants > 0 {
+    if plan.agents > 0 {
+        text += &crate::queue::configuration(plan.agents);
+    }
+    if plan.registrants > 0 || plan.agents > 0 {
         text += "[[trunk]]\nname = \"phones\"\ninterface = \"outside\"\n[registrar]\n\
                  trunk = \"phones\"\ndomains = \"example.com\"\nauth = false\nkeepalive = \"off\"\n";
     }
@@ -153,7 +160,7 @@ impl Node {
     pub(crate) fn start(&mut self, plan: &Plan, start: u16, dice: Dice) {
         self.enter();
         let fixed = (!plan.floats()).then_some(self.index);
-        let relay = Relay { start, fixed, bug: plan.bug };
+        let relay = Relay { start, fixed, plays: plan.agents > 0, bug: plan.bug };
         let volume = self.volume.take().expect("it has data, and no process runs");
         self.copying = Copying::default();
         self.process = Some(Process::start(&self.file, volume, &self.kernel, relay, dice));

@@ -14,6 +14,8 @@ pub(crate) const READY: Duration = ms(900);
 const SHORT_MAX: Duration = ms(4_500);
 /// The seeds from this one on have more calls and more faults, on three founders. They find a rare fault sooner.
 const ROUGH_SEEDS: u64 = 1_000_000_000;
+/// The seeds from this one on have a call queue, and few other calls.
+pub(crate) const QUEUE_SEEDS: u64 = 2_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -124,6 +126,8 @@ pub(crate) enum Bug {
     BlockedPorts,
     LosesCdrs,
     DoublesCdrs,
+    /// The dispatchers of the call queue do not share their rows.
+    QueueOfEachNode,
 }
 
 pub(crate) struct Plan {
@@ -140,6 +144,8 @@ pub(crate) struct Plan {
     /// Whether half of the callers use TCP.
     pub(crate) has_connections: bool,
     pub(crate) registrants: usize,
+    /// The agents of the call queue; 0 for no queue.
+    pub(crate) agents: usize,
     /// The error of each machine's wall clock at the start, and the size of a step.
     pub(crate) wall_errors_ms: Vec<i64>,
     pub(crate) step_ms: i64,
@@ -177,7 +183,8 @@ impl Plan {
     pub(crate) fn draw(seed: u64, dice: &mut Dice) -> Plan {
         let (calls, counts, founders): (_, &[_], &[_]) = match seed {
             ..ROUGH_SEEDS => (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5]),
-            _ => (48, &[3, 4, 4], &[3]),
+            ROUGH_SEEDS..QUEUE_SEEDS => (48, &[3, 4, 4], &[3]),
+            QUEUE_SEEDS.. => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
         };
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
@@ -195,7 +202,8 @@ impl Plan {
         if dice.percent(30) {
             wall_errors_ms[dice.index(nodes)] = dice.pick(&WALL_ERRORS_MS);
         }
-        let has_changes = dice.percent(12);
+        let agents = if seed >= QUEUE_SEEDS { dice.pick(&[1, 1, 2, 3]) } else { 0 };
+        let has_changes = agents == 0 && dice.percent(12);
         let mut plan = Plan {
             bug: None,
             nodes,
@@ -208,6 +216,7 @@ impl Plan {
             has_connections: floats && dice.percent(20),
             // The documents of the changes have no registrar.
             registrants: if floats && !has_changes && dice.percent(40) { 4 } else { 0 },
+            agents,
             wall_errors_ms,
             step_ms: dice.pick(&WALL_ERRORS_MS),
             episodes,

@@ -12,6 +12,10 @@ use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, documents};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::queue::mailbox_with;
+use sbc_edge::shard::shards::Shards as ShardHandles;
+use sbc_edge::telemetry::events::EventHub;
+use sbc_runtime::Component as _;
+use sbc_runtime::queues::Queues;
 use sbc_runtime::replication::{self, Replication};
 use sbc_store::replicated_call;
 use sbc_store::takeover::Driver;
@@ -24,6 +28,7 @@ use crate::clock::{Dice, ms, now};
 use crate::kernel::{Kernel, Netlink};
 use crate::network;
 use crate::node::File;
+use crate::plan::Bug;
 use crate::relay::Relay;
 use crate::shards::{self, Shards};
 
@@ -61,6 +66,7 @@ pub(crate) struct Process {
     /// Its requests to look for CDRs in the files of all nodes.
     pub(crate) searches: mpsc::Receiver<SearchRequest>,
     pub(crate) versions: ClusterVersions,
+    pub(crate) queues: Arc<Queues>,
     /// The version that the shards have; 0 for the node's file.
     running_version: u64,
     file: Arc<File>,
@@ -94,9 +100,9 @@ impl Process {
         let runtime = runtime.expect("a runtime");
         let inside = runtime.enter();
         let (cdrs, cdr_writer) = Writer::open(config.cdr_settings(), name).expect("the CDR file");
-        let queues =
+        let mailboxes =
             (0..config.node.shards).map(|_| mailbox_with(QUEUE_MAX, QUEUE_MAX).expect("queues"));
-        let (handles, mailboxes): (Vec<_>, Vec<_>) = queues.unzip();
+        let (handles, mailboxes): (Vec<_>, Vec<_>) = mailboxes.unzip();
         let mut raft = sbc_cluster::Config::new(&settings.data, &**name);
         raft.timing = settings.timing;
         raft.limits.keep_log_bytes = 0;
@@ -112,6 +118,10 @@ impl Process {
         let assembled =
             replication::assemble(node, settings, &handles, cdrs.clone(), nas, &runtime, takeover);
         let (replication, settler) = assembled.expect("the node starts");
+        let of_shards = Arc::new(ShardHandles { handles: handles.clone(), stats: Vec::new() });
+        let cluster = (relay.bug != Some(Bug::QueueOfEachNode)).then(|| member.handle().clone());
+        let queues = Arc::new(Queues::new(config, of_shards, cluster, EventHub::default()));
+        Arc::clone(&queues).start();
         drop(inside);
         replication.ended.stats.copied_mark.store(0, Ordering::Relaxed);
         let parts = shards::Parts {
@@ -120,6 +130,7 @@ impl Process {
             transport: config.transport_settings(),
             store: replication.store.clone(),
             cdrs: cdrs.clone(),
+            queues: Arc::clone(&queues),
             relay,
             dice,
         };
@@ -130,6 +141,7 @@ impl Process {
             wakes_shards_first: false,
             searches: replication.take_searches().expect("nobody else takes them"),
             versions: ClusterVersions::new(member.handle().clone()),
+            queues,
             running_version: 0,
             file: Arc::clone(file),
             member,

@@ -1,10 +1,10 @@
 //! The stand-in for a node's media relay: it says where the cores' orders send a packet.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use sbc_core::media::fake::{FakeAnchor, Port};
 
-use crate::network::{fixed, floating};
+use crate::network::{INTERNAL, fixed, floating};
 use crate::plan::Bug;
 
 /// The ports of one shard in one start of a node. Each has its own, so no port is ever used twice.
@@ -16,6 +16,8 @@ pub(crate) struct Relay {
     pub(crate) start: u16,
     /// The node, if its addresses do not float.
     pub(crate) fixed: Option<usize>,
+    /// Whether it plays sounds, which takes a transcoder.
+    pub(crate) plays: bool,
     pub(crate) bug: Option<Bug>,
 }
 
@@ -25,11 +27,12 @@ impl Relay {
         let node = self.fixed;
         FakeAnchor {
             address: Box::new(move |spec, _| match node {
+                _ if spec.interface == INTERNAL => IpAddr::from([127, 128, 0, 2]),
                 Some(node) => fixed(spec.interface, node),
                 None => floating(spec.interface, spec.group.max(1)),
             }),
             next_port: ((self.start + 10) * SHARDS_MAX + shard) * PORTS + 2,
-            can_transcode: false,
+            can_transcode: self.plays,
             can_record: false,
             ..FakeAnchor::default()
         }

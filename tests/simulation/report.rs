@@ -45,6 +45,12 @@ pub(crate) enum Kind {
     VersionBroken,
     /// A change outlasts its deadline without a confirmation.
     NotTakenBack,
+    /// A caller of the queue is hung up, or never gets an agent.
+    CallerLost,
+    /// A caller of the queue gets the agent that is due to an earlier one.
+    Overtaken,
+    /// An agent has two callers, or a caller two agents.
+    ConnectedTwice,
     Panic,
 }
 
@@ -81,9 +87,16 @@ pub(crate) enum Mark {
     TakenBackByNextLeader,
     /// A change got no answer, because its node died or lost the majority.
     ChangeInterrupted,
+    /// A caller of the queue has talked to an agent.
+    Served,
+    /// The same, after its call went to another node while it waited.
+    ServedAfterMove,
+    CallerGivesUp,
 }
 
 impl Mark {
+    pub(crate) const OF_QUEUES: [Mark; 3] =
+        [Mark::Served, Mark::ServedAfterMove, Mark::CallerGivesUp];
     pub(crate) const ALL: [Mark; 27] = [
         Mark::ProtectedCall,
         Mark::UnprotectedCall,

@@ -20,6 +20,7 @@ use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, Mailbox};
 use sbc_edge::shard::run::{self, Forwarding, NodeHandle, Shard};
 use sbc_edge::{shard, transport};
+use sbc_runtime::queues::Queues;
 use sbc_store::commit::Store;
 
 use crate::clock::{self, Dice, ms, now};
@@ -33,6 +34,7 @@ pub(crate) struct Parts {
     pub(crate) transport: transport::Settings,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cdrs: CdrSink,
+    pub(crate) queues: Arc<Queues>,
     pub(crate) relay: Relay,
     pub(crate) dice: Dice,
 }
@@ -63,7 +65,8 @@ impl Shards {
 
     /// Makes the cores, and opens their listeners.
     pub(crate) fn open(&mut self, config: &Arc<Config>) {
-        let Parts { handles, mailboxes, transport, store, cdrs, relay, dice } = &mut self.parts;
+        let Parts { handles, mailboxes, transport, store, cdrs, queues, relay, dice } =
+            &mut self.parts;
         let count = u32::try_from(handles.len()).expect("a few shards");
         for (place, mailbox) in (0..count).zip(std::mem::take(mailboxes)) {
             let index = place as usize;
@@ -74,7 +77,12 @@ impl Shards {
                 index,
                 machine,
                 anchor: Box::new(relay.anchor(index)),
-                node: Box::new(Link { shard: index, store: Arc::clone(store), cdrs: cdrs.clone() }),
+                node: Box::new(Link {
+                    shard: index,
+                    store: Arc::clone(store),
+                    cdrs: cdrs.clone(),
+                    queues: Arc::clone(queues),
+                }),
                 mailbox,
                 shards: handles.clone(),
                 interfaces: Arc::from(config.interfaces.clone()),
@@ -175,6 +183,7 @@ struct Link {
     shard: usize,
     store: Arc<dyn Store>,
     cdrs: CdrSink,
+    queues: Arc<Queues>,
 }
 
 impl NodeHandle for Link {
@@ -185,6 +194,7 @@ impl NodeHandle for Link {
                 self.store.ended(cdr, &self.cdrs);
             }
             Event::Unprotected(cdr) => self.store.answered_unprotected(&cdr, &self.cdrs),
+            Event::Queue { call, report } => self.queues.report(self.shard, call, *report),
             Event::Refused(refused) => tracing::warn!("refused: {}", refused.why),
             _ => {}
         }

@@ -62,10 +62,12 @@ impl World {
                 Mark::UnprotectedCall
             });
         }
+        self.note_for_queue(message);
+        let of_centre = self.centre.name_of(call_id);
         let name = match found {
             Some((call, phone)) => &self.calls[call].phones[phone].name,
             None if message.method() == "REGISTER" => call_id,
-            None => "pbx",
+            None => of_centre.as_deref().unwrap_or("pbx"),
         };
         let call = found.map(|(call, _)| call).or(Call::number_in(message));
         (call, format!("{name} <- n{}  {}", node + 1, title(message)))
@@ -140,6 +142,8 @@ impl World {
         {
             self.calls[call].ring(message);
             self.advance(call);
+        } else {
+            self.reach_centre(message);
         }
     }
 
@@ -149,22 +153,26 @@ impl World {
         for index in 0..self.calls[call].phones.len() {
             for message in std::mem::take(&mut self.calls[call].phones[index].transactions.sent) {
                 let phone = &self.calls[call].phones[index];
-                let text =
-                    format!("{} -> {}  {}", phone.name, destination(&message), title(&message));
                 if phone.transactions.is_reliable {
-                    tell(Some(call), text + " (TCP)");
+                    tell(Some(call), line(&phone.name, &message) + " (TCP)");
                     self.connections.send(destination(&message), message.to_string().into());
                     self.wake(Party::Connections, self.connections.deadline());
                 } else {
-                    self.travel(
-                        Some(call),
-                        text,
-                        datagram(phone.address, destination(&message), &message),
-                    );
+                    self.send_datagram(Some(call), (&phone.name.clone(), phone.address), &message);
                 }
             }
         }
         self.wake(Party::Call(call), self.calls[call].deadline());
+    }
+
+    /// A phone with this name and address sends a message by UDP.
+    pub(crate) fn send_datagram(
+        &mut self,
+        call: Option<usize>,
+        (name, from): (&str, SocketAddr),
+        message: &Message,
+    ) {
+        self.travel(call, line(name, message), datagram(from, destination(message), message));
     }
 
     pub(crate) fn advance_registrant(&mut self, number: usize) {
@@ -176,6 +184,11 @@ impl World {
         }
         self.wake(Party::Registrant(number), self.registrants[number].deadline());
     }
+}
+
+/// The line in the story for a message of a phone.
+fn line(name: &str, message: &Message) -> String {
+    format!("{name} -> {}  {}", destination(message), title(message))
 }
 
 fn datagram(from: SocketAddr, sbc: IpAddr, message: &Message) -> Event {

@@ -16,6 +16,7 @@ use crate::network::Frame;
 use crate::node::{self, Node};
 use crate::plan::{Plan, READY};
 use crate::process::Arrival;
+use crate::queue::Centre;
 use crate::registrant::Registrant;
 use crate::report::Report;
 use crate::story::tell;
@@ -38,6 +39,7 @@ pub(crate) enum Party {
     Call(usize),
     Registrant(usize),
     Connections,
+    Centre,
 }
 
 pub(crate) enum Event {
@@ -69,6 +71,7 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) calls: Vec<Call>,
     pub(crate) registrants: Vec<Registrant>,
+    pub(crate) centre: Centre,
     pub(crate) connections: Connections,
     pub(crate) ailments: Ailments,
     pub(crate) changes: Changes,
@@ -98,6 +101,7 @@ impl World {
             registrants: (0..plan.registrants)
                 .map(|n| Registrant::new(n, &plan, dice.fork()))
                 .collect(),
+            centre: Centre::new(&plan, Dice(!dice.0)),
             connections: Connections::default(),
             clock_origin: None,
             ailments: Ailments::default(),
@@ -115,6 +119,7 @@ impl World {
         (0..world.plan.founders()).for_each(|node| world.start(node));
         (0..world.plan.calls).for_each(|call| world.advance(call));
         (0..world.plan.registrants).for_each(|number| world.advance_registrant(number));
+        world.advance_centre();
         for (index, episode) in world.plan.episodes.clone().iter().enumerate() {
             let stirs = episode.begins - world.dice.pick(&[ms(5), ms(20), ms(200)]);
             world.schedule(stirs, Event::Stir);
@@ -133,7 +138,11 @@ impl World {
         self.run_until(self.plan.last_cure() + GRACE, |_| false);
         self.run_until(now() + TIMEOUT, World::must_serve);
         self.run_until(now() + SILENCE + 2 * PROBE_EVERY, |_| false);
+        if !self.centre.is_served() {
+            self.run_until(now() + SETTLE_WITHIN, |world| world.centre.is_served());
+        }
         tell(None, "all users hang up".to_owned());
+        self.close_queue();
         for call in 0..self.calls.len() {
             self.calls[call].end_soon();
             self.advance(call);
@@ -159,7 +168,9 @@ impl World {
     }
 
     fn is_quiet(&self) -> bool {
-        self.calls.iter().all(Call::is_over) && self.registrants.iter().all(Registrant::is_over)
+        self.centre.is_over()
+            && self.calls.iter().all(Call::is_over)
+            && self.registrants.iter().all(Registrant::is_over)
     }
 
     fn run_until(&mut self, end: Duration, is_done: impl Fn(&World) -> bool) {
@@ -199,6 +210,7 @@ impl World {
                     Party::Call(call) => self.advance(call),
                     Party::Registrant(number) => self.advance_registrant(number),
                     Party::Connections => self.send_segments(),
+                    Party::Centre => self.advance_centre(),
                 }
             }
             Event::Synced(node) => self.arrive(node, Arrival::Synced),
@@ -235,6 +247,7 @@ impl World {
                 }
                 self.check_cluster_clock();
                 self.check_audio();
+                self.check_queue();
                 self.check_versions();
             }
         }

@@ -30,6 +30,7 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-base",
     "sbc-bot-types",
     "sbc-core",
+    "sbc-queue-types",
     "sbc-routing",
     "sbc-sip",
 ];

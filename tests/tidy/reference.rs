@@ -311,7 +311,7 @@ impl Section {
 fn configuration() -> String {
     let folder = sbc_tests::root().join("sbc-node/management/config/src");
     let mut sections = Vec::new();
-    for path in files("rs").iter().filter(|path| path.parent() == Some(&folder)) {
+    for path in files("rs").iter().filter(|path| path.starts_with(&folder)) {
         sections.extend(sections_of(path));
     }
     let raw = source("sbc-node/management/config/src/raw.rs");
@@ -319,7 +319,7 @@ fn configuration() -> String {
     let names = file.lines().map_while(|line| line.trim().strip_prefix("pub(super) "));
     let mut out = machine_keys(&sections);
     for name in names.filter_map(|line| line.split(':').next()) {
-        write_section(&sections, name, &mut out);
+        write_section(&sections, &kebab(name), &mut out);
     }
     out
 }

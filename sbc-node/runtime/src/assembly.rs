@@ -90,6 +90,7 @@ pub fn start(parts: Parts, inputs: Inputs) -> Arc<Context> {
         inputs.services,
         inputs.policies,
         parts.bots.clone(),
+        parts.queues.clone(),
         certificates.clone(),
         switches.clone(),
         users.clone(),

@@ -36,6 +36,7 @@ use crate::guard::Border;
 use crate::history::History;
 use crate::in_force::InForce;
 use crate::monitor::Monitor;
+use crate::queues::Queues;
 use crate::recordings::Recordings;
 use crate::reload::Reloader;
 use crate::replication::Replication;
@@ -92,6 +93,7 @@ pub struct Parts {
     /// The guard of this node, with its lists and bans.
     pub border: Arc<Border>,
     pub bots: Arc<dyn BotGateway>,
+    pub queues: Arc<Queues>,
     pub metrics: Metrics,
 }
 

@@ -33,6 +33,7 @@ pub mod monitor;
 pub mod numbers;
 mod peers;
 mod prepare;
+pub mod queues;
 pub mod recordings;
 mod reload;
 pub mod replication;

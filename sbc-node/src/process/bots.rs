@@ -50,7 +50,8 @@ impl Component for Bots {
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
         let bots = new.bots.iter().map(bot).collect::<anyhow::Result<Vec<Bot>>>()?;
         // A gateway without bots does nothing, so it may stay if the configuration is refused.
-        if let (Some(media), None) = (new.media.policy.internal, self.gateway.get()) {
+        let media = new.media.policy.internal.filter(|_| !bots.is_empty());
+        if let (Some(media), None) = (media, self.gateway.get()) {
             let shards = Arc::new(ToShards(Arc::clone(&self.shards)));
             let gateway = Gateway::start(shards, media.peer).context("the gateway to bots")?;
             self.gateway.get_or_init(|| gateway);

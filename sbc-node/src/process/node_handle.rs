@@ -31,6 +31,7 @@ use sbc_health::observation::Observer;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
 use sbc_runtime::ChangedByUser;
+use sbc_runtime::queues::Queues;
 use sbc_store::commit::Store;
 use tokio::sync::mpsc;
 
@@ -61,6 +62,7 @@ pub(super) struct ShardNodeHandle {
     /// `None` without HEP and traces.
     pub(super) tap: Option<Tap>,
     pub(super) bots: Arc<Bots>,
+    pub(super) queues: Arc<Queues>,
 }
 
 impl ShardNodeHandle {
@@ -118,6 +120,7 @@ impl NodeHandle for ShardNodeHandle {
                     self.traces.publish(Watched::Ended(cdr.call));
                 }
                 self.events.ended(&cdr);
+                self.queues.ended(&cdr);
                 if let Some(tap) = &self.tap {
                     tap.ended(&cdr);
                 }
@@ -141,7 +144,10 @@ impl NodeHandle for ShardNodeHandle {
                     tap.registration(&changed);
                 }
                 self.events.registration(&changed);
+                self.queues.registration(&changed);
             }
+            Event::Queue { call, report } => self.queues.report(self.shard, call, *report),
+            Event::Agent { agent, change } => self.queues.wish(agent, change),
             Event::UserSettings { aor, settings } => {
                 tracing::info!(user = %aor, "a user has changed its settings by a code");
                 if let Err(error) = self.settings.try_send((aor, settings)) {

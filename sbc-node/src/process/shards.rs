@@ -26,6 +26,7 @@ use sbc_health::observation::Observer;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup::Question;
 use sbc_runtime::ChangedByUser;
+use sbc_runtime::queues::Queues;
 use sbc_store::commit::Store;
 use sbc_store::registrants::PROBING_SHARD;
 use tokio::sync::mpsc;
@@ -61,6 +62,7 @@ pub(super) struct ShardParts {
     pub(super) services: mpsc::Sender<PendingQuestion>,
     pub(super) settings: mpsc::Sender<ChangedByUser>,
     pub(super) bots: Arc<Bots>,
+    pub(super) queues: Arc<Queues>,
 }
 
 impl ShardParts {
@@ -96,6 +98,7 @@ impl ShardParts {
                 refusals: self.refusals.clone(),
                 tap: self.tap.clone(),
                 bots: Arc::clone(&self.bots),
+                queues: Arc::clone(&self.queues),
             };
             let shard = Shard::new(run::Parts {
                 index,

@@ -40,6 +40,7 @@ use sbc_runtime::assembly::{self, Inputs};
 use sbc_runtime::guard::{Border, load};
 use sbc_runtime::history::{History, copies};
 use sbc_runtime::monitor::FormerHealth;
+use sbc_runtime::queues::Queues;
 use sbc_runtime::recordings::Recordings;
 use sbc_runtime::users::add_shared;
 use sbc_runtime::versions::start::{Loaded, from_cluster};
@@ -199,6 +200,9 @@ pub(super) fn start(
     let (settings, changed_settings) = mpsc::channel(SETTINGS_MAX);
     let shards = Arc::new(Shards { handles: handles.clone(), stats: stats.clone() });
     let bots = metrics.with(Bots::start(&shards, &config)?);
+    let member = cluster.as_ref().map(|cluster| cluster.handle.clone());
+    let queues = Queues::new(&config, Arc::clone(&shards), member.clone(), events.clone());
+    let queues = metrics.with(Arc::new(queues));
     let shared = ShardParts {
         core: Arc::clone(&core),
         clock: WallClock::new(Instant::now(), unix_ms()),
@@ -219,6 +223,7 @@ pub(super) fn start(
         services: services::start(&services, handles),
         settings,
         bots: Arc::clone(&bots),
+        queues: Arc::clone(&queues),
     };
     let built = shared.build(mailboxes)?;
     drop(shared);
@@ -233,7 +238,6 @@ pub(super) fn start(
         ));
     }
     sinks.start(deliveries, &events, &shards);
-    let member = cluster.as_ref().map(|cluster| cluster.handle.clone());
     runtime.spawn(supervised("load", load::measure(Arc::clone(&border), stats, member)));
     let parts = Parts {
         shards,
@@ -254,6 +258,7 @@ pub(super) fn start(
         rows,
         border,
         bots: bots.clone(),
+        queues,
         metrics,
     };
     let (path, loaded_ms) = (path.to_owned(), unix_ms());

@@ -56,6 +56,7 @@ pub const KINDS: &[ItemKind] = &[
     left_out(b"console/session/"),
     left_out(MESSAGES),
     left_out(b"pub/"),
+    left_out(b"queue/"),
     left_out(RESTORE),
     left_out(b"sub/"),
     left_out(b"watch/"),

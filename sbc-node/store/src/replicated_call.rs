@@ -5,6 +5,7 @@
 
 mod early;
 mod lost;
+mod queue;
 mod recording;
 mod sdp_history;
 mod sealed;
@@ -101,6 +102,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
         number: call.billing.number.to_string(),
         user: call.billing.user.as_deref().unwrap_or_default().to_owned(),
         called_user: call.billing.called_user.as_deref().unwrap_or_default().to_owned(),
+        queue: call.billing.queue.as_deref().map(queue::to_wire),
         transfer_of: call.billing.transfer_of.map_or(0, |call| call.0),
         fields: call
             .billing
@@ -183,6 +185,7 @@ fn take_billing(call: &mut wire::Call) -> Billing {
         nas: None,
         takeovers: take(&mut call.takeovers_ms),
         contacts: Box::default(),
+        queue: call.queue.take().map(queue::from_wire),
     }
 }
 
@@ -691,6 +694,7 @@ pub(crate) mod tests {
                     number: billing.1.into(),
                     user: billing.2.map(Into::into),
                     called_user: Some("anna@example.com".into()),
+                    queue: transfer_of.map(|_| queue::example()),
                     transfer_of: transfer_of.map(CallId),
                     fields: [("account".into(), "7".into())].into(),
                     nas,

@@ -24,7 +24,7 @@ use crate::codecs::ear::{FrameContent, has_tone, hear};
 const POLL: Duration = Duration::from_millis(10);
 
 /// Listens until it is dropped.
-pub(super) struct Server(Arc<Shared>);
+pub(crate) struct Server(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -33,7 +33,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-pub(super) struct Connection {
+pub(crate) struct Connection {
     /// All messages but the audio.
     events: Mutex<Vec<Value>>,
     /// The frames of each track, judged by their tone.
@@ -43,7 +43,7 @@ pub(super) struct Connection {
 }
 
 impl Server {
-    pub(super) fn start(ns: &str, address: &'static str) -> Server {
+    pub(crate) fn start(ns: &str, address: &'static str) -> Server {
         let listener = inside(ns, move || TcpListener::bind(address).expect("a port"));
         listener.set_nonblocking(true).expect("a listener");
         let server = Server(Arc::default());
@@ -62,7 +62,7 @@ impl Server {
     }
 
     /// The oldest connection that no test has taken.
-    pub(super) fn next(&self) -> Arc<Connection> {
+    pub(crate) fn next(&self) -> Arc<Connection> {
         wait_for("a WebSocket", LONG, || {
             let mut connections = self.0.connections.lock();
             (!connections.is_empty()).then(|| connections.remove(0))
@@ -138,7 +138,7 @@ impl Connection {
         self.unsent.lock().push(Message::text(message.to_string()));
     }
 
-    pub(super) fn hang_up(&self) {
+    pub(crate) fn hang_up(&self) {
         self.unsent
             .lock()
             .push(Message::Close(Some(CloseFrame { code: 1_000.into(), reason: "".into() })));

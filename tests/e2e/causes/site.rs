@@ -207,6 +207,15 @@ ha1-md5 = "{alice}"
 name = "bob"
 ha1-md5 = "{bob}"
 aliases = ["{numbers}1", "{numbers}2"]
+
+[[sound]]
+name = "music"
+tones = "440/20"
+
+[[queue]]
+name = "support"
+agents = ["alice", "bob"]
+music = "music"
 "#
     )
 }

@@ -101,6 +101,18 @@ impl Handset {
         }
     }
 
+    /// Accepts the source of a new call, whose packets it has refused so far.
+    pub(crate) fn change_call(&self) {
+        let mut state = self.state();
+        (state.newest, state.fault) = (None, None);
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_sound(&self) {
+        let fault = self.state().fault.clone();
+        assert_eq!(fault, None, "at {}", self.address);
+    }
+
     /// All audio that was received.
     pub(crate) fn frames(&self) -> Vec<FrameContent> {
         self.state().frames.clone()
@@ -119,8 +131,7 @@ impl Handset {
         let end = Instant::now() + super::LONG;
         loop {
             let frames = self.frames().split_off(from);
-            let fault = self.state().fault.clone();
-            assert_eq!(fault, None, "at {}", self.address);
+            self.assert_sound();
             if has_tone(&frames, hz) {
                 return;
             }

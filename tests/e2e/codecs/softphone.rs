@@ -13,6 +13,7 @@ use sbc_kit::phone::Phone;
 use sbc_tests::net::socket_in;
 
 use super::LONG;
+use super::ear::has_tone;
 use super::handset::{Agreed, Handset};
 
 const SDP: &str = "application/sdp";
@@ -23,9 +24,13 @@ pub(crate) struct Softphone {
     pub(crate) has_events: bool,
     /// The DTMF digits of the INFO requests that it has answered.
     pub(crate) dtmf_in_info: String,
+    /// Its address of record, if From is not its Contact.
+    pub(crate) user: Option<String>,
     codec: AudioCodec,
     sip: Phone,
     sbc: SocketAddr,
+    /// The sender of the last message.
+    source: SocketAddr,
     dialog: Dialog,
     /// The requests that it has seen, by Call-ID and CSeq.
     seen: HashSet<String>,
@@ -58,9 +63,11 @@ impl Softphone {
             handset: Handset::new(media, codec, tone_hz),
             has_events: true,
             dtmf_in_info: String::new(),
+            user: None,
             codec,
             sip,
             sbc,
+            source: sbc,
             dialog: Dialog::default(),
             seen: HashSet::new(),
             invite: String::new(),
@@ -71,8 +78,39 @@ impl Softphone {
     pub(crate) fn call(&mut self, number: &str) {
         let call_id = format!("{}-{}-{}", self.sip.address.port(), self.version, self.codec.name());
         let to = format!("sip:{number}@{}", self.sbc);
-        self.dialog = Dialog::new(&call_id, &self.contact(), "caller", &to);
+        self.dialog = Dialog::new(&call_id, &self.own_uri(), "caller", &to);
         self.offer("sendrecv");
+    }
+
+    pub(crate) fn register(&mut self) {
+        let (call_id, own) = (format!("register-{}", self.sip.address.port()), self.own_uri());
+        let domain = own.split_once('@').expect("a user").1;
+        let first = Dialog::new(&call_id, &own, "phone", &own);
+        self.dialog = Dialog { target: format!("sip:{domain}"), ..first };
+        self.request("REGISTER", "", "");
+        self.response(200, "REGISTER");
+    }
+
+    /// Asks the SBC to transfer its call to a number.
+    pub(crate) fn refer(&mut self, number: &str) {
+        self.dialog.seq += 1;
+        let refer = self.dialog.request("REFER", &self.sip.via(&format!("refer{}", self.version)));
+        self.send(refer.header("Refer-To", format!("<sip:{number}@{}>", self.sbc)), "", "");
+        self.response(202, "REFER");
+    }
+
+    /// Answers the SBC's offers, also those of another node, until it has heard half a second of a tone.
+    #[track_caller]
+    pub(crate) fn follow_until_it_hears(&mut self, hz: u32) {
+        let (from, end) = (self.handset.frames().len(), Instant::now() + LONG);
+        while !has_tone(&self.handset.frames()[from..], hz) {
+            self.handset.assert_sound();
+            assert!(Instant::now() < end, "no {hz} Hz at {}", self.sip.address);
+            if let Some(invite) = self.receive().filter(|message| message.starts_with("INVITE ")) {
+                (self.invite, self.sbc) = (invite, self.source);
+                self.answer();
+            }
+        }
     }
 
     /// Sends an INVITE with this direction.
@@ -165,12 +203,16 @@ impl Softphone {
         self.reply(&bye, "200 OK", "");
     }
 
-    /// The next message, if one comes within 20 ms. It answers INFO, and skips repeated requests.
+    /// The next message, if one comes within 20 ms. It answers INFO and NOTIFY, and skips repeated requests.
     pub(crate) fn receive(&mut self) -> Option<String> {
-        let (message, _) = self.sip.next(Duration::from_millis(20))?;
+        let (message, source) = self.sip.next(Duration::from_millis(20))?;
+        self.source = source;
         let id = format!("{} {}", header(&message, "Call-ID"), header(&message, "CSeq"));
         if !message.starts_with("SIP/2.0 ") && !self.seen.insert(id) {
             return None;
+        }
+        if message.starts_with("NOTIFY ") {
+            self.reply(&message, "200 OK", "");
         }
         if message.starts_with("INFO ") {
             let (_, signal) = message.split_once("Signal=").expect("a key");
@@ -249,6 +291,10 @@ impl Softphone {
 
     fn reply(&self, request: &str, status: &str, sdp: &str) {
         self.send(response(request, status, "callee"), SDP, sdp);
+    }
+
+    fn own_uri(&self) -> String {
+        self.user.as_ref().map_or_else(|| self.contact(), |user| format!("sip:{user}"))
     }
 
     fn contact(&self) -> String {

@@ -112,6 +112,7 @@ fn refused(obstacle: Obstacle) -> Status {
         Obstacle::Unknown => Status::not_found(text),
         Obstacle::NotUp
         | Obstacle::Busy
+        | Obstacle::Waiting
         | Obstacle::Unanchored
         | Obstacle::Unreadable
         | Obstacle::Unrecordable(_)

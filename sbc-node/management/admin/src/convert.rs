@@ -5,6 +5,7 @@ use std::time::Instant;
 use sbc_config::Problem;
 use sbc_core::b2bua::{CallState, CallSummary, LegSummary};
 use sbc_core::media::{SideStats, StreamStats};
+use sbc_core::routing::TrunkConfig;
 use sbc_core::routing::{PeerHealth, Registration, Trunk};
 use sbc_proto::admin::v1 as pb;
 
@@ -33,7 +34,8 @@ pub(crate) fn call(shard: usize, call: &CallSummary, now_ms: u64) -> pb::CallSum
 /// The sides of an answered call of which none of its `streams` has relayed anything.
 pub(crate) fn unheard_sides(call: &CallSummary, streams: &[StreamStats]) -> Vec<String> {
     let mut sides = Vec::new();
-    if call.state != CallState::Up || call.is_held || streams.is_empty() {
+    let waits = call.b.as_ref().is_some_and(|b| *b.leg.trunk == *TrunkConfig::WAITING_ROOM);
+    if call.state != CallState::Up || call.is_held || waits || streams.is_empty() {
         return sides;
     }
     if streams.iter().all(|stream| stream.a.packets == 0) {

@@ -32,6 +32,7 @@ mod outcome;
 mod paging;
 mod prompts;
 mod provisioning;
+mod queues;
 mod reach;
 mod registrations;
 mod replay;

@@ -30,6 +30,7 @@ use sbc_proto::admin::v1::media_server::MediaServer;
 use sbc_proto::admin::v1::member_server::MemberServer;
 use sbc_proto::admin::v1::node_server::NodeServer;
 use sbc_proto::admin::v1::provisioning_server::ProvisioningServer;
+use sbc_proto::admin::v1::queues_server::QueuesServer;
 use sbc_proto::admin::v1::registrations_server::RegistrationsServer;
 use sbc_proto::admin::v1::routes_server::RoutesServer;
 use sbc_proto::admin::v1::takeover_server::TakeoverServer;
@@ -170,6 +171,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(NodeServer::new(api.clone()))
         .add_service(BackupServer::new(api.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(BansServer::new(api.clone()))
+        .add_service(QueuesServer::new(api.clone()))
         .add_service(CallsServer::new(api.clone()))
         .add_service(CdrsServer::new(api.clone()))
         .add_service(CertificatesServer::new(api.clone()))

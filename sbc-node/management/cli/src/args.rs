@@ -102,6 +102,9 @@ pub(super) enum Command {
     /// Banned addresses.
     #[command(subcommand)]
     Bans(Bans),
+    /// Call queues, their agents, and parked calls.
+    #[command(subcommand)]
+    Queues(super::queues::Queues),
     /// Registered users and their contacts.
     #[command(subcommand)]
     Registrations(Registrations),

@@ -32,6 +32,7 @@ mod lists;
 mod output;
 mod prompts;
 mod provisioning;
+mod queues;
 mod recording;
 mod registrations;
 mod reload;

@@ -101,6 +101,7 @@ pub(super) async fn run(args: Args) -> Done {
             show(json, &super::lists::media(channel, limit).await?, output::media)
         }
         Command::Bans(command) => bans::run(channel, command, json).await,
+        Command::Queues(command) => super::queues::run(channel, command, json).await,
         Command::Registrations(command) => registrations::run(channel, command, json).await,
         Command::Users(command) => users::run(channel, command, json).await,
         Command::Accounts(command) => super::accounts::run(channel, command, json).await,

@@ -158,7 +158,11 @@ fn mos(cx: &mut Context<'_>, limit: &Spanned<f64>) -> Option<Mos> {
     score
 }
 
-fn sound_name(cx: &mut Context<'_>, file: &raw::File, name: &Spanned<String>) -> Arc<str> {
+pub(super) fn sound_name(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    name: &Spanned<String>,
+) -> Arc<str> {
     if !file.sound.iter().any(|sound| sound.get_ref().name.get_ref() == name.get_ref()) {
         cx.dependent(name.span(), format!("there is no [[sound]] \"{}\"", name.get_ref()));
     }

@@ -1,29 +1,24 @@
-//! `bot` of a trunk, and the internal interface that leads to the gateway to bots.
+//! `bot` of a trunk.
 //!
 //! To the core a bot is a SIP peer at an address that stands for its trunk's name. Each node derives the
 //! same address, so the dialog of a call finds its bot after a takeover.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
 use sbc_bot_types::{BotProtocol, BotSettings};
-use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
+use sbc_core::net::INTERNAL;
 use sbc_core::routing::{DtmfMode, Transfers, TrunkConfig};
 use sbc_http::Url;
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use toml::Spanned;
 
 use super::convert::Context;
+use super::internal::address_of;
 use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{Document, raw, services};
-
-/// The name and the realm of the internal interface. No interface of the file can have it.
-pub(super) const INTERFACE: &str = "(bots)";
 
 /// `[trunk.bot]`
 ///
@@ -50,52 +45,8 @@ pub(super) struct Bot {
     on_loss: Option<Spanned<String>>,
 }
 
-pub(super) fn exists(file: &raw::File) -> bool {
-    file.trunk.iter().any(|trunk| trunk.get_ref().bot.is_some())
-}
-
-/// A loopback address for a name, outside 127.0.0.0/9, in which other programs listen.
-fn address_of(name: &str) -> [u8; 4] {
-    let hash = Sha256::digest(name);
-    [127, 128 + hash[0] % 127, hash[1], hash[2]]
-}
-
-/// The addresses of the relay and of the gateway. They differ between nodes that share a machine.
-pub(super) fn media_addresses(node: &str) -> InternalMedia {
-    let [a, b, c, d] = address_of(node);
-    let address = |last: u8| IpAddr::from(Ipv4Addr::new(a, b, c, d & !1 | last));
-    InternalMedia { relay: address(0), peer: address(1) }
-}
-
 fn peer_of(trunk: &str) -> SocketAddr {
     (address_of(trunk), INTERNAL.port()).into()
-}
-
-pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterface) {
-    let listener = Listener {
-        transport: Transport::Udp,
-        local: INTERNAL,
-        advertise_host: Host::Ip(INTERNAL.ip()),
-        advertise_port: INTERNAL.port(),
-        retired: false,
-        group: 0,
-    };
-    let interface = Interface {
-        id,
-        name: INTERFACE.into(),
-        realm: INTERFACE.into(),
-        listeners: vec![listener],
-        media: true,
-        media_groups: vec![0],
-        elsewhere: Arc::default(),
-        full_ice: false,
-        large_by_tcp: false,
-    };
-    let local = media_addresses(node).relay;
-    let v4 = Some(MediaAddr { local, advertise: local });
-    // Below the ports that the kernel gives to clients.
-    let ports = 10_000..=31_999;
-    (interface, MediaInterface { id, group: 0, v4, v6: None, ports, dscp: Dscp::default() })
 }
 
 pub(super) fn complete(config: &mut TrunkConfig, bot: &Bot) {

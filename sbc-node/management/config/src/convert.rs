@@ -25,9 +25,9 @@ use super::parse::texts;
 use super::value::swallowed_port;
 use super::{
     AdminConfig, Config, DeckFiles, NodeConfig, Origin, Problem, Surroundings, TlsFiles, class,
-    console, control, diff, empty_prefix, floating, guard, history, interface, lookup, mentioned,
-    place, portal, presence, raw, reach, registrar, route, rule, secure, services, stir, stun,
-    trunk,
+    console, control, diff, empty_prefix, floating, guard, history, interface, internal, lookup,
+    mentioned, place, portal, presence, queues, raw, reach, registrar, route, rule, secure,
+    services, stir, stun, trunk,
 };
 use cluster::cluster;
 pub(super) use context::{Context, name_fault};
@@ -156,7 +156,11 @@ fn file_config(
     let guard = guard::convert(cx, file, &interfaces, &routing);
     let ban_set = guard::ban_set(cx, file, &guard.trusted);
     let cluster = file.cluster.as_ref().map(|c| cluster(cx, c.get_ref()));
-    let (registrar, users) = registrar::convert(cx, file, node.shards).unzip();
+    let (mut registrar, users) = registrar::convert(cx, file, node.shards).unzip();
+    let queues = queues::convert(cx, file, &routing, registrar.as_ref());
+    if let Some(registrar) = &mut registrar {
+        registrar.queues = Arc::new(queues);
+    }
     super::tenants::check(cx, file, registrar.as_ref());
     if let Some(registrar) = &registrar {
         guard::resolve_aliases(&mut routing.admission.callers, &registrar.users);
@@ -170,6 +174,8 @@ fn file_config(
     let portal = Arc::new(portal::convert(cx, file, &routing));
     let mentioned = mentioned::all(cx, file, &interfaces, &routing);
     let services = services::convert(cx, file, &routing);
+    // No route, portal or check of the file knows this trunk.
+    routing.trunks.extend(internal::waiting_room(file, interfaces.iter().map(|it| &it.interface)));
     let config = Config {
         connection_policies,
         product: product(cx, &file.node),

@@ -262,8 +262,10 @@ fn named<'v>(list: Option<&'v Value>, path: &str) -> Vec<(String, &'v Value)> {
     for (index, table) in list.map(as_list).unwrap_or_default().iter().enumerate() {
         let text = |key| table.get(key).and_then(Value::as_str);
         let name = match (text("name"), text("domain")) {
-            // Each tenant may have a user of this name.
-            (Some(name), Some(domain)) if path == "user" => format!("\"{name}@{domain}\""),
+            // Each tenant may have an entry of this name.
+            (Some(name), Some(domain)) if matches!(path, "user" | "ring-group" | "queue") => {
+                format!("\"{name}@{domain}\"")
+            }
             (Some(name), _) => format!("\"{name}\""),
             (None, _) => format!("#{}", index + 1),
         };

@@ -23,7 +23,7 @@ const EQUAL_FILES: [(&str, &str); 5] = [
     ("registrar", "speed-dials"),
 ];
 /// Sections whose tables are found by name, so that their order means nothing.
-const UNORDERED: [&str; 5] = ["trunk", "group", "class", "user", "sound"];
+const UNORDERED: [&str; 7] = ["trunk", "group", "class", "user", "sound", "ring-group", "queue"];
 
 /// The digests of the files that were read for a configuration, by their paths as written.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::value::{Advertise, Listen};
-use super::{NodeConfig, bot, floating, raw};
+use super::{NodeConfig, floating, internal, raw};
 
 /// Maximum number of interfaces of a node, including those that reloads have removed since its
 /// start.
@@ -59,9 +59,9 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, node: &str) -> Vec
         }
         interfaces.push(parts(cx, index, file, raw));
     }
-    if bot::exists(file) {
-        let id = InterfaceId(u16::try_from(index_of(bot::INTERFACE)).unwrap_or(u16::MAX));
-        let (interface, media) = bot::interface(id, node);
+    if internal::is_needed(file) {
+        let id = InterfaceId(u16::try_from(index_of(internal::INTERFACE)).unwrap_or(u16::MAX));
+        let (interface, media) = internal::interface(id, node);
         interfaces.push(InterfaceParts { interface, media: vec![media] });
     }
     interfaces
@@ -277,7 +277,7 @@ pub(super) fn media(
         policy: AddressPolicy {
             allow_local: m.allow_local,
             deny: m.deny.iter().map(|n| (n.0.addr(), n.0.prefix_len())).collect(),
-            internal: bot::exists(file).then(|| bot::media_addresses(&node.name)),
+            internal: internal::is_needed(file).then(|| internal::media_addresses(&node.name)),
         },
         recordings: super::recording::directory(cx, file),
         steer: m.sockets == raw::MediaSockets::Auto,

@@ -24,7 +24,7 @@ use super::secret::{SecretText, UrlText};
 use super::value::{Advertise, Listen, Net, PeerText, Ports, Span, SpanOrOff};
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct File {
     pub(super) node: Node,
     pub(super) interface: Vec<Spanned<Interface>>,
@@ -42,6 +42,10 @@ pub(super) struct File {
     pub(super) registrar: Option<Spanned<super::registrar::Registrar>>,
     pub(super) user: Vec<Spanned<super::users::UserText>>,
     pub(super) presence: Option<Spanned<super::presence::Presence>>,
+    pub(super) ring_group: Vec<Spanned<super::queues::raw::RingGroupText>>,
+    pub(super) pickup_group: Vec<Spanned<super::queues::raw::PickupGroupText>>,
+    pub(super) queue: Vec<Spanned<super::queues::raw::QueueText>>,
+    pub(super) park: Vec<Spanned<super::queues::raw::ParkText>>,
     pub(super) sound: Vec<Spanned<super::audio::SoundText>>,
     pub(super) group: Vec<Spanned<Group>>,
     pub(super) route: Vec<Spanned<Route>>,

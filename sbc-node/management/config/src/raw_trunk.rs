@@ -245,7 +245,7 @@ impl Trunk {
     /// The name of its interface; empty if it has none, which `trunk.rs` reports.
     pub(super) fn interface_name(&self) -> &str {
         if self.bot.is_some() {
-            return super::bot::INTERFACE;
+            return super::internal::INTERFACE;
         }
         self.interface.as_ref().map_or("", |name| name.get_ref())
     }

@@ -144,7 +144,11 @@ struct CodesText {
     offline: Option<Spanned<String>>,
     /// Do not disturb: `*26#` and `#26#` for `"26"`.
     do_not_disturb: Option<Spanned<String>>,
-    /// Picks up the call that has rung longest in the user's domain. Written in full; usually `"*8"`.
+    /// An [agent](queues.md#agents) logs in by `*45#` and out by `#45#`, for `"45"`.
+    agent_login: Option<Spanned<String>>,
+    /// An agent pauses by `*46#` and goes on by `#46#`, for `"46"`.
+    agent_pause: Option<Spanned<String>>,
+    /// Picks up the call that has rung longest in the user's pickup groups. Written in full; usually `"*8"`.
     pickup: Option<Spanned<String>>,
     /// Picks up the call of the user whose name or alias follows; usually `"**"`. With this key or
     /// `pickup`, the SBC also carries out the pickups of BLF buttons itself.
@@ -292,6 +296,7 @@ pub(super) fn convert(
         settings: changed_settings(),
         flows: FLOWS.get_or_init(|| Arc::new(Flows::new(1 << 20))).clone(),
         trunks: raw.trunk.iter().map(|name| name.get_ref().as_str().into()).collect(),
+        queues: Arc::default(),
     };
     Some((registrar, source))
 }
@@ -494,6 +499,8 @@ fn codes<'r>(cx: &mut Context<'_>, raw: &'r CodesText) -> FeatureCodes {
         (&raw.no_answer, &mut codes.no_answer),
         (&raw.offline, &mut codes.offline),
         (&raw.do_not_disturb, &mut codes.do_not_disturb),
+        (&raw.agent_login, &mut codes.agent_login),
+        (&raw.agent_pause, &mut codes.agent_pause),
     ] {
         *own = code(text);
     }

@@ -298,21 +298,7 @@ fn hours_and_days(cx: &mut Context<'_>, raw: &raw::Route) -> Option<Schedule> {
     if raw.hours.is_none() && raw.days.is_empty() {
         return None;
     }
-    let mut days = if raw.days.is_empty() { Schedule::ALL_DAYS } else { 0 };
-    for day in &raw.days {
-        match schedule::day(day.get_ref()) {
-            Ok(bit) => days |= bit,
-            Err(message) => cx.problem(day.span(), message),
-        }
-    }
-    let (mut from, mut until) = schedule::WHOLE_DAY;
-    if let Some(hours) = &raw.hours {
-        match schedule::hours(hours.get_ref()) {
-            Ok(given) => (from, until) = given,
-            Err(message) => cx.problem(hours.span(), message),
-        }
-    }
-    Some(Schedule { days, from, until })
+    Some(schedule::of(cx, &raw.days, raw.hours.as_ref()))
 }
 
 fn user(

@@ -1,7 +1,35 @@
-//! Days and hours, as routes and prefix files write them.
+//! Days and hours, as routes, queues and prefix files write them.
+
+use sbc_core::routing::Schedule;
+use toml::Spanned;
+
+use super::convert::Context;
 
 /// The first and the last minute of a day.
 pub(super) const WHOLE_DAY: (u16, u16) = (0, 24 * 60);
+
+/// The keys `days` and `hours`.
+pub(super) fn of(
+    cx: &mut Context<'_>,
+    names: &[Spanned<String>],
+    text: Option<&Spanned<String>>,
+) -> Schedule {
+    let mut days = if names.is_empty() { Schedule::ALL_DAYS } else { 0 };
+    for name in names {
+        match day(name.get_ref()) {
+            Ok(bit) => days |= bit,
+            Err(message) => cx.problem(name.span(), message),
+        }
+    }
+    let (mut from, mut until) = WHOLE_DAY;
+    if let Some(text) = text {
+        match hours(text.get_ref()) {
+            Ok(given) => (from, until) = given,
+            Err(message) => cx.problem(text.span(), message),
+        }
+    }
+    Schedule { days, from, until }
+}
 
 /// The bit of a day in `Schedule::days`.
 pub(super) fn day(text: &str) -> Result<u8, String> {

@@ -13,6 +13,7 @@ mod changes;
 mod console;
 mod lookups;
 mod platforms;
+mod queues;
 mod recording;
 mod redirect;
 mod rules;

@@ -113,6 +113,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
             cx.problem(text.name.span(), format!("the user \"{name}\" is there twice"));
         }
     }
+    super::queues::add_users(cx, file, policy, &mut users);
     users
 }
 
@@ -156,7 +157,7 @@ fn settings(cx: &mut Context<'_>, text: &UserText) -> Option<Arc<UserSettings>> 
 }
 
 /// A number or user that calls go to.
-fn target(cx: &mut Context<'_>, text: Option<&Spanned<String>>) -> Option<Box<str>> {
+pub(super) fn target(cx: &mut Context<'_>, text: Option<&Spanned<String>>) -> Option<Box<str>> {
     let text = text?;
     if !UserSettings::is_target(text.get_ref()) {
         cx.problem(text.span(), format!("\"{}\" is neither a number nor a user", text.get_ref()));

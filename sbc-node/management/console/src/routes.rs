@@ -16,7 +16,7 @@ use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
     self, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers, overview,
-    quality, registrations, routing, search, trunk_list, trunks, users, versions,
+    quality, queues, registrations, routing, search, trunk_list, trunks, users, versions,
 };
 use crate::role::Role;
 
@@ -35,6 +35,7 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/search", get(search::show))
         .route("/calls", get(live::show))
         .route("/calls/{id}", get(call::show))
+        .route("/queues", get(queues::show))
         .route("/trunks", get(trunk_list::show))
         .route("/trunks/{name}", get(trunks::show))
         .route("/routes", get(routing::show))
@@ -59,6 +60,7 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route_layer(needs(Role::View));
     let operate = Router::new()
         .route("/change/call", post(live::change))
+        .route("/change/agent", post(queues::change))
         .route("/change/trunk", post(trunks::change))
         .route("/change/registration", post(registrations::remove))
         .route("/change/ban", post(bans::lift))

@@ -22,6 +22,7 @@ const VIEWS: &[(&str, &str)] = &[
     ("/", "Overview"),
     ("/search", "Search"),
     ("/calls", "Live calls"),
+    ("/queues", "Queues"),
     ("/trunks", "Trunks"),
     ("/routes", "Routes"),
     ("/numbers", "Numbers"),

@@ -17,6 +17,7 @@ use sbc_core::contract::{
 use sbc_core::grounds::{Grounds, LimitReached};
 use sbc_core::media::{FaxReport, Mos, Side, SideStats, StreamStats};
 use sbc_core::net::TlsFault;
+use sbc_core::queues::QueueVisit;
 use sbc_core::text::Dotted;
 use sbc_files::names;
 use sbc_files::time::Utc;
@@ -149,6 +150,18 @@ use sbc_files::time::Utc;
 /// - `lost`: Whether the SBC gave the bot up.
 /// - `mistake`: The fault of the bot's first bad message, as a phrase; `null` if it sent none.
 ///
+/// ## Queues
+///
+/// A call that has come to a [queue or park slot](queues.md) has `queue`. Once a party takes the caller, they
+/// talk in a second call, whose `transfer_of` is the first.
+///
+/// - `name`: Address of the queue or slot. If its `fallback` is another queue, that of the last one.
+/// - `wait_ms`: The time that the caller has waited there, with the greeting; 0 in an `offer`.
+/// - `agent`: Address of the agent or user who has taken the caller, or whom an `offer` has called. Otherwise `null`.
+/// - `outcome`: `answered` by an agent; `abandoned` by the caller; `timeout`, `full` or `closed`, with or without
+///   a fallback; for a slot `retrieved`, or `returned` to the parker; `other` for any other end of the wait.
+///   `offer` marks each call to an agent or a parker, whether or not it was answered.
+///
 /// ## Recordings
 ///
 /// `recordings` has an entry for each file and each dialog with a recorder, and for each that could
@@ -273,6 +286,10 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
         json.raw(",\"bot\":");
         json.bot(bot);
     }
+    if let Some((visit, wait_ms)) = cdr.queue() {
+        json.raw(",\"queue\":");
+        json.queue(&visit, wait_ms);
+    }
     if let Some(refused) = cdr.refused.as_ref().filter(|refused| !refused.about.is_empty()) {
         json.raw(",\"refusal_detail\":");
         json.text(&refused.about.to_string());
@@ -354,6 +371,18 @@ impl Json<'_> {
         self.raw(if report.is_lost { "true" } else { "false" });
         self.raw(",\"mistake\":");
         self.maybe(report.mistake, Json::text);
+        self.raw("}");
+    }
+
+    fn queue(&mut self, visit: &QueueVisit, wait_ms: u64) {
+        self.raw("{\"name\":");
+        self.text(&visit.queue);
+        self.raw(",\"wait_ms\":");
+        self.number(wait_ms);
+        self.raw(",\"agent\":");
+        self.maybe(visit.agent.as_deref(), Json::text);
+        self.raw(",\"outcome\":");
+        self.text(visit.outcome.as_str());
         self.raw("}");
     }
 

@@ -205,7 +205,9 @@ impl PersonalNumber {
         let others =
             [&record.dialled_number, &record.called_number, &record.user, &record.called_user];
         let contacts = record.contacts.iter().map(|contact| &contact.uri);
-        let parties = uris.into_iter().chain(others.into_iter().flatten()).chain(contacts);
+        let agent = record.queue.iter().flat_map(|queue| &queue.agent);
+        let parties =
+            uris.into_iter().chain(others.into_iter().flatten()).chain(contacts).chain(agent);
         let mut spellings: Vec<String> =
             parties.filter(|party| self.is(party)).map(|party| names::user(party)).collect();
         let said = record.attempts.iter().flat_map(|attempt| [&attempt.said, &attempt.failure]);

@@ -103,6 +103,8 @@ pub struct CallRecord {
     pub recordings: Vec<Recording>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bot: Option<Bot>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<Queue>,
     pub protected: bool,
     pub transfer_of: Option<String>,
     pub takeovers: Vec<Utc>,
@@ -147,6 +149,7 @@ impl CallRecord {
             .chain(sent().flat_map(|sent| &sent.fax).map(|fax| &fax.unknown))
             .chain(self.recordings.iter().map(|part| &part.unknown))
             .chain(self.bot.iter().map(|bot| &bot.unknown))
+            .chain(self.queue.iter().map(|queue| &queue.unknown))
             .chain(gaps.map(|gap| &gap.unknown));
         unknown.all(Unknown::is_empty)
             && self.ended_by.iter().all(EndedBy::is_known)
@@ -249,6 +252,18 @@ pub struct Bot {
     pub close_code: Option<u16>,
     pub lost: bool,
     pub mistake: Option<String>,
+    #[serde(flatten)]
+    pub unknown: Unknown,
+}
+
+/// The part of a queue or a park slot in a call.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Queue {
+    pub name: String,
+    pub wait_ms: u64,
+    pub agent: Option<String>,
+    pub outcome: String,
     #[serde(flatten)]
     pub unknown: Unknown,
 }

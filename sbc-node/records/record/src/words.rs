@@ -62,6 +62,7 @@ words! {
         NotRecorded = "not-recorded",
         RecordingLost = "recording-lost",
         BotLost = "bot-lost",
+        NoAgent = "no-agent",
         InternalError = "internal-error",
     }
 }

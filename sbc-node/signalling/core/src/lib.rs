@@ -25,6 +25,7 @@ mod siprec;
 pub mod stun;
 pub mod transaction;
 
+pub use sbc_queue_types as queues;
 pub use sbc_routing::{
     elsewhere, grounds, guard, net, registrar, routing, rules, servers, stir, timer, user_id, zone,
 };

@@ -46,6 +46,8 @@ impl dyn Script {
             | Event::TakenOver(_)
             | Event::Refused(_)
             | Event::UserSettings { .. }
+            | Event::Queue { .. }
+            | Event::Agent { .. }
             | Event::Recording(_)
             | Event::Drained => {}
         }

@@ -312,6 +312,10 @@ impl Host {
 /// Our address towards a peer inside the process. No socket has it: its messages pass by queues.
 pub const INTERNAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 83, 66, 67)), 5060);
 
+/// The address of the peer that answers the callers of queues and park slots. The core plays it itself.
+pub const WAITING_ROOM: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 83, 66, 68)), 5060);
+
 /// A listening socket of the edge, and the address that we advertise for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {

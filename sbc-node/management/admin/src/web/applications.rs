@@ -21,7 +21,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::fault::{Fault, read};
-use crate::{calls, events, export, history, registrations, users};
+use crate::{calls, events, export, history, queues, registrations, users};
 
 /// The keep-alive interval of an idle event stream.
 const ALIVE_EVERY: Duration = Duration::from_secs(15);
@@ -38,6 +38,8 @@ pub(super) fn routes() -> Router<Arc<Context>> {
         .route("/v1/events", get(events))
         .route("/v1/users/{name}/credentials", post(credentials))
         .route("/v1/users/{name}/waiting", post(waiting))
+        .route("/v1/queues", get(list_queues))
+        .route("/v1/agents/{name}", post(set_agent))
 }
 
 #[derive(Deserialize)]
@@ -226,6 +228,36 @@ async fn waiting(
     let Messages { new, old } = read(&body)?;
     registrations::set_waiting(context, pb::SetWaitingRequest { aor, new, old }).await?;
     Ok(StatusCode::ACCEPTED)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct QueueQuery {
+    name: String,
+    limit: u32,
+}
+
+async fn list_queues(
+    State(context): State<Arc<Context>>,
+    Query(QueueQuery { name, limit }): Query<QueueQuery>,
+) -> Result<Json<pb::ListQueuesReply>, Fault> {
+    Ok(Json(queues::list(context, pb::ListQueuesRequest { name, limit }).await?))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+struct AgentSwitches {
+    logged_in: Option<bool>,
+    paused: Option<bool>,
+}
+
+async fn set_agent(
+    State(context): State<Arc<Context>>,
+    Path(name): Path<String>,
+    body: Bytes,
+) -> Result<Json<pb::AgentInfo>, Fault> {
+    let AgentSwitches { logged_in, paused } = read(&body)?;
+    Ok(Json(queues::set_agent(context, pb::SetAgentRequest { name, logged_in, paused }).await?))
 }
 
 #[derive(Deserialize)]

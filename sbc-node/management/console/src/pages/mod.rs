@@ -20,6 +20,7 @@ pub(crate) mod numbers;
 pub(crate) mod overview;
 mod period;
 pub(crate) mod quality;
+pub(crate) mod queues;
 mod record;
 mod refusal;
 pub(crate) mod registrations;

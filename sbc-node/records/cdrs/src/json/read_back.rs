@@ -164,6 +164,11 @@ prop_compose! {
             (bot.report.dropped_ms, bot.report.mistake) = (40, Some("it is not JSON"));
             Box::new(bot)
         });
+        cdr.billing.queue = cdr.ringing_ms.map(|_| {
+            let outcome = sbc_core::queues::QueueOutcome::Offer;
+            let name: std::sync::Arc<str> = text.as_str().into();
+            Box::new(sbc_core::queues::QueueVisit { agent: Some(name.clone()), queue: name, outcome })
+        });
         cdr.ended_by = ended_by;
         cdr.refused = refused.map(|(cause, limit)| {
             let unusable_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();

@@ -187,7 +187,9 @@ pub fn unheard_sides(record: &CallRecord, stream: &Stream) -> Vec<Side> {
     let unheard: Vec<Side> =
         Side::BOTH.into_iter().filter(|side| stream.sent_by(*side).packets == 0).collect();
     let expected_after_ms = if unheard.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
-    if !record.is_answered() || record.duration_ms < expected_after_ms {
+    // A caller that waits in a queue has nobody to talk to.
+    let has_waited = record.queue.as_ref().is_some_and(|queue| queue.wait_ms > 0);
+    if !record.is_answered() || record.duration_ms < expected_after_ms || has_waited {
         return Vec::new();
     }
     unheard

@@ -64,6 +64,7 @@ fn config(now: Instant) -> Config {
     Config {
         guard: Some(Arc::new(guard)),
         registrar: Some(RegistrarConfig {
+            queues: Arc::default(),
             policy: Arc::new(policy),
             users: Arc::new(users),
             replays: Arc::new(Replays::new(1 << 16)),

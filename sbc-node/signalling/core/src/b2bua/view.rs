@@ -15,10 +15,12 @@ use super::offer_answer::Media;
 use crate::call_id::CallId;
 use crate::contract::RecordingState;
 use crate::ids::ShardHint;
-use crate::media::{Digit, Encryption, Side};
+use crate::media::{Digit, Encryption, Play, Side};
 use crate::net::InterfaceId;
+use crate::queues::QueueOutcome;
 use crate::routing::Trunk;
 use crate::sip::{Message, Method};
+use crate::user_id::UserId;
 
 /// A call, for reading only.
 #[derive(Clone, Copy)]
@@ -72,6 +74,8 @@ pub(crate) enum Order {
         to: Side,
         digit: Digit,
     },
+    /// Side A, which waits in a queue, shall hear this.
+    Play(Play),
     /// The announcement before a refusal is over.
     Refuse,
     /// The call ends by the BYE of this side, which has waited for DTMF.
@@ -178,6 +182,25 @@ impl<'a> CallView<'a> {
         self.exchanges
             .iter()
             .any(|exchange| exchange.to == to && *exchange.request.method() == Method::Info)
+    }
+
+    /// The leg to the queue or park slot in which side A waits. Its user is that queue.
+    pub(crate) fn waiting_room(self) -> Option<&'a Leg> {
+        self.phase.up().map(|up| &up.b).filter(|b| b.trunk.config.is_waiting_room())
+    }
+
+    /// Whether a queue or a park slot has made this call, to an agent or to the parker.
+    pub(crate) fn is_offer(self) -> bool {
+        self.facts
+            .billing()
+            .queue
+            .as_ref()
+            .is_some_and(|visit| visit.outcome == QueueOutcome::Offer)
+    }
+
+    /// The ring group whose members are being called.
+    pub(crate) fn ring_group(self) -> Option<&'a UserId> {
+        self.setup()?.search.redirections.group().filter(|_| !self.is_offer())
     }
 
     /// Whether the SBC is carrying out a transfer for a side.

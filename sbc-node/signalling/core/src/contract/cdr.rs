@@ -6,13 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
+use sbc_queue_types::{QueueOutcome, QueueVisit};
 
 use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
 use crate::grounds::{Grounds, LimitReached};
 use crate::media::{Side, StreamStats};
 use crate::net::{SendError, TlsFault, Transport};
-use crate::routing::RejectCause;
+use crate::routing::{RejectCause, TrunkConfig};
 use crate::script::Vars;
 
 /// The party that ended the call.
@@ -84,6 +85,8 @@ pub enum EndCause {
     RecordingLost,
     /// The connection to a [voice bot](bots.md) was lost, and `on-loss` is not set or has failed.
     BotLost,
+    /// The caller had to leave a [queue](queues.md), and its `fallback` is not set or has failed.
+    NoAgent,
     /// An error in the SBC itself: the log names its place.
     InternalError,
 }
@@ -112,6 +115,7 @@ impl EndCause {
             EndCause::NotRecorded => "the required recording could not begin",
             EndCause::RecordingLost => "the required recording broke off",
             EndCause::BotLost => "the bot was lost",
+            EndCause::NoAgent => "no agent of the queue took the call",
             EndCause::InternalError => "an error in the SBC itself ended the call",
         }
     }
@@ -139,12 +143,38 @@ impl EndCause {
             EndCause::NotRecorded => "not-recorded",
             EndCause::RecordingLost => "recording-lost",
             EndCause::BotLost => "bot-lost",
+            EndCause::NoAgent => "no-agent",
             EndCause::InternalError => "internal-error",
         }
     }
 }
 
 impl Cdr {
+    /// The outcome of the call in its queue or park slot, and the time that it has waited there.
+    pub fn queue(&self) -> Option<(QueueVisit, u64)> {
+        let mut visit = QueueVisit::clone(self.billing.queue.as_ref()?);
+        let is_transferred = self.ended_by == EndedBy::Sbc(EndCause::Transferred);
+        let is_final = match visit.outcome {
+            QueueOutcome::Closed
+            | QueueOutcome::Full
+            | QueueOutcome::Timeout
+            | QueueOutcome::Offer => true,
+            QueueOutcome::Answered | QueueOutcome::Retrieved | QueueOutcome::Returned => {
+                is_transferred
+            }
+            QueueOutcome::Abandoned | QueueOutcome::Other => false,
+        };
+        if !is_final {
+            let has_given_up = self.ended_by == EndedBy::Caller;
+            visit.outcome =
+                if has_given_up { QueueOutcome::Abandoned } else { QueueOutcome::Other };
+            visit.agent = None;
+        }
+        let has_waited = self.b.as_ref().is_some_and(|b| *b.trunk == *TrunkConfig::WAITING_ROOM);
+        let since_ms = self.answered_ms.filter(|_| has_waited);
+        Some((visit, since_ms.map_or(0, |since_ms| self.ended_ms.saturating_sub(since_ms))))
+    }
+
     /// A sentence for operators about who or what ended the call.
     pub fn hangup(&self) -> String {
         let answered = self.answered_ms.is_some();
@@ -405,6 +435,8 @@ pub struct Billing {
     pub takeovers: Vec<u64>,
     /// The targets that the caller was redirected to, best first. Such a call never moves.
     pub contacts: Box<[CdrContact]>,
+    /// The last queue or park slot that the call has come to, or that has made it.
+    pub queue: Option<Box<QueueVisit>>,
 }
 
 /// Whether a call is in the replicated state. This decides which node reports its end.

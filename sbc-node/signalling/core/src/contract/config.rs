@@ -11,6 +11,7 @@ use crate::elsewhere::Elsewhere;
 use crate::guard::{Guard, Overload};
 use crate::ids::HintKey;
 use crate::net::Interface;
+use crate::queues::QueuePlan;
 use crate::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays, UserSettings, Users};
 use crate::routing::Table;
 use crate::rules::Rules;
@@ -75,6 +76,8 @@ pub struct RegistrarConfig {
     /// The trunks with the rules for phones (`users` is set in them), one for each interface on which
     /// phones register.
     pub trunks: Vec<Arc<str>>,
+    /// Ring groups, pickup groups, queues and park slots.
+    pub queues: Arc<QueuePlan>,
 }
 
 impl RegistrarConfig {
@@ -86,6 +89,11 @@ impl RegistrarConfig {
         }
         let changed = self.settings.get(self.users.main_address(aor));
         changed.or_else(|| self.users.owner(aor)?.settings.clone())
+    }
+
+    /// The address by which groups and queues know a user, whichever of its addresses was used.
+    pub fn main_address<'a>(&'a self, user: &'a UserId) -> &'a str {
+        self.users.main_address(self.users.resolve(user.aor()))
     }
 
     /// Whether nobody but the configured users can register.

@@ -23,6 +23,7 @@ use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::presence;
+use crate::queues::{Address, AgentChange, CallReport, QueueOrder, QueueSign};
 use crate::registrar::{
     AorRecord, AorState, AskUser, Device, DirectoryReply, Gone, LocatedContact,
 };
@@ -125,6 +126,10 @@ pub enum Input {
     Join(JoinMessage),
     /// A message of a call pickup, from a shard of any node.
     Pickup(Box<PickupMessage>),
+    /// An order of the dispatcher of queues, for a call of this shard.
+    QueueOrder { call: CallId, order: Box<QueueOrder> },
+    /// A sign of that dispatcher. Goes to every shard.
+    QueueSign(Box<QueueSign>),
     /// Another shard of this node needs a connection to the peer of a trunk; its own has closed.
     FindPeer { from: u32, interface: InterfaceId, host: IpAddr },
     /// The answer to [`Input::FindPeer`]: a connection that another shard has from the peer.
@@ -461,6 +466,10 @@ pub enum Event {
     Registration(crate::registrar::Changed),
     /// A user has changed its settings by a feature code. They are in force on this node already.
     UserSettings { aor: Box<str>, settings: Box<crate::registrar::UserSettings> },
+    /// The state of a call has changed for the dispatcher of queues.
+    Queue { call: CallId, report: Box<CallReport> },
+    /// An agent has dialled a feature code.
+    Agent { agent: Address, change: AgentChange },
     /// Probes found that a peer of a trunk went up or down.
     Peer {
         trunk: Arc<str>,

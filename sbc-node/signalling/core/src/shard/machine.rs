@@ -15,7 +15,7 @@ use super::received::Received;
 use super::register_replies::{self, Commit};
 use super::stateless_register::{self, StatelessRegister};
 use super::stun_pings::StunPings;
-use super::{Prober, Registrant};
+use super::{Prober, Registrant, waiting_room};
 use crate::b2bua::served;
 use crate::b2bua::{
     CacheStats, CallSummary, CallTable, CallViews, ClientResult, Control, Cx, Dial, Env,
@@ -261,6 +261,8 @@ impl Core {
                     crate::b2bua::dialog_lookup::found(&mut cx, id, found.map(|found| *found));
                 resume(&mut cx, &mut self.calls, waited);
             }
+            Input::QueueOrder { call, order } => self.calls.queue_order(&mut cx, call, &order),
+            Input::QueueSign(sign) => served::take_sign(&mut cx, &sign),
             Input::Pickup(message) => self.calls.pickup_message(&mut cx, *message),
             Input::Join(message) => self.calls.join_message(&mut cx, message),
             Input::Withdraw(caller) => self.calls.withdraw(&mut cx, caller),
@@ -346,14 +348,20 @@ impl Core {
     pub fn poll(&mut self) -> Option<Output> {
         // Checked one by one, because an `Output` is large and would otherwise be moved several
         // times.
-        if self.env.txn.has_output() {
+        while self.env.txn.has_output() {
             let sent = self.env.txn.poll_output()?;
             if self.env.wiretap.is_on()
                 && let Ok(message) = sip::parse(sent.data.clone(), &Limits::NONE)
             {
                 tap(&mut self.env, self.now, Direction::Sent, sent.dest, &message);
             }
-            return Some(Output::Transmit(sent));
+            let Some(flow) = waiting_room::flow_of(&sent) else {
+                return Some(Output::Transmit(sent));
+            };
+            if let Some(response) = waiting_room::respond(flow, sent.data) {
+                let shard = self.env.node.shard();
+                return Some(Output::Shard { shard, input: Box::new(response) });
+            }
         }
         // The history expects the messages of a call before its CDR.
         if self.env.wiretap.is_on()

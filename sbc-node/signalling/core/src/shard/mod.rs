@@ -18,6 +18,7 @@ mod stun_pings;
 #[cfg(test)]
 mod tests;
 mod users;
+mod waiting_room;
 
 pub use internal_peers::InternalCall;
 pub use machine::Core;

@@ -99,6 +99,7 @@ fn registrar(parties: &[Party]) -> Option<RegistrarConfig> {
     };
     policy.codes.pickup = Some(PICKUP_CODE.into());
     Some(RegistrarConfig {
+        queues: Arc::default(),
         policy: Arc::new(policy),
         users: Arc::default(),
         replays: Arc::new(Replays::new(64)),

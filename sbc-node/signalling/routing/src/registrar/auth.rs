@@ -52,6 +52,8 @@ pub struct Users {
     /// The domain of each alias that is a number or a block of numbers; `None` if several domains have
     /// it.
     numbers: HashMap<Box<str>, Option<Box<str>>>,
+    /// The number of entries that are ring groups, queues or park slots.
+    services: usize,
 }
 
 /// Longest number that can be in a block. E.164 allows 15 digits, PBXs add some of their own.
@@ -73,6 +75,14 @@ impl Users {
         }
         self.by_name.insert(name.into(), user);
         true
+    }
+
+    /// Adds a ring group, a queue or a park slot, which is called like a user; false if the name is taken.
+    pub fn insert_service(&mut self, name: &str, aor: &str, caller_id: Option<Box<str>>) -> bool {
+        let user = User { aors: vec![aor.into()], caller_id, ..User::default() };
+        let is_new = !self.has(aor) && !self.aliases.contains_key(aor) && self.insert(name, user);
+        self.services += usize::from(is_new);
+        is_new
     }
 
     /// Gives a user other secrets; adds the user if it is new.
@@ -125,8 +135,9 @@ impl Users {
         self.by_name.get(name)
     }
 
+    /// Whether there is no user with a phone.
     pub fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.by_name.len() == self.services
     }
 
     /// Every user with its name, in no particular order.

@@ -6,6 +6,7 @@
 //! *61*NUMBER*15#   … not answered in 15 s   #61#
 //! *26#             do not disturb           #26#
 //! *8               pick up any call         **10  pick up the call of user 10
+//! *45#             log in as an agent       #45#  log out; *45*10 changes between the two for agent 10
 //! ```
 
 use std::time::Duration;
@@ -20,6 +21,8 @@ pub struct FeatureCodes {
     pub no_answer: Option<Box<str>>,
     pub offline: Option<Box<str>>,
     pub do_not_disturb: Option<Box<str>>,
+    pub agent_login: Option<Box<str>>,
+    pub agent_pause: Option<Box<str>>,
     /// The whole text that picks up any call, with its `*`.
     pub pickup: Option<Box<str>>,
     /// The text before the name of the user whose call is picked up.
@@ -32,6 +35,21 @@ pub enum PickupCode<'a> {
     Any,
     /// That of the user with this name or alias.
     Of(&'a str),
+}
+
+/// A switch of an agent of queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentSwitch {
+    Login,
+    Pause,
+}
+
+/// A dialled code for an [`AgentSwitch`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentCode<'a> {
+    Set(bool),
+    /// The BLF key of the agent with this name. It changes the switch, and shows it.
+    Key(&'a str),
 }
 
 /// The change that a dialled code asks for.
@@ -63,6 +81,32 @@ impl FeatureCodes {
         let name = dialled.strip_prefix(self.directed_pickup.as_deref()?)?;
         // `**21*NUMBER#` is a forwarding.
         (!name.is_empty() && !name.contains(['*', '#', '@'])).then_some(PickupCode::Of(name))
+    }
+
+    /// The switch of an agent that a dialled text names; `None` if it is not such a code.
+    pub fn read_agent<'a>(&self, dialled: &'a str) -> Option<(AgentSwitch, AgentCode<'a>)> {
+        let text = dialled.strip_suffix('#').unwrap_or(dialled);
+        let (digits, code) = match text.split_at_checked(1)? {
+            ("#", digits) => (digits, AgentCode::Set(false)),
+            ("*", rest) => match rest.split_once('*') {
+                Some((digits, name)) => (digits, AgentCode::Key(name)),
+                None => (rest, AgentCode::Set(true)),
+            },
+            (_, _) => return None,
+        };
+        let (switch, _) = self.agent_switches().find(|(_, own)| *own == digits)?;
+        Some((switch, code))
+    }
+
+    /// The user parts of the addresses of an agent's BLF keys.
+    pub fn agent_keys(&self, name: &str) -> impl Iterator<Item = String> {
+        self.agent_switches().map(move |(_, digits)| format!("*{digits}*{name}"))
+    }
+
+    fn agent_switches(&self) -> impl Iterator<Item = (AgentSwitch, &str)> {
+        let all =
+            [(AgentSwitch::Login, &self.agent_login), (AgentSwitch::Pause, &self.agent_pause)];
+        all.into_iter().filter_map(|(switch, digits)| Some((switch, digits.as_deref()?)))
     }
 
     /// The change that a dialled text asks for; `None` if it is not a code.
@@ -148,6 +192,8 @@ mod tests {
             no_answer: code("61"),
             offline: None,
             do_not_disturb: code("26"),
+            agent_login: code("45"),
+            agent_pause: None,
             pickup: code("*8"),
             directed_pickup: code("**"),
         }
@@ -156,6 +202,20 @@ mod tests {
     fn forward(when: Option<Unreached>, to: Option<&str>, seconds: Option<u64>) -> Option<Wish> {
         let ring = seconds.map(Duration::from_secs);
         Some(Wish::Forward { when, to: to.map(Into::into), ring })
+    }
+
+    #[test]
+    fn an_agent_sets_a_switch_or_presses_its_key() {
+        for (dialled, code) in [
+            ("*45#", Some(AgentCode::Set(true))),
+            ("#45", Some(AgentCode::Set(false))),
+            ("*45*101", Some(AgentCode::Key("101"))),
+            ("*46#", None),
+            ("45", None),
+            ("ä45", None),
+        ] {
+            assert_eq!(codes().read_agent(dialled), code.map(|code| (AgentSwitch::Login, code)));
+        }
     }
 
     #[test]

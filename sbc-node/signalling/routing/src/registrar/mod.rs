@@ -34,7 +34,7 @@ pub use binding::{
     AorRecord, AorState, BindingRecord, Gone, LocatedContact, Reach, ReplicatedBinding, contact_key,
 };
 pub use ephemeral::Ephemeral;
-pub use feature_codes::{FeatureCodes, PickupCode, Wish};
+pub use feature_codes::{AgentCode, AgentSwitch, FeatureCodes, PickupCode, Wish};
 pub use flows::{FlowKey, Flows};
 pub use gruu::{Device, GruuKey, Invalid};
 pub use nat::{add_rport, is_natted, lacks_rport};

@@ -222,8 +222,28 @@ pub struct Plan {
     /// Counts the calls of the group, also if it has no limits.
     gate: Arc<Gate>,
     group_limits: CallLimits,
+    /// These take the place of the two fields above for the trunks that came from other plans.
+    joined_groups: Vec<(TrunkId, Arc<Gate>, CallLimits)>,
     /// `max-trunks` may have kept usable trunks out of the targets.
     is_capped: bool,
+}
+
+impl Plan {
+    /// Lets the first target of another plan ring together with the first ones of this plan. All further
+    /// targets are dropped.
+    pub fn ring_with(&mut self, other: Plan) {
+        let together = self.targets.iter().skip(1).take_while(|hop| hop.together).count();
+        self.targets.truncate(1 + together);
+        let Some(hop) = other.targets.into_iter().next() else { return };
+        self.joined_groups.push((hop.trunk.id, other.gate, other.group_limits));
+        self.targets.push(Hop { together: !self.targets.is_empty(), ..hop });
+    }
+
+    /// The gate and the limits of the group in which a target counts.
+    fn group_of(&self, hop: &Hop) -> (&Arc<Gate>, &CallLimits) {
+        let joined = self.joined_groups.iter().find(|(trunk, ..)| *trunk == hop.trunk.id);
+        joined.map_or((&self.gate, &self.group_limits), |(_, gate, limits)| (gate, limits))
+    }
 }
 
 /// The fallback of a number in the table of numbers.

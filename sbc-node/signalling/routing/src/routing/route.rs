@@ -24,7 +24,7 @@ pub enum UserMatch {
 }
 
 impl UserMatch {
-    fn holds(&self, user: &str) -> bool {
+    pub fn holds(&self, user: &str) -> bool {
         match self {
             UserMatch::Prefix(prefixes) => prefixes.iter().any(|p| user.starts_with(&**p)),
             UserMatch::Regex(regex) => regex.is_match(user),

@@ -633,6 +633,11 @@ impl Table {
         self.emergency.is(user)
     }
 
+    /// The time zone of routes and opening hours.
+    pub fn zone(&self) -> &Zone {
+        &self.zone
+    }
+
     /// A time as rate limits use it: nanoseconds since the table's epoch.
     pub fn ns(&self, now: Instant) -> u64 {
         u64::try_from(now.saturating_duration_since(self.epoch).as_nanos()).unwrap_or(u64::MAX)

@@ -22,7 +22,7 @@ use super::quality::Quality;
 use super::rates::{Deck, Price};
 use super::recording::RecordPolicy;
 use super::registration::{Account, RegisterConfig, Registration};
-use crate::net::{InterfaceId, ResolveQuery, Transport};
+use crate::net::{InterfaceId, ResolveQuery, Transport, WAITING_ROOM};
 use crate::stir::Attestation;
 
 /// Identifies a trunk while the process runs: a trunk keeps its id across reloads, by name.
@@ -226,6 +226,27 @@ impl TrunkConfig {
         }
         let literal = self.peers.iter().filter_map(Peer::ip);
         literal.map(|ip| Source { net: Cidr::host(ip), transport: None, port: None }).collect()
+    }
+
+    /// The name of the trunk of [`WAITING_ROOM`]. No trunk of a file can have it.
+    pub const WAITING_ROOM: &str = "(queues)";
+
+    /// The trunk of [`WAITING_ROOM`], on the internal interface.
+    pub fn waiting_room(interface: InterfaceId) -> TrunkConfig {
+        let host = WAITING_ROOM.ip().to_string().into();
+        let peer = Peer { host, port: Some(WAITING_ROOM.port()), transport: Some(Transport::Udp) };
+        TrunkConfig {
+            peers: vec![peer],
+            outbound_only: true,
+            media_security: Some(MediaSecurity::Plain),
+            latch: Latch::Off,
+            early_offer: true,
+            ..TrunkConfig::new(TrunkConfig::WAITING_ROOM, interface)
+        }
+    }
+
+    pub fn is_waiting_room(&self) -> bool {
+        *self.name == *TrunkConfig::WAITING_ROOM
     }
 
     /// Gives the trunk the peer and the media of the gateway to bots, which takes only `codec`.

@@ -14,6 +14,8 @@ pub(super) const MESSAGES: &[&str] = &[
     "IssueCredentialsReply",
     "SearchCallsReply",
     "NodeEvent",
+    "ListQueuesReply",
+    "AgentInfo",
 ];
 
 const ACTIONS: &[&str] = &[
@@ -36,7 +38,7 @@ const ACTIONS: &[&str] = &[
 const JSON: &str = "application/json";
 
 pub(super) fn operations() -> Vec<Operation> {
-    [calls(), users(), past()].into_iter().flatten().collect()
+    [calls(), users(), queues(), past()].into_iter().flatten().collect()
 }
 
 fn calls() -> Vec<Operation> {
@@ -116,6 +118,24 @@ fn users() -> Vec<Operation> {
         of_user("setWaiting", "POST /v1/users/{name}/waiting", "Set the user's MWI")
             .body_of(JSON, object(&[], json!({ "new": whole(u32::MAX), "old": whole(u32::MAX) })))
             .reply_of(202, None),
+    ]
+}
+
+fn queues() -> Vec<Operation> {
+    let switch = json!({ "type": ["boolean", "null"] });
+    vec![
+        Operation::new(
+            "listQueues",
+            "GET /v1/queues",
+            "The queues, agents and park slots of the cluster",
+        )
+        .query("name", string(), "Only this queue or slot.")
+        .query("limit", whole(u32::MAX), "The most callers of each queue.")
+        .reply(200, reference("ListQueuesReply")),
+        Operation::new("setAgent", "POST /v1/agents/{name}", "Log an agent in or out, or pause it")
+            .segment("name", string(), "The agent.")
+            .body_of(JSON, object(&[], json!({ "logged-in": switch, "paused": switch })))
+            .reply(200, reference("AgentInfo")),
     ]
 }
 

@@ -64,6 +64,10 @@ fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static st
             format!("After {lasted}, the call reached the longest time that is allowed."),
             "`max-duration` of its trunks sets it, unless a script or an application has set another.",
         ),
+        EndCause::NoAgent => (
+            format!("After {lasted}, no agent had taken the call, and it had to leave its queue."),
+            "`sbcctl queues agents` shows who is logged in. `fallback` of the queue sends such callers on.",
+        ),
         EndCause::Shutdown => (
             format!("Node {node} was stopped during the call."),
             "Drain a node before you stop it: `sbcctl node drain --wait`.",

@@ -13,6 +13,7 @@ use crate::contract::{
     ReplicatedCall, ReplicatedFailure, ReplicatedSetup, TAKEOVERS_MAX, Written,
 };
 use crate::media::Side;
+use crate::queues::QueueVisit;
 use crate::redact;
 use crate::script::Vars;
 use crate::sip::reason_phrase;
@@ -134,6 +135,11 @@ impl Facts {
         self.ended_by.filter(|_| self.written != Written::Never)
     }
 
+    /// `None` while the call goes on, and after it has left for another node.
+    pub(crate) fn ended_by(&self) -> Option<EndedBy> {
+        self.ended_by
+    }
+
     /// A route has refused the call before any target was tried.
     pub(crate) fn refused(&mut self, route: Arc<str>, refused: Option<Box<Refused>>) {
         self.billing.route = route;
@@ -164,6 +170,11 @@ impl Facts {
     /// Only the first user that is called counts.
     pub(crate) fn user_called(&mut self, user: &UserId) {
         self.billing.called_user.get_or_insert_with(|| user.into());
+    }
+
+    /// The call has come to a queue or a park slot, or something has happened to it there.
+    pub(crate) fn queued(&mut self, visit: QueueVisit) {
+        self.billing.queue = Some(Box::new(visit));
     }
 
     /// A target has got no INVITE.

@@ -15,6 +15,8 @@ pub enum Obstacle {
     NoMajority,
     #[error("the media of the call does not pass the SBC")]
     Unanchored,
+    #[error("that side is a queue or a park slot: only its caller can be connected")]
+    Waiting,
     #[error("the target is neither a number nor a SIP URI")]
     Target,
     #[error(

@@ -1,6 +1,7 @@
 //! The search for the targets of a call: its plan, its redirections, and the contacts left to try.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -97,6 +98,27 @@ pub(crate) struct Redirections {
     pub(crate) caller: Option<CallerId>,
     /// Counts the call while a user forwards it to another network.
     pub(crate) forwarding: Option<Forwarding>,
+    /// The number of members that ring groups have added to the call.
+    pub(crate) members: usize,
+    /// Set while the targets are members of a ring group, or an agent: the time for which they ring.
+    pub(crate) member_ring: Option<Duration>,
+    /// The targets of members that wait for the others with which they ring.
+    pub(crate) gathered: Option<Box<Plan>>,
+}
+
+impl Redirections {
+    /// The ring group or queue whose members are the targets.
+    pub(crate) fn group(&self) -> Option<&UserId> {
+        self.member_ring.and(self.forwarder.as_ref()?.user.as_ref())
+    }
+}
+
+/// The way in which a member of a ring group, an agent or a parker is called.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Member {
+    pub(crate) ring: Duration,
+    /// It rings together with the contact before it.
+    pub(crate) is_together: bool,
 }
 
 #[derive(Debug)]
@@ -160,6 +182,7 @@ pub(crate) struct Contact {
     pub(crate) referred: bool,
     /// The number whose fallback the contact is. It stands for a user when rounds of a loop are counted.
     pub(crate) fallback_of: Option<UserId>,
+    pub(crate) member: Option<Member>,
     pub(crate) clearance: Clearance,
     pub(crate) forwarder: Option<Forwarder>,
     /// The parties that have diverted the call, including this redirection.
@@ -168,9 +191,16 @@ pub(crate) struct Contact {
 
 impl Contact {
     pub(crate) fn new(uri: Box<str>, from: Arc<Trunk>, forwarder: Option<Forwarder>) -> Contact {
-        let clearance = Clearance::New;
-        let diverted = SmallVec::new();
-        Contact { uri, from, referred: false, fallback_of: None, clearance, forwarder, diverted }
+        Contact {
+            uri,
+            from,
+            referred: false,
+            fallback_of: None,
+            member: None,
+            clearance: Clearance::New,
+            forwarder,
+            diverted: SmallVec::new(),
+        }
     }
 }
 

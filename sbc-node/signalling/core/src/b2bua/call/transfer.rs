@@ -6,11 +6,12 @@ use bytes::Bytes;
 
 use super::key::CallKey;
 use super::leg::Leg;
-use super::redirections::Diverted;
+use super::redirections::{Diverted, Member};
 use crate::contract::{DialogName, Replaced, StoreId};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::Flow;
+use crate::queues::QueueVisit;
 use crate::routing::Trunk;
 use crate::sip::Message;
 use crate::transaction::ServerId;
@@ -187,6 +188,18 @@ pub(crate) struct Begin {
     pub(crate) replaced: Option<Replaced>,
     pub(crate) server: ServerId,
     pub(crate) flow: Flow,
+    pub(crate) target: TargetKind,
+}
+
+/// The party that a [`Begin`] is for.
+#[derive(Debug)]
+pub(crate) enum TargetKind {
+    /// Any party, by its routes and settings.
+    Dialled,
+    /// An agent of a queue, or the user who has parked the call.
+    Member(Member, Box<QueueVisit>),
+    /// Nobody is called, because a phone has dialled the slot of the parked call.
+    Picker,
 }
 
 /// A REFER that was passed to the other side.

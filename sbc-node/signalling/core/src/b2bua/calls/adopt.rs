@@ -21,6 +21,7 @@ use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::restore::side::{age_step, restore_dialog, restore_transfers, restored_identity};
 use crate::b2bua::restore::{group_here, knows_our_contact, renew_sdp, restored_leg};
+use crate::b2bua::served::queues;
 use crate::b2bua::setup::invite;
 use crate::b2bua::setup::progress::keep_tag;
 use crate::b2bua::takeover::early::{ParsedRecord, restored_setup};
@@ -186,6 +187,7 @@ impl CallTable {
         };
         let key = self.insert(cx, record.id, |cx, key| restored_call(cx, key, record, a, b));
         let Some(key) = key else { return };
+        queues::adopted(cx, record.id);
         if obstacle.is_none() {
             let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.started_ms));
             self.answered_elsewhere.note(cx.now, &record.a.dialog, age);

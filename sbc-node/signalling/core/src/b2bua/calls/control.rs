@@ -44,15 +44,24 @@ impl CallTable {
 }
 
 impl Call {
-    fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
+    pub(super) fn may_be_controlled(&self, cx: &Cx<'_>) -> Result<(), Obstacle> {
         if self.phase.up().is_none() || self.media.holds_bye() {
             return Err(Obstacle::NotUp);
         }
         if cx.env.node.lacks_majority {
             return Err(Obstacle::NoMajority);
         }
-        let is_busy =
-            self.bridge().is_in_transfer() || self.bridge().pending_offer(Side::A, true).is_some();
+        Ok(())
+    }
+
+    /// Whether a transfer or an offer is under way.
+    pub(super) fn is_changing(&mut self) -> bool {
+        self.bridge().is_in_transfer() || self.bridge().pending_offer(Side::A, true).is_some()
+    }
+
+    fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
+        self.may_be_controlled(cx)?;
+        let is_busy = self.is_changing();
         match control {
             Control::Prompt(..) if !self.media.is_open() => Err(Obstacle::Unanchored),
             Control::Prompt(side, prompt) => {

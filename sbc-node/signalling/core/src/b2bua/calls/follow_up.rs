@@ -16,7 +16,7 @@ use crate::b2bua::in_dialog::commit;
 use crate::b2bua::message::dtmf_relay;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::recording::UNAVAILABLE;
-use crate::b2bua::served::blf;
+use crate::b2bua::served::{blf, queues};
 use crate::b2bua::view::Order;
 use crate::contract::{EndCause, EndedBy, Record};
 use crate::invite_dialog::{DialogDue, earlier};
@@ -84,6 +84,10 @@ impl Call {
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
+        if let Some(order) = queues::sound(cx, self.view()) {
+            self.obey(cx, [order]);
+        }
+        queues::update(cx, self.view());
         last_record::release_if_done(&mut self.bridge(), cx);
 
         if self.bridge().replicator().needs_write(cx, hasher) {
@@ -243,6 +247,7 @@ impl Call {
                         cx.env.stats.digits_dropped += 1;
                     }
                 }
+                Order::Play(play) => self.play(cx, play),
                 Order::Refuse => self.announced(cx),
                 Order::HangUp { side, bye, at_ms } => {
                     self.facts.hung_up(at_ms);

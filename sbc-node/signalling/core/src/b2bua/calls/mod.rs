@@ -15,6 +15,7 @@ mod follow_up;
 mod hand_over;
 mod join;
 mod pickup;
+mod queues;
 mod reports;
 mod roaming;
 mod transfer;

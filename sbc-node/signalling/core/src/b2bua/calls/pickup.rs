@@ -18,15 +18,15 @@ use bytes::Bytes;
 use super::CallTable;
 use super::call::Call;
 use super::dialling::conclude;
-use crate::b2bua::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer};
+use crate::b2bua::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer, Step, Taker};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{body, identity, wire};
 use crate::b2bua::offer_answer::pickup::Offers;
 use crate::b2bua::setup::answered::write_supported;
 use crate::b2bua::setup::pickup;
-use crate::b2bua::view::{CallView, CallViews};
-use crate::b2bua::waiting::ringing::{longest_ringing, ringing_fork};
+use crate::b2bua::view::CallView;
+use crate::b2bua::waiting::ringing::{longest_ringing, parked_in, ringing_fork};
 use crate::contract::{
     EndCause, EndedBy, PickupClaim, PickupMessage, PickupStep, ResolveId, ShardAddress,
 };
@@ -35,6 +35,7 @@ use crate::net::Flow;
 use crate::sip::value::FromValue;
 use crate::sip::{self, HeaderName, Message, NameAddr};
 use crate::transaction::reply_route;
+use crate::user_id::UserId;
 
 impl CallTable {
     /// A message of a pickup, from the picker's shard or for it.
@@ -48,10 +49,7 @@ impl CallTable {
             }
             PickupStep::Found(call) => pickup::found(cx, id, from, call),
             PickupStep::Claim(claim) => {
-                let result = self.key_of(claim.call).and_then(|key| {
-                    self.with(cx, key, |call, cx| connect(call, cx, (from, id), &claim))
-                });
-                if let Err(status) = result.unwrap_or(Err(PickupStep::GONE)) {
+                if let Err(status) = self.claim(cx, (from, id), &claim) {
                     cx.send_pickup(from, id, PickupStep::Refusal(status));
                 }
             }
@@ -64,6 +62,30 @@ impl CallTable {
         }
     }
 
+    /// Connects a picker with the call that rings, or that is parked.
+    fn claim(
+        &mut self,
+        cx: &mut Cx<'_>,
+        reply_to: (ShardAddress, ResolveId),
+        claim: &PickupClaim,
+    ) -> Result<(), u16> {
+        let call = self.find(claim.call).ok_or(PickupStep::GONE)?;
+        let mut key = call.key;
+        let parked = parked_in(cx, call, &claim.query).and_then(|slot| parked_name(call, slot));
+        let is_parked = parked.is_some();
+        let ringing = || Some(ringing_fork(cx, call, &claim.query)?.leg.dialog.local.clone());
+        let caller = parked.or_else(ringing).ok_or(PickupStep::GONE)?;
+        if is_parked {
+            key = self.unpark(cx, key, &claim.query.picker).ok_or(PickupStep::GONE)?;
+        }
+        let result = self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, caller));
+        let result = result.unwrap_or(Err(PickupStep::GONE));
+        if is_parked && result.is_err() {
+            self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
+        }
+        result
+    }
+
     /// Goes on with the pickups that have waited long enough for other shards.
     pub(crate) fn resume_pickups(&mut self, cx: &mut Cx<'_>) {
         while let Some(candidate) = pickup::overdue(cx) {
@@ -74,6 +96,17 @@ impl CallTable {
     }
 }
 
+/// The name of a parked caller as its slot has got it, but in the slot's domain.
+fn parked_name(call: CallView<'_>, slot: &UserId) -> Option<Arc<str>> {
+    let shown = &call.waiting_room()?.dialog.local;
+    let name = NameAddr::from_value(shown).ok()?;
+    let Some(user) = name.uri().ok()?.user().filter(|_| !identity::is_nobody(&name)) else {
+        return Some(shown.clone());
+    };
+    let uri = format!("sip:{user}@{}", slot.domain());
+    Some(NameAddr::new(name.display_raw, &uri, "").to_string().into())
+}
+
 /// The phone that picks up a call.
 struct Picker {
     /// Its INVITE as it came, and after the rules of its trunk.
@@ -82,7 +115,7 @@ struct Picker {
     leg: Leg,
 }
 
-/// Answers a call by the picker.
+/// Answers a call by the picker. `caller` is the name that the picker is shown.
 ///
 /// # Errors
 /// The status for the picker. The call rings on, unless the relay fails after its phones were
@@ -92,9 +125,8 @@ fn connect(
     cx: &mut Cx<'_>,
     reply_to: (ShardAddress, ResolveId),
     claim: &PickupClaim,
+    caller: Arc<str>,
 ) -> Result<(), u16> {
-    let ringing = ringing_fork(cx, call.view(), &claim.query).ok_or(PickupStep::GONE)?;
-    let caller = ringing.leg.dialog.local.clone();
     let mut picker = Picker::new(cx, call.view(), claim, caller).ok_or(503u16)?;
     let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
     plan.check(cx).map_err(|failure| failure.status)?;

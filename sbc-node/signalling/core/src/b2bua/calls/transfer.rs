@@ -10,7 +10,7 @@ use super::call::Call;
 use crate::b2bua::call::{
     Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Forwarder,
     JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker,
-    TransferTarget,
+    TargetKind, TransferTarget,
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -60,6 +60,7 @@ fn end_target(call: &mut Call, cx: &mut Cx<'_>) {
 impl Call {
     /// The call to the target failed: the transferring side may try something else.
     pub(super) fn transfer_failed(&mut self, cx: &mut Cx<'_>, status: u16) {
+        self.party_missed(cx, status);
         self.bridge().notify_progress(cx, status);
         let Some(transfer) = self.phase.transfer_mut() else { return };
         transfer.target = TransferTarget::None;
@@ -273,7 +274,9 @@ impl CallTable {
 
     fn call_target(&mut self, cx: &mut Cx<'_>, begin: Begin) {
         let by = begin.by;
-        if cx.env.node.is_draining || self.len() >= cx.env.config.calls.max_calls {
+        let is_closed = cx.env.node.is_draining || self.len() >= cx.env.config.calls.max_calls;
+        // A node that drains, or that is full of callers who wait, must still serve them.
+        if is_closed && self.get(by).is_none_or(|call| call.waiting_room().is_none()) {
             self.with(cx, by, |call, cx| call.transfer_failed(cx, 503));
             return;
         }
@@ -307,8 +310,24 @@ impl CallTable {
 /// The call to a transfer target. Until the target answers, its leg A is only a copy of the leg that
 /// will be connected.
 fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
-    let Begin { by, hint, leg, trunk, user, mut invite, transferor, replaced, server, flow } =
-        begin;
+    let Begin {
+        by,
+        hint,
+        leg,
+        trunk,
+        user,
+        mut invite,
+        transferor,
+        replaced,
+        server,
+        flow,
+        target,
+    } = begin;
+    let is_for_picker = matches!(target, TargetKind::Picker);
+    let (member, queue) = match target {
+        TargetKind::Member(member, visit) => (Some(member), Some(visit)),
+        TargetKind::Dialled | TargetKind::Picker => (None, None),
+    };
     let a_tag: Arc<str> = cx.ids().tag(hint).as_str().into();
     cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);
     cx.env.stats.attempts += 1;
@@ -317,6 +336,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     let billing = Billing {
         user: forwarder.user.as_ref().map(Into::into),
         transfer_of: Some(by.id),
+        queue,
         ..Billing::default()
     };
     let facts = Facts::new(cx.unix_ms(), dialled.clone(), billing);
@@ -335,8 +355,10 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
         received: named.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())
     };
-    setup.search.redirections = Redirections::referred(dialled, forwarder);
-    if replaced.as_ref().is_some_and(|replaced| replaced.ringing.is_some()) {
+    setup.search.redirections = Redirections::referred(dialled, forwarder, member);
+    if is_for_picker {
+        setup.stage = Stage::Trying(Box::default());
+    } else if replaced.as_ref().is_some_and(|replaced| replaced.ringing.is_some()) {
         setup.stage = Stage::Paused(cx.arm(cx.now + PAUSE, key, CallTimer::Pause));
     } else {
         setup.replaced = replaced;

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::held_registers::HeldRegisters;
 use super::push::Push;
+use super::queues::Queues;
 use super::registers::Cache;
 use crate::call_id::CallId;
 use crate::presence::{Presence, UserCall};
@@ -25,6 +26,7 @@ pub(crate) struct Users {
     pub(crate) deliveries: HashMap<u64, PendingDelivery>,
     pub(crate) blf: HashMap<CallId, BlfState>,
     pub(crate) push: Push,
+    pub(crate) queues: Queues,
 }
 
 /// A stored message on its way to one phone.
@@ -43,6 +45,7 @@ impl Users {
             && self.held_registers.is_empty()
             && self.deliveries.is_empty()
             && self.blf.is_empty()
+            && self.queues.calls.is_empty()
             && !self.push.has_sleepers()
     }
 }

@@ -14,13 +14,14 @@ use crate::b2bua::message::refer_to;
 use crate::b2bua::message::refer_to::{escape, named, referred_by};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::setup::clearance::barring;
+use crate::b2bua::setup::pickup::slot_of;
 use crate::b2bua::setup::redirect::is_ours;
 use crate::b2bua::view::CallViews;
 use crate::b2bua::waiting::replaces::find_anywhere;
 use crate::contract::{DialogName, Replaced};
 use crate::media::Side;
 use crate::registrar::is_public_number;
-use crate::routing::{Transfers, Trunk};
+use crate::routing::{Transfers, Trunk, TrunkConfig};
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef};
 use crate::transaction::ServerId;
@@ -98,6 +99,18 @@ impl Referral {
         named.unwrap_or(refer_to)
     }
 
+    /// Whether the target is a park slot, or a call that waits in a queue. The transferee's own INVITE
+    /// would empty the slot, and the waiting room replaces no call.
+    fn is_into_waiting_room(&self, cx: &Cx<'_>, by: &Originator, refer_to: UriRef<'_>) -> bool {
+        match self {
+            Referral::Blind => slot_of(cx, by, refer_to).is_some(),
+            Referral::Attended(Replaced { near, .. }) => {
+                near.as_ref().is_some_and(|(trunk, _)| **trunk == *TrunkConfig::WAITING_ROOM)
+            }
+            Referral::Ringing(_) | Referral::Unknown => false,
+        }
+    }
+
     /// The value of Replaces in a REFER that is passed on to the trunk `to`.
     fn replaces(&self, to: &Trunk) -> Option<String> {
         let (_, dialog) = match self {
@@ -135,6 +148,10 @@ impl Bridge<'_> {
         let referrer = Originator::of_leg(cx, from);
         let referral = referrer.confine(cx, referral);
         match from.trunk.config.transfers {
+            // A queue cannot be transferred to anybody.
+            _ if to.trunk.config.is_waiting_room() => {
+                return self.answer(cx, side, &pending, 403, &[]);
+            }
             Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),
             Transfers::CarryOut => return self.carry_out(cx, side, &pending, referral),
             // A phone of another tenant would call the target within that tenant, and at that
@@ -148,6 +165,9 @@ impl Bridge<'_> {
         let Some(uri) = value.and_then(|v| v.uri().ok()) else {
             return self.answer(cx, side, &pending, 400, &[]);
         };
+        if referral.is_into_waiting_room(cx, &referrer, uri) {
+            return self.carry_out(cx, side, &pending, referral);
+        }
         // An extension means nothing outside its tenant, so a carrier's call to it could not come back.
         let dialled = referral.target(cx, &from.trunk, uri).user();
         if referrer.tenant(cx).is_some()

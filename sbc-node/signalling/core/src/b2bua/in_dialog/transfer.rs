@@ -30,7 +30,7 @@
 use super::commit;
 use crate::b2bua::call::{
     Begin, CallKey, Claim, Diverted, ExchangeKind, FarCall, Obstacle, Peer, PendingRequest,
-    Referral, Request, Step, Taker, Transfer, TransferTarget,
+    Referral, Request, Step, Taker, TargetKind, Transfer, TransferTarget,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
@@ -38,10 +38,12 @@ use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{hide, wire};
 use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
 use crate::b2bua::parts::Bridge;
+use crate::b2bua::setup::users;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::{Record, Replaced};
 use crate::media::Side;
 use crate::net::Flow;
+use crate::presence::uri_of;
 use crate::routing::HeaderRule;
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, Scheme, UriRef,
@@ -209,6 +211,7 @@ impl Bridge<'_> {
             replaced,
             server: pending.server,
             flow: pending.flow,
+            target: TargetKind::Dialled,
         }))
     }
 
@@ -234,7 +237,37 @@ impl Bridge<'_> {
         stays: Side,
         to: &str,
     ) -> Result<(), Obstacle> {
+        let begin = self.call_to(cx, stays, to)?;
+        self.begin_transfer(
+            cx,
+            Step::Begin(Box::new(begin)),
+            Transfer::new(stays.other(), 0, true),
+        );
+        Ok(())
+    }
+
+    /// Lets the queue or park slot on side B transfer its caller, as a user's phone would.
+    pub(crate) fn connect_waiting(
+        &mut self,
+        cx: &mut Cx<'_>,
+        to: &str,
+        target: TargetKind,
+    ) -> Result<(), Obstacle> {
+        let user = self.view().waiting_room().ok_or(Obstacle::NotUp)?.user.clone();
+        let trunk = users::first_trunk(cx).ok_or(Obstacle::Target)?.clone();
+        let transferor = self.diverting(cx, Side::B);
+        let begin =
+            Begin { trunk, user, transferor, target, ..self.call_to(cx, Side::A, &uri_of(to))? };
+        self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(Side::B, 0, true));
+        Ok(())
+    }
+
+    /// The call from the side that stays to the party `to`.
+    fn call_to(&self, cx: &mut Cx<'_>, stays: Side, to: &str) -> Result<Begin, Obstacle> {
         let leg = self.leg(stays).ok_or(Obstacle::NotUp)?;
+        if leg.trunk.config.is_waiting_room() {
+            return Err(Obstacle::Waiting);
+        }
         let listener = cx.listener(&leg.hop).ok_or(Obstacle::NotUp)?;
         let is_text = |byte: &u8| byte.is_ascii_graphic() && !b"<>\"\\".contains(byte);
         if to.is_empty() || !to.as_bytes().iter().all(is_text) {
@@ -258,7 +291,7 @@ impl Bridge<'_> {
         let local = listener.local;
         let flow = Flow { interface, transport, local, remote: peer.addr, conn: None };
 
-        let begin = Begin {
+        Ok(Begin {
             by: self.key,
             hint: self.hint,
             leg: stand_in(cx, leg, self.leg(by).ok_or(Obstacle::NotUp)?),
@@ -269,9 +302,8 @@ impl Bridge<'_> {
             replaced: None,
             server: ServerId::NONE,
             flow: leg.hop.flow.unwrap_or(flow),
-        };
-        self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(by, 0, true));
-        Ok(())
+            target: TargetKind::Dialled,
+        })
     }
 
     /// Begins a transfer with the `step` that reaches its target.

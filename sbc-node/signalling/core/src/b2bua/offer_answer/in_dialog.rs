@@ -194,7 +194,9 @@ impl Negotiator<'_> {
         let (media, leg, other) = self.sides(side)?;
         // Our revised SDP need not be an answer to the peer's last one.
         let is_refresh = offer.is_some() && offer == leg.sdp.remote() && !is_unanswerable(leg);
-        if !is_refresh {
+        // The waiting room keeps no session from which it could make an offer.
+        let is_for_room = offer.is_none() && other.trunk.config.is_waiting_room();
+        if !is_refresh && !is_for_room {
             if !(media.open && (fax::lacks_t38(leg) || fax::lacks_t38(other))) {
                 return None;
             }

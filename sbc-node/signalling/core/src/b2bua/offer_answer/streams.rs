@@ -238,7 +238,9 @@ pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
 
 /// The writer's address as its SDP states it. With `by_checks`, ICE finds it instead.
 pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> Remote {
-    let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && !by_checks;
+    // The waiting room has no socket, so the relay drops the audio for it.
+    let is_named = !by_checks && !writer.trunk.config.is_waiting_room();
+    let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && is_named;
     // A Contact may name any host. Only one that has exchanged messages with us is the peer's own.
     let own_hosts = [writer.hop.flow.map(|flow| flow.remote.ip()), writer.origin];
     let mut latch = writer.trunk.config.latch;

@@ -71,6 +71,7 @@ fn mark(call: CallView<'_>, mut hasher: impl Hasher) -> u64 {
 fn ringing(cx: &mut Cx<'_>, call: CallView<'_>, blf: &mut BlfState) -> UserCalls {
     let mut now = UserCalls::new();
     let mut rings = None;
+    let mut group = call.ring_group();
     for Invitation { leg, early } in call.invitations() {
         let call_id = &leg.dialog.call_id;
         let known = blf.called.iter().find(|(leg, _)| leg == call_id).map(|(_, aor)| aor.clone());
@@ -85,6 +86,10 @@ fn ringing(cx: &mut Cx<'_>, call: CallView<'_>, blf: &mut BlfState) -> UserCalls
         });
         let Some((fork, tag)) = early else { continue };
         rings.get_or_insert(tag);
+        // The BLF of a ring group shows the first phone that rings, so that its key picks the call up.
+        if let Some(group) = group.take() {
+            now.push((group.into(), seen_from(call.key.id, Side::B, fork, CallPhase::Early)));
+        }
         // Several phones of a user ring for the same call.
         if let Some(aor) = aor.filter(|aor| !now.iter().any(|(user, _)| user == aor)) {
             now.push((aor, seen_from(call.key.id, Side::B, fork, CallPhase::Early)));

@@ -4,6 +4,7 @@
 //! ```text
 //! SUBSCRIBE, PUBLISH, MESSAGE ─▶ requests.rs ─ Serve ─▶ shard of the user ─ Served ─▶ the answer
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
+//! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ the BLF of an agent's key
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
@@ -13,6 +14,7 @@ mod messages;
 mod mwi;
 mod notify;
 mod push;
+pub(super) mod queues;
 mod requests;
 mod roaming;
 
@@ -29,6 +31,7 @@ use crate::sip::Method;
 pub(crate) use due::flush;
 pub(crate) use notify::event;
 pub(crate) use push::{pushed, wake, wake_for_refresh};
+pub(crate) use queues::take_sign;
 pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub(crate) use roaming::phone_arrived;
 
@@ -69,7 +72,9 @@ fn note_settings(cx: &mut Cx<'_>, aor: &str) {
     if !cx.users.presence.as_ref().is_some_and(|presence| presence.is_watched(aor)) {
         return;
     }
-    let is_on = settings_of(cx, aor).is_some_and(|settings| settings.do_not_disturb);
+    // The key of an agent is lit like that of a user who does not want to be disturbed.
+    let is_on = queues::is_key_lit(cx, aor)
+        .unwrap_or_else(|| settings_of(cx, aor).is_some_and(|settings| settings.do_not_disturb));
     if let Some(presence) = &mut cx.users.presence {
         presence.set_do_not_disturb(cx.now, aor, is_on);
     }

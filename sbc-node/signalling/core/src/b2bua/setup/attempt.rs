@@ -95,9 +95,17 @@ impl Dialer<'_> {
         let hop = setup.search.plan.targets.get(attempt.hop)?;
         let target = users::expected(target, attempt.contact.as_ref());
         let target = near(cx, &hop.trunk.config, target, self.account.a.group)?;
-        let user = users::callee(cx, setup.invite(), &setup.search.plan, hop);
+        let is_room = hop.trunk.config.is_waiting_room();
+        let user = if is_room {
+            let called = setup.trying()?.users.iter().find(|called| called.attempt == number);
+            called.map(|queue| queue.user.clone())
+        } else {
+            users::callee(cx, setup.invite(), &setup.search.plan, hop)
+        };
         let (mut dialog, mut route) =
             outgoing_dialog(cx, self.hint, setup.invite(), hop, user.as_ref(), target)?;
+        // Messages for the waiting room do not leave the shard, so they need no TLS.
+        dialog.secure &= !is_room;
         let group = match self.account.a.group {
             0 => cx.listener(&route)?.group,
             group => group,
@@ -209,7 +217,8 @@ impl Dialer<'_> {
             Err(status) => return self.attempt_failed(cx, number, status, None),
         }
         let dest = wire::destination(&leg.hop);
-        let timeout = to.failover.no_answer.into_iter().chain(silence_max).min();
+        let limits = [to.failover.no_answer, silence_max, search.redirections.member_ring];
+        let timeout = limits.into_iter().flatten().min();
         let purpose = Purpose::Invite { call: key, attempt: attempt.number };
         let sent = Sent { method: Method::Invite, branch, dest, data, purpose, timeout: None };
         attempt.timer =
@@ -326,6 +335,15 @@ impl Dialer<'_> {
         let Some(hop) = search.plan.targets.get(attempt.hop) else { return cx.bug(NO_ATTEMPT) };
         attempt.forget(cx);
         attempt.report(cx, self.account.facts, hop, &failure);
+        let is_member = search.redirections.member_ring.is_some();
+        // A member declines only for itself.
+        if is_member && failure.status >= 600 {
+            failure.status = 486;
+        }
+        // Its ring time is not repeated by another trunk.
+        if is_member && matches!(failure.cause, Some(AttemptCause::NoAnswer)) {
+            search.next_hop = search.plan.targets.len();
+        }
         let Failure { status, followed, .. } = failure;
         let fails_over = hop.trunk.config.failover.applies(status);
         trying.hop = attempt.hop;

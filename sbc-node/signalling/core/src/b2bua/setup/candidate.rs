@@ -84,8 +84,8 @@ impl Candidate {
         if let Some(query) = pickup::query(cx, calls, &candidate) {
             return pickup::begin(cx, calls, candidate, query);
         }
-        if let Some(wish) = codes::dialled(cx, &candidate) {
-            return codes::change_settings(cx, candidate, &wish, calls.len());
+        if let Some(code) = codes::dialled(cx, &candidate) {
+            return codes::carry_out(cx, candidate, &code, calls.len());
         }
         candidate.screen(cx, calls.len())
     }

@@ -1,4 +1,4 @@
-//! Feature codes: calls by which a user changes its own settings. The SBC answers them itself and hangs
+//! Feature codes: calls by which a user changes its own settings, or its state as an agent. The SBC answers them itself and hangs
 //! up, so that the phone shows that the code was taken.
 
 use bytes::Bytes;
@@ -12,33 +12,88 @@ use crate::b2bua::message::{body, wire};
 use crate::contract::Event;
 use crate::dialog::Dialog;
 use crate::media::StreamKind;
-use crate::registrar::Wish;
+use crate::queues::{Address, AgentChange};
+use crate::registrar::{AgentCode, AgentSwitch, Wish};
 use crate::routing::Permit;
 use crate::sdp::{Protocol, Sdp};
 use crate::sip::HeaderName;
 
-/// The feature code that a user has dialled.
-pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Wish> {
+/// A feature code that a user has dialled.
+pub(super) enum Code {
+    Settings(Wish),
+    /// Sets a switch of an agent.
+    Agent(AgentSwitch, bool),
+    /// The BLF key for a switch of the agent with this name.
+    AgentKey(AgentSwitch, Box<str>),
+}
+
+pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Code> {
     if !candidate.sender.trunk.config.users || candidate.emergency {
         return None;
     }
     let codes = &cx.env.config.registrar.as_ref()?.policy.codes;
-    codes.read(&candidate.named.request_uri().ok()?.user_decoded())
+    let dialled = candidate.named.request_uri().ok()?.user_decoded();
+    match codes.read_agent(&dialled) {
+        Some((switch, AgentCode::Set(is_on))) => Some(Code::Agent(switch, is_on)),
+        Some((switch, AgentCode::Key(name))) => Some(Code::AgentKey(switch, name.into())),
+        None => codes.read(&dialled).map(Code::Settings),
+    }
 }
 
-/// Changes the settings of the caller. Returns the call that confirms it.
-pub(super) fn change_settings(
+/// Carries out a code. Returns the call that confirms it.
+pub(super) fn carry_out(
     cx: &mut Cx<'_>,
     candidate: Box<Candidate>,
-    wish: &Wish,
+    code: &Code,
     calls: usize,
 ) -> Option<NewCall> {
     let checked = invite::check(cx, &candidate.request.incoming(), &candidate.sender.trunk, calls);
-    if let Err(refuse) = checked.and_then(|()| change(cx, &candidate, wish)) {
+    let done = checked.and_then(|()| match code {
+        Code::Settings(wish) => change(cx, &candidate, wish),
+        Code::Agent(switch, is_on) => {
+            agent_of(cx, &candidate).map(|agent| set_agent(cx, agent, *switch, *is_on))
+        }
+        Code::AgentKey(switch, name) => press_key(cx, &candidate, *switch, name),
+    });
+    if let Err(refuse) = done {
         return candidate.refused(cx, refuse);
     }
     let accepted = Accepted::unrouted(&candidate, Permit::none());
     Some(NewCall { candidate, accepted, service: CallService::Confirm })
+}
+
+/// The caller, if it is an agent and its change can be written.
+fn agent_of(cx: &Cx<'_>, candidate: &Candidate) -> Result<Address, Refuse> {
+    let user = candidate.sender.owner(&candidate.named);
+    let agent = user
+        .as_ref()
+        .zip(cx.env.config.registrar.as_ref())
+        .and_then(|(user, config)| config.queues.agent(config.main_address(user)).cloned());
+    let agent = agent.ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
+    if cx.env.node.lacks_majority { Err(Refuse::new(503, "")) } else { Ok(agent) }
+}
+
+fn press_key(
+    cx: &mut Cx<'_>,
+    candidate: &Candidate,
+    switch: AgentSwitch,
+    name: &str,
+) -> Result<(), Refuse> {
+    let agent = agent_of(cx, candidate)?;
+    if agent.rsplit_once('@').is_none_or(|(own, _)| own != name) {
+        return Err(Refuse::new(403, "Key Of Another Agent"));
+    }
+    let is_on = cx.users.queues.is_on(&agent, switch);
+    set_agent(cx, agent, switch, !is_on);
+    Ok(())
+}
+
+fn set_agent(cx: &mut Cx<'_>, agent: Address, switch: AgentSwitch, is_on: bool) {
+    let change = match switch {
+        AgentSwitch::Login => AgentChange { logged_in: Some(is_on), paused: None },
+        AgentSwitch::Pause => AgentChange { logged_in: None, paused: Some(is_on) },
+    };
+    cx.event(Event::Agent { agent, change });
 }
 
 fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Refuse> {

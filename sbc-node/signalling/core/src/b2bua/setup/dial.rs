@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::invite::Opening;
 use super::users;
 use crate::b2bua::call::{CallKey, ConnectedIdentity, Facts, Leg, Negotiation, Referred, Setup};
-use crate::b2bua::env::{Cx, GroupState, new_call_id};
+use crate::b2bua::env::{Cx, GroupState, new_call_id, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::wire;
@@ -70,6 +70,7 @@ impl Dial {
         let aor = registrar.aor(name, host);
         // Another system may know further users.
         if !UserSettings::is_target(&aor)
+            || queue_plan(cx).is_some_and(|plan| plan.serves(&aor))
             || (registrar.remote().is_none() && !users.is_empty() && !users.has(&aor))
         {
             return Err(NotDialled::UnknownUser);

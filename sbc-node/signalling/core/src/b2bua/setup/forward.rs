@@ -103,11 +103,15 @@ impl Dialer<'_> {
             called.trunk = trunk;
         }
         let called = called.clone();
+        // A member that is away is left out of its group.
+        let is_member = self.setup.search.redirections.member_ring.is_some();
+        let is_away = settings.do_not_disturb || (is_member && settings.always.is_some());
+        let Some(trying) = self.setup.trying_mut() else { return false };
         // If several users ring together, they cover for one another and none of them forwards the
         // call.
         let is_alone = trying.attempts.len() == 1 && trying.users.len() == 1;
         trying.ring = settings.ring();
-        if let Some(to) = &settings.always
+        if let Some(to) = settings.always.as_ref().filter(|_| !is_member)
             && !self.is_from_target(cx, &called, to)
         {
             let followed = is_alone
@@ -116,7 +120,7 @@ impl Dialer<'_> {
             self.end_attempt(cx, number, Failure { followed, ..failure });
             return true;
         }
-        if settings.do_not_disturb {
+        if is_away {
             self.end_attempt(cx, number, Failure::own(486, AttemptCause::DoNotDisturb));
             return true;
         }

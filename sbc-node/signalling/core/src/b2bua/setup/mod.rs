@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
-//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs`, `roaming.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs`, `groups.rs`, `roaming.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `waking.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
@@ -22,6 +22,7 @@ mod end;
 pub(crate) mod failure;
 mod fallback;
 pub(crate) mod forward;
+mod groups;
 pub(crate) mod invite;
 mod loops;
 pub(crate) mod outgoing;

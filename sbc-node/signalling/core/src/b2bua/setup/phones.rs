@@ -37,7 +37,10 @@ impl Dialer<'_> {
         let trunk = hop.trunk.clone();
         tenancy::present_caller(cx, &mut search.plan, at, self.account.a.user.as_ref(), &user);
         self.account.facts.user_called(&user);
-        trying.users.push(CalledUser { user, attempt: number, trunk });
+        trying.users.push(CalledUser { user: user.clone(), attempt: number, trunk });
+        if self.reach_service(cx, number, &user) {
+            return;
+        }
         let whom = ResolveFor::Attempt { call: self.account.key, attempt: number };
         if let Some(found) = locate(cx, ask, whom) {
             self.located(cx, number, found);

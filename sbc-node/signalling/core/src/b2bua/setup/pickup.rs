@@ -1,4 +1,4 @@
-//! The INVITE of a phone that picks up a call: by a feature code, or with Replaces from BLF.
+//! The INVITE of a phone that picks up a call: by a feature code, by a park slot, or with Replaces from BLF.
 //!
 //! ```text
 //! search ─▶ the steps of a call to the user whose phone rings (`candidate.rs`) ─▶ claim ─▶ 200
@@ -15,7 +15,8 @@ use bytes::Bytes;
 use super::clearance::readdressed;
 use super::invite::{self, NewCall};
 use crate::b2bua::call::{Recipient, STAND_IN_TAG};
-use crate::b2bua::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor};
+use crate::b2bua::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor, queue_plan};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::refusal::cdr_without_call;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::refer_to::named;
@@ -30,6 +31,7 @@ use crate::contract::{
 use crate::ids::ShardHint;
 use crate::presence::uri_of;
 use crate::registrar::PickupCode;
+use crate::sip::UriRef;
 use crate::user_id::UserId;
 
 /// The time after which a search has found nothing. Shards without such a call do not reply.
@@ -55,7 +57,8 @@ pub(super) fn query(
     let registrar = cx.users.registrar.as_ref()?;
     let policy = registrar.policy();
     let replaces = named(cx, &candidate.request.message).ok()?;
-    if replaces.is_none() && !policy.codes.has_pickup() {
+    let has_slots = queue_plan(cx).is_some_and(|plan| plan.needs_dispatcher());
+    if replaces.is_none() && !policy.codes.has_pickup() && !has_slots {
         return None;
     }
     let picker = candidate.sender.owner(&candidate.named)?;
@@ -70,7 +73,12 @@ pub(super) fn query(
         let domain = policy.tenant_of(Some(&picker)).map(Into::into);
         return Some(PickupQuery { picker, domain, target: PickupTarget::Dialog(name) });
     }
-    let dialled = candidate.named.request_uri().ok()?.user_decoded();
+    let uri = candidate.named.request_uri().ok()?;
+    if let Some(slot) = slot_of(cx, &candidate.originator(), uri) {
+        let domain = Some(slot.domain().into());
+        return Some(PickupQuery { picker, domain, target: PickupTarget::User(slot) });
+    }
+    let dialled = uri.user_decoded();
     let target = match policy.codes.read_pickup(&dialled)? {
         PickupCode::Any => PickupTarget::Any,
         PickupCode::Of(name) => {
@@ -80,6 +88,13 @@ pub(super) fn query(
         }
     };
     Some(PickupQuery { domain: Some(picker.domain().into()), picker, target })
+}
+
+/// The park slot that a URI names, if the party may reach it.
+pub(crate) fn slot_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<UserId> {
+    let registrar = cx.users.registrar.as_ref()?;
+    let (aor, _) = registrar.in_tenant(by.tenant(cx), &uri.user_decoded(), &uri).ok()?;
+    queue_plan(cx)?.is_slot(&aor).then(|| UserId::new(aor))
 }
 
 /// Whether the dialog in Replaces may be an early one with a phone that we have called.

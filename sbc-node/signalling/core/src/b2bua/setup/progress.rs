@@ -60,6 +60,9 @@ impl Responder<'_> {
         {
             return None;
         }
+        if self.setup.offered && self.setup.search.redirections.member_ring.is_some() {
+            return self.ringing_of_member(fork, rseq, message);
+        }
         self.callee.learn(message);
         let sdp = self.early_sdp(cx, fork, message, rseq.is_some());
         let is_news = self.setup.forks().count() > known || sdp.is_some() || rseq.is_some();
@@ -70,6 +73,24 @@ impl Responder<'_> {
         Some(Provisional { fork, rseq, sdp, is_for_prack, is_held, is_news })
     }
 
+    /// The caller of a ring group gets one early dialog, and no member's early media: that may be an
+    /// announcement of a mobile network, while the others ring.
+    fn ringing_of_member(
+        &mut self,
+        fork: u8,
+        rseq: Option<u32>,
+        message: &Message,
+    ) -> Option<Provisional> {
+        let early = self.setup.fork_mut(fork)?;
+        // The 2xx need not repeat the answer.
+        if let Some(answer) = body::sdp(message) {
+            early.leg.sdp.receive_answer(answer);
+            early.offer_answer.described = true;
+        }
+        let is_held = self.facts.ringing_ms().is_some();
+        Some(Provisional { fork, rseq, sdp: None, is_for_prack: false, is_held, is_news: true })
+    }
+
     /// The fork that a response belongs to, created if its To tag is new. `None` when the call
     /// already has as many forks as it may hold.
     pub(crate) fn fork_of(
@@ -78,7 +99,9 @@ impl Responder<'_> {
         attempt: u16,
         message: &Message,
     ) -> Option<u8> {
-        let forks_max = u8::try_from(cx.env.config.calls.max_forks).unwrap_or(u8::MAX);
+        let forks_max =
+            cx.env.config.calls.max_forks * (1 + self.setup.search.redirections.members);
+        let forks_max = u8::try_from(forks_max).unwrap_or(u8::MAX);
         let tag = message.to_tag().unwrap_or("");
         let setup = &mut *self.setup;
         let trying = setup.stage.trying_mut()?;
@@ -164,7 +187,8 @@ impl Responder<'_> {
     /// Passes a provisional response on: to the caller, or to the call that has asked for this one.
     pub(crate) fn relay(&mut self, cx: &mut Cx<'_>, provisional: Provisional, message: &Message) {
         let Provisional { fork, rseq, sdp, is_for_prack, is_held, .. } = provisional;
-        let status = message.status().unwrap_or(180);
+        let is_of_member = sdp.is_none() && self.setup.search.redirections.member_ring.is_some();
+        let status = message.status().filter(|_| !is_of_member).unwrap_or(180);
         self.facts.rang(cx.unix_ms());
         if let Some(Referred { by, .. }) = self.setup.referred {
             return cx.env.transfers.push_back(Step::Progress { by, status });
@@ -246,7 +270,8 @@ impl Setup {
         }
         let chosen = hop.and_then(|hop| hop.chosen.as_ref()?.ring);
         let of_trunk = attempt.leg.as_ref().and_then(|leg| leg.trunk.config.ring_timeout);
-        let after = chosen.or(of_user).or(of_trunk).unwrap_or(cx.env.config.calls.ring_timeout);
+        let after = self.search.redirections.member_ring.or(chosen).or(of_user).or(of_trunk);
+        let after = after.unwrap_or(cx.env.config.calls.ring_timeout);
         cx.disarm(&mut attempt.timer);
         let until = *attempt.ring_until.get_or_insert(cx.now + after);
         attempt.timer = Some(cx.arm(until, key, CallTimer::Attempt(number)));

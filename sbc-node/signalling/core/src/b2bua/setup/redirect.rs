@@ -24,8 +24,8 @@ use super::failure::keep_best;
 use super::targets::Next;
 use super::{invite, loops, users};
 use crate::b2bua::call::{
-    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Forwarder, Leg, Redirection,
-    Redirections, Rest, Search,
+    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Forwarder, Leg, Member,
+    Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::inbound::originator::public_number_of;
@@ -49,8 +49,9 @@ const CONTACTS_MAX: usize = 8;
 
 impl Redirections {
     /// The redirections of a call requested by REFER: the transfer target is the only contact.
-    pub(crate) fn referred(uri: Box<str>, by: Forwarder) -> Redirections {
-        let contact = Contact { referred: true, ..Contact::new(uri, by.trunk.clone(), Some(by)) };
+    pub(crate) fn referred(uri: Box<str>, by: Forwarder, member: Option<Member>) -> Redirections {
+        let contact = Contact::new(uri, by.trunk.clone(), Some(by));
+        let contact = Contact { referred: true, member, ..contact };
         Redirections {
             left: vec![Redirection::Contact(Box::new(contact))],
             ..Redirections::default()
@@ -83,9 +84,14 @@ impl Redirections {
     }
 
     /// The number of extra targets that the call may try: a target that redirects a call has not
-    /// failed, so it does not count towards the limit.
+    /// failed, so it does not count towards the limit. Neither do the members of ring groups.
     pub(crate) fn extra_targets(&self) -> usize {
-        self.followed
+        self.followed + self.members
+    }
+
+    /// Whether the call may be sent elsewhere once more. A member does not forward the calls of its group.
+    pub(super) fn may_follow(&self) -> bool {
+        self.followed < FOLLOWED_MAX && self.member_ring.is_none()
     }
 
     /// Drops all redirections.
@@ -124,6 +130,9 @@ impl Dialer<'_> {
             leg.trunk.config.redirects == Redirects::Pass
                 && tenancy::are_apart(cx, self.account.a.user.as_ref(), leg.user.as_ref())
         });
+        if self.setup.search.redirections.member_ring.is_some() {
+            return Failure::answered(486, message);
+        }
         // The phones of a user may ring by several trunks at once.
         let at = attempt.hop;
         let rang = !attempt.forks.is_empty();
@@ -154,7 +163,7 @@ impl Search {
         rang: bool,
     ) -> bool {
         let Some(hop) = self.plan.targets.get(at) else { return false };
-        if self.redirections.followed >= FOLLOWED_MAX {
+        if !self.redirections.may_follow() {
             return false;
         }
         let trunk = hop.trunk.clone();
@@ -223,7 +232,7 @@ impl Search {
         };
         self.redirections.is_new(own);
         let diverting = diverting_uri(cx, &self.invite, Some(&by.user));
-        if self.redirections.followed >= FOLLOWED_MAX
+        if !self.redirections.may_follow()
             || loops::returns(&self.invite, &diverting, &uri)
             || !self.redirections.is_new(parsed)
         {
@@ -266,7 +275,8 @@ impl Search {
         source: IpAddr,
     ) -> Next {
         let mut refused = false;
-        while let Some(redirection) = self.redirections.left.pop() {
+        while !self.ring_gathered() {
+            let Some(redirection) = self.redirections.left.pop() else { return Next::None };
             self.redirections.uncount(cx, account);
             let mut contact = match redirection {
                 // A redirection to a forbidden destination is not a failed target, so the rest of
@@ -301,13 +311,20 @@ impl Search {
                 }
                 Err(refuse) => Err(refuse),
             };
-            let Err(refuse) = entered else { return Next::Taken };
+            let refuse = match entered {
+                Ok(()) if contact.member.is_some() => {
+                    self.gather_member(cx);
+                    continue;
+                }
+                Ok(()) => return Next::Taken,
+                Err(refuse) => refuse,
+            };
             refused = true;
             self.claims = Claims::default();
             let cause = AttemptCause::full(*refuse.about);
             keep_best(&mut self.failure, Failure::own(refuse.status, cause));
         }
-        Next::None
+        Next::Taken
     }
 
     /// Claims capacity for the call to a contact, in place of that for the number called so far.
@@ -359,6 +376,7 @@ impl Search {
         self.next_hop = 0;
         self.redirections.diverted = contact.diverted.clone();
         self.redirections.forwarder = contact.forwarder.clone();
+        self.redirections.member_ring = contact.member.map(|member| member.ring);
         Ok(())
     }
 
@@ -382,6 +400,7 @@ impl Search {
         self.next_hop = next_hop;
         self.redirections.diverted = diverted;
         self.redirections.forwarder = forwarder;
+        self.redirections.member_ring = None;
         account.facts.redirection_ended(billing);
         account.permits.extend(permit);
         account.fraud_entries.extend(fraud_entry);
@@ -478,7 +497,7 @@ pub(crate) fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
 }
 
 /// The URI that Diversion names for a party. Carriers want to see a number of their customer.
-fn diverting_uri(cx: &Cx<'_>, invite: &Message, user: Option<&UserId>) -> Box<str> {
+pub(super) fn diverting_uri(cx: &Cx<'_>, invite: &Message, user: Option<&UserId>) -> Box<str> {
     let own = user.and_then(|user| Some(target_uri(user, &public_number_of(cx, user)?)));
     own.map_or_else(|| invite.request_uri_str().into(), Into::into)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::replaces::named_for_peer;
 use crate::b2bua::call::{Leg, Phase, Setup};
-use crate::b2bua::env::Cx;
+use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::message::identity;
 use crate::b2bua::view::{CallView, CallViews};
 use crate::contract::{CallerDialog, DialogName, FoundCall, PickupQuery, PickupTarget};
@@ -28,6 +28,11 @@ pub(crate) fn longest_ringing(
     calls: &impl CallViews,
     query: &PickupQuery,
 ) -> Option<FoundCall> {
+    let parked = calls.iter().filter_map(|call| Some((call, parked_in(cx, call, query)?)));
+    if let Some((call, slot)) = parked.min_by_key(|(call, _)| call.facts.started_ms()) {
+        let started_ms = call.facts.started_ms();
+        return Some(FoundCall { call: call.key.id, started_ms, user: slot.clone(), caller: None });
+    }
     let ringing = calls.iter().filter_map(|call| Some((call, ringing_fork(cx, call, query)?)));
     let (call, fork) = ringing.min_by_key(|(call, _)| call.facts.started_ms())?;
     let Phase::Setup(setup) = call.phase else { return None };
@@ -39,6 +44,18 @@ pub(crate) fn longest_ringing(
     };
     let user = fork.leg.user.clone()?;
     Some(FoundCall { call: call.key.id, started_ms: call.facts.started_ms(), user, caller })
+}
+
+/// The slot in which a call is parked, if a query names it. Only a picker of the slot's tenant can.
+pub(crate) fn parked_in<'c>(
+    cx: &Cx<'_>,
+    call: CallView<'c>,
+    query: &PickupQuery,
+) -> Option<&'c UserId> {
+    let PickupTarget::User(wanted) = &query.target else { return None };
+    let slot = call.waiting_room()?.user.as_ref().filter(|slot| *slot == wanted)?;
+    let is_visible = query.domain.as_deref() == Some(slot.domain());
+    (is_visible && queue_plan(cx)?.is_slot(slot.aor())).then_some(slot)
 }
 
 /// The early dialog with the phone by which a call fits a query. This is the gate between tenants for
@@ -53,6 +70,12 @@ pub(crate) fn ringing_fork<'c>(
     if setup.is_click_to_dial() || setup.is_emergency() {
         return None;
     }
+    // A queue has chosen its agent, and a call that rings back is still in its slot.
+    if call.is_offer() {
+        return None;
+    }
+    let config = cx.env.config.registrar.as_ref()?;
+    let picker = config.main_address(&query.picker);
     // In a transfer, leg A is that of the transferee.
     let is_own_call = call.a.user.as_ref() == Some(&query.picker);
     let forks = setup.forks().map(|fork| RingingFork { leg: &fork.leg, a_tag: Some(&fork.a_tag) });
@@ -62,17 +85,17 @@ pub(crate) fn ringing_fork<'c>(
         let Some(user) = &fork.leg.user else { return false };
         let is_visible = query.domain.as_deref().is_none_or(|domain| domain == user.domain());
         let is_named = match &query.target {
-            PickupTarget::Any => !is_own_call,
-            PickupTarget::User(wanted) => !is_own_call && main_address(cx, user) == wanted.aor(),
+            PickupTarget::Any => {
+                !is_own_call && config.queues.share_pickup_group(picker, config.main_address(user))
+            }
+            PickupTarget::User(wanted) => {
+                let is_group = call.ring_group() == Some(wanted);
+                !is_own_call && (is_group || config.main_address(user) == wanted.aor())
+            }
             PickupTarget::Dialog(name) => is_dialog(fork, name),
         };
         is_visible && is_named
     })
-}
-
-fn main_address<'a>(cx: &'a Cx<'_>, user: &'a UserId) -> &'a str {
-    let users = cx.env.config.registrar.as_ref().map(|config| &config.users);
-    users.map_or(user.aor(), |users| users.main_address(users.resolve(user.aor())))
 }
 
 /// Phones differ in the order of the tags that they take from BLF.
@@ -87,7 +110,9 @@ fn is_dialog(fork: &RingingFork<'_>, name: &DialogName) -> bool {
 /// `replaces` would refuse that (RFC 3891 §6.2), and a transferee does not know the call.
 fn may_take_replaces(cx: &Cx<'_>, call: CallView<'_>, setup: &Setup) -> bool {
     let may_support = call.a.peer.replaces || !setup.received.has(HeaderName::Supported);
-    setup.referred.is_none() && (may_support || !cx.env.config.calls.anchor_media)
+    // The caller of a ring group knows the early dialog of one member only.
+    let knows_dialog = setup.referred.is_none() && call.ring_group().is_none();
+    knows_dialog && (may_support || !cx.env.config.calls.anchor_media)
 }
 
 fn caller_dialog(

@@ -30,9 +30,14 @@ fn rfc3325_every_call_of_a_user_asserts_its_caller_id() {
         let (from, privacy) = match cause {
             Cause::Dial | Cause::TransferByApi | Cause::ClickToDial => ("+4940222100", ""),
             Cause::DialAnonymously => ("anonymous", "id"),
-            Cause::Forward | Cause::ForwardBusy | Cause::Redirect | Cause::Transfer => {
-                ("+4989555", "")
-            }
+            Cause::Forward
+            | Cause::ForwardBusy
+            | Cause::Redirect
+            | Cause::Transfer
+            | Cause::Member
+            | Cause::GroupFallback
+            | Cause::Agent
+            | Cause::QueueFallback => ("+4989555", ""),
         };
         assert_eq!(shown(&h), [from, "+4940222100", privacy], "{cause:?}");
     }

@@ -1,15 +1,19 @@
 //! A hoster with two tenants, for tests: the phones of `a.example` are at B, those of `b.example` at C,
 //! and A is a trusted carrier.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::users;
 use super::world::*;
 use crate::b2bua::{Control, Dial};
+use crate::contract::{Config, Input};
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::fixtures;
 use crate::media::Side;
+use crate::queues::{Address, Queue, QueueOrder, QueueOutcome, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::{User, UserSettings, Users};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget, Transfers, UserMatch};
 use crate::sip::{HeaderName, Message};
@@ -21,6 +25,7 @@ pub(super) const ANONYMOUS: &str = "\"Anonymous\" <sip:anonymous@anonymous.inval
 /// calls from phones to external numbers.
 pub(super) fn hoster() -> Settings {
     let mut settings = users::settings(true);
+    settings.has_waiting_room = true;
     settings.pbx.trusted = true;
     settings.one.transfers = Transfers::CarryOut;
     settings.one.peers[0].host = "a.example".into();
@@ -100,6 +105,11 @@ pub(super) const B101: Phone = Phone("101@b.example");
 impl Phone {
     pub(super) fn who(self) -> Who {
         if self.0.ends_with("a.example") { Who::B } else { Who::C }
+    }
+
+    /// The address of a name in this phone's domain.
+    fn beside(self, name: &str) -> Address {
+        format!("{name}@{}", self.0.split_once('@').unwrap().1).into()
     }
 
     fn contact(self) -> String {
@@ -195,10 +205,15 @@ pub(super) enum Cause {
     Transfer,
     TransferByApi,
     ClickToDial,
+    /// The user's address is that of a ring group or a queue, with the target in this role.
+    Member,
+    GroupFallback,
+    Agent,
+    QueueFallback,
 }
 
 impl Cause {
-    pub(super) const ALL: [Cause; 8] = [
+    pub(super) const ALL: [Cause; 12] = [
         Cause::Dial,
         Cause::DialAnonymously,
         Cause::Forward,
@@ -207,6 +222,10 @@ impl Cause {
         Cause::Transfer,
         Cause::TransferByApi,
         Cause::ClickToDial,
+        Cause::Member,
+        Cause::GroupFallback,
+        Cause::Agent,
+        Cause::QueueFallback,
     ];
 }
 
@@ -235,7 +254,8 @@ impl Hoster {
         self.carrier_dials(&uri, headers);
     }
 
-    pub(super) fn carrier_dials(&mut self, uri: &str, headers: &str) {
+    /// Returns the Call-ID.
+    pub(super) fn carrier_dials(&mut self, uri: &str, headers: &str) -> String {
         let branch = self.w.branch();
         let text = format!(
             "INVITE {uri} SIP/2.0\nVia: SIP/2.0/UDP 10.0.0.1:5060;branch={branch}\nMax-Forwards: 70\n\
@@ -244,6 +264,7 @@ impl Hoster {
             sdp(SDP_A)
         );
         self.w.says(Who::A, &text);
+        branch
     }
 
     /// Sets up a call from the carrier to a user. Returns the INVITE that the phone has got.
@@ -293,7 +314,48 @@ impl Hoster {
                     phone.answers(&mut self.w);
                 }
             }
+            Cause::Member | Cause::GroupFallback | Cause::Agent | Cause::QueueFallback => {
+                let to = if target.contains('@') { target.into() } else { phone.beside(target) };
+                self.serves_as(phone, cause, to);
+            }
         }
+    }
+
+    /// Turns a user into a ring group or a queue, which sends the carrier's call to `to`.
+    fn serves_as(&mut self, phone: Phone, cause: Cause, to: Address) {
+        let ring = Duration::from_secs(20);
+        let (mut groups, mut queues) = (BTreeMap::new(), BTreeMap::new());
+        if matches!(cause, Cause::Member | Cause::GroupFallback) {
+            // User 102 of `b.example` is offline, and `a.example` has no 103.
+            let away = phone.beside(if phone.who() == Who::C { "102" } else { "103" });
+            let (member, fallback) =
+                if cause == Cause::Member { (to.clone(), None) } else { (away, Some(to.clone())) };
+            let group = RingGroup { members: vec![member], order: RingOrder::All, ring, fallback };
+            groups.insert(phone.0.into(), group);
+        } else {
+            queues.insert(phone.0.into(), Queue::new("music".into(), vec![to.clone()]));
+        }
+        let has_queue = !queues.is_empty();
+        self.plan(QueuePlan::new(groups, queues, &[]));
+        self.carrier_calls(phone, "");
+        pass_on(&mut self.w);
+        if has_queue {
+            acknowledge(&mut self.w, Who::A);
+            let (ring, outcome) = match cause {
+                Cause::Agent => (Some(ring), QueueOutcome::Answered),
+                _ => (None, QueueOutcome::Timeout),
+            };
+            let call = self.w.core.calls().next().unwrap().id;
+            let order = Box::new(QueueOrder::Call { serial: 1, to, ring, outcome });
+            self.w.input(Input::QueueOrder { call, order });
+        }
+    }
+
+    /// Puts other ring groups, queues and park slots in force.
+    pub(super) fn plan(&mut self, plan: QueuePlan) {
+        self.registrar.queues = Arc::new(plan);
+        let config = Config { registrar: Some(self.registrar.clone()), ..(*self.w.config).clone() };
+        self.w.input(Input::Configure(Arc::new(config)));
     }
 
     /// The last INVITE outside dialogs that the carrier has got.

@@ -112,6 +112,8 @@ fn directions(description: &str) -> Vec<&str> {
     description.lines().filter(|line| ["a=sendonly", "a=inactive"].contains(line)).collect()
 }
 
+pub(super) const NO_COPIES: [Vec<u8>; 2] = [Vec::new(), Vec::new()];
+
 /// The streams to which the audio of sides A and B is copied.
 pub(super) fn copies(w: &World) -> [Vec<u8>; 2] {
     taps(w).map(|tap| tap.copies.iter().map(|copy| copy.stream).collect())
@@ -254,7 +256,7 @@ fn a_pause_stops_the_copies_at_once() {
     a_acks(&mut w, &call.ok);
     w.expect(Who::B, "ACK");
     record(&mut w, RecordingAction::Pause).unwrap();
-    assert_eq!(copies(&w), [[]; 2]);
+    assert_eq!(copies(&w), NO_COPIES);
     let reinvite = w.expect(Who::C, "INVITE");
     assert_eq!(directions(&bodies(&reinvite).0), ["a=inactive"; 2]);
     accept(&mut w, &reinvite, &SDP_RECORDER.replace("recvonly", "inactive"));
@@ -274,7 +276,7 @@ fn a_refused_pause_leaves_the_session_as_it_was_and_a_refused_resume_ends_it() {
     record(&mut w, RecordingAction::Pause).unwrap();
     let reinvite = w.expect(Who::C, "INVITE");
     refuse(&mut w, &reinvite, 488);
-    assert_eq!(copies(&w), [[]; 2], "what is said in the pause stays secret");
+    assert_eq!(copies(&w), NO_COPIES, "what is said in the pause stays secret");
     w.ms(10_000);
     record(&mut w, RecordingAction::Resume).unwrap();
     assert_eq!((copies(&w), copy_port(&w, 8)), ([vec![8], vec![9]], Some(60_000)));
@@ -385,7 +387,7 @@ fn the_spare_replaces_a_recorder_that_fails_in_any_way() {
         let second = distinct(&mut w).pop().unwrap();
         assert_eq!(second.request_uri_str(), "sip:srs@192.0.2.2:5070", "{failure:?}");
         assert_ne!(second.call_id(), first.call_id());
-        assert_eq!(copies(&w), [[]; 2]);
+        assert_eq!(copies(&w), NO_COPIES);
         accept(&mut w, &second, &SDP_RECORDER.replace("60000", "61000"));
         assert_eq!((copies(&w), copy_port(&w, 8)), ([vec![8], vec![9]], Some(61_000)));
         end(&mut w, &call);

@@ -189,7 +189,7 @@ fn srtp_keys_offered_before_a_transfer_are_not_used_after_it() {
     let invite = w.expect(Who::C, "INVITE");
     transfer(&mut w, Side::A);
     accept(&mut w, &invite, &secured_answer());
-    assert_eq!(copies(&w), [[]; 2]);
+    assert_eq!(copies(&w), NO_COPIES);
     let reinvite = w.expect(Who::C, "INVITE");
     accept(&mut w, &reinvite, &secured_answer());
     assert_eq!(copies(&w), [[8], [9]]);

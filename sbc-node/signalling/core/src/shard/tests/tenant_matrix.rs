@@ -114,9 +114,14 @@ fn a_public_number_reaches_another_tenant_and_shows_no_extension() {
             let wanted = match cause {
                 Cause::Dial | Cause::TransferByApi | Cause::ClickToDial => "+4930111100",
                 Cause::DialAnonymously => "anonymous",
-                Cause::Forward | Cause::ForwardBusy | Cause::Redirect | Cause::Transfer => {
-                    "+4989555"
-                }
+                Cause::Forward
+                | Cause::ForwardBusy
+                | Cause::Redirect
+                | Cause::Transfer
+                | Cause::Member
+                | Cause::GroupFallback
+                | Cause::Agent
+                | Cause::QueueFallback => "+4989555",
             };
             assert_eq!(invite.from().unwrap().uri().unwrap().user(), Some(wanted), "{cause:?}");
         }

@@ -43,6 +43,7 @@ pub(super) fn settings(auth: bool) -> Settings {
         key: NonceKey([1; 32]),
     });
     settings.registrar = Some(RegistrarConfig {
+        queues: Arc::default(),
         policy: Arc::new(RegistrarPolicy {
             domains: vec!["example.com".into()],
             auth,

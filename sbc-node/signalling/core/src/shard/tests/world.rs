@@ -27,6 +27,7 @@ use crate::sip::{HeaderName, Message, parse};
 
 pub(super) const INSIDE: InterfaceId = InterfaceId(0);
 pub(super) const OUTSIDE: InterfaceId = InterfaceId(1);
+const INTERNAL: InterfaceId = InterfaceId(2);
 
 /// Our second public address, see [`Settings::second_port`].
 pub(super) const SECOND: &str = "198.51.100.9:5080";
@@ -115,7 +116,9 @@ pub(super) struct World {
     /// The address that the last message went to, and ours that it came from.
     pub(super) sent_to: Option<SocketAddr>,
     pub(super) sent_from: Option<SocketAddr>,
-    interfaces: Vec<Interface>,
+    pub(super) config: Arc<Config>,
+    /// Reports and agents' wishes for the dispatcher of queues.
+    pub(super) for_queues: Vec<sbc_queues::Input>,
     /// STUN messages to the peers.
     pub(super) stun: VecDeque<(Who, Bytes)>,
     /// Lookups of users in another system.
@@ -215,6 +218,7 @@ pub(super) struct Settings {
     pub(super) groups: [u32; 2],
     /// Both sides have a further address, in group 2.
     pub(super) second_group: bool,
+    pub(super) has_waiting_room: bool,
     pub(super) elsewhere: Arc<crate::elsewhere::Elsewhere>,
 }
 
@@ -248,6 +252,7 @@ impl Settings {
             full_ice: false,
             groups: [0; 2],
             second_group: false,
+            has_waiting_room: false,
             elsewhere: Arc::default(),
         }
     }
@@ -263,8 +268,10 @@ impl Settings {
             )
         };
         let usual = [route("out", "core", "carriers"), route("in", "public", "pbx")];
+        let mut trunks = vec![self.pbx.clone(), self.one.clone(), self.two.clone()];
+        trunks.extend(self.has_waiting_room.then(|| TrunkConfig::waiting_room(INTERNAL)));
         let config = RoutingConfig {
-            trunks: vec![self.pbx.clone(), self.one.clone(), self.two.clone()],
+            trunks,
             groups: vec![GroupConfig {
                 max_trunks: None,
                 name: "carriers".into(),
@@ -325,9 +332,14 @@ impl Settings {
         if let Some(name) = self.name {
             outside.listeners.iter_mut().for_each(|l| l.advertise_host = Host::Name(name.into()));
         }
+        let mut interfaces = vec![inside, outside];
+        if self.has_waiting_room {
+            let listener = fixtures::listener(Transport::Udp, crate::net::INTERNAL);
+            interfaces.push(fixtures::interface(INTERNAL.0, "internal", vec![listener]));
+        }
         Config {
             product: "".into(),
-            interfaces: vec![inside, outside],
+            interfaces,
             calls: self.calls.clone(),
             routing: Arc::new(self.routing(now)),
             transactions: self.transactions,
@@ -392,7 +404,8 @@ impl World {
             sent_by: Vec::new(),
             sent_to: None,
             sent_from: None,
-            interfaces: config.interfaces.clone(),
+            config: config.clone(),
+            for_queues: Vec::new(),
             asked: Vec::new(),
             rooms: Vec::new(),
             elsewhere: Vec::new(),
@@ -523,6 +536,13 @@ impl World {
                 Output::Event(Event::Recording(event)) => self.recording.push(*event),
                 Output::Event(Event::TakenOver(_)) => self.traces.push("taken over".to_owned()),
                 Output::Event(Event::Connected { .. }) => {}
+                Output::Event(Event::Queue { call, report }) => {
+                    let reports = vec![(crate::queues::CallRef(call.0), *report)];
+                    self.for_queues.push(sbc_queues::Input::Calls(reports));
+                }
+                Output::Event(Event::Agent { agent, change }) => {
+                    self.for_queues.push(sbc_queues::Input::Agent(agent, change));
+                }
                 Output::Event(Event::Drained) => self.drained = true,
                 Output::Event(Event::UserSettings { aor, settings }) => {
                     self.settings.push((aor, *settings));
@@ -562,7 +582,8 @@ impl World {
         let (addr, transport, from) = match dest {
             Destination::Flow(flow) => (flow.remote, flow.transport, Some(flow.local)),
             Destination::Target { interface, target } => {
-                let listener = self.interfaces[usize::from(interface.0)].listener_for(target);
+                let listener =
+                    self.config.interfaces[usize::from(interface.0)].listener_for(target);
                 (target.addr, target.transport, listener.map(|l| l.local))
             }
         };

@@ -103,7 +103,8 @@ impl Table {
         pass: &mut Pass<'_>,
     ) -> Result<Permit, Reject> {
         let trunk = (Counted::Trunk(hop.trunk.state.gate.clone()), hop.trunk.config.limits);
-        let group = (Counted::Group(plan.gate.clone()), plan.group_limits);
+        let (gate, limits) = plan.group_of(hop);
+        let group = (Counted::Group(gate.clone()), *limits);
         Permit::acquire([trunk, group], |gate| self.owner(gate, &hop.trunk), pass)
     }
 
@@ -209,5 +210,6 @@ fn claim_target(
     claims: &mut Claims,
 ) -> Result<(), Shortage> {
     claims.claim(&hop.trunk.state.gate, &hop.trunk.config.limits, purpose, now_ns)?;
-    claims.claim(&plan.gate, &plan.group_limits, purpose, now_ns)
+    let (gate, limits) = plan.group_of(hop);
+    claims.claim(gate, limits, purpose, now_ns)
 }

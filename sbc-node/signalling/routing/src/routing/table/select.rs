@@ -69,6 +69,7 @@ impl Table {
             tenant: query.target_tenant(),
             gate: group.gate.clone(),
             group_limits: group.limits,
+            joined_groups: Vec::new(),
             is_capped: self.is_capped(&group),
         };
         plan.redirect_to_targets(redirect);

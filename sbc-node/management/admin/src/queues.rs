@@ -1,0 +1,138 @@
+//! `Queues`: list, set an agent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sbc_core::call_id::CallId;
+use sbc_core::queues::{Address, AgentChange, Queue};
+use sbc_files::time::unix_ms;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::queues_server::Queues;
+use sbc_queues::{AgentState, AgentStatus, CallerStatus, Dispatcher, QueueStatus};
+use sbc_runtime::Context;
+use tonic::Status;
+
+use crate::service::service;
+
+const CALLERS: usize = 100;
+const CALLERS_MAX: usize = 20_000;
+
+service! {
+    Queues {
+        fn list(pb::ListQueuesRequest) -> pb::ListQueuesReply = view();
+        fn set_agent(pb::SetAgentRequest) -> pb::AgentInfo = operate(done, Limited(&[Standalone]));
+    }
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// The one of `all` that has this name, with or without its domain. `kind` is their word in errors.
+fn find<'a>(
+    all: impl Iterator<Item = &'a Address>,
+    name: &str,
+    kind: &str,
+) -> Result<Address, Status> {
+    let is_named = |address: &&Address| {
+        ***address == *name || address.rsplit_once('@').is_some_and(|(own, _)| own == name)
+    };
+    let found: Vec<Address> = all.filter(is_named).cloned().collect();
+    match &*found {
+        [] => Err(Status::not_found(format!("there is no {kind} \"{name}\""))),
+        [only] => Ok(only.clone()),
+        several => Err(Status::invalid_argument(format!("name one of {}", several.join(", ")))),
+    }
+}
+
+pub(crate) async fn list(
+    context: Arc<Context>,
+    request: pb::ListQueuesRequest,
+) -> Result<pb::ListQueuesReply, Status> {
+    let now_ms = context.queues.now_ms();
+    let routing = Arc::clone(&context.running.load().core.routing);
+    let limit = if request.limit == 0 { CALLERS } else { request.limit as usize };
+    context.queues.read(|dispatcher| {
+        let plan = dispatcher.plan();
+        let mut queues = dispatcher.queues(now_ms);
+        if !request.name.is_empty() {
+            let only = find(plan.queues().map(|(name, _)| name), &request.name, "queue or slot")?;
+            queues.retain(|queue| queue.name == only);
+        }
+        let mut reply = pb::ListQueuesReply::default();
+        let mut agents: BTreeMap<&Address, pb::AgentInfo> = BTreeMap::new();
+        let mut room = CALLERS_MAX;
+        for status in queues {
+            let Some(queue) = plan.queue(&status.name) else { continue };
+            let of_queue: Vec<AgentStatus> =
+                queue.agents.iter().map(|name| dispatcher.agent(now_ms, name)).collect();
+            for (name, agent) in queue.agents.iter().zip(&of_queue) {
+                let info = agents.entry(name).or_insert_with(|| agent_info(agent));
+                info.queues.push(status.name.to_string());
+            }
+            let open = queue.is_open(routing.zone(), unix_ms() / 1_000);
+            let info =
+                pb::QueueInfo { open, ..queue_info(&status, queue, &of_queue, limit.min(room)) };
+            room -= info.callers.len();
+            if queue.is_slot { &mut reply.slots } else { &mut reply.queues }.push(info);
+        }
+        reply.agents = agents.into_values().collect();
+        Ok(reply)
+    })
+}
+
+fn queue_info(
+    status: &QueueStatus,
+    queue: &Queue,
+    agents: &[AgentStatus],
+    limit: usize,
+) -> pb::QueueInfo {
+    let caller = |caller: &CallerStatus| pb::WaitingCaller {
+        call: CallId(caller.call.0).to_string(),
+        caller: caller.caller.to_string(),
+        priority: caller.priority.into(),
+        wait_ms: caller.wait_ms,
+        agent: caller.agent.as_deref().unwrap_or_default().to_owned(),
+    };
+    let present = agents.iter().filter(|agent| agent.is_logged_in && agent.pause.is_none());
+    pb::QueueInfo {
+        name: status.name.to_string(),
+        open: true,
+        waiting: count(status.callers.len()),
+        size: count(queue.size),
+        longest_wait_ms: status.callers.iter().map(|caller| caller.wait_ms).max().unwrap_or(0),
+        agents: count(agents.len()),
+        agents_present: count(present.count()),
+        agents_idle: count(agents.iter().filter(|agent| agent.state == AgentState::Idle).count()),
+        callers: status.callers.iter().take(limit).map(caller).collect(),
+    }
+}
+
+/// An agent without its queues.
+fn agent_info(agent: &AgentStatus) -> pb::AgentInfo {
+    pb::AgentInfo {
+        name: agent.name.to_string(),
+        state: agent.state.as_str().to_owned(),
+        logged_in: agent.is_logged_in,
+        paused: agent.pause.is_some(),
+        idle_ms: agent.idle_ms,
+        queues: Vec::new(),
+    }
+}
+
+pub(crate) async fn set_agent(
+    context: Arc<Context>,
+    pb::SetAgentRequest { name, logged_in, paused }: pb::SetAgentRequest,
+) -> Result<pb::AgentInfo, Status> {
+    let queues = &context.queues;
+    let agent = queues.read(|dispatcher| find(dispatcher.plan().agents(), &name, "agent"))?;
+    let changed = queues.change_agent(&agent, AgentChange { logged_in, paused }).await;
+    changed.map_err(|why| Status::unavailable(why.to_string()))?;
+    Ok(queues.read(|dispatcher| with_queues(dispatcher, queues.now_ms(), &agent)))
+}
+
+fn with_queues(dispatcher: &Dispatcher, now_ms: u64, agent: &Address) -> pb::AgentInfo {
+    let own = dispatcher.plan().queues().filter(|(_, queue)| queue.agents.contains(agent));
+    let queues = own.map(|(name, _)| name.to_string()).collect();
+    pb::AgentInfo { queues, ..agent_info(&dispatcher.agent(now_ms, agent)) }
+}

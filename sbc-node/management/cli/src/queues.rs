@@ -1,0 +1,128 @@
+//! `sbcctl queues`: queues, their callers and agents, and parked calls.
+
+use clap::Subcommand;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::queues_client::QueuesClient;
+use tonic::transport::Channel;
+
+use super::change::show_change;
+use super::output;
+use super::run::{Done, show};
+
+#[derive(Subcommand)]
+pub(super) enum Queues {
+    /// The queues of the cluster.
+    List,
+    /// The callers and the agents of a queue.
+    Show {
+        name: String,
+        /// Maximum number of callers.
+        #[arg(long, default_value_t = 100)]
+        limit: u32,
+    },
+    /// The agents of all queues.
+    Agents,
+    /// The park slots, and their calls.
+    Parked,
+    /// Log an agent in. This also ends its pause.
+    Login { agent: String },
+    /// Log an agent out.
+    Logout { agent: String },
+    /// Pause an agent.
+    Pause { agent: String },
+    /// End the pause or the wrap-up of an agent.
+    Resume { agent: String },
+}
+
+pub(super) async fn run(channel: Channel, command: Queues, json: bool) -> Done {
+    let all = pb::ListQueuesRequest::default();
+    let (name, logged_in, paused) = match command {
+        Queues::List => return list(channel, all, json, queues).await,
+        Queues::Show { name, limit } => {
+            return list(channel, pb::ListQueuesRequest { name, limit }, json, queue).await;
+        }
+        Queues::Agents => return list(channel, all, json, agents).await,
+        Queues::Parked => return list(channel, all, json, slots).await,
+        Queues::Login { agent } => (agent, Some(true), None),
+        Queues::Logout { agent } => (agent, Some(false), None),
+        Queues::Pause { agent } => (agent, None, Some(true)),
+        Queues::Resume { agent } => (agent, None, Some(false)),
+    };
+    let request = pb::SetAgentRequest { name, logged_in, paused };
+    let reply = client!(QueuesClient, channel).set_agent(request).await?;
+    show_change(json, &reply, |agent| println!("{}: {}", agent.name, agent.state))
+}
+
+async fn list(
+    channel: Channel,
+    request: pb::ListQueuesRequest,
+    json: bool,
+    table: fn(&pb::ListQueuesReply),
+) -> Done {
+    show(json, &client!(QueuesClient, channel).list(request).await?.into_inner(), table)
+}
+
+fn queues(reply: &pb::ListQueuesReply) {
+    let mut rows =
+        output::table(&["queue", "open", "waiting", "longest", "agents", "present", "idle"]);
+    for queue in &reply.queues {
+        rows.add_row([
+            queue.name.as_str(),
+            if queue.open { "yes" } else { "no" },
+            &format!("{} of {}", queue.waiting, queue.size),
+            &output::duration(queue.longest_wait_ms),
+            &queue.agents.to_string(),
+            &queue.agents_present.to_string(),
+            &queue.agents_idle.to_string(),
+        ]);
+    }
+    rows.print();
+}
+
+fn queue(reply: &pb::ListQueuesReply) {
+    let Some(queue) = reply.queues.first() else { return slots(reply) };
+    queues(reply);
+    println!();
+    let mut rows = output::table(&["position", "call", "caller", "priority", "waited", "rings at"]);
+    for (position, caller) in (1..).zip(&queue.callers) {
+        rows.add_row([
+            format!("{position}").as_str(),
+            &caller.call,
+            &caller.caller,
+            &caller.priority.to_string(),
+            &output::duration(caller.wait_ms),
+            output::or_dash(&caller.agent),
+        ]);
+    }
+    rows.print();
+    println!();
+    agents(reply);
+}
+
+fn agents(reply: &pb::ListQueuesReply) {
+    let mut rows = output::table(&["agent", "state", "last call", "queues"]);
+    for agent in &reply.agents {
+        let last =
+            agent.idle_ms.map(|ms| format!("{} ago", output::duration(ms))).unwrap_or_default();
+        rows.add_row([&agent.name, &agent.state, output::or_dash(&last), &agent.queues.join(" ")]);
+    }
+    rows.print();
+}
+
+fn slots(reply: &pb::ListQueuesReply) {
+    let mut rows = output::table(&["slot", "call", "caller", "parked for"]);
+    for slot in &reply.slots {
+        if slot.callers.is_empty() {
+            rows.add_row([slot.name.as_str(), "-", "-", "-"]);
+        }
+        for parked in &slot.callers {
+            rows.add_row([
+                &slot.name,
+                &parked.call,
+                &parked.caller,
+                &output::duration(parked.wait_ms),
+            ]);
+        }
+    }
+    rows.print();
+}

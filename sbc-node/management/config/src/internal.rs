@@ -1,0 +1,73 @@
+//! The internal interface, which leads to the peers inside the process: the gateway to bots, and the
+//! waiting room of queues.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
+use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
+use sbc_core::routing::TrunkConfig;
+use sha2::{Digest as _, Sha256};
+
+use super::raw;
+
+/// Its name and its realm. No interface of the file can have them.
+pub(super) const INTERFACE: &str = "(internal)";
+
+fn has_waiting_room(file: &raw::File) -> bool {
+    !file.queue.is_empty() || !file.park.is_empty()
+}
+
+pub(super) fn is_needed(file: &raw::File) -> bool {
+    has_waiting_room(file) || file.trunk.iter().any(|trunk| trunk.get_ref().bot.is_some())
+}
+
+/// The trunk of the waiting room, if callers may wait.
+pub(super) fn waiting_room<'a>(
+    file: &raw::File,
+    mut interfaces: impl Iterator<Item = &'a Interface>,
+) -> Option<TrunkConfig> {
+    let internal =
+        interfaces.find(|it| *it.name == *INTERFACE).filter(|_| has_waiting_room(file))?;
+    Some(TrunkConfig { realm: internal.realm.clone(), ..TrunkConfig::waiting_room(internal.id) })
+}
+
+/// A loopback address for a name, outside 127.0.0.0/9, in which other programs listen.
+pub(super) fn address_of(name: &str) -> [u8; 4] {
+    let hash = Sha256::digest(name);
+    [127, 128 + hash[0] % 127, hash[1], hash[2]]
+}
+
+/// The addresses of the relay and of the gateway. They differ between nodes that share a machine.
+pub(super) fn media_addresses(node: &str) -> InternalMedia {
+    let [a, b, c, d] = address_of(node);
+    let address = |last: u8| IpAddr::from(Ipv4Addr::new(a, b, c, d & !1 | last));
+    InternalMedia { relay: address(0), peer: address(1) }
+}
+
+pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterface) {
+    let listener = Listener {
+        transport: Transport::Udp,
+        local: INTERNAL,
+        advertise_host: Host::Ip(INTERNAL.ip()),
+        advertise_port: INTERNAL.port(),
+        retired: false,
+        group: 0,
+    };
+    let interface = Interface {
+        id,
+        name: INTERFACE.into(),
+        realm: INTERFACE.into(),
+        listeners: vec![listener],
+        media: true,
+        media_groups: vec![0],
+        elsewhere: Arc::default(),
+        full_ice: false,
+        large_by_tcp: false,
+    };
+    let local = media_addresses(node).relay;
+    let v4 = Some(MediaAddr { local, advertise: local });
+    // Below the ports that the kernel gives to clients.
+    let ports = 10_000..=31_999;
+    (interface, MediaInterface { id, group: 0, v4, v6: None, ports, dscp: Dscp::default() })
+}

@@ -1,0 +1,203 @@
+//! Resolves and checks the members, agents and fallbacks of groups, queues and slots.
+
+use std::ops::Range;
+
+use hashbrown::HashSet;
+use sbc_core::contract::RegistrarConfig;
+use sbc_core::queues::{Address, QueuePlan};
+use sbc_core::registrar::is_public_number;
+use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig};
+use toml::Spanned;
+
+use super::is_name;
+use crate::convert::Context;
+use crate::raw::File;
+
+/// The name of an agent's row in the cluster has 128 bytes at most.
+const ADDRESS_BYTES_MAX: usize = 110;
+
+pub(super) struct Targets<'a> {
+    routing: &'a RoutingConfig,
+    registrar: &'a RegistrarConfig,
+    /// The cluster may have users that the file does not show.
+    has_cluster: bool,
+    members: Vec<(Address, Range<usize>)>,
+    /// The owner of each fallback, and its place.
+    fallbacks: Vec<(Address, Range<usize>)>,
+}
+
+fn domain_in(address: &str) -> &str {
+    address.rsplit_once('@').map_or("", |(_, domain)| domain)
+}
+
+impl<'a> Targets<'a> {
+    pub(super) fn new(
+        file: &File,
+        routing: &'a RoutingConfig,
+        registrar: &'a RegistrarConfig,
+    ) -> Self {
+        let has_cluster = file.cluster.is_some();
+        Targets { routing, registrar, has_cluster, members: Vec::new(), fallbacks: Vec::new() }
+    }
+
+    /// The address of a group, a queue or a slot.
+    pub(super) fn own_name(
+        &self,
+        cx: &mut Context<'_>,
+        name: &Spanned<String>,
+        domain: &str,
+    ) -> Address {
+        if self.registrar.policy.upstream_of(domain).is_some() {
+            cx.problem(
+                name.span(),
+                format!("\"{domain}\" has a core registrar, which serves its numbers"),
+            );
+        }
+        self.refuse_emergency(cx, name);
+        format!("{}@{domain}", name.get_ref()).into()
+    }
+
+    pub(super) fn members(
+        &mut self,
+        cx: &mut Context<'_>,
+        texts: &[Spanned<String>],
+        of: &str,
+    ) -> Vec<Address> {
+        let mut seen = HashSet::new();
+        let mut all = Vec::new();
+        for text in texts {
+            let member = self.party(cx, text, domain_in(of));
+            if !seen.insert(member.clone()) {
+                cx.problem(text.span(), format!("\"{}\" is there twice", text.get_ref()));
+            }
+            self.members.push((member.clone(), text.span()));
+            all.push(member);
+        }
+        all
+    }
+
+    pub(super) fn fallback(
+        &mut self,
+        cx: &mut Context<'_>,
+        text: Option<&Spanned<String>>,
+        of: &Address,
+    ) -> Option<Address> {
+        let text = text?;
+        self.fallbacks.push((of.clone(), text.span()));
+        Some(self.party(cx, text, domain_in(of)))
+    }
+
+    /// A member of a pickup group.
+    pub(super) fn user(
+        &mut self,
+        cx: &mut Context<'_>,
+        text: &Spanned<String>,
+        domain: &str,
+    ) -> Address {
+        let user = self.address(cx, text, domain);
+        if !self.registrar.users.knows(&user) {
+            self.unknown(cx, text, format!("there is no user \"{user}\""));
+        }
+        self.members.push((user.clone(), text.span()));
+        user
+    }
+
+    /// A user, or a number that leaves by a trunk.
+    fn party(&self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
+        let address = self.address(cx, text, domain);
+        let name = text.get_ref();
+        self.refuse_emergency(cx, text);
+        if !self.registrar.users.knows(&address) && !is_public_number(name) && !self.has_route(name)
+        {
+            let message = format!("there is no user \"{address}\", and no route names that number");
+            self.unknown(cx, text, message);
+        }
+        address
+    }
+
+    fn address(&self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
+        let name = text.get_ref();
+        let address = format!("{name}@{domain}");
+        if !is_name(name) || address.len() > ADDRESS_BYTES_MAX {
+            let message =
+                format!("\"{name}\" is neither a number nor the name of a user without its domain");
+            cx.problem(text.span(), message);
+        }
+        let users = &self.registrar.users;
+        // Each number in the block of a PBX is a party of its own.
+        if users.block(&address).is_some() {
+            return address.into();
+        }
+        users.main_address(users.resolve(&address)).into()
+    }
+
+    fn refuse_emergency(&self, cx: &mut Context<'_>, text: &Spanned<String>) {
+        if self.routing.admission.emergency.iter().any(|number| **number == **text.get_ref()) {
+            cx.problem(text.span(), format!("{} is an emergency number", text.get_ref()));
+        }
+    }
+
+    /// Whether a route names a number, and leads it elsewhere than to the phones.
+    fn has_route(&self, number: &str) -> bool {
+        let leaves = |route: &&RouteConfig| match &route.target {
+            RouteTarget::To(target) => !self.registrar.trunks.contains(target),
+            RouteTarget::Table(_) | RouteTarget::Numbers => true,
+            RouteTarget::Reject(_) | RouteTarget::OwnUri => false,
+        };
+        let mut patterns =
+            self.routing.routes.iter().filter(leaves).flat_map(|route| &route.matches.ruri);
+        patterns.any(|pattern| pattern.holds(number))
+    }
+
+    fn unknown(&self, cx: &mut Context<'_>, text: &Spanned<String>, message: String) {
+        if self.registrar.knows_all_users() && !self.has_cluster {
+            cx.mistake(text.span(), message);
+        } else if self.has_cluster || !self.registrar.users.is_empty() {
+            cx.warning(text.span(), format!("{message}, as far as the files show"));
+        }
+    }
+
+    /// The checks that need all groups, queues and slots.
+    pub(super) fn check_against(&self, cx: &mut Context<'_>, plan: &QueuePlan) {
+        for (member, span) in self.members.iter().filter(|(member, _)| plan.serves(member)) {
+            let message =
+                format!("{member} is a group, a queue or a slot, so it cannot be a member");
+            cx.problem(span.clone(), message);
+        }
+        for (owner, span) in &self.fallbacks {
+            let path = self.path_from(plan, owner);
+            if path.get(1).is_some_and(|fallback| plan.is_slot(fallback)) {
+                cx.problem(span.clone(), "a park slot cannot be a fallback");
+            } else if path.len() > 1 && path.last() == Some(owner) {
+                cx.problem(span.clone(), format!("the fallbacks form a loop: {}", path.join(", ")));
+            }
+        }
+    }
+
+    /// The addresses that a call passes if nobody answers, up to the first that it comes to again.
+    fn path_from(&self, plan: &QueuePlan, first: &Address) -> Vec<Address> {
+        let mut path = vec![first.clone()];
+        while let Some(next) = path.last().and_then(|last| self.next_after(plan, last)) {
+            let is_again = path.contains(&next);
+            path.push(next);
+            if is_again {
+                break;
+            }
+        }
+        path
+    }
+
+    fn next_after(&self, plan: &QueuePlan, address: &str) -> Option<Address> {
+        if let Some(group) = plan.group(address) {
+            return group.fallback.clone();
+        }
+        if let Some(queue) = plan.queue(address) {
+            return queue.fallback.clone();
+        }
+        let users = &self.registrar.users;
+        let to = users.owner(address)?.settings.as_ref()?.always.as_ref()?;
+        let to =
+            if to.contains('@') { to.to_string() } else { format!("{to}@{}", domain_in(address)) };
+        Some(users.main_address(users.resolve(&to)).into())
+    }
+}

@@ -1,0 +1,88 @@
+//! Ring groups, pickup groups, queues and park slots.
+
+use std::time::Duration;
+
+use super::{good, problems_in};
+
+const OFFICE: &str = r#"
+interface = [{ name = "in", listen = "udp://192.0.2.1", media = { ports = "20000-20999" } }]
+trunk = [{ name = "phones", interface = "in" }, { name = "pbx", interface = "in", peers = "192.0.2.9" }]
+route = [{ ruri = "9", target = "pbx" }, { target = "phones" }]
+sound = [{ name = "music", tones = "440/1000" }]
+registrar = { trunk = "phones", domains = ["example.com", "192.0.2.1"] }
+user = [
+  { name = "10", ha1-md5 = "b1726872c344b6dc8365b774f8fd6412", aliases = ["+493010"] },
+  { name = "11", forward = "500" },
+]
+"#;
+
+fn group(name: &str, more: &str) -> String {
+    format!("[[ring-group]]\nname = \"{name}\"\nmembers = [\"10\"]\n{more}\n")
+}
+
+fn queue(name: &str, more: &str) -> String {
+    format!("[[queue]]\nname = \"{name}\"\nagents = [\"10\"]\nmusic = \"music\"\n{more}\n")
+}
+
+fn park(slots: &str) -> String {
+    format!("[[park]]\nslots = [\"{slots}\"]\nmusic = \"music\"\n")
+}
+
+#[test]
+fn members_are_users_by_any_name_outside_numbers_or_routed_numbers() {
+    let members = r#"["+493010", "11", "+4915112345", "900"]"#;
+    let text = OFFICE.to_owned()
+        + &group("500", "fallback = \"600\"").replace("[\"10\"]", members)
+        + &queue("600", "wrap-up = \"5s\"\naliases = [\"+4930600\"]")
+        + &park("07-09");
+    let config = good(&text);
+    assert!(config.mistakes.is_empty(), "{:?}", config.mistakes);
+    let registrar = config.registrar.expect("a registrar");
+    let plan = &registrar.queues;
+    let group = plan.group("500@example.com").expect("a group");
+    let names: Vec<_> = group.members.iter().map(|it| it.replace("@example.com", "")).collect();
+    assert_eq!(names, ["10", "11", "+4915112345", "900"]);
+    let queue = plan.queue(registrar.users.resolve("+4930600@example.com")).expect("a queue");
+    assert_eq!(queue.wrap_up, Duration::from_secs(5));
+    assert_eq!(registrar.users.resolve("600@192.0.2.1"), "600@example.com");
+    let are_slots = ["07", "09", "7", "600"].map(|it| plan.is_slot(&format!("{it}@example.com")));
+    assert_eq!(are_slots, [true, true, false, false]);
+}
+
+#[test]
+fn mistakes_are_named() {
+    let with_member = |name: &str| group("500", "").replace("\"10\"", name);
+    for (entries, problem) in [
+        (with_member("\"12\""), "there is no user \"12@example.com\""),
+        (with_member("\"10\", \"+493010\""), "\"+493010\" is there twice"),
+        (with_member("\"10@other.example\""), "without its domain"),
+        (with_member("\"600\"") + &queue("600", ""), "so it cannot be a member"),
+        (with_member(""), "1 to 50 members"),
+        (queue("600", "").replace("\"10\"", "\"13\""), "there is no user \"13@example.com\""),
+        ("[[pickup-group]]\nmembers = [\"10\", \"14\"]".to_owned(), "no user \"14@example.com\""),
+        (queue("600", "fallback = \"600\""), "a loop: 600@example.com, 600@example.com"),
+        (
+            group("500", "fallback = \"600\"") + &queue("600", "fallback = \"500\""),
+            "a loop: 500@example.com, 600@example.com, 500@example.com",
+        ),
+        (group("500", "fallback = \"11\""), "a loop: 500@example.com, 11@example.com, 500"),
+        (group("500", "fallback = \"701\"") + &park("701"), "a park slot cannot be a fallback"),
+        (group("10", ""), "is called \"10\" already"),
+        (group("705", "") + &park("701-709"), "is called \"705\" already"),
+        (queue("600", "aliases = [\"+493010\"]"), "is taken"),
+        (queue("600", "greeting = \"hello\""), "there is no [[sound]] \"hello\""),
+        (queue("600", "ring-time = \"1h\""), "ring-time is 1s to 10m"),
+        (queue("600", "domain = \"other.example\""), "is not served"),
+        (queue("600", "[calls]\nanchor-media = false"), "anchor-media is off"),
+        (park("709-701"), "a range rises"),
+    ] {
+        let problems = problems_in(&format!("{OFFICE}{entries}"));
+        assert!(problems.iter().any(|it| it.contains(problem)), "{entries}: {problems:?}");
+    }
+}
+
+#[test]
+fn a_queue_needs_a_registrar() {
+    let problems = problems_in(&format!("{}{}", super::MINIMAL, group("500", "")));
+    assert!(problems.iter().any(|it| it.contains("need a [registrar]")), "{problems:?}");
+}

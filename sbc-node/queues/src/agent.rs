@@ -1,0 +1,111 @@
+//! The changes of an agent's row: by wishes, by missed callers, and by its calls.
+
+use sbc_queue_types::{AgentChange, AgentSign, CallRef, Miss};
+
+use crate::rows::{AgentRow, Engagement, Pause, Role};
+
+/// The rest of an agent that has not taken a caller.
+const RETRY_MS: u64 = 5_000;
+/// The time after which an unreachable agent is tried again. An outside number never registers.
+const UNREACHABLE_MS: u64 = 60_000;
+/// The calls in a row. Further ones are entered when there is room; the agent is busy anyway.
+const CALLS_MAX: usize = 16;
+
+/// A change that does not follow from the state of calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Edit {
+    Wish(AgentChange),
+    Missed { miss: Miss, misses_max: u32 },
+    Registered,
+}
+
+impl AgentRow {
+    pub(crate) fn edit(&mut self, now_ms: u64, edit: Edit) {
+        match edit {
+            Edit::Wish(AgentChange { logged_in, paused }) => {
+                if let Some(logged_in) = logged_in {
+                    self.is_logged_out = !logged_in;
+                }
+                if paused == Some(true) {
+                    self.pause = Some(Pause::Wanted);
+                } else if paused.is_some() || logged_in.is_some() {
+                    self.resume();
+                }
+            }
+            Edit::Missed { miss, misses_max } => self.missed(now_ms, miss, misses_max),
+            Edit::Registered if self.pause == Some(Pause::Unreachable) => self.resume(),
+            Edit::Registered => {}
+        }
+    }
+
+    fn resume(&mut self) {
+        self.pause = None;
+        self.misses = 0;
+        self.rests_until_ms = 0;
+    }
+
+    fn missed(&mut self, now_ms: u64, miss: Miss, misses_max: u32) {
+        let (pause, rest_ms) = match miss {
+            Miss::NotCalled => return,
+            Miss::Declined => (None, RETRY_MS),
+            Miss::Unreachable => (Some(Pause::Unreachable), UNREACHABLE_MS),
+            Miss::NoAnswer => {
+                self.misses = self.misses.saturating_add(1);
+                let is_absent = misses_max > 0 && self.misses >= misses_max;
+                (is_absent.then_some(Pause::NoAnswer), RETRY_MS)
+            }
+        };
+        if self.pause != Some(Pause::Wanted) {
+            self.pause = pause;
+        }
+        self.idle_since_ms = now_ms;
+        self.rests_until_ms = now_ms + rest_ms;
+    }
+
+    pub(crate) fn role_in(&self, call: CallRef) -> Option<Role> {
+        self.calls.iter().find(|known| known.call == call).map(|known| known.role)
+    }
+
+    /// Enters a call, or its new role.
+    pub(crate) fn engage(&mut self, new: Engagement) {
+        if matches!(new.role, Role::Serves { .. }) {
+            self.misses = 0;
+            self.pause.take_if(|pause| *pause == Pause::Unreachable);
+        }
+        if let Some(known) = self.calls.iter_mut().find(|known| known.call == new.call) {
+            known.role = new.role;
+        } else if self.calls.len() < CALLS_MAX {
+            self.calls.push(new);
+        }
+    }
+
+    /// Removes a call. `node` is the one that writes.
+    pub(crate) fn release(&mut self, now_ms: u64, old: Engagement, node: u64) {
+        self.calls.retain(|known| known.call != old.call);
+        let rest_ms = match old.role {
+            // The phone may still ring for the node that is gone.
+            Role::Claimed if old.node != node => RETRY_MS,
+            Role::Claimed | Role::Rings => return,
+            Role::Talks => 0,
+            Role::Serves { wrap_up_ms } => wrap_up_ms,
+        };
+        self.idle_since_ms = now_ms;
+        if rest_ms > 0 {
+            self.rests_until_ms = self.rests_until_ms.max(now_ms.saturating_add(rest_ms));
+        }
+    }
+
+    /// `is_timed`: a ring group needs the time since the last call.
+    pub(crate) fn sign(&self, is_timed: bool) -> AgentSign {
+        let idle_since_ms = match (is_timed, self.calls.is_empty()) {
+            (false, _) => 0,
+            (true, true) => self.idle_since_ms,
+            (true, false) => u64::MAX,
+        };
+        AgentSign {
+            is_logged_out: self.is_logged_out,
+            is_paused: self.pause.is_some(),
+            idle_since_ms,
+        }
+    }
+}

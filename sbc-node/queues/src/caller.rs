@@ -1,0 +1,228 @@
+//! A caller that waits on this node.
+//!
+//! ```text
+//! Waits ◀─▶ Claims ─▶ Rings ─ answered ─▶ the call is over for the queue
+//!   │  ▲───── missed ───┘
+//!   └─ overdue ─▶ Leaves ─ failed ─▶ HungUp, or in a park slot Waits
+//! ```
+
+use std::time::Duration;
+
+use sbc_queue_types::{Address, Miss, Queue, QueueOrder, QueueOutcome, WaitingCaller};
+
+use crate::rows::CallerRow;
+
+/// The pause after an order that the call could not carry out.
+const RETRY_MS: u64 = 250;
+/// A new caller hears its position only if no agent was free in this time.
+const FIRST_POSITION_MS: u64 = 1_000;
+/// The time in which a caller may turn out to have come to a full queue, together with others.
+const ADMISSION_MS: u64 = 3_000;
+/// The time for which a caller may wait in a queue that the configuration lacks. The shards may get a
+/// new configuration first.
+const UNKNOWN_QUEUE_MS: u64 = 5_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Step {
+    Waits,
+    /// The claim of this agent is not in the log yet.
+    Claims(Address),
+    Rings {
+        agent: Address,
+        serial: u32,
+    },
+    /// The parker or the fallback is called.
+    Leaves {
+        serial: u32,
+        to: Exit,
+    },
+    HungUp,
+}
+
+/// The ways out for an overdue caller, in the order in which they are tried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Exit {
+    Parker,
+    Fallback,
+    End,
+}
+
+#[derive(Debug)]
+pub(crate) struct Caller {
+    waiting: WaitingCaller,
+    row: CallerRow,
+    step: Step,
+    /// The reason why it may wait no longer, and its next way out.
+    overdue: Option<(QueueOutcome, Exit)>,
+    /// The beginning of the time that counts against the longest wait.
+    counts_from_ms: u64,
+    admitted_by_ms: u64,
+    next_position_ms: u64,
+    next_order_ms: u64,
+    queue_known_ms: u64,
+}
+
+pub(crate) fn ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Caller {
+    pub(crate) fn new(now_ms: u64, waiting: WaitingCaller, row: CallerRow) -> Caller {
+        Caller {
+            step: Step::Waits,
+            overdue: None,
+            counts_from_ms: waiting.since_ms,
+            admitted_by_ms: if waiting.takeovers == 0 { now_ms + ADMISSION_MS } else { 0 },
+            next_position_ms: now_ms + FIRST_POSITION_MS,
+            next_order_ms: 0,
+            queue_known_ms: now_ms,
+            waiting,
+            row,
+        }
+    }
+
+    pub(crate) fn queue(&self) -> &Address {
+        &self.waiting.queue
+    }
+
+    /// Its row, unless it has given up its place. A parked call keeps its slot while it rings back.
+    pub(crate) fn row(&self, queue: Option<&Queue>) -> Option<&CallerRow> {
+        let keeps_place = self.overdue.is_none() || queue.is_some_and(|queue| queue.is_slot);
+        keeps_place.then_some(&self.row)
+    }
+
+    /// The agent that it has claimed, or is about to.
+    pub(crate) fn agent(&self) -> Option<&Address> {
+        match &self.step {
+            Step::Claims(agent) | Step::Rings { agent, .. } => Some(agent),
+            Step::Waits | Step::Leaves { .. } | Step::HungUp => None,
+        }
+    }
+
+    pub(crate) fn is_claiming(&self) -> bool {
+        matches!(self.step, Step::Claims(_))
+    }
+
+    pub(crate) fn needs_agent(&self) -> bool {
+        self.step == Step::Waits && self.overdue.is_none()
+    }
+
+    /// Whether an agent can be called for it now.
+    pub(crate) fn is_ready(&self, now_ms: u64) -> bool {
+        self.needs_agent() && self.waiting.is_free && self.next_order_ms <= now_ms
+    }
+
+    pub(crate) fn claim(&mut self, agent: Address) {
+        self.step = Step::Claims(agent);
+    }
+
+    pub(crate) fn lose_claim(&mut self) {
+        self.step = Step::Waits;
+    }
+
+    /// The claim is in the log.
+    pub(crate) fn call_agent(&mut self, agent: Address, queue: &Queue, serial: u32) -> QueueOrder {
+        self.step = Step::Rings { agent: agent.clone(), serial };
+        let outcome = QueueOutcome::Answered;
+        QueueOrder::Call { serial, to: agent, ring: Some(queue.ring), outcome }
+    }
+
+    /// Takes the call's new state. Returns the agent that has missed it.
+    pub(crate) fn update(
+        &mut self,
+        now_ms: u64,
+        waiting: WaitingCaller,
+    ) -> Option<(Address, Miss)> {
+        let has_come_back = waiting.takeovers != self.waiting.takeovers;
+        let failed = waiting.failed;
+        self.waiting = waiting;
+        if has_come_back {
+            self.step = Step::Waits;
+            return None;
+        }
+        let (Step::Rings { serial, .. } | Step::Leaves { serial, .. }) = self.step else {
+            return None;
+        };
+        let (_, miss) = failed.filter(|(of, _)| *of == serial)?;
+        if miss == Miss::NotCalled {
+            self.next_order_ms = now_ms + RETRY_MS;
+        }
+        match (std::mem::replace(&mut self.step, Step::Waits), &mut self.overdue) {
+            (Step::Rings { agent, .. }, _) => return Some((agent, miss)),
+            (Step::Leaves { to, .. }, Some((_, next))) if miss != Miss::NotCalled => {
+                *next = if to == Exit::Parker { Exit::Fallback } else { Exit::End };
+            }
+            (Step::Leaves { .. } | Step::Waits | Step::Claims(_) | Step::HungUp, _) => {}
+        }
+        None
+    }
+
+    /// Whether it is so new that callers of other nodes may yet turn out to have filled the queue.
+    pub(crate) fn is_new(&self, now_ms: u64) -> bool {
+        now_ms < self.admitted_by_ms && self.needs_agent()
+    }
+
+    pub(crate) fn turn_away(&mut self) {
+        self.admitted_by_ms = 0;
+        self.overdue = Some((QueueOutcome::Full, Exit::Parker));
+    }
+
+    /// The order that ends a wait which may not go on. An agent that rings may still answer.
+    pub(crate) fn leave_if_due(
+        &mut self,
+        now_ms: u64,
+        queue: Option<&Queue>,
+        serial: u32,
+    ) -> Option<QueueOrder> {
+        if self.step != Step::Waits || now_ms < self.next_order_ms {
+            return None;
+        }
+        let Some(queue) = queue else {
+            let is_gone = now_ms > self.queue_known_ms + UNKNOWN_QUEUE_MS;
+            return is_gone.then(|| self.hang_up(QueueOutcome::Closed));
+        };
+        self.queue_known_ms = now_ms;
+        if now_ms >= self.counts_from_ms.saturating_add(ms(queue.wait_max)) {
+            self.overdue.get_or_insert((QueueOutcome::Timeout, Exit::Parker));
+        }
+        let (outcome, next) = self.overdue?;
+        let parker = self.waiting.parker.as_ref().filter(|_| queue.is_slot && next == Exit::Parker);
+        let fallback = queue.fallback.as_ref().filter(|_| next <= Exit::Fallback);
+        let (exit, to, ring, outcome) = match (parker, fallback) {
+            (Some(parker), _) => (Exit::Parker, parker, Some(queue.ring), QueueOutcome::Returned),
+            (None, Some(fallback)) => (Exit::Fallback, fallback, None, outcome),
+            (None, None) if queue.is_slot => {
+                self.overdue = None;
+                self.counts_from_ms = now_ms;
+                return None;
+            }
+            (None, None) => return Some(self.hang_up(outcome)),
+        };
+        self.step = Step::Leaves { serial, to: exit };
+        Some(QueueOrder::Call { serial, to: to.clone(), ring, outcome })
+    }
+
+    fn hang_up(&mut self, outcome: QueueOutcome) -> QueueOrder {
+        self.step = Step::HungUp;
+        self.overdue = Some((outcome, Exit::End));
+        QueueOrder::HangUp(outcome)
+    }
+
+    /// The announcement of its position, if that is due. `ahead` callers wait before it.
+    pub(crate) fn announce(
+        &mut self,
+        now_ms: u64,
+        queue: &Queue,
+        ahead: usize,
+    ) -> Option<QueueOrder> {
+        if !self.is_ready(now_ms) {
+            self.next_position_ms = self.next_position_ms.max(now_ms + FIRST_POSITION_MS);
+        }
+        if now_ms < self.next_position_ms {
+            return None;
+        }
+        self.next_position_ms = now_ms.saturating_add(ms(queue.position_every));
+        let sound = queue.positions.get(ahead).or(queue.positions.last())?;
+        Some(QueueOrder::Announce(sound.clone()))
+    }
+}

@@ -1,0 +1,219 @@
+//! The calls of this node: their reports, their claims of agents, and their orders.
+
+use sbc_queue_types::{Address, CallRef, CallReport, CallState, Part, WaitingCaller};
+
+use super::Dispatcher;
+use crate::agent::Edit;
+use crate::caller::{Caller, ms};
+use crate::contract::{Output, QueueEvent};
+use crate::matching;
+use crate::rows::{CallerRow, Role, RowKey};
+
+/// A caller's place is at most this much later than its arrival, whatever the clocks of other nodes say.
+const SKEW_MAX_MS: u64 = 5_000;
+/// The time in which a write that is under way may still enter a call that has ended.
+const ENDED_MS: u64 = 2_000;
+
+#[derive(Debug, Default)]
+pub(super) struct LocalCall {
+    pub(super) caller: Option<Caller>,
+    parties: Vec<(Address, Role)>,
+}
+
+impl LocalCall {
+    /// The role that the row of an agent should have for this call.
+    pub(super) fn role_of(&self, agent: &Address) -> Option<Role> {
+        if self.caller.as_ref().and_then(Caller::agent) == Some(agent) {
+            return Some(Role::Claimed);
+        }
+        self.parties.iter().find(|(party, _)| party == agent).map(|(_, role)| *role)
+    }
+
+    fn agents(&self) -> impl Iterator<Item = &Address> {
+        let claimed = self.caller.as_ref().and_then(Caller::agent);
+        self.parties.iter().map(|(party, _)| party).chain(claimed)
+    }
+}
+
+impl Dispatcher {
+    pub(super) fn take_reports(&mut self, now_ms: u64, mut reports: Vec<(CallRef, CallReport)>) {
+        // New callers get their places in the order of their arrival.
+        reports.sort_by_key(|(_, report)| match report {
+            CallReport::State(state) => state.waiting.as_ref().map(|waiting| waiting.since_ms),
+            CallReport::Over | CallReport::Moved => None,
+        });
+        for (call, report) in reports {
+            let former = self.take_call(call).and_then(|local| local.caller);
+            self.mark_rows_of(call);
+            match report {
+                CallReport::State(state) => {
+                    self.ended.remove(&call);
+                    let local = self.local_call(now_ms, call, state, former);
+                    self.put_call(call, local);
+                }
+                CallReport::Over => _ = self.ended.insert(call, now_ms + ENDED_MS),
+                CallReport::Moved => {}
+            }
+        }
+    }
+
+    fn local_call(
+        &mut self,
+        now_ms: u64,
+        call: CallRef,
+        CallState { waiting, parties }: CallState,
+        former: Option<Caller>,
+    ) -> LocalCall {
+        let role = |part| match part {
+            Part::Rings => Role::Rings,
+            Part::Talks => Role::Talks,
+            Part::Serves(queue) => {
+                Role::Serves { wrap_up_ms: self.plan.queue(&queue).map_or(0, |q| ms(q.wrap_up)) }
+            }
+        };
+        let parties = parties.into_iter().map(|(party, part)| (party, role(part))).collect();
+        let caller = waiting.map(|waiting| {
+            let Some(mut caller) = former else { return self.new_caller(now_ms, call, waiting) };
+            if let Some((agent, miss)) = caller.update(now_ms, waiting) {
+                let misses_max = self.plan.queue(caller.queue()).map_or(0, |q| q.misses_max);
+                self.add_edit(now_ms, agent, Edit::Missed { miss, misses_max });
+            }
+            caller
+        });
+        LocalCall { caller, parties }
+    }
+
+    fn new_caller(&mut self, now_ms: u64, call: CallRef, waiting: WaitingCaller) -> Caller {
+        if let Some(row) = self.table.caller(call) {
+            return Caller::new(now_ms, waiting, row.clone());
+        }
+        let WaitingCaller { queue, caller, dialled, .. } = &waiting;
+        let mut since_ms = waiting.since_ms;
+        if waiting.takeovers == 0 {
+            since_ms = self.newest_ms.saturating_add(1).clamp(since_ms, since_ms + SKEW_MAX_MS);
+            self.newest_ms = since_ms;
+            let joined = QueueEvent::Joined { queue: queue.clone(), call, caller: caller.clone() };
+            self.out.push_back(Output::Event(joined));
+        }
+        let row = CallerRow {
+            queue: queue.clone(),
+            priority: self.plan.queue(queue).map_or(0, |queue| queue.priority_of(caller, dialled)),
+            since_ms,
+            caller: caller.clone(),
+            node: self.node,
+        };
+        Caller::new(now_ms, waiting, row)
+    }
+
+    fn take_call(&mut self, call: CallRef) -> Option<LocalCall> {
+        let local = self.calls.remove(&call)?;
+        for agent in local.agents() {
+            if let Some(calls) = self.engagements.get_mut(agent) {
+                calls.remove(&call);
+                if calls.is_empty() {
+                    self.engagements.remove(agent);
+                }
+            }
+            self.dirty.insert(RowKey::Agent(agent.clone()));
+        }
+        Some(local)
+    }
+
+    fn put_call(&mut self, call: CallRef, local: LocalCall) {
+        for agent in local.agents() {
+            self.engagements.entry(agent.clone()).or_default().insert(call);
+            self.dirty.insert(RowKey::Agent(agent.clone()));
+        }
+        self.calls.insert(call, local);
+    }
+
+    /// Changes the agent of a caller.
+    pub(super) fn change_claim(&mut self, call: CallRef, change: impl FnOnce(&mut Caller)) {
+        let Some(mut local) = self.take_call(call) else { return };
+        if let Some(caller) = &mut local.caller {
+            change(caller);
+        }
+        self.put_call(call, local);
+    }
+
+    pub(super) fn caller(&self, call: CallRef) -> Option<&Caller> {
+        self.calls.get(&call)?.caller.as_ref()
+    }
+
+    fn needs_agent(&self, call: CallRef) -> bool {
+        self.table.claim_of(call).is_none()
+            && !self.ended.contains_key(&call)
+            && self.caller(call).is_none_or(Caller::needs_agent)
+    }
+
+    /// Claims the agents that are due to the callers of this node.
+    pub(super) fn claim_agents(&mut self, now_ms: u64) {
+        self.next_free_ms = None;
+        if self.calls.values().all(|local| local.caller.is_none()) {
+            return;
+        }
+        let is_busy =
+            |agent: &Address| self.engagements.contains_key(agent) || self.is_changing(agent);
+        let (free, next_free_ms) = matching::free_agents(now_ms, &self.plan, &self.table, is_busy);
+        let pairs = matching::pairs(&self.plan, &self.table, free, |call| self.needs_agent(call));
+        self.next_free_ms = next_free_ms;
+        for (call, agent) in pairs {
+            if self.caller(call).is_some_and(|caller| caller.is_ready(now_ms)) {
+                self.change_claim(call, |caller| caller.claim(agent));
+            }
+        }
+    }
+
+    /// Calls an agent whose claim is in the log.
+    pub(super) fn call_agent(&mut self, call: CallRef, agent: &Address) {
+        let Some(caller) = self.calls.get_mut(&call).and_then(|local| local.caller.as_mut()) else {
+            return;
+        };
+        let Some(queue) = self.plan.queue(caller.queue()) else {
+            return self.change_claim(call, Caller::lose_claim);
+        };
+        self.serial = self.serial.wrapping_add(1);
+        self.out
+            .push_back(Output::Order(call, caller.call_agent(agent.clone(), queue, self.serial)));
+    }
+
+    /// Ends the waits that may not go on, and announces positions.
+    pub(super) fn tend_callers(&mut self, now_ms: u64) {
+        let Dispatcher { calls, table, plan, out, dirty, serial, .. } = self;
+        for (call, local) in calls.iter_mut() {
+            let Some(caller) = &mut local.caller else { continue };
+            let queue = plan.queue(caller.queue());
+            // Shards admit callers by a count that lacks the newest ones of all nodes.
+            if let Some(queue) = queue.filter(|_| caller.is_new(now_ms))
+                && table.length(caller.queue()) > queue.size
+                && let Some(own) = table.caller(*call)
+            {
+                let line = table.line(&own.queue);
+                let earlier =
+                    line.filter(|other| (other.since_ms, other.call) < (own.since_ms, *call));
+                if earlier.count() >= queue.size {
+                    caller.turn_away();
+                    dirty.insert(RowKey::Caller(*call));
+                }
+            }
+            if let Some(order) = caller.leave_if_due(now_ms, queue, serial.wrapping_add(1)) {
+                *serial = serial.wrapping_add(1);
+                dirty.insert(RowKey::Caller(*call));
+                out.push_back(Output::Order(*call, order));
+            }
+        }
+        for name in table.busy_queues() {
+            let Some(queue) = plan.queue(name).filter(|q| !q.positions.is_empty()) else {
+                continue;
+            };
+            let line = table.line(name).filter(|place| table.claim_of(place.call).is_none());
+            for (ahead, place) in line.enumerate() {
+                let caller = calls.get_mut(&place.call).and_then(|local| local.caller.as_mut());
+                if let Some(order) = caller.and_then(|caller| caller.announce(now_ms, queue, ahead))
+                {
+                    out.push_back(Output::Order(place.call, order));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! The dispatcher of call queues and park slots: a state machine without I/O, one on each node.
+//!
+//! ```text
+//! shards ── reports ──▶ dispatcher ── compare-and-set ──▶ rows in the cluster's log
+//!        ◀─ orders ───            ◀──── changes ───────
+//! ```
+//!
+//! There is no leader among the dispatchers. Each has a copy of all rows, pairs all callers with the free
+//! agents in the same way, and acts only for the callers on its own node. It *claims* an agent by a write
+//! that fails if the agent's row has changed, and orders the call once the claim is in the log. So an agent
+//! has one call at a time, and a caller whose node is slow or dead keeps the agent that is its due.
+//!
+//! A dispatcher compares the rows with the state of its calls, and not with events. A takeover, a lost
+//! write and a restart therefore need no steps of their own.
+
+mod agent;
+mod caller;
+mod contract;
+mod dispatcher;
+mod matching;
+mod rows;
+mod status;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use contract::{Input, Output, QueueEvent, RowChange, Write};
+pub use dispatcher::Dispatcher;
+pub use rows::{AGENT_ROWS, AgentState, CALLER_ROWS, Pause};
+pub use status::{AgentStatus, CallerStatus, QueueStatus};

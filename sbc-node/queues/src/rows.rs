@@ -1,0 +1,158 @@
+//! The replicated rows of callers and agents: their names, and their values in JSON.
+//!
+//! Fields are only added. A value that cannot be read counts as no row, and is overwritten.
+
+use bytes::Bytes;
+use sbc_queue_types::{Address, CallRef};
+use serde::{Deserialize, Serialize};
+
+/// The beginning of the names of callers' rows.
+pub const CALLER_ROWS: &str = "queue/caller/";
+/// The beginning of the names of agents' rows.
+pub const AGENT_ROWS: &str = "queue/agent/";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RowKey {
+    Caller(CallRef),
+    Agent(Address),
+}
+
+impl RowKey {
+    pub(crate) fn of(name: &[u8]) -> Option<RowKey> {
+        let name = std::str::from_utf8(name).ok()?;
+        if let Some(agent) = name.strip_prefix(AGENT_ROWS) {
+            return Some(RowKey::Agent(agent.into()));
+        }
+        let call = u64::from_str_radix(name.strip_prefix(CALLER_ROWS)?, 16).ok()?;
+        Some(RowKey::Caller(CallRef(call)))
+    }
+
+    pub(crate) fn name(&self) -> Bytes {
+        match self {
+            RowKey::Caller(call) => format!("{CALLER_ROWS}{:016x}", call.0).into(),
+            RowKey::Agent(agent) => format!("{AGENT_ROWS}{agent}").into(),
+        }
+    }
+}
+
+pub(crate) fn encode(row: &impl Serialize) -> Bytes {
+    serde_json::to_vec(row).unwrap_or_default().into()
+}
+
+/// The place of a caller. It is written once, and stays as it is when the call moves.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CallerRow {
+    pub(crate) queue: Address,
+    pub(crate) priority: u8,
+    /// The time of the arrival, but later than that of every caller that its node knew of.
+    pub(crate) since_ms: u64,
+    pub(crate) caller: Box<str>,
+    /// The node that has written the row.
+    pub(crate) node: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AgentRow {
+    /// Counts the writes, so that a write which comes late never finds the value that it expects.
+    pub(crate) version: u64,
+    pub(crate) is_logged_out: bool,
+    pub(crate) pause: Option<Pause>,
+    /// Unanswered calls in a row.
+    pub(crate) misses: u32,
+    pub(crate) idle_since_ms: u64,
+    /// The end of the wrap-up, or of the rest after a miss.
+    pub(crate) rests_until_ms: u64,
+    pub(crate) calls: Vec<Engagement>,
+}
+
+/// The reason for a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Pause {
+    Wanted,
+    NoAnswer,
+    /// The agent is tried again now and then.
+    Unreachable,
+}
+
+/// A call that keeps an agent busy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Engagement {
+    pub(crate) call: CallRef,
+    /// The node that has entered it.
+    pub(crate) node: u64,
+    pub(crate) role: Role,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Role {
+    /// The call is that of a waiting caller, for whom the agent is claimed.
+    Claimed,
+    Rings,
+    Talks,
+    /// It talks to the caller of a queue with this wrap-up time.
+    Serves {
+        wrap_up_ms: u64,
+    },
+}
+
+/// The state of an agent as supervisors see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentState {
+    Idle,
+    Ringing,
+    Talking,
+    WrapUp,
+    Paused(Pause),
+    LoggedOut,
+}
+
+impl AgentState {
+    pub const ALL: [AgentState; 8] = [
+        AgentState::Idle,
+        AgentState::Ringing,
+        AgentState::Talking,
+        AgentState::WrapUp,
+        AgentState::Paused(Pause::Wanted),
+        AgentState::Paused(Pause::NoAnswer),
+        AgentState::Paused(Pause::Unreachable),
+        AgentState::LoggedOut,
+    ];
+
+    /// A stable word for the API, events and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            AgentState::Idle => "idle",
+            AgentState::Ringing => "ringing",
+            AgentState::Talking => "talking",
+            AgentState::WrapUp => "wrap-up",
+            AgentState::Paused(Pause::Wanted) => "paused",
+            AgentState::Paused(Pause::NoAnswer) => "no-answer",
+            AgentState::Paused(Pause::Unreachable) => "unreachable",
+            AgentState::LoggedOut => "logged-out",
+        }
+    }
+}
+
+impl AgentRow {
+    /// The time from which the agent may get a caller; `None` until its row changes.
+    pub(crate) fn free_from_ms(&self) -> Option<u64> {
+        let is_paused = matches!(self.pause, Some(Pause::Wanted | Pause::NoAnswer));
+        let is_away = self.is_logged_out || is_paused || !self.calls.is_empty();
+        (!is_away).then_some(self.rests_until_ms)
+    }
+
+    pub(crate) fn state(&self, now_ms: u64) -> AgentState {
+        let talks = |call: &Engagement| matches!(call.role, Role::Talks | Role::Serves { .. });
+        match self.pause {
+            _ if self.calls.iter().any(talks) => AgentState::Talking,
+            _ if self.is_logged_out => AgentState::LoggedOut,
+            Some(pause) => AgentState::Paused(pause),
+            None if !self.calls.is_empty() => AgentState::Ringing,
+            None if self.rests_until_ms > now_ms => AgentState::WrapUp,
+            None => AgentState::Idle,
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Dispatchers of two nodes on one log, whose writes a test can delay. The tests of the core and the
+//! simulation have them with real calls.
+
+#![expect(clippy::indexing_slicing, reason = "tests")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use sbc_queue_types::{
+    AgentChange, CallRef, CallReport, CallState, Queue, QueueOrder, QueueOutcome, QueuePlan,
+    WaitingCaller,
+};
+
+use crate::{AGENT_ROWS, AgentState, CALLER_ROWS, Dispatcher, Input, Output, Write};
+
+struct Two {
+    now_ms: u64,
+    nodes: [Dispatcher; 2],
+    rows: BTreeMap<Bytes, Bytes>,
+    writes: Vec<(usize, Write)>,
+    orders: Vec<(u64, QueueOrder)>,
+}
+
+impl Two {
+    fn new(agents: &[&str], size: usize) -> Two {
+        let agents = agents.iter().map(|agent| (*agent).into()).collect();
+        let queue = Queue { size, ..Queue::new("music".into(), agents) };
+        let plan = Arc::new(QueuePlan::new(BTreeMap::new(), [("q".into(), queue)].into(), &[]));
+        let (rows, writes, orders) = Default::default();
+        let mut two =
+            Two { now_ms: 1_000, nodes: [0, 1].map(Dispatcher::new), rows, writes, orders };
+        two.tell_all(&Input::Configure(plan));
+        two
+    }
+
+    fn tell(&mut self, node: usize, input: Input) {
+        self.nodes[node].handle(self.now_ms, [input]);
+        while let Some(output) = self.nodes[node].poll() {
+            match output {
+                Output::Write(write) => self.writes.push((node, write)),
+                Output::Order(call, order) => self.orders.push((call.0, order)),
+                Output::Sign(_) | Output::Event(_) => {}
+            }
+        }
+    }
+
+    fn tell_all(&mut self, input: &Input) {
+        (0..2).for_each(|node| self.tell(node, input.clone()));
+    }
+
+    fn report(&mut self, node: usize, call: u64, report: CallReport) {
+        self.tell(node, Input::Calls(vec![(CallRef(call), report)]));
+    }
+
+    fn waits(&mut self, node: usize, call: u64, takeovers: usize) {
+        self.now_ms += 1;
+        let waiting = WaitingCaller {
+            queue: "q".into(),
+            since_ms: self.now_ms,
+            caller: "1".into(),
+            dialled: "2".into(),
+            parker: None,
+            takeovers,
+            is_free: true,
+            failed: None,
+        };
+        let state = CallState { waiting: Some(waiting), parties: Vec::new() };
+        self.report(node, call, CallReport::State(state));
+    }
+
+    /// Enters a write in the log. Returns whether it has taken effect.
+    fn apply(&mut self, Write { name, expected, value }: Write) -> bool {
+        if self.rows.get(&name).cloned().unwrap_or_default() != expected {
+            return false;
+        }
+        match &value {
+            Some(value) => self.rows.insert(name.clone(), value.clone()),
+            None => self.rows.remove(&name),
+        };
+        self.tell_all(&Input::Rows { changes: vec![(name, value)], are_all: false });
+        true
+    }
+
+    fn commit(&mut self, index: usize) {
+        let (node, write) = self.writes.remove(index);
+        let name = write.name.clone();
+        let is_applied = self.apply(write);
+        self.tell(node, Input::Written { name, is_applied });
+    }
+
+    /// Commits all writes, also those of the next seconds.
+    fn pass_s(&mut self, seconds: u64) {
+        for _ in 0..=seconds * 4 {
+            self.tell_all(&Input::Calls(Vec::new()));
+            while !self.writes.is_empty() {
+                self.commit(0);
+            }
+            self.now_ms += 250;
+        }
+    }
+
+    fn switch(&mut self, agent: &str, logged_in: bool) {
+        let change = AgentChange { logged_in: Some(logged_in), paused: None };
+        self.tell(0, Input::Agent(agent.into(), change));
+        self.pass_s(0);
+    }
+
+    /// The calls for which an agent was called, with that agent.
+    fn offers(&self) -> Vec<(u64, &str)> {
+        let orders = self.orders.iter();
+        let offers = orders.filter_map(|(call, order)| match order {
+            QueueOrder::Call { to, .. } => Some((*call, &**to)),
+            QueueOrder::Announce(_) | QueueOrder::HangUp(_) => None,
+        });
+        offers.collect()
+    }
+}
+
+#[test]
+fn callers_of_two_nodes_are_served_in_the_order_of_their_arrival() {
+    let mut two = Two::new(&["a"], 10);
+    two.switch("a", false);
+    for (node, call) in [(1, 9), (0, 3), (1, 5)] {
+        two.waits(node, call, 0);
+        two.pass_s(0);
+    }
+    two.switch("a", true);
+    for (node, call) in [(1, 9), (0, 3), (1, 5)] {
+        assert_eq!(two.offers().last(), Some(&(call, "a")));
+        two.report(node, call, CallReport::Over);
+        two.pass_s(0);
+    }
+    two.pass_s(3);
+    assert!(two.offers().len() == 3 && two.nodes.iter().all(Dispatcher::is_idle));
+}
+
+#[test]
+fn a_caller_that_moves_keeps_its_place_and_its_agent() {
+    let mut two = Two::new(&["a"], 10);
+    two.switch("a", false);
+    two.waits(0, 1, 0);
+    two.waits(1, 2, 0);
+    two.pass_s(0);
+    two.report(0, 1, CallReport::Moved);
+    two.switch("a", true);
+    two.pass_s(2);
+    assert_eq!(two.offers(), []);
+    two.waits(1, 1, 1);
+    two.pass_s(0);
+    assert_eq!(two.offers(), [(1, "a")]);
+}
+
+#[test]
+fn a_caller_that_has_died_with_its_node_frees_its_agent() {
+    let mut two = Two::new(&["a"], 10);
+    two.waits(0, 1, 0);
+    two.pass_s(0);
+    two.nodes[0] = Dispatcher::new(0);
+    two.waits(1, 2, 0);
+    assert_eq!(two.nodes[1].suspects(|_| true), []);
+    let lost = two.nodes[1].suspects(|node| node != 0);
+    two.tell(1, Input::Vanished(lost));
+    two.pass_s(6);
+    assert_eq!(two.offers(), [(1, "a"), (2, "a")]);
+}
+
+#[test]
+fn of_two_callers_for_the_last_place_the_later_one_leaves() {
+    let mut two = Two::new(&[], 1);
+    two.waits(1, 2, 0);
+    two.waits(0, 1, 0);
+    two.pass_s(4);
+    assert_eq!(two.orders, [(1, QueueOrder::HangUp(QueueOutcome::Full))]);
+}
+
+#[test]
+fn a_write_that_comes_after_its_timeout_undoes_nothing() {
+    let mut two = Two::new(&["a"], 10);
+    two.switch("a", true);
+    two.tell(0, Input::Agent("a".into(), AgentChange { logged_in: Some(false), paused: None }));
+    let (node, late) = two.writes.remove(0);
+    two.tell(node, Input::Written { name: late.name.clone(), is_applied: false });
+    two.pass_s(1);
+    two.switch("a", true);
+    assert!(!two.apply(late));
+    assert_eq!(two.nodes[1].agent(two.now_ms, &"a".into()).state, AgentState::Idle);
+}
+
+proptest! {
+    #[test]
+    fn in_any_order_of_writes_each_agent_gets_one_caller(
+        steps in prop::collection::vec((0..2usize, any::<prop::sample::Index>(), 0..4usize), 3..12),
+    ) {
+        let mut two = Two::new(&["a", "b", "c"], 100);
+        for (call, (node, index, commits)) in (0..).zip(steps) {
+            two.waits(node, call, 0);
+            for _ in 0..commits.min(two.writes.len()) {
+                two.commit(index.index(two.writes.len()));
+            }
+        }
+        two.pass_s(2);
+        let (mut calls, mut agents): (Vec<u64>, Vec<&str>) = two.offers().into_iter().unzip();
+        agents.sort_unstable();
+        calls.sort_unstable();
+        calls.dedup();
+        prop_assert_eq!((agents, calls.len()), (vec!["a", "b", "c"], 3));
+    }
+
+    #[test]
+    fn a_row_that_cannot_be_read_is_overwritten(
+        value in prop_oneof![".{1,40}", r#"\{"(calls|pause|version|queue)":(\[\{\}\]|"x"|-1|1e99)\}"#],
+    ) {
+        let mut two = Two::new(&["a"], 10);
+        for name in [format!("{AGENT_ROWS}a"), format!("{CALLER_ROWS}{:016x}", 1), format!("{CALLER_ROWS}x")] {
+            let value = Some(value.clone().into());
+            two.apply(Write { name: name.into(), expected: Bytes::new(), value });
+        }
+        two.waits(0, 1, 0);
+        two.pass_s(1);
+        prop_assert_eq!(two.offers(), [(1, "a")]);
+    }
+}

@@ -1,0 +1,182 @@
+//! The reports of the core about its calls, and the dispatcher's orders and signs for it.
+//!
+//! A report has the whole state of a call, so a later one replaces an earlier one, and the first report
+//! after a takeover is like any other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Address;
+
+/// The number in the id of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct CallRef(pub u64);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallReport {
+    State(CallState),
+    /// The call has ended, or concerns no queue and no agent any more.
+    Over,
+    /// The call has left this node, and may go on at another.
+    Moved,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallState {
+    pub waiting: Option<WaitingCaller>,
+    /// The agents and members that take part in the call.
+    pub parties: Vec<(Address, Part)>,
+}
+
+/// The part of an agent in a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The call has no answer yet.
+    Rings,
+    Talks,
+    /// It has answered a caller of this queue.
+    Serves(Address),
+}
+
+/// A caller in a queue or a park slot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitingCaller {
+    pub queue: Address,
+    /// The time of the answer. The core gives Unix time, and the runtime converts it for the dispatcher.
+    pub since_ms: u64,
+    pub caller: Box<str>,
+    pub dialled: Box<str>,
+    /// The user that has parked the call.
+    pub parker: Option<Address>,
+    pub takeovers: usize,
+    /// The greeting is over, and no other change of the call is under way.
+    pub is_free: bool,
+    /// The last [`QueueOrder::Call`] that has failed.
+    pub failed: Option<(u32, Miss)>,
+}
+
+/// The reason why a party has not taken a caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Miss {
+    /// The phone rang in vain.
+    NoAnswer,
+    /// No phone is registered, or none responds.
+    Unreachable,
+    /// It is busy or has declined, or a route or a limit has refused the call.
+    Declined,
+    /// The party was not called, because the caller's own call was being changed.
+    NotCalled,
+}
+
+impl Miss {
+    /// The reason for a call's final status.
+    pub fn of(status: u16, has_rung: bool) -> Miss {
+        match status {
+            408 | 480 if has_rung => Miss::NoAnswer,
+            404 | 408 | 410 | 480 | 500 | 502 | 504 | 604 if !has_rung => Miss::Unreachable,
+            _ => Miss::Declined,
+        }
+    }
+}
+
+/// An order for a call that waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueOrder {
+    /// Calls a party in the name of the queue. Once it answers, it takes the queue's place in the call.
+    Call {
+        /// Repeated in [`WaitingCaller::failed`].
+        serial: u32,
+        to: Address,
+        /// Set for an agent or a parker, whose forwarding does not apply; `None` for a fallback.
+        ring: Option<Duration>,
+        outcome: QueueOutcome,
+    },
+    /// Plays a sound, and then the music again.
+    Announce(Arc<str>),
+    HangUp(QueueOutcome),
+}
+
+/// The state of the cluster that a shard needs for new calls and for BLF.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueSign {
+    Full { queue: Address, is_full: bool },
+    Agent(Address, AgentSign),
+}
+
+/// The default is the state of an agent that has never had a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AgentSign {
+    pub is_logged_out: bool,
+    pub is_paused: bool,
+    /// The time of the end of its last call; the largest number during a call. Only for members of
+    /// groups that ring by longest idle.
+    pub idle_since_ms: u64,
+}
+
+/// A wish of an agent or a supervisor. A login also ends a pause, and the end of a pause the wrap-up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AgentChange {
+    pub logged_in: Option<bool>,
+    pub paused: Option<bool>,
+}
+
+/// The part of a queue or a slot in a call, for the CDR.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueVisit {
+    pub queue: Address,
+    pub agent: Option<Address>,
+    /// While a party is called for the caller: the outcome if it answers.
+    pub outcome: QueueOutcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QueueOutcome {
+    Answered,
+    Abandoned,
+    Timeout,
+    Full,
+    Closed,
+    Retrieved,
+    Returned,
+    /// The wait has ended in another way, such as a transfer or an operator's hang-up.
+    Other,
+    /// This is not the caller's wait, but the call to an agent or a parker.
+    Offer,
+}
+
+impl QueueOutcome {
+    pub const ALL: [QueueOutcome; 9] = [
+        QueueOutcome::Answered,
+        QueueOutcome::Abandoned,
+        QueueOutcome::Timeout,
+        QueueOutcome::Full,
+        QueueOutcome::Closed,
+        QueueOutcome::Retrieved,
+        QueueOutcome::Returned,
+        QueueOutcome::Other,
+        QueueOutcome::Offer,
+    ];
+
+    /// A stable word for CDRs, records, events and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            QueueOutcome::Answered => "answered",
+            QueueOutcome::Abandoned => "abandoned",
+            QueueOutcome::Timeout => "timeout",
+            QueueOutcome::Full => "full",
+            QueueOutcome::Closed => "closed",
+            QueueOutcome::Retrieved => "retrieved",
+            QueueOutcome::Returned => "returned",
+            QueueOutcome::Other => "other",
+            QueueOutcome::Offer => "offer",
+        }
+    }
+
+    /// A word of a later release is [`QueueOutcome::Other`].
+    pub fn named(word: &str) -> QueueOutcome {
+        let mut all = QueueOutcome::ALL.into_iter();
+        all.find(|outcome| outcome.as_str() == word).unwrap_or(QueueOutcome::Other)
+    }
+}

@@ -1,0 +1,10 @@
+//! The data that the dispatcher of queues shares with the configuration and the core.
+
+mod calls;
+mod plan;
+
+pub use calls::*;
+pub use plan::*;
+
+/// `name@domain` of a ring group, a queue, a park slot, a user or an outside number.
+pub type Address = std::sync::Arc<str>;

@@ -1,0 +1,200 @@
+//! The configured ring groups, pickup groups, queues and park slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sbc_routing::routing::Schedule;
+use sbc_routing::zone::Zone;
+use serde::Deserialize;
+
+use crate::Address;
+
+/// All of them, by their addresses. The registrar also knows each address, as a user without a password.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueuePlan {
+    groups: BTreeMap<Address, RingGroup>,
+    queues: BTreeMap<Address, Queue>,
+    /// The numbers of the pickup groups of each user that is in one.
+    pickup_groups: BTreeMap<Address, Vec<usize>>,
+    agents: BTreeSet<Address>,
+    /// The members of groups that ring by longest idle.
+    timed: BTreeSet<Address>,
+}
+
+/// The order in which a ring group calls its members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RingOrder {
+    #[default]
+    All,
+    Listed,
+    LongestIdle,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RingGroup {
+    pub members: Vec<Address>,
+    pub order: RingOrder,
+    pub ring: Duration,
+    pub fallback: Option<Address>,
+}
+
+/// The choice among the free agents of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AgentOrder {
+    #[default]
+    LongestIdle,
+    Listed,
+}
+
+/// A queue, or a park slot, which is a queue of one place without agents.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Queue {
+    pub is_slot: bool,
+    pub agents: Vec<Address>,
+    pub order: AgentOrder,
+    pub greeting: Option<Arc<str>>,
+    pub music: Arc<str>,
+    /// The sounds for the first positions. The last one is for all further positions.
+    pub positions: Vec<Arc<str>>,
+    pub position_every: Duration,
+    pub ring: Duration,
+    pub wrap_up: Duration,
+    /// Unanswered calls in a row after which an agent is paused; 0 for never.
+    pub misses_max: u32,
+    /// For a slot, the time after which the call rings back.
+    pub wait_max: Duration,
+    pub size: usize,
+    /// Empty if the queue is always open.
+    pub open: Vec<Schedule>,
+    pub fallback: Option<Address>,
+    pub priority: u8,
+    /// The first that matches takes the place of `priority`.
+    pub priorities: Vec<PriorityRule>,
+}
+
+/// A priority for the calls whose numbers have these prefixes. An empty list matches all calls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PriorityRule {
+    pub callers: Vec<Box<str>>,
+    pub dialled: Vec<Box<str>>,
+    pub priority: u8,
+}
+
+impl Queue {
+    /// A queue with the defaults of `docs/configuration.md`.
+    pub fn new(music: Arc<str>, agents: Vec<Address>) -> Queue {
+        Queue {
+            is_slot: false,
+            agents,
+            order: AgentOrder::default(),
+            greeting: None,
+            music,
+            positions: Vec::new(),
+            position_every: Duration::from_secs(60),
+            ring: Duration::from_secs(20),
+            wrap_up: Duration::ZERO,
+            misses_max: 1,
+            wait_max: Duration::from_secs(3_600),
+            size: 100,
+            open: Vec::new(),
+            fallback: None,
+            priority: 0,
+            priorities: Vec::new(),
+        }
+    }
+
+    /// A park slot with the defaults of `docs/configuration.md`.
+    pub fn slot(music: Arc<str>) -> Queue {
+        let wait_max = Duration::from_secs(120);
+        Queue { is_slot: true, size: 1, wait_max, ..Queue::new(music, Vec::new()) }
+    }
+
+    pub fn is_open(&self, zone: &Zone, unix_s: u64) -> bool {
+        self.open.is_empty() || self.open.iter().any(|hours| hours.holds(zone, unix_s))
+    }
+
+    pub fn priority_of(&self, caller: &str, dialled: &str) -> u8 {
+        let fits = |prefixes: &[Box<str>], number: &str| {
+            prefixes.is_empty() || prefixes.iter().any(|prefix| number.starts_with(&**prefix))
+        };
+        let mut rules = self.priorities.iter();
+        let rule = rules.find(|rule| fits(&rule.callers, caller) && fits(&rule.dialled, dialled));
+        rule.map_or(self.priority, |rule| rule.priority)
+    }
+}
+
+impl QueuePlan {
+    pub fn new(
+        groups: BTreeMap<Address, RingGroup>,
+        queues: BTreeMap<Address, Queue>,
+        pickup_groups: &[Vec<Address>],
+    ) -> QueuePlan {
+        let agents = queues.values().flat_map(|queue| &queue.agents).cloned().collect();
+        let by_idle = groups.values().filter(|group| group.order == RingOrder::LongestIdle);
+        let timed = by_idle.flat_map(|group| &group.members).cloned().collect();
+        let mut numbers: BTreeMap<Address, Vec<usize>> = BTreeMap::new();
+        for (number, members) in pickup_groups.iter().enumerate() {
+            for member in members {
+                numbers.entry(member.clone()).or_default().push(number);
+            }
+        }
+        QueuePlan { groups, queues, pickup_groups: numbers, agents, timed }
+    }
+
+    /// Without queues, slots and groups that ring by longest idle, no call is reported.
+    pub fn needs_dispatcher(&self) -> bool {
+        !self.queues.is_empty() || !self.timed.is_empty()
+    }
+
+    pub fn group(&self, address: &str) -> Option<&RingGroup> {
+        self.groups.get(address)
+    }
+
+    /// A queue or a park slot.
+    pub fn queue(&self, address: &str) -> Option<&Queue> {
+        self.queues.get(address)
+    }
+
+    pub fn queues(&self) -> impl Iterator<Item = (&Address, &Queue)> {
+        self.queues.iter()
+    }
+
+    pub fn is_slot(&self, address: &str) -> bool {
+        self.queue(address).is_some_and(|queue| queue.is_slot)
+    }
+
+    /// Whether an address is that of a ring group, a queue or a park slot.
+    pub fn serves(&self, address: &str) -> bool {
+        self.groups.contains_key(address) || self.queues.contains_key(address)
+    }
+
+    pub fn agents(&self) -> impl Iterator<Item = &Address> {
+        self.agents.iter()
+    }
+
+    pub fn agent(&self, address: &str) -> Option<&Address> {
+        self.agents.get(address)
+    }
+
+    /// Whether a ring group needs the time since the last call of a member.
+    pub fn is_timed(&self, address: &str) -> bool {
+        self.timed.contains(address)
+    }
+
+    /// The agent or member with this address, if the dispatcher has to know its calls.
+    pub fn watched(&self, address: &str) -> Option<&Address> {
+        self.agents.get(address).or_else(|| self.timed.get(address))
+    }
+
+    /// Whether two users share a pickup group. The users without one are a group of their own.
+    pub fn share_pickup_group(&self, one: &str, other: &str) -> bool {
+        match (self.pickup_groups.get(one), self.pickup_groups.get(other)) {
+            (Some(one), Some(other)) => one.iter().any(|number| other.contains(number)),
+            (None, None) => true,
+            (Some(_), None) | (None, Some(_)) => false,
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Runs the dispatcher of queues (`sbc-queues`): brings it the reports of the shards and the rows of the
+//! cluster, and carries out its outputs. A node without a cluster keeps the rows in the dispatcher alone.
+
+mod telemetry;
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sbc_base::supervisor::supervised;
+use sbc_cluster::Handle;
+use sbc_config::Config;
+use sbc_core::call_id::CallId;
+use sbc_core::contract::Input as ShardInput;
+use sbc_core::queues::{Address, AgentChange, CallRef, CallReport, CallState, QueuePlan};
+use sbc_core::registrar::{Change, Changed};
+use sbc_edge::shard::command::Command;
+use sbc_edge::shard::shards::Shards;
+use sbc_edge::telemetry::events::EventHub;
+use sbc_files::time::unix_ms;
+use sbc_queues::{Dispatcher, Input, Output, Write};
+use sbc_store::queues::{self as rows, QueueRows};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use crate::component::{Activation, Component};
+
+/// The shortest time between two turns, so that a busy node handles many changes in one.
+const TURN: Duration = Duration::from_millis(4);
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const WRITE_WITHIN: Duration = Duration::from_secs(5);
+/// The reports, and the wishes of agents, that may wait for a turn. Further ones are dropped.
+const INBOX_MAX: usize = 1_000_000;
+
+/// The reason why the state of an agent is not known to have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no majority of the cluster has confirmed the change")]
+pub struct Unconfirmed;
+
+#[derive(Default)]
+struct Inbox {
+    /// The last report of each call, and its shard.
+    calls: BTreeMap<CallRef, (usize, CallReport)>,
+    others: Vec<Input>,
+}
+
+pub struct Queues {
+    dispatcher: Mutex<Dispatcher>,
+    inbox: Mutex<Inbox>,
+    wake: Notify,
+    /// The plan in force, for the shards, which must not wait for the dispatcher.
+    plan: arc_swap::ArcSwap<QueuePlan>,
+    totals: Mutex<telemetry::Totals>,
+    shards: Arc<Shards>,
+    cluster: Option<Handle>,
+    events: EventHub,
+    /// The origin of the clock of a node that has no cluster's clock.
+    began: (Instant, u64),
+}
+
+/// The state of the task.
+struct Driver {
+    queues: Arc<Queues>,
+    rows: QueueRows,
+    shard_of: BTreeMap<CallRef, usize>,
+    next_sweep: Instant,
+}
+
+fn plan_of(config: &Config) -> Arc<QueuePlan> {
+    config.registrar.as_ref().map(|registrar| Arc::clone(&registrar.queues)).unwrap_or_default()
+}
+
+impl Queues {
+    pub fn new(
+        config: &Config,
+        shards: Arc<Shards>,
+        cluster: Option<Handle>,
+        events: EventHub,
+    ) -> Queues {
+        let queues = Queues {
+            dispatcher: Mutex::new(Dispatcher::new(
+                cluster.as_ref().map_or(0, |cluster| cluster.id().0),
+            )),
+            inbox: Mutex::default(),
+            wake: Notify::new(),
+            plan: arc_swap::ArcSwap::default(),
+            totals: Mutex::default(),
+            shards,
+            cluster,
+            events,
+            began: (Instant::now(), unix_ms()),
+        };
+        queues.configure(plan_of(config));
+        queues
+    }
+
+    /// The dispatcher's time. A step of the time of day would end waits early, and change their order.
+    pub fn now_ms(&self) -> u64 {
+        let of_cluster = self.cluster.as_ref().and_then(|it| it.clock().now().cluster_ms());
+        let (began, began_ms) = self.began;
+        let elapsed_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(0);
+        of_cluster.unwrap_or_else(|| began_ms + elapsed_ms())
+    }
+
+    fn configure(&self, plan: Arc<QueuePlan>) {
+        self.totals.lock().retain(|(queue, _), _| plan.queue(queue).is_some());
+        self.plan.store(Arc::clone(&plan));
+        self.push(Input::Configure(plan));
+    }
+
+    fn push(&self, input: Input) {
+        self.inbox.lock().others.push(input);
+        self.wake.notify_one();
+    }
+
+    /// Takes the report of a shard, without waiting.
+    pub fn report(&self, shard: usize, call: CallId, mut report: CallReport) {
+        if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
+            let day_ms = self.cluster.as_ref().map_or_else(unix_ms, |it| it.clock().now().unix_ms);
+            let waited_ms = day_ms.saturating_sub(waiting.since_ms);
+            waiting.since_ms = self.now_ms().saturating_sub(waited_ms);
+        }
+        let mut inbox = self.inbox.lock();
+        if inbox.calls.len() < INBOX_MAX {
+            inbox.calls.insert(CallRef(call.0), (shard, report));
+        }
+        drop(inbox);
+        self.wake.notify_one();
+    }
+
+    /// Changes the state of an agent, without waiting.
+    pub fn wish(&self, agent: Address, change: AgentChange) {
+        if self.inbox.lock().others.len() < INBOX_MAX {
+            self.push(Input::Agent(agent, change));
+        }
+    }
+
+    /// Ends the pause of an agent whose phone was off.
+    pub fn registration(&self, changed: &Changed) {
+        if changed.how == Change::Registered
+            && let Some(agent) = self.plan.load().agent(&changed.aor)
+            && self.inbox.lock().others.len() < INBOX_MAX
+        {
+            self.push(Input::Registered(agent.clone()));
+        }
+    }
+
+    /// Changes the state of an agent, and returns when the cluster has it.
+    ///
+    /// # Errors
+    /// The change may still be made within some seconds.
+    pub async fn change_agent(
+        &self,
+        agent: &Address,
+        change: AgentChange,
+    ) -> Result<(), Unconfirmed> {
+        if self.cluster.as_ref().is_some_and(|cluster| !cluster.lease_valid()) {
+            return Err(Unconfirmed);
+        }
+        self.dispatcher.lock().handle(self.now_ms(), [Input::Agent(agent.clone(), change)]);
+        self.wake.notify_one();
+        let until = Instant::now() + WRITE_WITHIN;
+        while self.read(|dispatcher| dispatcher.is_changing(agent)) {
+            if Instant::now() > until {
+                return Err(Unconfirmed);
+            }
+            sleep(TURN).await;
+        }
+        Ok(())
+    }
+
+    /// Reads the queues and agents of the cluster. The dispatcher waits meanwhile.
+    pub fn read<R>(&self, look: impl FnOnce(&Dispatcher) -> R) -> R {
+        look(&self.dispatcher.lock())
+    }
+
+    fn write(self: &Arc<Self>, write: Write) {
+        let name = write.name.clone();
+        let Some(cluster) = &self.cluster else {
+            self.push(Input::Rows { changes: vec![(write.name, write.value)], are_all: false });
+            return self.push(Input::Written { name, is_applied: true });
+        };
+        let queues = Arc::clone(self);
+        cluster.submit(rows::command(write), WRITE_WITHIN, move |result| {
+            let is_applied = result.is_ok_and(|committed| committed.outcome.is_applied());
+            queues.push(Input::Written { name, is_applied });
+        });
+    }
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let queues = Arc::clone(&self.queues);
+        let mut writes = queues.cluster.as_ref().map(Handle::writes);
+        loop {
+            let (outputs, deadline_ms) = self.turn();
+            for output in outputs {
+                self.carry_out(output).await;
+            }
+            sleep(TURN).await;
+            let Some(deadline_ms) = deadline_ms else {
+                queues.wake.notified().await;
+                continue;
+            };
+            let written = async {
+                match &mut writes {
+                    Some(writes) => writes.next().await,
+                    None => std::future::pending().await,
+                }
+            };
+            let wait =
+                Duration::from_millis(deadline_ms.saturating_sub(queues.now_ms())).min(SWEEP_EVERY);
+            tokio::select! {
+                biased;
+                () = queues.wake.notified() => {}
+                () = written => {}
+                () = sleep(wait) => {}
+            }
+        }
+    }
+
+    /// Gives the dispatcher all that has happened. Returns its outputs and its deadline.
+    fn turn(&mut self) -> (Vec<Output>, Option<u64>) {
+        // The rows are read after the results of writes, so that they have what those have written.
+        let Inbox { calls, others } = take(&mut *self.queues.inbox.lock());
+        let mut dispatcher = self.queues.dispatcher.lock();
+        let mut inputs = Vec::new();
+        let sweeps = Instant::now() >= self.next_sweep;
+        if sweeps {
+            self.next_sweep = Instant::now() + SWEEP_EVERY;
+        }
+        match &self.queues.cluster {
+            Some(cluster) => cluster.read(|tables| {
+                inputs.extend(self.rows.changes(tables));
+                inputs.extend(sweeps.then(|| rows::vanished(tables, &dispatcher)).flatten());
+            }),
+            None if sweeps => inputs.push(Input::Vanished(dispatcher.suspects(|_| false))),
+            None => {}
+        }
+        inputs.extend(others);
+        let mut reports = Vec::new();
+        for (call, (shard, report)) in calls {
+            match report {
+                CallReport::State(_) => self.shard_of.insert(call, shard),
+                CallReport::Over | CallReport::Moved => self.shard_of.remove(&call),
+            };
+            reports.push((call, report));
+        }
+        if !reports.is_empty() {
+            inputs.push(Input::Calls(reports));
+        }
+        dispatcher.handle(self.queues.now_ms(), inputs);
+        let outputs = std::iter::from_fn(|| dispatcher.poll()).collect();
+        (outputs, dispatcher.deadline())
+    }
+
+    async fn carry_out(&self, output: Output) {
+        let shards = &self.queues.shards;
+        match output {
+            Output::Write(write) => self.queues.write(write),
+            Output::Order(call, order) => {
+                let input = ShardInput::QueueOrder { call: CallId(call.0), order: Box::new(order) };
+                // The dispatcher waits for the outcome, so the order must not be dropped.
+                if let Some(shard) = self.shard_of.get(&call).and_then(|at| shards.handles.get(*at))
+                {
+                    shard.put(Command::Input(input)).await;
+                }
+            }
+            Output::Sign(sign) => {
+                shards.broadcast(|| ShardInput::QueueSign(Box::new(sign.clone()))).await;
+            }
+            Output::Event(event) => telemetry::publish(&self.queues.events, event),
+        }
+    }
+}
+
+impl Component for Queues {
+    fn start(self: Arc<Self>) {
+        let driver = Driver {
+            queues: self,
+            rows: QueueRows::default(),
+            shard_of: BTreeMap::new(),
+            next_sweep: Instant::now(),
+        };
+        tokio::spawn(supervised("queues", driver.run()));
+    }
+
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let plan = plan_of(new);
+        Ok(Box::new(move || self.configure(plan)))
+    }
+}

@@ -1,0 +1,100 @@
+//! The events and metrics of queues.
+
+use std::collections::BTreeMap;
+
+use sbc_base::metrics::{Sample, Source, number, samples};
+use sbc_core::call_id::CallId;
+use sbc_core::contract::Cdr;
+use sbc_core::queues::{Address, QueueOutcome};
+use sbc_edge::telemetry::events::EventHub;
+use sbc_queues::{AgentState, Dispatcher, QueueEvent, QueueStatus};
+
+use super::Queues;
+
+/// The callers that have left each queue on this node, and the milliseconds that they have waited.
+pub(super) type Totals = BTreeMap<(Address, QueueOutcome), (u64, u64)>;
+
+pub(super) fn publish(events: &EventHub, event: QueueEvent) {
+    match event {
+        QueueEvent::Joined { queue, call, caller } => events.publish("queue.joined", || {
+            let details = vec![("call", CallId(call.0).to_string()), ("caller", caller.into())];
+            (queue.to_string(), details)
+        }),
+        QueueEvent::Agent { agent, state } => events.publish("queue.agent", || {
+            (agent.to_string(), vec![("state", state.as_str().to_owned())])
+        }),
+    }
+}
+
+impl Queues {
+    /// Counts and reports a call that has ended, if it has come to a queue or a park slot.
+    pub fn ended(&self, cdr: &Cdr) {
+        let Some((visit, wait_ms)) = cdr.queue() else { return };
+        if visit.outcome == QueueOutcome::Offer {
+            return;
+        }
+        self.events.publish("queue.left", || {
+            let mut details = vec![
+                ("call", cdr.call.to_string()),
+                ("outcome", visit.outcome.as_str().to_owned()),
+                ("wait-ms", wait_ms.to_string()),
+            ];
+            details.extend(visit.agent.as_ref().map(|agent| ("agent", agent.to_string())));
+            (visit.queue.to_string(), details)
+        });
+        if self.plan.load().queue(&visit.queue).is_some_and(|queue| !queue.is_slot) {
+            let mut totals = self.totals.lock();
+            let (callers, waited_ms) = totals.entry((visit.queue, visit.outcome)).or_default();
+            *callers += 1;
+            *waited_ms += wait_ms;
+        }
+    }
+}
+
+impl Source for Queues {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        self.read(|dispatcher| of_cluster(dispatcher, self.now_ms(), out));
+        for ((queue, outcome), (callers, waited_ms)) in self.totals.lock().iter() {
+            let outcome = outcome.as_str();
+            samples! { out;
+                /// Callers that have left a queue on this node, by the `outcome` of their CDR.
+                counter "sbc_queue_calls" {queue, outcome} = *callers;
+                /// The time that these callers have waited.
+                counter "sbc_queue_wait_seconds" {queue, outcome} = number(*waited_ms) / 1_000.0;
+            }
+        }
+    }
+}
+
+fn of_cluster(dispatcher: &Dispatcher, now_ms: u64, out: &mut Vec<Sample>) {
+    let mut parked: Option<usize> = None;
+    for QueueStatus { name: queue, callers } in dispatcher.queues(now_ms) {
+        let Some(settings) = dispatcher.plan().queue(&queue) else { continue };
+        if settings.is_slot {
+            *parked.get_or_insert(0) += callers.len();
+            continue;
+        }
+        let longest_ms = callers.iter().map(|caller| caller.wait_ms).max().unwrap_or(0);
+        samples! { out;
+            /// Callers that wait in a queue. Every node reports those of the whole cluster.
+            gauge "sbc_queue_callers" {queue} = callers.len();
+            /// The longest time that one of them has waited.
+            gauge "sbc_queue_longest_wait_seconds" {queue} = number(longest_ms) / 1_000.0;
+        }
+        let agents = settings.agents.iter();
+        let states: Vec<AgentState> = agents.map(|it| dispatcher.agent(now_ms, it).state).collect();
+        for state in AgentState::ALL {
+            let agents = states.iter().filter(|own| **own == state).count();
+            samples! { out;
+                /// The agents of a queue in the whole cluster, by their [state](queues.md#agents).
+                gauge "sbc_queue_agents" {queue, state: state.as_str()} = agents;
+            }
+        }
+    }
+    if let Some(parked) = parked {
+        samples! { out;
+            /// Parked calls in the whole cluster.
+            gauge "sbc_parked_calls" = parked;
+        }
+    }
+}

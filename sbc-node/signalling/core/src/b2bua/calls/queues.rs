@@ -1,0 +1,132 @@
+//! The orders of the dispatcher for calls that wait in a queue or a park slot. Each is a prompt, a
+//! hang-up, or a transfer by the queue (`in_dialog/transfer.rs`).
+
+use super::CallTable;
+use super::call::Call;
+use crate::b2bua::call::{CallKey, Member, Obstacle, Step, Taker, TargetKind, TransferTarget};
+use crate::b2bua::env::{Cx, GroupState};
+use crate::b2bua::served::queues::report;
+use crate::b2bua::takeover::hand_over::{group_of, is_in_transit};
+use crate::b2bua::view::{CallViews, Progress};
+use crate::call_id::CallId;
+use crate::contract::{EndCause, EndedBy};
+use crate::media::{Play, PlayMode, Side};
+use crate::queues::{Address, CallReport, Miss, QueueOrder, QueueOutcome, QueueVisit};
+use crate::user_id::UserId;
+
+const NO_AGENT: &str = "SIP;cause=480;text=\"No agent\"";
+
+impl CallTable {
+    pub(crate) fn queue_order(&mut self, cx: &mut Cx<'_>, id: CallId, order: &QueueOrder) {
+        let key = self.key_of(id).filter(|_| cx.users.queues.calls.contains_key(&id));
+        match key {
+            Some(key) => _ = self.with(cx, key, |call, cx| call.take_order(cx, order)),
+            // The dispatcher may have missed the last report.
+            None => report(cx, id, CallReport::Moved),
+        }
+    }
+
+    /// Begins the transfer of a parked call to the user that has dialled its slot. Returns the call that
+    /// the picker is to answer.
+    pub(super) fn unpark(
+        &mut self,
+        cx: &mut Cx<'_>,
+        key: CallKey,
+        picker: &UserId,
+    ) -> Option<CallKey> {
+        // The call may be ringing back.
+        if let Some(call) = self.target_of(key)
+            && self.get(call)?.progress() == Progress::Calling
+        {
+            self.transfer(cx, Step::Abandoned { call: Taker::Target(call) });
+        }
+        let agent = Some(picker.into());
+        self.with(cx, key, |call, cx| {
+            call.leave_for(cx, picker.aor(), TargetKind::Picker, (agent, QueueOutcome::Retrieved))
+        })?
+        .ok()?;
+        self.target_of(key)
+    }
+
+    fn target_of(&self, key: CallKey) -> Option<CallKey> {
+        let TransferTarget::Called(call) = self.get(key)?.phase.transfer()?.target else {
+            return None;
+        };
+        Some(call)
+    }
+}
+
+impl Call {
+    fn take_order(&mut self, cx: &mut Cx<'_>, order: &QueueOrder) {
+        let Some(queue) = self.queue() else { return };
+        match order {
+            QueueOrder::Announce(sound) => {
+                let (began_ms, mode) = (cx.unix_ms(), PlayMode::Replace);
+                self.play(cx, Play { sound: sound.clone(), began_ms, repeat: false, mode });
+            }
+            QueueOrder::HangUp(outcome) => {
+                self.facts.queued(QueueVisit { queue, agent: None, outcome: *outcome });
+                self.end(cx, EndedBy::Sbc(EndCause::NoAgent), None, Some(NO_AGENT));
+            }
+            QueueOrder::Call { serial, to, ring, outcome } => {
+                let agent = ring.map(|_| to.clone());
+                let offer =
+                    QueueVisit { queue, agent: agent.clone(), outcome: QueueOutcome::Offer };
+                let member = ring.map(|ring| Member { ring, is_together: false });
+                let target = member
+                    .map_or(TargetKind::Dialled, |it| TargetKind::Member(it, Box::new(offer)));
+                let begun = self.leave_for(cx, to, target, (agent, *outcome));
+                let known = cx.users.queues.calls.entry(self.key().id).or_default();
+                match begun {
+                    Ok(()) => known.serial = Some(*serial),
+                    Err(Obstacle::Target) => known.failed = Some((*serial, Miss::Declined)),
+                    Err(_) => known.failed = Some((*serial, Miss::NotCalled)),
+                }
+            }
+        }
+    }
+
+    /// The queue or park slot in which the caller waits.
+    fn queue(&self) -> Option<Address> {
+        self.view().waiting_room()?.user.as_ref().map(Into::into)
+    }
+
+    /// Begins a transfer out of the queue. The CDR gets the agent and the outcome if that succeeds.
+    fn leave_for(
+        &mut self,
+        cx: &mut Cx<'_>,
+        to: &str,
+        target: TargetKind,
+        (agent, outcome): (Option<Address>, QueueOutcome),
+    ) -> Result<(), Obstacle> {
+        let queue = self.queue().ok_or(Obstacle::NotUp)?;
+        self.may_be_controlled(cx)?;
+        // The call to the party could not follow the caller to its next node.
+        let is_leaving = cx.env.node.groups.state(group_of(self.view())) == GroupState::Leaving;
+        if is_leaving || is_in_transit(cx, self.view()) || self.is_changing() {
+            return Err(Obstacle::Busy);
+        }
+        self.bridge().connect_waiting(cx, to, target)?;
+        self.facts.queued(QueueVisit { queue, agent, outcome });
+        Ok(())
+    }
+
+    /// A transfer has failed with this status. If it was one out of a queue, the caller waits on.
+    pub(super) fn party_missed(&mut self, cx: &mut Cx<'_>, status: u16) {
+        let Some(queue) = self.queue() else { return };
+        self.facts.queued(QueueVisit { queue, agent: None, outcome: QueueOutcome::Other });
+        let has_rung = self.phase.transfer().is_some_and(|transfer| transfer.notified > 100);
+        if let Some(known) = cx.users.queues.calls.get_mut(&self.key().id)
+            && let Some(serial) = known.serial.take()
+        {
+            known.failed = Some((serial, Miss::of(status, has_rung)));
+        }
+    }
+
+    /// Lets the caller hear a sound in place of the waiting room.
+    pub(super) fn play(&mut self, cx: &mut Cx<'_>, play: Play) {
+        self.media.services_expected();
+        self.media.playback_began(Side::A, play);
+        self.process_media(cx);
+    }
+}

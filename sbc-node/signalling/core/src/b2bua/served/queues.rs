@@ -1,0 +1,184 @@
+//! Queues as a feature of calls: after each step of a call, the dispatcher gets its state if that has
+//! changed, and a caller that waits gets its greeting or music. `calls/queues.rs` takes the orders.
+
+use crate::b2bua::call::Leg;
+use crate::b2bua::env::{Cx, ReportedCall, queue_plan};
+use crate::b2bua::message::wire;
+use crate::b2bua::view::{CallView, Order, Progress};
+use crate::call_id::CallId;
+use crate::contract::{EndCause, EndedBy, Event, RegistrarConfig};
+use crate::media::{Play, PlayMode, Side};
+use crate::queues::{Address, CallReport, CallState, Part, Queue, QueueSign, WaitingCaller};
+use crate::registrar::AgentCode;
+use crate::sip::UriRef;
+
+/// The most bytes of a caller's number that are replicated.
+const NUMBER_BYTES_MAX: usize = 64;
+
+fn is_in_use(cx: &Cx<'_>) -> bool {
+    !cx.users.queues.calls.is_empty() || queue_plan(cx).is_some_and(|plan| plan.needs_dispatcher())
+}
+
+/// The greeting or the music for a caller that waits and hears nothing.
+pub(crate) fn sound(cx: &mut Cx<'_>, call: CallView<'_>) -> Option<Order> {
+    let name = call.waiting_room()?.user.as_ref()?;
+    let plan = queue_plan(cx)?.clone();
+    let queue = plan.queue(name.aor())?;
+    let is_playing = playing(call).is_some();
+    let known = cx.users.queues.calls.entry(call.key.id).or_default();
+    // The caller would miss the beginning of the greeting.
+    if !known.has_sound && !is_settled(call) {
+        return None;
+    }
+    let is_new = !std::mem::replace(&mut known.has_sound, true);
+    if is_playing {
+        return None;
+    }
+    let greeting = queue.greeting.as_ref().filter(|_| is_new && takeovers(call) == 0);
+    // The music goes on behind announcements, and does not begin again after each.
+    let (sound, began_ms) = match greeting {
+        Some(greeting) => (greeting, cx.unix_ms()),
+        None => (&queue.music, call.facts.answered_ms()?),
+    };
+    let repeat = greeting.is_none();
+    Some(Order::Play(Play { sound: sound.clone(), began_ms, repeat, mode: PlayMode::Replace }))
+}
+
+fn playing(call: CallView<'_>) -> Option<&Play> {
+    call.media.services(Side::A)?.play.as_ref()
+}
+
+fn takeovers(call: CallView<'_>) -> usize {
+    call.facts.billing().takeovers.len()
+}
+
+/// Whether the caller has its session, and no change of the call is under way.
+fn is_settled(call: CallView<'_>) -> bool {
+    let is_changing =
+        call.phase.up().is_none_or(|up| up.transfer.is_some() || up.joining.is_some());
+    !is_changing && !call.has_open_offer() && !call.a.dialog.awaits_ack()
+}
+
+/// Reports a change of a call to the dispatcher. Runs after every event.
+pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
+    if !is_in_use(cx) {
+        return;
+    }
+    let id = call.key.id;
+    let known = cx.users.queues.calls.get(&id);
+    let state = match &cx.env.config.registrar {
+        Some(config) if call.progress() != Progress::Ending => CallState {
+            waiting: known.and_then(|known| waiting(config, call, known)),
+            parties: parties(config, call),
+        },
+        Some(_) | None => CallState::default(),
+    };
+    if state == CallState::default() {
+        if cx.users.queues.calls.remove(&id).is_some() {
+            report(cx, id, last_report(cx, call));
+        }
+        return;
+    }
+    let known = cx.users.queues.calls.entry(id).or_default();
+    if known.reported.as_ref() != Some(&state) {
+        known.reported = Some(state.clone());
+        report(cx, id, CallReport::State(state));
+    }
+}
+
+/// A call of another node goes on here. It is reported even if it has no agent, because the rows of the
+/// former node may still name it.
+pub(crate) fn adopted(cx: &mut Cx<'_>, call: CallId) {
+    if is_in_use(cx) {
+        cx.users.queues.calls.insert(call, ReportedCall::default());
+    }
+}
+
+pub(crate) fn report(cx: &mut Cx<'_>, call: CallId, report: CallReport) {
+    cx.event(Event::Queue { call, report: Box::new(report) });
+}
+
+fn last_report(cx: &Cx<'_>, call: CallView<'_>) -> CallReport {
+    match call.facts.ended_by() {
+        _ if call.progress() != Progress::Ending => CallReport::Over,
+        // Another node may carry it on from its record.
+        None | Some(EndedBy::Sbc(EndCause::AddressMoved)) => CallReport::Moved,
+        Some(_) if cx.env.node.lacks_majority => CallReport::Moved,
+        Some(_) => CallReport::Over,
+    }
+}
+
+fn waiting(
+    config: &RegistrarConfig,
+    call: CallView<'_>,
+    known: &ReportedCall,
+) -> Option<WaitingCaller> {
+    let room = call.waiting_room()?;
+    let name = room.user.as_ref()?;
+    let billing = call.facts.billing();
+    let is_greeting = |queue: &Queue| {
+        playing(call)
+            .is_some_and(|play| !play.repeat && Some(&play.sound) == queue.greeting.as_ref())
+    };
+    let hears_greeting = config.queues.queue(name.aor()).is_some_and(is_greeting);
+    Some(WaitingCaller {
+        queue: name.into(),
+        since_ms: call.facts.answered_ms()?,
+        caller: number_in(&room.dialog.local),
+        dialled: number_in(&room.dialog.remote),
+        parker: billing.transfer_of.and(billing.user.as_deref()).map(Address::from),
+        takeovers: takeovers(call),
+        is_free: known.has_sound && !hears_greeting && is_settled(call),
+        failed: known.failed,
+    })
+}
+
+fn number_in(name: &str) -> Box<str> {
+    let Ok(uri) = UriRef::parse(wire::uri_of(name)) else { return Box::default() };
+    let user = uri.user_decoded();
+    user.get(..user.floor_char_boundary(NUMBER_BYTES_MAX)).unwrap_or_default().into()
+}
+
+/// The agents and the members of ring groups in a call.
+fn parties(config: &RegistrarConfig, call: CallView<'_>) -> Vec<(Address, Part)> {
+    let is_answered = call.facts.answered_ms().is_some();
+    let mut parties: Vec<(Address, Part)> = Vec::new();
+    // Only the offer says which outside number or bot is the agent.
+    if let Some(visit) = call.facts.billing().queue.as_ref().filter(|_| call.is_offer()) {
+        let part = if is_answered { Part::Serves(visit.queue.clone()) } else { Part::Rings };
+        let agent = visit.agent.as_ref().and_then(|agent| config.queues.watched(agent));
+        parties.extend(agent.map(|agent| (agent.clone(), part)));
+    }
+    let called = call.invitations().map(|invitation| invitation.leg);
+    let legs = [call.a].into_iter().chain(call.leg(Side::B)).chain(called);
+    for user in legs.filter_map(|leg: &Leg| leg.user.as_ref()) {
+        if let Some(party) = config.queues.watched(config.main_address(user))
+            && parties.iter().all(|(known, _)| known != party)
+        {
+            parties.push((party.clone(), if is_answered { Part::Talks } else { Part::Rings }));
+        }
+    }
+    parties
+}
+
+/// Takes a sign of the dispatcher, and shows it on the keys of an agent.
+pub(crate) fn take_sign(cx: &mut Cx<'_>, sign: &QueueSign) {
+    cx.users.queues.take_sign(sign);
+    let (QueueSign::Agent(agent, _), Some(config)) = (sign, &cx.env.config.registrar) else {
+        return;
+    };
+    let Some((name, domain)) = agent.rsplit_once('@') else { return };
+    let keys: Vec<String> = config.policy.codes.agent_keys(name).collect();
+    for key in keys {
+        super::note_settings(cx, &format!("{key}@{domain}"));
+    }
+}
+
+/// Whether the BLF key of an agent is lit; `None` if the address is not such a key.
+pub(super) fn is_key_lit(cx: &Cx<'_>, aor: &str) -> Option<bool> {
+    let config = cx.env.config.registrar.as_ref()?;
+    let (key, domain) = aor.rsplit_once('@')?;
+    let (switch, AgentCode::Key(name)) = config.policy.codes.read_agent(key)? else { return None };
+    let agent = config.queues.agent(&format!("{name}@{domain}"))?;
+    Some(cx.users.queues.is_on(agent, switch))
+}

@@ -1,0 +1,149 @@
+//! Ring groups and pickup groups.
+
+use std::time::Duration;
+
+use super::basic::{SDP_B, sdp};
+use super::centre::*;
+use super::hoster::*;
+use super::world::*;
+use crate::queues::{RingGroup, RingOrder};
+use crate::registrar::UserSettings;
+use crate::sip::HeaderName;
+
+const MOBILE: &str = "+4915112345";
+
+/// Group 500, whose members ring for 10 s.
+fn group(order: RingOrder, members: &[&str], fallback: Option<&str>) -> Centre {
+    let (members, ring) = (addresses(members), Duration::from_secs(10));
+    let group = RingGroup { members, order, ring, fallback: fallback.map(address) };
+    Centre::begin(Services { groups: vec![("500", group)], ..Services::default() })
+}
+
+fn offers(c: &Centre) -> [usize; 3] {
+    [A100, A101, A102].map(|phone| c.offers(phone))
+}
+
+#[test]
+fn rfc3326_all_ring_at_once_and_the_others_learn_that_the_call_is_answered_elsewhere() {
+    let mut c = group(RingOrder::All, &["100", "101", MOBILE], None);
+    let caller = c.caller("500");
+    let first = c.responds(A100, 180);
+    c.responds(A101, 180);
+    let mobile = c.h.carrier_got().unwrap();
+    // A mobile network's announcement must not replace the ringback tone.
+    c.h.w.answer(Who::A, &mobile, 183, "mobile", &sdp(SDP_B));
+    assert_eq!([180, 183].map(|it| c.got(Who::A, &caller, &it.to_string()).len()), [1, 0]);
+    c.takes(A101, &caller);
+    for (who, invite) in [(Who::B, first), (Who::A, mobile)] {
+        let cancel = c.got(who, invite.call_id().unwrap(), "CANCEL").pop().unwrap();
+        assert!(cancel.header(HeaderName::Reason).unwrap().contains("cause=200"));
+    }
+    c.hangs_up(&caller);
+    c.assert_empty();
+}
+
+#[test]
+fn members_ring_in_turn_for_their_ring_time_and_then_the_fallback() {
+    let mut c = group(RingOrder::Listed, &["101", "100"], Some("102"));
+    let caller = c.caller("500");
+    c.responds(A101, 180);
+    c.wait_s(9);
+    assert_eq!(offers(&c), [0, 1, 0]);
+    c.wait_s(2);
+    c.responds(A100, 180);
+    assert_eq!(offers(&c), [1, 1, 0]);
+    c.wait_s(10);
+    c.responds(A102, 180);
+    c.wait_s(15);
+    c.takes(A102, &caller);
+}
+
+#[test]
+fn the_member_whose_last_call_is_longest_ago_rings_first() {
+    let mut c = group(RingOrder::LongestIdle, &["100", "101", "102"], None);
+    let own = c.caller("100");
+    c.takes(A100, &own);
+    c.hangs_up(&own);
+    for phone in [A101, A102, A100, A101] {
+        c.wait_s(1);
+        let caller = c.caller("500");
+        c.takes(phone, &caller);
+        c.hangs_up(&caller);
+    }
+    assert_eq!(offers(&c), [2, 2, 1]);
+    c.assert_empty();
+}
+
+#[test]
+fn no_member_takes_the_call_away_from_the_others() {
+    let forwards = UserSettings { always: Some(MOBILE.into()), ..UserSettings::default() };
+    let rests = UserSettings { do_not_disturb: true, ..UserSettings::default() };
+    for order in [RingOrder::All, RingOrder::Listed] {
+        for (settings, status) in [
+            (UserSettings::default(), Some(486)),
+            (UserSettings::default(), Some(603)),
+            (UserSettings::default(), Some(302)),
+            (forwards.clone(), None),
+            (rests.clone(), None),
+        ] {
+            let mut c = group(order, &["100", "103", "101"], None);
+            c.h.set(A100, settings);
+            let caller = c.caller("500");
+            if let Some(status) = status {
+                let (invite, contact) = (c.invite(A100), format!("Contact: <tel:{MOBILE}>\n"));
+                c.h.w.answer(Who::B, &invite, status, "phone", &contact);
+            }
+            assert_eq!(c.offers(A100), usize::from(status.is_some()), "{order:?} {status:?}");
+            c.takes(A101, &caller);
+            assert!(c.h.carrier_got().is_none(), "{order:?} {status:?}");
+        }
+    }
+}
+
+#[test]
+fn without_an_answer_and_a_fallback_the_call_is_refused() {
+    let mut c = group(RingOrder::All, &["100", "101"], None);
+    c.caller("500");
+    c.responds(A100, 180);
+    c.responds(A101, 180);
+    c.wait_s(11);
+    assert_eq!(last_status(&c.h.w, Who::A), Some(408), "{}", c.h.w.ladder);
+    c.assert_empty();
+}
+
+#[test]
+fn a_member_that_calls_its_group_does_not_ring() {
+    let mut c = group(RingOrder::All, &["100", "101"], None);
+    c.dials(A100, "500");
+    assert_eq!(offers(&c), [0, 1, 0]);
+}
+
+#[test]
+fn the_blf_of_a_group_blinks_and_its_call_can_be_picked_up() {
+    let mut c = group(RingOrder::All, &["100", "101"], None);
+    c.watches(A102, "500");
+    assert!(!c.shows("early"));
+    let caller = c.caller("500");
+    c.responds(A101, 180);
+    assert!(c.shows("early"));
+    assert_eq!(c.dials(A102, "**500"), Some(200), "{}", c.h.w.ladder);
+    assert!(c.partner(&caller).is_some() && !c.shows("early"));
+}
+
+#[test]
+fn a_pickup_group_bounds_the_pickup_code() {
+    for (members, status) in [
+        (&["100", "101"][..], 200),
+        (&["100", "102"], 404),
+        (&["101", "102"], 404),
+        (&["102"], 200),
+    ] {
+        let pickup_groups = vec![addresses(members)];
+        let mut c = Centre::begin(Services { pickup_groups, ..Services::default() });
+        c.caller("101");
+        c.responds(A101, 180);
+        c.dials(A100, "*8");
+        c.wait_s(1);
+        assert_eq!(A100.status(&c.h.w), Some(status), "{members:?}");
+    }
+}
