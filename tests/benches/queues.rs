@@ -14,8 +14,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use nix::sched::{CpuSet, sched_setaffinity};
-use nix::unistd::Pid;
 use sbc_kit::dialog::Dialog;
 use sbc_kit::message::{cseq, header, response, status};
 use sbc_kit::phone::Phone;
@@ -23,7 +21,7 @@ use sbc_tests::can_make_namespaces;
 use sbc_tests::load::{number, resident_kib};
 use sbc_tests::net::{Net, socket_in};
 use sbc_tests::node::Node;
-use sbc_tests::usage::Usage;
+use sbc_tests::usage::{Usage, run_on};
 
 const SBC: &str = "10.1.0.1:5060";
 const OWN: &str = "sip:load@10.1.0.10";
@@ -59,22 +57,16 @@ fn main() {
     }
 }
 
-fn run_on(core: usize) {
-    let mut set = CpuSet::new();
-    set.set(core).expect("a core");
-    sched_setaffinity(Pid::from_raw(0), &set).expect("two cores");
-}
-
 fn measure(callers: u64, agents: u64, direction: &'static str) {
     let net = Net::new(&["out", "sbc"]);
     net.link("out", "10.1.0.10/24", "sbc", "10.1.0.1/24");
     let dir = tempfile::tempdir().expect("temporary directory");
     let names: Vec<String> = (0..agents).map(|it| (FIRST_AGENT + it).to_string()).collect();
     // The node inherits the core.
-    run_on(0);
+    run_on(&[0]);
     let config = CONFIG.replace("@AGENTS@", &format!("{names:?}"));
     let node = Node::start(&net.ns("sbc"), dir.path(), "sbc", &config);
-    run_on(1);
+    run_on(&[1]);
     let _music = socket_in(&net.ns("out"), "10.1.0.10:4000");
     let phone = Phone::without_repeats(socket_in(&net.ns("out"), "10.1.0.10:5060"));
     let (talks, freed, delays) = Default::default();

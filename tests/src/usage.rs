@@ -69,3 +69,10 @@ impl Usage {
         self.threads.values().sum()
     }
 }
+
+/// Binds this thread to these cores. The programs that it starts inherit them.
+pub fn run_on(cores: &[usize]) {
+    let mut set = nix::sched::CpuSet::new();
+    cores.iter().for_each(|core| set.set(*core).expect("a core"));
+    nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &set).expect("two cores");
+}

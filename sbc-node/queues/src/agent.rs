@@ -8,7 +8,7 @@ use crate::rows::{AgentRow, Engagement, Pause, Role};
 const RETRY_MS: u64 = 5_000;
 /// The time after which an unreachable agent is tried again. An outside number never registers.
 const UNREACHABLE_MS: u64 = 60_000;
-/// The calls in a row. Further ones are entered when there is room; the agent is busy anyway.
+/// The most calls that the row of an agent names. Further ones are entered when there is room; the agent is busy anyway.
 const CALLS_MAX: usize = 16;
 
 /// A change that does not follow from the state of calls.
@@ -95,7 +95,7 @@ impl AgentRow {
         }
     }
 
-    /// `is_timed`: a ring group needs the time since the last call.
+    /// The state that the shards get. It has the end of the last call only if `is_timed`.
     pub(crate) fn sign(&self, is_timed: bool) -> AgentSign {
         let idle_since_ms = match (is_timed, self.calls.is_empty()) {
             (false, _) => 0,

@@ -15,14 +15,12 @@ mod parties;
 
 use std::time::{Duration, Instant};
 
-use nix::sched::{CpuSet, sched_setaffinity};
-use nix::unistd::Pid;
 use parties::{Parties, Samples};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::load::{env, number, resident_kib};
 use sbc_tests::net::run;
 use sbc_tests::three::{LONG, Plan, Three};
-use sbc_tests::usage::Usage;
+use sbc_tests::usage::{Usage, run_on};
 use sbc_tests::{can_make_namespaces, wait_for};
 
 const BOT: &str = r#"
@@ -53,12 +51,6 @@ fn main() {
     println!(
         "Delays are p50 / p99 in ms.\nFrom a kill until the bot hears the last caller: {pauses:?} ms"
     );
-}
-
-fn run_on(cores: &[usize]) {
-    let mut set = CpuSet::new();
-    cores.iter().for_each(|core| set.set(*core).expect("a core"));
-    sched_setaffinity(Pid::from_raw(0), &set).expect("two cores");
 }
 
 fn quantiles(times: &mut [Duration]) -> String {

@@ -197,7 +197,7 @@ impl Dispatcher {
         self.dirty.append(&mut self.failed);
         self.ended.retain(|call, until_ms| *until_ms > now_ms || self.table.names(*call));
         self.edits.retain(|agent, edits| {
-            // An open write counts the edits that it has.
+            // The edits of an open write must stay: it removes them by their number when it is applied.
             if !self.open.contains_key(&RowKey::Agent(agent.clone())) {
                 edits.retain(|(until_ms, _)| *until_ms > now_ms);
             }

@@ -96,7 +96,7 @@ impl CallTable {
     }
 }
 
-/// The name of a parked caller as its slot has got it, but in the slot's domain.
+/// The name that the picker of a parked call is shown: the caller's, with the slot's domain as its host.
 fn parked_name(call: CallView<'_>, slot: &UserId) -> Option<Arc<str>> {
     let shown = &call.waiting_room()?.dialog.local;
     let name = NameAddr::from_value(shown).ok()?;

@@ -1,5 +1,5 @@
-//! Feature codes: calls by which a user changes its own settings, or its state as an agent. The SBC answers them itself and hangs
-//! up, so that the phone shows that the code was taken.
+//! Feature codes: calls by which a user changes its own settings, or its state as an agent. The SBC answers
+//! them itself and hangs up, so that the phone shows that the code was taken.
 
 use bytes::Bytes;
 
