@@ -42,17 +42,13 @@ source = "phones"
 target = "phones"
 "#;
 
-/// A baresip that registers, and publishes its presence if it dials. Its module for mailboxes subscribes in
-/// an endless loop (1.0.0), so it is left out.
-///
-/// If its registration takes more than 10 ms, baresip makes two publications at once, "unknown" and "open".
-/// Either may arrive last, so the watched phone makes none.
+/// A baresip that registers and publishes that it is online. Its module for mailboxes subscribes in an
+/// endless loop (1.0.0), so it is left out.
 fn baresip(ns: &str, dir: &Path, user: &str, listen: &str, dial: Option<&str>) -> Baresip {
     let phone =
         Phone { user, listen, transport: "udp", tone_hz: 440, params: "", dial, quit_after_s: 120 };
-    let publishes = if dial.is_some() { ";pubint=600" } else { "" };
     let account =
-        format!("<sip:{user}@example.com>;outbound=\"sip:10.1.0.1\";regint=60{publishes}");
+        format!("<sip:{user}@example.com>;outbound=\"sip:10.1.0.1\";regint=60;pubint=600");
     let modules = "module_app contact.so\nmodule_app presence.so\n";
     Baresip::start_as(ns, dir, &phone, &account, modules)
 }
@@ -78,12 +74,15 @@ fn phones_of_an_office_see_call_and_write_to_each_other() {
     ok(carol.ask("SUBSCRIBE", "bob", "example.com", "Event: presence\r\nExpires: 600"), "200 OK");
     carol.notified(&["<basic>closed</basic>"], SOON);
 
-    // Bob's phone gets the stored message, and makes him available.
+    // Bob's phone gets the stored message, and publishes its presence.
     let bob = baresip(&out, dir.path(), "bob", "10.1.0.11:5060", None);
     wait_for("the phone to take the message", SOON, || {
         (node.sum("sbc_messages_delivered") >= 1.0).then_some(())
     });
     carol.notified(&["<basic>open</basic>"], SOON);
+    wait_for("baresip to publish", SOON, || {
+        (node.sum("sbc_presence_publications") >= 1.0).then_some(())
+    });
     let mailbox = "Event: message-summary\r\nExpires: 600";
     ok(carol.ask("SUBSCRIBE", "carol", "example.com", mailbox), "200 OK");
     carol.notified(&["Messages-Waiting: no"], SOON);
@@ -94,9 +93,6 @@ fn phones_of_an_office_see_call_and_write_to_each_other() {
     let alice = baresip(&out, dir.path(), "alice", "10.1.0.12:5060", Some("sip:bob@example.com"));
     let call = carol.notified(&["<state>confirmed</state>", "direction=\"recipient\""], SOON);
     assert!(call.contains("sip:alice@"), "{call}");
-    wait_for("baresip to publish", SOON, || {
-        (node.sum("sbc_presence_publications") >= 1.0).then_some(())
-    });
     drop(alice);
     drop(bob);
     node.stop();

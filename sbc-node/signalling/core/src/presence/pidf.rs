@@ -84,9 +84,17 @@ impl Document {
                         continue;
                     }
                     let basic = xml::child(node, "status").and_then(|s| xml::child(s, "basic"));
+                    // RFC 3863 §4.1.4 has only these two values. baresip also publishes "unknown", which
+                    // must not take the place of the same tuple in its other publication.
+                    let open =
+                        match basic.map(|basic| xml::text(basic).to_ascii_lowercase()).as_deref() {
+                            Some("open") => true,
+                            Some("closed") | None => false,
+                            Some(_) => continue,
+                        };
                     document.tuples.push(Tuple {
                         id,
-                        open: basic.is_some_and(|b| xml::text(b).eq_ignore_ascii_case("open")),
+                        open,
                         contact: without_push_params(&text("contact")).into(),
                         note: text("note"),
                     });
@@ -258,6 +266,19 @@ xmlns:dm=\"urn:ietf:params:xml:ns:pidf:data-model\" xmlns:rpid=\"urn:ietf:params
         let written = write("bob@example.com", user_status, &[&closed, &away]);
         assert_eq!(read(&written).tuples.len(), 1);
         assert!(!read(&written).tuples[0].open);
+    }
+
+    #[test]
+    fn rfc3863_4_1_4_a_status_that_is_neither_open_nor_closed_hides_nothing() {
+        let user_status = UserStatus { registered: true, ..UserStatus::default() };
+        let open = read(AWAY);
+        for basic in ["unknown", "?", ""] {
+            let other = read(&AWAY.replace("open", basic));
+            for published in [&[&other, &open][..], &[&open, &other], &[&other]] {
+                let tuples = read(&write("bob@example.com", user_status, published)).tuples;
+                assert!(tuples.len() == 1 && tuples[0].open, "{basic}: {tuples:?}");
+            }
+        }
     }
 
     #[test]
