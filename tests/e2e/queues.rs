@@ -18,6 +18,7 @@ use crate::codecs::LONG;
 use crate::codecs::lines::{CALLEE_HZ, CALLER_HZ};
 use crate::codecs::softphone::Softphone;
 use crate::edge::{Edge, chromium, tone};
+use crate::versions;
 
 const MUSIC_HZ: u32 = 600;
 const BROWSER_HZ: u32 = 2_000;
@@ -161,6 +162,7 @@ fn states(node: &Node) -> Vec<String> {
 /// Three nodes with an office, whose phones are at 10.1.0.20.
 fn cluster(failover: &'static str) -> Three {
     let edit = |_: &Path, config: String| {
+        let config = versions::turned_on(&config);
         format!("{config}{SOUNDS}\n[control]\nlisten = \"127.0.0.1:8088\"\ntoken = \"{TOKEN}\"\n")
     };
     let plan = Plan { routes: OFFICE, edit, failover, media_timeout_s: 5, ..Plan::default() };
@@ -322,4 +324,29 @@ fn callers_at_different_nodes_wait_in_one_line_also_without_floating_addresses()
         serves(&mut ann, caller, number);
     }
     wait_listed(three.node(3), "600", &[]);
+    follows_new_versions(&three);
+}
+
+/// A version gives a waiting caller another agent. The next one removes the queue, and ends the wait of its caller.
+fn follows_new_versions(three: &Three) {
+    let out = three.net.ns("out");
+    three.node(2).order("queues pause ann");
+    let mut ben = colleague(three, "ben", 5084, "10.1.0.12");
+    let mut first = waiting(&out, 5112, "10.1.0.13");
+    let folder = three.dir.path().join("export");
+    three.node(2).ctl(&format!("config export {}", folder.display()));
+    let exported = std::fs::read_to_string(folder.join("shared.toml")).expect("the document");
+    let mut shared: toml::Table = exported.parse().expect("the shared sections");
+    shared["queue"][0]["agents"] = vec!["ann", "ben"].into();
+    versions::change(three, &versions::apply(three, &shared.to_string()));
+    serves(&mut ben, &mut first, "5112");
+
+    three.node(2).order("queues pause ben");
+    let mut second = waiting(&out, 5116, "10.1.0.13");
+    shared.remove("queue");
+    versions::change(three, &versions::apply(three, &shared.to_string()));
+    second.gone();
+    wait_for("the CDR of the caller", LONG, || {
+        three.node(3).cdrs().iter().any(|cdr| cdr["queue"]["outcome"] == "closed").then_some(())
+    });
 }

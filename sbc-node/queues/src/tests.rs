@@ -25,14 +25,18 @@ struct Two {
 
 impl Two {
     fn new(agents: &[&str], size: usize) -> Two {
-        let agents = agents.iter().map(|agent| (*agent).into()).collect();
-        let queue = Queue { size, ..Queue::new("music".into(), agents) };
-        let plan = Arc::new(QueuePlan::new(BTreeMap::new(), [("q".into(), queue)].into(), &[]));
         let (rows, writes, orders) = Default::default();
         let mut two =
             Two { now_ms: 1_000, nodes: [0, 1].map(Dispatcher::new), rows, writes, orders };
-        two.tell_all(&Input::Configure(plan));
+        two.configure(agents, size);
         two
+    }
+
+    fn configure(&mut self, agents: &[&str], size: usize) {
+        let agents = agents.iter().map(|agent| (*agent).into()).collect();
+        let queue = Queue { size, ..Queue::new("music".into(), agents) };
+        let plan = QueuePlan::new(BTreeMap::new(), [("q".into(), queue)].into(), &[]);
+        self.tell_all(&Input::Configure(Arc::new(plan)));
     }
 
     fn tell(&mut self, node: usize, input: Input) {
@@ -173,6 +177,42 @@ fn of_two_callers_for_the_last_place_the_later_one_leaves() {
     two.waits(0, 1, 0);
     two.pass_s(4);
     assert_eq!(two.orders, [(1, QueueOrder::HangUp(QueueOutcome::Full))]);
+}
+
+#[test]
+fn waiting_callers_keep_their_places_when_the_queue_gets_other_agents_and_fewer_places() {
+    let mut two = Two::new(&["a"], 10);
+    two.switch("a", false);
+    for (node, call) in [(1, 9), (0, 3), (1, 5)] {
+        two.waits(node, call, 0);
+        two.pass_s(0);
+    }
+    two.pass_s(4);
+    two.configure(&["b"], 1);
+    for (node, call) in [(1, 9), (0, 3), (1, 5)] {
+        two.pass_s(1);
+        assert_eq!(two.offers().last(), Some(&(call, "b")));
+        two.report(node, call, CallReport::Over);
+    }
+    assert_eq!(two.orders.len(), 3);
+}
+
+#[test]
+fn the_callers_of_a_removed_queue_are_hung_up_unless_it_soon_comes_back() {
+    let mut two = Two::new(&[], 10);
+    two.waits(0, 1, 0);
+    two.pass_s(1);
+    two.tell_all(&Input::Configure(Arc::default()));
+    two.pass_s(3);
+    two.configure(&[], 10);
+    two.pass_s(6);
+    assert_eq!(two.orders, []);
+    two.tell_all(&Input::Configure(Arc::default()));
+    two.pass_s(6);
+    assert_eq!(two.orders, [(1, QueueOrder::HangUp(QueueOutcome::Closed))]);
+    two.report(0, 1, CallReport::Over);
+    two.pass_s(3);
+    assert!(two.rows.is_empty() && two.nodes.iter().all(Dispatcher::is_idle));
 }
 
 #[test]

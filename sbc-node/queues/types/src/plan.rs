@@ -20,6 +20,7 @@ pub struct QueuePlan {
     agents: BTreeSet<Address>,
     /// The members of groups that ring by longest idle.
     timed: BTreeSet<Address>,
+    has_slots: bool,
 }
 
 /// The order in which a ring group calls its members.
@@ -141,7 +142,8 @@ impl QueuePlan {
                 numbers.entry(member.clone()).or_default().push(number);
             }
         }
-        QueuePlan { groups, queues, pickup_groups: numbers, agents, timed }
+        let has_slots = queues.values().any(|queue| queue.is_slot);
+        QueuePlan { groups, queues, pickup_groups: numbers, agents, timed, has_slots }
     }
 
     /// Without queues, slots and groups that ring by longest idle, no call is reported.
@@ -160,6 +162,10 @@ impl QueuePlan {
 
     pub fn queues(&self) -> impl Iterator<Item = (&Address, &Queue)> {
         self.queues.iter()
+    }
+
+    pub fn has_slots(&self) -> bool {
+        self.has_slots
     }
 
     pub fn is_slot(&self, address: &str) -> bool {

@@ -45,11 +45,11 @@ pub enum AgentSwitch {
 }
 
 /// A dialled code for an [`AgentSwitch`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AgentCode<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AgentCode {
     Set(bool),
     /// The BLF key of the agent with this name. It changes the switch, and shows it.
-    Key(&'a str),
+    Key(Box<str>),
 }
 
 /// The change that a dialled code asks for.
@@ -84,12 +84,12 @@ impl FeatureCodes {
     }
 
     /// The switch of an agent that a dialled text names; `None` if it is not such a code.
-    pub fn read_agent<'a>(&self, dialled: &'a str) -> Option<(AgentSwitch, AgentCode<'a>)> {
+    pub fn read_agent(&self, dialled: &str) -> Option<(AgentSwitch, AgentCode)> {
         let text = dialled.strip_suffix('#').unwrap_or(dialled);
         let (digits, code) = match text.split_at_checked(1)? {
             ("#", digits) => (digits, AgentCode::Set(false)),
             ("*", rest) => match rest.split_once('*') {
-                Some((digits, name)) => (digits, AgentCode::Key(name)),
+                Some((digits, name)) => (digits, AgentCode::Key(name.into())),
                 None => (rest, AgentCode::Set(true)),
             },
             (_, _) => return None,
@@ -209,7 +209,7 @@ mod tests {
         for (dialled, code) in [
             ("*45#", Some(AgentCode::Set(true))),
             ("#45", Some(AgentCode::Set(false))),
-            ("*45*101", Some(AgentCode::Key("101"))),
+            ("*45*101", Some(AgentCode::Key("101".into()))),
             ("*46#", None),
             ("45", None),
             ("ä45", None),

@@ -21,10 +21,7 @@ use crate::sip::HeaderName;
 /// A feature code that a user has dialled.
 pub(super) enum Code {
     Settings(Wish),
-    /// Sets a switch of an agent.
-    Agent(AgentSwitch, bool),
-    /// The BLF key for a switch of the agent with this name.
-    AgentKey(AgentSwitch, Box<str>),
+    Agent(AgentSwitch, AgentCode),
 }
 
 pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Code> {
@@ -34,8 +31,7 @@ pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Code> {
     let codes = &cx.env.config.registrar.as_ref()?.policy.codes;
     let dialled = candidate.named.request_uri().ok()?.user_decoded();
     match codes.read_agent(&dialled) {
-        Some((switch, AgentCode::Set(is_on))) => Some(Code::Agent(switch, is_on)),
-        Some((switch, AgentCode::Key(name))) => Some(Code::AgentKey(switch, name.into())),
+        Some((switch, code)) => Some(Code::Agent(switch, code)),
         None => codes.read(&dialled).map(Code::Settings),
     }
 }
@@ -50,10 +46,10 @@ pub(super) fn carry_out(
     let checked = invite::check(cx, &candidate.request.incoming(), &candidate.sender.trunk, calls);
     let done = checked.and_then(|()| match code {
         Code::Settings(wish) => change(cx, &candidate, wish),
-        Code::Agent(switch, is_on) => {
+        Code::Agent(switch, AgentCode::Set(is_on)) => {
             agent_of(cx, &candidate).map(|agent| set_agent(cx, agent, *switch, *is_on))
         }
-        Code::AgentKey(switch, name) => press_key(cx, &candidate, *switch, name),
+        Code::Agent(switch, AgentCode::Key(name)) => press_key(cx, &candidate, *switch, name),
     });
     if let Err(refuse) = done {
         return candidate.refused(cx, refuse);

@@ -57,7 +57,7 @@ pub(super) fn query(
     let registrar = cx.users.registrar.as_ref()?;
     let policy = registrar.policy();
     let replaces = named(cx, &candidate.request.message).ok()?;
-    let has_slots = queue_plan(cx).is_some_and(|plan| plan.needs_dispatcher());
+    let has_slots = queue_plan(cx).is_some_and(|plan| plan.has_slots());
     if replaces.is_none() && !policy.codes.has_pickup() && !has_slots {
         return None;
     }

@@ -105,7 +105,7 @@ impl Centre {
         let all = [Who::A, Who::B, Who::C].map(|who| (who, w.all(who)));
         for (who, message) in all.iter().flat_map(|(who, all)| all.iter().map(|it| (*who, it))) {
             match (message.status(), message.cseq().unwrap().method) {
-                (Some(200), "INVITE") => in_dialog(w, who, message, "ACK"),
+                (Some(200), "INVITE") => in_dialog(w, who, message, "ACK", ""),
                 (Some(_), _) | (None, "ACK") => {}
                 (None, "INVITE") if message.to_tag().is_none() => {}
                 (None, "INVITE") => {
@@ -201,7 +201,7 @@ impl Centre {
     pub(super) fn sends_bye(&mut self, caller: &str) {
         let is_ok = |it: &Message| it.call_id() == Ok(caller) && it.status() == Some(200);
         let ok = received(&self.h.w, Who::A).into_iter().find(is_ok).unwrap();
-        in_dialog(&mut self.h.w, Who::A, &ok, "BYE");
+        in_dialog(&mut self.h.w, Who::A, &ok, "BYE", "");
     }
 
     fn call(&self, caller: &str) -> Option<CallSummary> {
@@ -285,20 +285,4 @@ impl Centre {
 
 fn by_address<T>(all: Vec<(&str, T)>) -> BTreeMap<Address, T> {
     all.into_iter().map(|(name, it)| (address(name), it)).collect()
-}
-
-/// Sends an ACK or a BYE in the dialog that a peer's INVITE has made.
-fn in_dialog(w: &mut World, who: Who, ok: &Message, method: &str) {
-    let text = format!(
-        "{method} {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={}\nMax-Forwards: 70\nFrom: {}\nTo: {}\n\
-         Call-ID: {}\nCSeq: {} {method}\n",
-        ok.contact().unwrap().unwrap().uri_str,
-        who.addr(),
-        w.branch(),
-        ok.header(HeaderName::From).unwrap(),
-        ok.header(HeaderName::To).unwrap(),
-        ok.call_id().unwrap(),
-        ok.cseq().unwrap().number + u32::from(method != "ACK"),
-    );
-    w.says(who, &text);
 }

@@ -367,16 +367,21 @@ impl Hoster {
 /// Acknowledges the last 2xx to an INVITE that a peer has got.
 pub(super) fn acknowledge(w: &mut World, who: Who) {
     let ok = received(w, who).into_iter().rfind(|m| m.status() == Some(200)).unwrap();
+    in_dialog(w, who, &ok, "ACK", "");
+}
+
+/// Sends a request in the dialog that a peer's INVITE has made.
+pub(super) fn in_dialog(w: &mut World, who: Who, ok: &Message, method: &str, rest: &str) {
+    let seq = ok.cseq().unwrap().number + u32::from(method != "ACK");
     let text = format!(
-        "ACK {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={}\nMax-Forwards: 70\nFrom: {}\nTo: {}\n\
-         Call-ID: {}\nCSeq: {} ACK\n",
+        "{method} {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={}\nMax-Forwards: 70\nFrom: {}\nTo: {}\n\
+         Call-ID: {}\nCSeq: {seq} {method}\n{rest}",
         ok.contact().unwrap().unwrap().uri_str,
         who.addr(),
         w.branch(),
         ok.header(HeaderName::From).unwrap(),
         ok.header(HeaderName::To).unwrap(),
         ok.call_id().unwrap(),
-        ok.cseq().unwrap().number
     );
     w.says(who, &text);
 }

@@ -135,22 +135,6 @@ fn count(w: &World, who: Who, method: &Method) -> usize {
     received(w, who).iter().filter(|m| m.is_request() && m.method() == Some(method)).count()
 }
 
-/// A request in the dialog that a peer's INVITE has made.
-fn request(w: &mut World, who: Who, ok: &Message, method: &str, rest: &str) {
-    let seq = ok.cseq().unwrap().number + u32::from(method != "ACK");
-    let text = format!(
-        "{method} {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={}\nMax-Forwards: 70\nFrom: {}\nTo: {}\n\
-         Call-ID: {}\nCSeq: {seq} {method}\n{rest}",
-        ok.contact().unwrap().unwrap().uri_str,
-        who.addr(),
-        w.branch(),
-        ok.header(HeaderName::From).unwrap(),
-        ok.header(HeaderName::To).unwrap(),
-        ok.call_id().unwrap(),
-    );
-    w.says(who, &text);
-}
-
 fn remote(w: &World, side: Side) -> String {
     w.anchor.side(0, side).remote.unwrap().rtp.unwrap().to_string()
 }
@@ -186,10 +170,10 @@ fn the_caller_stays_in_its_dialog_and_talks_to_the_picker() {
             w.answer(Who::B, &cancel, 200, "phone", "");
             w.answer(Who::B, &invite, 487, "phone", "");
 
-            request(w, Who::A, &for_caller, "ACK", "");
-            request(w, Who::B, &for_picker, "ACK", "");
+            in_dialog(w, Who::A, &for_caller, "ACK", "");
+            in_dialog(w, Who::B, &for_picker, "ACK", "");
             w.ms(40_000);
-            request(w, Who::A, &for_caller, "BYE", "");
+            in_dialog(w, Who::A, &for_caller, "BYE", "");
             let bye = last(w, Who::B, |m| m.method() == Some(&Method::Bye));
             assert_eq!(bye.call_id().unwrap(), for_picker.call_id().unwrap());
             w.answer(Who::B, &bye, 200, "", "");
@@ -289,7 +273,7 @@ fn rfc3261_13_3_1_4_the_2xx_for_the_picker_is_repeated_and_needs_its_ack() {
     let (mut h, _) = ringing(office());
     picks(&mut h, SDP_B);
     let for_caller = ok(&h.w, Who::A);
-    request(&mut h.w, Who::A, &for_caller, "ACK", "");
+    in_dialog(&mut h.w, Who::A, &for_caller, "ACK", "");
     h.w.ms(600);
     assert_eq!(received(&h.w, Who::B).iter().filter(|m| m.status() == Some(200)).count(), 2);
     h.w.assert_clean();
@@ -357,9 +341,9 @@ fn a_pickup_does_not_reveal_a_withheld_number() {
     assert_eq!(picks(&mut h, SDP_B), Some(200));
     let for_caller = ok(&h.w, Who::A);
     let for_picker = ok(&h.w, Who::B);
-    request(&mut h.w, Who::B, &for_picker, "ACK", "");
-    request(&mut h.w, Who::A, &for_caller, "ACK", "");
-    request(&mut h.w, Who::A, &for_caller, "BYE", "");
+    in_dialog(&mut h.w, Who::B, &for_picker, "ACK", "");
+    in_dialog(&mut h.w, Who::A, &for_caller, "ACK", "");
+    in_dialog(&mut h.w, Who::A, &for_caller, "BYE", "");
     assert_eq!(count(&h.w, Who::B, &Method::Bye), 1);
     let shows = |data: &bytes::Bytes| String::from_utf8_lossy(data).contains("4989555");
     assert!(!h.w.seen[&Who::B].iter().any(shows));
@@ -376,11 +360,11 @@ fn rfc3264_each_side_gets_the_shared_codec_under_the_numbers_of_the_other() {
     assert!(text(&for_picker).contains("m=video 0 "));
 
     // RFC 3264 §8: the picker's session keeps its two streams, and the caller's its one.
-    request(&mut h.w, Who::A, &for_caller, "ACK", "");
-    request(&mut h.w, Who::B, &for_picker, "ACK", "");
+    in_dialog(&mut h.w, Who::A, &for_caller, "ACK", "");
+    in_dialog(&mut h.w, Who::B, &for_picker, "ACK", "");
     let hold =
         format!("Contact: <sip:carrier@10.0.0.1>\n{}", sdp(&SDP_A.replace("sendrecv", "sendonly")));
-    request(&mut h.w, Who::A, &for_caller, "INVITE", &hold);
+    in_dialog(&mut h.w, Who::A, &for_caller, "INVITE", &hold);
     let again = last(&h.w, Who::B, |m| m.is_request());
     assert!(text(&again).contains("m=video 0 "), "{}", text(&again));
     let answer = format!("{SDP_B}a=recvonly\nm=video 0 RTP/AVP 31\n");
@@ -437,7 +421,7 @@ fn rfc3261_13_2_1_a_caller_without_an_offer_answers_in_its_ack() {
     let offer = ok(&h.w, Who::A);
     assert!(text(&offer).contains(" RTP/AVP 8 101\n"), "{}", text(&offer));
     assert!(!text(&offer).contains("ice-ufrag") && !text(&offer).contains("0.0.0.0"));
-    request(&mut h.w, Who::A, &offer, "ACK", &sdp(SDP_A));
+    in_dialog(&mut h.w, Who::A, &offer, "ACK", &sdp(SDP_A));
     let remotes = Side::BOTH.map(|side| remote(&h.w, side));
     assert_eq!(remotes, ["10.0.0.77:40000", "192.0.2.55:50000"]);
 }
@@ -451,8 +435,8 @@ fn a_caller_without_an_offer_may_choose_any_codec_of_the_picker() {
     assert_eq!(picks(&mut h, &SDP_B.replace("AVP 8 101", "AVP 9 8 101")), Some(200));
     let [offer, for_picker] = [Who::A, Who::B].map(|who| ok(&h.w, who));
     assert!(text(&offer).contains(" RTP/AVP 8 9 101\n"), "{}", text(&offer));
-    request(&mut h.w, Who::B, &for_picker, "ACK", "");
-    request(&mut h.w, Who::A, &offer, "ACK", &super::audio::audio(Who::A, "9", ""));
+    in_dialog(&mut h.w, Who::B, &for_picker, "ACK", "");
+    in_dialog(&mut h.w, Who::A, &offer, "ACK", &super::audio::audio(Who::A, "9", ""));
     let again = last(&h.w, Who::B, Message::is_request);
     assert!(text(&again).contains(" RTP/AVP 9 8 101\n"), "{}", text(&again));
     h.w.answer(Who::B, &again, 200, "", &super::audio::audio(Who::B, "9", ""));
@@ -479,8 +463,8 @@ fn rfc3264_6_each_side_keeps_the_place_of_its_audio() {
         assert_eq!([&for_caller, &for_picker].map(place), places);
         let remotes = Side::BOTH.map(|side| remote(&h.w, side));
         assert_eq!(remotes, ["10.0.0.77:40000", "192.0.2.55:50000"]);
-        request(&mut h.w, Who::A, &for_caller, "ACK", "");
-        request(&mut h.w, Who::B, &for_picker, "ACK", "");
+        in_dialog(&mut h.w, Who::A, &for_caller, "ACK", "");
+        in_dialog(&mut h.w, Who::B, &for_picker, "ACK", "");
 
         let mut heir = Hoster::begin(office());
         let record = Box::new(h.w.records.pop().unwrap());
@@ -489,7 +473,7 @@ fn rfc3264_6_each_side_keeps_the_place_of_its_audio() {
         let moved = sdp(&after(&of_caller, &SDP_A.replace("40000", "40002")));
         let moved = format!("Contact: <sip:carrier@10.0.0.1>\n{moved}");
         for w in [&mut h.w, &mut heir.w] {
-            request(w, Who::A, &for_caller, "INVITE", &moved);
+            in_dialog(w, Who::A, &for_caller, "INVITE", &moved);
             let again = last(w, Who::B, Message::is_request);
             w.answer(Who::B, &again, 200, "", &sdp(&after(&of_picker, SDP_B)));
             assert_eq!([&ok(w, Who::A), &again].map(place), places, "{}", w.ladder);
@@ -538,7 +522,7 @@ fn recording_blf_and_a_takeover_follow_the_picker() {
         let shown = blf(h, A101.0);
         assert!(!shown.contains("confirmed") && !shown.contains("early"), "{shown}");
     }
-    request(&mut heir.w, Who::B, &for_picker, "BYE", "");
+    in_dialog(&mut heir.w, Who::B, &for_picker, "BYE", "");
     assert_eq!(count(&heir.w, Who::A, &Method::Bye), 1, "{}", heir.w.ladder);
 }
 
