@@ -67,7 +67,7 @@ Architecture: $arch
 Maintainer: The sbc authors <sbc@localhost>
 Installed-Size: $size
 Depends: ${depends:-libc6}, tzdata, systemd (>= 250) | systemd-standalone-sysusers | adduser
-Recommends: ca-certificates, libspandsp2, nftables
+Recommends: ca-certificates, libopencore-amrnb0, libopencore-amrwb0, libspandsp2, libvo-amrwbenc0, nftables
 Suggests: snmpd
 Section: comm
 Priority: optional

@@ -15,12 +15,19 @@ for name in sbc-node sbcctl; do
     install -m 0755 "$bin/$name" "$out/usr/bin/$name"
     [ -n "${SBC_IMAGE_UNSTRIPPED:-}" ] || strip --strip-debug "$out/usr/bin/$name"
 done
-# The fax gateway loads this library at run time.
-spandsp=$(/sbin/ldconfig -p | awk '$1 == "libspandsp.so.2" && !found++ {print $NF}')
-[ -n "$spandsp" ] || echo "rootfs: libspandsp2 is not installed: the image has no fax gateway" >&2
-[ -z "$spandsp" ] || install -D -m 0755 "$(readlink -f "$spandsp")" "$out$spandsp"
+# The fax gateway and AMR load these libraries at run time.
+loaded=()
+for name in libspandsp.so.2 libopencore-amrnb.so.0 libopencore-amrwb.so.0 libvo-amrwbenc.so.0; do
+    library=$(/sbin/ldconfig -p | awk -v name="$name" '$1 == name && !found++ {print $NF}')
+    if [ -z "$library" ]; then
+        echo "rootfs: $name is not installed, so the image lacks it" >&2
+        continue
+    fi
+    install -D -m 0755 "$(readlink -f "$library")" "$out$library"
+    loaded+=("$library")
+done
 # Every library that these ask for, and the loader, where the loader looks for them.
-ldd "$out"/usr/bin/* ${spandsp:+"$spandsp"} | awk '/=> \//{print $3} /^\t\/.*ld-/{print $1}' | sort -u | while read -r library; do
+ldd "$out"/usr/bin/* "${loaded[@]}" | awk '/=> \//{print $3} /^\t\/.*ld-/{print $1}' | sort -u | while read -r library; do
     install -D -m 0755 "$(readlink -f "$library")" "$out$library"
 done
 install -m 0644 "$root/LICENSE" "$out/usr/share/doc/sbc/LICENSE"

@@ -75,6 +75,7 @@ pub use engine::{StandbySide, StandbyStream};
 pub use events::{Event, EventSink};
 pub use handle::Handle;
 pub use ids::{Component, SessionId};
+pub use media_dsp::load_amr;
 pub use media_types::{
     InterfaceId, Latch, Local, MediaError, Processing, Protection, Remote, Side, SideSpec,
     SrtpKeys, StreamKind,

@@ -59,7 +59,7 @@ pub(crate) fn copy(packet: &[u8]) -> Vec<u8> {
 pub(crate) fn codec_of(formats: &[AudioFormat], payload_type: u8) -> Option<AudioCodec> {
     let agreed = formats.iter().find(|format| format.payload_type == payload_type);
     let is_static = |codec: &AudioCodec| codec.static_payload_type() == Some(payload_type);
-    agreed.map(|format| format.codec).or_else(|| AudioCodec::ALL.into_iter().find(is_static))
+    agreed.map(|format| format.codec).or_else(|| AudioCodec::BUILT_IN.into_iter().find(is_static))
 }
 
 /// The type of a datagram on a media port.

@@ -85,6 +85,7 @@ mod import {
 }
 
 fn main() -> ExitCode {
+    media_anchor::load_amr();
     match Args::parse().command {
         Command::Run { config } => sbc_node::process::run(&config),
         Command::Check { file, lenient: false } => as_service(&file, check),

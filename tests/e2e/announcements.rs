@@ -31,7 +31,7 @@ fn a_caller_hears_an_announcement_in_its_codec_and_then_gets_the_refusal() {
     let announce = r#"announce = { unknown = "notice", busy = "notice" }"#;
     let lines = Lines::new(&[[announce, ""]; 6]);
     // No route has this number.
-    let unrouted = AudioCodec::ALL.into_iter().enumerate().map(|(line, codec)| {
+    let unrouted = AudioCodec::BUILT_IN.into_iter().enumerate().map(|(line, codec)| {
         let mut caller = lines.caller(line, codec);
         caller.call("999");
         caller.expect(183);

@@ -52,8 +52,8 @@ fn each_codec_calls_each_other_one_and_both_sides_hear_an_even_stream() {
     }
     let lines = Lines::new(&[["", ANY_CODEC]; 4]);
     let mut ended = 0;
-    for from in AudioCodec::ALL {
-        let others = AudioCodec::ALL.into_iter().filter(|to| *to != from).enumerate();
+    for from in AudioCodec::BUILT_IN {
+        let others = AudioCodec::BUILT_IN.into_iter().filter(|to| *to != from).enumerate();
         let calls: Vec<_> =
             others.map(|(line, to)| (to, lines.phones(line, [from, to]).connect())).collect();
         for (to, mut call) in calls {

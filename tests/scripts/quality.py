@@ -5,10 +5,10 @@
 
 TRANSCODER is the example `transcode` of media-dsp, which runs the SBC's sorter and transcoder in
 virtual time. The figure in brackets is that of the same codecs behind a jitter buffer that is never
-too short: libopus at 24 kbit/s and its highest complexity, and spandsp with its concealment. Both
+too short: libopus at 24 kbit/s and its highest complexity, opencore-amr, and spandsp with its concealment. Both
 get the same packets, and the same receiver decodes both. Each cell is a mean over all prompts.
 
-It needs `pesq` and `numpy` from PyPI, and Debian's libspandsp2 and asterisk-core-sounds-en-wav.
+It needs `pesq` and `numpy` from PyPI, and Debian's libspandsp2, AMR and asterisk-core-sounds-en-wav.
 SPEECH names another folder with these prompts. It fails if a cell is more than 0.1 below its
 reference.
 """
@@ -29,7 +29,8 @@ PROMPTS = ["demo-congrats", "demo-instruct", "demo-echotest", "demo-moreinfo", "
 SECONDS = 10
 PACKET_MS = 20
 FRAME = 160
-PAIRS = [("opus", "PCMA"), ("PCMA", "opus"), ("PCMA", "G722")]
+PAIRS = [("opus", "PCMA"), ("PCMA", "opus"), ("PCMA", "G722"), ("AMR", "PCMA"), ("PCMA", "AMR"),
+         ("AMR-WB", "PCMA"), ("PCMA", "AMR-WB")]
 # The share of lost packets, the share of those that the next one overtakes, and the jitter in ms.
 PATHS = {
     "clean": (0, 0, 0),
@@ -137,7 +138,51 @@ class G722(Waveform):
         return self.down(wide)[::2].copy()
 
 
-CODECS = {"opus": Opus, "PCMA": Pcma, "G722": G722}
+class Amr:
+    """The highest mode of AMR, as one frame in the bandwidth-efficient payload (RFC 4867 §4.3)."""
+
+    ticks, mode, bits = 160, 7, 244
+    NO_DATA = 15
+
+    def __init__(self):
+        library = ctypes.CDLL("libopencore-amrnb.so.0")
+        self.encoder, self.run_encoder = create(library.Encoder_Interface_init, 0), library.Encoder_Interface_Encode
+        self.decoder, self.run_decoder = create(library.Decoder_Interface_init), library.Decoder_Interface_Decode
+
+    def encode(self, frame):
+        # The encoder changes its samples.
+        samples, stored = frame.copy(), np.zeros(64, np.uint8)
+        self.run_encoder(self.encoder, self.mode, pointer(samples), pointer(stored), 0)
+        bits = np.unpackbits(stored)
+        return np.packbits([1, 1, 1, 1, *bits[:6], *bits[8 : 8 + self.bits]]).tobytes()
+
+    def decode(self, payload):
+        stored = bytes([self.NO_DATA << 3 | 4])
+        if payload is not None:
+            bits = np.unpackbits(np.frombuffer(payload, np.uint8))
+            stored = np.packbits([*bits[4:10], 0, 0, *bits[10:]]).tobytes()
+        frame = np.zeros(self.ticks, np.int16)
+        self.run_decoder(self.decoder, stored.ljust(64, b"\0"), pointer(frame), 0)
+        return frame
+
+
+class AmrWb(Amr):
+    ticks, mode, bits = 320, 8, 477
+
+    def __init__(self):
+        encoder, decoder = ctypes.CDLL("libvo-amrwbenc.so.0"), ctypes.CDLL("libopencore-amrwb.so.0")
+        self.encoder, self.run_encoder = create(encoder.E_IF_init), encoder.E_IF_encode
+        self.decoder, self.run_decoder = create(decoder.D_IF_init), decoder.D_IF_decode
+        self.up, self.down = LowPass(), LowPass()
+
+    def encode(self, frame):
+        return super().encode(self.up(np.kron(frame, [2.0, 0.0])))
+
+    def decode(self, payload):
+        return self.down(super().decode(payload))[::2].copy()
+
+
+CODECS = {"opus": Opus, "PCMA": Pcma, "G722": G722, "AMR": Amr, "AMR-WB": AmrWb}
 
 
 def speech(prompt):

@@ -25,7 +25,8 @@ mod rtpengine;
 
 use std::time::Duration;
 
-use media_types::AudioCodec::{self, G722, G729, Opus, Pcma, Pcmu};
+use media_types::AudioCodec::{self, Amr, G722, G729, Opus, Pcma, Pcmu};
+use media_types::{AmrBand, AmrFormat};
 
 /// The processing of the calls of a row. Side B speaks A-law.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,12 +38,14 @@ pub(crate) enum Service {
     RecordInKernel,
 }
 
-const ROWS: [(&str, Service); 7] = [
+const ROWS: [(&str, Service); 9] = [
     ("plain, userspace", Service::Plain),
     ("PCMU and PCMA", Service::Transcode(Pcmu)),
     ("G.722 and PCMA", Service::Transcode(G722)),
     ("G.729 and PCMA", Service::Transcode(G729)),
     ("Opus and PCMA", Service::Transcode(Opus)),
+    ("AMR and PCMA", Service::Transcode(Amr(AmrFormat::new(AmrBand::Narrow)))),
+    ("AMR-WB and PCMA", Service::Transcode(Amr(AmrFormat::new(AmrBand::Wide)))),
     ("recorded, userspace", Service::Record),
     ("recorded, eBPF", Service::RecordInKernel),
 ];

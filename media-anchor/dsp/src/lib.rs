@@ -9,11 +9,13 @@
 //! | `sound` | announcements, music on hold and ringback tones, ready to send |
 //! | `record` | both directions of a call in a WAV file |
 //! | `mos` | the E-model |
+//! | `library` | libraries that the machine may lack |
 //!
 //! A payload is always given without the RTP header, its extension and padding.
 
 mod codec;
 mod dtmf;
+mod library;
 mod mos;
 mod packet;
 mod record;
@@ -23,8 +25,12 @@ mod sorter;
 mod sound;
 mod transcode;
 
-pub use codec::{Decoder, Encoder, OpusSettings, SilenceDetector, change_law, packet_ticks};
+pub use codec::{
+    Decoder, Encoder, OpusSettings, SilenceDetector, change_law, load_amr, mode_request,
+    packet_ticks,
+};
 pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader, ProbedAudio, Segments, ToneProbe};
+pub use library::library_function;
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};

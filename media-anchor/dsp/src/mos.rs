@@ -1,6 +1,6 @@
 //! Estimates the MOS of a call by the E-model (ITU-T G.107) with its default values.
 
-use media_types::{AudioCodec, Mos};
+use media_types::{AmrBand, AudioCodec, Mos};
 
 use crate::signal::to_sample;
 
@@ -36,9 +36,19 @@ impl CodecValues {
             Some(AudioCodec::G729) => {
                 CodecValues { impairment: 11.0, robustness: 19.0, look_ahead_ms: 5.0 }
             }
+            // GSM-EFR, which is the highest mode of AMR.
+            Some(AudioCodec::Amr(format)) if format.band == AmrBand::Narrow => {
+                CodecValues { impairment: 5.0, robustness: 10.0, look_ahead_ms: 5.0 }
+            }
             // G.711 with concealment of loss. The scale is that of narrowband telephony, which has
-            // no values for G.722 and Opus, and no rating above that of G.711.
-            Some(AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 | AudioCodec::Opus)
+            // no values for G.722, Opus and AMR-WB, and no rating above that of G.711.
+            Some(
+                AudioCodec::Pcmu
+                | AudioCodec::Pcma
+                | AudioCodec::G722
+                | AudioCodec::Opus
+                | AudioCodec::Amr(_),
+            )
             | None => CodecValues { impairment: 0.0, robustness: 25.1, look_ahead_ms: 0.0 },
         }
     }

@@ -70,13 +70,8 @@ pub fn is_installed() -> bool {
 /// # Safety
 /// `F` must be the type of a pointer to that function.
 pub(crate) unsafe fn function<F: Copy>(name: &CStr) -> Option<F> {
-    const { assert!(size_of::<F>() == size_of::<*mut c_void>()) };
-    // SAFETY: the name is a C string. The library is never closed, so its functions stay valid.
-    let library = NonNull::new(unsafe { libc::dlopen(LIBRARY.as_ptr(), libc::RTLD_NOW) })?;
-    // SAFETY: the handle is open, and the name is a C string.
-    let address = NonNull::new(unsafe { libc::dlsym(library.as_ptr(), name.as_ptr()) })?;
-    // SAFETY: the caller vouches for the type, and the sizes are equal.
-    Some(unsafe { std::mem::transmute_copy(&address) })
+    // SAFETY: the caller vouches for the type.
+    unsafe { media_dsp::library_function(LIBRARY, name) }
 }
 
 /// A length for the library. One that does not fit becomes 0, so it never overruns a buffer.

@@ -69,7 +69,9 @@ fn protect(engine: &mut Engine, now: Instant) {
 /// Gives both sides a processing, which the bytes choose.
 fn process(engine: &mut Engine, now: Instant, choices: [u8; 2]) {
     let format = |choice: u8| {
-        let codec = AudioCodec::ALL[usize::from(choice) % AudioCodec::ALL.len()];
+        let codec = AudioCodec::all()
+            .nth(usize::from(choice) % AudioCodec::all().count())
+            .unwrap_or(AudioCodec::Pcma);
         AudioFormat { payload_type: codec.static_payload_type().unwrap_or(111), codec }
     };
     let [a, b] = choices;

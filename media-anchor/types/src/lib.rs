@@ -3,6 +3,7 @@
 //!
 //! The crate has no logic, so the SIP core can use it without sockets.
 
+mod amr;
 mod error;
 mod processing;
 mod protection;
@@ -14,6 +15,7 @@ use std::net::SocketAddr;
 
 use serde::Deserialize;
 
+pub use amr::{AmrBand, AmrFormat};
 pub use error::MediaError;
 pub use processing::{
     AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, PacketTime, Play, PlayMode, Processing, T38,

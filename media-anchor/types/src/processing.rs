@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use crate::amr::{AmrBand, AmrFormat};
 use crate::protection::EventFormat;
 use crate::recording::Tap;
 
@@ -49,7 +50,9 @@ pub struct Processing {
 impl Processing {
     /// The packet time that the endpoint asks for and accepts.
     pub fn packet_time(&self) -> PacketTime {
-        PacketTime::new(self.packet_ms, self.max_packet_ms)
+        let asked = PacketTime::new(self.packet_ms, self.max_packet_ms);
+        let has_amr = self.formats.iter().any(|format| matches!(format.codec, AudioCodec::Amr(_)));
+        if has_amr { asked.in_frames_of(AmrFormat::FRAME_MS) } else { asked }
     }
 
     /// The length of the packets that the SBC makes for the endpoint, such as announcements.
@@ -58,7 +61,7 @@ impl Processing {
     }
 }
 
-/// The lengths of packets for an endpoint, in the multiples of 10 ms that every codec can make.
+/// The lengths of packets for an endpoint, in multiples of 10 ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PacketTime {
     wanted_ms: Option<u16>,
@@ -77,6 +80,12 @@ impl PacketTime {
         let whole = |ms: u16| ms.clamp(Self::STEP_MS, Self::MAX_MS) / Self::STEP_MS * Self::STEP_MS;
         let max_ms = maxptime.filter(|ms| *ms > 0).map_or(Self::MAX_MS, whole);
         PacketTime { wanted_ms: ptime.filter(|ms| *ms > 0).map(|ms| whole(ms).min(max_ms)), max_ms }
+    }
+
+    /// Rounds both lengths down to whole frames, but to one at least.
+    fn in_frames_of(self, frame_ms: u16) -> PacketTime {
+        let whole = |ms: u16| (ms / frame_ms).max(1) * frame_ms;
+        PacketTime { wanted_ms: self.wanted_ms.map(whole), max_ms: whole(self.max_ms) }
     }
 
     /// The length that the endpoint asks for; at most [`PacketTime::max_ms`].
@@ -117,10 +126,13 @@ pub enum AudioCodec {
     G722,
     G729,
     Opus,
+    /// Only if its band [is installed](AmrBand::is_installed).
+    Amr(AmrFormat),
 }
 
 impl AudioCodec {
-    pub const ALL: [AudioCodec; 5] =
+    /// The codecs that every node has.
+    pub const BUILT_IN: [AudioCodec; 5] =
         [AudioCodec::Pcmu, AudioCodec::Pcma, AudioCodec::G722, AudioCodec::G729, AudioCodec::Opus];
 
     /// The encoding name in SDP.
@@ -131,12 +143,29 @@ impl AudioCodec {
             AudioCodec::G722 => "G722",
             AudioCodec::G729 => "G729",
             AudioCodec::Opus => "opus",
+            AudioCodec::Amr(format) => format.band.name(),
         }
     }
 
-    /// The codec with this encoding name, in any letter case.
+    /// The codec with this encoding name, in any letter case. AMR has the format without parameters.
     pub fn named(name: &[u8]) -> Option<AudioCodec> {
-        AudioCodec::ALL.into_iter().find(|codec| name.eq_ignore_ascii_case(codec.name().as_bytes()))
+        AudioCodec::all().find(|codec| name.eq_ignore_ascii_case(codec.name().as_bytes()))
+    }
+
+    /// One codec for each encoding name, whether it is installed or not.
+    pub fn all() -> impl Iterator<Item = AudioCodec> {
+        let amr = AmrBand::BOTH.map(|band| AudioCodec::Amr(AmrFormat::new(band)));
+        AudioCodec::BUILT_IN.into_iter().chain(amr)
+    }
+
+    /// Whether the payloads of both look alike. The modes of AMR may differ.
+    pub fn has_payloads_of(self, other: AudioCodec) -> bool {
+        match (self, other) {
+            (AudioCodec::Amr(own), AudioCodec::Amr(other)) => {
+                own.band == other.band && own.is_octet_aligned == other.is_octet_aligned
+            }
+            (_, _) => self == other,
+        }
     }
 
     /// The rate of RTP timestamps. G.722 samples at 16 kHz and counts at 8 kHz (RFC 3551 §4.5.2).
@@ -144,6 +173,7 @@ impl AudioCodec {
         match self {
             AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 | AudioCodec::G729 => 8_000,
             AudioCodec::Opus => 48_000,
+            AudioCodec::Amr(format) => format.band.clock_hz(),
         }
     }
 
@@ -154,7 +184,7 @@ impl AudioCodec {
             AudioCodec::Pcma => Some(8),
             AudioCodec::G722 => Some(9),
             AudioCodec::G729 => Some(18),
-            AudioCodec::Opus => None,
+            AudioCodec::Opus | AudioCodec::Amr(_) => None,
         }
     }
 }

@@ -27,7 +27,7 @@ fn baresip(lines: &Lines, line: usize, codec: AudioCodec, dial: Option<&str>) ->
         Pcma => Codec::PCMA,
         G722 => Codec::G722,
         Opus => Codec::OPUS,
-        G729 => panic!("baresip has no G.729"),
+        G729 | AudioCodec::Amr(_) => panic!("no {} in these tests of baresip", codec.name()),
     };
     let (ns, host, user, tone_hz) = match dial {
         Some(_) => ("out", V4.out, "alice", CALLER_HZ),

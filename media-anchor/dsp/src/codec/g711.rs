@@ -34,7 +34,7 @@ impl Law {
         match codec {
             AudioCodec::Pcma => Some(Law::A),
             AudioCodec::Pcmu => Some(Law::Mu),
-            AudioCodec::G722 | AudioCodec::G729 | AudioCodec::Opus => None,
+            AudioCodec::G722 | AudioCodec::G729 | AudioCodec::Opus | AudioCodec::Amr(_) => None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Turns the payloads of each codec into samples at 8 or 16 kHz, and back.
 
+pub(crate) mod amr;
 mod conceal;
 mod g711;
 mod g729;
@@ -11,8 +12,9 @@ mod tests;
 use std::fmt;
 
 use audio_codec::g722::{G722Decoder, G722Encoder};
-use media_types::{AudioCodec, PacketTime};
+use media_types::{AmrBand, AmrFormat, AudioCodec, PacketTime};
 
+pub use self::amr::{load_amr, mode_request};
 use self::conceal::Concealer;
 pub(crate) use self::g711::Law;
 pub use self::g711::change_law;
@@ -37,6 +39,7 @@ pub fn packet_ticks(codec: AudioCodec, payload: &[u8]) -> Result<u32, PayloadErr
         AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 => payload.len(),
         AudioCodec::G729 => g729::samples(payload)?,
         AudioCodec::Opus => opus::ticks(payload)?,
+        AudioCodec::Amr(format) => amr::ticks(format, payload)?,
     };
     if ticks == 0 || ticks > RECEIVED_MS_MAX * codec.clock_hz() as usize / 1_000 {
         return Err(PayloadError::Length);
@@ -65,6 +68,8 @@ pub(crate) fn best_rate(codec: AudioCodec) -> Rate {
     match codec {
         AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G729 => Rate::Narrow,
         AudioCodec::G722 | AudioCodec::Opus => Rate::Wide,
+        AudioCodec::Amr(AmrFormat { band: AmrBand::Narrow, .. }) => Rate::Narrow,
+        AudioCodec::Amr(AmrFormat { band: AmrBand::Wide, .. }) => Rate::Wide,
     }
 }
 
@@ -99,6 +104,7 @@ enum Decoding {
     G722(Box<G722Decoder>, Concealer),
     G729(g729::Decoder),
     Opus(opus::Decoder),
+    Amr(amr::Decoder),
 }
 
 impl Decoder {
@@ -110,6 +116,7 @@ impl Decoder {
             AudioCodec::G722 => Decoding::G722(Box::default(), Concealer::new(Rate::Wide)),
             AudioCodec::G729 => Decoding::G729(g729::Decoder::default()),
             AudioCodec::Opus => Decoding::Opus(opus::Decoder::new(rate)),
+            AudioCodec::Amr(format) => Decoding::Amr(amr::Decoder::new(format)),
         };
         Decoder { codec, rate, state, change: RateChange::between(own_rate(codec, rate), rate) }
     }
@@ -190,6 +197,7 @@ impl Decoding {
             }
             Decoding::G729(decoder) => decoder.decode(payload, samples),
             Decoding::Opus(decoder) => decoder.decode(payload, samples),
+            Decoding::Amr(decoder) => decoder.decode(payload, samples),
         }
     }
 
@@ -216,6 +224,7 @@ impl Decoding {
             }
             Decoding::G729(decoder) => decoder.conceal(samples),
             Decoding::Opus(decoder) => decoder.conceal(next, samples),
+            Decoding::Amr(decoder) => decoder.conceal(samples),
         }
     }
 }
@@ -233,6 +242,7 @@ enum Encoding {
     G722(Box<G722Encoder>),
     G729(g729::Encoder),
     Opus(opus::Encoder),
+    Amr(amr::Encoder),
 }
 
 impl Encoder {
@@ -257,15 +267,24 @@ impl Encoder {
             AudioCodec::G722 => Encoding::G722(Box::default()),
             AudioCodec::G729 => Encoding::G729(g729::Encoder::default()),
             AudioCodec::Opus => Encoding::Opus(opus::Encoder::new(rate, content)),
+            AudioCodec::Amr(format) => Encoding::Amr(amr::Encoder::new(format)),
         };
         Encoder { codec, rate, state, change: RateChange::between(rate, own_rate(codec, rate)) }
     }
 
-    /// The samples of a payload are a multiple of this number: 10 ms for G.729 and Opus.
+    /// The samples of a payload are a multiple of this number: 10 ms for G.729 and Opus, 20 ms for AMR.
     pub fn step(&self) -> usize {
         match self.codec {
             AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 => self.rate.samples(1) / 8,
             AudioCodec::G729 | AudioCodec::Opus => self.rate.samples(10),
+            AudioCodec::Amr(_) => self.rate.samples(AmrFormat::FRAME_MS.into()),
+        }
+    }
+
+    /// Follows the receiver's [`mode_request`].
+    pub(crate) fn request_mode(&mut self, highest: u8) {
+        if let Encoding::Amr(encoder) = &mut self.state {
+            encoder.request_mode(highest);
         }
     }
 
@@ -295,6 +314,7 @@ impl Encoder {
             }
             Encoding::G729(encoder) => encoder.encode(samples, payload),
             Encoding::Opus(encoder) => encoder.encode(samples, payload),
+            Encoding::Amr(encoder) => encoder.encode(samples, payload),
         }
     }
 }

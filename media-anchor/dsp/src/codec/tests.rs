@@ -23,7 +23,7 @@ fn encoded(codec: AudioCodec, rate: Rate, samples: &[i16]) -> Vec<Vec<u8>> {
 
 #[test]
 fn a_tone_survives_each_codec_at_each_rate_in_packets_of_each_length() {
-    for codec in AudioCodec::ALL {
+    for codec in AudioCodec::BUILT_IN {
         for (rate, ms) in RATES.into_iter().flat_map(|rate| [10, 20, 30, 120].map(|ms| (rate, ms)))
         {
             let mut encoder = Encoder::new(codec, rate);
@@ -74,7 +74,7 @@ fn rfc3551_4_5_6_a_g729_payload_may_end_with_comfort_noise() {
 
 #[test]
 fn a_wrong_length_or_framing_is_named() {
-    for codec in AudioCodec::ALL {
+    for codec in AudioCodec::BUILT_IN {
         assert_eq!(packet_ticks(codec, &[]), Err(PayloadError::Length));
     }
     assert_eq!(packet_ticks(AudioCodec::Pcma, &[0; 1_921]), Err(PayloadError::Length));
@@ -111,7 +111,7 @@ fn rfc7587_3_3_opus_restores_a_lost_packet_from_the_next() {
 #[test]
 fn silence_and_line_noise_are_distinguished_from_audio_in_each_codec() {
     let mut detector = SilenceDetector::new();
-    for codec in AudioCodec::ALL {
+    for codec in AudioCodec::BUILT_IN {
         let mut samples = vec![0; 1_600];
         Noise::default().fill(-62.0, 1_600, &mut samples);
         samples.extend(tone(440.0, Rate::Narrow, 200).iter().map(|sample| sample / 10));
@@ -132,7 +132,7 @@ fn payload() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #[test]
     fn any_payload_gives_its_samples_or_an_error(
-        codec in select(&AudioCodec::ALL[..]),
+        codec in select(&AudioCodec::BUILT_IN[..]),
         rate in select(&RATES[..]),
         packets in vec((payload(), 0..2_000_u32), 1..20),
     ) {
@@ -151,7 +151,7 @@ proptest! {
 
     #[test]
     fn any_samples_give_a_valid_payload(
-        codec in select(&AudioCodec::ALL[..]),
+        codec in select(&AudioCodec::BUILT_IN[..]),
         rate in select(&RATES[..]),
         period in vec(prop_oneof![any::<i16>(), select(&[i16::MIN, 0, i16::MAX][..])], 1..50),
         frames in 1..=12_usize,

@@ -124,7 +124,9 @@ fn the_header_is_that_of_g711_in_two_channels() {
 
 #[test]
 fn each_pair_of_codecs_is_recorded_with_each_side_in_its_channel() {
-    for codecs in AudioCodec::ALL.into_iter().flat_map(|a| AudioCodec::ALL.map(|b| [a, b])) {
+    for codecs in
+        AudioCodec::BUILT_IN.into_iter().flat_map(|a| AudioCodec::BUILT_IN.map(|b| [a, b]))
+    {
         let mut call = Call::new();
         for ((side, codec), hz) in Side::BOTH.into_iter().zip(codecs).zip([440.0, 600.0]) {
             let mut encoder = Encoder::new(codec, Rate::Wide);
@@ -372,7 +374,7 @@ proptest! {
             prop_oneof![8 => 0..50_u64, 1 => 0..20_000_u64],
             0..8_u8,
             prop_oneof![0..20_000_u32, any::<u32>()],
-            prop::sample::select(&AudioCodec::ALL[..]),
+            prop::sample::select(&AudioCodec::BUILT_IN[..]),
             vec(any::<u8>(), 0..200),
         ), 0..40),
     ) {

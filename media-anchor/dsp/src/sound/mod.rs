@@ -1,6 +1,7 @@
 //! Prompts (announcements, music on hold and ringback tones), encoded in advance so that playing
 //! them costs nothing.
 
+mod amr;
 mod error;
 mod pattern;
 mod raw;
@@ -10,11 +11,13 @@ mod wav;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use media_types::{AudioCodec, PacketTime};
+use media_types::{AmrBand, AmrFormat, AudioCodec, PacketTime};
 
+use self::amr::AmrTrack;
 pub use self::error::SoundError;
+use crate::codec::amr::pack;
 use crate::codec::{Encoder, best_rate, join_frames};
 use crate::resample::Resampler;
 use crate::signal::Rate;
@@ -25,8 +28,22 @@ const FRAME_MS: usize = 10;
 const FILL_FRAMES: usize = PacketTime::MAX_MS as usize / FRAME_MS - 1;
 
 /// A prompt as frames in every codec. One second of it takes about 30 kB. Clones share the frames.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Sound(Arc<[Track; AudioCodec::ALL.len()]>);
+#[derive(Clone)]
+pub struct Sound(Arc<Tracks>);
+
+struct Tracks {
+    built_in: [Track; AudioCodec::BUILT_IN.len()],
+    /// By band and mode.
+    amr: [[OnceLock<AmrTrack>; AmrBand::Wide.modes() as usize]; 2],
+}
+
+impl PartialEq for Sound {
+    fn eq(&self, other: &Sound) -> bool {
+        self.0.built_in == other.0.built_in
+    }
+}
+
+impl Eq for Sound {}
 
 /// The frames in one codec.
 #[derive(PartialEq, Eq)]
@@ -64,7 +81,7 @@ impl Sound {
 
     /// The number of frames; at least one. Silence fills the last one.
     fn frames(&self) -> usize {
-        self.0[0].bounds.len() - 1 - FILL_FRAMES
+        self.0.built_in[0].bounds.len() - 1 - FILL_FRAMES
     }
 
     pub fn duration_ms(&self) -> u64 {
@@ -73,7 +90,7 @@ impl Sound {
 
     /// The bytes of memory that the frames take.
     pub fn size(&self) -> usize {
-        self.0.iter().map(|track| track.bytes.len() + size_of_val(&*track.bounds)).sum()
+        self.0.built_in.iter().map(|track| track.bytes.len() + size_of_val(&*track.bounds)).sum()
     }
 
     /// The payload of a packet of `packet_ms` that begins `at_ms` into the prompt; `None` behind its
@@ -85,15 +102,43 @@ impl Sound {
         packet_ms: u16,
         repeat: bool,
     ) -> Option<Vec<u8>> {
-        let track = self.0.iter().find(|track| track.codec == codec)?;
         let first = usize::try_from(at_ms).ok()? / FRAME_MS;
         if first >= self.frames() && !repeat {
             return None;
         }
         let count = (usize::from(packet_ms) / FRAME_MS).clamp(1, FILL_FRAMES + 1);
+        if let AudioCodec::Amr(format) = codec {
+            return self.amr_packet(format, first / 2, count.div_ceil(2), repeat);
+        }
+        let track = self.track(codec)?;
         let frame = |index| track.frame(if repeat { index % self.frames() } else { index });
         let frames: Vec<&[u8]> = (first..first + count).map(frame).collect::<Option<_>>()?;
         Some(join_frames(codec, &frames))
+    }
+
+    fn track(&self, codec: AudioCodec) -> Option<&Track> {
+        self.0.built_in.iter().find(|track| track.codec == codec)
+    }
+
+    /// `first` and `count` are in frames of AMR.
+    fn amr_packet(
+        &self,
+        format: AmrFormat,
+        first: usize,
+        count: usize,
+        repeat: bool,
+    ) -> Option<Vec<u8>> {
+        let source = match format.band {
+            AmrBand::Narrow => self.track(AudioCodec::Pcma)?,
+            AmrBand::Wide => self.track(AudioCodec::G722)?,
+        };
+        let length = self.frames().div_ceil(2);
+        let track = self.0.amr[format.band as usize].get(usize::from(format.highest_mode()))?;
+        let track = track.get_or_init(|| AmrTrack::new(format, source, length));
+        let frame = |index| track.frame(source, if repeat { index % length } else { index });
+        let mut payload = Vec::new();
+        pack(format, &Vec::from_iter((first..first + count).map(frame)), &mut payload);
+        Some(payload)
     }
 
     fn encode(rate_hz: u32, samples: &[i16]) -> Sound {
@@ -105,10 +150,11 @@ impl Sound {
         };
         let narrow = at(Rate::Narrow);
         let wide = at(Rate::Wide);
-        Sound(Arc::new(AudioCodec::ALL.map(|codec| match best_rate(codec) {
+        let built_in = AudioCodec::BUILT_IN.map(|codec| match best_rate(codec) {
             Rate::Narrow => Track::encode(codec, Rate::Narrow, &narrow),
             Rate::Wide => Track::encode(codec, Rate::Wide, &wide),
-        })))
+        });
+        Sound(Arc::new(Tracks { built_in, amr: Default::default() }))
     }
 }
 

@@ -75,7 +75,7 @@ fn usual_rates_sizes_and_channels_sound_the_same_in_every_codec() {
         let spec = WavSpec { channels, sample_rate, bits_per_sample, sample_format };
         let sound = Sound::from_wav(&saved(spec)).unwrap();
         assert_eq!(sound.duration_ms(), 500);
-        for codec in AudioCodec::ALL {
+        for codec in AudioCodec::BUILT_IN {
             assert_tone(440.0, Rate::Narrow, &heard(&sound, codec)[800..], (spec, codec));
             assert_eq!(sound.packet(codec, 500, 20, false), None);
             assert_eq!(sound.packet(codec, u64::MAX, 20, false), None);
@@ -170,7 +170,7 @@ fn a_raw_file_is_known_by_its_extension_in_any_letter_case() {
 #[test]
 fn packets_of_any_length_carry_the_prompt_also_where_it_repeats() {
     let sound = Sound::from_tones("500/250").unwrap();
-    for codec in AudioCodec::ALL {
+    for codec in AudioCodec::BUILT_IN {
         for (ms, repeat) in [(10, false), (30, false), (120, false), (20, true), (60, true)] {
             let mut decoder = Decoder::new(codec, Rate::Narrow);
             let mut samples = Vec::new();
@@ -262,7 +262,7 @@ proptest! {
         }
         bytes.truncate(len);
         if let Ok(sound) = Sound::from_wav(&bytes) {
-            prop_assert!(AudioCodec::ALL.iter().all(|codec| sound.packet(*codec, 0, 20, false).is_some()));
+            prop_assert!(AudioCodec::BUILT_IN.iter().all(|codec| sound.packet(*codec, 0, 20, false).is_some()));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Transcodes one direction of a stream from one codec to another.
 
 mod numbering;
+mod pause;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,8 @@ pub struct Transcoder {
     source: Option<Source>,
     tones: Option<Box<ToneFilter>>,
     noise: Noise,
+    /// The receiver's last [`mode_request`](crate::mode_request).
+    mode_request: u8,
     /// Buffers for the packet at hand.
     samples: Vec<i16>,
     payload: Vec<u8>,
@@ -71,6 +74,8 @@ struct Codecs {
     waiting_frames: Vec<u8>,
     /// Whether the waiting audio begins a talkspurt.
     marker: bool,
+    /// The sender has announced a pause, which the transcoder fills.
+    is_pausing: bool,
 }
 
 impl Codecs {
@@ -90,6 +95,7 @@ impl Codecs {
             waiting: Vec::new(),
             waiting_frames: Vec::new(),
             marker: false,
+            is_pausing: false,
         }
     }
 
@@ -201,6 +207,7 @@ impl Transcoder {
             source: None,
             tones,
             noise: Noise::default(),
+            mode_request: u8::MAX,
             samples: Vec::new(),
             payload: Vec::new(),
         }
@@ -208,6 +215,11 @@ impl Transcoder {
 
     pub fn transcodings(&self) -> &TranscodingPlan {
         &self.transcodings
+    }
+
+    /// Follows the receiver's [`mode_request`](crate::mode_request) from the next packet on.
+    pub fn request_mode(&mut self, highest: u8) {
+        self.mode_request = highest;
     }
 
     /// Transcodes a packet of audio or comfort noise, and calls `out` for each result.
@@ -277,6 +289,19 @@ impl Transcoder {
         let frame_bytes = self.transcodings.frame_bytes(transcoding);
         let encodes = !copies && frame_bytes.is_none();
         let mut codecs = source.take_codecs(&self.transcodings, transcoding, header, order);
+        let was_pausing = codecs.is_pausing;
+        codecs.is_pausing = self.transcodings.fills_pause_after(header.payload_type, payload);
+        if was_pausing && order == Order::Next {
+            self.fill_until(source, &mut codecs, header, out);
+        }
+        if was_pausing && codecs.is_past(header, ticks) {
+            // Comfort noise has taken the place of this packet, but the decoder needs it.
+            let decoded = codecs.decoder.decode(payload, &mut Vec::new());
+            codecs.is_pausing = true;
+            source.numbering.number(header, 0);
+            source.codecs = Some(codecs);
+            return decoded;
+        }
         match (order, &mut self.tones) {
             (Order::AfterLoss, _) if encodes => {
                 self.conceal(source, &mut codecs, lost, header, payload, out);
@@ -414,6 +439,7 @@ impl Transcoder {
         let rate = codecs.rate;
         let waited = rate.ticks_in(codecs.waiting.len(), codecs.clock_hz());
         codecs.waiting.extend_from_slice(&self.samples);
+        codecs.encoder.request_mode(self.mode_request);
         let step = codecs.encoder.step();
         let size = self.transcodings.packet_len(codecs.waiting.len(), rate.samples(10), step);
         let unit = if is_last { step } else { size };

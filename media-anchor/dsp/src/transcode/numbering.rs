@@ -72,6 +72,12 @@ impl Numbering {
         }
     }
 
+    /// Makes room for a packet that was not received. It has the header of the one before it.
+    pub(super) fn insert(&mut self, header: Header) {
+        self.depart(header);
+        self.offset = self.offset.wrapping_add(1);
+    }
+
     /// The header of the first of the `count` packets that a received one becomes. The others have
     /// the following sequence numbers.
     pub(super) fn number(&mut self, header: Header, count: u16) -> Header {

@@ -3,7 +3,7 @@
 use media_types::{AudioCodec, PacketTime, Transcoding};
 use smallvec::SmallVec;
 
-use crate::codec::{Law, OpusSettings, ends_talkspurt, packet_ticks};
+use crate::codec::{Law, OpusSettings, amr, ends_talkspurt, packet_ticks};
 
 /// The transcoding of one direction of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +48,14 @@ impl TranscodingPlan {
         })
     }
 
+    /// Whether a payload begins or continues a pause of its sender that the transcoder can fill. Then
+    /// call [`Transcoder::fill_pause`](super::Transcoder::fill_pause) every 20 ms until the next packet.
+    pub fn fills_pause_after(&self, payload_type: u8, payload: &[u8]) -> bool {
+        self.transcoding(payload_type).is_some_and(|Transcoding { from, to }| {
+            from.codec != to.codec && amr::ends_with_noise(from.codec, payload)
+        })
+    }
+
     pub(super) fn transcoding(&self, payload_type: u8) -> Option<Transcoding> {
         self.formats.iter().find(|known| known.from.payload_type == payload_type).copied()
     }
@@ -80,7 +88,7 @@ impl TranscodingPlan {
     /// The length of the next packets for `waiting` samples or bytes, of which `per_10_ms` last
     /// 10 ms. It is a multiple of `step`.
     pub(super) fn packet_len(&self, waiting: usize, per_10_ms: usize, step: usize) -> usize {
-        let len_of = |ms: u16| usize::from(ms) / 10 * per_10_ms;
+        let len_of = |ms: u16| (usize::from(ms) / 10 * per_10_ms / step).max(1) * step;
         match self.packet_time.wanted_ms() {
             Some(ms) => len_of(ms),
             None => (waiting / step * step).clamp(step, len_of(self.packet_time.max_ms())),

@@ -99,7 +99,9 @@ fn assert_even(codec: AudioCodec, packets: &[Packet], ms: u32) {
 
 #[test]
 fn each_pair_of_codecs_keeps_the_tone_and_the_headers() {
-    for (from, to) in AudioCodec::ALL.into_iter().flat_map(|a| AudioCodec::ALL.map(|b| (a, b))) {
+    for (from, to) in
+        AudioCodec::BUILT_IN.into_iter().flat_map(|a| AudioCodec::BUILT_IN.map(|b| (a, b)))
+    {
         for ms in [10, 20, 30, 60] {
             let received = stream(from, ms);
             let sent = converted(transcodings(from, to), &received);
@@ -402,8 +404,8 @@ fn a_lost_packet_does_not_divide_a_digit_but_suppressed_silence_does() {
 proptest! {
     #[test]
     fn any_packets_give_valid_ones_or_an_error(
-        from in select(&AudioCodec::ALL[..]),
-        to in select(&AudioCodec::ALL[..]),
+        from in select(&AudioCodec::BUILT_IN[..]),
+        to in select(&AudioCodec::BUILT_IN[..]),
         tones in select(&[Tones::Pass, Tones::Detect, Tones::Remove][..]),
         packet_ms in proptest::option::of(0..200_u16),
         max_packet_ms in proptest::option::of(0..200_u16),

@@ -96,7 +96,7 @@ impl Copier {
     fn enter(&self, context: &mut StreamContext, input: Input) {
         let lane = match &self.lane {
             Some(lane) if self.is_transcoding => lane,
-            Some(_) | None => return self.send(context, [input.unchanged()]),
+            Some(_) | None => return self.send(context, input.unchanged()),
         };
         let place = SideId { session: context.session.id, stream: context.index, side: self.side };
         let job = lane.job(context.now, place, input);
@@ -137,7 +137,7 @@ fn plan(copy: &RecorderCopy, processing: &Processing) -> Option<TranscodingPlan>
     let to = copy.transcode_to?;
     let converted = processing.convert.iter().map(|transcoding| transcoding.from);
     // RFC 3551 §6: a static payload type needs no `a=rtpmap`.
-    let statics = AudioCodec::ALL.into_iter().filter_map(|codec| {
+    let statics = AudioCodec::BUILT_IN.into_iter().filter_map(|codec| {
         Some(AudioFormat { payload_type: codec.static_payload_type()?, codec })
     });
     let mut formats = SmallVec::<[Transcoding; 1]>::new();

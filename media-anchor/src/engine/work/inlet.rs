@@ -165,6 +165,13 @@ impl Inlet {
         self.lane.as_ref().is_some_and(|lane| lane.number == number)
     }
 
+    /// The other side asks for this mode of AMR at most.
+    pub(super) fn request_mode(&mut self, highest: u8) {
+        if let Some(lane) = &mut self.lane {
+            lane.mode_request = Some(highest);
+        }
+    }
+
     /// Whether the audio is transcoded or repacketized.
     pub(super) fn transcodes(&self) -> bool {
         self.transcodes
@@ -277,7 +284,7 @@ impl Inlet {
 
     /// Passes a packet through the lane. It may wait there for an earlier one.
     fn enter(&mut self, context: &mut StreamContext, side: Side, input: Input) -> Pieces {
-        let Some(lane) = &mut self.lane else { return smallvec![input.unchanged()] };
+        let Some(lane) = &mut self.lane else { return input.unchanged() };
         let ready = lane.sort(context.now, input);
         run(lane, context, side, ready)
     }

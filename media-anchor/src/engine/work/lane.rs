@@ -3,18 +3,24 @@
 //! RFC 4733 events take the same lane as the audio around them, so that they keep their order.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use media_dsp::{
     DtmfEvent, Header, Sorted, Sorter, SorterLimits, Transcoded, Transcoder, TranscodingPlan,
 };
-use media_types::AudioCodec;
+use media_types::{AmrFormat, AudioCodec};
 use parking_lot::Mutex;
 use smallvec::{SmallVec, smallvec};
 
 use crate::ids::slot;
 use crate::links::SideId;
 use crate::rtp;
+
+/// The interval of the comfort noise that fills a pause of the sender. It runs one interval behind the
+/// sender's clock, so that a packet with that much jitter still gets its place.
+const PAUSE_FRAME: Duration = Duration::from_millis(AmrFormat::FRAME_MS as u64);
+/// The frames between two packets in a pause of AMR.
+const PAUSE_FRAMES_MAX: u8 = 7;
 
 /// An input of a lane.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,6 +34,8 @@ pub(super) enum Input {
     Shared(Vec<u8>),
     /// A packet that the other side does not get.
     Removed(Header),
+    /// A frame of the sender's pause is due.
+    Pause,
 }
 
 /// One result of a packet.
@@ -46,16 +54,26 @@ pub(super) enum Piece {
     Overtaken,
 }
 
+impl From<Transcoded<'_>> for Piece {
+    fn from(transcoded: Transcoded<'_>) -> Piece {
+        match transcoded {
+            Transcoded::Packet(header, payload) => Piece::Audio(rtp::build(header, payload)),
+            Transcoded::Key(key) => Piece::Key(key),
+        }
+    }
+}
+
 pub(super) type Pieces = SmallVec<[Piece; 2]>;
 pub(super) type SortedInputs = SmallVec<[Sorted<Input>; 1]>;
 
 impl Input {
     /// The result of the packet without a lane.
-    pub(super) fn unchanged(self) -> Piece {
+    pub(super) fn unchanged(self) -> Pieces {
         match self {
-            Input::Audio(packet) | Input::Shared(packet) => Piece::Audio(packet),
-            Input::Event { packet, .. } => Piece::Event(packet),
-            Input::Removed(header) => Piece::Removed(header),
+            Input::Audio(packet) | Input::Shared(packet) => smallvec![Piece::Audio(packet)],
+            Input::Event { packet, .. } => smallvec![Piece::Event(packet)],
+            Input::Removed(header) => smallvec![Piece::Removed(header)],
+            Input::Pause => Pieces::new(),
         }
     }
 
@@ -66,6 +84,7 @@ impl Input {
                 Header::split(packet)
             }
             Input::Removed(header) => Some((*header, &[])),
+            Input::Pause => None,
         }
     }
 }
@@ -80,12 +99,22 @@ pub(super) struct Lane {
     transcoder: Arc<Mutex<Transcoder>>,
     /// `None` as long as each packet is only copied, so that its receiver can sort them.
     sorter: Option<Sorter<Input>>,
+    pause: Option<Pause>,
+    /// The last mode of AMR that the receiver has asked for.
+    pub(super) mode_request: Option<u8>,
+}
+
+/// A pause of the sender that is being filled.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    due: Instant,
+    frames_left: u8,
 }
 
 impl Lane {
     pub(super) fn new(number: u32, transcodings: TranscodingPlan) -> Lane {
         let transcoder = Arc::new(Mutex::new(Transcoder::new(transcodings.clone())));
-        Lane { number, transcodings, transcoder, sorter: None }
+        Lane { number, transcodings, transcoder, sorter: None, pause: None, mode_request: None }
     }
 
     /// Takes an input in the order of arrival. Returns those that are ready for a job.
@@ -97,19 +126,40 @@ impl Lane {
         let Some(sorter) = &mut self.sorter else { return smallvec![Sorted::Next(input)] };
         let mut ready = SortedInputs::new();
         sorter.push(now, header.ssrc, header.sequence, input, |input| ready.push(input));
+        self.note_pause(now, &ready);
         ready
+    }
+
+    /// Begins or ends a pause, by the last input that goes to the transcoder.
+    fn note_pause(&mut self, now: Instant, ready: &SortedInputs) {
+        for sorted in ready {
+            let (Sorted::Next(input) | Sorted::AfterLoss(input)) = sorted else { continue };
+            let pauses = input.split().is_some_and(|(header, payload)| {
+                self.transcodings.fills_pause_after(header.payload_type, payload)
+            });
+            let due = now + 2 * PAUSE_FRAME;
+            self.pause = pauses.then_some(Pause { due, frames_left: PAUSE_FRAMES_MAX });
+        }
     }
 
     /// The time at which [`Lane::release`] must be called next.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.sorter.as_ref()?.deadline()
+        let sorter = self.sorter.as_ref()?.deadline();
+        sorter.into_iter().chain(self.pause.map(|pause| pause.due)).min()
     }
 
-    /// The inputs that have waited long enough for a missing one.
+    /// The inputs that have waited long enough for a missing one, and the frames of a pause that are due.
     pub(super) fn release(&mut self, now: Instant) -> SortedInputs {
         let mut ready = SortedInputs::new();
         if let Some(sorter) = &mut self.sorter {
             sorter.expire(now, |input| ready.push(input));
+        }
+        self.note_pause(now, &ready);
+        while let Some(Pause { due, frames_left }) = self.pause.take_if(|pause| pause.due <= now) {
+            ready.push(Sorted::Next(Input::Pause));
+            if frames_left > 1 {
+                self.pause = Some(Pause { due: due + PAUSE_FRAME, frames_left: frames_left - 1 });
+            }
         }
         ready
     }
@@ -124,7 +174,8 @@ impl Lane {
     }
 
     pub(super) fn job(&self, now: Instant, place: SideId, input: Input) -> Job {
-        Job { queued: now, place, lane: self.number, transcoder: self.transcoder.clone(), input }
+        let Lane { number: lane, mode_request, .. } = *self;
+        Job { queued: now, place, lane, transcoder: self.transcoder.clone(), mode_request, input }
     }
 }
 
@@ -135,6 +186,7 @@ pub(crate) struct Job {
     place: SideId,
     lane: u32,
     transcoder: Arc<Mutex<Transcoder>>,
+    mode_request: Option<u8>,
     input: Input,
 }
 
@@ -156,13 +208,21 @@ impl Job {
 
     /// Whether the job needs a codec.
     pub(crate) fn is_audio(&self) -> bool {
-        matches!(self.input, Input::Audio(_))
+        matches!(self.input, Input::Audio(_) | Input::Pause)
     }
 
     pub(crate) fn run(self) -> Done {
         let mut transcoder = self.transcoder.lock();
+        if let Some(highest) = self.mode_request {
+            transcoder.request_mode(highest);
+        }
         let pieces = match self.input {
             Input::Audio(packet) => convert(&mut transcoder, &packet),
+            Input::Pause => {
+                let mut pieces = Pieces::new();
+                transcoder.fill_pause(|transcoded| pieces.push(transcoded.into()));
+                pieces
+            }
             Input::Event { mut packet, later } => {
                 if let Some((header, _)) = Header::split(&packet) {
                     let timestamp = header.timestamp.wrapping_sub(later);
@@ -203,12 +263,7 @@ impl Job {
 pub(super) fn convert(transcoder: &mut Transcoder, packet: &[u8]) -> Pieces {
     let Some((header, payload)) = Header::split(packet) else { return smallvec![Piece::Bad(None)] };
     let mut pieces = Pieces::new();
-    let result = transcoder.convert(header, payload, |converted| {
-        pieces.push(match converted {
-            Transcoded::Packet(header, payload) => Piece::Audio(rtp::build(header, payload)),
-            Transcoded::Key(key) => Piece::Key(key),
-        });
-    });
+    let result = transcoder.convert(header, payload, |transcoded| pieces.push(transcoded.into()));
     if result.is_err() {
         let mut formats = transcoder.transcodings().formats.iter().map(|c| c.from);
         let format = formats.find(|format| format.payload_type == header.payload_type);

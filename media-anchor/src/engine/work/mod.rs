@@ -27,7 +27,7 @@ mod taps;
 
 use std::time::Instant;
 
-use media_dsp::{DtmfEvent, Header};
+use media_dsp::{DtmfEvent, Header, mode_request};
 use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, Processing, Side};
 
 use crate::events::Event;
@@ -283,6 +283,9 @@ impl Work {
         let codec = rtp::codec_of(&from.processing.formats, header.payload_type);
         let is_noise = from.processing.comfort_noise == Some(header.payload_type);
         to.outlet.hear(context, side.other(), codec, if is_noise { &[] } else { payload });
+        if let Some(highest) = codec.and_then(|codec| mode_request(codec, payload)) {
+            to.inlet.request_mode(highest);
+        }
         let pieces = match event {
             Some(format) => from.inlet.event(context, side, format, packet),
             None => from.inlet.audio(context, side, &from.processing, packet),

@@ -1,6 +1,7 @@
 //! Tests of transcoding, DTMF, playback, recording and MOS in virtual time. Endpoints send real
 //! audio, and what they hear is compared by signal. Each endpoint is a strict receiver of RTP.
 
+mod amr;
 mod announcements;
 mod dtmf;
 mod fax;

@@ -59,7 +59,7 @@ impl ToBot {
     /// `None` for a payload that is not audio in an agreed codec.
     pub(super) fn convert(&mut self, payload_type: u8, mut payload: Vec<u8>) -> Option<Vec<u8>> {
         let has_type = |codec: &AudioCodec| codec.static_payload_type() == Some(payload_type);
-        match (AudioCodec::ALL.into_iter().find(has_type)?, &mut self.0) {
+        match (AudioCodec::BUILT_IN.into_iter().find(has_type)?, &mut self.0) {
             (AudioCodec::Pcmu, None) => Some(payload),
             (AudioCodec::Pcma, None) => {
                 change_law(AudioCodec::Pcma, AudioCodec::Pcmu, &mut payload);

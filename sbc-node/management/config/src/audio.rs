@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::{Sound, Sounds};
-use sbc_core::media::{AudioCodec, Mos};
+use sbc_core::media::{AmrBand, AudioCodec, Mos};
 use sbc_core::routing::{Announcements, AudioPolicy, DtmfMode};
 use sbc_core::sdp::Codec;
 use serde::Deserialize;
@@ -97,7 +97,7 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
     let min_mos = raw.min_mos.as_ref().and_then(|limit| mos(cx, limit));
     let bit_rate = raw.codecs.opus_bit_rate.as_ref();
     let policy = AudioPolicy {
-        transcode: raw.codecs.transcode.iter().filter_map(|name| codec(cx, name)).collect(),
+        transcode: raw.codecs.transcode.iter().flat_map(|name| codecs(cx, name)).collect(),
         repacketize: raw.codecs.repacketize,
         opus_bit_rate: bit_rate.map(|rate| cx.bounded(Some(rate), 0, 6_000..=64_000)),
         opus_fec: raw.codecs.opus_fec,
@@ -121,9 +121,14 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         let why = format!("below {OPUS_FEC_BIT_RATE_MIN} bit/s, Opus may have no room for FEC");
         cx.warning(rate.span(), why);
     }
-    let lacks_tones = |codec: &AudioCodec| matches!(codec, AudioCodec::G729 | AudioCodec::Opus);
+    let lacks_tones = |codec: &AudioCodec| {
+        matches!(codec, AudioCodec::G729 | AudioCodec::Opus | AudioCodec::Amr(_))
+    };
     if policy.dtmf == DtmfMode::Inband && policy.transcode.iter().any(lacks_tones) {
-        cx.warning(raw.name.span(), "tones do not survive G729 and opus: such calls use SIP INFO");
+        cx.warning(
+            raw.name.span(),
+            "tones do not survive G729, opus and AMR: such calls use SIP INFO",
+        );
     }
     policy
 }
@@ -139,15 +144,29 @@ pub(super) fn of_routes(cx: &mut Context<'_>, file: &raw::File) -> Vec<(Arc<str>
     all
 }
 
-fn codec(cx: &mut Context<'_>, name: &Spanned<String>) -> Option<AudioCodec> {
+/// The formats that a name in `transcode` adds to offers.
+fn codecs(cx: &mut Context<'_>, name: &Spanned<String>) -> Vec<AudioCodec> {
     let written = name.get_ref().split('/').next().unwrap_or_default().trim();
-    let written = Codec { payload: 0, name: written, clock_hz: 0, channels: 1 };
-    let codec = AudioCodec::ALL.into_iter().find(|codec| written.is_called(codec.name()));
-    if codec.is_none() {
-        let known = AudioCodec::ALL.map(AudioCodec::name).join(", ");
+    let written = Codec::new(0, written, 0);
+    let Some(codec) = AudioCodec::all().find(|codec| written.is_called(codec.name())) else {
+        let known = Vec::from_iter(AudioCodec::all().map(AudioCodec::name)).join(", ");
         cx.problem(name.span(), format!("the SBC cannot convert {}, only {known}", name.get_ref()));
+        return Vec::new();
+    };
+    let AudioCodec::Amr(format) = codec else { return vec![codec] };
+    media_anchor::load_amr();
+    if !format.band.is_installed() {
+        let packages = match format.band {
+            AmrBand::Narrow => "libopencore-amrnb0",
+            AmrBand::Wide => "libopencore-amrwb0 and libvo-amrwbenc0",
+        };
+        cx.problem(
+            name.span(),
+            format!("this machine has no {}: install {packages}", codec.name()),
+        );
     }
-    codec
+    // 3GPP TS 26.114 §6.2.2.2 offers both payload formats, in this order.
+    vec![codec, AudioCodec::Amr(format.octet_aligned())]
 }
 
 fn mos(cx: &mut Context<'_>, limit: &Spanned<f64>) -> Option<Mos> {

@@ -373,7 +373,7 @@ pub(super) struct Codecs {
     /// These first, in this order.
     pub(super) prefer: Vec<Box<str>>,
     /// Offers to the trunk get these, if they lack them, and the SBC transcodes if one is chosen:
-    /// PCMU, PCMA, G722, G729, opus ([audio.md](audio.md#codecs)). Default: `[]`.
+    /// PCMU, PCMA, G722, G729, opus, AMR, AMR-WB ([audio.md](audio.md#codecs)). Default: `[]`.
     pub(super) transcode: Vec<Spanned<String>>,
     /// The trunk gets packets of its `ptime` also in calls that need no transcoding. They then leave
     /// the kernel relay ([audio.md](audio.md#packet-time)). Default: `false`.

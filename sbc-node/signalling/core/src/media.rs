@@ -11,9 +11,9 @@ use std::time::Duration;
 
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
-    AudioCodec, Digit, FaxReport, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos, Play,
-    PlayMode, Processing, Protection, Quality, RecordingFault, Remote, Renumbering, Side, SideSpec,
-    SourceCheckpoint, SrtpKeys, StreamKind, Tally, Transcoding,
+    AmrBand, AmrFormat, AudioCodec, Digit, FaxReport, InterfaceId, Interval, Keys, Latch, Local,
+    MediaError, Mos, Play, PlayMode, Processing, Protection, Quality, RecordingFault, Remote,
+    Renumbering, Side, SideSpec, SourceCheckpoint, SrtpKeys, StreamKind, Tally, Transcoding,
 };
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ fn a_status_comes_before_its_word_and_a_word_before_other() {
 #[test]
 fn what_cannot_work_is_named() {
     for (keys, expected) in [
-        ("codecs = { transcode = [\"AMR\"] }", "cannot convert AMR, only PCMU, PCMA, G722"),
+        ("codecs = { transcode = [\"EVS\"] }", "cannot convert EVS, only PCMU, PCMA, G722"),
         ("hold-music = \"jazz\"", "there is no [[sound]] \"jazz\""),
         ("announce = { 407 = \"ring\" }", "407 is not a refusal that a caller hears"),
         ("announce = { engaged = \"ring\" }", "\"engaged\" is neither a status nor busy"),

@@ -38,7 +38,10 @@ struct TrackFormat {
 impl TrackFormat {
     fn codec(&self) -> Codec<'_> {
         let TrackFormat { payload, clock_hz, channels, .. } = *self;
-        Codec { payload, name: &self.name, clock_hz, channels }
+        let behind_payload_type =
+            || self.parameters.as_deref()?.split_once(' ').map(|(_, rest)| rest);
+        let codec = Codec { channels, ..Codec::new(payload, &self.name, clock_hz) };
+        codec.with_parameters(|| behind_payload_type().unwrap_or(""))
     }
 }
 
@@ -92,7 +95,7 @@ impl Track {
             added.extend((101..128).find(is_free).map(|payload| (payload, EVENTS)));
         }
         for (payload, name) in added.into_iter().filter(|(payload, _)| is_free(payload)) {
-            offered.push((Codec { payload, name, clock_hz: 8_000, channels: 1 }, None));
+            offered.push((Codec::new(payload, name, 8_000), None));
         }
         offered
     }
@@ -105,7 +108,7 @@ impl Track {
     /// The `a=rtpmap` and `a=fmtp` lines.
     pub(super) fn attributes(&self) -> String {
         let mut text = String::new();
-        for (Codec { payload, name, clock_hz, channels }, parameters) in self.offered() {
+        for (Codec { payload, name, clock_hz, channels, .. }, parameters) in self.offered() {
             let channels = if channels > 1 { format!("/{channels}") } else { String::new() };
             text.push_str(&format!("a=rtpmap:{payload} {name}/{clock_hz}{channels}\r\n"));
             text.extend(parameters.map(|line| format!("a=fmtp:{line}\r\n")));

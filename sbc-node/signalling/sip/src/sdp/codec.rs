@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use media_types::{AudioCodec, EventFormat};
+use media_types::{AmrBand, AmrFormat, AudioCodec, EventFormat};
 use smallvec::SmallVec;
 
 use super::line::Line;
@@ -18,6 +18,8 @@ pub struct Codec<'a> {
     /// Clock rate in Hz; 0 when unknown.
     pub clock_hz: u32,
     pub channels: u8,
+    /// The value of `a=fmtp` for AMR, whose payloads depend on it. Empty for all other codecs.
+    pub amr_parameters: &'a str,
 }
 
 /// A format of an RTP stream that outlives its SDP.
@@ -32,19 +34,32 @@ pub struct Format {
 
 impl Format {
     pub fn codec(&self) -> Codec<'_> {
-        Codec::parse(self.payload, &self.encoding)
+        Codec::parse(self.payload, &self.encoding).with_parameters(|| &self.parameters)
     }
 }
 
-impl Codec<'_> {
+impl<'a> Codec<'a> {
+    /// A codec with one channel and without parameters.
+    pub fn new(payload: u8, name: &'a str, clock_hz: u32) -> Codec<'a> {
+        Codec { payload, name, clock_hz, channels: 1, amr_parameters: "" }
+    }
+
+    /// Adds the value of its `a=fmtp`, which is only looked up if it matters.
+    pub fn with_parameters(mut self, parameters: impl FnOnce() -> &'a str) -> Codec<'a> {
+        if self.name.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("AMR")) {
+            self.amr_parameters = parameters();
+        }
+        self
+    }
+
     /// `map` is the value of `a=rtpmap` behind the payload type.
-    fn parse(payload: u8, map: &str) -> Codec<'_> {
+    fn parse(payload: u8, map: &'a str) -> Codec<'a> {
         let mut parts = map.split('/');
         let name = parts.next().unwrap_or("").trim();
         // Some old devices leave the clock rate out.
         let clock_hz = parts.next().map_or(Some(8_000), |c| c.trim().parse().ok()).unwrap_or(0);
         let channels = parts.next().and_then(|c| c.trim().parse().ok()).unwrap_or(1);
-        Codec { payload, name, clock_hz, channels }
+        Codec { channels, ..Codec::new(payload, name, clock_hz) }
     }
 
     /// Formats that carry no media of their own and are useless without a real codec.
@@ -59,21 +74,34 @@ impl Codec<'_> {
         self.name.eq_ignore_ascii_case(name) || usual_name(self.name) == usual_name(name)
     }
 
-    /// Whether two formats carry the same codec, whatever their payload types and parameters.
+    /// Whether two formats carry the same codec, whatever their payload types and parameters. The two
+    /// payload formats of AMR differ (RFC 4867 §8.3.1), but some answers forget to repeat `octet-align`.
     pub fn is_same(&self, other: &Codec<'_>) -> bool {
         if self.name.is_empty() || other.name.is_empty() {
             return self.payload == other.payload;
         }
-        self.is_called(other.name) && self.clock_hz == other.clock_hz
+        let is_aligned = |codec: &Codec<'_>| AmrFormat::names_octet_alignment(codec.amr_parameters);
+        self.is_called(other.name)
+            && self.clock_hz == other.clock_hz
+            && (self.payload == other.payload || is_aligned(self) == is_aligned(other))
     }
 
     /// The codec, if the SBC can decode and encode it.
     pub fn audio_codec(&self) -> Option<AudioCodec> {
-        AudioCodec::ALL.into_iter().find(|codec| {
+        let built_in = AudioCodec::BUILT_IN.into_iter().find(|codec| {
             // Opus always says two channels (RFC 7587 §7).
             let is_mono = self.channels == 1 || *codec == AudioCodec::Opus;
             is_mono && self.clock_hz == codec.clock_hz() && self.is_called(codec.name())
-        })
+        });
+        built_in.or_else(|| self.amr().map(AudioCodec::Amr))
+    }
+
+    fn amr(&self) -> Option<AmrFormat> {
+        let band = AmrBand::BOTH.into_iter().find(|band| band.clock_hz() == self.clock_hz)?;
+        if !band.is_installed() || self.channels != 1 || !self.is_called(band.name()) {
+            return None;
+        }
+        AmrFormat::parse(band, self.amr_parameters)
     }
 
     fn is(&self, pattern: &str) -> bool {
@@ -282,7 +310,7 @@ impl Media<'_> {
 
     /// A codec of this stream with its parameters.
     pub fn format(&self, codec: &Codec<'_>) -> Format {
-        let Codec { payload, name, clock_hz, channels } = *codec;
+        let Codec { payload, name, clock_hz, channels, .. } = *codec;
         let mut encoding = format!("{name}/{clock_hz}");
         if channels != 1 {
             encoding = format!("{encoding}/{channels}");
@@ -335,10 +363,11 @@ impl Media<'_> {
 
     fn codec(&self, payload: u8) -> Codec<'_> {
         if let Some(map) = self.format_attribute("rtpmap", payload) {
-            return Codec::parse(payload, map);
+            let parameters = || self.format_attribute("fmtp", payload).unwrap_or("");
+            return Codec::parse(payload, map).with_parameters(parameters);
         }
         let (name, clock_hz) = static_codec(payload).unwrap_or(("", 0));
-        Codec { payload, name, clock_hz, channels: 1 }
+        Codec::new(payload, name, clock_hz)
     }
 
     /// Applies a policy: removes the formats that may not pass, with their `rtpmap`, `fmtp` and
@@ -439,7 +468,7 @@ mod tests {
             let sdp = Sdp::parse(text.as_bytes()).unwrap();
             assert!(sdp.media()[0].codecs()[0].is(name), "{map}");
         }
-        let g722 = Codec { payload: 9, name: "G722", clock_hz: 8_000, channels: 1 };
+        let g722 = Codec::new(9, "G722", 8_000);
         assert!(!g722.is("G722.1") && !g722.is("G722/16000"));
     }
 }

@@ -7,7 +7,7 @@
 use std::iter::once;
 use std::ops::RangeInclusive;
 
-use media_types::EventFormat;
+use media_types::{AudioCodec, EventFormat};
 use smallvec::SmallVec;
 
 use super::demand;
@@ -22,7 +22,10 @@ const DYNAMIC: RangeInclusive<u8> = 96..=127;
 /// Adds telephone-event to an offer at the clock rates that its reader may need. Returns whether both
 /// sides need only the usual rate.
 pub(crate) fn offer(sdp: &mut Sdp<'_>, p: &Passing<'_>, securities: &Securities) -> bool {
-    let by_codec = demand::counts_events_by_codec(p.reader);
+    // A mobile network has events only at the clock rate of its codec (3GPP TS 26.114 annex G).
+    let is_amr = |codec: &AudioCodec| matches!(codec, AudioCodec::Amr(_));
+    let by_codec = demand::counts_events_by_codec(p.reader)
+        || p.reader.trunk.config.audio.transcode.iter().any(is_amr);
     if !by_codec && !has_odd_events(p.sdp) {
         return true;
     }

@@ -62,8 +62,18 @@ pub(crate) fn is_same_session(one: &[u8], other: &[u8]) -> bool {
 struct Agreed<'m> {
     /// As our SDP has it: the endpoint sends with this payload type (RFC 3264 §5.1).
     ours: Codec<'m>,
-    /// The payload type that the endpoint takes.
-    theirs: u8,
+    /// As the endpoint takes it.
+    theirs: Codec<'m>,
+}
+
+impl Agreed<'_> {
+    /// The codec, if the SBC has it. The modes of AMR are those that both SDPs allow (RFC 4867 §8.3.1).
+    fn audio_codec(&self) -> Option<AudioCodec> {
+        let codec = self.ours.audio_codec()?;
+        let AudioCodec::Amr(ours) = codec else { return Some(codec) };
+        let AudioCodec::Amr(theirs) = self.theirs.audio_codec()? else { return None };
+        Some(AudioCodec::Amr(theirs.within(ours)))
+    }
 }
 
 /// The agreed codecs in the order of the answer, which is the SDP with fewer of them.
@@ -77,7 +87,7 @@ fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
         let best = same.min_by_key(|(_, their)| their.payload != codec.payload);
         let Some((their_rank, their)) = best else { continue };
         let rank = if ours.len() < theirs.len() { our_rank } else { their_rank };
-        agreed.push((rank, Agreed { ours: *codec, theirs: their.payload }));
+        agreed.push((rank, Agreed { ours: *codec, theirs: *their }));
     }
     agreed.sort_by_key(|(rank, _)| *rank);
     agreed.into_iter().map(|(_, agreed)| agreed).collect()
@@ -138,7 +148,7 @@ pub(super) fn is_convertible(a: Stream<'_, '_>, b: Stream<'_, '_>) -> bool {
 
 /// The codecs of a leg's stream that the SBC can transcode, the one in use first.
 pub(super) fn codecs_in_force(stream: Stream<'_, '_>) -> SmallVec<[AudioCodec; 4]> {
-    agreed(stream).iter().filter_map(|agreed| agreed.ours.audio_codec()).collect()
+    agreed(stream).iter().filter_map(Agreed::audio_codec).collect()
 }
 
 /// Describes an endpoint's formats to the relay, without any processing of its packets.
@@ -148,9 +158,9 @@ pub(super) fn endpoint(leg: &LegSdp<'_>, index: usize) -> Option<Processing> {
     let agreed = agreed(stream);
     let mut formats: SmallVec<[AudioFormat; 2]> = SmallVec::new();
     for agreed in &agreed {
-        let Some(codec) = agreed.ours.audio_codec() else { continue };
-        formats.push(AudioFormat { payload_type: agreed.theirs, codec });
-        if agreed.ours.payload != agreed.theirs {
+        let Some(codec) = agreed.audio_codec() else { continue };
+        formats.push(AudioFormat { payload_type: agreed.theirs.payload, codec });
+        if agreed.ours.payload != agreed.theirs.payload {
             formats.push(AudioFormat { payload_type: agreed.ours.payload, codec });
         }
     }
@@ -196,21 +206,21 @@ pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec
     };
     let mut transcodings = SmallVec::new();
     // A relay that transcodes drops the codecs that it does not know.
-    if sent.first().is_some_and(|first| first.ours.audio_codec().is_none() && passes(first)) {
+    if sent.first().is_some_and(|first| first.audio_codec().is_none() && passes(first)) {
         return transcodings;
     }
-    let preferred = taken.iter().find(|taken| taken.ours.audio_codec().is_some());
+    let preferred = taken.iter().find(|taken| taken.audio_codec().is_some());
     for sent in sent.iter().filter(|sent| !passes(sent)) {
         let Some(target) = same(sent).or(preferred) else { continue };
-        let (Some(codec), Some(to)) = (sent.ours.audio_codec(), target.ours.audio_codec()) else {
+        let (Some(codec), Some(to)) = (sent.audio_codec(), target.audio_codec()) else {
             continue;
         };
-        let to = AudioFormat { payload_type: target.theirs, codec: to };
+        let to = AudioFormat { payload_type: target.theirs.payload, codec: to };
         let from = AudioFormat { payload_type: sent.ours.payload, codec };
         transcodings.push(Transcoding { from, to });
         // Some phones send with the payload type of their own SDP.
-        if !ours.has_format(sent.theirs) {
-            let from = AudioFormat { payload_type: sent.theirs, codec };
+        if !ours.has_format(sent.theirs.payload) {
+            let from = AudioFormat { payload_type: sent.theirs.payload, codec };
             transcodings.push(Transcoding { from, to });
         }
     }

@@ -4,7 +4,9 @@
 //! codec that the offerer supports, the offerer is answered with one of its own codecs instead, and
 //! the relay transcodes.
 
-use media_types::EventFormat;
+use std::borrow::Cow;
+
+use media_types::{AmrBand, EventFormat};
 use smallvec::SmallVec;
 
 use super::formats::{self, codecs_in_force, is_audio};
@@ -52,11 +54,11 @@ pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool) -> Added 
         wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
         let narrow = media.audio_codecs().iter().all(|codec| is_narrow(*codec));
         for codec in wanted {
-            if media.audio_codecs().contains(&codec) {
+            if media.audio_codecs().iter().any(|offered| offered.has_payloads_of(codec)) {
                 continue;
             }
             if let Some(payload_type) = payload_type(codec, media, [ours, theirs]) {
-                media.add_codec(payload_type, codec, parameters(codec, narrow));
+                media.add_codec(payload_type, codec, parameters(codec, narrow).as_deref());
                 added.push((index, payload_type));
             }
         }
@@ -96,28 +98,35 @@ fn payload_type(
     before: [Option<&Media<'_>>; 2],
 ) -> Option<u8> {
     let former: Vec<_> = before.into_iter().flatten().flat_map(Media::codecs).collect();
-    let known = former.iter().filter(|c| c.audio_codec() == Some(codec)).map(|c| c.payload);
+    let known = former.iter().filter(|c| c.audio_codec().is_some_and(|c| c.has_payloads_of(codec)));
+    let known = known.map(|c| c.payload);
     // RFC 3551 §6: dynamic payload types. Browsers have Opus at 111.
     let unused = (111..=127).chain(96..111).filter(|pt| former.iter().all(|c| c.payload != *pt));
     known.chain(codec.static_payload_type()).chain(unused).find(|pt| !media.has_format(*pt))
 }
 
 fn is_narrow(codec: AudioCodec) -> bool {
-    matches!(codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G729)
+    match codec {
+        AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G729 => true,
+        AudioCodec::G722 | AudioCodec::Opus => false,
+        AudioCodec::Amr(format) => format.band == AmrBand::Narrow,
+    }
 }
 
 /// The `fmtp` of a codec that the SBC encodes and decodes. If the other codec is narrowband
 /// (`narrow`), Opus is requested at 8 kHz, which costs a quarter. Some phones play noise for Opus
 /// without any `fmtp`.
-pub(super) fn parameters(codec: AudioCodec, narrow: bool) -> Option<&'static str> {
-    match codec {
+fn parameters(codec: AudioCodec, narrow: bool) -> Option<Cow<'static, str>> {
+    let text = match codec {
         AudioCodec::Opus if narrow => {
-            Some("useinbandfec=1;maxplaybackrate=8000;sprop-maxcapturerate=8000")
+            "useinbandfec=1;maxplaybackrate=8000;sprop-maxcapturerate=8000"
         }
-        AudioCodec::Opus => Some("useinbandfec=1;maxplaybackrate=16000;sprop-maxcapturerate=16000"),
-        AudioCodec::G729 => Some("annexb=no"),
-        AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 => None,
-    }
+        AudioCodec::Opus => "useinbandfec=1;maxplaybackrate=16000;sprop-maxcapturerate=16000",
+        AudioCodec::G729 => "annexb=no",
+        AudioCodec::Amr(format) => return Some(format.parameters().into()),
+        AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 => return None,
+    };
+    Some(text.into())
 }
 
 /// Gives an offer telephone events if its reader takes them, and removes them if not.
@@ -189,7 +198,7 @@ pub(super) fn answer_with_own(media: &mut Media<'_>, asked: &Media<'_>, narrow: 
     let own = offered.iter().find_map(|codec| Some((codec.payload, codec.audio_codec()?)));
     let Some((payload_type, codec)) = own else { return false };
     media.remove_formats();
-    media.add_codec(payload_type, codec, parameters(codec, narrow));
+    media.add_codec(payload_type, codec, parameters(codec, narrow).as_deref());
     true
 }
 

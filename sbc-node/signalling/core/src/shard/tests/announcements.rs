@@ -100,8 +100,8 @@ fn an_announcement_whose_end_is_not_reported_ends_anyway() {
 
 #[test]
 fn callers_that_could_not_hear_it_get_the_refusal_at_once() {
-    let amr = audio(Who::A, "97", "a=rtpmap:97 AMR/8000\n");
-    for rest in ["", &amr, &audio(Who::A, "8", "a=sendonly\n")] {
+    let ilbc = audio(Who::A, "97", "a=rtpmap:97 iLBC/8000\n");
+    for rest in ["", &ilbc, &audio(Who::A, "8", "a=sendonly\n")] {
         let mut w = announcing().begin();
         let invite = busy(&mut w, rest);
         let refusal = w.expect(Who::A, "486");

@@ -196,8 +196,8 @@ fn an_application_listens_and_sends_also_on_the_next_node() {
 
 #[test]
 fn audio_that_the_sbc_cannot_read_is_named() {
-    let amr = "a=rtpmap:97 AMR/8000\n";
-    for (formats, of_a, of_b) in [("97", amr, amr), ("8", KEY, &KEY.replace("d0Rm", "AAAA"))] {
+    let ilbc = "a=rtpmap:97 iLBC/8000\n";
+    for (formats, of_a, of_b) in [("97", ilbc, ilbc), ("8", KEY, &KEY.replace("d0Rm", "AAAA"))] {
         let mut w = World::new();
         let invite = offer(&mut w, &audio(Who::A, formats, of_a));
         answer(&mut w, invite, &audio(Who::B, formats, of_b));

@@ -70,7 +70,7 @@ fn is_quiet(w: &mut World) {
     w.nothing(Who::B);
 }
 
-fn take_over(settings: Settings, record: &ReplicatedCall) -> World {
+pub(super) fn take_over(settings: Settings, record: &ReplicatedCall) -> World {
     let mut w = Settings { seed: 2, ..settings }.begin();
     w.input(Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Address });
     w
@@ -309,7 +309,7 @@ fn rfc3264_8_3_2_payload_types_keep_their_meaning_on_a_leg_also_after_a_takeover
 
     // B has reused both numbers, and one for a codec that the relay cannot rewrite.
     let opus = "a=rtpmap:101 opus/48000/2\n";
-    let reused = audio(Who::B, "101 96", &format!("{opus}a=rtpmap:96 AMR/8000\n"));
+    let reused = audio(Who::B, "101 96", &format!("{opus}a=rtpmap:96 iLBC/8000\n"));
     let (invite, ok) =
         b_offers(&mut w, &call, 2, (&reused, &audio(Who::A, "97", &OPUS.replace("96", "97"))));
     assert_eq!(formats(&invite), "97");

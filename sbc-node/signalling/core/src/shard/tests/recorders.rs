@@ -583,7 +583,7 @@ fn rfc3264_7_a_recorder_gets_only_the_formats_of_its_answer() {
     let opus = format!("{OPUS}a=rtpmap:110 telephone-event/48000\n");
     let its_own = "a=rtpmap:111 opus/48000/2\na=rtpmap:100 telephone-event/48000\n";
     let narrow_events = format!("a=rtpmap:111 opus/48000/2\n{EVENTS}");
-    let amr = "a=rtpmap:97 AMR/8000\n";
+    let ilbc = "a=rtpmap:97 iLBC/8000\n";
     for (call, offered, answer, copy) in [
         (("0 8 101", EVENTS), "0 8 101", ("0 8 101", EVENTS), "0>0 8>8 dtmf/101"),
         (("0 8 101", EVENTS), "0 8 101", ("0", ""), "0>0 PCMU/0"),
@@ -591,8 +591,8 @@ fn rfc3264_7_a_recorder_gets_only_the_formats_of_its_answer() {
         (("96 110", &*opus), "96 110 8 0 101", ("111 100", its_own), "96>111 dtmf/100"),
         (("96 110", &*opus), "96 110 8 0 101", ("111 8 101", &*narrow_events), "96>111"),
         (("96 110", &*opus), "96 110 8 0 101", ("8 101", EVENTS), "PCMA/8 dtmf/101"),
-        (("97", amr), "97", ("97", amr), "97>97"),
-        (("8 97", amr), "8 97", ("8", ""), "8>8"),
+        (("97", ilbc), "97", ("97", ilbc), "97>97"),
+        (("8 97", ilbc), "8 97", ("8", ""), "8>8"),
     ] {
         let mut w = to_recorder(RecordMode::Required).begin();
         let invite = agree_on(&mut w, call.0, call.1);
@@ -606,13 +606,13 @@ fn rfc3264_7_a_recorder_gets_only_the_formats_of_its_answer() {
 
 #[test]
 fn a_required_call_fails_if_its_recorder_would_miss_a_voice() {
-    let amr = "a=rtpmap:97 AMR/8000\n";
+    let ilbc = "a=rtpmap:97 iLBC/8000\n";
     let one_stream = SDP_RECORDER.replace("60002", "0");
     for (formats, answer) in
-        [("97 8", taking("8", "")), ("8 97", taking("97", amr)), ("8", one_stream)]
+        [("97 8", taking("8", "")), ("8 97", taking("97", ilbc)), ("8", one_stream)]
     {
         let mut w = to_recorder(RecordMode::Required).begin();
-        let invite = agree_on(&mut w, formats, amr);
+        let invite = agree_on(&mut w, formats, ilbc);
         accept(&mut w, &invite, &answer);
         w.expect(Who::C, "BYE");
         w.expect(Who::A, "503 Recording Unavailable");

@@ -38,8 +38,10 @@ fn sides_without_a_common_codec_each_get_their_own() {
 #[test]
 fn every_pair_of_codecs_is_transcoded_only_if_it_differs() {
     let line = |codec: AudioCodec| codec.static_payload_type().unwrap_or(96);
-    for (of_a, of_b) in AudioCodec::ALL.into_iter().flat_map(|a| AudioCodec::ALL.map(|b| (a, b))) {
-        let mut w = settings(&AudioCodec::ALL).begin();
+    for (of_a, of_b) in
+        AudioCodec::BUILT_IN.into_iter().flat_map(|a| AudioCodec::BUILT_IN.map(|b| (a, b)))
+    {
+        let mut w = settings(&AudioCodec::BUILT_IN).begin();
         let invite = offer(&mut w, &audio(Who::A, &line(of_a).to_string(), OPUS));
         let offered = crate::sdp::Sdp::parse(invite.body()).unwrap().into_owned();
         let codecs = offered.media()[0].codecs();
@@ -90,7 +92,7 @@ fn a_codec_that_the_callers_trunk_denies_is_not_answered() {
 #[test]
 fn nothing_is_added_to_an_offer_that_cannot_be_transcoded() {
     let mut w = settings(&[Pcma]).begin();
-    let invite = offer(&mut w, &audio(Who::A, "97", "a=rtpmap:97 AMR/8000\n"));
+    let invite = offer(&mut w, &audio(Who::A, "97", "a=rtpmap:97 iLBC/8000\n"));
     assert_eq!(formats(&invite), "97");
 }
 

@@ -1,0 +1,75 @@
+//! Fills the pauses of a sender of AMR (DTX) with the comfort noise of its decoder.
+//!
+//! In a pause, the sender describes its noise only in every eighth frame (3GPP TS 26.093). Passed on
+//! alone, these frames would be heard as ticks.
+
+use media_types::AmrFormat;
+
+use super::{Codecs, Source, Transcoded, Transcoder};
+use crate::packet::{Header, ticks_after};
+
+/// A packet in a pause is preceded by the frames that were not due yet, if they are this few.
+const PENDING_FRAMES_MAX: u32 = 3;
+
+impl Codecs {
+    fn frame_ticks(&self) -> u32 {
+        self.clock_hz() / 1_000 * u32::from(AmrFormat::FRAME_MS)
+    }
+
+    /// Whether all the time of a packet of `ticks` has been filled already.
+    pub(super) fn is_past(&self, header: Header, ticks: u32) -> bool {
+        ticks_after(header.timestamp.wrapping_add(ticks), self.expected) <= 0
+    }
+}
+
+impl Transcoder {
+    /// Gives the next 20 ms of a pause, if the last packet has begun one. The caller has the clock; see
+    /// [`TranscodingPlan::fills_pause_after`](super::TranscodingPlan::fills_pause_after).
+    pub fn fill_pause(&mut self, mut out: impl FnMut(Transcoded<'_>)) {
+        let Some(mut source) = self.source.take() else { return };
+        if let Some(mut codecs) = source.codecs.take_if(|codecs| codecs.is_pausing) {
+            let after = source.sequence;
+            self.fill_frame(&mut source, &mut codecs, after, &mut out);
+            source.codecs = Some(codecs);
+        }
+        self.source = Some(source);
+    }
+
+    /// Fills a pause up to the packet with this header.
+    pub(super) fn fill_until(
+        &mut self,
+        source: &mut Source,
+        codecs: &mut Codecs,
+        header: Header,
+        out: &mut dyn FnMut(Transcoded<'_>),
+    ) {
+        let frames = codecs.missing_before(header) / codecs.frame_ticks();
+        if frames <= PENDING_FRAMES_MAX {
+            for _ in 0..frames {
+                self.fill_frame(source, codecs, header.sequence.wrapping_sub(1), out);
+            }
+        }
+    }
+
+    /// Sends a frame of noise behind the received packet with the sequence number `after`.
+    fn fill_frame(
+        &mut self,
+        source: &mut Source,
+        codecs: &mut Codecs,
+        after: u16,
+        out: &mut dyn FnMut(Transcoded<'_>),
+    ) {
+        let ticks = codecs.frame_ticks();
+        self.samples.clear();
+        if codecs.decoder.conceal(ticks, &[], &mut self.samples).is_err() {
+            return;
+        }
+        let ssrc = source.numbering.received_ssrc();
+        let header =
+            Header { sequence: after, timestamp: codecs.expected, ssrc, ..Header::default() };
+        source.numbering.insert(header);
+        self.listen(codecs.rate, out);
+        codecs.advance(header, ticks);
+        self.encode(source, codecs, header, false, out);
+    }
+}
