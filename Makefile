@@ -14,7 +14,7 @@ export MALLOC_CONF ?= thp:always
 .PHONY: help deps build-deps build image package run run-browser run-bot test test-kubernetes test-kubelets verify docs fix sim e2e soak faults fuzz bench install clean
 
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 19
 
 deps: ## install all that the tests need and that is missing, saying what
 	@tests/scripts/deps.sh
@@ -51,7 +51,7 @@ run-bot: build ## a caller talks with an echo bot while its node is killed, visi
 	@tests/scripts/deps.sh run-bot
 	@tests/scripts/demo-bot.sh $(BIN)
 
-test: $(if $(filter-out e2e deploy,$(call given,PART)),build-deps,deps) ## run every test (PART: a crate, e2e, deploy or tidy; NAME: a text in their names)
+test: $(if $(filter-out e2e deploy,$(call given,PART)),build-deps,deps) ## run the tests (PART: a crate, e2e, deploy or tidy; NAME: a text in their names)
 	@tests/scripts/test.sh "$(call given,PART)" "$(call given,NAME)"
 
 test-kubernetes: ## only the test of the chart in a real Kubernetes API
@@ -59,7 +59,11 @@ test-kubernetes: ## only the test of the chart in a real Kubernetes API
 	cargo build --workspace --lib --bins --tests
 	cargo test --workspace --test deploy kubernetes
 
-.PHONY: test-systemd
+.PHONY: test-interconnect test-systemd
+test-interconnect: ## AMR against rtpengine, RabbitMQ and coturn, each through a cluster that loses a node
+	@tests/scripts/deps.sh interconnect
+	@tests/scripts/test.sh e2e interconnect::
+
 test-systemd test-kubelets: export FORMER ?= e3543e9
 test-systemd: ## the package under systemd with calls up, from the last release FORMER on (FORMER_BIN: its binaries)
 	@tests/scripts/deps.sh systemd

@@ -35,6 +35,7 @@ mod http_api;
 mod import;
 mod imported_callers;
 mod imported_routes;
+mod interconnect;
 mod interworking;
 mod kernel;
 mod leave;

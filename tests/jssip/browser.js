@@ -7,6 +7,7 @@
 //   PHONE_CALL    a user to call
 //   PHONE_TONE    a WAV file to play into calls
 //   PHONE_VIDEO   not empty: calls have video, too
+//   PHONE_ISSUED  the SBC's reply with credentials and TURN servers, in place of PASSWORD (JsSIP)
 // Incoming calls are answered.
 // SIGUSR2 makes the page report again what it hears, SIGHUP restarts ICE (JsSIP), SIGTERM unregisters and ends the
 // browser.
@@ -24,6 +25,7 @@ const domain = process.env.PHONE_DOMAIN || 'example.com';
 const callee = process.env.PHONE_CALL || '';
 const tone = process.env.PHONE_TONE;
 const video = Boolean(process.env.PHONE_VIDEO);
+const issued = JSON.parse(process.env.PHONE_ISSUED || '{}');
 const stack = process.env.PHONE_STACK || 'jssip';
 const say = (line) => console.log(line);
 
@@ -67,7 +69,7 @@ import { Web } from '/sip.js/lib/index.js';
 (${sipjs})(Web);</script>`,
 };
 const page = `<!doctype html><meta charset="utf-8"><title>phone</title><script>
-const options = ${JSON.stringify({ url, user, password, peer, text, callee, domain, video })};</script>
+const options = ${JSON.stringify({ url, user, password, peer, text, callee, domain, video, issued })};</script>
 ${scripts[stack]()}`;
 
 // The page waits for orders with a request that is answered when there is one.

@@ -68,7 +68,8 @@ function jssip() {
   const ua = new JsSIP.UA({
     sockets: [new JsSIP.WebSocketInterface(options.url)],
     uri: aor(options.user),
-    password: options.password,
+    authorization_user: options.issued.name,
+    password: options.issued.password ?? options.password,
     register_expires: 120,
   });
   ua.on('connected', () => tell('connected'));
@@ -82,6 +83,7 @@ function jssip() {
   });
   // Streams that have no port of their own are declined, so video needs another policy.
   const pcConfig = options.video ? {} : { bundlePolicy: 'max-bundle' };
+  pcConfig.iceServers = options.issued.ice_servers;
   const handlers = {
     peerconnection: (e) => follow(e.peerconnection),
     confirmed: () => tell('call answered'),

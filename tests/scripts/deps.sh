@@ -9,6 +9,7 @@
 #   run-bot      those of run, and the library of the example bot
 #   pgo          for the profile of deploy/pgo.sh, with the compiler's LLVM
 #   test         all that `make test` needs, from Debian, PyPI, npm and conda-forge
+#   interconnect   the peers of `make test-interconnect`
 #   kubernetes   only a Kubernetes API server and Helm, from conda-forge
 #   kubelets     those, kubectl, and a container runtime
 #   bench        the tools of the tests, and the peers that the benchmarks compare with
@@ -19,7 +20,8 @@ build=(gcc libc6-dev pkg-config libnftnl-dev libmnl-dev protobuf-compiler libpro
 linters=(git shellcheck python3-venv)
 calls=(sip-tester sox socat nftables iproute2)
 phones=(baresip-core chromium openssl)
-images=(buildah libcap2-bin libspandsp2 python3 tzdata)
+amr=(libopencore-amrnb0 libopencore-amrwb0 libvo-amrwbenc0)
+images=("${amr[@]}" buildah libcap2-bin libspandsp2 python3 tzdata)
 packages=(dpkg-dev)
 containers=(podman runc containernetworking-plugins mmdebstrap python3-venv docker.io docker-compose systemd)
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
@@ -28,7 +30,7 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind)
 # Another build than Debian's will do, and conflicts with its package.
 command -v npm >/dev/null || tests+=(npm)
-peers=(kamailio-extra-modules asterisk-core-sounds-en-wav python3-dev)
+peers=(kamailio-extra-modules libavcodec-extra asterisk-core-sounds-en-wav python3-dev)
 
 purpose=${1:-test}
 case $purpose in
@@ -41,11 +43,13 @@ run) want=("${calls[@]}") ;;
 run-browser) want=("${calls[@]}" "${phones[@]}") ;;
 run-bot) want=("${calls[@]}" python3-websockets) ;;
 pgo) want=("${calls[@]}" "llvm-$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')") ;;
+interconnect) want=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika)
+    command -v npm >/dev/null || want+=(npm) ;;
 kubernetes) want=(iproute2 openssl python3-pip python3-yaml xz-utils) ;;
 kubelets) want=(iproute2 openssl python3-pip python3-yaml xz-utils git libcap2-bin tzdata containerd runc
     containernetworking-plugins iptables dnsmasq-base) ;;
 test | bench) want=("${calls[@]}" "${tests[@]}" "${images[@]}" "${packages[@]}" "${containers[@]}") ;;
-*) echo "deps: build, verify, image, package, systemd, run, run-browser, run-bot, pgo, test, kubernetes, kubelets or bench" >&2; exit 2 ;;
+*) echo "deps: build, verify, image, package, systemd, run, run-browser, run-bot, pgo, test, interconnect, kubernetes, kubelets or bench" >&2; exit 2 ;;
 esac
 [ "$purpose" != bench ] || want+=("${peers[@]}")
 

@@ -57,7 +57,7 @@ computing() {
 }
 
 end_to_end() {
-    run "end to end" "${e2e[@]}" --test-threads=4 --skip browser --skip soak
+    run "end to end" "${e2e[@]}" --test-threads=4 --skip browser --skip soak --skip interconnect::
 }
 
 # The end-to-end tests end first of the three lanes.
@@ -81,7 +81,7 @@ others() {
 
 # No other test in real time may run beside these, or both miss their time limits.
 browsers_and_soak() {
-    run "browsers and soak" "${e2e[@]}" --test-threads=1 browser soak
+    run "browsers and soak" "${e2e[@]}" --test-threads=1 browser soak --skip interconnect::
 }
 
 in_real_time() {

@@ -47,12 +47,16 @@ impl Rtpengine {
         Rtpengine { _proc: proc, control, requests: 0 }
     }
 
-    /// Sends a command with its arguments and the SDP; returns the rewritten SDP.
+    /// Sends a command with its arguments and the SDP; returns the rewritten SDP. The argument `flags`
+    /// is a list, whose items are separated by spaces.
     pub fn translate(&mut self, command: &str, sdp: &str, words: &[(&str, &str)]) -> String {
         let mut request = BTreeMap::from([("command", command), ("sdp", sdp)]);
         request.extend(words.iter().copied());
         let text = |text: &str| format!("{}:{text}", text.len());
-        let items = request.iter().map(|(key, value)| text(key) + &text(value));
+        let items = request.iter().map(|(key, value)| match *key {
+            "flags" => format!("5:flagsl{}e", value.split(' ').map(text).collect::<String>()),
+            _ => text(key) + &text(value),
+        });
         self.requests += 1;
         let request = format!("{} d{}e", self.requests, items.collect::<String>());
         self.control.send(request.as_bytes()).expect("send");

@@ -127,7 +127,8 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     };
     let (up, is_up) = oneshot::channel();
     let early = runtime.spawn(signals.leave_early(is_up));
-    let Started { context, cdrs, bots, threads, ends } = start::start(path, loaded, log, &runtime)?;
+    let Started { context, cdrs, sinks, bots, threads, ends } =
+        start::start(path, loaded, log, &runtime)?;
     drop(up);
     let signals = runtime.block_on(early)?;
     let systemd = Systemd::of_environment();
@@ -158,6 +159,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     if let Some(cluster) = &context.cluster {
         cluster.stop(&runtime);
     }
+    runtime.block_on(sinks.stop());
     cdrs.stop();
     bots.stop();
     runtime.shutdown_timeout(Duration::from_millis(200));

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use sbc_admin as admin;
 use sbc_base::supervisor::supervised;
-use sbc_cdrs::sinks::Sinks;
+use sbc_cdrs::sinks::{NodeParts, Sinks};
 use sbc_cdrs::writer::CdrWriter;
 use sbc_config::succession::{Made, core_config};
 use sbc_config::{Config, Keys};
@@ -63,6 +63,7 @@ const SETTINGS_MAX: usize = 1_024;
 pub(super) struct Started {
     pub(super) context: Arc<Context>,
     pub(super) cdrs: CdrWriter,
+    pub(super) sinks: Arc<Sinks>,
     pub(super) bots: Arc<Bots>,
     pub(super) threads: Vec<JoinHandle<()>>,
     pub(super) ends: mpsc::Receiver<ShardEnd>,
@@ -237,7 +238,9 @@ pub(super) fn start(
             replicate(Arc::clone(&scripts), cluster.handle.clone()),
         ));
     }
-    sinks.start(deliveries, &events, &shards);
+    let node =
+        NodeParts { name: Arc::clone(name), events: events.clone(), shards: Arc::clone(&shards) };
+    sinks.start(deliveries, node);
     runtime.spawn(supervised("load", load::measure(Arc::clone(&border), stats, member)));
     let parts = Parts {
         shards,
@@ -266,7 +269,7 @@ pub(super) fn start(
         running: Running { path, loaded_ms, config, core, keys, retiring: Vec::new(), sources },
         problems,
         health,
-        sinks,
+        sinks: Arc::clone(&sinks),
         services,
         user_lookup,
         signatures,
@@ -287,7 +290,7 @@ pub(super) fn start(
         interfaces = context.running.load().core.interfaces.len(),
         "running"
     );
-    Ok(Started { context, cdrs, bots, threads, ends })
+    Ok(Started { context, cdrs, sinks, bots, threads, ends })
 }
 
 /// Brings the answers of the resolver to the shards that asked.

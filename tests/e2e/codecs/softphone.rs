@@ -76,10 +76,21 @@ impl Softphone {
     }
 
     pub(crate) fn call(&mut self, number: &str) {
+        self.begin_call(number);
+        self.offer("sendrecv");
+    }
+
+    /// Calls with an offer that a media gateway has rewritten. Give the gateway's answer to [`Softphone::follow`].
+    pub(crate) fn call_through(&mut self, number: &str, gateway: impl FnOnce(&str) -> String) {
+        self.begin_call(number);
+        let offer = self.sdp(self.codec.static_payload_type().unwrap_or(96), None, "sendrecv");
+        self.request("INVITE", SDP, &gateway(&offer));
+    }
+
+    fn begin_call(&mut self, number: &str) {
         let call_id = format!("{}-{}-{}", self.sip.address.port(), self.version, self.codec.name());
         let to = format!("sip:{number}@{}", self.sbc);
         self.dialog = Dialog::new(&call_id, &self.own_uri(), "caller", &to);
-        self.offer("sendrecv");
     }
 
     pub(crate) fn register(&mut self) {
@@ -123,10 +134,21 @@ impl Softphone {
 
     /// Waits for a response to its INVITE, follows its SDP, and acknowledges a final one.
     pub(crate) fn expect(&mut self, status: u16) -> String {
-        let response = self.response(status, "INVITE");
+        let response = self.acknowledge(status);
         if response.contains("\r\nm=audio ") {
-            self.handset.state().agreed = Some(self.agreed(&response));
+            self.follow(&response);
         }
+        response
+    }
+
+    /// Sends and receives media as an SDP says.
+    pub(crate) fn follow(&self, sdp: &str) {
+        self.handset.state().agreed = Some(self.agreed(sdp));
+    }
+
+    /// Waits for a response to its INVITE, and acknowledges a final one.
+    pub(crate) fn acknowledge(&mut self, status: u16) -> String {
+        let response = self.response(status, "INVITE");
         if status >= 200 {
             self.dialog.remote = header(&response, "To").to_owned();
             if status == 200 {

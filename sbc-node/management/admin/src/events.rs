@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sbc_core::b2bua::{CallState, CallSummary};
-use sbc_edge::telemetry::events::{KINDS, LiveEvent, WatchItem, Watcher};
+use sbc_edge::telemetry::events::{KINDS, LiveEvent, WITH_DTMF, WatchItem, Watcher};
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::events_server::Events;
@@ -21,9 +21,6 @@ use crate::{access, method};
 const ON_THE_WAY: usize = 256;
 
 type Sender = mpsc::Sender<Result<pb::NodeEvent, Status>>;
-
-/// The kinds of events that hold DTMF digits. They are for applications, and no console gets them.
-const WITH_DTMF: [&str; 2] = ["call.digit", "call.gathered"];
 
 // Written without `service!`, because the answer depends on who asks.
 impl Events for Api {

@@ -420,12 +420,23 @@ pub(crate) async fn issue_credentials(
     let auth = policy.and_then(|policy| policy.auth.as_ref());
     let name = tenant.as_ref().map_or_else(|| user.to_owned(), |domain| format!("{user}@{domain}"));
     let until_s = unix_ms() / 1_000 + u64::from(seconds);
+    let ice_servers = Vec::from_iter(
+        running.config.turn.iter().filter_map(|turn| ice_server(turn, &name, until_s)),
+    );
     let issued = auth.and_then(|auth| {
         let (name, password) = auth.ephemeral.as_ref()?.issue(&name, until_s)?;
         let realm = tenant.unwrap_or_else(|| auth.realm.clone());
-        Some(pb::IssueCredentialsReply { name, password, realm, until_s })
+        Some(pb::IssueCredentialsReply { name, password, realm, until_s, ice_servers })
     });
     issued.ok_or_else(|| Status::failed_precondition("the registrar has no ephemeral-secrets"))
+}
+
+/// TURN servers take time-limited credentials of the same form as the registrar.
+fn ice_server(turn: &sbc_config::TurnConfig, user: &str, until_s: u64) -> Option<pb::IceServer> {
+    let secrets = vec![turn.secret.expose().into()];
+    let issuer = sbc_core::registrar::Ephemeral { secrets, domains: Vec::new() };
+    let (username, credential) = issuer.issue(user, until_s)?;
+    Some(pb::IceServer { urls: turn.urls.clone(), username, credential })
 }
 
 async fn remove(

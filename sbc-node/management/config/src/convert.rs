@@ -196,6 +196,7 @@ fn file_config(
         overload: guard::overload(cx, &file.overload),
         transactions: transactions(cx, &file.sip),
         registrar,
+        turn: super::turn::convert(cx, file),
         presence,
         users,
         lookup: lookup::lookup(cx, file),

@@ -67,6 +67,7 @@ pub mod succession;
 pub mod template;
 mod tenants;
 mod trunk;
+mod turn;
 mod users;
 mod value;
 
@@ -96,6 +97,7 @@ pub use sbc_cdrs::CdrConfig;
 pub use sbc_edge::telemetry::tap::Share;
 pub use snmp::{AgentxAddress, RootOid, SnmpConfig};
 pub use start::check_start;
+pub use turn::TurnConfig;
 
 /// A whole, checked configuration.
 #[derive(Clone, Debug)]
@@ -137,6 +139,8 @@ pub struct Config {
     pub transactions: sbc_core::transaction::Config,
     /// `None` when the file has no `[registrar]`.
     pub registrar: Option<sbc_core::contract::RegistrarConfig>,
+    /// The TURN servers of browsers.
+    pub turn: Option<TurnConfig>,
     /// BLF, presence, MWI and stored messages; `None` when the file has no `[presence]`.
     pub presence: Option<sbc_core::presence::Policy>,
     /// The sources of the registrar's users.

@@ -71,7 +71,9 @@ pub(super) struct Registrar {
     /// `UNIXTIME:USER`, the password base64 of HMAC-SHA-1 over that name. Such a user needs no entry.
     /// `${file:…}` keeps them out of this file. Default: none.
     #[serde(default)]
-    ephemeral_secrets: Vec<Spanned<SecretText>>,
+    pub(super) ephemeral_secrets: Vec<Spanned<SecretText>>,
+    /// TURN servers that browsers get with these credentials.
+    pub(super) turn: Option<Spanned<super::turn::Turn>>,
     /// Shorter registrations get 423. Default: `"60s"`.
     min_expires: Option<Spanned<Span>>,
     /// For a REGISTER that names no time. Default: `"1h"`.

@@ -11,12 +11,14 @@ use super::convert::Context;
 use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{lookup, services};
+use sbc_amqp::BrokerConfig;
 use sbc_cdrs::sinks::{AccountingConfig, SinkConfig, Statement, TargetConfig};
+use sbc_edge::telemetry::events::{KINDS, WITH_DTMF};
 
 /// `[[cdr.sink]]`
 ///
 /// A system that gets each CDR once; see [Billing systems](call-records.md#billing-systems). It
-/// needs exactly one of `url`, `database` and `radius`. While it is unreachable, records wait in
+/// needs exactly one of `url`, `database`, `radius` and `amqp`. While it is unreachable, records wait in
 /// the files of CDRs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -25,7 +27,7 @@ pub(super) struct Sink {
     name: Spanned<String>,
     /// `"https://HOST/PATH"`, which gets a JSON array of records by POST.
     url: Option<Spanned<UrlText>>,
-    /// PEM file of authorities for the certificate of `url` or `database`. Default: the system's.
+    /// PEM file of authorities for the certificate of `url`, `database` or `amqp`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs requests to `url`, or is shared with the RADIUS servers; `${file:…}` keeps it out of
     /// this file.
@@ -49,7 +51,19 @@ pub(super) struct Sink {
     /// `false`.
     #[serde(default)]
     unanswered: bool,
+    /// `"amqp://USER:PASSWORD@HOST/VHOST"` or `"amqps://…"` of [RabbitMQ](rabbitmq.md), or a list of up to 8
+    /// brokers of one cluster.
+    #[serde(default)]
+    amqp: Vec<Spanned<SecretText>>,
+    /// The exchange of `amqp`, which must exist. Default: `"amq.topic"`.
+    exchange: Option<Spanned<String>>,
+    /// `amqp` gets [events](applications.md#events) instead of CDRs: those whose kinds begin like one of these,
+    /// such as `["call", "alarm"]`, or all with `""`. Default: none.
+    #[serde(default)]
+    events: Vec<Spanned<String>>,
 }
+
+const BROKERS_MAX: usize = 8;
 
 /// Packets to one RADIUS server, and the wait after each.
 const RADIUS_ATTEMPTS: u32 = 3;
@@ -81,10 +95,20 @@ pub(super) fn convert(
 }
 
 fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
-    let given = [raw.url.is_some(), raw.database.is_some(), !raw.radius.is_empty()];
+    let given =
+        [raw.url.is_some(), raw.database.is_some(), !raw.radius.is_empty(), !raw.amqp.is_empty()];
     if given.iter().filter(|given| **given).count() != 1 {
-        cx.problem(raw.name.span(), "a sink needs exactly one of url, database and radius");
+        cx.problem(raw.name.span(), "a sink needs exactly one of url, database, radius and amqp");
         return None;
+    }
+    if !raw.amqp.is_empty() {
+        return Some(TargetConfig::Amqp {
+            broker: broker(cx, raw),
+            events: events(cx, &raw.events),
+        });
+    }
+    if let Some(stray) = raw.exchange.as_ref().or(raw.events.first()) {
+        cx.problem(stray.span(), "exchange and events are for a sink with amqp");
     }
     let ca = raw.ca.as_ref();
     if let Some(url) = &raw.url {
@@ -135,4 +159,42 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
         interim,
         unanswered: raw.unanswered,
     }))
+}
+
+fn broker(cx: &mut Context<'_>, raw: &Sink) -> BrokerConfig {
+    if let Some(url) = raw.amqp.get(BROKERS_MAX) {
+        cx.problem(url.span(), format!("amqp has at most {BROKERS_MAX} brokers"));
+    }
+    for url in &raw.amqp {
+        match (sbc_amqp::is_secure(url.get_ref().expose()), &raw.ca) {
+            (Err(why), _) => cx.problem(url.span(), format!("amqp: {why}")),
+            (Ok(false), Some(ca)) => cx.problem(ca.span(), "ca is for a broker with amqps://"),
+            (Ok(_), _) => {}
+        }
+    }
+    if let Some(exchange) = raw.exchange.as_ref().filter(|name| name.get_ref().len() > 255) {
+        cx.problem(exchange.span(), "the name of an exchange has at most 255 bytes");
+    }
+    BrokerConfig {
+        urls: raw.amqp.iter().map(|url| url.get_ref().secret()).collect(),
+        ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)),
+        exchange: raw.exchange.as_ref().map_or("amq.topic", |name| name.get_ref()).to_owned(),
+    }
+}
+
+fn events(cx: &mut Context<'_>, starts: &[Spanned<String>]) -> Vec<String> {
+    // The last two only begin the stream of one watcher.
+    let is_stored =
+        |kind: &&str| !WITH_DTMF.contains(kind) && !["call.up", "resync"].contains(kind);
+    let kinds: Vec<&str> = KINDS.iter().copied().filter(is_stored).collect();
+    for start in starts {
+        let text = start.get_ref();
+        if !kinds.iter().any(|kind| kind.starts_with(text.as_str())) {
+            cx.problem(
+                start.span(),
+                format!("no event for a broker begins with \"{text}\": {}", kinds.join(", ")),
+            );
+        }
+    }
+    starts.iter().map(|start| start.get_ref().clone()).collect()
 }

@@ -11,6 +11,7 @@ mod audio;
 mod bots;
 mod changes;
 mod console;
+mod interconnect;
 mod lookups;
 mod platforms;
 mod queues;

@@ -58,6 +58,7 @@ replace = [
 trunk = "phones"
 domains = "example.com"
 ephemeral-secrets = ["old-§", "new-§"]
+turn = { urls = "turn:turn.example", secret = "turn-§" }
 push = { url = "https://u:§@push.example/", providers = "apns", secret = "§", token = "§" }
 
 [[user]]
@@ -103,6 +104,7 @@ file = "/cdr"
 sink = [
     { name = "web", url = "https://bill.example/#§", secret = "§", token = "§" },
     { name = "sql", database = "postgresql://u:§@db.example/bill", table = "cdr" },
+    { name = "broker", amqp = "amqp://u:§@broker.example" },
 ]
 
 [recording]

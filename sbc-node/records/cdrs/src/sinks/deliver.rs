@@ -157,8 +157,7 @@ impl Delivery {
             // The system is reachable, even if it refused the records.
             self.sink.wait_for("");
             let Err(why) = settled else { continue };
-            // A RADIUS server gets each record by itself.
-            if part.records.len() == 1 || matches!(self.target, Target::Radius(_)) {
+            if part.records.len() == 1 || self.target.judges_each_record() {
                 refused.extend(part.records.into_iter().map(|record| (record, why.clone())));
                 continue;
             }

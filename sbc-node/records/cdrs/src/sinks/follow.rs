@@ -143,6 +143,13 @@ impl Follower {
         self.save()
     }
 
+    /// Removes the files before the current one. Only for files that have no other reader.
+    pub(super) fn remove_read_files(&self) -> io::Result<()> {
+        let files = self.files()?;
+        let read = files.iter().position(|(_, head)| *head == self.position.head).unwrap_or(0);
+        files.iter().take(read).try_for_each(|(path, _)| fs::remove_file(path))
+    }
+
     /// The files with records, the oldest first, each with its first bytes.
     fn files(&self) -> io::Result<Vec<(PathBuf, String)>> {
         let mut all = rotated(&self.file)?;

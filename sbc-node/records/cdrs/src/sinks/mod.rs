@@ -1,7 +1,7 @@
-//! Sends CDRs to billing systems: by HTTP, into an SQL database, or by RADIUS.
+//! Sends CDRs to billing systems: by HTTP, into an SQL database, by RADIUS, or to RabbitMQ.
 //!
 //! ```text
-//! cdr.jsonl, cdr.jsonl.20261221T… ─▶ Follower ─ batch ─▶ target: HTTP, SQL, RADIUS
+//! cdr.jsonl, cdr.jsonl.20261221T… ─▶ Follower ─ batch ─▶ target: HTTP, SQL, RADIUS, AMQP
 //!                                      ├ cdr.jsonl.sink-NAME: its position
 //!                                      └ cdr.jsonl.sink-NAME.refused: records that wait
 //! ```
@@ -10,11 +10,15 @@
 //! as long as the rotated files are kept. Each sink stores its position in a file, so that a
 //! restart neither repeats nor skips a record. After a crash the last batch is sent again, under
 //! the same key.
+//!
+//! A sink of events has files of its own (`spool.rs`), and is otherwise the same.
 
+mod broker;
 mod deliver;
 mod follow;
 mod radius;
 mod refused;
+mod spool;
 mod target;
 
 use std::io;
@@ -23,12 +27,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use deliver::Delivery;
 use parking_lot::{Mutex, MutexGuard};
+use sbc_amqp::BrokerConfig;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::supervisor::supervised;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use follow::{Batch, Follower};
@@ -40,7 +47,11 @@ use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_http::Endpoint;
 use sbc_sql::DatabaseConfig;
+use spool::Spool;
 use target::Target;
+
+/// The time that the disk may take for the last events at a stop.
+const LAST_EVENTS_WITHIN: Duration = Duration::from_secs(1);
 
 /// `[[cdr.sink]]`; values only.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,8 +64,26 @@ pub struct SinkConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TargetConfig {
     Http(Endpoint),
-    Sql { database: DatabaseConfig, statement: Statement },
+    Sql {
+        database: DatabaseConfig,
+        statement: Statement,
+    },
     Radius(AccountingConfig),
+    /// With `events`, it gets the events whose kinds begin like one of these, and no CDRs.
+    Amqp {
+        broker: BrokerConfig,
+        events: Vec<String>,
+    },
+}
+
+impl TargetConfig {
+    /// The beginnings of the kinds of events that it gets; empty if it gets CDRs.
+    fn events(&self) -> &[String] {
+        match self {
+            TargetConfig::Amqp { events, .. } => events,
+            TargetConfig::Http(_) | TargetConfig::Sql { .. } | TargetConfig::Radius(_) => &[],
+        }
+    }
 }
 
 /// The statement by which records get into a database.
@@ -82,6 +111,8 @@ struct SinkStats {
 struct Sink {
     name: Arc<str>,
     stats: SinkStats,
+    /// `None` if it gets CDRs.
+    spool: Option<Arc<Spool>>,
     follower: Mutex<Follower>,
     refused: Mutex<Refused>,
     starts: Arc<Starts>,
@@ -96,13 +127,20 @@ fn count(records: usize) -> u64 {
 }
 
 impl Sink {
-    fn open(file: &Path, name: &Arc<str>) -> io::Result<Sink> {
+    fn open(cdrs: &Path, config: &SinkConfig) -> io::Result<Sink> {
+        let name = &config.name;
+        let mut spool = None;
+        if !config.target.events().is_empty() {
+            spool = Some(Arc::new(Spool::open(cdrs, name)?));
+        }
+        let file = spool.as_ref().map_or(cdrs, |spool| &spool.file);
         let follower = Follower::open(file, name)?;
         let mut refused = file.as_os_str().to_owned();
         refused.push(format!(".sink-{name}.refused"));
         Ok(Sink {
             name: Arc::clone(name),
             stats: SinkStats::default(),
+            spool,
             follower: Mutex::new(follower),
             refused: Mutex::new(Refused::open(refused.into())?),
             starts: Arc::default(),
@@ -121,9 +159,19 @@ impl Sink {
 
     /// Moves the position past the last batch.
     fn done(&self) {
-        if let Err(error) = self.follower.lock().done() {
+        let mut follower = self.follower.lock();
+        if let Err(error) = follower.done() {
             tracing::error!(sink = %self.name, %error, "cannot store the position of a sink");
+        } else if self.spool.is_some()
+            && let Err(error) = follower.remove_read_files()
+        {
+            tracing::error!(sink = %self.name, %error, "cannot remove delivered events");
         }
+    }
+
+    /// The word for its records in alarms and logs.
+    fn records(&self) -> &'static str {
+        if self.spool.is_some() { "events" } else { "CDRs" }
     }
 
     fn refused(&self) -> MutexGuard<'_, Refused> {
@@ -138,7 +186,7 @@ impl Sink {
     fn wait_for(&self, why: &str) {
         let mut known = self.waits_for.lock();
         if !why.is_empty() && *known != why {
-            tracing::warn!(sink = %self.name, error = why, "CDRs wait for a sink");
+            tracing::warn!(sink = %self.name, error = why, "{} wait for a sink", self.records());
         }
         why.clone_into(&mut known);
     }
@@ -147,12 +195,15 @@ impl Sink {
         let mut problems = Vec::new();
         let waits_for = self.waits_for.lock();
         if !waits_for.is_empty() {
-            problems.push(format!("CDRs wait: {waits_for}"));
+            problems.push(format!("{} wait: {waits_for}", self.records()));
+        }
+        if let Some(fault) = self.spool.as_ref().and_then(|spool| spool.fault.lock().clone()) {
+            problems.push(format!("events cannot be stored: {fault}"));
         }
         let refused = self.refused();
         if refused.len() > 0 {
-            let (records, path) = (refused.len(), refused.path().display());
-            problems.push(format!("{records} refused CDRs wait in {path}: {}", self.refusal()));
+            let (count, records, path) = (refused.len(), self.records(), refused.path().display());
+            problems.push(format!("{count} refused {records} wait in {path}: {}", self.refusal()));
         }
         if self.stats.lost_files.load(Relaxed) > 0 {
             problems.push("files were removed before their records were sent".to_owned());
@@ -167,6 +218,15 @@ struct Running {
     sink: Arc<Sink>,
     config: SinkConfig,
     _tasks: JoinSet<()>,
+    /// The task that fills its spool. It outlasts a change of the system, so that no event is missed.
+    spooling: JoinSet<()>,
+}
+
+/// The parts of the node that deliveries need.
+pub struct NodeParts {
+    pub name: Arc<str>,
+    pub events: EventHub,
+    pub shards: Arc<Shards>,
 }
 
 /// The sinks of a node.
@@ -175,9 +235,10 @@ pub struct Sinks {
     /// The file of CDRs.
     file: Option<PathBuf>,
     running: Mutex<Vec<Running>>,
-    /// The parts of the node that deliveries need; set when the node has started.
-    node: OnceLock<(EventHub, Arc<Shards>)>,
+    /// Set when the node has started.
+    node: OnceLock<NodeParts>,
     nas: NasAddress,
+    stops: watch::Sender<bool>,
 }
 
 /// The opened sinks, before their deliveries start.
@@ -216,7 +277,7 @@ impl Sinks {
         let Some(file) = &self.file else { return Ok(Ready::default()) };
         let servers = configs.iter().filter_map(|config| match &config.target {
             TargetConfig::Radius(radius) => radius.servers.first().copied(),
-            TargetConfig::Http(_) | TargetConfig::Sql { .. } => None,
+            TargetConfig::Http(_) | TargetConfig::Sql { .. } | TargetConfig::Amqp { .. } => None,
         });
         let nas = servers.into_iter().find_map(radius::own_address);
         let running = self.running.lock();
@@ -225,9 +286,10 @@ impl Sinks {
             if known.is_some_and(|known| known.config == *config) {
                 continue;
             }
+            let has_events = !config.target.events().is_empty();
             let sink = match known {
-                Some(known) => Arc::clone(&known.sink),
-                None => Arc::new(Sink::open(file, &config.name)?),
+                Some(known) if known.sink.spool.is_some() == has_events => Arc::clone(&known.sink),
+                Some(_) | None => Arc::new(Sink::open(file, config)?),
             };
             let target = Target::new(&config.target, &sink.starts, nas)?;
             opened.push((sink, config.clone(), target));
@@ -237,12 +299,23 @@ impl Sinks {
     }
 
     /// Starts the deliveries on the current runtime.
-    pub fn start(&self, ready: Ready, events: &EventHub, shards: &Arc<Shards>) {
-        let (events, shards) = self.node.get_or_init(|| (events.clone(), Arc::clone(shards)));
+    pub fn start(&self, ready: Ready, node: NodeParts) {
+        self.run(ready, self.node.get_or_init(|| node));
+    }
+
+    fn run(&self, ready: Ready, node: &NodeParts) {
+        let NodeParts { events, shards, .. } = node;
         let mut running = self.running.lock();
         for (sink, config, target) in ready.opened {
+            if let Some(spool) = &sink.spool {
+                *spool.kinds.lock() = config.target.events().to_vec();
+            }
             // The deliveries to the former system end here. The last batch is sent again.
-            running.retain(|known| known.sink.name != sink.name);
+            let former = running.extract_if(.., |known| known.sink.name == sink.name).next();
+            let spooling = match former {
+                Some(former) if Arc::ptr_eq(&former.sink, &sink) => former.spooling,
+                Some(_) | None => self.begin_spooling(&sink, node),
+            };
             let mut tasks = JoinSet::new();
             if let Target::Radius(accountant) = &target {
                 let accountant = Arc::clone(accountant);
@@ -252,16 +325,38 @@ impl Sinks {
                 }));
             }
             tasks.spawn(supervised("CDR sink", Delivery::new(Arc::clone(&sink), target).run()));
-            running.push(Running { sink, config, _tasks: tasks });
+            running.push(Running { sink, config, _tasks: tasks, spooling });
+        }
+    }
+
+    fn begin_spooling(&self, sink: &Sink, node: &NodeParts) -> JoinSet<()> {
+        let mut task = JoinSet::new();
+        if let Some(spool) = &sink.spool {
+            let watcher = node.events.watch_for_node();
+            let fill =
+                Arc::clone(spool).fill(watcher, Arc::clone(&node.name), self.stops.subscribe());
+            task.spawn(supervised("spool of events", fill));
+        }
+        task
+    }
+
+    /// Ends the deliveries, and stores the last events for the next start.
+    pub async fn stop(&self) {
+        self.stops.send_replace(true);
+        let running = std::mem::take(&mut *self.running.lock());
+        let stored =
+            futures_util::future::join_all(running.into_iter().map(|own| own.spooling.join_all()));
+        if tokio::time::timeout(LAST_EVENTS_WITHIN, stored).await.is_err() {
+            tracing::error!("the last events were not stored in time");
         }
     }
 
     /// Replaces the sinks. One whose configuration stays is not disturbed.
     pub fn replace(&self, ready: Ready) {
         self.nas.store(ready.nas.map(Arc::new));
-        let Some((events, shards)) = self.node.get() else { return };
+        let Some(node) = self.node.get() else { return };
         self.running.lock().retain(|known| ready.names.contains(&known.sink.name));
-        self.start(ready, events, shards);
+        self.run(ready, node);
     }
 
     /// Problems that an operator should know about.
@@ -276,12 +371,12 @@ impl Source for Sinks {
             let (name, stats) = (&sink.name, &sink.stats);
             for (result, count) in [("delivered", &stats.delivered), ("refused", &stats.refused)] {
                 samples! { out;
-                    /// CDRs that a `[[cdr.sink]]` has taken or refused.
+                    /// CDRs or events that a `[[cdr.sink]]` has taken or refused.
                     counter "sbc_cdr_sink_records" {sink: name, result} = count;
                 }
             }
             samples! { out;
-                /// Files of CDRs that were removed before a `[[cdr.sink]]` had all of their
+                /// Files that were removed before a `[[cdr.sink]]` had all of their
                 /// records.
                 counter "sbc_cdr_sink_lost_files" {sink: name} = &stats.lost_files;
             }

@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sbc_amqp::Publisher;
 use sbc_record::CallRecord;
 use sbc_sql::{Database, json_array};
 
+use super::broker::Broker;
 use super::radius::{Accountant, Starts};
 use super::{Statement, TargetConfig};
 use sbc_http::{HttpResponse, Service};
@@ -30,6 +32,7 @@ pub(super) enum Target {
     Http(Box<Service>),
     Sql { database: Database, statement: Statement },
     Radius(Arc<Accountant>),
+    Amqp(Box<Broker>),
 }
 
 impl Target {
@@ -47,7 +50,19 @@ impl Target {
             TargetConfig::Radius(config) => {
                 Target::Radius(Arc::new(Accountant::new(config, Arc::clone(starts), nas)))
             }
+            TargetConfig::Amqp { broker, events } => {
+                let publisher = Publisher::new(broker)?;
+                Target::Amqp(Box::new(Broker { publisher, has_events: !events.is_empty() }))
+            }
         })
+    }
+
+    /// Whether the system answers for each record by itself, and not for a batch.
+    pub(super) fn judges_each_record(&self) -> bool {
+        match self {
+            Target::Http(_) | Target::Sql { .. } => false,
+            Target::Radius(_) | Target::Amqp(_) => true,
+        }
     }
 
     /// Delivers the records, and removes those that have arrived.
@@ -77,6 +92,7 @@ impl Target {
                 })?;
             }
             Target::Radius(accountant) => return accountant.stop_all(records).await,
+            Target::Amqp(broker) => return broker.deliver(records).await,
         }
         records.clear();
         Ok(())

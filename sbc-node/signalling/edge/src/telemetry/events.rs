@@ -77,6 +77,9 @@ pub const KINDS: &[&str] = &[
     "trunk.registration",
 ];
 
+/// The kinds of events that hold DTMF digits. They are for applications; no console or disk gets them.
+pub const WITH_DTMF: [&str; 2] = ["call.digit", "call.gathered"];
+
 /// An event of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveEvent {
@@ -188,6 +191,18 @@ impl EventHub {
     /// Subscribes to all events from now on, or to those after the event with the id `after`.
     /// `None` when there are too many watchers.
     pub fn watch(&self, after: &str) -> Option<Watcher> {
+        let (watcher, others) = self.subscribe(after);
+        // A watcher over the limit is dropped here, and its `Drop` corrects the count.
+        (others < WATCHERS_MAX).then_some(watcher)
+    }
+
+    /// Subscribes a part of the node to all events from now on, however many watchers there are.
+    pub fn watch_for_node(&self) -> Watcher {
+        self.subscribe("").0
+    }
+
+    /// Returns a new watcher, and the number of the others.
+    fn subscribe(&self, after: &str) -> (Watcher, usize) {
         let mut recent = self.recent.lock();
         if !self.is_recording() {
             recent.begin();
@@ -200,9 +215,7 @@ impl EventHub {
             earlier: earlier.unwrap_or_default(),
             hub: self.clone(),
         };
-        drop(recent);
-        // A watcher over the limit is dropped here, and its `Drop` corrects the count.
-        (count < WATCHERS_MAX).then_some(watcher)
+        (watcher, count)
     }
 
     fn is_recording(&self) -> bool {
