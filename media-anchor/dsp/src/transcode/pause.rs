@@ -10,15 +10,18 @@ use crate::packet::{Header, ticks_after};
 
 /// A packet in a pause is preceded by the frames that were not due yet, if they are this few.
 const PENDING_FRAMES_MAX: u32 = 3;
+const NOISE_EVERY_FRAMES: u32 = 8;
 
 impl Codecs {
     fn frame_ticks(&self) -> u32 {
         self.clock_hz() / 1_000 * u32::from(AmrFormat::FRAME_MS)
     }
 
-    /// Whether all the time of a packet of `ticks` has been filled already.
+    /// Whether all the time of a packet of `ticks` has been filled already. A packet that is further
+    /// behind comes from a sender whose clock has stepped back.
     pub(super) fn is_past(&self, header: Header, ticks: u32) -> bool {
-        ticks_after(header.timestamp.wrapping_add(ticks), self.expected) <= 0
+        let behind = ticks_after(self.expected, header.timestamp.wrapping_add(ticks));
+        (0..i64::from(NOISE_EVERY_FRAMES * self.frame_ticks())).contains(&behind)
     }
 }
 
