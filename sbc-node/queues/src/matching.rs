@@ -20,8 +20,16 @@ pub(crate) fn free_agents<'a>(
     let without_row = AgentRow::default();
     let mut free = FreeAgents::new();
     let mut next_ms: Option<u64> = None;
+    // Both are sorted. A search for each row would be most of the dispatcher's time.
+    let mut rows = table.agents().peekable();
     for agent in plan.agents() {
-        let row = table.agent(agent).unwrap_or(&without_row);
+        let mut row = &without_row;
+        while let Some((name, next)) = rows.next_if(|(name, _)| *name <= agent) {
+            if name == agent {
+                row = next;
+                break;
+            }
+        }
         match row.free_from_ms() {
             Some(from_ms) if from_ms > now_ms => {
                 next_ms = Some(next_ms.map_or(from_ms, |next_ms| next_ms.min(from_ms)));
