@@ -93,21 +93,6 @@ fn a_pause_of_the_sender_is_filled_with_noise_whenever_its_packets_come() {
 }
 
 #[test]
-fn a_sender_whose_clock_steps_back_in_a_pause_is_heard_at_once() {
-    if !has_libraries() {
-        return;
-    }
-    let mut call = Call::talking(transcoding(ALIGNED, PCMA), transcoding(PCMA, ALIGNED));
-    call.run(200);
-    let header = call.talker(Side::A).advance();
-    call.send(Side::A, &rtp::build(header, &NOISE));
-    call.talker(Side::A).header.timestamp = header.timestamp.wrapping_sub(40_000);
-    call.heard(Side::B);
-    call.run(400);
-    assert!(tone_ms(&call.heard(Side::B), PCMA, 440.0) >= 300);
-}
-
-#[test]
 fn the_noise_ends_if_the_sender_is_gone() {
     if !has_libraries() {
         return;

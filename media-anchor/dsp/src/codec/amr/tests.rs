@@ -1,12 +1,14 @@
 //! The payloads and modes of AMR, with the machine's libraries.
 
 use media_types::AmrBand::{self, Narrow, Wide};
+use media_types::{AudioFormat, Transcoding};
 use proptest::prelude::*;
 
 use super::payload::{FRAME_BYTES_MAX, contents, unpack};
 use super::*;
 use crate::signal::{Rate, power, to_sample};
 use crate::sound::Sound;
+use crate::{Header, Transcoder, TranscodingPlan};
 
 fn has_libraries() -> bool {
     load_amr();
@@ -89,6 +91,35 @@ fn rfc4867_4_3_1_a_requested_mode_is_reached_by_neighbours_at_every_second_frame
     let request = |band, first| mode_request(AudioCodec::Amr(AmrFormat::new(band)), &[first, 0xc0]);
     assert_eq!([0x87, 0xf7].map(|first| request(Narrow, first)), [None, Some(NO_DATA)]);
     assert_eq!([0x87, 0x80].map(|first| request(Wide, first)), [Some(8), None]);
+}
+
+#[test]
+fn speech_after_a_pause_is_dropped_only_if_noise_has_taken_its_place() {
+    if !has_libraries() {
+        return;
+    }
+    let format = AmrFormat::new(Narrow);
+    let from = AudioFormat { payload_type: 0, codec: AudioCodec::Amr(format) };
+    let to = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
+    // Noise fills the time from 50,000 to 50,320. The last sender's clock has stepped back.
+    for (timestamp, wanted) in [(50_160, 0), (50_320, 1), (10_000, 1)] {
+        let formats = [Transcoding { from, to }].into();
+        let mut transcoder =
+            Transcoder::new(TranscodingPlan { formats, ..TranscodingPlan::default() });
+        let [noise, speech] = [8, 7].map(|kind| {
+            let mut payload = Vec::new();
+            pack(format, &[Frame { kind, ..Frame::NO_DATA }], &mut payload);
+            payload
+        });
+        let first = Header { timestamp: 50_000, ..Header::default() };
+        transcoder.convert(first, &noise, |_| {}).unwrap();
+        transcoder.fill_pause(|_| {});
+        let mut sent = 0;
+        transcoder
+            .convert(Header { sequence: 1, timestamp, ..first }, &speech, |_| sent += 1)
+            .unwrap();
+        assert_eq!(sent, wanted, "{timestamp}");
+    }
 }
 
 #[test]
