@@ -252,7 +252,7 @@ impl Phone {
     fn take_request(&mut self, request: &Message) {
         let status = match request.method() {
             "CANCEL" => self.take_cancel(request),
-            _ if self.state == State::Ended => 481,
+            _ if self.state == State::Ended || self.is_of_other_dialog(request) => 481,
             // §12.2.2. A lower number alone is no fault: the request may have been overtaken.
             _ if request.seq() <= self.remote_seq => {
                 if self.transactions.has_used_cseq(request) {
@@ -273,6 +273,12 @@ impl Phone {
         if status != 100 || request.method() == "INVITE" {
             self.transactions.respond(response);
         }
+    }
+
+    /// §12.2.2. Two nodes may each have answered a copy of the INVITE, though only one answer has arrived.
+    fn is_of_other_dialog(&self, request: &Message) -> bool {
+        let has_tag = |tag: &str| self.to.contains(&format!(";tag={tag}"));
+        self.state == State::Talking && !request.tag("From").is_some_and(has_tag)
     }
 
     fn take_cancel(&mut self, cancel: &Message) -> u16 {
