@@ -20,7 +20,7 @@ pub(crate) fn free_agents<'a>(
     let without_row = AgentRow::default();
     let mut free = FreeAgents::new();
     let mut next_ms: Option<u64> = None;
-    // Both are sorted. A search for each row would be most of the dispatcher's time.
+    // Agents and rows are both sorted by name. Looking each row up would take most of the dispatcher's time.
     let mut rows = table.agents().peekable();
     for agent in plan.agents() {
         let mut row = &without_row;

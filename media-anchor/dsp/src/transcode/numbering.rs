@@ -72,7 +72,8 @@ impl Numbering {
         }
     }
 
-    /// Makes room for a packet that was not received. It has the header of the one before it.
+    /// Frees a sequence number for a packet that the transcoder adds. `header` has the sequence number of
+    /// the received packet before it.
     pub(super) fn insert(&mut self, header: Header) {
         self.depart(header);
         self.offset = self.offset.wrapping_add(1);

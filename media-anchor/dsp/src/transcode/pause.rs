@@ -8,8 +8,10 @@ use media_types::AmrFormat;
 use super::{Codecs, Source, Transcoded, Transcoder};
 use crate::packet::{Header, ticks_after};
 
-/// A packet in a pause is preceded by the frames that were not due yet, if they are this few.
+/// The noise runs behind the sender's clock, so the next packet finds a gap before it. A gap of up to
+/// this many frames is filled at once; the noise for a longer one would come too late.
 const PENDING_FRAMES_MAX: u32 = 3;
+/// The distance between two packets in a pause.
 const NOISE_EVERY_FRAMES: u32 = 8;
 
 impl Codecs {

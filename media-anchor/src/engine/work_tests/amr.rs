@@ -2,6 +2,7 @@
 
 use media_types::{AmrBand, AmrFormat, Play, PlayMode};
 
+use super::transcode::assert_carries_tones;
 use super::*;
 
 const fn amr(format: AmrFormat) -> AudioFormat {
@@ -33,14 +34,7 @@ fn both_bands_carry_a_tone_to_and_from_each_kind_of_codec() {
         return;
     }
     for (a, b) in [(ALIGNED, PCMA), (WIDE, PCMU), (WIDE, G722), (ALIGNED, OPUS), (WIDE, ALIGNED)] {
-        let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
-        call.run(600);
-        for (side, format, hz) in [(Side::A, a, 700.0), (Side::B, b, 440.0)] {
-            let heard = call.heard(side);
-            assert_eq!(heard.len(), 30, "{a:?} {b:?}");
-            assert_continuous(&headers(&heard), format.codec.clock_hz() / 50);
-            assert!(tone_ms(&heard, format, hz) >= 500, "{side:?} of {a:?} {b:?}");
-        }
+        assert_carries_tones(a, b);
     }
 }
 

@@ -22,21 +22,26 @@ impl Call {
     }
 }
 
+/// Asserts that each side of a transcoded call hears the other as one continuous stream.
+pub(super) fn assert_carries_tones(a: AudioFormat, b: AudioFormat) {
+    let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
+    call.run(600);
+    for (side, format, hz) in [(Side::A, a, 700.0), (Side::B, b, 440.0)] {
+        let heard = call.heard(side);
+        assert_eq!(heard.len(), 30, "{a:?} {b:?}");
+        assert_continuous(&headers(&heard), format.codec.clock_hz() / 50);
+        assert!(tone_ms(&heard, format, hz) >= 500, "{side:?} of {a:?} {b:?}");
+    }
+    assert!(call.stays(UserspaceReason::Transcode));
+    assert_eq!(call.bench.cell.stats().a.packets, 30);
+}
+
 #[test]
 fn every_pair_of_codecs_carries_a_tone_both_ways() {
     let formats = [PCMU, PCMA, G722, G729, OPUS];
     for (nth, a) in formats.into_iter().enumerate() {
         for b in formats.into_iter().skip(nth + 1) {
-            let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
-            call.run(600);
-            for (side, format, hz) in [(Side::A, a, 700.0), (Side::B, b, 440.0)] {
-                let heard = call.heard(side);
-                assert_eq!(heard.len(), 30, "{a:?} {b:?}");
-                assert_continuous(&headers(&heard), format.codec.clock_hz() / 50);
-                assert!(tone_ms(&heard, format, hz) >= 500, "{side:?} of {a:?} {b:?}");
-            }
-            assert!(call.stays(UserspaceReason::Transcode));
-            assert_eq!(call.bench.cell.stats().a.packets, 30);
+            assert_carries_tones(a, b);
         }
     }
 }

@@ -183,7 +183,7 @@ fn broker(cx: &mut Context<'_>, raw: &Sink) -> BrokerConfig {
 }
 
 fn events(cx: &mut Context<'_>, starts: &[Spanned<String>]) -> Vec<String> {
-    // The last two only begin the stream of one watcher.
+    // `call.up` and `resync` are made for one client of the API, and never reach a sink.
     let is_stored =
         |kind: &&str| !WITH_DTMF.contains(kind) && !["call.up", "resync"].contains(kind);
     let kinds: Vec<&str> = KINDS.iter().copied().filter(is_stored).collect();

@@ -79,7 +79,7 @@ impl Spool {
         Ok(spool)
     }
 
-    /// Writes the events of a watcher as they come. After `stop` has changed, it ends with the last one.
+    /// Writes the events of a watcher as they come. Once `stop` is true, it returns when none is left.
     pub(super) async fn fill(
         self: Arc<Self>,
         mut watcher: Watcher,
@@ -143,7 +143,7 @@ impl Spool {
         if file.metadata()?.len() < FILE_BYTES {
             return Ok(());
         }
-        // `rotated` knows a full file by the 2 of a year behind the name.
+        // `rotated` lists only names that go on with `.2`, as the years in rotated CDR files do.
         let full = format!("jsonl.2-{:016x}", rand::random::<u64>());
         fs::rename(&self.file, self.file.with_extension(full))?;
         rotated(&self.file)?.iter().rev().skip(FILES_MAX).try_for_each(fs::remove_file)
