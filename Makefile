@@ -60,7 +60,7 @@ test-kubernetes: ## only the test of the chart in a real Kubernetes API
 	cargo test --workspace --test deploy kubernetes
 
 .PHONY: test-interconnect test-systemd
-test-interconnect: ## AMR against rtpengine, RabbitMQ and coturn, each through a cluster that loses a node
+test-interconnect: ## AMR, Diameter, SMS, MSRP, SCTP, RabbitMQ and TURN against real peers, each through a cluster that loses a node
 	@tests/scripts/deps.sh interconnect
 	@tests/scripts/test.sh e2e interconnect::
 

@@ -9,8 +9,9 @@ use hashbrown::HashMap;
 use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
 use sbc_core::contract::{Input, MediaReport, RecordedFile};
 use sbc_core::media::{
-    Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
-    SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats, Taken, Tally,
+    Anchor, Digit, Fingerprint, Local, MediaError, MediaId, MsrpStream, MsrpTerms, Processing,
+    Protection, Remote, Side, SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats,
+    Taken, Tally,
 };
 #[cfg(test)]
 use sbc_core::{media::Latch, net::InterfaceId};
@@ -91,6 +92,8 @@ impl MediaEvents {
 pub struct ShardAnchor {
     handle: Handle,
     fingerprint: Fingerprint,
+    /// It has the relay of MSRP.
+    interconnect: Option<std::sync::Arc<crate::Interconnect>>,
     /// SDP endpoints of sides that have no port yet: an offer's endpoint is known before the answer
     /// gives that side its port. They are applied when the port is bound.
     early: HashMap<MediaId, Vec<Early>>,
@@ -114,7 +117,17 @@ impl ShardAnchor {
         let (sink, events) = EventSink::new(EVENTS_MAX, std::sync::Arc::new(wake));
         let handle = anchor.handle(shard, &sink);
         let fingerprint = anchor.fingerprint();
-        (ShardAnchor { handle, fingerprint, early: HashMap::new() }, MediaEvents(events))
+        (
+            ShardAnchor { handle, fingerprint, interconnect: None, early: HashMap::new() },
+            MediaEvents(events),
+        )
+    }
+
+    pub(crate) fn with_msrp(
+        self,
+        interconnect: std::sync::Arc<crate::Interconnect>,
+    ) -> ShardAnchor {
+        ShardAnchor { interconnect: Some(interconnect), ..self }
     }
 }
 
@@ -131,6 +144,14 @@ impl ShardAnchor {
 }
 
 impl Anchor for ShardAnchor {
+    fn msrp_terms(&self) -> Option<MsrpTerms> {
+        self.interconnect.as_ref()?.msrp_terms()
+    }
+
+    fn relay_msrp(&mut self, id: MediaId, streams: &[MsrpStream]) {
+        self.interconnect.iter().for_each(|relay| relay.relay_msrp(id, streams));
+    }
+
     fn open(&mut self, id: MediaId, timeout: Option<Duration>) -> Result<(), MediaError> {
         self.handle.open(session(id), timeout)
     }

@@ -6,4 +6,11 @@ pub mod account;
 pub mod anchor;
 mod console;
 pub mod init;
+#[cfg(not(feature = "full"))]
+mod no_interconnect;
 pub mod process;
+
+#[cfg(not(feature = "full"))]
+use no_interconnect::Interconnect;
+#[cfg(feature = "full")]
+use sbc_interconnect::Interconnect;

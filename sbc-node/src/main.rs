@@ -174,6 +174,13 @@ fn test(file: &std::path::Path) -> ExitCode {
 fn check(file: &std::path::Path) -> ExitCode {
     let problems = match sbc_config::load(file) {
         Ok(config) if config.mistakes.is_empty() => {
+            let mut listeners = config.interfaces.iter().flat_map(|it| &it.listeners);
+            // The file may be meant for another machine.
+            if listeners.any(|it| it.transport == sbc_core::net::Transport::Sctp)
+                && let Err(error) = sbc_edge::transport::sctp::check()
+            {
+                eprintln!("{}: warning: {error}", file.display());
+            }
             for warning in sbc_config::warnings(&config) {
                 let message = format!("warning: {}", warning.message);
                 let warning = Problem { message, ..warning };

@@ -3,13 +3,22 @@
 //! They are slow to install and to start, so only `make test-interconnect` runs these tests.
 
 mod amr;
+mod charging;
+mod media;
+mod msrp;
+mod peer;
 mod rabbitmq;
+mod sctp;
+mod sms;
 mod turn;
 
 use std::path::Path;
 
 use media_types::AudioCodec::Pcma;
-use sbc_tests::three::Three;
+use sbc_tests::node::Node;
+use sbc_tests::proc::Proc;
+use sbc_tests::three::{LONG, Three};
+use sbc_tests::wait_for;
 
 use crate::codecs::lines::{CALLEE_HZ, CALLER_HZ, Call};
 use crate::codecs::softphone::Softphone;
@@ -32,4 +41,47 @@ fn can_run(program: &str) -> bool {
         return false;
     }
     sbc_tests::can_make_namespaces(program)
+}
+
+/// Adds keys to the trunk with this name.
+fn with_keys(config: &str, trunk: &str, keys: &str) -> String {
+    let name = format!("name = \"{trunk}\"\n");
+    config.replacen(&name, &format!("{name}{keys}\n"), 1)
+}
+
+/// Kills the node that has the calls, once they are committed. Returns the node that carries `calls` on.
+fn kill_holder(three: &mut Three, calls: u64) -> usize {
+    let holder = three.holder();
+    // The log is ordered: once this later write is committed, so are the calls.
+    three.node(holder).order("cluster token");
+    three.kill(holder);
+    let survivor = three.survivor(holder);
+    three.wait_carried(&[survivor], calls);
+    survivor
+}
+
+/// Waits until a line of the node's status has both texts.
+fn wait_alarm(node: &Node, subject: &str, cause: &str) {
+    wait_for(&format!("the alarm {cause:?} of {subject}"), LONG, || {
+        let (_, status) = node.ctl_text("status");
+        status.lines().any(|line| line.contains(subject) && line.contains(cause)).then_some(())
+    });
+}
+
+/// Starts a script of `tests/peers` in the inside network, and waits until it listens.
+fn python_peer(three: &Three, script: &str, args: &[&str]) -> Proc {
+    let root = sbc_tests::root();
+    let mut command = sbc_kit::command::in_namespace(&three.net.ns("in"), "/usr/bin/python3");
+    command
+        .env("PYTHONPATH", root.join("target/pypi"))
+        .arg("-u")
+        .arg(root.join("tests/peers").join(script));
+    let peer = Proc::spawn(command.args(args), three.dir.path(), script);
+    peer.wait_output("ready", LONG);
+    peer
+}
+
+/// The lines of JSON that such a script has written.
+fn reports(peer: &Proc) -> Vec<serde_json::Value> {
+    peer.output().lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }

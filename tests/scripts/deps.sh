@@ -43,7 +43,8 @@ run) want=("${calls[@]}") ;;
 run-browser) want=("${calls[@]}" "${phones[@]}") ;;
 run-bot) want=("${calls[@]}" python3-websockets) ;;
 pgo) want=("${calls[@]}" "llvm-$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')") ;;
-interconnect) want=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika)
+interconnect) want=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika
+    freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip)
     command -v npm >/dev/null || want+=(npm) ;;
 kubernetes) want=(iproute2 openssl python3-pip python3-yaml xz-utils) ;;
 kubelets) want=(iproute2 openssl python3-pip python3-yaml xz-utils git libcap2-bin tzdata containerd runc
@@ -186,6 +187,10 @@ debian "${build[@]}" "${want[@]}"
 rust
 case $purpose in
 verify) python_linters ;;
+interconnect)
+    python_peer diameter --no-deps python-diameter==0.9.0
+    python_peer smpp --no-deps smpp.pdu3==0.6 gsm0338==1.1.0
+    ;;
 kubernetes) kubernetes ;;
 kubelets) kubernetes && conda kubectl kubernetes-client=1.34 ;;
 test | bench)

@@ -16,6 +16,7 @@ const ABOVE_THE_CORE: &[&str] = &[
     "sbc-guardian",
     "sbc-health",
     "sbc-import",
+    "sbc-interconnect",
     "sbc-node",
     "sbc-policy",
     "sbc-rehearsal",

@@ -108,7 +108,8 @@ fn sent_statuses() -> BTreeMap<String, String> {
         .filter(|status| status.parse::<u16>().is_ok_and(|status| status >= 400))
         .collect();
     let root = sbc_tests::root();
-    let crates = ["signalling", "services/policy"].map(|name| root.join("sbc-node").join(name));
+    let crates = ["signalling", "services/policy", "interconnect"]
+        .map(|name| root.join("sbc-node").join(name));
     let mut sent = BTreeMap::new();
     for path in files("rs") {
         let is_source = path.components().any(|part| part.as_os_str() == "src");

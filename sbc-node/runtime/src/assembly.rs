@@ -51,6 +51,8 @@ pub struct Inputs {
     pub dns: Arc<Client>,
     pub standby: Option<Standby>,
     pub changed_settings: mpsc::Receiver<ChangedByUser>,
+    /// Charging, SMS and MSRP. The process supplies them, because not every build has them.
+    pub interconnect: Arc<dyn Component>,
 }
 
 /// Starts all components but the [`Monitor`]. Call it inside the runtime, on a thread that may block,
@@ -91,6 +93,7 @@ pub fn start(parts: Parts, inputs: Inputs) -> Arc<Context> {
         inputs.policies,
         parts.bots.clone(),
         parts.queues.clone(),
+        inputs.interconnect,
         certificates.clone(),
         switches.clone(),
         users.clone(),

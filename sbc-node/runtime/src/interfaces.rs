@@ -69,8 +69,7 @@ pub(crate) fn open_new(
     };
     for interface in after {
         for listener in interface.sockets().filter(|l| !open_now(l) && !ours(l)) {
-            let datagram = listener.transport == Transport::Udp;
-            let free = sockopt::probe(listener.local, datagram, settings);
+            let free = sockopt::probe(listener.local, listener.transport, settings);
             free.with_context(|| named(interface, listener))?;
         }
     }
@@ -101,7 +100,7 @@ pub(crate) fn probe_media(
     };
     let known = locals(before);
     for local in locals(after).into_iter().filter(|l| !known.contains(l)) {
-        sockopt::probe((local, 0).into(), true, settings)
+        sockopt::probe((local, 0).into(), Transport::Udp, settings)
             .with_context(|| format!("media cannot be relayed by {local}"))?;
     }
     Ok(())

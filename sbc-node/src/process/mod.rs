@@ -127,7 +127,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     };
     let (up, is_up) = oneshot::channel();
     let early = runtime.spawn(signals.leave_early(is_up));
-    let Started { context, cdrs, sinks, bots, threads, ends } =
+    let Started { context, cdrs, sinks, bots, interconnect, threads, ends } =
         start::start(path, loaded, log, &runtime)?;
     drop(up);
     let signals = runtime.block_on(early)?;
@@ -152,6 +152,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
         }
     }
     context.border.stop();
+    runtime.block_on(interconnect.stop());
     if let Some(history) = &context.history {
         let cluster = context.cluster.as_ref().map(|cluster| &cluster.handle);
         runtime.block_on(copies::flush(history, cluster));

@@ -62,6 +62,7 @@ pub(super) struct ShardNodeHandle {
     /// `None` without HEP and traces.
     pub(super) tap: Option<Tap>,
     pub(super) bots: Arc<Bots>,
+    pub(super) interconnect: Arc<crate::Interconnect>,
     pub(super) queues: Arc<Queues>,
 }
 
@@ -230,7 +231,7 @@ impl NodeHandle for ShardNodeHandle {
 
     fn ask(&mut self, id: ResolveId, question: Box<Question>) -> Option<Box<Question>> {
         let Some(services) = &self.services else { return Some(question) };
-        let pending = PendingQuestion { shard: self.shard, id, question };
+        let pending = self.interconnect.ask(PendingQuestion { shard: self.shard, id, question })?;
         services.try_send(pending).err().map(|error| error.into_inner().question)
     }
 
@@ -259,7 +260,8 @@ impl NodeHandle for ShardNodeHandle {
     }
 
     fn send_internal(&mut self, flow: &Flow, data: Bytes) -> bool {
-        self.bots.receive(self.shard, flow, data)
+        self.interconnect.receive(self.shard, flow, &data)
+            || self.bots.receive(self.shard, flow, data)
     }
 
     fn is_held_elsewhere(&self, address: IpAddr) -> bool {

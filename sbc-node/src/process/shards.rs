@@ -10,7 +10,7 @@ use rand::Rng;
 use sbc_cdrs::pending::PendingCdrs;
 use sbc_cdrs::writer::CdrSink;
 use sbc_core::contract::WallClock;
-use sbc_core::net::{Interface, Transport};
+use sbc_core::net::Interface;
 use sbc_core::shard::Core;
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::queue::{Handle, Mailbox};
@@ -62,6 +62,7 @@ pub(super) struct ShardParts {
     pub(super) services: mpsc::Sender<PendingQuestion>,
     pub(super) settings: mpsc::Sender<ChangedByUser>,
     pub(super) bots: Arc<Bots>,
+    pub(super) interconnect: Arc<crate::Interconnect>,
     pub(super) queues: Arc<Queues>,
 }
 
@@ -73,14 +74,14 @@ impl ShardParts {
     pub(super) fn build(&self, mailboxes: Vec<Mailbox<Core>>) -> anyhow::Result<Vec<Shard<Core>>> {
         let interfaces: Arc<[_]> = Arc::from(self.core.interfaces.clone());
         for listener in interfaces.iter().flat_map(Interface::sockets) {
-            let is_udp = listener.transport == Transport::Udp;
-            transport::sockopt::probe(listener.local, is_udp, &self.transport)
+            transport::sockopt::probe(listener.local, listener.transport, &self.transport)
                 .with_context(|| format!("cannot open the listeners: {}", listener.local))?;
         }
         let mut built = Vec::new();
         for (index, mailbox) in mailboxes.into_iter().enumerate() {
             let waker = self.handles.get(index).cloned().context("a shard without queues")?;
             let (anchor, media) = ShardAnchor::new(&self.anchor, index, move || waker.wake());
+            let anchor = anchor.with_msrp(Arc::clone(&self.interconnect));
             let node = ShardNodeHandle {
                 shard: index,
                 cdrs: self.cdrs.clone(),
@@ -98,6 +99,7 @@ impl ShardParts {
                 refusals: self.refusals.clone(),
                 tap: self.tap.clone(),
                 bots: Arc::clone(&self.bots),
+                interconnect: Arc::clone(&self.interconnect),
                 queues: Arc::clone(&self.queues),
             };
             let shard = Shard::new(run::Parts {

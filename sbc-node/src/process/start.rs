@@ -54,6 +54,7 @@ use tokio::sync::mpsc;
 use super::archive;
 use super::bots::Bots;
 use super::shards::{self, ShardEnd, ShardParts};
+use crate::Interconnect;
 use crate::console;
 
 /// Settings of users that may wait to be stored.
@@ -65,6 +66,7 @@ pub(super) struct Started {
     pub(super) cdrs: CdrWriter,
     pub(super) sinks: Arc<Sinks>,
     pub(super) bots: Arc<Bots>,
+    pub(super) interconnect: Arc<Interconnect>,
     pub(super) threads: Vec<JoinHandle<()>>,
     pub(super) ends: mpsc::Receiver<ShardEnd>,
 }
@@ -94,7 +96,8 @@ pub(super) fn start(
     metrics.register(Arc::clone(&cdrs.sink().stats));
     let cdr = config.cdr.as_ref();
     let sinks = cdr.map_or(&[][..], |cdr| &cdr.sinks);
-    let (sinks, deliveries) = Sinks::open(cdr.map(|cdr| &cdr.file), sinks).context("CDR sinks")?;
+    let (sinks, deliveries) =
+        Sinks::open(&config.node.name, cdr.map(|cdr| &cdr.file), sinks).context("CDR sinks")?;
     let sinks = metrics.with(Arc::new(sinks));
     let kernel = media::open_kernel(config)?;
     metrics.register(KernelMetrics(Arc::clone(&kernel.report)));
@@ -202,6 +205,7 @@ pub(super) fn start(
     let shards = Arc::new(Shards { handles: handles.clone(), stats: stats.clone() });
     let bots = metrics.with(Bots::start(&shards, &config)?);
     let member = cluster.as_ref().map(|cluster| cluster.handle.clone());
+    let interconnect = metrics.with(Interconnect::new(&config, &shards, member.clone())?);
     let queues = Queues::new(&config, Arc::clone(&shards), member.clone(), events.clone());
     let queues = metrics.with(Arc::new(queues));
     let shared = ShardParts {
@@ -224,6 +228,7 @@ pub(super) fn start(
         services: services::start(&services, handles),
         settings,
         bots: Arc::clone(&bots),
+        interconnect: Arc::clone(&interconnect),
         queues: Arc::clone(&queues),
     };
     let built = shared.build(mailboxes)?;
@@ -277,6 +282,7 @@ pub(super) fn start(
         dns,
         standby,
         changed_settings,
+        interconnect: interconnect.clone(),
     };
     let context = assembly::start(parts, inputs);
     #[cfg(feature = "full")]
@@ -290,7 +296,7 @@ pub(super) fn start(
         interfaces = context.running.load().core.interfaces.len(),
         "running"
     );
-    Ok(Started { context, cdrs, sinks, bots, threads, ends })
+    Ok(Started { context, cdrs, sinks, bots, interconnect, threads, ends })
 }
 
 /// Brings the answers of the resolver to the shards that asked.

@@ -54,10 +54,12 @@ pub const KINDS: &[ItemKind] = &[
     left_out(b"cdr/held/"),
     left_out(b"cloud/node/"),
     left_out(b"console/session/"),
+    left_out(b"credit/call/"),
     left_out(MESSAGES),
     left_out(b"pub/"),
     left_out(b"queue/"),
     left_out(RESTORE),
+    left_out(b"sms/"),
     left_out(b"sub/"),
     left_out(b"watch/"),
 ];

@@ -11,6 +11,9 @@ mod sdp_history;
 mod sealed;
 mod services;
 mod side;
+mod transport;
+
+pub(crate) use transport::{transport_in, transport_out};
 mod source;
 mod tally;
 
@@ -29,7 +32,6 @@ use sbc_core::contract::{
 };
 use sbc_core::dialog::Dialog;
 use sbc_core::media::{Latch, Local, Remote, SrtpKeys, StreamKind};
-use sbc_core::net::Transport;
 use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
@@ -281,27 +283,6 @@ pub(crate) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
     })
 }
 
-pub(crate) fn transport_out(transport: Transport) -> wire::Transport {
-    match transport {
-        Transport::Udp => wire::Transport::Udp,
-        Transport::Tcp => wire::Transport::Tcp,
-        Transport::Tls => wire::Transport::Tls,
-        Transport::Ws => wire::Transport::Ws,
-        Transport::Wss => wire::Transport::Wss,
-    }
-}
-
-pub(crate) fn transport_in(transport: i32) -> Result<Transport, RecordError> {
-    match wire::Transport::try_from(transport) {
-        Ok(wire::Transport::Udp) => Ok(Transport::Udp),
-        Ok(wire::Transport::Tcp) => Ok(Transport::Tcp),
-        Ok(wire::Transport::Tls) => Ok(Transport::Tls),
-        Ok(wire::Transport::Ws) => Ok(Transport::Ws),
-        Ok(wire::Transport::Wss) => Ok(Transport::Wss),
-        Err(_) => Err(RecordError::Bad("transport")),
-    }
-}
-
 fn kind_out(kind: StreamKind) -> wire::StreamKind {
     match kind {
         StreamKind::Audio => wire::StreamKind::Audio,
@@ -443,6 +424,8 @@ pub(crate) fn address_in(
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use sbc_core::net::Transport;
+
     use super::*;
     use proptest::prelude::*;
     use proptest::strategy::ValueTree as _;
@@ -472,7 +455,8 @@ pub(crate) mod tests {
             Just(Transport::Tcp),
             Just(Transport::Tls),
             Just(Transport::Ws),
-            Just(Transport::Wss)
+            Just(Transport::Wss),
+            Just(Transport::Sctp)
         ]
     }
 

@@ -113,6 +113,7 @@ fn spec(authority: &Authority, papers: &[&CertificateFiles]) -> Spec {
 
 fn policy(spec: &Spec) -> ConnectionPolicy {
     ConnectionPolicy {
+        sctp_addresses: Vec::new(),
         tls: Some(Arc::new(Profile::build(spec).unwrap())),
         ..ConnectionPolicy::default()
     }

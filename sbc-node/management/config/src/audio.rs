@@ -114,6 +114,14 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         let why = "transcode, dtmf, rtp-keepalive and [[sound]] need the media to pass the SBC: anchor-media is off";
         cx.problem(raw.name.span(), why);
     }
+    if raw.max_kbps.is_some() && file.calls.anchor_media == Some(false) {
+        cx.problem(raw.name.span(), "max-kbps needs the SBC to rewrite SDP: anchor-media is off");
+    }
+    if raw.direct_media.is_some() && policy.reads_audio() {
+        let why = "direct-media excludes transcode, repacketize, dtmf, ringback, hold-music and \
+                   rtp-keepalive, which need the media to pass the SBC";
+        cx.problem(raw.name.span(), why);
+    }
     if let Some(rate) = bit_rate
         && policy.opus_fec
         && *rate.get_ref() < OPUS_FEC_BIT_RATE_MIN

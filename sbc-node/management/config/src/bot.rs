@@ -3,19 +3,17 @@
 //! To the core a bot is a SIP peer at an address that stands for its trunk's name. Each node derives the
 //! same address, so the dialog of a call finds its bot after a takeover.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use sbc_bot_types::{BotProtocol, BotSettings};
-use sbc_core::net::INTERNAL;
-use sbc_core::routing::{DtmfMode, Transfers, TrunkConfig};
+use sbc_core::routing::{Transfers, TrunkConfig};
 use sbc_http::Url;
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
-use super::internal::address_of;
+use super::internal::{keys_of_peers, peer_of};
 use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{Document, raw, services};
@@ -43,10 +41,6 @@ pub(super) struct Bot {
     /// The number to which the caller is transferred when the bot is lost, by the routes of this trunk.
     /// Default: the call ends.
     on_loss: Option<Spanned<String>>,
-}
-
-fn peer_of(trunk: &str) -> SocketAddr {
-    (address_of(trunk), INTERNAL.port()).into()
 }
 
 pub(super) fn complete(config: &mut TrunkConfig, bot: &Bot) {
@@ -104,25 +98,6 @@ fn one(
         timeout: cx.span(raw.timeout.as_ref(), Duration::from_secs(3)),
         on_loss: raw.on_loss.as_ref().map(|number| number.get_ref().as_str().into()),
     }
-}
-
-/// The keys of a trunk that describe a SIP peer, or that [`complete`] would override.
-fn keys_of_peers(file: &raw::File, trunk: &raw::Trunk) -> impl Iterator<Item = &'static str> {
-    let codecs = &trunk.codecs;
-    let keys = [
-        ("interface", trunk.interface.is_some()),
-        ("peers", !trunk.peers.is_empty()),
-        ("sources", !trunk.sources.is_empty()),
-        ("outbound-only", trunk.outbound_only),
-        ("probe", trunk.probe.0.is_some()),
-        ("register", !trunk.register.is_empty()),
-        ("phones", super::registrar::domain(file, trunk.name.get_ref()).is_some()),
-        ("media-security", trunk.media_security.is_some()),
-        ("media-family", !matches!(trunk.media_family, raw::MediaFamily::Auto)),
-        ("dtmf", trunk.dtmf != DtmfMode::Auto),
-        ("codecs", codecs.allow.len() + codecs.deny.len() + codecs.transcode.len() > 0),
-    ];
-    keys.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key)
 }
 
 /// The error does not quote the URL, which may hold credentials.

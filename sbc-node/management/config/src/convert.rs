@@ -191,6 +191,7 @@ fn file_config(
         signer: stir::key(cx, file),
         services,
         bots: super::bot::convert(cx, file),
+        interconnect: super::interconnect::convert(cx, file),
         guard,
         ban_set,
         overload: guard::overload(cx, &file.overload),

@@ -78,6 +78,10 @@ fn parts(
     if raw.listen.is_empty() {
         cx.dependent(raw.name.span(), "the interface listens nowhere");
     }
+    let has_sctp = raw.listen.iter().any(|listen| listen.get_ref().transport == Transport::Sctp);
+    if !raw.sctp_addresses.is_empty() && !has_sctp {
+        cx.dependent(raw.name.span(), "sctp-addresses needs a listener with sctp://");
+    }
     check_advertise(cx, &raw.advertise);
     let listeners = raw.listen.iter().map(|l| listener(cx, l, file, raw)).collect();
     let name: std::sync::Arc<str> = raw.name.get_ref().as_str().into();
@@ -320,7 +324,9 @@ impl Claim {
         let same_ip = self.ip == other.ip
             || (self.ip.is_ipv4() == other.ip.is_ipv4()
                 && (self.ip.is_unspecified() || other.ip.is_unspecified()));
+        let is_sctp = |claim: &Claim| matches!(claim.listener, Some((_, Transport::Sctp)));
         self.tcp == other.tcp
+            && is_sctp(self) == is_sctp(other)
             && same_ip
             && self.ports.start() <= other.ports.end()
             && other.ports.start() <= self.ports.end()

@@ -1,4 +1,4 @@
-//! The internal interface, which leads to the peers inside the process: the gateway to bots, and the
+//! The internal interface, which leads to the peers inside the process: the gateways to bots and SMS, and the
 //! waiting room of queues.
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,7 +19,7 @@ fn has_waiting_room(file: &raw::File) -> bool {
 }
 
 pub(super) fn is_needed(file: &raw::File) -> bool {
-    has_waiting_room(file) || file.trunk.iter().any(|trunk| trunk.get_ref().bot.is_some())
+    has_waiting_room(file) || file.trunk.iter().any(|trunk| trunk.get_ref().is_inside())
 }
 
 /// The trunk of the waiting room, if callers may wait.
@@ -32,8 +32,35 @@ pub(super) fn waiting_room<'a>(
     Some(TrunkConfig { realm: internal.realm.clone(), ..TrunkConfig::waiting_room(internal.id) })
 }
 
+/// The SIP address of a trunk's gateway. Every node derives the same one.
+pub(super) fn peer_of(trunk: &str) -> std::net::SocketAddr {
+    (address_of(trunk), INTERNAL.port()).into()
+}
+
+/// The keys of a trunk that describe a SIP peer, or its media.
+pub(super) fn keys_of_peers(
+    file: &raw::File,
+    trunk: &raw::Trunk,
+) -> impl Iterator<Item = &'static str> {
+    let codecs = &trunk.codecs;
+    let keys = [
+        ("interface", trunk.interface.is_some()),
+        ("peers", !trunk.peers.is_empty()),
+        ("sources", !trunk.sources.is_empty()),
+        ("outbound-only", trunk.outbound_only),
+        ("probe", trunk.probe.0.is_some()),
+        ("register", !trunk.register.is_empty()),
+        ("phones", super::registrar::domain(file, trunk.name.get_ref()).is_some()),
+        ("media-security", trunk.media_security.is_some()),
+        ("media-family", !matches!(trunk.media_family, raw::MediaFamily::Auto)),
+        ("dtmf", trunk.dtmf != sbc_core::routing::DtmfMode::Auto),
+        ("codecs", codecs.allow.len() + codecs.deny.len() + codecs.transcode.len() > 0),
+    ];
+    keys.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key)
+}
+
 /// A loopback address for a name, outside 127.0.0.0/9, in which other programs listen.
-pub(super) fn address_of(name: &str) -> [u8; 4] {
+fn address_of(name: &str) -> [u8; 4] {
     let hash = Sha256::digest(name);
     [127, 128 + hash[0] % 127, hash[1], hash[2]]
 }

@@ -28,6 +28,7 @@ mod fingerprint;
 mod floating;
 mod guard;
 mod history;
+pub mod interconnect;
 mod interface;
 mod internal;
 mod lookup;
@@ -132,6 +133,7 @@ pub struct Config {
     /// The services for new calls.
     pub services: sbc_policy::services::ServicesConfig,
     pub bots: Vec<sbc_bot_types::BotSettings>,
+    pub interconnect: interconnect::InterconnectConfig,
     pub guard: sbc_core::guard::GuardConfig,
     pub ban_set: BanSetConfig,
     pub overload: sbc_core::guard::OverloadConfig,

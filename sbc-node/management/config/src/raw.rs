@@ -54,6 +54,8 @@ pub(super) struct File {
     pub(super) lookup: Vec<Spanned<super::services::Lookup>>,
     pub(super) application: Vec<Spanned<super::services::Application>>,
     pub(super) stir: Option<Spanned<super::stir::Stir>>,
+    pub(super) prepaid: Option<Spanned<super::interconnect::Prepaid>>,
+    pub(super) msrp: Option<Spanned<super::interconnect::Msrp>>,
     pub(super) admission: Admission,
     pub(super) guard: Guard,
     pub(super) overload: Overload,
@@ -112,10 +114,14 @@ pub(super) struct Interface {
     pub(super) name: Spanned<String>,
     /// Routes and access rules can match all interfaces of one realm together. Default: the name.
     pub(super) realm: Option<String>,
-    /// `udp://`, `tcp://`, `tls://`, `ws://` or `wss://` with `ADDR[:PORT]`; IPv6 in
+    /// `udp://`, `tcp://`, `tls://`, `ws://`, `wss://` or `sctp://` with `ADDR[:PORT]`; IPv6 in
     /// brackets. `tcp` and `ws` may share a port, and so may `tls` and `wss`. Browsers refuse 5060
     /// and 5061.
     pub(super) listen: Vec<Spanned<Listen>>,
+    /// Further addresses of this node for [multihoming of SCTP](mobile.md#sip-over-sctp). Listeners get a
+    /// change at the next start. Default: none.
+    #[serde(default)]
+    pub(super) sctp_addresses: Vec<std::net::IpAddr>,
     /// The address or name that the peers see, optionally with port. One IPv4 and one IPv6 address,
     /// or one name. Needed when listening on `0.0.0.0` or `[::]`. Default: the listen address.
     #[serde(default)]

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, RecordMode, RedirectExtra,
-    Redirects, SessionTimerMode, Strategy, Transfers,
+    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, PreconditionMode, RecordMode,
+    RedirectExtra, Redirects, SessionTimerMode, Strategy, Transfers,
 };
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -38,6 +38,8 @@ pub(super) struct Trunk {
     pub(super) peers: Vec<Spanned<PeerText>>,
     /// A [voice bot](bots.md) in place of `interface` and `peers`.
     pub(super) bot: Option<Spanned<super::bot::Bot>>,
+    /// A [message centre](sms.md) in place of `interface` and `peers`.
+    pub(super) smpp: Option<Spanned<super::interconnect::Smpp>>,
     /// The sources of its requests: `ADDR`, `NET/LEN`, `ADDR:PORT` or `NET/LEN:PORT` (source
     /// port), `tcp://…`. The longest network on the interface wins. Default: the peers.
     #[serde(default)]
@@ -78,6 +80,9 @@ pub(super) struct Trunk {
     pub(super) max_calls: Option<u32>,
     /// New calls per second in both directions; bursts of one second's worth. Default: no limit.
     pub(super) max_cps: Option<Spanned<f64>>,
+    /// The kbit/s that the media of all its calls may take in each direction
+    /// ([mobile.md](mobile.md#admission-by-bandwidth)). Default: no limit.
+    pub(super) max_kbps: Option<u32>,
     /// Host of R-URI and To in requests to it. Default: the peer's host.
     pub(super) domain: Option<String>,
     /// Host of From and identity headers in requests to it. Default: the SBC's advertised one.
@@ -185,6 +190,21 @@ pub(super) struct Trunk {
     /// Reliable provisional responses are offered to it. Default: `true`.
     #[serde(default = "yes")]
     pub(super) rel100: bool,
+    /// Preconditions (RFC 3312) in calls to it. `"pass"`: it gets those of the caller. `"never"`: the
+    /// SBC fulfils them first. `"always"`: the SBC adds its own if the caller has none
+    /// ([mobile.md](mobile.md#preconditions)). Default: `"pass"`.
+    #[serde(default)]
+    pub(super) preconditions: PreconditionMode,
+    /// The name of a zone whose peers reach each other. Media between trunks of one zone does not pass
+    /// the SBC ([media.md](media.md#direct-media)). Default: none.
+    pub(super) direct_media: Option<String>,
+    /// Media between two of its phones behind one NAT does not pass the SBC. Default: `false`.
+    #[serde(default)]
+    pub(super) direct_media_behind_nat: bool,
+    /// Its calls need credit from [`[prepaid]`](#prepaid), also those that it forwards or transfers.
+    /// Default: `false`.
+    #[serde(default)]
+    pub(super) prepaid: bool,
     /// Headers that cross besides the SBC's own.
     #[serde(default)]
     pub(super) headers: Headers,
@@ -242,9 +262,14 @@ pub(super) struct Trunk {
 }
 
 impl Trunk {
+    /// Whether its peer is a gateway inside the process.
+    pub(super) fn is_inside(&self) -> bool {
+        self.bot.is_some() || self.smpp.is_some()
+    }
+
     /// The name of its interface; empty if it has none, which `trunk.rs` reports.
     pub(super) fn interface_name(&self) -> &str {
-        if self.bot.is_some() {
+        if self.is_inside() {
             return super::internal::INTERFACE;
         }
         self.interface.as_ref().map_or("", |name| name.get_ref())

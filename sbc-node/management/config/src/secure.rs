@@ -158,6 +158,7 @@ pub(super) fn connection_policies(
             tls: tls(cx, file, raw),
             proxies: raw.proxy_protocol.iter().map(|n| n.0).collect(),
             web: Arc::new(Rules { origins: origins(cx, raw) }),
+            sctp_addresses: raw.sctp_addresses.clone(),
         };
         policies.insert(parts.interface.id, Arc::new(policy));
     }

@@ -12,13 +12,13 @@ use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{lookup, services};
 use sbc_amqp::BrokerConfig;
-use sbc_cdrs::sinks::{AccountingConfig, SinkConfig, Statement, TargetConfig};
+use sbc_cdrs::sinks::{AccountingConfig, RfConfig, SinkConfig, Statement, TargetConfig};
 use sbc_edge::telemetry::events::{KINDS, WITH_DTMF};
 
 /// `[[cdr.sink]]`
 ///
 /// A system that gets each CDR once; see [Billing systems](call-records.md#billing-systems). It
-/// needs exactly one of `url`, `database`, `radius` and `amqp`. While it is unreachable, records wait in
+/// needs exactly one of `url`, `database`, `radius`, `diameter` and `amqp`. While it is unreachable, records wait in
 /// the files of CDRs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -43,12 +43,14 @@ pub(super) struct Sink {
     /// `"ADDR:PORT"` of accounting servers (RFC 2866), in the order in which they are tried.
     #[serde(default)]
     radius: Vec<SocketAddr>,
+    /// The peers that get [accounting by Diameter Rf](charging.md#cdrs-rf).
+    diameter: Option<Spanned<super::interconnect::Diameter>>,
     /// Sent as NAS-Identifier, the same on all nodes of a cluster. Default: `"sbc"`.
     nas_identifier: Option<Spanned<String>>,
-    /// Time between two Interim-Updates of a call. Default: off.
+    /// Time between two interim records of a call, for `radius` and `diameter`. Default: off.
     interim: Option<Spanned<Span>>,
-    /// RADIUS also gets a Stop, with 0 seconds, for each call that nobody answered. Default:
-    /// `false`.
+    /// For each call that nobody answered, RADIUS gets a Stop with 0 seconds, and Diameter an event record.
+    /// Default: `false`.
     #[serde(default)]
     unanswered: bool,
     /// `"amqp://USER:PASSWORD@HOST/VHOST"` or `"amqps://…"` of [RabbitMQ](rabbitmq.md), or a list of up to 8
@@ -95,10 +97,18 @@ pub(super) fn convert(
 }
 
 fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
-    let given =
-        [raw.url.is_some(), raw.database.is_some(), !raw.radius.is_empty(), !raw.amqp.is_empty()];
+    let given = [
+        raw.url.is_some(),
+        raw.database.is_some(),
+        !raw.radius.is_empty(),
+        raw.diameter.is_some(),
+        !raw.amqp.is_empty(),
+    ];
     if given.iter().filter(|given| **given).count() != 1 {
-        cx.problem(raw.name.span(), "a sink needs exactly one of url, database, radius and amqp");
+        cx.problem(
+            raw.name.span(),
+            "a sink needs exactly one of url, database, radius, diameter and amqp",
+        );
         return None;
     }
     if !raw.amqp.is_empty() {
@@ -140,6 +150,15 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
         let database = lookup::database(cx, database, ca, 1, Duration::from_secs(5));
         return Some(TargetConfig::Sql { database, statement });
     }
+    let interim = raw.interim.as_ref().map(|every| cx.span(Some(every), Duration::ZERO));
+    if let Some(diameter) = &raw.diameter {
+        let peers = super::interconnect::diameter(cx, diameter, "rf");
+        return Some(TargetConfig::Diameter(RfConfig {
+            peers,
+            interim,
+            unanswered: raw.unanswered,
+        }));
+    }
     let Some(secret) = raw.secret.as_ref().filter(|secret| !secret.get_ref().expose().is_empty())
     else {
         cx.problem(raw.name.span(), "radius needs secret");
@@ -149,7 +168,6 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
     if let Some(name) = nas_identifier.filter(|n| !(1..=253).contains(&n.get_ref().len())) {
         cx.problem(name.span(), "nas-identifier has 1 to 253 bytes");
     }
-    let interim = raw.interim.as_ref().map(|every| cx.span(Some(every), Duration::ZERO));
     Some(TargetConfig::Radius(AccountingConfig {
         servers: raw.radius.clone(),
         secret: secret.get_ref().secret(),

@@ -30,6 +30,8 @@ pub(super) fn convert(
         config.audio = super::audio::of_trunk(cx, file, trunk);
         if let Some(bot) = &trunk.bot {
             bot::complete(&mut config, bot.get_ref());
+        } else if trunk.smpp.is_some() {
+            config.lead_inside(super::internal::peer_of(trunk.name.get_ref()));
         }
         if config.users && trunk.latch == Latch::Auto {
             // Most phones are behind NAT, and the address in their SDP is then wrong.
@@ -70,7 +72,7 @@ fn one(
     let lacks_class = raw.class.as_ref().is_some_and(|name| {
         file.class.iter().all(|class| class.get_ref().name.get_ref() != name.get_ref())
     });
-    let needs_peers = !lacks_class && raw.bot.is_none();
+    let needs_peers = !lacks_class && !raw.is_inside();
     let parts = interfaces.iter().find(|d| *d.interface.name == *raw.interface_name());
     match &raw.interface {
         Some(name) if parts.is_none() => {
@@ -135,6 +137,13 @@ fn one(
         route_options: raw.route_options,
         unsolicited_notify: raw.unsolicited_notify,
         rel100: raw.rel100,
+        preconditions: raw.preconditions,
+        max_kbps: raw.max_kbps,
+        is_prepaid: raw.prepaid,
+        direct_media: sbc_core::routing::DirectMedia {
+            zone: text(&raw.direct_media).filter(|zone| !zone.is_empty()),
+            is_for_one_nat: raw.direct_media_behind_nat,
+        },
         headers: headers(cx, &raw.headers),
         signed: raw.signed,
         attestation: attestation(cx, raw.attestation.as_ref()),

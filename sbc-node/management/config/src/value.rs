@@ -295,7 +295,7 @@ impl FromText for Pattern {
 }
 
 impl FromText for Transport_ {
-    const WANTED: &'static str = "a transport: udp, tcp, tls, ws or wss";
+    const WANTED: &'static str = "a transport: udp, tcp, tls, ws, wss or sctp";
 
     fn from_text(text: &str) -> Result<Transport_, String> {
         let parsed = transport(text).map(Transport_);
@@ -312,14 +312,7 @@ from_text!(
 );
 
 fn transport(name: &str) -> Option<Transport> {
-    Some(match name {
-        "udp" => Transport::Udp,
-        "tcp" => Transport::Tcp,
-        "tls" => Transport::Tls,
-        "ws" => Transport::Ws,
-        "wss" => Transport::Wss,
-        _ => return None,
-    })
+    Transport::ALL.into_iter().find(|known| known.as_str() == name)
 }
 
 /// Splits `host[:port]`; IPv6 literals with a port are in brackets, without one may be bare.
@@ -418,7 +411,7 @@ mod tests {
             (Transport::Tcp, "[2001:db8::1]:5060")
         );
         assert_eq!(Listen::from_text("tls://192.0.2.1").unwrap().local.port(), 5061);
-        for bad in ["192.0.2.1:5060", "sctp://192.0.2.1", "udp://sbc.example", "udp://192.0.2.1:x"]
+        for bad in ["192.0.2.1:5060", "dccp://192.0.2.1", "udp://sbc.example", "udp://192.0.2.1:x"]
         {
             assert!(err::<Listen>(bad).contains("is not a listener"), "{bad}");
         }

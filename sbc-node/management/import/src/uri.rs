@@ -106,7 +106,8 @@ const NOT_A_SERVER: &str = "not a SIP URI, address or host name";
 /// A transport by its name, in upper or lower case.
 pub fn transport(name: &str) -> Result<Transport, &'static str> {
     let known = Transport::ALL.into_iter().find(|known| known.as_str().eq_ignore_ascii_case(name));
-    known.ok_or("the SBC does not have this transport")
+    // The import makes no listener for SCTP, which a node without that module could not open.
+    known.filter(|known| *known != Transport::Sctp).ok_or("the import does not have this transport")
 }
 
 fn host_port(text: &str) -> Option<(String, Option<u16>)> {

@@ -63,6 +63,7 @@ words! {
         RecordingLost = "recording-lost",
         BotLost = "bot-lost",
         NoAgent = "no-agent",
+        NoCredit = "no-credit",
         InternalError = "internal-error",
     }
 }

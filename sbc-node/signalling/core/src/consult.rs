@@ -72,16 +72,19 @@ pub enum Question {
     LookUp(LookUp),
     /// Wakes a phone by a push notification. This question is not about a call.
     Push(Wake),
+    /// Asks for the credit of a prepaid call. Trunk and user of the subject are the party that pays.
+    Credit(Subject),
 }
 
 impl Question {
-    /// The reply if no service can be asked: the call goes on without it.
+    /// The reply if no service can be asked. The call goes on without it, unless it needs credit.
     pub fn unanswered(&self) -> Reply {
         match self {
             Question::Screen(_) => Reply::Screened(Findings::default()),
             Question::Control { .. } => Reply::Controlled(Decision::None),
             Question::LookUp(_) => Reply::Found(Err("too many questions wait".into())),
             Question::Push(_) => Reply::Pushed(false),
+            Question::Credit(_) => Reply::Credited(Err(503)),
         }
     }
 }
@@ -131,6 +134,8 @@ pub enum Reply {
     Found(Result<Option<Box<str>>, Box<str>>),
     /// Whether the push service has taken the notification.
     Pushed(bool),
+    /// Whether the call may begin, or else the status that refuses it.
+    Credited(Result<(), u16>),
 }
 
 /// The results of the look-ups about a call.

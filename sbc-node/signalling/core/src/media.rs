@@ -19,6 +19,9 @@ pub use media_types::{
 #[cfg(test)]
 pub(crate) mod contract;
 pub mod fake;
+mod msrp;
+
+pub use msrp::{MsrpPeer, MsrpSide, MsrpStream, MsrpTerms};
 
 /// Identifies the media session of one call. Chosen by the core, unique per node for the call's
 /// life.
@@ -149,6 +152,14 @@ pub struct StreamStats {
 ///
 /// Streams are numbered by their `m=` line from 0. All calls are cheap and never block on I/O.
 pub trait Anchor: Any {
+    /// `None` if the node relays no MSRP.
+    fn msrp_terms(&self) -> Option<MsrpTerms> {
+        None
+    }
+
+    /// Replaces the MSRP streams of a session.
+    fn relay_msrp(&mut self, _id: MediaId, _streams: &[MsrpStream]) {}
+
     /// Creates a session without streams. Media silence is reported after `timeout`.
     fn open(&mut self, id: MediaId, timeout: Option<Duration>) -> Result<(), MediaError>;
 

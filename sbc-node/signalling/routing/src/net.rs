@@ -20,11 +20,19 @@ pub enum Transport {
     Tls,
     Ws,
     Wss,
+    /// RFC 4168.
+    Sctp,
 }
 
 impl Transport {
-    pub const ALL: [Transport; 5] =
-        [Transport::Udp, Transport::Tcp, Transport::Tls, Transport::Ws, Transport::Wss];
+    pub const ALL: [Transport; 6] = [
+        Transport::Udp,
+        Transport::Tcp,
+        Transport::Tls,
+        Transport::Ws,
+        Transport::Wss,
+        Transport::Sctp,
+    ];
 
     /// The word in the configuration, in logs and in CDRs.
     pub fn as_str(self) -> &'static str {
@@ -34,6 +42,7 @@ impl Transport {
             Transport::Tls => "tls",
             Transport::Ws => "ws",
             Transport::Wss => "wss",
+            Transport::Sctp => "sctp",
         }
     }
 
@@ -55,6 +64,7 @@ impl Transport {
             Transport::Tls => "TLS",
             Transport::Ws => "WS",
             Transport::Wss => "WSS",
+            Transport::Sctp => "SCTP",
         }
     }
 
@@ -65,13 +75,14 @@ impl Transport {
             Transport::Tcp => Some("tcp"),
             Transport::Tls => Some("tls"),
             Transport::Ws | Transport::Wss => Some("ws"),
+            Transport::Sctp => Some("sctp"),
         }
     }
 
     /// 5060 or, for TLS, 5061 (RFC 3261 §19.1.2); 80 and 443 for WebSocket (RFC 7118).
     pub fn default_port(self) -> u16 {
         match self {
-            Transport::Udp | Transport::Tcp => 5060,
+            Transport::Udp | Transport::Tcp | Transport::Sctp => 5060,
             Transport::Tls => 5061,
             Transport::Ws => 80,
             Transport::Wss => 443,

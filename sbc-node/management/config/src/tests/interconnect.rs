@@ -1,4 +1,4 @@
-//! The sinks for RabbitMQ, and the TURN servers of browsers.
+//! RabbitMQ, TURN servers, Diameter peers, message centres and MSRP.
 
 use sbc_cdrs::sinks::TargetConfig;
 
@@ -6,6 +6,10 @@ use super::*;
 
 const BROKER: &str = "amqp = \"amqp://sbc:hush@broker.example\"";
 const TURN: &str = "turn = { urls = \"turn:turn.example\", secret = \"hush\" }";
+const DIAMETER: &str =
+    "diameter = { peers = [\"ocs.example:3868\"], origin-realm = \"example.net\" }";
+const SMPP: &str =
+    "smpp = { server = \"smsc.example:2775\", system-id = \"sbc\", password = \"hush\" }";
 
 fn with_sink(keys: &str) -> String {
     format!("{MINIMAL}[cdr]\nfile = \"/cdr\"\n[[cdr.sink]]\nname = \"broker\"\n{keys}\n")
@@ -49,6 +53,37 @@ fn what_cannot_work_is_named_without_a_password() {
             with_registrar(&format!("{secrets}\n{}", TURN.replace("turn:", "turn://"))),
             "write turn:HOST",
         ),
+    ] {
+        let problems = problems_in(&text);
+        assert!(problems.len() == 1 && problems[0].contains(expected), "{expected}: {problems:?}");
+        assert!(!problems[0].contains("hush"), "{problems:?}");
+    }
+}
+
+#[test]
+fn each_client_of_diameter_has_its_own_name() {
+    let config = good(&format!("{}[prepaid]\n{DIAMETER}\n", with_sink(DIAMETER)));
+    let TargetConfig::Diameter(rf) = &config.cdr.as_ref().unwrap().sinks[0].target else {
+        panic!("{:?}", config.cdr);
+    };
+    let ro = &config.interconnect.prepaid.as_ref().unwrap().peers;
+    assert_eq!(
+        [&rf.peers.origin_host, &ro.origin_host, &ro.destination_realm],
+        ["{node}-rf.example.net", "{node}-ro.example.net", "example.net"]
+    );
+}
+
+#[test]
+fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
+    let with_centre = |keys: &str| format!("{MINIMAL}[[trunk]]\nname = \"sms\"\n{keys}\n");
+    for (text, expected) in [
+        (with_sink(&DIAMETER.replace(":3868", "")), "a server is \"HOST:PORT\""),
+        (with_sink(&DIAMETER.replace("\"ocs.example:3868\"", "")), "peers has 1 to 8 entries"),
+        (with_sink(&DIAMETER.replace("example.net", "a realm")), "is a domain name"),
+        (with_centre(&format!("{SMPP}\nprepaid = true")), "needs the section [prepaid]"),
+        (with_centre(&SMPP.replace("hush", "hush-hush")), "password has at most 8 characters"),
+        (with_centre(&format!("{SMPP}\npeers = \"10.0.0.1\"")), "a trunk with smpp takes no peers"),
+        (format!("{MINIMAL}[msrp]\nmax-size = 10\n"), "1024"),
     ] {
         let problems = problems_in(&text);
         assert!(problems.len() == 1 && problems[0].contains(expected), "{expected}: {problems:?}");

@@ -31,6 +31,14 @@ headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
 name = "assistant"
 bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§" }
 
+[[trunk]]
+name = "texts"
+smpp = { server = "smsc.example:2775", system-id = "sbc", password = "§" }
+
+[[class]]
+name = "centres"
+smpp = { server = "smsc.example:2775", system-id = "sbc", password = "§" }
+
 [[class]]
 name = "bots"
 bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§" }

@@ -213,7 +213,7 @@ impl Delivery {
     async fn attempt(&mut self, records: &mut Vec<String>) -> Result<(), Fault> {
         let begun = Instant::now();
         let delivery = self.target.deliver(&self.sink.name, records).boxed();
-        if let Target::Radius(_) = self.target {
+        if let Target::Accounting(_) = self.target {
             // Each packet has its own timeout, and confirmed records stay confirmed.
             return delivery.await;
         }

@@ -1,7 +1,7 @@
-//! Sends CDRs to billing systems: by HTTP, into an SQL database, by RADIUS, or to RabbitMQ.
+//! Sends CDRs to billing systems: by HTTP, into an SQL database, by RADIUS or Diameter, or to RabbitMQ.
 //!
 //! ```text
-//! cdr.jsonl, cdr.jsonl.20261221T… ─▶ Follower ─ batch ─▶ target: HTTP, SQL, RADIUS, AMQP
+//! cdr.jsonl, cdr.jsonl.20261221T… ─▶ Follower ─ batch ─▶ target: HTTP, SQL, RADIUS, Rf, AMQP
 //!                                      ├ cdr.jsonl.sink-NAME: its position
 //!                                      └ cdr.jsonl.sink-NAME.refused: records that wait
 //! ```
@@ -13,10 +13,10 @@
 //!
 //! A sink of events has files of its own (`spool.rs`), and is otherwise the same.
 
+mod accounting;
 mod broker;
 mod deliver;
 mod follow;
-mod radius;
 mod refused;
 mod spool;
 mod target;
@@ -38,9 +38,9 @@ use sbc_base::supervisor::supervised;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use accounting::{Accountant, Starts};
+pub use accounting::{AccountingConfig, RfConfig};
 pub use follow::{Batch, Follower};
-pub use radius::AccountingConfig;
-use radius::Starts;
 use refused::Refused;
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_edge::shard::shards::Shards;
@@ -69,6 +69,7 @@ pub enum TargetConfig {
         statement: Statement,
     },
     Radius(AccountingConfig),
+    Diameter(RfConfig),
     /// With `events`, it gets the events whose kinds begin like one of these, and no CDRs.
     Amqp {
         broker: BrokerConfig,
@@ -81,7 +82,10 @@ impl TargetConfig {
     fn events(&self) -> &[String] {
         match self {
             TargetConfig::Amqp { events, .. } => events,
-            TargetConfig::Http(_) | TargetConfig::Sql { .. } | TargetConfig::Radius(_) => &[],
+            TargetConfig::Http(_)
+            | TargetConfig::Sql { .. }
+            | TargetConfig::Radius(_)
+            | TargetConfig::Diameter(_) => &[],
         }
     }
 }
@@ -191,8 +195,8 @@ impl Sink {
         why.clone_into(&mut known);
     }
 
-    fn alarms(&self) -> Vec<Alarm> {
-        let mut problems = Vec::new();
+    /// `problems` are those of its system.
+    fn alarms(&self, mut problems: Vec<String>) -> Vec<Alarm> {
         let waits_for = self.waits_for.lock();
         if !waits_for.is_empty() {
             problems.push(format!("{} wait: {waits_for}", self.records()));
@@ -217,6 +221,7 @@ impl Sink {
 struct Running {
     sink: Arc<Sink>,
     config: SinkConfig,
+    accountant: Option<Arc<Accountant>>,
     _tasks: JoinSet<()>,
     /// The task that fills its spool. It outlasts a change of the system, so that no event is missed.
     spooling: JoinSet<()>,
@@ -234,6 +239,7 @@ pub struct NodeParts {
 pub struct Sinks {
     /// The file of CDRs.
     file: Option<PathBuf>,
+    node_name: String,
     running: Mutex<Vec<Running>>,
     /// Set when the node has started.
     node: OnceLock<NodeParts>,
@@ -256,8 +262,12 @@ impl Sinks {
     ///
     /// # Errors
     /// A target cannot be used as configured, or the place of a sink cannot be read.
-    pub fn open(file: Option<&PathBuf>, configs: &[SinkConfig]) -> anyhow::Result<(Sinks, Ready)> {
-        let sinks = Sinks { file: file.cloned(), ..Sinks::default() };
+    pub fn open(
+        node: &str,
+        file: Option<&PathBuf>,
+        configs: &[SinkConfig],
+    ) -> anyhow::Result<(Sinks, Ready)> {
+        let sinks = Sinks { file: file.cloned(), node_name: node.to_owned(), ..Sinks::default() };
         let ready = sinks.prepare(configs)?;
         sinks.nas.store(ready.nas.map(Arc::new));
         Ok((sinks, ready))
@@ -277,9 +287,12 @@ impl Sinks {
         let Some(file) = &self.file else { return Ok(Ready::default()) };
         let servers = configs.iter().filter_map(|config| match &config.target {
             TargetConfig::Radius(radius) => radius.servers.first().copied(),
-            TargetConfig::Http(_) | TargetConfig::Sql { .. } | TargetConfig::Amqp { .. } => None,
+            TargetConfig::Http(_)
+            | TargetConfig::Sql { .. }
+            | TargetConfig::Diameter(_)
+            | TargetConfig::Amqp { .. } => None,
         });
-        let nas = servers.into_iter().find_map(radius::own_address);
+        let nas = servers.into_iter().find_map(accounting::own_address);
         let running = self.running.lock();
         for config in configs {
             let known = running.iter().find(|known| known.sink.name == config.name);
@@ -291,7 +304,7 @@ impl Sinks {
                 Some(known) if known.sink.spool.is_some() == has_events => Arc::clone(&known.sink),
                 Some(_) | None => Arc::new(Sink::open(file, config)?),
             };
-            let target = Target::new(&config.target, &sink.starts, nas)?;
+            let target = Target::new(&config.target, &sink.starts, (&self.node_name, nas))?;
             opened.push((sink, config.clone(), target));
         }
         let names = configs.iter().map(|config| Arc::clone(&config.name)).collect();
@@ -317,15 +330,15 @@ impl Sinks {
                 Some(_) | None => self.begin_spooling(&sink, node),
             };
             let mut tasks = JoinSet::new();
-            if let Target::Radius(accountant) = &target {
-                let accountant = Arc::clone(accountant);
+            let accountant = target.accountant();
+            if let Some(accountant) = accountant.clone() {
                 let (events, shards) = (events.clone(), Arc::clone(shards));
-                tasks.spawn(supervised("RADIUS accounting", async move {
+                tasks.spawn(supervised("accounting", async move {
                     accountant.follow_calls(&events, &shards).await
                 }));
             }
             tasks.spawn(supervised("CDR sink", Delivery::new(Arc::clone(&sink), target).run()));
-            running.push(Running { sink, config, _tasks: tasks, spooling });
+            running.push(Running { sink, config, accountant, _tasks: tasks, spooling });
         }
     }
 
@@ -361,7 +374,10 @@ impl Sinks {
 
     /// Problems that an operator should know about.
     pub fn alarms(&self) -> Vec<Alarm> {
-        self.running.lock().iter().flat_map(|running| running.sink.alarms()).collect()
+        let alarms = |Running { sink, accountant, .. }: &Running| {
+            sink.alarms(accountant.as_ref().map(|own| own.faults()).unwrap_or_default())
+        };
+        self.running.lock().iter().flat_map(alarms).collect()
     }
 }
 

@@ -7,8 +7,8 @@ use sbc_amqp::Publisher;
 use sbc_record::CallRecord;
 use sbc_sql::{Database, json_array};
 
+use super::accounting::{Accountant, Starts};
 use super::broker::Broker;
-use super::radius::{Accountant, Starts};
 use super::{Statement, TargetConfig};
 use sbc_http::{HttpResponse, Service};
 
@@ -31,16 +31,16 @@ pub(super) enum Fault {
 pub(super) enum Target {
     Http(Box<Service>),
     Sql { database: Database, statement: Statement },
-    Radius(Arc<Accountant>),
+    Accounting(Arc<Accountant>),
     Amqp(Box<Broker>),
 }
 
 impl Target {
-    /// `starts` are the sessions whose Start waits, `nas` the address of this node in RADIUS.
+    /// `starts` are the sessions whose Start waits, `node` and `nas` name this node in Diameter and RADIUS.
     pub(super) fn new(
         config: &TargetConfig,
         starts: &Arc<Starts>,
-        nas: Option<IpAddr>,
+        (node, nas): (&str, Option<IpAddr>),
     ) -> anyhow::Result<Target> {
         Ok(match config {
             TargetConfig::Http(endpoint) => Target::Http(Box::new(Service::new(endpoint)?)),
@@ -48,8 +48,13 @@ impl Target {
                 Target::Sql { database: Database::new(database)?, statement: statement.clone() }
             }
             TargetConfig::Radius(config) => {
-                Target::Radius(Arc::new(Accountant::new(config, Arc::clone(starts), nas)))
+                Target::Accounting(Arc::new(Accountant::radius(config, Arc::clone(starts), nas)))
             }
+            TargetConfig::Diameter(config) => Target::Accounting(Arc::new(Accountant::diameter(
+                config,
+                node,
+                Arc::clone(starts),
+            )?)),
             TargetConfig::Amqp { broker, events } => {
                 let publisher = Publisher::new(broker)?;
                 Target::Amqp(Box::new(Broker { publisher, has_events: !events.is_empty() }))
@@ -57,11 +62,17 @@ impl Target {
         })
     }
 
+    /// `None` unless the system also follows the calls that are up.
+    pub(super) fn accountant(&self) -> Option<Arc<Accountant>> {
+        let Target::Accounting(accountant) = self else { return None };
+        Some(Arc::clone(accountant))
+    }
+
     /// Whether the system answers for each record by itself, and not for a batch.
     pub(super) fn judges_each_record(&self) -> bool {
         match self {
             Target::Http(_) | Target::Sql { .. } => false,
-            Target::Radius(_) | Target::Amqp(_) => true,
+            Target::Accounting(_) | Target::Amqp(_) => true,
         }
     }
 
@@ -91,7 +102,7 @@ impl Target {
                     false => Fault::Away(sbc_sql::reason(&error)),
                 })?;
             }
-            Target::Radius(accountant) => return accountant.stop_all(records).await,
+            Target::Accounting(accountant) => return accountant.stop_all(records).await,
             Target::Amqp(broker) => return broker.deliver(records).await,
         }
         records.clear();

@@ -87,6 +87,8 @@ pub enum EndCause {
     BotLost,
     /// The caller had to leave a [queue](queues.md), and its `fallback` is not set or has failed.
     NoAgent,
+    /// A [prepaid call](charging.md#prepaid-calls-ro) got no credit, or has used it up.
+    NoCredit,
     /// An error in the SBC itself: the log names its place.
     InternalError,
 }
@@ -115,6 +117,7 @@ impl EndCause {
             EndCause::NotRecorded => "the required recording could not begin",
             EndCause::RecordingLost => "the required recording broke off",
             EndCause::BotLost => "the bot was lost",
+            EndCause::NoCredit => "the prepaid call had no credit",
             EndCause::NoAgent => "no agent of the queue took the call",
             EndCause::InternalError => "an error in the SBC itself ended the call",
         }
@@ -144,6 +147,7 @@ impl EndCause {
             EndCause::RecordingLost => "recording-lost",
             EndCause::BotLost => "bot-lost",
             EndCause::NoAgent => "no-agent",
+            EndCause::NoCredit => "no-credit",
             EndCause::InternalError => "internal-error",
         }
     }

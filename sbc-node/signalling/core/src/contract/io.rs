@@ -337,6 +337,8 @@ pub enum Command {
     NoMajority(bool),
     /// BYE (or CANCEL and 503) on both legs of one call.
     Hangup(CallId),
+    /// Ends a prepaid call whose credit is used up.
+    NoCredit(CallId),
     /// [`Command::Hangup`] for every call: the end of a drain.
     HangupAll,
     /// Another node carries on this call: drop it without a BYE and without a CDR.

@@ -31,6 +31,8 @@ pub struct FakeAnchor {
     /// Also decides whether the anchor has a fax gateway.
     pub can_transcode: bool,
     pub can_record: bool,
+    /// The MSRP streams of the last orders; `None` if the anchor relays none.
+    pub msrp: Option<Vec<super::MsrpStream>>,
     /// A line for each remote endpoint that was set.
     pub log: Vec<String>,
     /// The DTMF digits that were written into the audio.
@@ -91,6 +93,7 @@ impl Default for FakeAnchor {
             has_free_ports: true,
             can_transcode: true,
             can_record: true,
+            msrp: None,
             log: Vec::new(),
             digits: Vec::new(),
             is_stateless: false,
@@ -161,6 +164,19 @@ impl FakeAnchor {
 }
 
 impl Anchor for FakeAnchor {
+    fn msrp_terms(&self) -> Option<super::MsrpTerms> {
+        let fingerprint = super::Fingerprint::of(b"the certificate for MSRP");
+        self.msrp.as_ref().map(|_| super::MsrpTerms {
+            fingerprint,
+            max_bytes: 65_536,
+            has_room: true,
+        })
+    }
+
+    fn relay_msrp(&mut self, _: MediaId, streams: &[super::MsrpStream]) {
+        self.msrp = Some(streams.to_vec());
+    }
+
     fn open(&mut self, id: MediaId, _timeout: Option<Duration>) -> Result<(), MediaError> {
         if !self.is_stateless {
             assert!(self.sessions.insert(id, BTreeMap::new()).is_none(), "opened twice");

@@ -1,9 +1,9 @@
-//! The questions and reports of the gateway to bots, which is a SIP peer inside the process.
+//! The questions and reports of components beside the core: the gateways to bots and SMS, and charging.
 
 use sbc_bot_types::BotReport;
 
 use super::Core;
-use crate::b2bua::internal_call_id;
+use crate::b2bua::{ChargedCall, internal_call_id};
 use crate::call_id::CallId;
 use crate::ids::ShardHint;
 use crate::net::{INTERNAL, InterfaceId};
@@ -23,6 +23,12 @@ impl Core {
     /// The call in which the dialog of a leg or a recorder has this local tag.
     pub fn call_of(&self, tag: &str) -> Option<CallId> {
         self.env.dialogs.call_of(tag)
+    }
+
+    /// A prepaid call. Once it is up it is found by the tag of its leg B, which may move to another call.
+    pub fn charged_call(&self, id: CallId, tag: Option<&str>) -> Option<ChargedCall> {
+        let id = tag.map_or(Some(id), |tag| self.call_of(tag))?;
+        ChargedCall::of(self.calls.find(id)?)
     }
 
     /// `None` if the configuration has no internal interface.

@@ -12,6 +12,7 @@
 //!
 //! Only limits with recent calls have a state here, and a share in the log.
 
+mod bandwidth;
 mod contract;
 mod limit;
 mod row;
@@ -22,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use bandwidth::BandwidthRows;
 use contract::Writer;
 pub use contract::{
     Holdings, Input, Log, Message, Output, Requester, Reservation, Standing, WriteId,
@@ -77,6 +79,7 @@ pub struct Shares {
     lease_lost_ns: Option<u64>,
     is_cut_off: bool,
     announcement: Announcement,
+    bandwidth: BandwidthRows,
     out: VecDeque<Output>,
 }
 
@@ -100,6 +103,7 @@ impl Shares {
             lease_lost_ns: None,
             is_cut_off: false,
             announcement: Announcement::Due,
+            bandwidth: BandwidthRows::default(),
             out: VecDeque::new(),
         }
     }
@@ -234,6 +238,10 @@ impl Shares {
         if is_new {
             self.table = Arc::downgrade(table);
             self.next_search = Some(self.ticks + TICKS_PER_ROUND);
+            self.bandwidth.configure(table.trunks(), log);
+        }
+        for reservation in self.bandwidth.tick(self.ticks, log) {
+            self.out.push_back(Output::Reserve { id: WriteId(Writer::Nobody), reservation });
         }
         for gate in gates {
             self.watch(gate, now_ns, table, log);

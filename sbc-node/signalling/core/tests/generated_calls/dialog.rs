@@ -6,6 +6,7 @@ use std::rc::Rc;
 use crate::fault::{Checked, ensure, fail};
 use crate::message::Message;
 use crate::node;
+use crate::preconditions;
 use crate::script::{Change, Feature, Party, Twist};
 use crate::session::Session;
 use crate::session_timer::SessionTimer;
@@ -89,6 +90,9 @@ pub(crate) struct Dialog {
     pub(crate) status: Option<u16>,
     /// The URI by which the SBC has last named the other party.
     pub(crate) partner: String,
+    /// The times at which the peer has got its resources as a caller, and has begun to ring as a callee.
+    pub(crate) reserved_at: Option<u64>,
+    pub(crate) rang_at: Option<u64>,
 }
 
 impl Dialog {
@@ -131,6 +135,8 @@ impl Dialog {
             twist: None,
             status: None,
             partner: String::new(),
+            reserved_at: None,
+            rang_at: None,
         }
     }
 
@@ -211,6 +217,9 @@ impl Dialog {
             invite.add("Replaces", replaces);
         }
         let is_late = self.party.has(Feature::LateOffer);
+        if !is_late && replaces.is_none() {
+            preconditions::demand(&self.party, &mut self.session, &mut invite);
+        }
         invite.with_sdp((!is_late).then(|| self.session.offer(Change::AllCodecs)))
     }
 
@@ -271,6 +280,9 @@ impl Dialog {
             sdp = Some(self.session.offer(change));
         }
         txn.request(prack.with_sdp(sdp));
+        if response.sdp().is_some() && has_offer {
+            preconditions::check_answer(&self.session, invite, response)?;
+        }
         if is_declined {
             txn.request(invite.sibling("CANCEL", invite.value("To")));
         }
@@ -308,6 +320,11 @@ impl Dialog {
             // The peer cancels a call without media, which may end its PRACK.
             (Some(487), _) if self.session.streams().next().is_none() => {}
             (_, _) => fail!("a PRACK is refused", "{}", response.title()),
+        }
+        let is_acknowledged = response.status() == Some(200) && self.state == State::Early;
+        if is_acknowledged && preconditions::reserve(&mut self.session) {
+            self.reserved_at = Some(txn.now);
+            self.intend(txn.now, Change::NewVersion, true);
         }
         Ok(())
     }
@@ -381,7 +398,13 @@ impl Dialog {
         self.local_uri = invite.uri_of("To").unwrap_or_default().to_owned();
         self.remote_seq = invite.seq();
         self.learn(invite);
-        let mut answer = match self.negotiate(invite)? {
+        let negotiated = match preconditions::refusal(&self.party, &mut self.session, invite)? {
+            Some((status, header)) => {
+                Err(self.response(invite, status).with(header, "precondition"))
+            }
+            None => self.negotiate(invite)?,
+        };
+        let mut answer = match negotiated {
             Ok(answer) => answer,
             Err(refusal) => {
                 txn.respond(refusal);
@@ -392,6 +415,7 @@ impl Dialog {
         let has_100rel = self.party.has_any(&[Feature::Supports100rel, Feature::Requires100rel]);
         ensure!(has_100rel || !invite.lists("Require", "100rel"), "the SBC requires 100rel");
         let is_reliable = has_100rel && invite.supports("100rel");
+        self.rang_at = self.session.qos.is_none().then_some(txn.now);
         let mut sdp = answer.clone().filter(|_| self.party.has(Feature::EarlyMedia));
         if is_reliable && answer.is_none() {
             // RFC 3262 §5: the first reliable response has the offer.
@@ -682,7 +706,8 @@ impl Dialog {
 
     fn ringing_ends_at(&self) -> Option<u64> {
         let ringing = self.ringing.as_ref()?;
-        (!ringing.awaits_prack && self.intents.is_empty()).then_some(ringing.ends_at)
+        let is_ready = self.session.qos.is_none_or(|qos| qos.remote);
+        (!ringing.awaits_prack && self.intents.is_empty() && is_ready).then_some(ringing.ends_at)
     }
 
     pub(crate) fn deadline(&self) -> Option<u64> {

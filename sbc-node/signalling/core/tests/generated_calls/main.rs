@@ -5,7 +5,7 @@
 //! | `script.rs` | the parties and steps of a call: generated, and shrunk if it fails |
 //! | `play.rs` | plays each step, and knows whether it must succeed |
 //! | `world.rs`, `node.rs` | the core with its configuration, the network and the clock |
-//! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs` | a model peer |
+//! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs`, `preconditions.rs` | a model peer |
 //! | `bot.rs`, `bot_steps.rs` | the gateway to bots as a party, and the steps of its calls |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
@@ -30,6 +30,7 @@ mod monitor;
 mod node;
 mod peer;
 mod play;
+mod preconditions;
 mod relay;
 mod reported;
 mod script;
@@ -56,6 +57,7 @@ const SEEDS: u64 = 1_300;
 const CRASH_SEEDS: u64 = 400;
 
 const BOT_SEEDS: u64 = 200;
+const INTERCONNECT_SEEDS: u64 = 400;
 
 type Generator = fn(u64) -> Script;
 
@@ -175,6 +177,19 @@ fn generated_calls_with_a_bot_keep_the_rules_and_its_connection() {
     let missing = actions.filter(|it| !coverage.has(*it) && *it != Action::Invite(Change::Fax));
     let missing = Vec::from_iter(missing);
     assert!(seeds < BOT_SEEDS || missing.is_empty(), "these have never succeeded: {missing:?}");
+}
+
+#[test]
+fn generated_calls_with_preconditions_and_direct_media_keep_the_rules() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(Script::with_interconnect, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(INTERCONNECT_SEEDS);
+    let coverage = play_all(Script::with_interconnect, seeds);
+    for kind in ["420 to the SBC", "421 to the SBC", "steps with direct media"] {
+        assert!(seeds < INTERCONNECT_SEEDS || coverage.count(kind) >= 20, "too few of {kind}");
+    }
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

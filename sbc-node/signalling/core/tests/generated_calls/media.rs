@@ -40,6 +40,20 @@ impl World {
         }
     }
 
+    /// The relay's port for a stream. With direct media, that is the one between the same two peers.
+    fn relay_port(&self, stream: Agreed<'_>) -> Option<(Place, &sbc_core::media::fake::Port)> {
+        self.relay.find(stream.sbc.address).or_else(|| {
+            let peer_at = |place| self.relay.port(place)?.remote?.rtp;
+            let sessions = self.relay.sessions.iter();
+            let mut places = sessions.flat_map(|(id, all)| all.keys().map(|at| (*id, at.0, at.1)));
+            let place = places.find(|&(id, index, side)| {
+                peer_at((id, index, side)) == Some(stream.own.address)
+                    && peer_at((id, index, side.other())) == Some(stream.sbc.address)
+            })?;
+            Some((place, self.relay.port(place)?))
+        })
+    }
+
     pub(crate) fn holds(&self, leg: Leg) -> bool {
         !self.is_bot(leg) && self.dialog(leg).session.holds()
     }
@@ -125,7 +139,7 @@ impl Media {
         stream: Agreed<'a>,
     ) -> Checked<End<'a>> {
         let who = name(leg.party);
-        let Some((place, port)) = world.relay.find(stream.sbc.address) else {
+        let Some((place, port)) = world.relay_port(stream) else {
             fail!(
                 "the SBC's SDP names a port that the relay lacks",
                 "{who}: {}",
@@ -192,6 +206,21 @@ impl Media {
             self.check_copies(world, &from, is_recorded && arrives)?;
         }
         self.check_video(world, legs)
+    }
+
+    /// Whether the peers send to each other. The relay must then have nothing to do for them, so that the
+    /// other checks hold without it.
+    pub(crate) fn check_direct(&self, world: &World, legs: [Leg; 2]) -> Checked<bool> {
+        let ends = [self.main_end(world, legs[0])?, self.main_end(world, legs[1])?];
+        let direct = ends.each_ref().map(|end| world.relay.find(end.stream.sbc.address).is_none());
+        ensure!(direct[0] == direct[1], "only one peer sends to the relay");
+        for end in ends.iter().filter(|_| direct[0]) {
+            ensure!(end.party.has(Feature::TrunkDirectMedia), "media leaves its zone");
+            let needs_relay = |service| !matches!(service, "T.38" | "end-to-end SRTP");
+            let service = end.services().find(|service| needs_relay(*service));
+            ensure!(service.is_none(), "direct media misses a service", "{service:?}");
+        }
+        Ok(direct[0])
     }
 
     /// The relay must join the two video streams, if both legs have one.
@@ -288,10 +317,15 @@ impl Media {
 /// A peer gets its audio from the port in the SBC's SDP, and from no other one.
 pub(crate) fn check_sources(world: &World, leg: Leg) -> Checked {
     let Some(audio) = world.stream(leg, Kind::Audio) else { return Ok(()) };
+    let own = world.relay_port(audio).and_then(|(_, port)| port.local);
+    // In the middle of a transfer, direct media still names the transferor.
+    if own.is_none() && world.peers[leg.party].party.has(Feature::TrunkDirectMedia) {
+        return Ok(());
+    }
     for port in world.relay.sessions.values().flat_map(BTreeMap::values) {
         let sends_there =
             port.remote.is_some_and(|r| r.receives && r.rtp == Some(audio.own.address));
-        let is_other = port.local.is_some_and(|local| local.rtp != audio.sbc.address);
+        let is_other = port.local.is_some() && port.local != own;
         ensure!(
             !(sends_there && is_other),
             "a peer gets audio from two ports",

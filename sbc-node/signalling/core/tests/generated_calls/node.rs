@@ -157,6 +157,13 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
                 trunk.session_timer.min_se = Duration::from_secs(LONG_INTERVAL_S.into());
                 trunk.session_timer.expires = trunk.session_timer.min_se;
             }
+            Feature::TrunkKnowsPreconditions if party.has_preconditions() => {
+                trunk.preconditions = sbc_core::routing::PreconditionMode::Always;
+            }
+            Feature::TrunkKnowsPreconditions => {
+                trunk.preconditions = sbc_core::routing::PreconditionMode::Never;
+            }
+            Feature::TrunkDirectMedia => trunk.direct_media.zone = Some("zone".into()),
             // The other features are those of the peer.
             _ => {}
         }

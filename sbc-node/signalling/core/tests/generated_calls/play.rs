@@ -218,6 +218,9 @@ impl Stage {
             self.media.shake_hands(&mut self.world, leg)?;
         }
         self.media.check_call(&self.world, legs, self.is_recorded)?;
+        if self.media.check_direct(&self.world, legs)? {
+            *self.world.traffic.entry("steps with direct media".into()).or_default() += 1;
+        }
         for leg in legs {
             let end = self.media.main_end(&self.world, leg)?;
             played.parties.push(leg.party);
@@ -338,6 +341,7 @@ impl Stage {
         }
         self.world.settle()?;
         self.world.peers[1].reaction = Reaction::Answers;
+        crate::preconditions::check_alerting(&self.world.peers[0], &self.world.peers[callee])?;
         let Some(legs) = self.answered(0, None).zip(self.answered(callee, None)) else {
             let must = self.must_connect(0, 1) && self.must_connect(0, callee);
             let status = self.world.peers[0].dialogs[invite].status;

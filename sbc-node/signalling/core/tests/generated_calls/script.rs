@@ -75,6 +75,10 @@ pub(crate) enum Feature {
     OnlyListens,
     /// Answers each offer inside a dialog with another media port.
     NewPorts,
+    /// Has preconditions (RFC 3312). As a caller it needs an UPDATE to report its reservation.
+    Preconditions,
+    /// Puts them into Require, and answers 421 to an offer without them.
+    RequiresPreconditions,
     /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
     Registers,
     /// Is the gateway to a voice bot, whose one codec selects the protocol.
@@ -100,6 +104,10 @@ pub(crate) enum Feature {
     TrunkAcceptsTimer,
     /// The SBC answers 422 to the peer's session interval.
     TrunkLongInterval,
+    /// `preconditions` says whether the peer has them.
+    TrunkKnowsPreconditions,
+    /// The trunk is in the one zone of `direct-media`.
+    TrunkDirectMedia,
 }
 
 use Feature::*;
@@ -170,6 +178,11 @@ impl Party {
 
     pub(crate) fn has_any(&self, features: &[Feature]) -> bool {
         features.iter().any(|feature| self.has(*feature))
+    }
+
+    /// They need the other two extensions (RFC 3312 §11).
+    pub(crate) fn has_preconditions(&self) -> bool {
+        [Preconditions, Supports100rel, Update, EarlyMedia].iter().all(|it| self.has(*it))
     }
 
     pub(crate) fn has_video(&self) -> bool {
@@ -479,6 +492,29 @@ impl Script {
         }
         steps.push(Step::generate(rng, &[(Action::HangUp, 1)]));
         let script = Script { parties, steps };
+        if seed.is_multiple_of(3) { script.crashing(seed) } else { script }
+    }
+
+    /// The script of a seed among mobile networks and the trunks of one zone. Every third one has crashes.
+    pub(crate) fn with_interconnect(seed: u64) -> Script {
+        let mut script = Script::generate(seed);
+        let rng = &mut StdRng::seed_from_u64(seed.rotate_left(16));
+        let has_zone = rng.random_ratio(1, 2);
+        for party in &mut script.parties[..RECORDER] {
+            if rng.random_ratio(1, 2) {
+                party.add(&[Preconditions, Supports100rel, Update, EarlyMedia]);
+                party.features.extend(draw(rng, &[(RequiresPreconditions, 60)], 100));
+            }
+            party.features.extend(draw(rng, &[(TrunkKnowsPreconditions, 30)], 100));
+            if has_zone {
+                // Most trunks have a service that needs the relay, so few calls would leave it.
+                if rng.random_ratio(4, 5) {
+                    let stays = |f: &Feature| matches!(f, TrunkPassesRefer | TrunkEarlyOffer);
+                    party.features.retain(|f| *f < TrunkSecurity || stays(f));
+                }
+                party.add(&[TrunkDirectMedia]);
+            }
+        }
         if seed.is_multiple_of(3) { script.crashing(seed) } else { script }
     }
 

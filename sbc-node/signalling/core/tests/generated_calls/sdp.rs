@@ -111,6 +111,14 @@ pub(crate) struct Stream {
     pub(crate) setup: Option<String>,
     /// `a=tls-id` and `a=ice-ufrag`: a change of either allows a new DTLS handshake.
     pub(crate) association: String,
+    pub(crate) qos: Option<Qos>,
+}
+
+/// The ends that have their resources, as the writer of an SDP knows them (RFC 3312 §5.1.1).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Qos {
+    pub(crate) local: bool,
+    pub(crate) remote: bool,
 }
 
 impl Stream {
@@ -126,6 +134,7 @@ impl Stream {
             fingerprint: None,
             setup: None,
             association: String::new(),
+            qos: None,
         }
     }
 
@@ -166,6 +175,11 @@ impl Stream {
                 self.cryptos.push(Crypto { tag, key: Key { suite, text } });
             }
             "fingerprint" => self.fingerprint = Some(value.to_owned()),
+            "curr" => {
+                let qos = self.qos.get_or_insert_default();
+                qos.local |= value == "qos local sendrecv";
+                qos.remote |= value == "qos remote sendrecv";
+            }
             "setup" => self.setup = Some(value.to_owned()),
             "tls-id" | "ice-ufrag" => self.association.push_str(value),
             _ => {}
@@ -241,6 +255,12 @@ impl Stream {
         }
         if let (Some(fingerprint), Some(setup)) = (&self.fingerprint, &self.setup) {
             write!(out, "a=fingerprint:{fingerprint}\r\na=setup:{setup}\r\na=rtcp-mux\r\n")?;
+        }
+        if let Some(Qos { local, remote }) = self.qos {
+            for (end, is_reserved) in [("local", local), ("remote", remote)] {
+                let way = if is_reserved { "sendrecv" } else { "none" };
+                write!(out, "a=curr:qos {end} {way}\r\na=des:qos mandatory {end} sendrecv\r\n")?;
+            }
         }
         write!(out, "a={}\r\n", self.direction())
     }

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha512};
 
 use crate::fault::{Checked, ensure, fail};
 use crate::script::{Change, Feature, Party};
-use crate::sdp::{Codec, Crypto, Format, Key, Kind, Sdp, Stream};
+use crate::sdp::{Codec, Crypto, Format, Key, Kind, Qos, Sdp, Stream};
 
 /// The certificate of every peer with DTLS.
 pub(crate) const CERTIFICATE: &[u8] = b"a peer's certificate";
@@ -154,6 +154,8 @@ pub(crate) struct Session {
     unreplicated: Vec<(usize, Format)>,
     /// The number of times that the peer has answered an offer of the formats in force with other ones.
     pub(crate) turns: usize,
+    /// The status for the next SDP, if the session has preconditions.
+    pub(crate) qos: Option<Qos>,
 }
 
 impl Session {
@@ -177,6 +179,7 @@ impl Session {
             unreplicated: Vec::new(),
             shown: Vec::new(),
             turns: 0,
+            qos: None,
         }
     }
 
@@ -205,6 +208,11 @@ impl Session {
         let used = self.stream(Kind::Audio).map(Agreed::codecs).unwrap_or_default();
         let offer = Sdp::read(text)?;
         Ok(offer.streams.iter().any(|stream| used.iter().any(|codec| stream.has(*codec))))
+    }
+
+    /// The status of the preconditions in the SBC's SDP in force.
+    pub(crate) fn qos_of_sbc(&self) -> Option<Qos> {
+        self.streams().find_map(|stream| stream.sbc.qos)
     }
 
     pub(crate) fn has_open_offer(&self) -> bool {
@@ -369,7 +377,8 @@ impl Session {
     }
 
     /// §8: the version rises by one with each change.
-    fn next_sdp(&mut self, streams: Vec<Stream>, is_new: bool) -> Sdp {
+    fn next_sdp(&mut self, mut streams: Vec<Stream>, is_new: bool) -> Sdp {
+        streams.iter_mut().filter(|s| s.is_active()).for_each(|stream| stream.qos = self.qos);
         let version = match &self.last_sent {
             Some(last) => last.version + u64::from(is_new || last.streams != streams),
             None => 1,
@@ -408,6 +417,9 @@ impl Session {
         ensure!(offer.streams.iter().any(Stream::is_active), "an offer has no stream");
         self.check_numbers(&offer)?;
         self.renew_numbers(&offer);
+        if let Some(qos) = &mut self.qos {
+            qos.remote |= offer.streams.iter().filter_map(|s| s.qos).all(|theirs| theirs.local);
+        }
         let key_number = self.key_number;
         self.key_number += u32::from(self.party.has(Feature::NewKeys));
         let wishes = self.wishes;

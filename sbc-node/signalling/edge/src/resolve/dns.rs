@@ -233,6 +233,7 @@ impl Search<'_> {
                     Transport::Tls => "_sips._tcp",
                     Transport::Ws => "_sip._ws",
                     Transport::Wss => "_sips._ws",
+                    Transport::Sctp => "_sip._sctp",
                 };
                 let name = absolute(&format!("{prefix}.{host}"))?;
                 Some(Service { rank, transport, name })
@@ -348,7 +349,11 @@ impl Search<'_> {
 
 /// §4.1: our order of transports for a domain without NAPTR records.
 fn preferred(sips: bool) -> Vec<Transport> {
-    if sips { vec![Transport::Tls] } else { vec![Transport::Udp, Transport::Tcp, Transport::Tls] }
+    if sips {
+        vec![Transport::Tls]
+    } else {
+        vec![Transport::Udp, Transport::Tcp, Transport::Tls, Transport::Sctp]
+    }
 }
 
 /// The transport of a NAPTR service field (RFC 3263 §4.1, RFC 7118 §8).
@@ -358,6 +363,7 @@ fn naptr_transport(service: &[u8], sips: bool) -> Option<Transport> {
         b"SIP+D2U" => Transport::Udp,
         b"SIP+D2T" => Transport::Tcp,
         b"SIPS+D2T" => Transport::Tls,
+        b"SIP+D2S" => Transport::Sctp,
         b"SIP+D2W" => Transport::Ws,
         b"SIPS+D2W" => Transport::Wss,
         _ => return None,

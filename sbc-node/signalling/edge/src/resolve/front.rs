@@ -221,7 +221,7 @@ pub(super) fn default_transport(sips: bool, usable: Usable) -> Transport {
     if sips {
         return Transport::Tls;
     }
-    [Transport::Udp, Transport::Tcp, Transport::Tls]
+    [Transport::Udp, Transport::Tcp, Transport::Tls, Transport::Sctp]
         .into_iter()
         .find(|t| usable.has_transport(*t))
         .unwrap_or(Transport::Udp)

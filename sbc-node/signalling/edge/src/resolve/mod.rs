@@ -58,6 +58,7 @@ impl Usable {
             Transport::Tls => 2,
             Transport::Ws => 3,
             Transport::Wss => 4,
+            Transport::Sctp => 5,
         };
         1 << (transport * 2 + u16::from(ipv4))
     }

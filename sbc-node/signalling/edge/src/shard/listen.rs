@@ -44,6 +44,10 @@ pub fn open(
         transport @ (Transport::Tcp | Transport::Tls | Transport::Ws | Transport::Wss) => {
             OpenedSocket::Stream(transport, sockopt::tcp_listener(local, settings)?)
         }
+        Transport::Sctp => OpenedSocket::Stream(
+            Transport::Sctp,
+            transport::sctp::listener(interface, local, settings)?,
+        ),
     };
     Ok(Opened { interface, socket })
 }

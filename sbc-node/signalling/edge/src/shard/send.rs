@@ -139,7 +139,7 @@ impl<M: Machine> Shard<M> {
                 let flow = Flow { interface, transport: Transport::Udp, local, remote, conn: None };
                 self.send_datagram(flow, data, token, now)
             }
-            Transport::Tcp | Transport::Tls => {
+            Transport::Tcp | Transport::Tls | Transport::Sctp => {
                 let domain = self.front.domain(target.domain);
                 let from = self.interfaces.iter().find(|i| i.id == interface);
                 let from = from.ok_or(SendError::Unreachable)?;

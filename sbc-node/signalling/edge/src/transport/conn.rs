@@ -45,7 +45,7 @@ impl Serves {
     pub(super) fn with(self, transport: Transport) -> Serves {
         match transport {
             Transport::Ws | Transport::Wss => Serves { web: Some(transport), ..self },
-            Transport::Udp | Transport::Tcp | Transport::Tls => {
+            Transport::Udp | Transport::Tcp | Transport::Tls | Transport::Sctp => {
                 Serves { sip: Some(transport), ..self }
             }
         }
@@ -432,6 +432,10 @@ impl Conn {
                 *slot = IoSlice::new(data.get(skip..).unwrap_or_default());
                 skip = 0;
                 filled += 1;
+            }
+            // RFC 4168 §5: each write is one SCTP message, which must hold one SIP message.
+            if self.flow.transport == Transport::Sctp {
+                filled = filled.min(1);
             }
             match self.socket.write_vectored(slices.get(..filled).unwrap_or_default()) {
                 Ok(count) => self.advance(count, stats),

@@ -20,6 +20,8 @@ pub struct ConnectionPolicy {
     /// Load balancers whose connections begin with a PROXY protocol v2 header.
     pub proxies: Vec<Cidr>,
     pub web: Arc<Rules>,
+    /// Further addresses of its SCTP associations.
+    pub sctp_addresses: Vec<IpAddr>,
 }
 
 impl ConnectionPolicy {

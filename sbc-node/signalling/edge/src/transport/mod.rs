@@ -12,6 +12,7 @@ pub mod peer_certificates;
 pub mod proxy;
 pub mod remote_flow;
 pub mod revocation;
+pub mod sctp;
 pub mod shared;
 pub mod sockopt;
 pub mod sources;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
+use sbc_core::net::Transport;
 use socket2::{Domain, Protocol, SockAddr, Socket, TcpKeepalive, Type};
 
 use super::Settings;
@@ -64,7 +65,7 @@ pub fn tcp_listener(local: SocketAddr, settings: &Settings) -> io::Result<Socket
 }
 
 /// Lets a node listen on a floating address before it has the address.
-fn free_bind(socket: &Socket, local: SocketAddr, settings: &Settings) -> io::Result<()> {
+pub(super) fn free_bind(socket: &Socket, local: SocketAddr, settings: &Settings) -> io::Result<()> {
     match (settings.free_bind, local) {
         (false, _) => Ok(()),
         (true, SocketAddr::V4(_)) => socket.set_freebind_v4(true),
@@ -77,17 +78,22 @@ fn free_bind(socket: &Socket, local: SocketAddr, settings: &Settings) -> io::Res
 ///
 /// # Errors
 /// If the address cannot be bound exclusively.
-pub fn probe(local: SocketAddr, datagram: bool, settings: &Settings) -> io::Result<()> {
-    let (kind, protocol) = match datagram {
-        true => (Type::DGRAM, Protocol::UDP),
-        false => (Type::STREAM, Protocol::TCP),
-    };
-    let socket = Socket::new(Domain::for_address(local), kind, Some(protocol))?;
+pub fn probe(local: SocketAddr, transport: Transport, settings: &Settings) -> io::Result<()> {
+    let domain = Domain::for_address(local);
+    let socket = match transport {
+        Transport::Udp => Socket::new(domain, Type::DGRAM, Some(Protocol::UDP)),
+        Transport::Sctp => {
+            Socket::new(domain, Type::STREAM, Some(Protocol::SCTP)).map_err(without_sctp)
+        }
+        Transport::Tcp | Transport::Tls | Transport::Ws | Transport::Wss => {
+            Socket::new(domain, Type::STREAM, Some(Protocol::TCP))
+        }
+    }?;
     if local.is_ipv6() {
         socket.set_only_v6(true)?;
     }
     // Ignore connections of an earlier run in TIME_WAIT.
-    socket.set_reuse_address(!datagram)?;
+    socket.set_reuse_address(transport.is_reliable())?;
     free_bind(&socket, local, settings)?;
     socket.bind(&SockAddr::from(local))
 }
@@ -111,6 +117,20 @@ pub fn tcp_connect(
     from.set_port(0);
     free_bind(&socket, local, settings)?;
     socket.bind(&SockAddr::from(from))?;
+    begin_connecting(socket, remote)
+}
+
+/// Names the cause if a socket for SCTP cannot be made.
+pub(super) fn without_sctp(error: io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(libc::EPROTONOSUPPORT | libc::ESOCKTNOSUPPORT) => {
+            io::Error::other("this kernel has no SCTP: load it with `modprobe sctp`")
+        }
+        Some(_) | None => error,
+    }
+}
+
+pub(super) fn begin_connecting(socket: Socket, remote: SocketAddr) -> io::Result<Socket> {
     match socket.connect(&SockAddr::from(remote)) {
         Ok(()) => Ok(socket),
         Err(e) if e.raw_os_error() == Some(libc::EINPROGRESS) => Ok(socket),
@@ -119,8 +139,12 @@ pub fn tcp_connect(
 }
 
 /// Sets the options of an accepted connection, which inherits the DSCP from its listener.
-pub fn tcp_accepted(socket: &Socket, settings: &Settings) -> io::Result<()> {
+pub fn accepted(socket: &Socket, transport: Transport, settings: &Settings) -> io::Result<()> {
     socket.set_nonblocking(true)?;
+    // An association has the options of its listener.
+    if transport == Transport::Sctp {
+        return Ok(());
+    }
     socket.set_tcp_nodelay(true)?;
     keepalive(socket, settings)
 }
@@ -133,7 +157,7 @@ fn keepalive(socket: &Socket, settings: &Settings) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)
 }
 
-fn common(socket: &Socket, local: SocketAddr, settings: &Settings) -> io::Result<()> {
+pub(super) fn common(socket: &Socket, local: SocketAddr, settings: &Settings) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     socket.set_reuse_port(true)?;
     if local.is_ipv6() {
@@ -142,7 +166,7 @@ fn common(socket: &Socket, local: SocketAddr, settings: &Settings) -> io::Result
     dscp(socket, local, settings.dscp)
 }
 
-fn dscp(socket: &Socket, local: SocketAddr, dscp: u8) -> io::Result<()> {
+pub(super) fn dscp(socket: &Socket, local: SocketAddr, dscp: u8) -> io::Result<()> {
     let tos = i32::from(dscp & 0x3f) << 2;
     let fd = socket.as_raw_fd();
     if local.is_ipv4() {
@@ -162,8 +186,12 @@ fn buffer(fd: RawFd, force: i32, plain: i32, bytes: usize) -> io::Result<()> {
 }
 
 fn set(fd: RawFd, level: i32, name: i32, value: i32) -> io::Result<()> {
-    let length = libc::socklen_t::try_from(size_of::<i32>()).unwrap_or(4);
+    set_bytes(fd, level, name, &value.to_ne_bytes())
+}
+
+pub(super) fn set_bytes(fd: RawFd, level: i32, name: i32, value: &[u8]) -> io::Result<()> {
+    let length = libc::socklen_t::try_from(value.len()).map_err(io::Error::other)?;
     // SAFETY: `value` outlives the call and `length` is its size; the kernel only reads it.
-    let done = unsafe { libc::setsockopt(fd, level, name, (&raw const value).cast(), length) };
+    let done = unsafe { libc::setsockopt(fd, level, name, value.as_ptr().cast(), length) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

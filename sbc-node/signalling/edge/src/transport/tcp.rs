@@ -187,7 +187,7 @@ impl Tcp {
         }
         let remote = to.target.addr;
         let tls = match to.target.transport {
-            Transport::Tcp => None,
+            Transport::Tcp | Transport::Sctp => None,
             Transport::Tls => {
                 const NO_TLS: SendError = SendError::Tls(TlsFault::NotConfigured);
                 let policy = self.settings.policies.of(to.interface).ok_or(NO_TLS)?;
@@ -200,7 +200,12 @@ impl Tcp {
             // WebSocket clients connect to us and do not listen (RFC 7118 §5).
             Transport::Udp | Transport::Ws | Transport::Wss => return Err(SendError::Unreachable),
         };
-        let socket = sockopt::tcp_connect(to.local, remote, &self.settings).map_err(|e| {
+        let socket = if to.target.transport == Transport::Sctp {
+            super::sctp::connect(to.interface, to.local, remote, &self.settings)
+        } else {
+            sockopt::tcp_connect(to.local, remote, &self.settings)
+        };
+        let socket = socket.map_err(|e| {
             stats.connect_failures.add(1);
             send_error(e.raw_os_error().unwrap_or(0))
         })?;

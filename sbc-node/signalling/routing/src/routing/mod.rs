@@ -10,6 +10,7 @@
 mod addresses;
 mod admission;
 mod audio;
+mod bandwidth;
 mod callers;
 mod destination;
 mod explain;
@@ -61,6 +62,7 @@ pub use admission::Gate;
 use admission::Pass;
 pub use admission::{CallLimits, Permit};
 pub use audio::{Announcements, AudioPolicy, DtmfMode, FaxMode};
+pub use bandwidth::{Bandwidth, BandwidthUse};
 pub use callers::{CallerLimit, CallerStatus, CallsBy};
 pub use destination::Destination;
 pub use explain::Explanation;
@@ -72,8 +74,9 @@ pub use list::{ListError, Listed, TargetList};
 pub use number::{Field, Numbers, Translation, is_emergency_service};
 pub use number::{apply as translate_number, is_service};
 pub use policy::{
-    CodecPolicy, Credential, Diversions, FailoverPolicy, HeaderPolicy, Hold, MediaSecurity,
-    Redirects, SessionTimerMode, SessionTimerPolicy, Transfers, is_listed,
+    CodecPolicy, Credential, DirectMedia, Diversions, FailoverPolicy, HeaderPolicy, Hold,
+    MediaSecurity, PreconditionMode, Redirects, SessionTimerMode, SessionTimerPolicy, Transfers,
+    is_listed,
 };
 pub use prefix::{
     ANY_PREFIX, MAX_PREFIX_LEN, PrefixEntry, PrefixError, PrefixErrorReason, PrefixTable,

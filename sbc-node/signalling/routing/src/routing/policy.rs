@@ -200,6 +200,28 @@ pub enum Hold {
     Inactive,
 }
 
+/// The calls of a trunk whose media need not pass the SBC.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DirectMedia {
+    /// Those with peers of trunks that have the same zone.
+    pub zone: Option<std::sync::Arc<str>>,
+    /// Those between two phones behind one NAT.
+    pub is_for_one_nat: bool,
+}
+
+/// The use of preconditions (RFC 3312) in calls to a trunk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PreconditionMode {
+    /// It gets those of the caller. Its 420 or 421 chooses one of the other modes for that call.
+    #[default]
+    Pass,
+    /// It gets none, and is called only once those of the caller are met.
+    Never,
+    /// It gets those of the caller, or else the SBC's own.
+    Always,
+}
+
 /// The treatment of a REFER (RFC 3515) from a trunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -14,7 +14,7 @@ mod select;
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use hashbrown::{HashMap, HashSet};
@@ -374,9 +374,8 @@ impl Table {
         }
         let state = old.map_or_else(
             || {
-                let enabled = AtomicBool::new(config.enabled);
                 let gate = Gate::shared(LimitKey::Trunk(config.name.clone()), &self.sharing);
-                Arc::new(TrunkState { enabled, gate, quality: Default::default() })
+                Arc::new(TrunkState::new(config.enabled, gate))
             },
             |old| old.state.clone(),
         );

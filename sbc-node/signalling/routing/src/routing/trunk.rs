@@ -12,11 +12,12 @@ use sbc_base::cidr::Cidr;
 
 use super::admission::{CallLimits, Gate};
 use super::audio::{AudioPolicy, DtmfMode};
+use super::bandwidth::Bandwidth;
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
 use super::policy::{
-    CodecPolicy, Credential, Diversions, FailoverPolicy, HeaderPolicy, Hold, MediaSecurity,
-    Redirects, SessionTimerPolicy, Transfers,
+    CodecPolicy, Credential, DirectMedia, Diversions, FailoverPolicy, HeaderPolicy, Hold,
+    MediaSecurity, PreconditionMode, Redirects, SessionTimerPolicy, Transfers,
 };
 use super::quality::Quality;
 use super::rates::{Deck, Price};
@@ -96,6 +97,8 @@ pub struct TrunkConfig {
     pub enabled: bool,
     pub probe: Option<ProbePolicy>,
     pub limits: CallLimits,
+    /// The limit for the media of all its calls, in each direction.
+    pub max_kbps: Option<u32>,
     /// Host of R-URI and To in requests to the trunk; `None` for the peer's host.
     pub domain: Option<Arc<str>>,
     /// Host of From and identity headers in requests to the trunk; `None` for the SBC's advertised
@@ -129,6 +132,10 @@ pub struct TrunkConfig {
     pub early_offer: bool,
     /// Reliable provisional responses (RFC 3262) are offered to the trunk.
     pub rel100: bool,
+    pub preconditions: PreconditionMode,
+    pub direct_media: DirectMedia,
+    /// Its calls need credit, also those that it forwards or transfers.
+    pub is_prepaid: bool,
     pub headers: HeaderPolicy,
     /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).
     pub signed: bool,
@@ -180,6 +187,7 @@ impl TrunkConfig {
             enabled: true,
             probe: None,
             limits: CallLimits::default(),
+            max_kbps: None,
             domain: None,
             from_domain: None,
             trusted: false,
@@ -200,6 +208,9 @@ impl TrunkConfig {
             route_options: false,
             unsolicited_notify: false,
             rel100: true,
+            preconditions: PreconditionMode::default(),
+            direct_media: DirectMedia::default(),
+            is_prepaid: false,
             headers: HeaderPolicy::default(),
             signed: false,
             attestation: Attestation::Gateway,
@@ -241,6 +252,7 @@ impl TrunkConfig {
             media_security: Some(MediaSecurity::Plain),
             latch: Latch::Off,
             early_offer: true,
+            preconditions: PreconditionMode::Never,
             ..TrunkConfig::new(TrunkConfig::WAITING_ROOM, interface)
         }
     }
@@ -249,16 +261,22 @@ impl TrunkConfig {
         *self.name == *TrunkConfig::WAITING_ROOM
     }
 
-    /// Gives the trunk the peer and the media of the gateway to bots, which takes only `codec`.
-    pub fn lead_to_bot(&mut self, peer: SocketAddr, codec: AudioCodec) {
+    /// Gives the trunk a peer inside the process.
+    pub fn lead_inside(&mut self, peer: SocketAddr) {
         let host = peer.ip().to_string().into();
         self.peers = vec![Peer { host, port: Some(peer.port()), transport: Some(Transport::Udp) }];
+    }
+
+    /// Gives the trunk the peer and the media of the gateway to bots, which takes only `codec`.
+    pub fn lead_to_bot(&mut self, peer: SocketAddr, codec: AudioCodec) {
+        self.lead_inside(peer);
         self.codecs.allow = vec![codec.name().into()];
         self.audio.transcode = [codec].into_iter().collect();
         self.audio.dtmf = DtmfMode::Rfc4733;
         self.media_security = Some(MediaSecurity::Plain);
         self.latch = Latch::Off;
         self.early_offer = true;
+        self.preconditions = PreconditionMode::Never;
         if self.transfers == Transfers::Pass {
             self.transfers = Transfers::CarryOut;
         }
@@ -303,6 +321,14 @@ pub(super) struct TrunkState {
     pub(super) enabled: AtomicBool,
     pub(super) gate: Arc<Gate>,
     pub(super) quality: Quality,
+    bandwidth: Arc<Bandwidth>,
+}
+
+impl TrunkState {
+    pub(super) fn new(is_enabled: bool, gate: Arc<Gate>) -> TrunkState {
+        let enabled = AtomicBool::new(is_enabled);
+        TrunkState { enabled, gate, quality: Quality::default(), bandwidth: Arc::default() }
+    }
 }
 
 /// A trunk as `sbcctl trunks list` shows it.
@@ -320,8 +346,7 @@ impl Trunk {
     /// A stand-in with the default settings, for an adopted call whose trunk is not configured. It is
     /// in no table, and keeps the name for the CDR.
     pub fn removed(name: &str, interface: InterfaceId) -> Trunk {
-        let enabled = AtomicBool::new(true);
-        let state = TrunkState { enabled, gate: Arc::default(), quality: Quality::default() };
+        let state = TrunkState::new(true, Arc::default());
         Trunk {
             id: TrunkId(u32::MAX),
             config: TrunkConfig::new(name, interface),
@@ -382,6 +407,11 @@ impl Trunk {
     /// Calls in progress or in set-up, in both directions.
     pub fn calls(&self) -> u32 {
         self.state.gate.calls()
+    }
+
+    /// It counts only while the trunk has a limit.
+    pub fn bandwidth(&self) -> &Arc<Bandwidth> {
+        &self.state.bandwidth
     }
 
     /// Notes that a call to the trunk was answered or not.

@@ -42,7 +42,7 @@ impl Media<'_> {
 }
 
 impl Sdp<'_> {
-    /// Declines the streams that the relay cannot carry: those over TCP (MSRP, BFCP), and data
+    /// Declines the streams that the relay cannot carry: those over TCP other than MSRP, and data
     /// channels.
     pub fn decline_unrelayed(&mut self) {
         for media in &mut self.media {

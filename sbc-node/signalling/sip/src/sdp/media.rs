@@ -20,6 +20,10 @@ pub enum Protocol {
     Udptl,
     /// Other media over UDP (`udp`, `UDP/BFCP`, `UDP/DTLS/SCTP`).
     OtherUdp,
+    /// TCP/MSRP (RFC 4975).
+    Msrp,
+    /// TCP/TLS/MSRP.
+    MsrpTls,
     /// TCP and everything not known: cannot be relayed as datagrams.
     Other,
 }
@@ -37,6 +41,10 @@ impl Protocol {
             Protocol::Udptl
         } else if is("udp") || text.get(..4).is_some_and(|t| t.eq_ignore_ascii_case("UDP/")) {
             Protocol::OtherUdp
+        } else if is("TCP/MSRP") {
+            Protocol::Msrp
+        } else if is("TCP/TLS/MSRP") {
+            Protocol::MsrpTls
         } else {
             Protocol::Other
         }
@@ -45,6 +53,10 @@ impl Protocol {
     /// Whether packets are RTP, plain or not: RTCP exists and formats are payload types.
     pub fn is_rtp(self) -> bool {
         matches!(self, Protocol::Rtp | Protocol::Srtp | Protocol::DtlsSrtp)
+    }
+
+    pub fn is_msrp(self) -> bool {
+        matches!(self, Protocol::Msrp | Protocol::MsrpTls)
     }
 
     /// Whether media is encrypted end to end.

@@ -11,11 +11,14 @@
 //! The caller decides which addresses, codecs and streams are acceptable.
 
 mod address;
+mod bandwidth;
 mod codec;
 mod fit;
 mod line;
 mod media;
+mod msrp;
 mod parse;
+mod precondition;
 mod rewrite;
 mod security;
 mod session;
@@ -24,7 +27,9 @@ pub use address::{AddressClass, Connection, Origin, address_class, first_address
 pub use codec::{Codec, CodecFilter, Format};
 pub use line::Line;
 pub use media::{Direction, Media, Protocol};
+pub use msrp::MsrpEnd;
 pub use parse::{SdpError, SdpErrorKind, formats};
+pub use precondition::Preconditions;
 pub use rewrite::{Anchoring, StreamAnchor};
 pub use security::{Scheme, Security, Setup, has_keys};
 pub use session::{Sdp, Stream};

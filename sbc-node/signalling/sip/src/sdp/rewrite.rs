@@ -66,6 +66,8 @@ impl Sdp<'_> {
     /// by `c=0.0.0.0` becomes a direction attribute first.
     pub fn anchor(&mut self, anchoring: &Anchoring<'_>) {
         self.hold_by_direction();
+        let chats: Vec<_> =
+            (0..self.media.len()).filter_map(|at| Some((at, self.msrp(at)?))).collect();
         let mut suspect = false;
         self.retain(|line| keeps(line, anchoring, &mut suspect));
         if suspect {
@@ -83,6 +85,12 @@ impl Sdp<'_> {
         for index in 0..self.media.len() {
             let anchor = anchoring.streams.get(index).copied().unwrap_or(StreamAnchor::Off);
             self.anchor_stream(index, anchor, anchoring);
+        }
+        for (index, end) in chats {
+            let place = self.media.get_mut(index).zip(anchoring.streams.get(index));
+            if let Some((media, StreamAnchor::Relay { rtp, .. })) = place {
+                media.set_msrp(&end.moved_to(*rtp));
+            }
         }
         self.prune_groups();
     }

@@ -33,12 +33,16 @@ pub enum Setup {
 }
 
 impl Setup {
-    fn parse(text: &str) -> Option<Setup> {
+    /// The end that opens the connection or begins the handshake.
+    pub const ACTIVE: Setup = Setup::As(Role::Client);
+    pub const PASSIVE: Setup = Setup::As(Role::Server);
+
+    pub(super) fn parse(text: &str) -> Option<Setup> {
         let all = [Setup::ActPass, Setup::As(Role::Client), Setup::As(Role::Server)];
         all.into_iter().find(|setup| setup.as_str().eq_ignore_ascii_case(text.trim()))
     }
 
-    fn as_str(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Setup::ActPass => "actpass",
             Setup::As(Role::Client) => "active",
@@ -129,7 +133,12 @@ impl Sdp<'_> {
                 Scheme::Dtls
             }
             Protocol::Srtp => Scheme::Sdes,
-            Protocol::Rtp | Protocol::Udptl | Protocol::OtherUdp | Protocol::Other => Scheme::Plain,
+            Protocol::Rtp
+            | Protocol::Udptl
+            | Protocol::OtherUdp
+            | Protocol::Msrp
+            | Protocol::MsrpTls
+            | Protocol::Other => Scheme::Plain,
         };
         // RFC 8839 §5.4: the answerer found an address that is not a candidate, so it uses no ICE.
         let mismatch = media.attribute("ice-mismatch").is_some();

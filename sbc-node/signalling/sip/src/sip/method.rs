@@ -71,6 +71,7 @@ impl fmt::Display for Method {
 ///   cannot be parsed; two different Content-Lengths; a bad CSeq; INVITE, SUBSCRIBE or REFER
 ///   without a usable Contact; REFER without a usable Refer-To; an unreadable presence document
 /// - 401, 407: a phone must authenticate, or its credentials are wrong or stale
+/// - 402: a [prepaid call](charging.md#prepaid-calls-ro) without credit
 /// - 403: an unknown source (`unknown-source = "reject"`); an access rule, a limit or a fraud
 ///   profile; a route or prefix with `reject`; REFER from a trunk with `transfers = "refuse"`; a
 ///   phone that is not registered, uses another user's address, or registers too many contacts; a
@@ -113,7 +114,8 @@ impl fmt::Display for Method {
 /// - 488: SDP that cannot be parsed or has a forbidden address; no codec that any target allows, or
 ///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity;
 ///   `No Common Codec` if the answer has no codec of the offer; encryption that
-///   the trunk does not accept ([srtp.md](srtp.md)); only streams over TCP;
+///   the trunk does not accept ([srtp.md](srtp.md)); only streams over TCP, other than
+///   relayed MSRP; `Insufficient Bandwidth` for a re-INVITE beyond `max-kbps`;
 ///   active streams after the eighth `m=` line; a re-INVITE that would lose a running stream for
 ///   one of these reasons (the call continues)
 /// - 489: SUBSCRIBE without Event; a request to the SBC's own presence service for an event that it
@@ -126,7 +128,8 @@ impl fmt::Display for Method {
 /// - 503 with Retry-After: this node is overloaded (a table or a shard's queue is full, or no media
 ///   port is left), the caller is over its rate, the user database or the core registrar does not
 ///   answer, or the node drains or stops
-/// - 503 without Retry-After: the trunk or group that the call goes to, or the prefix that it
+/// - 503 without Retry-After: `Insufficient Bandwidth` beyond `max-kbps`; the charging system of a prepaid call does not answer;
+///   the trunk or group that the call goes to, or the prefix that it
 ///   calls, is at its limit; the caller's trunk is disabled; a call [cannot follow its
 ///   address](failover-rules.md#ringing-calls-in-a-planned-move); the name of the target does not
 ///   resolve; a [required recording](recording.md#required-recordings) cannot begin. Without
@@ -135,6 +138,7 @@ impl fmt::Display for Method {
 /// - 505: a SIP version that is not 2.0
 /// - 513: a message, its headers or its body is over the limit
 /// - 555: a REGISTER that names a push service which is not in `providers` (RFC 8599)
+/// - 580: a caller whose [preconditions](mobile.md#preconditions) are not met in time, or cannot be
 /// - 603: a script or an application rejects a request without giving a status
 pub fn reason_phrase(status: u16) -> &'static str {
     match status {

@@ -64,6 +64,11 @@ fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static st
             format!("After {lasted}, the call reached the longest time that is allowed."),
             "`max-duration` of its trunks sets it, unless a script or an application has set another.",
         ),
+        EndCause::NoCredit => (
+            "The call is prepaid, and the charging system gave it no credit, or no more."
+                .to_owned(),
+            "Look at the account there. `sbcctl status` shows a charging system that does not answer.",
+        ),
         EndCause::NoAgent => (
             format!("After {lasted}, no agent had taken the call, and it had to leave its queue."),
             "`sbcctl queues agents` shows who is logged in. `fallback` of the queue sends such callers on.",

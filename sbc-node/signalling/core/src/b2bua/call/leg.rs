@@ -26,6 +26,30 @@ pub(crate) struct Peer {
     pub(crate) record_aware: bool,
     /// The peer accepts another From in our requests (RFC 4916).
     pub(crate) from_change: bool,
+    pub(crate) preconditions: PeerPreconditions,
+}
+
+/// The knowledge of a peer's preconditions (RFC 3312).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PeerPreconditions {
+    /// Those of the other side pass as they are.
+    #[default]
+    Unknown,
+    /// The peer gets none.
+    Lacking,
+    /// The peer expects them, so the SBC writes them if the other side does not.
+    Expected,
+    /// Like `Expected`, and the peer has reserved the resources for its audio.
+    Met,
+}
+
+impl PeerPreconditions {
+    /// In the order of their numbers in [`Peer::bits`].
+    const ALL: [Self; 4] = [Self::Unknown, Self::Lacking, Self::Expected, Self::Met];
+
+    pub(crate) fn are_expected(self) -> bool {
+        matches!(self, Self::Expected | Self::Met)
+    }
 }
 
 impl Peer {
@@ -36,6 +60,7 @@ impl Peer {
             | u32::from(self.replaces) << 2
             | u32::from(self.record_aware) << 3
             | u32::from(self.from_change) << 4
+            | (self.preconditions as u32) << 5
     }
 
     pub(crate) fn from_bits(allow: u32, bits: u32) -> Self {
@@ -46,6 +71,7 @@ impl Peer {
             replaces: bits & 4 != 0,
             record_aware: bits & 8 != 0,
             from_change: bits & 16 != 0,
+            preconditions: PeerPreconditions::ALL[(bits >> 5 & 3) as usize],
         }
     }
 }

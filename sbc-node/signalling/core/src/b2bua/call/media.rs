@@ -5,6 +5,7 @@ use media_types::Tap;
 use smallvec::SmallVec;
 
 use crate::media::{Fingerprint, Local, Processing, Remote, Side, SideSpec, SrtpKeys, StreamKind};
+use crate::routing::BandwidthUse;
 use crate::sdp::StreamAnchor;
 
 /// The exchange of offer and answer that crosses between the legs.
@@ -63,6 +64,35 @@ pub(crate) struct Review {
     pub(crate) has_replaced_answer: bool,
     pub(crate) has_asked_a: bool,
     pub(crate) has_asked_b: bool,
+}
+
+/// The bandwidth that a call takes on its trunks with a limit.
+#[derive(Debug, Default)]
+pub(crate) struct CallBandwidth {
+    /// Phones that ring together share one entry, because only one of them gets the call.
+    pub(crate) uses: Vec<(Side, BandwidthUse)>,
+    /// The side whose trunk has refused the last offer.
+    pub(crate) full: Option<Side>,
+    /// The revisions of both legs' SDPs when the uses were last set from them.
+    pub(crate) basis: Option<[u32; 2]>,
+}
+
+/// The MSRP streams of a call.
+#[derive(Debug, Default)]
+pub(crate) struct MsrpState {
+    /// For the first SDP that sides A and B get.
+    pub(crate) session_ids: [Option<String>; 2],
+    /// The last orders for the relay.
+    pub(crate) orders: Vec<crate::media::MsrpStream>,
+}
+
+/// The state of direct media: see `offer_answer/direct.rs`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DirectState {
+    /// Our SDP on a leg may name the other peer in place of the relay.
+    pub(crate) is_on: bool,
+    /// The SBC's own changes of addresses since a peer has last made an offer.
+    pub(crate) changes: u8,
 }
 
 /// The facts that the relay's orders follow from, besides the services of the call.

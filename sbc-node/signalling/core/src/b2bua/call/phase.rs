@@ -123,6 +123,13 @@ impl Phase {
         setup.fork(fork).map(|fork| fork.a_tag.clone())
     }
 
+    /// Whether a request belongs to an early dialog that the caller has with the SBC alone.
+    pub(crate) fn is_own_early_dialog(&self, request: &Message) -> bool {
+        let Phase::Setup(setup) = self else { return false };
+        let tag = setup.own_dialog.as_deref().filter(|_| setup.committing().is_none());
+        tag.is_some() && tag == request.to_tag()
+    }
+
     /// The sender of the call's first INVITE or of its offer, as `side` sees it, if that keeps the
     /// side from sending another INVITE or, without `is_invite`, an UPDATE with an offer.
     pub(crate) fn open_invite(&self, side: Side, fork: u8, is_invite: bool) -> Option<OpenOffer> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::leg::Leg;
+use super::leg::{Leg, PeerPreconditions};
 use super::redirections::Search;
 use super::transfer::Referred;
 use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
@@ -173,6 +173,10 @@ pub(crate) struct Attempt {
     pub(crate) retries: Retries,
     /// See [`Leg::media_security`].
     pub(crate) media_security: Option<MediaSecurity>,
+    /// The result of a 420 or 421 of the target, which replaces the setting of its trunk.
+    pub(crate) preconditions: Option<PeerPreconditions>,
+    /// The INVITE is held back until the caller's preconditions are met.
+    pub(crate) awaits_caller: bool,
     pub(crate) timer: Option<TimerKey>,
     pub(crate) scripted: Option<Scripted>,
 }
@@ -232,12 +236,26 @@ pub(crate) struct Setup {
     /// No further early dialog may have `a_tag`: a response with it has carried an SDP, or the
     /// caller has ended its dialog.
     pub(crate) a_tag_spent: bool,
+    /// Our tag in the last early dialog in which the SBC has answered the caller's offer itself.
+    pub(crate) own_dialog: Option<Arc<str>>,
     /// The call that this one replaces (RFC 3891).
     pub(crate) replaced: Option<Replaced>,
     /// The call was requested by REFER, so no response is sent.
     pub(crate) referred: Option<Referred>,
     /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
+    /// `None` unless a party of the call is prepaid.
+    pub(crate) credit: Option<Box<CreditChecks>>,
+}
+
+/// The credit that a call has asked for.
+#[derive(Debug, Default)]
+pub(crate) struct CreditChecks {
+    /// No INVITE leaves until the last question has its answer.
+    pub(crate) is_waiting: bool,
+    pub(crate) has_asked_for_caller: bool,
+    /// The party that has forwarded the call last, and the number to which it did.
+    pub(crate) forwarding: Option<(Arc<str>, Box<str>)>,
 }
 
 /// The progress of a call towards its final response.
@@ -332,9 +350,11 @@ impl Setup {
             flow,
             a_tag,
             a_tag_spent: false,
+            own_dialog: None,
             replaced: None,
             referred: None,
             early_writes: 0,
+            credit: None,
         }
     }
 

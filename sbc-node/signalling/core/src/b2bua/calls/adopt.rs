@@ -19,6 +19,7 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{body, wire};
+use crate::b2bua::offer_answer::msrp::has_msrp;
 use crate::b2bua::restore::side::{age_step, restore_dialog, restore_transfers, restored_identity};
 use crate::b2bua::restore::{group_here, knows_our_contact, renew_sdp, restored_leg};
 use crate::b2bua::served::queues;
@@ -268,10 +269,12 @@ fn restore_media(
     let mut moved = call.media.reopen(cx, record, mode, &call.a, &call.phase, &call.facts);
     for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
         moved[slot(side)] |= mode != AdoptMode::Address || !knows_our_contact(cx, leg);
+        // A connection of MSRP has ended with the other node, also if its address has moved here.
+        moved[slot(side)] |= call.view().leg(side).is_some_and(has_msrp);
         if moved[slot(side)] {
             let streams = call.media.anchors(side);
             if let Some(leg) = call.leg_mut(side) {
-                renew_sdp(&mut leg.sdp, &streams);
+                renew_sdp(cx, &mut leg.sdp, &streams);
             }
         }
     }

@@ -68,6 +68,9 @@ impl CallTable {
                     cx.forget_ticket(Some(ticket));
                 }
             }
+            (Some(Waiter::Credit { call, is_of_caller }), Reply::Credited(result)) => {
+                self.with_dialer(cx, call, |it, cx| it.credit_answered(cx, result, is_of_caller));
+            }
             (_, _) => {}
         }
     }
@@ -183,14 +186,26 @@ impl Call {
         loop {
             let Some(mut dialer) = self.dialer() else { return };
             let next = dialer.next_leg(cx);
+            if next.as_ref().is_some_and(|(number, b)| dialer.holds_for_credit(cx, *number, b)) {
+                continue;
+            }
             for route in std::mem::take(&mut dialer.setup.search.controlled_routes) {
                 self.recordings.demand_of_route(cx, &route);
             }
-            let Some((number, mut b)) = next else { break };
+            let Some(mut caller) = self.responder() else { return };
+            let (number, mut b) = match next {
+                Some((number, b)) if caller.holds_for_caller(cx, number, &b) => continue,
+                Some(next) => next,
+                None if caller.follow_reservation(cx) => continue,
+                None => break,
+            };
             // A call that must be recorded does not ring without a recorder.
             let plan = self.with_recording(|recording, call| recording.plan(cx, call, &b));
             plan.apply_to(&mut self.media);
             let Phase::Setup(setup) = &self.phase else { return };
+            if setup.is_emergency() {
+                self.media.emergency_known();
+            }
             let offer = plan
                 .check(cx)
                 .and_then(|()| offer(cx, setup.invite(), &mut self.media, &mut self.a, &mut b));
@@ -259,7 +274,9 @@ impl Call {
                 if dialer.repeat(cx, number, message) {
                     return self.replica.outdate();
                 }
-                dialer.attempt_failed(cx, number, status, Some(message));
+                if !dialer.adapt_preconditions(cx, number, message) {
+                    dialer.attempt_failed(cx, number, status, Some(message));
+                }
             }
         }
     }

@@ -364,8 +364,8 @@ impl CallTable {
     pub(crate) fn media_timeout(&mut self, cx: &mut Cx<'_>, session: MediaId) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
         self.with(cx, key, |call, cx| {
-            // A call on hold is silent. Its session timers find out whether it is still wanted.
-            if call.media.is_held() {
+            // The session timers of such a call find out whether it is still wanted.
+            if call.media.is_held() || call.media.is_direct() {
                 return;
             }
             // The anchor reports the timeout again if no media follows the cloud's delivery.
@@ -429,6 +429,13 @@ impl CallTable {
                 if let Some(key) = self.key_of(*id) {
                     self.with(cx, key, |call, cx| hang_up(call, cx, EndCause::Operator));
                 }
+            }
+            Command::NoCredit(id) => {
+                let Some(key) = self.key_of(*id) else { return };
+                let reason = Some("SIP;cause=402;text=\"No credit\"");
+                self.with(cx, key, |call, cx| {
+                    call.end(cx, EndedBy::Sbc(EndCause::NoCredit), None, reason)
+                });
             }
             Command::HangupAll => {
                 for group in cx.env.node.groups.with_suspended() {
@@ -543,6 +550,9 @@ impl Call {
                 bye::accept(self, cx, (side, &pending), |call, cx| call.bye(cx, dialog, &pending));
             }
             Method::Prack => self.bridge().prack(cx, dialog, pending),
+            Method::Update if self.phase.is_own_early_dialog(&pending.request) => {
+                self.bridge().update_own_dialog(cx, &pending);
+            }
             Method::Options if !gone => answer_options(cx, self.view().recipient(side), &pending),
             _ if gone => self.bridge().answer(cx, side, &pending, 481, &[]),
             Method::Invite | Method::Update if may_be_stale => {

@@ -81,6 +81,9 @@ impl Call {
             self.obey(cx, orders);
         }
         self.bridge().follow_transfer(cx);
+        self.bridge().place_media_if_due(cx);
+        self.media.order_msrp(cx, &self.a, &self.phase);
+        self.media.count_bandwidth(&self.a, &self.phase);
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);

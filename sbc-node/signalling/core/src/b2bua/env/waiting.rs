@@ -106,6 +106,8 @@ pub(crate) enum Waiter {
     Contact { call: CallKey, ticket: Option<u64> },
     /// `on_failure` looks something up. With `over`, the plan's next target is tried afterwards.
     Failure { call: CallKey, ticket: u64, over: bool },
+    /// A prepaid call waits for its credit. With `is_of_caller`, the caller pays or has asked for it.
+    Credit { call: CallKey, is_of_caller: bool },
     /// Waits until the cluster has answered whether a limit has capacity.
     Admission(PendingAdmission),
     /// Waits for an external system that knows its user.
@@ -136,9 +138,10 @@ impl Waiter {
     fn waits_for(&self) -> WaitsFor {
         match self {
             Waiter::Address(_) => WaitsFor::Address,
-            Waiter::Candidate { .. } | Waiter::Contact { .. } | Waiter::Failure { .. } => {
-                WaitsFor::Service
-            }
+            Waiter::Candidate { .. }
+            | Waiter::Contact { .. }
+            | Waiter::Failure { .. }
+            | Waiter::Credit { .. } => WaitsFor::Service,
             Waiter::Admission(_) => WaitsFor::Admission,
             Waiter::User(_) | Waiter::Forwarder(..) => WaitsFor::User,
             Waiter::Dialog(_) => WaitsFor::Dialog,
@@ -165,6 +168,7 @@ impl Waiter {
             Waiter::Address(_)
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
+            | Waiter::Credit { .. }
             | Waiter::Forwarder(..)
             | Waiter::Admission(
                 PendingAdmission::Contact(_)

@@ -11,6 +11,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::in_dialog::own_offer;
+use crate::b2bua::offer_answer::release;
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::EndCause;
@@ -60,6 +61,20 @@ impl Bridge<'_> {
         }
         let refusal = self.negotiator(0).review_session(cx).err()?;
         Some(SessionFailure { cause: EndCause::Media, reason: cause(refusal.status) })
+    }
+
+    /// Begins or ends direct media, once no offer, review or transfer is under way.
+    pub(crate) fn place_media_if_due(&mut self, cx: &mut Cx<'_>) {
+        let Some(up) = self.phase.up() else { return };
+        if !release::is_concerned(self.media, self.a, &up.b) {
+            return;
+        }
+        let is_in_transfer =
+            up.transfer.is_some() || up.joining.is_some() || self.a.sdp.is_stand_in();
+        let is_busy = is_in_transfer || self.media.needs_review();
+        if !is_busy && Side::BOTH.into_iter().all(|side| self.pending_offer(side, true).is_none()) {
+            self.negotiator(0).place_media(cx);
+        }
     }
 
     /// Announces a new identity to the other side.

@@ -7,7 +7,7 @@ use crate::routing::TrunkConfig;
 use crate::sip::{HeaderName, Message};
 
 /// Option tags that we accept in Require.
-const SUPPORTED: [&str; 4] = ["100rel", "timer", "replaces", "norefersub"];
+const SUPPORTED: [&str; 5] = ["100rel", "timer", "replaces", "norefersub", "precondition"];
 
 /// Refuses unknown option tags in Require: 420 with all of them (RFC 3261 §8.2.2.3).
 pub(crate) fn require(message: &Message) -> Result<(), Refuse> {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::b2bua::call::{Leg, Peer, PeerPath, method_bit};
+use crate::b2bua::call::{Leg, Peer, PeerPath, PeerPreconditions, method_bit};
 use crate::b2bua::env::Cx;
 use crate::contract::{Destination, ResolveQuery};
 use crate::dialog::Dialog;
@@ -208,6 +208,18 @@ pub(crate) fn read_peer(message: &Message, peer: &mut Peer) {
     // A peer need not repeat this tag. Only a request with another Supported takes it back.
     let is_restated = message.is_request() && message.has(HeaderName::Supported);
     peer.from_change = says("from-change") || (peer.from_change && !is_restated);
+    let is_unknown = peer.preconditions == PeerPreconditions::Unknown;
+    if any && is_unknown && message.lists(HeaderName::Require, PRECONDITION) {
+        peer.preconditions = PeerPreconditions::Expected;
+    }
+}
+
+/// The option tag of RFC 3312.
+pub(crate) const PRECONDITION: &str = "precondition";
+
+/// Whether the sender of a request supports or requires preconditions.
+pub(crate) fn has_preconditions(request: &Message) -> bool {
+    [HeaderName::Supported, HeaderName::Require].iter().any(|id| request.lists(*id, PRECONDITION))
 }
 
 /// The first Contact, as [`Message::contact`] gives it.
@@ -296,7 +308,7 @@ pub(crate) fn next_hop_of(
     };
     let secure = secure || uri.scheme() == crate::sip::Scheme::Sips;
     let transport = match (secure, transport) {
-        (true, Some(Transport::Udp)) => return NextHop::Unusable,
+        (true, Some(Transport::Udp | Transport::Sctp)) => return NextHop::Unusable,
         (true, Some(Transport::Tcp | Transport::Tls)) => Some(Transport::Tls),
         (true, Some(Transport::Ws | Transport::Wss)) => Some(Transport::Wss),
         (true, None) | (false, _) => transport,
@@ -351,15 +363,7 @@ pub(crate) fn follow_target(cx: &Cx<'_>, leg: &mut Leg) -> Option<ResolveQuery> 
 }
 
 fn transport_of(token: &str) -> Option<Transport> {
-    let is = |t: &str| token.eq_ignore_ascii_case(t);
-    match () {
-        () if is("udp") => Some(Transport::Udp),
-        () if is("tcp") => Some(Transport::Tcp),
-        () if is("tls") => Some(Transport::Tls),
-        () if is("ws") => Some(Transport::Ws),
-        () if is("wss") => Some(Transport::Wss),
-        () => None,
-    }
+    Transport::ALL.into_iter().find(|known| token.eq_ignore_ascii_case(known.as_str()))
 }
 
 /// The hop back to a peer that has just sent us something on `flow`.

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::direct::host_of;
 use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::offer::pad_to;
@@ -14,7 +15,7 @@ use super::passing::{
 };
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
-use super::{dtmf, fax, formats, hold_music, transcode};
+use super::{dtmf, fax, formats, hold_music, preconditions, transcode};
 use crate::b2bua::call::{Leg, Negotiation, Offer, Review};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
@@ -59,7 +60,7 @@ impl Media {
             return self.answer(cx, &mut sdp, &mut p);
         }
         let rewrite = self.offer(cx, &mut sdp, &mut p)?;
-        Ok(self.write_for_reader(&mut sdp, &rewrite, &mut p))
+        Ok(self.write_for_reader(cx, &mut sdp, rewrite, &mut p))
     }
 
     /// Puts the offer of the INVITE back into force for the early dialog with leg `b`. The caller may
@@ -85,8 +86,9 @@ impl Media {
 
     fn write_for_reader(
         &mut self,
+        cx: &mut Cx<'_>,
         sdp: &mut Sdp<'_>,
-        rewrite: &Rewrite,
+        mut rewrite: Rewrite,
         p: &mut Passing<'_>,
     ) -> Bytes {
         if p.role != Role::OurOffer {
@@ -97,7 +99,10 @@ impl Media {
         {
             sdp.set_attribute("record", indicated(state, p.sdp).as_str());
         }
-        let body = write(sdp, rewrite, p.reader.trunk.config.hold, &p.reader.sdp);
+        preconditions::adapt(sdp, p);
+        self.write_msrp(cx, sdp, p);
+        rewrite.direct = self.direct_endpoints(sdp, &rewrite, p);
+        let body = write(sdp, &rewrite, p.reader.trunk.config.hold, &p.reader.sdp);
         self.exchange(p, sdp, body.clone());
         body
     }
@@ -193,9 +198,8 @@ impl Media {
         hold_music::answer(sdp, p, self.is_renegotiating());
         fax::answer_as_t38(sdp, p)?;
         let replaced = self.replaced_answer(p);
-        let body = self.write_for_reader(sdp, &rewrite, p);
-        let has_replaced_answer = replaced
-            .is_some_and(|old| !formats::is_same_session(&old, &body))
+        let body = self.write_for_reader(cx, sdp, rewrite, p);
+        let has_replaced_answer = replaced.is_some_and(|old| !self.is_same_for_reader(&old, &body))
             || self.review.is_some_and(|review| review.has_replaced_answer);
         if transcodes || has_guessed || has_replaced_answer {
             self.review = Some(Review { has_guessed, has_replaced_answer, ..Review::default() });
@@ -219,10 +223,15 @@ impl Media {
     fn replaced_answer(&self, p: &Passing<'_>) -> Option<Bytes> {
         let is_first_offer = p.from == Side::B && !self.is_renegotiating();
         let former = p.writer.sdp.remote().filter(|_| is_first_offer)?;
-        if p.reader.sdp.is_stand_in() || formats::is_same_session(former, p.sdp) {
+        if p.reader.sdp.is_stand_in() || self.is_same_for_reader(former, p.sdp) {
             return None;
         }
         p.reader.sdp.local().cloned()
+    }
+
+    /// Whether two answers mean the same to their reader. Without direct media, their addresses may differ.
+    fn is_same_for_reader(&self, one: &[u8], other: &[u8]) -> bool {
+        if self.direct.is_on { one == other } else { formats::is_same_session(one, other) }
     }
 
     /// Leaves an answer with formats that its reader has offered and that the relay can provide.
@@ -405,17 +414,22 @@ pub(super) fn write(
     let dtls = sdp.has_raw_dtls();
     // If every stream is off, any address will do except that of the other side.
     let address = first.unwrap_or(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED));
+    let direct = rewrite.direct.as_deref();
     let anchoring = Anchoring {
         username: "-",
         session_id: state.session(),
         version: state.version(),
-        address,
-        streams,
+        address: direct.and_then(host_of).unwrap_or(address),
+        streams: direct.unwrap_or(streams),
         rtcp_mux: true,
         crypto: true,
         dtls,
     };
     sdp.anchor(&anchoring);
+    if direct.is_some() {
+        // RFC 3264 §8: only the version of `o=` may change, also when the media comes back.
+        sdp.set_origin("-", state.session(), state.version(), address);
+    }
     sdp.secure(&rewrite.securities, streams);
     if hold == Hold::Inactive {
         sdp.hold_as_inactive();

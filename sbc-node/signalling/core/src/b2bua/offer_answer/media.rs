@@ -3,7 +3,10 @@
 use media_crypto::ice::Credentials;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{OrderBasis, Review, Round, Services, SideServices, StreamState, Taps};
+use crate::b2bua::call::{
+    CallBandwidth, DirectState, MsrpState, OrderBasis, Review, Round, Services, SideServices,
+    StreamState, Taps,
+};
 use crate::contract::RecordingState;
 use crate::media::{MediaId, Play, Side};
 
@@ -32,6 +35,11 @@ pub(crate) struct Media {
     /// needed none, as most calls never do.
     pub(super) ordered: Option<OrderBasis>,
     pub(super) services: Option<Box<Services>>,
+    pub(super) direct: DirectState,
+    /// `None` unless a trunk of the call has a limit.
+    pub(super) bandwidth: Option<Box<CallBandwidth>>,
+    pub(super) is_emergency: bool,
+    pub(super) msrp: Option<Box<MsrpState>>,
 }
 
 impl Media {
@@ -51,6 +59,10 @@ impl Media {
             fork: 0,
             ordered: None,
             services: None,
+            direct: DirectState::default(),
+            bandwidth: None,
+            is_emergency: false,
+            msrp: None,
         }
     }
 

@@ -9,6 +9,9 @@
 //! | `pickup.rs` | the answers to the caller and to a phone that picks up its call |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
+//! | `preconditions.rs`, `bandwidth.rs` | QoS of RFC 3312 on each leg; admission by bandwidth |
+//! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
+//! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
 //! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
@@ -19,7 +22,9 @@
 mod align;
 mod amend;
 pub(super) mod answer;
+pub(super) mod bandwidth;
 pub(super) mod demand;
+mod direct;
 pub(super) mod dtmf;
 pub(super) mod early_offer;
 pub(super) mod encryption;
@@ -29,13 +34,16 @@ pub(super) mod hold_music;
 pub(super) mod ice;
 pub(super) mod in_dialog;
 mod media;
+pub(super) mod msrp;
 pub(super) mod offer;
 pub(super) mod orders;
 mod own_answer;
 pub(super) mod passing;
 pub(super) mod payload_types;
 pub(super) mod pickup;
+mod preconditions;
 pub(super) mod processing;
+pub(super) mod release;
 mod review;
 mod rollback;
 pub(super) mod streams;

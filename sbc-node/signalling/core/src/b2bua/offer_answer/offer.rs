@@ -101,15 +101,18 @@ impl Media {
             return Err(not_acceptable("Too Many Streams"));
         }
         sdp.decline_unrelayed();
+        self.decline_msrp(cx, sdp, p.writer);
         let is_guess = early_offer::is_answer_to_ours(cx, p);
         let guessed = if is_guess { early_offer::guess_codecs(sdp, p) } else { Default::default() };
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
+        self.admit_offer(sdp, p.from, p.writer)?;
         let added = self.add_codecs(cx, sdp, p);
         if fax::lacks_t38(p.reader) && cx.anchor.can_fax() {
             fax::replace_t38(sdp, encryption::has_encryption(p.writer, p.reader));
         }
         let is_unprotected = encryption::is_plain(sdp, p.writer, p.reader);
         apply_codecs(sdp, &p.reader.trunk.config.codecs);
+        self.admit_offer(sdp, p.from.other(), p.reader)?;
         let Secured { securities, answers, mut refused } =
             if is_unprotected { Secured::default() } else { self.secure_offer(cx, sdp, p) };
         transcode::put_last(sdp, &guessed);
@@ -171,7 +174,7 @@ impl Media {
         if self.is_renegotiating() {
             hold_music::offer(sdp, p.reader);
         }
-        Ok(Rewrite { anchors, securities })
+        Ok(Rewrite { anchors, securities, direct: None })
     }
 
     /// Adds the codecs that the SBC may transcode to. If the relay has no capacity for that,
@@ -282,6 +285,7 @@ impl Media {
                     security
                 }
                 None => match sdp.media().get(index).filter(|media| media.port() != 0) {
+                    Some(media) if media.protocol().is_msrp() => Ok(None),
                     Some(media) => encryption::offer_other(media, &way).map(|()| None),
                     None => Ok(None),
                 },

@@ -8,7 +8,7 @@ use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
 use super::streams::{remote_of, side_spec};
-use super::{fax, formats, transcode};
+use super::{fax, formats, msrp, preconditions, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
@@ -35,6 +35,31 @@ impl Media {
             transcode::answer_events(media, offered, a.trunk.config.audio.dtmf);
         }
         self.put_in_force(cx, Side::A, a, answer)
+    }
+
+    /// Answers the audio of a peer that has no other party yet, whatever its codecs and direction.
+    pub(crate) fn answer_any_audio(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        leg: &mut Leg,
+        offer: &Bytes,
+    ) -> Result<Bytes, Refusal> {
+        let mut answer = OwnAnswer::without_formats(offer, leg, |_, _| true)?;
+        let OwnAnswer { asked, sdp, index, .. } = &mut answer;
+        if let Some((media, offered)) =
+            sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
+        {
+            // The relay can play ringback only in a codec that it knows.
+            if !transcode::answer_with_own(media, offered, false)
+                && let Some(first) = offered.media_codecs().first()
+            {
+                media.remove_formats();
+                media.add_as(first.payload, &offered.format(first));
+            }
+            transcode::answer_events(media, offered, leg.trunk.config.audio.dtmf);
+        }
+        self.put_in_force(cx, side, leg, answer)
     }
 
     /// Gives an answer its addresses and its protection, and the relay the leg's side of the stream.
@@ -80,6 +105,7 @@ impl Media {
         if let Some(state) = self.indication.filter(|_| leg.peer.record_aware) {
             sdp.set_attribute("record", state.as_str());
         }
+        preconditions::complete(&mut sdp, leg, &asked);
         let body = write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp);
         leg.sdp.receive_offer(offer.clone());
         leg.sdp.send_answer(body.clone());
@@ -164,6 +190,7 @@ impl Media {
         if self.open {
             let legs = [LegSdp::new(&leg.sdp), LegSdp::new(&other.sdp)];
             narrow_to(&mut sdp, &asked, &legs);
+            msrp::as_answer(&mut sdp, &asked);
             securities = encryption::as_answer(cx, &mut sdp, leg, &legs)?;
             for (index, stream) in asked.streams().enumerate() {
                 if stream.active && self.streams.get(index).is_some_and(StreamState::is_running) {
@@ -174,7 +201,7 @@ impl Media {
                 }
             }
         }
-        let rewrite = Rewrite { anchors: self.anchors(side), securities };
+        let rewrite = Rewrite { anchors: self.anchors(side), securities, direct: None };
         let draft = |sdp: &mut Sdp<'_>| {
             if rewrite.securities.iter().any(Option::is_some) {
                 write(sdp, &rewrite, Hold::Pass, &leg.sdp)

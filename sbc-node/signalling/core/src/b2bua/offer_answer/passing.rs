@@ -62,6 +62,8 @@ pub(crate) struct Passing<'a> {
 pub(crate) struct Rewrite {
     pub(crate) anchors: SmallVec<[StreamAnchor; 2]>,
     pub(crate) securities: Securities,
+    /// The endpoints of the other peer, which take the place of `anchors` with direct media.
+    pub(crate) direct: Option<SmallVec<[StreamAnchor; 2]>>,
 }
 
 /// The protection that we write for each `m=` line; `None` where it stays as its writer has it.

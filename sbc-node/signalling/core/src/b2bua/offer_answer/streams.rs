@@ -35,6 +35,18 @@ impl Media {
         b: Option<&Leg>,
     ) -> Vec<StreamStats> {
         let mut stats = if self.open { cx.anchor.close(self.id) } else { Vec::new() };
+        // The counters would describe a call without audio.
+        if self.direct.is_on {
+            stats.clear();
+        }
+        self.bandwidth = None;
+        if let Some(msrp) = self.msrp.take().filter(|msrp| !msrp.orders.is_empty()) {
+            cx.anchor.relay_msrp(self.id, &[]);
+            // A call of text alone has no RTP to describe.
+            if self.streams.iter().filter(|s| s.is_running()).count() <= msrp.orders.len() {
+                stats.clear();
+            }
+        }
         encryption::note_encryptions(&self.encryptions(a, b), &mut stats);
         note_transcodings(self.transcodings(), &mut stats);
         self.open = false;
@@ -238,14 +250,15 @@ pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
 
 /// The writer's address as its SDP states it. With `by_checks`, ICE finds it instead.
 pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> Remote {
-    // The waiting room has no socket, so the relay drops the audio for it.
-    let is_named = !by_checks && !writer.trunk.config.is_waiting_room();
+    // The waiting room has no socket, so the relay drops the audio for it. MSRP has a relay of its own.
+    let is_msrp = stream.protocol.is_msrp();
+    let is_named = !by_checks && !is_msrp && !writer.trunk.config.is_waiting_room();
     let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && is_named;
     // A Contact may name any host. Only one that has exchanged messages with us is the peer's own.
     let own_hosts = [writer.hop.flow.map(|flow| flow.remote.ip()), writer.origin];
-    let mut latch = writer.trunk.config.latch;
+    let mut latch = if is_msrp { Latch::Off } else { writer.trunk.config.latch };
     let mut rtp = stream.rtp.filter(real);
-    if let Some(port) = stream.named_port().filter(|_| !by_checks) {
+    if let Some(port) = stream.named_port().filter(|_| !by_checks && !is_msrp) {
         let host = own_hosts.into_iter().flatten().next().unwrap_or(writer.hop.target.addr.ip());
         rtp = Some(SocketAddr::new(host_for_name(latch, host), port));
     }

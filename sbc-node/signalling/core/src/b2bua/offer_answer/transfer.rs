@@ -11,10 +11,9 @@ use super::encryption::{self, LegSdp};
 use super::in_dialog::Negotiator;
 use super::media::Media;
 use super::offer::pad_to;
-use super::own_answer::OwnAnswer;
-use super::passing::{Refusal, apply_codecs};
+use super::passing::apply_codecs;
 use super::streams::remote_of;
-use super::{formats, payload_types, transcode};
+use super::{formats, payload_types};
 use crate::b2bua::call::{FormerSession, Leg, Negotiation, Revision};
 use crate::b2bua::env::Cx;
 use crate::contract::KnownFormat;
@@ -52,6 +51,8 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
     offer.resume();
     let sdps = LegSdp::new(&leg);
     for (index, media) in offer.media_mut().iter_mut().enumerate() {
+        // They were about the call that the transferee leaves, and it will report no further status.
+        media.remove_preconditions();
         // A stream that was declined has no ports that the leg could take along.
         if sdps.stream(index).is_some_and(|(ours, _)| ours.port() == 0 && !ours.is_bundle_only()) {
             media.reject();
@@ -340,29 +341,5 @@ impl Media {
                 cx.env.stats.media_errors += 1;
             }
         }
-    }
-
-    /// Answers the offer of the phone in a click-to-dial, which has no other party yet (RFC 3725 §4.3).
-    pub(crate) fn answer_dialler(
-        &mut self,
-        cx: &mut Cx<'_>,
-        b: &mut Leg,
-        offer: &Bytes,
-    ) -> Result<(), Refusal> {
-        let mut answer = OwnAnswer::without_formats(offer, b, |_, _| true)?;
-        let OwnAnswer { asked, sdp, index, .. } = &mut answer;
-        if let Some((media, offered)) =
-            sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
-        {
-            // The relay can play ringback only in a codec that it knows.
-            if !transcode::answer_with_own(media, offered, false)
-                && let Some(first) = offered.media_codecs().first()
-            {
-                media.remove_formats();
-                media.add_as(first.payload, &offered.format(first));
-            }
-            transcode::answer_events(media, offered, b.trunk.config.audio.dtmf);
-        }
-        self.put_in_force(cx, Side::B, b, answer).map(drop)
     }
 }

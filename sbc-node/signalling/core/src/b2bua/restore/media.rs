@@ -5,13 +5,15 @@ use media_types::Keys;
 use super::leg::{group_here, interface_by_name, interface_name};
 use crate::b2bua::call::{Facts, Leg, Negotiation, Phase, Revision, StreamSide, StreamState, slot};
 use crate::b2bua::env::Cx;
-use crate::b2bua::offer_answer::Media;
 use crate::b2bua::offer_answer::encryption::LegSdp;
 use crate::b2bua::offer_answer::orders::{AudioServices, relay_orders};
+use crate::b2bua::offer_answer::{Media, msrp};
 use crate::b2bua::view::CallView;
-use crate::contract::{AdoptMode, ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
+use crate::contract::{
+    AdoptMode, ReplicatedCall, ReplicatedLeg, ReplicatedStream, ReplicatedStreamSide,
+};
 use crate::media::{MediaId, Side, SideSpec, SideStats, StreamKind, StreamOrders, Taken};
-use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor};
+use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor, first_address};
 
 /// Binds one side of a stream of another node's call. If its address moved here, it uses the port
 /// that the peer sends to, or another one if that is taken. Also returns whether the relay has to learn
@@ -100,6 +102,9 @@ impl Media {
             cx.env.stats.media_errors += 1;
             return moved;
         }
+        if has_direct_media(record) {
+            self.direct_media_restored();
+        }
         let id = self.id();
         let mut remotes = Vec::new();
         for (index, stream) in record.streams.iter().enumerate() {
@@ -156,7 +161,7 @@ impl Media {
                 cx.env.stats.media_errors += 1;
             }
         }
-        renew_sdp(&mut a.sdp, &self.anchors(Side::A));
+        renew_sdp(cx, &mut a.sdp, &self.anchors(Side::A));
     }
 
     /// Opens the media of two legs from other calls, at the ports that they had there. `kinds` has `None`
@@ -195,9 +200,20 @@ impl Media {
                 cx.env.stats.media_errors += 1;
             }
         }
-        renew_sdp(&mut a.sdp, &self.anchors(Side::A));
-        renew_sdp(&mut b.sdp, &self.anchors(Side::B));
+        renew_sdp(cx, &mut a.sdp, &self.anchors(Side::A));
+        renew_sdp(cx, &mut b.sdp, &self.anchors(Side::B));
     }
+}
+
+/// Whether our SDP on a leg names another host than the relay.
+fn has_direct_media(record: &ReplicatedCall) -> bool {
+    let is_foreign = |leg: &ReplicatedLeg, side: Side| {
+        let sides = record.streams.iter().map(|s| if side == Side::A { &s.a } else { &s.b });
+        let mut own = sides.filter_map(|side| side.local).map(|local| local.rtp.ip()).peekable();
+        let named = leg.sdp_local.as_deref().and_then(first_address);
+        own.peek().is_some() && named.is_some_and(|named| own.all(|host| host != named))
+    };
+    is_foreign(&record.a, Side::A) || is_foreign(&record.b, Side::B)
 }
 
 impl ReplicatedCall {
@@ -219,13 +235,14 @@ impl ReplicatedCall {
 
 /// Puts the current addresses of our streams into our last SDP on a leg. Without anchored media it
 /// stays as it is.
-pub(crate) fn renew_sdp(state: &mut Negotiation, streams: &[StreamAnchor]) {
+pub(crate) fn renew_sdp(cx: &mut Cx<'_>, state: &mut Negotiation, streams: &[StreamAnchor]) {
     let ours = streams.iter().find_map(|stream| match stream {
         StreamAnchor::Relay { rtp, .. } => Some(rtp.ip()),
         StreamAnchor::Off => None,
     });
     let (Some(address), Some(said)) = (ours, state.local()) else { return };
     let Ok(mut sdp) = Sdp::parse(said) else { return };
+    msrp::renew(cx, &mut sdp);
     // The peer may have a handshake to repeat, so it may choose its role again.
     let setup = Some(Setup::ActPass);
     let again = |index| {

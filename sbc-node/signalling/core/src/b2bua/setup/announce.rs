@@ -68,14 +68,19 @@ impl Responder<'_> {
         }
         if self.a.sdp.local().is_none() {
             let Some(answer) = self.own_answer(cx) else { return };
-            let tag = self.new_early_tag(cx);
-            // Callers listen to their newest early dialog, so a later target must not get an older one.
-            self.setup.a_tag_spent = true;
-            cx.env.dialogs.begun(tag.clone(), self.key, Side::A, FORK_OVER);
-            self.send_early_media(cx, &tag, &answer);
+            self.open_own_dialog(cx, &answer);
         }
         let play = Play { sound, began_ms: cx.unix_ms(), repeat: true, mode: PlayMode::Until };
         self.media.playback_began(Side::A, play);
+    }
+
+    /// Sends our own answer in a new early dialog, which no target will continue.
+    pub(super) fn open_own_dialog(&mut self, cx: &mut Cx<'_>, answer: &Bytes) {
+        let tag = self.new_early_tag(cx);
+        // Callers listen to their newest early dialog, so a later target must not get an older one.
+        self.setup.a_tag_spent = true;
+        cx.env.dialogs.begun(tag.clone(), self.key, Side::A, FORK_OVER);
+        self.send_early_media(cx, &tag, answer);
     }
 
     /// Ends ringback, because a target has answered.
@@ -108,6 +113,13 @@ impl Responder<'_> {
         if setup.invite().has(HeaderName::PEarlyMedia) {
             out.header(HeaderName::PEarlyMedia, "sendonly");
         }
-        self.respond(cx, 183, out, Some(answer), setup.requires_100rel.then_some(tag));
+        // RFC 3312 §11: the caller reports its reservation by UPDATE, after a reliable answer.
+        let has_preconditions = self.a.peer.preconditions.are_expected() && self.a.peer.rel100;
+        if has_preconditions {
+            out.header(HeaderName::Allow, wire::ALLOW);
+        }
+        let is_reliable = setup.requires_100rel || has_preconditions;
+        self.setup.own_dialog = Some(tag.clone());
+        self.respond(cx, 183, out, Some(answer), is_reliable.then_some(tag));
     }
 }

@@ -85,7 +85,8 @@ impl Responder<'_> {
             self.setup.is_click_to_dial() && !self.setup.offered && !offers_early(cx, &winner.leg);
         let sdp = if has_offer {
             let offer = body::sdp(message).unwrap_or_default();
-            self.media.answer_dialler(cx, &mut winner.leg, &offer)?;
+            // RFC 3725 §4.3: the phone has no other party yet.
+            self.media.answer_any_audio(cx, Side::B, &mut winner.leg, &offer)?;
             None
         } else {
             self.final_sdp(cx, winner, message)?

@@ -7,20 +7,22 @@ use bytes::Bytes;
 use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
-use super::users;
+use super::{preconditions, users};
 use crate::b2bua::call::{
-    Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Recipient, Scripted,
+    Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, Recipient, Scripted,
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
 use crate::b2bua::message::body;
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::offer_answer::Media;
+use crate::b2bua::offer_answer::bandwidth::NO_BANDWIDTH;
 use crate::b2bua::offer_answer::demand::may_demand_srtp;
 use crate::b2bua::offer_answer::early_offer::{offers_early, our_offer};
 use crate::b2bua::offer_answer::passing::{Passing, Role};
 use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, CdrAttempt, ResolveError};
+use crate::grounds::LimitReached;
 use crate::media::Side;
 use crate::net::{SendError, Target};
 use crate::routing::{Hop, MediaSecurity, TrunkConfig};
@@ -77,9 +79,12 @@ impl Dialer<'_> {
     /// The new leg of the next attempt that has an address and no INVITE yet. It must be passed to
     /// [`Dialer::invite`], or its attempt be ended.
     pub(crate) fn next_leg(&mut self, cx: &mut Cx<'_>) -> Option<(u16, Leg)> {
+        if self.setup.credit.as_ref().is_some_and(|credit| credit.is_waiting) {
+            return None;
+        }
         loop {
             let attempts = self.setup.trying_mut()?.attempts.iter_mut();
-            let mut unsent = attempts.filter(|attempt| attempt.leg.is_none());
+            let mut unsent = attempts.filter(|a| a.leg.is_none() && !a.awaits_caller);
             let (number, target) = unsent.find_map(|a| Some((a.number, a.addresses.pop()?)))?;
             match self.new_leg(cx, number, target) {
                 Some(leg) => return Some((number, leg)),
@@ -130,8 +135,10 @@ impl Dialer<'_> {
         if let Some(referred) = &setup.referred {
             referred.name_target(setup.invite(), hop, &mut dialog);
         }
+        let preconditions = preconditions::of_target(&hop.trunk.config, attempt);
         Some(Leg {
             user,
+            peer: Peer { preconditions, ..Peer::default() },
             sdp: Negotiation::new(cx.sdp_session()),
             group,
             media_security: attempt.media_security,
@@ -202,6 +209,7 @@ impl Dialer<'_> {
             transferor: setup.referred.as_ref().and_then(|referred| referred.diverting(hop)),
             attestation: setup.attestation,
             offer: offer.as_deref(),
+            preconditions: leg.peer.preconditions,
             returns: setup.referred.as_ref().is_some_and(|r| r.trunk.id == hop.trunk.id),
         };
         let mut data = outgoing::write_invite(cx, out, &written);
@@ -288,7 +296,11 @@ impl Dialer<'_> {
     pub(crate) fn attempt_timer(&mut self, cx: &mut Cx<'_>, number: u16) {
         let Some(attempt) = self.setup.attempt_mut(number) else { return cx.bug(TIMER_LEFT) };
         attempt.timer = None;
-        if !self.wake_silent(cx, number) {
+        if attempt.awaits_caller {
+            // A further target would wait for the same reservation.
+            self.setup.search.next_hop = self.setup.search.plan.targets.len();
+            self.end_attempt(cx, number, Failure::own(580, AttemptCause::Media));
+        } else if !self.wake_silent(cx, number) {
             self.cancel_attempt(cx, number, 408);
         }
     }
@@ -409,15 +421,7 @@ impl Attempt {
             Some(_) | None if failure.is_of_address() && !self.addresses.is_empty() => {}
             Some(_) | None => return None,
         }
-        Some(Attempt {
-            hop: self.hop,
-            addresses: std::mem::take(&mut self.addresses),
-            contact: self.contact.take(),
-            media_security: self.media_security,
-            stand_in: self.stand_in.take(),
-            ring_until: self.ring_until,
-            ..Attempt::default()
-        })
+        Some(self.again())
     }
 }
 
@@ -439,6 +443,12 @@ pub(crate) fn offer(
     let passing = Passing { from: Side::A, role, sdp: &sdp, writer: a, reader: &mut *b };
     media.pass(cx, passing).map(Some).map_err(|refusal| {
         let mut failure = Box::new(Failure::from(refusal));
+        if refusal == NO_BANDWIDTH {
+            let full = if media.side_without_bandwidth() == Some(Side::A) { &a } else { &b };
+            let TrunkConfig { name, max_kbps, .. } = &full.trunk.config;
+            let limit = |max| LimitReached::new("max-kbps", max, format!("trunk {name}")).into();
+            failure.cause = Some(AttemptCause::Full(max_kbps.map(limit)));
+        }
         if let Some(AttemptCause::Codec(why)) = &mut failure.cause
             && let Some(codecs) = codecs_in_conflict(invite, &b.trunk.config)
         {

@@ -135,7 +135,7 @@ impl Candidate {
                 let result = script.resume(ticket, found);
                 self.scripted(cx, result, calls)
             }
-            (Reply::Found(_), None) | (Reply::Pushed(_), _) => None,
+            (Reply::Found(_), None) | (Reply::Pushed(_) | Reply::Credited(_), _) => None,
         }
     }
 

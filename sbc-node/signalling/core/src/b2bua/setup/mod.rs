@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
-//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs`, `groups.rs`, `roaming.rs` |
-//! | `Responder` | responses for the caller | `progress.rs`, `waking.rs`, `answered.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs` |
+//! | `Responder` | responses for the caller | `progress.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
 //! carries out their results.
@@ -17,6 +17,7 @@ mod blocked;
 pub(crate) mod candidate;
 pub(crate) mod clearance;
 pub(crate) mod codes;
+mod credit;
 pub(crate) mod dial;
 mod end;
 pub(crate) mod failure;
@@ -30,6 +31,7 @@ pub(crate) mod parts;
 mod phones;
 pub(crate) mod pickup;
 pub(crate) mod prack;
+mod preconditions;
 pub(crate) mod progress;
 pub(crate) mod redirect;
 pub(crate) mod redirect_server;

@@ -8,7 +8,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
 use super::{signature, verstat};
-use crate::b2bua::call::{Diverted, Peer, PeerPath, Referred};
+use crate::b2bua::call::{Diverted, Peer, PeerPath, PeerPreconditions, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
@@ -129,7 +129,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
         ..
     } = *invite;
     let config = &to.trunk.config;
-    invite_options(&mut out, message, config, offer.is_some(), min_se);
+    invite_options(&mut out, message, config, (offer.is_some(), invite.preconditions), min_se);
     let kept = message.from().ok().and_then(|from| kept_domain(cx, config, from.uri_str));
     let kept = kept.filter(|_| config.from_domain.is_none());
     if let Some(host) = kept.or_else(|| wire::named_host(cx, way, config)) {
@@ -173,7 +173,7 @@ fn invite_options(
     out: &mut Builder,
     invite: &Message,
     to: &TrunkConfig,
-    has_offer: bool,
+    (has_offer, preconditions): (bool, PeerPreconditions),
     longer: Option<u32>,
 ) {
     let mut caller = Peer::default();
@@ -198,6 +198,18 @@ fn invite_options(
         if has(tag) && tag != "tdialog" {
             supported.push(tag);
         }
+    }
+    let passes_preconditions = has(wire::PRECONDITION) && caller.rel100;
+    match preconditions {
+        PeerPreconditions::Lacking => {}
+        // RFC 3312 §11
+        _ if caller.preconditions.are_expected() => {
+            out.header(HeaderName::Require, wire::PRECONDITION);
+        }
+        _ if passes_preconditions || (preconditions.are_expected() && has_offer) => {
+            supported.push(wire::PRECONDITION);
+        }
+        PeerPreconditions::Unknown | PeerPreconditions::Expected | PeerPreconditions::Met => {}
     }
     out.header(HeaderName::Supported, wire::Tags(&supported));
     // After a 422 the INVITE names an interval in any case (RFC 4028 §7.3).

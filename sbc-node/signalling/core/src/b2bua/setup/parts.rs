@@ -24,6 +24,7 @@ pub(crate) struct Invite<'a> {
     /// See [`Setup::attestation`](crate::b2bua::call::Setup::attestation).
     pub(crate) attestation: Option<char>,
     pub(crate) offer: Option<&'a [u8]>,
+    pub(crate) preconditions: crate::b2bua::call::PeerPreconditions,
     /// The target of a transfer is on the trunk that asked for it, so Referred-By is sent
     /// unchanged.
     pub(crate) returns: bool,

@@ -7,7 +7,7 @@ use crate::b2bua::call::{
     DialogRef, ExchangeKind, FORK_OVER, OwedPrack, PendingRequest, Phase, Request, Setup,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::body;
+use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::passing::Role;
 use crate::b2bua::parts::Bridge;
 use crate::invite_dialog::OwedAck;
@@ -100,12 +100,8 @@ impl Bridge<'_> {
         owed: OwedPrack,
         pending: &PendingRequest,
     ) {
-        let hears_only_us = matches!(&*self.phase, Phase::Setup(setup)
-            if setup.committing().is_none() && !setup.forks().any(|f| f.offer_answer.described));
         let answer = match body::sdp(&pending.request) {
-            Some(offer) if hears_only_us && self.media.all_services().is_some() => {
-                self.media.answer_alone(cx, self.a, &offer).ok()
-            }
+            Some(offer) if self.hears_only_us() => self.answer_again_alone(cx, &offer),
             Some(offer) if fork != FORK_OVER => self.answer_for_other(cx, Side::A, fork, &offer),
             Some(_) | None => None,
         };
@@ -113,6 +109,39 @@ impl Bridge<'_> {
             Some(answer) => self.accept_prack(cx, pending, Some(answer)),
             None => self.refuse_prack(cx, fork, OwedPrack { b: None, ..owed }, pending, 488),
         }
+    }
+
+    /// Whether the caller has no answer but the SBC's own.
+    fn hears_only_us(&self) -> bool {
+        let Phase::Setup(setup) = &*self.phase else { return false };
+        (setup.own_dialog.is_some() || self.media.all_services().is_some())
+            && setup.committing().is_none()
+            && !setup.forks().any(|fork| fork.offer_answer.described)
+    }
+
+    /// Answers a further offer of a caller that has only our own answer.
+    fn answer_again_alone(&mut self, cx: &mut Cx<'_>, offer: &Bytes) -> Option<Bytes> {
+        if self.media.all_services().is_some() {
+            self.media.answer_alone(cx, self.a, offer).ok()
+        } else {
+            self.media.answer_any_audio(cx, Side::A, self.a, offer).ok()
+        }
+    }
+
+    /// Answers an UPDATE in the early dialog that the caller has with the SBC alone.
+    pub(crate) fn update_own_dialog(&mut self, cx: &mut Cx<'_>, pending: &PendingRequest) {
+        let offer = body::sdp(&pending.request);
+        let answer = match &offer {
+            Some(offer) if self.hears_only_us() => self.answer_again_alone(cx, offer),
+            Some(_) | None => None,
+        };
+        if offer.is_some() && answer.is_none() {
+            return self.answer(cx, Side::A, pending, 488, &[]);
+        }
+        let mut out = cx.response(&pending.request, &pending.flow, 200, "", None);
+        wire::write_dialog(cx, &mut out, &pending.request, &self.a.hop, self.a.dialog.secure);
+        let data = body::finish(out, answer.as_deref());
+        cx.respond(self.view().recipient(Side::A), pending.server, 200, data);
     }
 
     /// Answers an offer that the other side cannot get. Its last SDP suffices if the sender has only

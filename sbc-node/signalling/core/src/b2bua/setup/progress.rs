@@ -220,10 +220,18 @@ impl Responder<'_> {
         &mut self,
         cx: &mut Cx<'_>,
         status: u16,
-        out: Builder,
+        mut out: Builder,
         sdp: Option<&[u8]>,
         reliable_in: Option<&Arc<str>>,
     ) -> Option<u32> {
+        // 3GPP TS 24.229 §5.1.3.1: without this tag, a phone takes the other side for one without them.
+        let has_preconditions = |sdp| memchr::memmem::find(sdp, b"\na=des:").is_some();
+        if reliable_in.is_some()
+            && sdp.is_some_and(has_preconditions)
+            && wire::has_preconditions(self.setup.invite())
+        {
+            out.header(HeaderName::Require, wire::PRECONDITION);
+        }
         let path = ResponsePath::Transaction(self.setup.server);
         let mut agent = UserAgent::of_call(self.a, self.hint, (self.key, Side::A));
         agent.progress(cx, (status, path), out, sdp, reliable_in)

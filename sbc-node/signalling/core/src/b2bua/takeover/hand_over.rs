@@ -228,7 +228,9 @@ fn can_move(cx: &Cx<'_>, leg: &Leg) -> bool {
     // Only the peer can open a WebSocket (RFC 7118 §5), or a connection through its NAT.
     let accepts_connection = match leg.hop.target.transport {
         Transport::Udp => true,
-        Transport::Tcp | Transport::Tls => !(leg.by_connection() && leg.trunk.config.symmetric),
+        Transport::Tcp | Transport::Tls | Transport::Sctp => {
+            !(leg.by_connection() && leg.trunk.config.symmetric)
+        }
         Transport::Ws | Transport::Wss => false,
     };
     floats && media_follows && accepts_connection

@@ -20,6 +20,7 @@ pub(crate) fn cancel_waiting(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRe
         | Waiter::Admission(_)
         | Waiter::Contact { .. }
         | Waiter::Failure { .. }
+        | Waiter::Credit { .. }
         | Waiter::Pickup(_)
         | Waiter::User(_)
         | Waiter::Forwarder(..)

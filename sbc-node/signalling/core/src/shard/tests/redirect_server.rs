@@ -58,7 +58,7 @@ fn rfc3261_8_3_the_caller_gets_the_targets_in_order_and_nothing_is_allocated() {
     settings.two.peers = vec![named, peer("2001:db8::2")];
     let mut w = settings.begin();
     // A redirect server ignores what it does not understand.
-    let invite = invite_text(&mut w, &format!("Require: precondition\n{}", sdp(SDP_A)));
+    let invite = invite_text(&mut w, &format!("Require: sec-agree\n{}", sdp(SDP_A)));
     w.says(Who::A, &invite);
     let response = w.expect(Who::A, "302");
     assert_eq!(
@@ -284,7 +284,7 @@ fn a_route_without_redirect_still_refuses_an_unknown_extension() {
     let mut settings = Settings::new();
     settings.routes = vec![redirecting(prefixes(&["+33"]), to("one"), &[])];
     let mut w = settings.begin();
-    calls(&mut w, DIALLED, "Require: precondition\n");
+    calls(&mut w, DIALLED, "Require: sec-agree\n");
     assert!(w.expect(Who::A, "420").has(HeaderName::Unsupported));
 }
 

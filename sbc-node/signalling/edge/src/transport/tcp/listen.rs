@@ -70,6 +70,7 @@ impl Tcp {
         let own = Serves::default().with(of.transport);
         let same = |l: &&Listener| {
             l.local == of.local
+                && (l.transport == Transport::Sctp) == (of.transport == Transport::Sctp)
                 && Serves::default().with(l.transport).is_secure() == own.is_secure()
         };
         self.listeners.iter().flatten().filter(same).fold(own, |all, l| all.with(l.transport))
@@ -155,7 +156,7 @@ impl Tcp {
                 stats.refused.add(1);
                 continue;
             }
-            if let Err(error) = sockopt::tcp_accepted(&socket, &self.settings) {
+            if let Err(error) = sockopt::accepted(&socket, transport, &self.settings) {
                 tracing::warn!(%local, %error, "cannot set up a connection");
                 self.uncount(remote.ip());
                 continue;

@@ -1,10 +1,11 @@
-//! Accounting by RADIUS (RFC 2866): a session for each call.
+//! Accounting by RADIUS (RFC 2866) or Diameter Rf: a session for each call.
 //!
 //! The Stop is made from the CDR, so that it survives a crash. Start and Interim-Update are made
 //! from the live calls. While no server answers, Starts wait in memory, and one that still waits
 //! when its call ends is sent just before the Stop.
 
-mod exchange;
+mod diameter;
+mod radius;
 mod session;
 mod starts;
 
@@ -13,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use exchange::{Exchange, PACKETS_MAX, Unconfirmed};
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
+use radius::{Exchange, PACKETS_MAX, Unconfirmed};
 use sbc_base::secret::Secret;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::{EventHub, WatchItem};
@@ -24,6 +25,8 @@ use sbc_record::CallRecord;
 use tokio::time::{Instant, interval, sleep};
 
 use super::target::Fault;
+use diameter::Rf;
+pub use diameter::RfConfig;
 
 pub(super) use starts::Starts;
 
@@ -48,9 +51,18 @@ pub struct AccountingConfig {
     pub unanswered: bool,
 }
 
+enum Protocol {
+    Radius(Exchange),
+    Diameter(Rf),
+}
+
 /// A client of the accounting servers.
 pub(super) struct Accountant {
-    exchange: Exchange,
+    protocol: Protocol,
+    /// Time between two Interim-Updates of a call; `None` sends none.
+    interim: Option<Duration>,
+    /// Calls that nobody answered are reported, too.
+    unanswered: bool,
     starts: Arc<Starts>,
     /// NAS-IP-Address of calls that were answered here.
     nas: Option<IpAddr>,
@@ -71,16 +83,41 @@ pub(super) fn own_address(server: SocketAddr) -> Option<IpAddr> {
 }
 
 impl Accountant {
-    pub(super) fn new(
+    pub(super) fn radius(
         config: &AccountingConfig,
         starts: Arc<Starts>,
         nas: Option<IpAddr>,
     ) -> Accountant {
         Accountant {
-            exchange: Exchange::new(config),
+            protocol: Protocol::Radius(Exchange::new(config)),
+            interim: config.interim,
+            unanswered: config.unanswered,
             starts,
             nas,
             confirmed_before: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn diameter(
+        config: &RfConfig,
+        node: &str,
+        starts: Arc<Starts>,
+    ) -> anyhow::Result<Accountant> {
+        Ok(Accountant {
+            protocol: Protocol::Diameter(Rf::new(config, node)?),
+            interim: config.interim,
+            unanswered: config.unanswered,
+            starts,
+            nas: None,
+            confirmed_before: AtomicU64::new(0),
+        })
+    }
+
+    /// The peers without a connection, each with the reason.
+    pub(super) fn faults(&self) -> Vec<String> {
+        match &self.protocol {
+            Protocol::Radius(_) => Vec::new(),
+            Protocol::Diameter(rf) => rf.client.faults(),
         }
     }
 
@@ -93,7 +130,13 @@ impl Accountant {
         if records.is_empty() {
             return Ok(());
         }
-        let confirmed = self.exchange.confirmed();
+        let confirmed = match &self.protocol {
+            Protocol::Radius(exchange) => exchange.confirmed(),
+            Protocol::Diameter(rf) if results.contains(&Err(Unconfirmed::Silent)) => {
+                return Err(Fault::Away(rf.failure.lock().clone()));
+            }
+            Protocol::Diameter(rf) => return Err(Fault::Refused(rf.failure.lock().clone())),
+        };
         let alive = self.confirmed_before.swap(confirmed, Ordering::Relaxed) != confirmed;
         // FreeRADIUS does not answer when its database refuses a record.
         if alive && (records.len() == 1 || !results.contains(&Err(Unconfirmed::Silent))) {
@@ -106,7 +149,7 @@ impl Accountant {
     async fn stop(&self, record: &str) -> Result<(), Unconfirmed> {
         // The follower has read it as JSON.
         let record = CallRecord::parse(record).unwrap_or_default();
-        let Some(stop) = session::ended(&record, self.exchange.config.unanswered) else {
+        let Some(stop) = session::ended(&record, self.unanswered) else {
             return Ok(());
         };
         if let Some(start) = self.starts.of(&stop.session).await {
@@ -123,18 +166,26 @@ impl Accountant {
 
     async fn send(&self, report: Report) -> Result<(), Unconfirmed> {
         let nas = report.nas.or(self.nas);
-        self.exchange.send(&Report { nas, ..report }).await
+        match &self.protocol {
+            Protocol::Radius(exchange) => exchange.send(&Report { nas, ..report }).await,
+            Protocol::Diameter(rf) => rf.send(report, self.interim).await,
+        }
     }
 
     /// Reports new and ongoing calls, as long as it is polled.
     pub(super) async fn follow_calls(&self, events: &EventHub, shards: &Shards) {
         self.starts.recover();
         let interims = async {
-            if let Some(every) = self.exchange.config.interim {
+            if let Some(every) = self.interim {
                 self.send_interims(shards, every).await;
             }
         };
-        tokio::join!(self.watch(events), self.send_starts(), interims);
+        let connections = async {
+            if let Protocol::Diameter(rf) = &self.protocol {
+                rf.client.run(&|_, _| false).await;
+            }
+        };
+        tokio::join!(self.watch(events), self.send_starts(), interims, connections);
     }
 
     /// Notes the Start of each call that is answered.
@@ -226,7 +277,7 @@ mod tests {
             interim: None,
             unanswered: false,
         };
-        Accountant::new(&config, Arc::default(), "10.0.0.1".parse().ok())
+        Accountant::radius(&config, Arc::default(), "10.0.0.1".parse().ok())
     }
 
     fn has(packet: &[u8], attribute: &[u8]) -> bool {

@@ -36,7 +36,7 @@ pub(super) enum Unconfirmed {
 }
 
 pub(super) struct Exchange {
-    pub(super) config: AccountingConfig,
+    config: AccountingConfig,
     /// The server that answered last.
     current: AtomicUsize,
     window: Window,

@@ -1,4 +1,4 @@
-//! The session of a call in RADIUS, from its event, its state or its record.
+//! The session of a call in accounting, from its event, its state or its record.
 
 use sbc_core::b2bua::{CallState, CallSummary};
 use sbc_core::sip::value::{FromValue as _, Reason};

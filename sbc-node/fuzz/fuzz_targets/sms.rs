@@ -1,0 +1,4 @@
+//! libFuzzer target over `sbc_interconnect::fuzz::fuzz_sms`; the properties live there.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| sbc_interconnect::fuzz::fuzz_sms(data));

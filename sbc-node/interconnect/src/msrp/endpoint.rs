@@ -1,0 +1,304 @@
+//! The SBC's end of the MSRP session with one peer: it listens, connects if its role is active, and carries
+//! the chunks of the newest connection that has named the session.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use sbc_base::backoff::Backoff;
+use sbc_core::media::MsrpPeer;
+use sbc_core::sdp::MsrpEnd;
+use sbc_stream::Stream;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use super::chunk::{Chunk, Framer};
+use super::tls::{Identity, Secured};
+
+/// The time in which a new connection must name its session.
+const OPEN_WITHIN: Duration = Duration::from_secs(10);
+/// The connections to one port that have not done so yet.
+const OPENING_MAX: usize = 16;
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// The transactions of the SBC's own requests begin with this.
+const OWN: &str = "own.";
+
+/// The chunks for one peer. They outlast its connections; a full queue stops the reading of the other peer.
+pub(super) struct Queue {
+    sender: mpsc::Sender<Chunk>,
+    receiver: tokio::sync::Mutex<mpsc::Receiver<Chunk>>,
+}
+
+impl Default for Queue {
+    fn default() -> Queue {
+        let (sender, receiver) = mpsc::channel(1);
+        Queue { sender, receiver: receiver.into() }
+    }
+}
+
+/// The numbers of all endpoints of a node.
+#[derive(Default)]
+pub(super) struct Counts {
+    pub(super) relayed: AtomicU64,
+    pub(super) refused: AtomicU64,
+    pub(super) failed_connections: AtomicU64,
+}
+
+pub(super) struct Endpoint {
+    pub(super) local: SocketAddr,
+    pub(super) uri: String,
+    /// `None` for plain TCP.
+    pub(super) tls: Option<Arc<Identity>>,
+    pub(super) max_bytes: usize,
+    pub(super) peer: watch::Sender<Option<MsrpPeer>>,
+    /// The queues of its own peer and of the other one.
+    pub(super) queues: [Arc<Queue>; 2],
+    pub(super) counts: Arc<Counts>,
+    /// The reason why it cannot listen or connect.
+    pub(super) fault: Mutex<Option<String>>,
+}
+
+struct Connection {
+    stream: Stream,
+    framer: Framer,
+}
+
+impl Endpoint {
+    /// Call it inside the runtime.
+    pub(super) fn listen(&self) -> io::Result<TcpListener> {
+        let socket = self.socket()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(self.local)?;
+        socket.listen(16)
+    }
+
+    fn socket(&self) -> io::Result<TcpSocket> {
+        let socket = if self.local.is_ipv6() { TcpSocket::new_v6() } else { TcpSocket::new_v4() }?;
+        socket.set_nodelay(true)?;
+        Ok(socket)
+    }
+
+    /// Serves the peer, as long as it is polled. `listener` is `None` if the port was not free yet.
+    pub(super) async fn run(&self, listener: Option<TcpListener>) {
+        let (opened, mut connections) = mpsc::channel(1);
+        let is_connected = watch::Sender::new(false);
+        let carrying = async {
+            let mut next = connections.recv().await;
+            while let Some(connection) = next {
+                is_connected.send_replace(true);
+                *self.fault.lock() = None;
+                next = tokio::select! {
+                    end = self.carry(connection) => {
+                        self.note_failure(end.err());
+                        is_connected.send_replace(false);
+                        connections.recv().await
+                    }
+                    newer = connections.recv() => newer,
+                };
+            }
+        };
+        tokio::join!(
+            self.accept_all(listener, &opened),
+            self.dial(&is_connected, &opened),
+            carrying
+        );
+    }
+
+    fn note_failure(&self, error: Option<anyhow::Error>) {
+        if let Some(error) = error {
+            self.counts.failed_connections.fetch_add(1, Ordering::Relaxed);
+            tracing::debug!(local = %self.local, error = format!("{error:#}"), "an MSRP connection has failed");
+        }
+    }
+
+    async fn accept_all(
+        &self,
+        mut listener: Option<TcpListener>,
+        opened: &mpsc::Sender<Connection>,
+    ) {
+        let mut pause = RETRY.first;
+        // After a transfer the former call has the port for a moment, and a floating address may be late.
+        let listener = loop {
+            match listener.take().map_or_else(|| self.listen(), Ok) {
+                Ok(listener) => break listener,
+                Err(error) if pause > Duration::from_secs(1) => {
+                    *self.fault.lock() =
+                        Some(format!("cannot listen on {}: {error}", self.local.ip()));
+                }
+                Err(_) => {}
+            }
+            sleep(pause).await;
+            pause = RETRY.after(pause);
+        };
+        let mut opening = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                accepted = listener.accept(), if opening.len() < OPENING_MAX => match accepted {
+                    Ok((stream, _)) => opening.push(timeout(OPEN_WITHIN, self.admit(stream))),
+                    Err(_) => sleep(RETRY.first).await,
+                },
+                Some(result) = opening.next() => match result.unwrap_or_else(|late| Err(late.into())) {
+                    Ok(connection) => _ = opened.send(connection).await,
+                    Err(error) => self.note_failure(Some(error)),
+                },
+            }
+        }
+    }
+
+    /// Takes a connection whose first request names the session. Nothing more is read from a stranger.
+    async fn admit(&self, stream: TcpStream) -> anyhow::Result<Connection> {
+        let (mut stream, certificate): Secured = match &self.tls {
+            Some(tls) => tls.accept(stream).await?,
+            None => (Box::new(stream), None),
+        };
+        let mut framer = Framer::default();
+        let is_ours = loop {
+            match framer.first_session_id().map_err(|fault| anyhow!("{fault:?}"))? {
+                Some(id) => break self.is_own_session(id),
+                None => ensure!(read(&mut stream, &mut framer).await?, "it names no session"),
+            }
+        };
+        ensure!(is_ours, "it names another session");
+        let peer = self.peer_once(|_| true).await?;
+        if let Some(fingerprint) = peer.fingerprint.filter(|_| self.tls.is_some()) {
+            ensure!(
+                certificate.is_some_and(|it| fingerprint.fits(&it)),
+                "it shows another certificate"
+            );
+        }
+        Ok(Connection { stream, framer })
+    }
+
+    fn is_own_session(&self, id: &str) -> bool {
+        // The comparison takes the same time for every id of this length.
+        let own = MsrpEnd::session_id_of(&self.uri);
+        let difference = own.bytes().zip(id.bytes()).fold(0, |sum, (a, b)| sum | (a ^ b));
+        own.len() == id.len() && difference == 0
+    }
+
+    /// Waits until the peer's SDP is known and `fits`.
+    async fn peer_once(&self, fits: impl Fn(&MsrpPeer) -> bool) -> anyhow::Result<MsrpPeer> {
+        let mut changes = self.peer.subscribe();
+        let peer = changes.wait_for(|peer| peer.as_ref().is_some_and(&fits)).await?.clone();
+        peer.context("no peer")
+    }
+
+    async fn dial(&self, is_connected: &watch::Sender<bool>, opened: &mpsc::Sender<Connection>) {
+        let mut pause = RETRY.first;
+        while let Ok(peer) = self.peer_once(|peer| peer.connect_to.is_some()).await {
+            let Some(address) = peer.connect_to.filter(|_| !*is_connected.borrow()) else {
+                let _ = is_connected.subscribe().wait_for(|is_connected| !is_connected).await;
+                continue;
+            };
+            let result = timeout(OPEN_WITHIN, self.connect(&peer, address)).await;
+            match result.unwrap_or_else(|late| Err(late.into())) {
+                Ok(connection) => {
+                    is_connected.send_replace(true);
+                    let _ = opened.send(connection).await;
+                }
+                Err(error) => {
+                    let is_lasting = pause > Duration::from_secs(1);
+                    *self.fault.lock() = is_lasting.then(|| format!("{}: {error:#}", address.ip()));
+                    self.note_failure(Some(error));
+                }
+            }
+            sleep(pause).await;
+            pause = RETRY.after(pause);
+        }
+    }
+
+    async fn connect(&self, peer: &MsrpPeer, address: SocketAddr) -> anyhow::Result<Connection> {
+        let socket = self.socket()?;
+        socket.bind((self.local.ip(), 0).into())?;
+        let tcp = socket.connect(address).await?;
+        let mut stream: Stream = match &self.tls {
+            None => Box::new(tcp),
+            Some(tls) => {
+                let fingerprint =
+                    peer.fingerprint.as_ref().context("its SDP has no fingerprint")?;
+                let (stream, certificate) = tls.connect(tcp, address.ip()).await?;
+                ensure!(
+                    certificate.is_some_and(|it| fingerprint.fits(&it)),
+                    "it shows another certificate"
+                );
+                stream
+            }
+        };
+        let opening = Chunk::empty_send(format!("{OWN}{:016x}", rand::random::<u64>()));
+        stream.write_all(&opening.encode(&peer.path, &self.uri)).await?;
+        stream.flush().await?;
+        Ok(Connection { stream, framer: Framer::default() })
+    }
+
+    /// Passes chunks in both directions, until the peer closes the connection.
+    async fn carry(&self, Connection { stream, mut framer }: Connection) -> anyhow::Result<()> {
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let [own, other] = &self.queues;
+        let reading = async {
+            loop {
+                let Some(chunk) =
+                    framer.next(self.max_bytes).map_err(|fault| anyhow!("{fault:?}"))?
+                else {
+                    if read(&mut reader, &mut framer).await? {
+                        continue;
+                    }
+                    return Ok(());
+                };
+                if chunk.is_response() && chunk.transaction.starts_with(OWN) {
+                    continue;
+                }
+                let Some(status) = self.own_status(&chunk) else {
+                    self.counts.relayed.fetch_add(1, Ordering::Relaxed);
+                    other.sender.send(chunk).await?;
+                    continue;
+                };
+                self.counts.refused.fetch_add(u64::from(status != 200), Ordering::Relaxed);
+                if let Some(response) = chunk.response(status) {
+                    own.sender.send(response).await?;
+                }
+            }
+        };
+        let writing = async {
+            let mut queue = own.receiver.lock().await;
+            while let Some(chunk) = queue.recv().await {
+                let path = self.peer_once(|_| true).await?.path;
+                writer.write_all(&chunk.encode(&path, &self.uri)).await?;
+                writer.flush().await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            end = reading => end,
+            end = writing => end,
+        }
+    }
+
+    /// The status of a chunk that does not cross (RFC 4975 §10).
+    fn own_status(&self, chunk: &Chunk) -> Option<u16> {
+        if !self.is_own_session(&chunk.session_id) {
+            Some(481)
+        } else if chunk.message_bytes() > self.max_bytes {
+            Some(413)
+        } else {
+            chunk.is_empty_send().then_some(200)
+        }
+    }
+}
+
+/// Reads more bytes; `false` at the end of the connection.
+async fn read(reader: &mut (impl AsyncRead + Unpin), framer: &mut Framer) -> io::Result<bool> {
+    framer.buffer.reserve(4 * 1024);
+    match reader.read_buf(&mut framer.buffer).await {
+        // Many peers close TLS without its alert.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+        result => Ok(result? > 0),
+    }
+}

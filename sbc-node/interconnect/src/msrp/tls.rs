@@ -1,0 +1,132 @@
+//! TLS for MSRP. Each end shows a certificate that its SDP names by a fingerprint (RFC 4975 §14.4), so no
+//! authority is asked.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
+};
+use sbc_core::media::Fingerprint;
+use sbc_stream::Stream;
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+/// The certificate of this process.
+pub(super) struct Identity {
+    pub(super) fingerprint: Fingerprint,
+    acceptor: TlsAcceptor,
+    connector: TlsConnector,
+}
+
+/// A connection, and the certificate whose key its peer has.
+pub(super) type Secured = (Stream, Option<CertificateDer<'static>>);
+
+impl Identity {
+    pub(super) fn generate() -> anyhow::Result<Identity> {
+        let made = rcgen::generate_simple_self_signed(["msrp.invalid".to_owned()])?;
+        let chain = vec![made.cert.der().clone()];
+        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+        let provider = sbc_files::tls::provider();
+        let verifier = Arc::new(KeyHolder(provider.signature_verification_algorithms));
+        let server = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(verifier.clone())
+            .with_single_cert(chain.clone(), key.clone_key())?;
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_auth_cert(chain, key)?;
+        Ok(Identity {
+            fingerprint: Fingerprint::of(made.cert.der()),
+            acceptor: Arc::new(server).into(),
+            connector: Arc::new(client).into(),
+        })
+    }
+
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Secured> {
+        let stream = self.acceptor.accept(stream).await?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
+        Ok((Box::new(stream), certificate))
+    }
+
+    pub(super) async fn connect(&self, stream: TcpStream, host: IpAddr) -> io::Result<Secured> {
+        let stream = self.connector.connect(host.into(), stream).await?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
+        Ok((Box::new(stream), certificate))
+    }
+}
+
+/// Accepts each certificate whose key the peer has. The caller compares it with the fingerprint afterwards,
+/// because a connection may come before the SDP.
+#[derive(Debug)]
+struct KeyHolder(WebPkiSupportedAlgorithms);
+
+/// The methods that both kinds of verifier have.
+macro_rules! verify_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, certificate, signature, &self.0)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signature, &self.0)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.0.supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for KeyHolder {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ClientCertVerifier for KeyHolder {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}

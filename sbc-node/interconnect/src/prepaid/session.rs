@@ -1,0 +1,257 @@
+//! The credit session of a call, without I/O. It is also the row that another node continues.
+//!
+//! A request is opened in the row before it is sent. So the next node repeats it under the same number,
+//! and the server counts no second twice.
+
+use sbc_diameter::{CallInformation, CreditAnswer, CreditRequest, CreditStep, SUCCESS};
+use serde::{Deserialize, Serialize};
+
+/// The account need not pay for this call (RFC 4006 §9.1).
+pub(super) const NOT_APPLICABLE: u32 = 4011;
+/// Credit is renewed so long before it runs out, or after half of it.
+const RENEW_BEFORE_S: u64 = 5;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Session {
+    pub(super) id: String,
+    pub(super) owner: u64,
+    /// The call that has leg B now.
+    pub(super) call: u64,
+    pub(super) parties: Parties,
+    /// The time of the answer, and our tag on leg B.
+    pub(super) answered: Option<(u64, String)>,
+    ended_ms: Option<u64>,
+    server: Option<String>,
+    /// That of the last request.
+    number: u32,
+    /// The step and the used time of a request without an answer.
+    open: Option<(Step, u64)>,
+    /// These count from the answer of the call.
+    reported_s: u64,
+    granted_s: u64,
+    renew_s: u64,
+    valid_until_ms: Option<u64>,
+    is_final: bool,
+    /// The server has closed the session.
+    is_closed: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Parties {
+    /// The id of the call that has asked for credit.
+    pub(super) call: String,
+    pub(super) trunk: String,
+    pub(super) user: String,
+    pub(super) caller: String,
+    pub(super) called: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Step {
+    Initial,
+    Update,
+    Termination,
+}
+
+impl Session {
+    /// A session whose initial request is open.
+    pub(super) fn new(id: String, owner: u64, call: u64, parties: Parties) -> Session {
+        Session { id, owner, call, parties, open: Some((Step::Initial, 0)), ..Session::default() }
+    }
+
+    /// Whether both are paid by one party for one call.
+    pub(super) fn has_payer_of(&self, other: &Session) -> bool {
+        let payer = |s: &Session| {
+            let Parties { call, trunk, user, caller, .. } = s.parties.clone();
+            (call, trunk, user, caller)
+        };
+        payer(self) == payer(other)
+    }
+
+    /// The call has ended at this time. Later reports change nothing.
+    pub(super) fn end(&mut self, at_ms: u64) {
+        self.ended_ms.get_or_insert(at_ms);
+    }
+
+    pub(super) fn ended_ms(&self) -> Option<u64> {
+        self.ended_ms
+    }
+
+    /// The call has ended on a node that is gone: by now, and not later than its credit.
+    pub(super) fn end_unseen(&mut self, now_ms: u64) {
+        let answered_ms = self.answered.as_ref().map_or(now_ms, |(at, _)| *at);
+        self.end(now_ms.min(answered_ms + self.granted_s * 1_000));
+    }
+
+    /// The server has withdrawn the credit (RFC 6733 §8.5).
+    pub(super) fn abort(&mut self) {
+        self.granted_s = 0;
+        self.is_final = true;
+    }
+
+    /// The server wants a report now (RFC 4006 §5.5).
+    pub(super) fn reauthorise(&mut self) {
+        self.valid_until_ms = Some(0);
+    }
+
+    fn talked_ms(&self, now_ms: u64) -> u64 {
+        let until_ms = self.ended_ms.unwrap_or(now_ms);
+        self.answered.as_ref().map_or(0, |(at, _)| until_ms.saturating_sub(*at))
+    }
+
+    /// Whether the call must end. With `is_failing`, no further credit can be expected.
+    pub(super) fn is_spent(&self, now_ms: u64, is_failing: bool) -> bool {
+        let is_used_up = self.talked_ms(now_ms) >= self.granted_s * 1_000;
+        is_used_up && (self.is_final || is_failing) && self.ended_ms.is_none()
+    }
+
+    /// Whether the server needs no further request.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_closed && (self.ended_ms.is_some() || !self.is_final)
+    }
+
+    pub(super) fn has_open_request(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Opens the request that is due, if none is open.
+    pub(super) fn advance(&mut self, now_ms: u64) {
+        if self.open.is_some() || self.is_closed {
+            return;
+        }
+        let talked_ms = self.talked_ms(now_ms);
+        let is_low = self.answered.is_some() && talked_ms >= self.renew_s * 1_000 && !self.is_final;
+        let (step, talked_s) = if self.ended_ms.is_some() {
+            // The call ends a moment after its last credit, which must not overdraw the account.
+            let most_s =
+                if self.is_final && self.granted_s > 0 { self.granted_s } else { u64::MAX };
+            (Step::Termination, talked_ms.div_ceil(1_000).min(most_s))
+        } else if is_low || self.valid_until_ms.is_some_and(|until| now_ms >= until) {
+            (Step::Update, talked_ms / 1_000)
+        } else {
+            return;
+        };
+        self.number += 1;
+        self.open = Some((step, talked_s.saturating_sub(self.reported_s)));
+    }
+
+    /// The open request, without the values of the configuration.
+    pub(super) fn request(&self) -> Option<CreditRequest> {
+        let (step, used_s) = self.open?;
+        let Parties { call, trunk, user, caller, called } = self.parties.clone();
+        Some(CreditRequest {
+            session: self.id.clone(),
+            step: match step {
+                Step::Initial => CreditStep::Initial,
+                Step::Update => CreditStep::Update,
+                Step::Termination => CreditStep::Termination,
+            },
+            number: self.number,
+            is_repeated: false,
+            server: self.server.clone(),
+            rating_group: None,
+            requested_s: 0,
+            used_s,
+            call: CallInformation {
+                call,
+                user,
+                caller,
+                called,
+                trunks: [trunk, String::new()],
+                answered_s: self.answered.as_ref().map(|(at, _)| at / 1_000),
+                ..CallInformation::default()
+            },
+        })
+    }
+
+    /// Takes the answer to the open request.
+    pub(super) fn take_answer(&mut self, now_ms: u64, answer: &CreditAnswer) {
+        let Some((step, used_s)) = self.open.take() else { return };
+        let granted_s = if answer.result == SUCCESS { u64::from(answer.granted_s) } else { 0 };
+        self.server = Some(answer.server.clone());
+        self.reported_s += used_s;
+        // RFC 4006 §5.3: a new grant replaces the rest of the former one.
+        self.granted_s = self.reported_s + granted_s;
+        self.renew_s = self.granted_s - RENEW_BEFORE_S.min(granted_s / 2);
+        let validity_s = answer.validity_s.filter(|_| granted_s > 0);
+        self.valid_until_ms = validity_s.map(|valid_s| now_ms + u64::from(valid_s.max(1)) * 1_000);
+        self.is_final = answer.result != NOT_APPLICABLE && (answer.is_final || granted_s == 0);
+        // RFC 4006 §7: a server keeps no session whose first request has failed.
+        self.is_closed = step == Step::Termination
+            || answer.result == NOT_APPLICABLE
+            || (step == Step::Initial && answer.result != SUCCESS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn granting(granted_s: u32) -> CreditAnswer {
+        CreditAnswer { result: SUCCESS, granted_s, ..CreditAnswer::default() }
+    }
+
+    /// A call that is answered at 10 s, after this first answer of the server.
+    fn answered(first: &CreditAnswer) -> Session {
+        let mut session = Session::new("id".to_owned(), 1, 7, Parties::default());
+        session.take_answer(0, first);
+        session.answered = Some((10_000, "tag".to_owned()));
+        session
+    }
+
+    fn due(session: &mut Session, now_ms: u64) -> Option<(CreditStep, u32, u64)> {
+        session.advance(now_ms);
+        session.request().map(|request| (request.step, request.number, request.used_s))
+    }
+
+    #[test]
+    fn the_reports_add_up_to_the_call_and_another_node_repeats_an_open_one() {
+        let mut session = answered(&granting(60));
+        assert_eq!(due(&mut session, 64_900), None);
+        assert_eq!(due(&mut session, 65_200), Some((CreditStep::Update, 1, 55)));
+        let mut session: Session = serde_json::from_slice(&crate::rows::encode(&session)).unwrap();
+        assert_eq!(due(&mut session, 71_000), Some((CreditStep::Update, 1, 55)));
+        assert!(!session.is_spent(71_000, false) && session.is_spent(71_000, true));
+        session.take_answer(71_000, &granting(60));
+        session.end(80_100);
+        assert_eq!(due(&mut session, 90_000), Some((CreditStep::Termination, 2, 16)));
+        session.take_answer(90_000, &granting(0));
+        assert!(session.is_over());
+    }
+
+    #[test]
+    fn rfc4006_5_6_the_last_credit_is_used_up_and_not_overdrawn() {
+        let mut session = answered(&CreditAnswer { is_final: true, ..granting(8) });
+        assert_eq!(due(&mut session, 17_900), None);
+        assert!(!session.is_spent(17_900, false) && session.is_spent(18_000, false));
+        session.end(18_200);
+        assert_eq!(due(&mut session, 19_000), Some((CreditStep::Termination, 1, 8)));
+    }
+
+    #[test]
+    fn a_refused_update_ends_the_call_and_a_free_one_ends_only_the_session() {
+        for (result, is_spent) in [(4012, true), (5002, true), (NOT_APPLICABLE, false)] {
+            let mut session = answered(&granting(10));
+            due(&mut session, 15_000);
+            session.take_answer(15_000, &CreditAnswer { result, ..granting(60) });
+            assert_eq!((session.is_spent(15_000, false), session.is_over()), (is_spent, !is_spent));
+        }
+    }
+
+    #[test]
+    fn rfc4006_8_33_credit_is_renewed_when_its_validity_ends_also_while_the_call_rings() {
+        let mut session = Session::new("id".to_owned(), 1, 7, Parties::default());
+        session.take_answer(1_000, &CreditAnswer { validity_s: Some(20), ..granting(60) });
+        assert_eq!(due(&mut session, 20_999), None);
+        assert_eq!(due(&mut session, 21_000), Some((CreditStep::Update, 1, 0)));
+    }
+
+    #[test]
+    fn a_call_that_nobody_saw_end_costs_at_most_its_credit() {
+        let mut session = answered(&granting(60));
+        session.end_unseen(3_600_000);
+        assert_eq!(due(&mut session, 3_600_000), Some((CreditStep::Termination, 1, 60)));
+    }
+}

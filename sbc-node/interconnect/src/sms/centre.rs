@@ -1,0 +1,132 @@
+//! The state of one message centre on this node, and the names of its rows.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sbc_config::interconnect::CentreConfig;
+use sbc_edge::shard::shards::Shards;
+use sbc_files::time::unix_ms;
+use sbc_stream::Tls;
+use serde::Serialize;
+use tokio::sync::{Notify, oneshot};
+
+use crate::rows::Rows;
+
+/// The time for which a message waits for the centre or for its user.
+pub(super) const MESSAGE_TTL: Duration = Duration::from_secs(24 * 3_600);
+/// A count of rows is used for this long. Each further row adds to it.
+const COUNT_FOR: Duration = Duration::from_secs(1);
+
+/// A kind of row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Folder {
+    Outgoing,
+    Incoming,
+    /// Long messages that lack parts.
+    Parts,
+    /// Messages that wait for their receipt.
+    Submitted,
+}
+
+impl Folder {
+    fn rows_max(self) -> usize {
+        if self == Folder::Submitted { 100_000 } else { 10_000 }
+    }
+}
+
+/// The fate of a message, for the metrics.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fate {
+    Submitted,
+    Delivered,
+    Failed,
+    Received,
+    Dropped,
+}
+
+pub(super) struct Centre {
+    pub(super) config: CentreConfig,
+    pub(super) tls: Option<Tls>,
+    pub(super) rows: Arc<Rows>,
+    pub(super) shards: Arc<Shards>,
+    /// This node has added a message.
+    pub(super) has_news: Notify,
+    /// The gateway's requests that wait for their status, by Call-ID.
+    pub(super) requests: Mutex<HashMap<String, oneshot::Sender<u16>>>,
+    /// The reason why this node has lost the bind or has not got it.
+    pub(super) fault: Mutex<Option<String>>,
+    /// By [`Fate`].
+    pub(super) fates: [AtomicU64; 5],
+    counts: Mutex<HashMap<Folder, (usize, Instant)>>,
+    added: AtomicU64,
+}
+
+impl Centre {
+    pub(super) fn new(
+        config: &CentreConfig,
+        rows: Arc<Rows>,
+        shards: Arc<Shards>,
+    ) -> anyhow::Result<Centre> {
+        let tls = || anyhow::Ok(Tls::new(sbc_files::tls::authorities(config.ca.as_deref())?)?);
+        Ok(Centre {
+            tls: config.has_tls.then(tls).transpose()?,
+            config: config.clone(),
+            rows,
+            shards,
+            has_news: Notify::new(),
+            requests: Mutex::default(),
+            fault: Mutex::default(),
+            fates: Default::default(),
+            counts: Mutex::default(),
+            added: AtomicU64::new(0),
+        })
+    }
+
+    /// The beginning of the names in a folder. The gateway's address stands for its trunk.
+    pub(super) fn path(&self, folder: Folder) -> String {
+        let kind = match folder {
+            Folder::Outgoing => "out",
+            Folder::Incoming => "in",
+            Folder::Parts => "parts",
+            Folder::Submitted => "submitted",
+        };
+        format!("sms/{kind}/{}/", self.config.peer.ip())
+    }
+
+    pub(super) fn bind_row(&self) -> String {
+        format!("sms/bind/{}", self.config.peer.ip())
+    }
+
+    pub(super) fn count(&self, fate: Fate) {
+        if let Some(count) = self.fates.get(fate as usize) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Takes the room for a further row; `false` if the folder is full.
+    pub(super) fn take_room(&self, folder: Folder) -> bool {
+        let mut counts = self.counts.lock();
+        let known = counts.get(&folder).copied().filter(|(_, at)| at.elapsed() < COUNT_FOR);
+        let (count, at) =
+            known.unwrap_or_else(|| (self.rows.count(&self.path(folder)), Instant::now()));
+        counts.insert(folder, (count + 1, at));
+        count < folder.rows_max()
+    }
+
+    /// The name for a new message. Names sort by time, and end with the recipient, whose messages keep
+    /// their order.
+    pub(super) fn next_name(&self, folder: Folder, to: &str) -> String {
+        let serial = self.added.fetch_add(1, Ordering::Relaxed) % 1_000_000;
+        format!("{}{:013}-{serial:06}-{} {to}", self.path(folder), unix_ms(), self.rows.node())
+    }
+
+    /// Adds a message; `false` if the folder is full or the cluster has not confirmed it.
+    pub(super) async fn add(&self, folder: Folder, name: &str, message: &impl Serialize) -> bool {
+        let is_added = self.take_room(folder) && self.rows.put(name, message, MESSAGE_TTL).await;
+        self.has_news.notify_waiters();
+        is_added
+    }
+}

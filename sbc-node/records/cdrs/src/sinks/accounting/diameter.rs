@@ -1,0 +1,77 @@
+//! Sends the reports about calls as Accounting-Requests of Diameter Rf.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sbc_diameter::{
+    AccountingRecord, Application, CallInformation, Client, PeerConfig, RecordType, SUCCESS,
+};
+use sbc_policy::users::radius::packet::accounting::{Report, Status};
+
+use super::radius::Unconfirmed;
+
+/// The settings of Rf; values only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RfConfig {
+    pub peers: PeerConfig,
+    /// Time between two interim records of a call; `None` sends none.
+    pub interim: Option<Duration>,
+    /// Calls that nobody answered have an event record.
+    pub unanswered: bool,
+}
+
+pub(super) struct Rf {
+    pub(super) client: Client,
+    /// The reason why the last unconfirmed record has failed.
+    pub(super) failure: Mutex<String>,
+}
+
+impl Rf {
+    pub(super) fn new(config: &RfConfig, node: &str) -> anyhow::Result<Rf> {
+        let client = Client::new(&config.peers, node, Application::Accounting)?;
+        Ok(Rf { client, failure: Mutex::default() })
+    }
+
+    pub(super) async fn send(
+        &self,
+        report: Report,
+        interim: Option<Duration>,
+    ) -> Result<(), Unconfirmed> {
+        let (unconfirmed, why) = match self.client.account(&record(report, interim)).await {
+            Ok(SUCCESS) => return Ok(()),
+            // RFC 6733 §7.1.5: the same request would fail again.
+            Ok(code @ 5000..) => (Unconfirmed::Ignored, format!("answered {code}")),
+            Ok(code) => (Unconfirmed::Silent, format!("answered {code}")),
+            Err(why) => (Unconfirmed::Silent, why),
+        };
+        *self.failure.lock() = why;
+        Err(unconfirmed)
+    }
+}
+
+/// The number of a record follows from the call's age, so every node gives it the same one.
+fn record(report: Report, interim: Option<Duration>) -> AccountingRecord {
+    let [started_s, answered_s, _] = report.times_ms.map(|at| at.map(|ms| ms / 1_000));
+    let interims = interim.map_or(0, |every| report.seconds / every.as_secs().max(1) + 1);
+    let interims = u32::try_from(interims).unwrap_or(u32::MAX - 1);
+    let (kind, number) = match report.status {
+        Status::Start => (RecordType::Start, 0),
+        Status::Interim => (RecordType::Interim, interims),
+        Status::Stop if answered_s.is_none() => (RecordType::Event, 0),
+        Status::Stop => (RecordType::Stop, interims + 1),
+    };
+    let Report { session, call_id, user, caller, called, trunks, response, .. } = report;
+    let status = response.map(|(status, _)| status);
+    let call = CallInformation {
+        call: session,
+        call_id,
+        user,
+        caller,
+        called,
+        trunks,
+        started_s,
+        answered_s,
+        status,
+    };
+    AccountingRecord { kind, number, at_s: report.at_s, duration_s: report.seconds, call }
+}

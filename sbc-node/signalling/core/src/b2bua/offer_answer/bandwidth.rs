@@ -1,0 +1,138 @@
+//! Admission by bandwidth. An offer keeps the codecs that fit the room on both trunks, and takes the
+//! bandwidth of the most expensive one. After the answer a leg keeps only that of its agreed codecs.
+
+use super::encryption::LegSdp;
+use super::formats;
+use super::media::Media;
+use super::passing::{Refusal, not_acceptable};
+use crate::b2bua::call::{CallBandwidth, Leg, Phase};
+use crate::media::{Side, StreamKind};
+use crate::routing::BandwidthUse;
+use crate::sdp::Sdp;
+
+const REASON: &str = "Insufficient Bandwidth";
+/// The refusal of a first offer. Another trunk may have room for it.
+pub(crate) const NO_BANDWIDTH: Refusal = Refusal { status: 503, reason: REASON, retry: false };
+
+impl CallBandwidth {
+    fn use_of(&mut self, side: Side, leg: &Leg) -> Option<&mut BandwidthUse> {
+        let of_trunk = leg.trunk.bandwidth();
+        let is_it = |(of, used): &(Side, BandwidthUse)| *of == side && used.is_of(of_trunk);
+        if !self.uses.iter().any(is_it) {
+            self.uses.push((side, BandwidthUse::new(of_trunk)));
+        }
+        self.uses.iter_mut().find(|entry| is_it(entry)).map(|(_, used)| used)
+    }
+}
+
+impl Media {
+    /// The call is an emergency call, which no limit refuses.
+    pub(crate) fn emergency_known(&mut self) {
+        self.is_emergency = true;
+    }
+
+    /// The side whose trunk has answered the last offer with [`NO_BANDWIDTH`].
+    pub(crate) fn side_without_bandwidth(&self) -> Option<Side> {
+        self.bandwidth.as_ref()?.full
+    }
+
+    /// Narrows an offer to the room on the trunk of a leg, and takes that bandwidth.
+    pub(super) fn admit_offer(
+        &mut self,
+        offer: &mut Sdp<'_>,
+        side: Side,
+        leg: &Leg,
+    ) -> Result<(), Refusal> {
+        let Some(max_kbps) = leg.trunk.config.max_kbps else { return Ok(()) };
+        // A transferee has its bandwidth in the call that it is still in.
+        if self.is_emergency || leg.sdp.is_stand_in() || !offer.has_active_stream() {
+            return Ok(());
+        }
+        let refusal = if self.is_renegotiating() { not_acceptable(REASON) } else { NO_BANDWIDTH };
+        let bandwidth = self.bandwidth.get_or_insert_default();
+        bandwidth.basis = None;
+        let is_admitted = bandwidth.use_of(side, leg).is_some_and(|used| {
+            narrow(offer, used.room_kbps(max_kbps)).is_some_and(|kbps| used.raise(kbps, max_kbps))
+        });
+        bandwidth.full = (!is_admitted).then_some(side);
+        if is_admitted { Ok(()) } else { Err(refusal) }
+    }
+
+    /// Gives back the bandwidth of targets that have failed and of codecs that were not agreed. It also
+    /// counts legs that have come by a takeover or a transfer.
+    pub(crate) fn count_bandwidth(&mut self, a: &Leg, phase: &Phase) {
+        let up = match phase {
+            Phase::Up(up) => up,
+            Phase::Setup(setup) => {
+                let Some(bandwidth) = &mut self.bandwidth else { return };
+                let legs = || setup.attempts().filter_map(|a| a.leg.as_ref()).chain(phase.b());
+                return bandwidth.uses.retain(|(side, used)| {
+                    *side == Side::A || legs().any(|leg| used.is_of(leg.trunk.bandwidth()))
+                });
+            }
+            Phase::Ending(_) => return,
+        };
+        let legs = [(Side::A, a), (Side::B, &up.b)];
+        let has_limit = |(_, leg): &(Side, &Leg)| leg.trunk.config.max_kbps.is_some();
+        let is_open = self.is_renegotiating() || !a.sdp.is_agreed();
+        if is_open || (self.bandwidth.is_none() && !legs.iter().any(has_limit)) {
+            return;
+        }
+        let bandwidth = self.bandwidth.get_or_insert_default();
+        let basis = Some(legs.map(|(_, leg)| leg.sdp.revision()));
+        if std::mem::replace(&mut bandwidth.basis, basis) == basis {
+            return;
+        }
+        bandwidth.uses.retain(|(side, used)| {
+            legs.iter().any(|(of, leg)| of == side && used.is_of(leg.trunk.bandwidth()))
+        });
+        for (side, leg) in legs.into_iter().filter(has_limit) {
+            if let Some(used) = bandwidth.use_of(side, leg) {
+                used.set(agreed_kbps(leg));
+            }
+        }
+    }
+}
+
+/// Removes the codecs and streams that need more than `room_kbps`, the audio last. Returns the bandwidth
+/// of the rest; `None` if the audio or every stream would go.
+fn narrow(offer: &mut Sdp<'_>, room_kbps: u32) -> Option<u32> {
+    let mut streams: Vec<_> = offer.media_mut().iter_mut().filter(|m| m.port() != 0).collect();
+    streams.sort_by_key(|media| media.kind() != StreamKind::Audio);
+    let mut taken = 0;
+    let mut audio_kbps = 0;
+    for media in streams {
+        let offered = media.clone();
+        let (fitting, beyond): (Vec<_>, Vec<_>) = offered
+            .media_codecs()
+            .into_iter()
+            .partition(|codec| offered.kbps_with(Some(codec)) <= room_kbps);
+        let is_audio = media.kind() == StreamKind::Audio;
+        let kbps = offered.kbps_with_any(&fitting);
+        if is_audio && (fitting.is_empty() || kbps > room_kbps) {
+            return None;
+        } else if is_audio {
+            beyond.iter().for_each(|codec| media.remove_format(codec.payload));
+            // Several audio streams are alternatives, such as with and without SRTP.
+            audio_kbps = audio_kbps.max(kbps);
+            taken = audio_kbps;
+        } else if kbps <= room_kbps - taken {
+            taken += kbps;
+        } else {
+            media.reject();
+        }
+    }
+    offer.has_active_stream().then_some(taken)
+}
+
+/// The bandwidth of the session in force on a leg.
+fn agreed_kbps(leg: &Leg) -> u32 {
+    let sdps = LegSdp::of(leg.sdp.in_force());
+    let count = sdps.ours().map_or(0, |sdp| sdp.media().len());
+    let streams = (0..count).filter_map(|index| sdps.stream(index));
+    let running = streams.filter(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0);
+    running.fold(0, |sum, stream| {
+        let codecs = formats::arriving(stream);
+        sum.saturating_add(stream.0.kbps_with_any(&codecs).max(stream.1.kbps_with_any(&codecs)))
+    })
+}

@@ -1,0 +1,113 @@
+//! The SDP of MSRP streams, and the orders for their relay.
+
+use super::audio::*;
+use super::basic::{a_acks, sdp};
+use super::session::hang_up;
+use super::world::*;
+use crate::contract::{AdoptMode, Input};
+use crate::media::{Fingerprint, MsrpSide, Side};
+use crate::routing::MediaSecurity;
+use crate::sdp::{MsrpEnd, Sdp, Setup};
+use crate::sip::Message;
+
+fn relaying(settings: Settings) -> World {
+    let mut w = settings.begin();
+    w.anchor.msrp = Some(Vec::new());
+    w
+}
+
+fn chat(who: Who, protocol: &str, lines: &str) -> String {
+    let ip = if who == Who::A { "10.0.0.77" } else { "192.0.2.55" };
+    sdp(&format!(
+        "v=0\no=x 1 1 IN IP4 {ip}\ns=-\nc=IN IP4 {ip}\nt=0 0\nm=message 2855 {protocol} *\n\
+         a=accept-types:text/plain\na=path:msrp://{ip}:2855/secret-of-{who:?};tcp\n{lines}"
+    ))
+}
+
+fn end(message: &Message) -> MsrpEnd {
+    Sdp::parse(message.body()).unwrap().msrp(0).unwrap()
+}
+
+fn order(w: &World, side: Side) -> Option<MsrpSide> {
+    w.anchor.msrp.as_ref()?.first()?.sides[usize::from(side == Side::B)].clone()
+}
+
+fn connects_to(w: &World, side: Side) -> Option<String> {
+    order(w, side)?.peer?.connect_to.map(|address| address.to_string())
+}
+
+#[test]
+fn each_peer_sees_only_the_sbc_and_the_relay_listens_before_the_answer() {
+    let mut w = relaying(Settings::new());
+    let invite = offer(&mut w, &chat(Who::A, "TCP/MSRP", "a=max-size:9999999\n"));
+    let port = w.anchor.side(0, Side::B).local.unwrap().rtp;
+    assert!(end(&invite).path.starts_with(&format!("msrp://{port}/")));
+    assert!(!body(&invite).contains("10.0.0.77") && !body(&invite).contains("secret"));
+    assert!(body(&invite).contains("a=max-size:65536\n") && body(&invite).contains("a=msrp-cema"));
+    assert_eq!(end(&invite).setup, Some(Setup::ActPass));
+    let listening = order(&w, Side::B).unwrap();
+    assert_eq!((listening.uri, listening.peer), (end(&invite).path, None));
+
+    let call = answer(&mut w, invite, &chat(Who::B, "TCP/MSRP", ""));
+    assert_eq!(end(&call.ok).setup, Some(Setup::PASSIVE));
+    assert_ne!(end(&call.ok).session_id(), end(&call.invite).session_id());
+    // RFC 4975 §5.4: without `a=setup`, the maker of each offer connects.
+    assert_eq!(connects_to(&w, Side::A), None);
+    assert_eq!(connects_to(&w, Side::B).unwrap(), "192.0.2.55:2855");
+    assert_eq!(w.anchor.side(0, Side::B).remote.unwrap().rtp, None);
+
+    let again =
+        (&*chat(Who::B, "TCP/MSRP", "a=sendonly\n"), &*chat(Who::A, "TCP/MSRP", "a=recvonly\n"));
+    let (offered, answered) = b_offers(&mut w, &call, 1, again);
+    assert_eq!(
+        [end(&offered).path, end(&answered).path],
+        [end(&call.ok).path, end(&call.invite).path]
+    );
+    hang_up(&mut w, &call);
+    assert_eq!(order(&w, Side::A), None);
+}
+
+#[test]
+fn a_trunk_with_encryption_gets_tls_with_the_fingerprint_of_the_sbc_and_may_offer_nothing_else() {
+    let secured = || {
+        let mut settings = Settings::new();
+        settings.one.media_security = Some(MediaSecurity::Sdes);
+        settings
+    };
+    let mut w = relaying(secured());
+    let invite = offer(&mut w, &chat(Who::A, "TCP/MSRP", ""));
+    assert!(end(&invite).path.starts_with("msrps://") && end(&invite).fingerprint.is_some());
+    let theirs = Fingerprint::of(b"the certificate of B");
+    let lines = format!("a=setup:active\na=fingerprint:{theirs}\n");
+    let call = answer(&mut w, invite, &chat(Who::B, "TCP/TLS/MSRP", &lines));
+    assert!(!end(&call.ok).is_tls && !body(&call.ok).contains("fingerprint"));
+    let peer = order(&w, Side::B).unwrap().peer.unwrap();
+    assert_eq!((peer.fingerprint, peer.connect_to), (Some(theirs), None));
+
+    let mut settings = secured();
+    settings.pbx.media_security = Some(MediaSecurity::Sdes);
+    let mut w = relaying(settings);
+    w.a_invites(&chat(Who::A, "TCP/MSRP", ""));
+    w.expect(Who::A, "488");
+}
+
+#[test]
+fn rfc4975_8_4_after_a_takeover_both_peers_get_a_new_path() {
+    let mut w = relaying(Settings::new());
+    let invite = offer(&mut w, &chat(Who::A, "TCP/MSRP", ""));
+    let call = answer(&mut w, invite, &chat(Who::B, "TCP/MSRP", ""));
+    let mut heir = relaying(Settings { seed: 2, ..Settings::new() });
+    let record = Box::new(w.records.last().unwrap().clone());
+    heir.input(Input::Adopt { record, mode: AdoptMode::Address });
+    heir.expect(Who::A, "200");
+    a_acks(&mut heir, &call.ok);
+    for (who, side, former) in [(Who::A, Side::A, &call.ok), (Who::B, Side::B, &call.invite)] {
+        heir.until(who);
+        let again = heir.expect(who, "INVITE");
+        assert_ne!(end(&again).session_id(), end(former).session_id());
+        let listening = order(&heir, side).unwrap();
+        assert_eq!((listening.uri, listening.peer), (end(&again).path, None));
+        heir.answer(who, &again, 200, "", &chat(who, "TCP/MSRP", "a=setup:passive\n"));
+        assert!(connects_to(&heir, side).is_some());
+    }
+}
