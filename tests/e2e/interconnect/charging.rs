@@ -138,7 +138,7 @@ fn a_prepaid_call_is_charged_once_over_a_kill_and_its_cdr_outlasts_the_agent() {
         (&stop["Session-Id"], &stop["Acct-Session-Time"]),
         (&start["Session-Id"], &cdr["billable_s"])
     );
-    assert_eq!(stop["Outgoing-Trunk-Group-Id"], "inside");
+    assert_eq!(stop["Outgoing-Trunk-Group-ID"], "inside");
 
     caller.user = "+493";
     call((&mut caller, &offer), "+4930123", (&mut callee, &answer));

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use sbc_kit::message::{header, media_of, status};
 use sbc_tests::three::{LONG, Plan, Three};
-use sbc_tests::wait_for;
 
 use super::peer::{Peer, audio, body, call, sdp};
 use super::{kill_holder, with_keys};
@@ -37,11 +36,7 @@ fn the_sbc_fulfils_preconditions_for_a_callee_without_them_also_after_a_kill() {
     assert!(body(&caller.acknowledge()).contains("a=curr:qos remote sendrecv"));
 
     kill_holder(&mut three, 1);
-    // The new node repeats the 200 until it has seen an ACK.
-    caller.dialog.seq = 1;
-    let ack = caller.request("ACK").end();
-    caller.send(&ack);
-    caller.dialog.seq = 10;
+    caller.repeat_ack();
     let again = caller.request("INVITE").sdp(&mobile("sendrecv", 4_002));
     caller.send(&again);
     assert!(!callee.accept("INVITE", &audio("10.2.0.10")).contains("qos"));
@@ -51,11 +46,13 @@ fn the_sbc_fulfils_preconditions_for_a_callee_without_them_also_after_a_kill() {
 
 fn with_zone_and_limit(_: &Path, config: String) -> String {
     let config = with_keys(&config, "outside", "direct-media = \"lan\"");
-    let own = "listen = [\"udp://10.1.0.100:5060\",";
     let host =
         config.split("10.3.0.").nth(1).and_then(|rest| rest.get(..2)).expect("the node's host");
-    // A second way in, so that a call can begin on a node that does not hold the floating addresses.
-    let config = config.replace(own, &format!("{own} \"udp://10.1.0.{host}:5060\","));
+    // Addresses of its own, so that a call can begin on a node that does not hold the floating addresses.
+    let config = ["10.1.0", "10.2.0"].iter().fold(config.clone(), |config, net| {
+        let floating = format!("\"udp://{net}.100:5060\",");
+        config.replace(&floating, &format!("{floating} \"udp://{net}.{host}:5060\","))
+    });
     with_keys(&config, "outside", "max-kbps = 100")
         .replace("name = \"inside\"\n", "name = \"inside\"\ndirect-media = \"lan\"\n")
 }
@@ -76,25 +73,21 @@ fn direct_media_and_its_bandwidth_outlast_a_kill_and_count_on_every_node() {
     );
 
     let survivor = kill_holder(&mut three, 1);
-    let mut second = Peer::outside(&three, 5070);
-    for node in (1..=3).filter(|node| three.nodes[node - 1].is_some()) {
-        second.next_hop = ([10, 1, 0, 10 + u8::try_from(node).expect("a node")], 5060).into();
-        // The trunk `bare` has no peer, so a call that is admitted ends by itself.
-        wait_for("a refusal for the bandwidth", LONG, || {
-            second.invite("800", "", &audio("10.1.0.10"));
-            let id = second.dialog.call_id.clone();
-            let is_final = |it: &str| header(it, "Call-ID") == id && status(it) >= Some(200);
-            let (refusal, _) = second.phone.wait("a refusal", LONG, is_final);
-            refusal.starts_with("SIP/2.0 503 Insufficient Bandwidth").then_some(())
-        });
-    }
     // No packet reaches the relay, which reports that again and again.
     let is_bye = |message: &str| message.starts_with("BYE");
     assert_eq!(callee.phone.find(std::time::Duration::from_secs(5), is_bye), None);
+    let mut second = Peer::outside(&three, 5070);
+    for node in (1..=3).filter(|node| three.nodes[node - 1].is_some()) {
+        second.next_hop = ([10, 1, 0, 10 + u8::try_from(node).expect("a node")], 5060).into();
+        second.invite("100", "", &audio("10.1.0.10"));
+        let id = second.dialog.call_id.clone();
+        let is_final = |it: &str| header(it, "Call-ID") == id && status(it) >= Some(200);
+        let (refusal, _) = second.phone.wait("a refusal", LONG, is_final);
+        assert!(refusal.starts_with("SIP/2.0 503 Insufficient Bandwidth"), "{refusal}");
+    }
     assert_eq!(three.calls(survivor), 1);
     caller.hang_up(&mut callee);
-    second.next_hop = caller.next_hop;
-    call((&mut second, &audio("10.1.0.10")), "100", (&mut callee, &audio("10.2.0.10")));
+    call((&mut caller, &audio("10.1.0.10")), "100", (&mut callee, &audio("10.2.0.10")));
 }
 
 const PHONES: &str = r#"

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::Command;
 
 use sbc_kit::command::{in_namespace, stdout};
-use sbc_kit::message::media_of;
 use sbc_tests::capture::Capture;
 use sbc_tests::net::{stream_in, wait_listening};
 use sbc_tests::proc::Proc;
@@ -68,6 +67,11 @@ fn attribute<'m>(message: &'m str, name: &str) -> &'m str {
         .unwrap_or_else(|| panic!("{message}"))
 }
 
+/// The host and port of the path in an SDP.
+fn address(message: &str) -> &str {
+    attribute(message, "path").split('/').nth(2).expect("a URI")
+}
+
 fn send(id: &str, to: &str, text: &str) -> String {
     let size = text.len();
     format!(
@@ -100,8 +104,7 @@ fn text_reaches_kamailio_with_hidden_paths_and_again_after_a_kill() {
     let offer = chat("10.1.0.10", "TCP/MSRP", OF_CALLER, "a=setup:active\n");
     let answer = chat("10.2.0.10", "TCP/MSRP", OF_CALLEE, "a=setup:passive\n");
     let [_, ok] = call((&mut caller, &offer), "100", (&mut callee, &answer));
-    let connect =
-        |three: &Three, sdp: &str| stream_in(&three.net.ns("out"), &media_of(sdp).to_string());
+    let connect = |three: &Three, sdp: &str| stream_in(&three.net.ns("out"), address(sdp));
     let path = attribute(&ok, "path");
     let mut stream = connect(&three, &ok);
     let confirmed = format!("MSRP first 200 OK\r\nTo-Path: {OF_CALLER}\r\nFrom-Path: {path}\r\n");
@@ -113,7 +116,7 @@ fn text_reaches_kamailio_with_hidden_paths_and_again_after_a_kill() {
     assert!(exchange(&mut stream, "still", path, "still there").starts_with("MSRP still 200"));
 
     let survivor = kill_holder(&mut three, 1);
-    caller.acknowledge();
+    caller.repeat_ack();
     let again = caller.accept("INVITE", &offer);
     callee.accept("INVITE", &answer);
     let response =
@@ -173,7 +176,7 @@ fn a_caller_over_tls_must_show_the_certificate_of_its_sdp_and_sees_that_of_the_s
         .expect("a file");
         let line = format!(
             "exec openssl s_client -ign_eof -connect {} -cert {name}.pem -key {name}.key <input",
-            media_of(&ok)
+            address(&ok)
         );
         Proc::spawn(
             in_namespace(&three.net.ns("out"), "sh").args(["-c", &line]).current_dir(dir),

@@ -98,11 +98,20 @@ impl Peer {
         let ok = self.final_response("INVITE");
         assert_eq!(status(&ok), Some(200), "{ok}");
         self.dialog.follow(&ok);
-        let later = std::mem::replace(&mut self.dialog.seq, cseq(&ok).0);
+        self.send_ack(cseq(&ok).0);
+        ok
+    }
+
+    /// Acknowledges the first INVITE again, for a node that has taken a young call over.
+    pub(super) fn repeat_ack(&mut self) {
+        self.send_ack(1);
+    }
+
+    fn send_ack(&mut self, number: u32) {
+        let later = std::mem::replace(&mut self.dialog.seq, number);
         let ack = self.request("ACK").end();
         self.dialog.seq = later;
         self.send(&ack);
-        ok
     }
 
     /// Accepts the next request with this method, and returns it.

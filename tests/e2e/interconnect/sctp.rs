@@ -55,6 +55,9 @@ fn with_sctp(_: &Path, config: String) -> String {
         config.split("10.3.0.").nth(1).and_then(|rest| rest.get(..2)).expect("the node's host");
     let listeners = format!("\"sctp://10.1.0.100:5060\"]\nsctp-addresses = \"10.1.0.{host}\"");
     let trunk = "peers = \"sctp://10.1.0.10\"\nsources = [\"10.1.0.10\", \"10.1.0.20\"]";
+    // A system call is slow in this kernel, so the node opens few ports.
+    let config = config.replace("-29999", "-20099").replace("-39999", "-30099");
+    let config = config.replace("[node]", "[node]\nshards = 2");
     config.replace("\"tcp://10.1.0.100:5060\"]", &listeners).replace("peers = \"10.1.0.10\"", trunk)
 }
 
@@ -66,8 +69,8 @@ fn run_in_uml() {
         "#!/bin/sh\nexport PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR=/run {INSIDE}=1 CI=true\n\
          mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t tmpfs run /run\n\
          mkdir /run/lib; ln -s /usr/lib/uml/modules /run/lib/modules; ip link set lo up\n\
-         modprobe -d /run -a sctp veth bridge nf_tables\n\
-         '{}' --exact {NAME} --nocapture || tail -n 30 /run/*/*.log\necho o >/proc/sysrq-trigger; sleep 9\n",
+         modprobe -d /run -a hmac sctp veth bridge nf_tables\n\
+         '{}' --exact {NAME} --nocapture\necho o >/proc/sysrq-trigger; sleep 9\n",
         std::env::current_exe().expect("this program").display()
     );
     std::fs::write(&init, script).expect("a file");
@@ -128,7 +131,7 @@ fn check_says_whether_the_kernel_has_sctp() {
     let interface =
         "[[interface]]\nname = \"a\"\nlisten = [\"sctp://127.0.0.1\", \"tcp://127.0.0.1\"]\n";
     let file = write_config(dir.path(), interface);
-    let (code, _, said) = outcome(sbc_node(&["check", "--config"]).arg(file));
+    let (code, _, said) = outcome(sbc_node(&["check"]).arg(file));
     assert_eq!(code, 0, "{said}");
     assert_eq!(
         said.contains("this kernel has no SCTP"),

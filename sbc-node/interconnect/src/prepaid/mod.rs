@@ -55,7 +55,7 @@ pub(crate) struct Prepaid {
     running: Mutex<Option<(Arc<Server>, JoinSet<()>)>>,
     /// By the name of their row.
     sessions: Mutex<HashMap<String, Entry>>,
-    /// The reason why the last request had no answer.
+    /// The reason why a connected peer has not answered the last request.
     failure: Mutex<Option<String>>,
     /// Requests that were granted, that were refused, and that had no answer.
     counts: [AtomicU64; 3],
@@ -236,7 +236,8 @@ impl Prepaid {
             Err(_) => unanswered,
         };
         count.fetch_add(1, Ordering::Relaxed);
-        *self.failure.lock() = result.as_ref().err().cloned();
+        *self.failure.lock() =
+            result.as_ref().err().filter(|_| server.client.connected() > 0).cloned();
         result.ok()
     }
 

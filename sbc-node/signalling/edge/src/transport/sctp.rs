@@ -71,12 +71,16 @@ fn bind(
     settings: &Settings,
 ) -> io::Result<()> {
     free_bind(socket, local, settings)?;
-    socket.bind(&local.into())?;
     let policy = settings.policies.of(interface).filter(|_| !local.ip().is_unspecified());
-    let further = policy.iter().flat_map(|policy| &policy.sctp_addresses);
-    for ip in further.filter(|ip| ip.is_ipv6() == local.is_ipv6() && **ip != local.ip()) {
-        let added = set_bytes(socket.as_raw_fd(), libc::IPPROTO_SCTP, BINDX_ADD, &sockaddr(*ip));
-        added.map_err(|error| io::Error::new(error.kind(), format!("{ip}: {error}")))?;
+    let further = policy.iter().flat_map(|policy| policy.sctp_addresses.iter().copied());
+    let further = further.filter(|ip| ip.is_ipv6() == local.is_ipv6() && *ip != local.ip());
+    // Linux reports the address that was bound last as that of the socket.
+    for (index, ip) in further.chain([local.ip()]).enumerate() {
+        let bound = match index {
+            0 => socket.bind(&SocketAddr::new(ip, local.port()).into()),
+            _ => set_bytes(socket.as_raw_fd(), libc::IPPROTO_SCTP, BINDX_ADD, &sockaddr(ip)),
+        };
+        bound.map_err(|error| io::Error::new(error.kind(), format!("{ip}: {error}")))?;
     }
     Ok(())
 }

@@ -101,6 +101,7 @@ impl Media {
         let is_for_transfer = p.writer.sdp.is_stand_in() || p.reader.sdp.is_stand_in();
         if !is_due
             || is_for_transfer
+            || (p.role == Role::Answer && self.is_relay_offered(p.from, p.writer))
             || !self.may_leave_relay(p.writer, p.reader)
             || rewrite.securities.iter().any(Option::is_some)
         {
@@ -127,6 +128,14 @@ impl Media {
         self.direct.is_on = true;
         self.direct.changes = 0;
         Some(endpoints)
+    }
+
+    /// Whether our SDP on the leg of a side names the relay.
+    fn is_relay_offered(&self, side: Side, leg: &Leg) -> bool {
+        let Some(Ok(ours)) = leg.sdp.local().map(|ours| Sdp::parse(ours)) else { return false };
+        ours.streams().zip(self.anchors(side)).any(|(stream, anchor)| {
+            matches!(anchor, StreamAnchor::Relay { rtp, .. } if stream.rtp == Some(rtp))
+        })
     }
 
     /// The endpoints of a side's peer in the streams that run; `None` if one of them is unknown.
