@@ -11,10 +11,10 @@ use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
 use sbc_runtime::Component;
 
-pub struct Interconnect;
+pub(crate) struct Interconnect;
 
 impl Interconnect {
-    pub fn new(
+    pub(crate) fn new(
         _: &Config,
         _: &Arc<Shards>,
         _: Option<sbc_cluster::Handle>,
@@ -22,21 +22,21 @@ impl Interconnect {
         Ok(Arc::new(Interconnect))
     }
 
-    pub fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
+    pub(crate) fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
         Some(question)
     }
 
-    pub fn receive(&self, _shard: usize, _: &Flow, _: &Bytes) -> bool {
+    pub(crate) fn receive(&self, _shard: usize, _: &Flow, _: &Bytes) -> bool {
         false
     }
 
-    pub fn msrp_terms(&self) -> Option<MsrpTerms> {
+    pub(crate) fn msrp_terms(&self) -> Option<MsrpTerms> {
         None
     }
 
-    pub fn relay_msrp(&self, _: MediaId, _: &[MsrpStream]) {}
+    pub(crate) fn relay_msrp(&self, _: MediaId, _: &[MsrpStream]) {}
 
-    pub async fn stop(&self) {}
+    pub(crate) async fn stop(&self) {}
 }
 
 impl Component for Interconnect {}

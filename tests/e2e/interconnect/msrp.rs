@@ -110,7 +110,9 @@ fn text_reaches_kamailio_with_hidden_paths_and_again_after_a_kill() {
     let confirmed = format!("MSRP first 200 OK\r\nTo-Path: {OF_CALLER}\r\nFrom-Path: {path}\r\n");
     assert!(exchange(&mut stream, "first", path, "help, fire").starts_with(&confirmed));
     kamailio.wait_output(&format!("SEND to {OF_CALLEE}: help, fire"), LONG);
-    assert!(exchange(&mut stream, "large", path, &"x".repeat(2_001)).starts_with("MSRP large 413"));
+    assert!(
+        exchange(&mut stream, "large", path, &"x".repeat(50_000)).starts_with("MSRP large 413")
+    );
     // A stranger is not answered, and does not take the session.
     assert_eq!(exchange(&mut connect(&three, &ok), "guess", "msrp://h:1/guess;tcp", "boo"), "");
     assert!(exchange(&mut stream, "still", path, "still there").starts_with("MSRP still 200"));

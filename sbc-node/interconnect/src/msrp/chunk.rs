@@ -12,7 +12,6 @@ const END_DASHES: &str = "-------";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Malformed,
-    TooLarge,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,7 +160,7 @@ impl Framer {
         Ok(Some((transaction, kind, end + 2)))
     }
 
-    /// The next complete chunk. Its body has at most about `max_bytes`.
+    /// The next complete chunk. A body far above `max_bytes` loses its middle, and is still too large.
     pub(crate) fn next(&mut self, max_bytes: usize) -> Result<Option<Chunk>, Fault> {
         let Some((transaction, kind, start)) = self.start_line()? else { return Ok(None) };
         let (transaction, kind) = (transaction.to_owned(), kind.to_owned());
@@ -175,12 +174,15 @@ impl Framer {
             }
         });
         let Some((end, flag)) = end else {
-            self.searched = self.buffer.len().saturating_sub(end_line.len() + 3);
-            return if self.buffer.len() > max_bytes + HEAD_BYTES_MAX {
-                Err(Fault::TooLarge)
-            } else {
-                Ok(None)
-            };
+            let tail = end_line.len() + 3;
+            let kept = max_bytes + 2 * HEAD_BYTES_MAX;
+            if self.buffer.len() > kept + tail {
+                let from = self.buffer.len() - tail;
+                self.buffer.copy_within(from.., kept);
+                self.buffer.truncate(kept + tail);
+            }
+            self.searched = self.buffer.len().saturating_sub(tail);
+            return Ok(None);
         };
         self.searched = 0;
         let whole = self.buffer.split_to(end + end_line.len() + 1).freeze().slice(start - 2..end);
@@ -243,9 +245,15 @@ mod tests {
     }
 
     #[test]
-    fn other_protocols_and_endless_chunks_are_refused() {
+    fn other_protocols_and_chunks_without_a_path_are_refused() {
         assert_eq!(read("GET / HTTP/1.1\r\n", 100), Err(Fault::Malformed));
         assert_eq!(read("MSRP a786 SEND\r\n-------a786$\r\n", 100), Err(Fault::Malformed));
-        assert_eq!(read(&SEND.replace("hi", &"x".repeat(9_000)), 100), Err(Fault::TooLarge));
+    }
+
+    #[test]
+    fn a_huge_chunk_is_not_kept_and_the_next_one_is_read() {
+        let chunks = read(&(SEND.replace("hi", &"x".repeat(90_000)) + SEND), 100).unwrap();
+        assert!((101..20_000).contains(&chunks[0].message_bytes()));
+        assert_eq!(chunks[1].message_bytes(), 40);
     }
 }

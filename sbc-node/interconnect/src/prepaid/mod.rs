@@ -41,6 +41,7 @@ const TICK: Duration = Duration::from_millis(250);
 const TICKS_PER_SEARCH: u64 = 4;
 /// A leg that a transfer moves belongs to no call for a moment.
 const ABSENT_MS: u64 = 1_000;
+const JUMP_MS: i64 = 500;
 const RETRY_MS: u64 = 2_000;
 /// The last report of a call is given up after this time.
 const LAST_REPORT_MS: u64 = 3_600_000;
@@ -158,28 +159,43 @@ impl Prepaid {
             true
         };
         let ticks = async {
+            let began = std::time::Instant::now();
+            let clock_at_begin = || {
+                unix_ms().cast_signed() - i64::try_from(began.elapsed().as_millis()).unwrap_or(0)
+            };
+            let mut known = clock_at_begin();
             for tick in 0.. {
                 sleep(TICK).await;
-                // Another node may have the calls of a node without a lease.
-                if self.rows.has_lease() {
-                    if u64::is_multiple_of(tick, TICKS_PER_SEARCH) {
-                        self.claim_sessions().await;
-                    }
-                    self.follow_calls(&server).await;
+                let jump_ms = clock_at_begin() - known;
+                known += jump_ms;
+                if jump_ms.abs() >= JUMP_MS {
+                    self.sessions.lock().values_mut().for_each(|entry| entry.shift(jump_ms));
                 }
+                if self.rows.has_lease() && u64::is_multiple_of(tick, TICKS_PER_SEARCH) {
+                    self.claim_sessions().await;
+                }
+                self.follow_calls(&server).await;
             }
         };
         tokio::join!(server.client.run(&on_request), ticks);
     }
 
     pub(crate) fn ask(self: &Arc<Self>, pending: PendingQuestion) -> Option<PendingQuestion> {
-        let (Question::Credit(subject), Some(server)) = (&*pending.question, self.server()) else {
+        let (Question::Credit(subject) | Question::CreditUnused(subject), Some(server)) =
+            (&*pending.question, self.server())
+        else {
             return Some(pending);
         };
-        let subject = subject.clone();
+        let parties = Parties::of(subject);
+        let call = subject.id;
         let prepaid = Arc::clone(self);
         self.runtime.spawn(async move {
-            let reply = Reply::Credited(prepaid.authorise(&server, subject).await);
+            let reply = Reply::Credited(if matches!(*pending.question, Question::Credit(_)) {
+                prepaid.authorise(&server, call, parties).await
+            } else {
+                prepaid.end_unused(&parties);
+                Ok(())
+            });
             if let Some(shard) = prepaid.shards.handles.get(pending.shard) {
                 shard.put(Command::Input(Input::Answered { id: pending.id, reply })).await;
             }
@@ -188,32 +204,22 @@ impl Prepaid {
     }
 
     /// Sends the initial request. The error is the status that refuses the call.
-    async fn authorise(&self, server: &Server, subject: Subject) -> Result<(), u16> {
+    async fn authorise(&self, server: &Server, call: CallId, parties: Parties) -> Result<(), u16> {
         let unanswered =
             if server.config.on_failure == OnFailure::Continue { Ok(()) } else { Err(503) };
         if self.sessions.lock().len() >= SESSIONS_MAX {
             return unanswered;
         }
-        let number = |user: &str| bare_user(user, false).chars().take(128).collect::<String>();
-        let parties = Parties {
-            call: subject.id.to_string(),
-            trunk: subject.trunk.to_string(),
-            user: subject.user.as_deref().unwrap_or("").to_owned(),
-            caller: number(subject.asserted.as_ref().unwrap_or(&subject.caller)),
-            called: number(&subject.called),
-        };
         let realm = &server.config.peers.origin_realm;
-        let id = format!("{realm};{};{}", subject.id, rand::random::<u32>());
-        let mut session = Session::new(id, self.rows.node(), subject.id.0, parties);
+        let id = format!("{realm};{call};{}", rand::random::<u32>());
+        let mut session = Session::new(id, self.rows.node(), call.0, parties);
         let Some(request) = session.request() else { return unanswered };
         let Some(answer) = self.send(server, request).await else { return unanswered };
         session.take_answer(unix_ms(), &answer);
+        // A party pays only for its last target.
+        self.end_unused(&session.parties);
         if answer.result == SUCCESS {
-            let mut sessions = self.sessions.lock();
-            // A party that forwards a call again pays only for its last target.
-            let former = sessions.values_mut().filter(|it| it.session.call == session.call);
-            former.filter(|it| it.session.has_payer_of(&session)).for_each(|it| it.session.end(0));
-            sessions.insert(row_of(&session.id), Entry::new(session, Bytes::new()));
+            self.sessions.lock().insert(row_of(&session.id), Entry::new(session, Bytes::new()));
         }
         match answer.result {
             SUCCESS if answer.granted_s > 0 => Ok(()),
@@ -222,6 +228,13 @@ impl Prepaid {
             SUCCESS | 4012 => Err(402),
             _ => Err(403),
         }
+    }
+
+    /// Ends the sessions that a party has for targets of a call that have not taken it.
+    fn end_unused(&self, parties: &Parties) {
+        let mut sessions = self.sessions.lock();
+        let unused = sessions.values_mut().filter(|it| it.session.parties.has_payer_of(parties));
+        unused.for_each(|it| it.session.end(0));
     }
 
     /// `None` if no server has answered.
@@ -305,6 +318,7 @@ impl Prepaid {
             .unzip();
         let Some(calls) = self.find_calls(keys.into()).await else { return };
         let now_ms = unix_ms();
+        let has_lease = self.rows.has_lease();
         let mut spent = Vec::new();
         for (name, call) in names.into_iter().zip(calls) {
             let mut sessions = self.sessions.lock();
@@ -321,6 +335,10 @@ impl Prepaid {
                     continue;
                 }
                 entry.session.end(entry.seen_ms);
+            }
+            // Another node may have the calls of a node without a lease.
+            if !has_lease {
+                continue;
             }
             let gives_up =
                 entry.retry_ms.is_some() && server.config.on_failure == OnFailure::Terminate;
@@ -414,6 +432,19 @@ impl Prepaid {
     }
 }
 
+impl Parties {
+    fn of(subject: &Subject) -> Parties {
+        let number = |user: &str| bare_user(user, false).chars().take(128).collect::<String>();
+        Parties {
+            call: subject.id.to_string(),
+            trunk: subject.trunk.to_string(),
+            user: subject.user.as_deref().unwrap_or("").to_owned(),
+            caller: number(subject.asserted.as_ref().unwrap_or(&subject.caller)),
+            called: number(&subject.called),
+        }
+    }
+}
+
 impl Entry {
     fn see(&mut self, call: ChargedCall, now_ms: u64) {
         let session = &mut self.session;
@@ -424,6 +455,13 @@ impl Entry {
             session.answered = call.answered;
             self.is_changed = true;
         }
+    }
+
+    fn shift(&mut self, by_ms: i64) {
+        self.session.shift(by_ms);
+        self.seen_ms = self.seen_ms.saturating_add_signed(by_ms);
+        self.retry_ms = self.retry_ms.map(|at| at.saturating_add_signed(by_ms));
+        self.is_changed = true;
     }
 
     fn has_work(&mut self, now_ms: u64) -> bool {

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const NOT_APPLICABLE: u32 = 4011;
 /// Credit is renewed so long before it runs out, or after half of it.
 const RENEW_BEFORE_S: u64 = 5;
+/// The time that it may take to end a call without credit.
+const ENDING_S: u64 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -33,6 +35,7 @@ pub(super) struct Session {
     renew_s: u64,
     valid_until_ms: Option<u64>,
     is_final: bool,
+    is_aborted: bool,
     /// The server has closed the session.
     is_closed: bool,
 }
@@ -48,6 +51,14 @@ pub(super) struct Parties {
     pub(super) called: String,
 }
 
+impl Parties {
+    /// Whether both are paid by one party for one call.
+    pub(super) fn has_payer_of(&self, other: &Parties) -> bool {
+        (&self.call, &self.trunk, &self.user, &self.caller)
+            == (&other.call, &other.trunk, &other.user, &other.caller)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Step {
     Initial,
@@ -59,15 +70,6 @@ impl Session {
     /// A session whose initial request is open.
     pub(super) fn new(id: String, owner: u64, call: u64, parties: Parties) -> Session {
         Session { id, owner, call, parties, open: Some((Step::Initial, 0)), ..Session::default() }
-    }
-
-    /// Whether both are paid by one party for one call.
-    pub(super) fn has_payer_of(&self, other: &Session) -> bool {
-        let payer = |s: &Session| {
-            let Parties { call, trunk, user, caller, .. } = s.parties.clone();
-            (call, trunk, user, caller)
-        };
-        payer(self) == payer(other)
     }
 
     /// The call has ended at this time. Later reports change nothing.
@@ -89,6 +91,14 @@ impl Session {
     pub(super) fn abort(&mut self) {
         self.granted_s = 0;
         self.is_final = true;
+        self.is_aborted = true;
+    }
+
+    /// The clock of this node has jumped.
+    pub(super) fn shift(&mut self, by_ms: i64) {
+        let answered_ms = self.answered.as_mut().map(|(at, _)| at);
+        let times = [answered_ms, self.ended_ms.as_mut(), self.valid_until_ms.as_mut()];
+        times.into_iter().flatten().for_each(|at| *at = at.saturating_add_signed(by_ms));
     }
 
     /// The server wants a report now (RFC 4006 §5.5).
@@ -125,9 +135,9 @@ impl Session {
         let is_low = self.answered.is_some() && talked_ms >= self.renew_s * 1_000 && !self.is_final;
         let (step, talked_s) = if self.ended_ms.is_some() {
             // The call ends a moment after its last credit, which must not overdraw the account.
-            let most_s =
-                if self.is_final && self.granted_s > 0 { self.granted_s } else { u64::MAX };
-            (Step::Termination, talked_ms.div_ceil(1_000).min(most_s))
+            let talked_s = talked_ms.div_ceil(1_000);
+            let is_cut = self.is_final && !self.is_aborted && talked_s <= self.granted_s + ENDING_S;
+            (Step::Termination, if is_cut { talked_s.min(self.granted_s) } else { talked_s })
         } else if is_low || self.valid_until_ms.is_some_and(|until| now_ms >= until) {
             (Step::Update, talked_ms / 1_000)
         } else {
@@ -182,6 +192,9 @@ impl Session {
         self.is_closed = step == Step::Termination
             || answer.result == NOT_APPLICABLE
             || (step == Step::Initial && answer.result != SUCCESS);
+        if self.is_aborted {
+            self.abort();
+        }
     }
 }
 
@@ -246,6 +259,27 @@ mod tests {
         session.take_answer(1_000, &CreditAnswer { validity_s: Some(20), ..granting(60) });
         assert_eq!(due(&mut session, 20_999), None);
         assert_eq!(due(&mut session, 21_000), Some((CreditStep::Update, 1, 0)));
+    }
+
+    #[test]
+    fn the_time_of_an_outage_is_reported_also_if_the_account_is_empty_then() {
+        let mut session = answered(&granting(60));
+        due(&mut session, 65_000);
+        session.take_answer(610_000, &CreditAnswer { result: 4012, ..granting(0) });
+        session.end(610_000);
+        assert_eq!(due(&mut session, 610_000), Some((CreditStep::Termination, 2, 545)));
+    }
+
+    #[test]
+    fn a_late_grant_does_not_undo_an_abort_and_a_jump_of_the_clock_costs_nothing() {
+        let mut session = answered(&granting(60));
+        due(&mut session, 65_000);
+        session.abort();
+        session.take_answer(65_000, &granting(60));
+        assert!(session.is_spent(65_000, false));
+        session.shift(3_600_000);
+        session.end(3_666_000);
+        assert_eq!(due(&mut session, 3_666_000), Some((CreditStep::Termination, 2, 1)));
     }
 
     #[test]

@@ -15,8 +15,10 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::rows::Rows;
 
-/// The time for which a message waits for the centre or for its user.
-pub(super) const MESSAGE_TTL: Duration = Duration::from_secs(24 * 3_600);
+/// The time for which a row waits for the centre, its user or a receipt.
+pub(super) const ROW_TTL: Duration = Duration::from_secs(3 * 24 * 3_600);
+/// An older message is not submitted, and its sender learns that.
+const SUBMIT_WITHIN_MS: u64 = 24 * 3_600_000;
 /// A count of rows is used for this long. Each further row adds to it.
 const COUNT_FOR: Duration = Duration::from_secs(1);
 
@@ -123,9 +125,16 @@ impl Centre {
         format!("{}{:013}-{serial:06}-{} {to}", self.path(folder), unix_ms(), self.rows.node())
     }
 
+    /// Whether the outgoing message of this name has waited too long.
+    pub(super) fn is_overdue(&self, name: &str) -> bool {
+        let rest = name.strip_prefix(&self.path(Folder::Outgoing));
+        let added_ms = rest.and_then(|rest| rest.split('-').next()?.parse::<u64>().ok());
+        added_ms.is_some_and(|at| unix_ms() > at + SUBMIT_WITHIN_MS)
+    }
+
     /// Adds a message; `false` if the folder is full or the cluster has not confirmed it.
     pub(super) async fn add(&self, folder: Folder, name: &str, message: &impl Serialize) -> bool {
-        let is_added = self.take_room(folder) && self.rows.put(name, message, MESSAGE_TTL).await;
+        let is_added = self.take_room(folder) && self.rows.put(name, message, ROW_TTL).await;
         self.has_news.notify_waiters();
         is_added
     }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{RwLock, mpsc};
 use tokio::time::{sleep, timeout};
 
-use super::centre::{Centre, Fate, Folder, MESSAGE_TTL};
+use super::centre::{Centre, Fate, Folder, ROW_TTL};
 use super::letter::{Incoming, Outgoing};
 use super::link::{Delivered, Link};
 use super::pdu::{self, Delivery};
@@ -34,7 +34,6 @@ const MESSAGES_MAX: usize = 256;
 const DELIVERIES_MAX: usize = 256;
 const THROTTLED_FOR: Duration = Duration::from_secs(1);
 const USER_AGAIN_AFTER: Duration = Duration::from_secs(30);
-const RECEIPT_TTL: Duration = Duration::from_secs(3 * 24 * 3_600);
 /// A long message is delivered with gaps after this time.
 const PARTS_WAIT_MS: u64 = 600_000;
 /// The parts of a message with more of them, or with larger ones, are delivered one by one.
@@ -86,11 +85,8 @@ impl Centre {
                 continue;
             }
             let began = Instant::now();
-            let to_users = self.work_off(Folder::Incoming, MESSAGES_MAX, |name| self.deliver(name));
             let Err(error) = tokio::select! {
                 end = self.bind() => end,
-                end = to_users => end,
-                end = self.watch_parts() => end,
                 end = self.watch_lease() => end,
             };
             let (host, port) = &self.config.server;
@@ -149,10 +145,13 @@ impl Centre {
                 status => bail!("it refuses the bind with {status:?}"),
             }
             self.claim(true).await;
-            self.work_off(Folder::Outgoing, SUBMITS_MAX, |name| {
-                self.submit(&link, &submitting, name)
-            })
-            .await
+            // Deliveries wait for the bind too. Each failed attempt would cancel them, and so repeat them.
+            let submit = |name| self.submit(&link, &submitting, name);
+            tokio::select! {
+                end = self.work_off(Folder::Outgoing, SUBMITS_MAX, submit) => end,
+                end = self.work_off(Folder::Incoming, MESSAGES_MAX, |name| self.deliver(name)) => end,
+                end = self.watch_parts() => end,
+            }
         };
         tokio::select! {
             biased;
@@ -214,6 +213,10 @@ impl Centre {
         let Some(mut message) = self.rows.get::<Outgoing>(&name) else {
             return self.finish(&name).await;
         };
+        if self.is_overdue(&name) {
+            self.report(&message.shortened(), false).await;
+            return self.finish(&name).await;
+        }
         let (coding, parts) = text::split(&message.text);
         let number = message.parts_sent + 1;
         let is_last = number >= parts.len();
@@ -233,17 +236,19 @@ impl Centre {
         match response.status {
             CommandStatus::EsmeRok if !is_last => {
                 message.parts_sent = number;
-                anyhow::ensure!(self.rows.put(&name, &message, MESSAGE_TTL).await, UNWRITTEN);
+                anyhow::ensure!(self.rows.put(&name, &message, ROW_TTL).await, UNWRITTEN);
                 return Ok(None);
             }
             CommandStatus::EsmeRok => {
                 self.count(Fate::Submitted);
                 let id = response.id.filter(|_| wants_receipt && self.take_room(Folder::Submitted));
                 if let Some(row) = id.and_then(|id| self.rows_of_receipt(&id).next()) {
-                    self.rows.put(&row, &message.shortened(), RECEIPT_TTL).await;
+                    self.rows.put(&row, &message.shortened(), ROW_TTL).await;
                 }
             }
-            CommandStatus::EsmeRthrottled | CommandStatus::EsmeRmsgqful => {
+            // Most centres mean the queue of this recipient.
+            CommandStatus::EsmeRmsgqful => return Ok(Some(USER_AGAIN_AFTER)),
+            CommandStatus::EsmeRthrottled => {
                 // The message keeps its place in the window, so the others slow down too.
                 sleep(THROTTLED_FOR).await;
                 return Ok(None);
@@ -345,7 +350,7 @@ impl Centre {
         };
         parts.by_number.insert(number, data);
         if parts.by_number.len() < usize::from(total) {
-            return Some(self.rows.put(&row, &parts, MESSAGE_TTL).await);
+            return Some(self.rows.put(&row, &parts, ROW_TTL).await);
         }
         Some(self.add_incoming(&parts.joined()).await && self.rows.delete(&row).await)
     }

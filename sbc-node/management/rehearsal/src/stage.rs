@@ -415,7 +415,7 @@ impl<'c> Stage<'c> {
                 Reply::Screened(findings)
             }
             Question::Push(_) => Reply::Pushed(false),
-            Question::Credit(_) => Reply::Credited(Ok(())),
+            Question::Credit(_) | Question::CreditUnused(_) => Reply::Credited(Ok(())),
             Question::Control { application, .. } => {
                 let answer = self.call.applications.get(&**application);
                 let document = answer.and_then(|answer| serde_json::to_vec(answer).ok());

@@ -74,6 +74,8 @@ pub enum Question {
     Push(Wake),
     /// Asks for the credit of a prepaid call. Trunk and user of the subject are the party that pays.
     Credit(Subject),
+    /// Gives that credit back, because the call has gone elsewhere.
+    CreditUnused(Subject),
 }
 
 impl Question {
@@ -84,7 +86,7 @@ impl Question {
             Question::Control { .. } => Reply::Controlled(Decision::None),
             Question::LookUp(_) => Reply::Found(Err("too many questions wait".into())),
             Question::Push(_) => Reply::Pushed(false),
-            Question::Credit(_) => Reply::Credited(Err(503)),
+            Question::Credit(_) | Question::CreditUnused(_) => Reply::Credited(Err(503)),
         }
     }
 }

@@ -253,9 +253,10 @@ pub(crate) struct Setup {
 pub(crate) struct CreditChecks {
     /// No INVITE leaves until the last question has its answer.
     pub(crate) is_waiting: bool,
-    pub(crate) has_asked_for_caller: bool,
-    /// The party that has forwarded the call last, and the number to which it did.
-    pub(crate) forwarding: Option<(Arc<str>, Box<str>)>,
+    /// The number for which the caller has credit.
+    pub(crate) dialled: Option<Box<str>>,
+    /// The parties that have credit for forwarding the call, each with the diversions up to its own.
+    pub(crate) forwarders: Vec<(crate::consult::Subject, Vec<super::Diverted>)>,
 }
 
 /// The progress of a call towards its final response.

@@ -227,7 +227,7 @@ impl Bridge<'_> {
             (None, Side::A) => wire::uri_of(&leg.dialog.remote).to_owned(),
             (None, Side::B) => self.facts.dialled().to_owned(),
         };
-        Some(Diverted { uri: uri.into(), reason: "unknown".into() })
+        Some(Diverted { prepaid_trunk: None, uri: uri.into(), reason: "unknown".into() })
     }
 
     /// Calls the party `to`, which takes the place of the side that does not stay.

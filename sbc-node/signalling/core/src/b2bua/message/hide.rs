@@ -186,7 +186,7 @@ pub(crate) fn diverted(out: &mut Builder, parties: &[Diverted], way: &Crossing<'
     if !way.to.trusted || way.is_apart || way.to.diversions == Diversions::HistoryInfo {
         return;
     }
-    for Diverted { uri, reason } in parties.iter().rev() {
+    for Diverted { uri, reason, .. } in parties.iter().rev() {
         let Ok(uri) = UriRef::parse(uri) else { continue };
         let shown = Hosted { uri, user: uri.user(), host: way.host };
         out.header(HeaderName::Diversion, ("<", shown, ">;reason=", &**reason, ";counter=1"));
@@ -210,7 +210,7 @@ pub(crate) fn history(
     let known = known.and_then(|value| NameAddr::from_value(value).ok()?.params.get("index"));
     let mut index = known.map_or_else(|| "1".to_owned(), |index| format!("{index}.1"));
     let mut cause = String::new();
-    for Diverted { uri, reason } in parties {
+    for Diverted { uri, reason, .. } in parties {
         let Ok(uri) = UriRef::parse(uri) else { continue };
         let shown = Hosted { uri, user: uri.user(), host: way.host }.text();
         out.header(HeaderName::HistoryInfo, ("<", &*shown, &*cause, ">;index=", &*index));

@@ -133,6 +133,9 @@ fn agreed_kbps(leg: &Leg) -> u32 {
     let running = streams.filter(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0);
     running.fold(0, |sum, stream| {
         let codecs = formats::arriving(stream);
-        sum.saturating_add(stream.0.kbps_with_any(&codecs).max(stream.1.kbps_with_any(&codecs)))
+        let [ours, theirs] = [stream.0, stream.1].map(|media| media.kbps_with_any(&codecs));
+        // Only offers are admitted, so no answer may fill a trunk with the figure that it states.
+        let most = if stream.0.kind() == StreamKind::Audio { 2 } else { 1 };
+        sum.saturating_add(ours.max(theirs).min(ours.min(theirs).saturating_mul(most)))
     })
 }

@@ -135,7 +135,8 @@ impl Dialer<'_> {
         if let Some(referred) = &setup.referred {
             referred.name_target(setup.invite(), hop, &mut dialog);
         }
-        let preconditions = preconditions::of_target(&hop.trunk.config, attempt);
+        let is_member = setup.search.redirections.member_ring.is_some();
+        let preconditions = preconditions::of_target(&hop.trunk.config, attempt, is_member);
         Some(Leg {
             user,
             peer: Peer { preconditions, ..Peer::default() },

@@ -5,58 +5,73 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{FinalRefusal, Leg};
+use crate::b2bua::call::{Diverted, FinalRefusal, Leg, Redirections, Search};
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::parts::Dialer;
 use crate::consult::{Question, Subject};
 use crate::contract::{EndCause, EndedBy};
 use crate::sip::Lines;
+use crate::user_id::UserId;
 
 impl Dialer<'_> {
     /// Holds the INVITE on the new leg `b` back if a party has yet to get credit for it.
     pub(crate) fn holds_for_credit(&mut self, cx: &mut Cx<'_>, number: u16, b: &Leg) -> bool {
-        let Some((subject, is_of_caller)) = self.next_payer() else { return false };
+        let Some((question, is_of_caller)) = self.next_credit_question() else { return false };
         if let Some(attempt) = self.setup.attempt_mut(number) {
             attempt.addresses.push(b.hop.target);
         }
         self.setup.credit.get_or_insert_default().is_waiting = true;
         let waiter = Waiter::Credit { call: self.account.key, is_of_caller };
-        if cx.ask(Question::Credit(subject), waiter).is_err() {
+        if cx.ask(question, waiter).is_err() {
             self.credit_answered(cx, Err(503), is_of_caller);
         }
         true
     }
 
-    /// The call of a prepaid party that has not been asked about, and whether that party hears a refusal.
-    fn next_payer(&mut self) -> Option<(Subject, bool)> {
+    /// The question that is due before the next INVITE, and whether the caller hears its refusal.
+    fn next_credit_question(&mut self) -> Option<(Question, bool)> {
         let setup = &mut *self.setup;
         let a = self.account.a;
-        let forwarder = setup.search.redirections.forwarder.as_ref();
         // A transferee has not dialled this call.
         let caller_pays = a.trunk.config.is_prepaid && setup.referred.is_none();
-        let paying = forwarder.filter(|by| by.trunk.config.is_prepaid);
-        if !(caller_pays || paying.is_some()) || setup.is_emergency() || setup.is_click_to_dial() {
+        let paying = setup.search.paying_forwarder();
+        let is_concerned = caller_pays || paying.is_some() || setup.credit.is_some();
+        if !is_concerned || setup.is_emergency() || setup.is_click_to_dial() {
             return None;
         }
-        let subject = |trunk: &Arc<str>, user: Option<Arc<str>>, invite| Subject {
-            user,
+        let subject = |trunk: &Arc<str>, user: Option<&UserId>, invite| Subject {
+            user: user.map(Arc::from),
             ..Subject::of(self.account.key.id, trunk.clone(), setup.flow.remote.ip(), invite)
         };
+        let Search { redirections, invite, .. } = &setup.search;
+        let is_forwarded =
+            redirections.forwarder.is_some() || redirections.has_fallen_back || paying.is_some();
         let credit = setup.credit.get_or_insert_default();
-        if caller_pays && !std::mem::replace(&mut credit.has_asked_for_caller, true) {
-            let invite = if forwarder.is_some() { &setup.named } else { &setup.search.invite };
-            return Some((subject(a.trunk.name(), a.user.as_ref().map(Arc::from), invite), true));
+        if caller_pays && (credit.dialled.is_none() || !is_forwarded) {
+            let invite = if is_forwarded { &setup.named } else { invite };
+            let subject = subject(a.trunk.name(), a.user.as_ref(), invite);
+            if credit.dialled.replace(subject.called.clone()).as_ref() != Some(&subject.called) {
+                return Some((Question::Credit(subject), true));
+            }
         }
-        let by = paying?;
-        let mut subject =
-            subject(by.trunk.name(), by.user.as_ref().map(Arc::from), &setup.search.invite);
         // The number in From belongs to the caller, whose account must not be charged.
-        subject.caller = "".into();
-        subject.asserted = None;
-        let payer = subject.user.clone().unwrap_or_else(|| subject.trunk.clone());
-        let forwarding = Some((payer, subject.called.clone()));
-        let is_new = std::mem::replace(&mut credit.forwarding, forwarding.clone()) != forwarding;
-        is_new.then_some((subject, setup.referred.is_some()))
+        let due = paying.map(|(trunk, user)| Subject {
+            caller: "".into(),
+            asserted: None,
+            ..subject(trunk, user, invite)
+        });
+        let diverted = &redirections.diverted[..];
+        let is_void = |(paid, up_to): &(Subject, Vec<Diverted>)| {
+            !diverted.starts_with(up_to) || (diverted == up_to && due.as_ref() != Some(paid))
+        };
+        if let Some(void) = credit.forwarders.iter().position(is_void) {
+            return Some((Question::CreditUnused(credit.forwarders.remove(void).0), false));
+        }
+        let due = due.filter(|due| credit.forwarders.iter().all(|(paid, _)| paid != due))?;
+        // A party has credit only for its last target.
+        credit.forwarders.retain(|(paid, _)| (&paid.trunk, &paid.user) != (&due.trunk, &due.user));
+        credit.forwarders.push((due.clone(), diverted.to_vec()));
+        Some((Question::Credit(due), setup.referred.is_some()))
     }
 
     /// Takes the answer about the credit: the held INVITEs leave, or the call is refused.
@@ -74,5 +89,21 @@ impl Dialer<'_> {
         // The caller must not learn about the account of the party that it has called.
         let refusal = FinalRefusal::own(if is_of_caller { status } else { 480 }, "".into());
         self.setup.refuse(FinalRefusal { by: EndedBy::Sbc(EndCause::NoCredit), ..refusal });
+    }
+}
+
+impl Search {
+    /// The prepaid trunk that has sent the call to its current target, and the user there.
+    fn paying_forwarder(&self) -> Option<(&Arc<str>, Option<&UserId>)> {
+        let Redirections { forwarder, diverted, member_ring, .. } = &self.redirections;
+        // A group or a queue pays only for members in other networks.
+        if member_ring.is_some() && self.plan.targets.iter().all(|hop| hop.trunk.config.users) {
+            return None;
+        }
+        // As with a phone, a later redirection by a server does not change the payer.
+        let latest = diverted.iter().rev().take(if forwarder.is_some() { 1 } else { usize::MAX });
+        let of_trunk = latest.filter_map(|it| it.prepaid_trunk.as_ref()).next();
+        let of_user = forwarder.as_ref().filter(|by| by.trunk.config.is_prepaid);
+        of_trunk.map(|name| (name, None)).or(of_user.map(|by| (by.trunk.name(), by.user.as_ref())))
     }
 }

@@ -50,7 +50,11 @@ impl Search {
             return false;
         }
         let mut diverted = self.redirections.diverted.clone();
-        diverted.push(Diverted { uri: diverting.into(), reason: REASON.into() });
+        diverted.push(Diverted {
+            prepaid_trunk: None,
+            uri: diverting.into(),
+            reason: REASON.into(),
+        });
         let contact =
             Contact::new(uri.into(), by.clone(), Some(Forwarder { trunk: by, user: None }));
         let contact = Contact { fallback_of: Some(UserId::new(called)), diverted, ..contact };

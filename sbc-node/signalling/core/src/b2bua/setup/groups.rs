@@ -133,7 +133,7 @@ impl Search {
             return None;
         }
         let mut diverted = self.redirections.diverted.clone();
-        diverted.push(Diverted { uri: diverting, reason: reason.into() });
+        diverted.push(Diverted { prepaid_trunk: None, uri: diverting, reason: reason.into() });
         let trunk = users::first_trunk(cx)?.clone();
         let forwarder = Forwarder { trunk: trunk.clone(), user: Some(by.clone()) };
         Some(Contact { diverted, ..Contact::new(uri.into(), trunk, Some(forwarder)) })

@@ -28,10 +28,14 @@ use crate::sip::{HeaderName, Lines, Message};
 const RESERVATION_MAX: Duration = Duration::from_secs(20);
 
 /// The preconditions of a new leg to a trunk.
-pub(super) fn of_target(trunk: &TrunkConfig, attempt: &Attempt) -> PeerPreconditions {
+pub(super) fn of_target(
+    trunk: &TrunkConfig,
+    attempt: &Attempt,
+    is_member: bool,
+) -> PeerPreconditions {
     attempt.preconditions.unwrap_or(match trunk.preconditions {
-        // RFC 3312 §11: they need reliable responses.
-        _ if !trunk.rel100 => PeerPreconditions::Lacking,
+        // RFC 3312 §11: they need reliable responses. The caller gets no early SDP of a group's member.
+        _ if !trunk.rel100 || is_member => PeerPreconditions::Lacking,
         PreconditionMode::Pass => PeerPreconditions::Unknown,
         PreconditionMode::Never => PeerPreconditions::Lacking,
         PreconditionMode::Always => PeerPreconditions::Expected,

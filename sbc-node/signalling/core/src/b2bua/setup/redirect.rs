@@ -72,7 +72,11 @@ impl Redirections {
         let uri = target_uri(&user, number.as_deref().unwrap_or(user.name())).into();
         Redirections {
             followed: 1,
-            diverted: SmallVec::from_buf([Diverted { uri, reason: "unknown".into() }]),
+            diverted: SmallVec::from_buf([Diverted {
+                prepaid_trunk: None,
+                uri,
+                reason: "unknown".into(),
+            }]),
             forwarder: Some(Forwarder { trunk: trunk.clone(), user: Some(user) }),
             ..Redirections::default()
         }
@@ -203,7 +207,13 @@ impl Search {
             // The same number at another address is not a diversion.
             if dialled.is_none_or(|uri| uri.user_decoded() != parsed.user_decoded()) {
                 let uri = diverting.clone();
-                diverted.push(Diverted { uri, reason: reason(message, rang).into() });
+                let pays = user.is_none() && trunk.config.is_prepaid;
+                let prepaid_trunk = pays.then(|| trunk.name().clone());
+                diverted.push(Diverted {
+                    prepaid_trunk,
+                    uri,
+                    reason: reason(message, rang).into(),
+                });
             }
             let contact = Contact::new(uri.into(), trunk.clone(), forwarder.clone());
             contacts.push(Redirection::Contact(Box::new(Contact { diverted, ..contact })));
@@ -239,7 +249,7 @@ impl Search {
             return false;
         }
         let mut diverted = self.redirections.diverted.clone();
-        diverted.push(Diverted { uri: diverting, reason: reason.into() });
+        diverted.push(Diverted { prepaid_trunk: None, uri: diverting, reason: reason.into() });
         let config = cx.env.config.registrar.as_ref();
         let forwarder = Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()));
         let contact =

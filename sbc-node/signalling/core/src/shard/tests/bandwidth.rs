@@ -89,3 +89,12 @@ fn a_full_trunk_of_the_caller_refuses_all_but_emergency_calls() {
     assert_eq!(used(&mut w, "pbx"), 80);
     hang_up(&mut w, &call);
 }
+
+#[test]
+fn the_figure_in_an_answer_does_not_fill_the_trunk() {
+    let video = |kbps| format!("m=video 40002 RTP/AVP 96\nb=AS:{kbps}\na=rtpmap:96 VP8/90000\n");
+    let mut w = limited(1_000).begin();
+    let invite = offer(&mut w, &audio(Who::A, "8", &video(100)));
+    answer(&mut w, invite, &audio(Who::B, "8", &video(4_000_000)));
+    assert_eq!(used(&mut w, "one"), 180);
+}

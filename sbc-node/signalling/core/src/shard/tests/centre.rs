@@ -41,10 +41,15 @@ pub(super) fn addresses(names: &[&str]) -> Vec<Address> {
 
 impl Centre {
     /// Each service also has the number +4930111NAME.
-    pub(super) fn begin(
+    pub(super) fn begin(services: Services) -> Centre {
+        Centre::begin_with(hoster(), services)
+    }
+
+    pub(super) fn begin_with(
+        settings: Settings,
         Services { groups, queues, pickup_groups, address_group }: Services,
     ) -> Centre {
-        let mut settings = Settings { presence: Some(Arc::default()), ..with_pickup(hoster()) };
+        let mut settings = Settings { presence: Some(Arc::default()), ..with_pickup(settings) };
         settings.groups = [address_group; 2];
         let registrar = settings.registrar.as_mut().unwrap();
         let codes = &mut Arc::make_mut(&mut registrar.policy).codes;

@@ -21,7 +21,7 @@ fn mobile(who: Who, local: &str, remote: &str) -> String {
     audio(who, "8", &lines)
 }
 
-fn unreserved() -> String {
+pub(super) fn unreserved() -> String {
     format!("{REQUIRED}{}", mobile(Who::A, "none", "none"))
 }
 

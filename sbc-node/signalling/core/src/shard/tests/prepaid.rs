@@ -90,3 +90,41 @@ fn a_transferor_pays_for_its_target_and_the_leg_that_it_has_called_is_still_foun
     let moved = w.core.charged_call(first.id, Some(invite.from_tag())).unwrap();
     assert_eq!(moved.id, second.id);
 }
+
+const TO_PREMIUM: &str = "Contact: <sip:+49900123@10.0.0.9>\n";
+
+#[test]
+fn a_caller_is_rated_again_for_the_number_of_a_redirection() {
+    let mut w = prepaid_caller();
+    w.a_invites(&sdp(SDP_A));
+    credit(&mut w, Ok(()));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 302, "b", TO_PREMIUM);
+    w.expect(Who::B, "ACK");
+    w.nothing(Who::B);
+    assert_eq!(&*credit(&mut w, Err(402)).called, "+49900123");
+    w.expect(Who::A, "402");
+}
+
+#[test]
+fn a_trunk_pays_for_its_redirection_unless_the_call_goes_back_to_its_route() {
+    let mut settings = Settings::new();
+    settings.one.is_prepaid = true;
+    let mut w = settings.begin();
+    w.a_invites(&sdp(SDP_A));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 302, "b", TO_PREMIUM);
+    w.expect(Who::B, "ACK");
+    w.nothing(Who::B);
+    let paid = credit(&mut w, Ok(()));
+    assert_eq!([&*paid.trunk, &paid.caller, &paid.called], ["one", "", "+49900123"]);
+    for who in [Who::B, Who::C] {
+        let invite = w.expect(who, "INVITE");
+        w.answer(who, &invite, 503, "failed", "");
+        w.expect(who, "ACK");
+    }
+    let (id, question) = w.questions.pop_front().unwrap();
+    assert_eq!(question, Question::CreditUnused(paid));
+    w.input(Input::Answered { id, reply: Reply::Credited(Ok(())) });
+    assert!(w.expect(Who::C, "INVITE").request_uri().unwrap().user() == Some("+4930123"));
+}

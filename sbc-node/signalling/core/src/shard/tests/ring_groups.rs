@@ -6,6 +6,7 @@ use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
+use crate::consult::Question;
 use crate::queues::{RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::sip::HeaderName;
@@ -146,4 +147,32 @@ fn a_pickup_group_bounds_the_pickup_code() {
         c.wait_s(1);
         assert_eq!(A100.status(&c.h.w), Some(status), "{members:?}");
     }
+}
+
+#[test]
+fn a_group_fulfils_the_preconditions_of_its_caller() {
+    let mut c = group(RingOrder::All, &["100", "101"], None);
+    let invite = super::basic::invite_text(&mut c.h.w, &super::preconditions::unreserved());
+    c.h.w.says(Who::A, &invite.replace("+4930123", "+4930111500"));
+    c.settle();
+    assert_eq!((c.got(Who::A, "inside-call-1@10.0.0.1", "183").len(), offers(&c)), (1, [0; 3]));
+}
+
+#[test]
+fn a_group_on_a_prepaid_trunk_pays_only_for_a_member_in_another_network() {
+    let mut settings = hoster();
+    settings.one.is_prepaid = true;
+    let (members, ring) = (addresses(&["100", MOBILE]), Duration::from_secs(10));
+    let groups =
+        vec![("500", RingGroup { members, order: RingOrder::Listed, ring, fallback: None })];
+    let mut c = Centre::begin_with(settings, Services { groups, ..Services::default() });
+    c.caller("500");
+    c.responds(A100, 180);
+    assert!(c.h.w.questions.is_empty());
+    c.wait_s(11);
+    let Some((_, Question::Credit(asked))) = c.h.w.questions.pop_front() else {
+        panic!("no question")
+    };
+    assert_eq!((asked.user.as_deref(), &*asked.called), (Some("500@a.example"), MOBILE));
+    assert!(c.h.carrier_got().is_none());
 }
