@@ -68,11 +68,7 @@ fn rtpengine_is_heard_and_hears_in_each_format_of_amr_also_after_a_kill() {
         call.wait_both_hear();
         if Some(&format) == FORMATS.last() {
             assert_eq!(three.node(owner).metric("sbc_media_bad_payloads", ""), 0);
-            // The log is ordered: once this later write is committed, so is the call.
-            three.node(owner).order("cluster token");
-            three.kill(owner);
-            owner = three.survivor(owner);
-            three.wait_carried(&[owner], 1);
+            owner = super::kill_holder(&mut three, 1);
             call.wait_both_hear();
         }
         call.end();

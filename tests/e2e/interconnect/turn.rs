@@ -99,11 +99,7 @@ fn a_browser_without_udp_talks_through_coturn_also_after_a_kill() {
     web.wait_output(&format!("hears {CALLEE_HZ} Hz"), LONG);
     phone.handset.wait_hears(CALLER_HZ);
 
-    let owner = three.holder();
-    // The log is ordered: once this later write is committed, so are the keys.
-    three.node(owner).order("cluster token");
-    three.kill(owner);
-    three.wait_carried(&[three.survivor(owner)], 1);
+    super::kill_holder(&mut three, 1);
     phone.handset.wait_hears(CALLER_HZ);
     wait_hears(&web);
 }

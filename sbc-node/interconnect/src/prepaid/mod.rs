@@ -41,6 +41,7 @@ const TICK: Duration = Duration::from_millis(250);
 const TICKS_PER_SEARCH: u64 = 4;
 /// A leg that a transfer moves belongs to no call for a moment.
 const ABSENT_MS: u64 = 1_000;
+/// A change of the wall clock by this much is a jump, which must not count as talk time.
 const JUMP_MS: i64 = 500;
 const RETRY_MS: u64 = 2_000;
 /// The last report of a call is given up after this time.
@@ -230,7 +231,7 @@ impl Prepaid {
         }
     }
 
-    /// Ends the sessions that a party has for targets of a call that have not taken it.
+    /// Ends this payer's earlier sessions for the call, with no time used.
     fn end_unused(&self, parties: &Parties) {
         let mut sessions = self.sessions.lock();
         let unused = sessions.values_mut().filter(|it| it.session.parties.has_payer_of(parties));
@@ -336,7 +337,7 @@ impl Prepaid {
                 }
                 entry.session.end(entry.seen_ms);
             }
-            // Another node may have the calls of a node without a lease.
+            // Without a lease, this node only watches: another one may have taken its calls over.
             if !has_lease {
                 continue;
             }

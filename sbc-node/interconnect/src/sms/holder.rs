@@ -145,7 +145,7 @@ impl Centre {
                 status => bail!("it refuses the bind with {status:?}"),
             }
             self.claim(true).await;
-            // Deliveries wait for the bind too. Each failed attempt would cancel them, and so repeat them.
+            // Deliveries begin only now. A failed bind would cancel one under way, and it would be sent again.
             let submit = |name| self.submit(&link, &submitting, name);
             tokio::select! {
                 end = self.work_off(Folder::Outgoing, SUBMITS_MAX, submit) => end,
@@ -246,7 +246,7 @@ impl Centre {
                     self.rows.put(&row, &message.shortened(), ROW_TTL).await;
                 }
             }
-            // Most centres mean the queue of this recipient.
+            // The full queue is usually that of one recipient, so the others go on.
             CommandStatus::EsmeRmsgqful => return Ok(Some(USER_AGAIN_AFTER)),
             CommandStatus::EsmeRthrottled => {
                 // The message keeps its place in the window, so the others slow down too.
