@@ -225,7 +225,7 @@ emergency = "112"
     both = "".join(f"[{section}]\n{line}\n" for section, line in mixed.items())
     check("shared: the shared keys of sections of both parts replace no pod", template(both) == plain)
     check("shared: these replace no pod", template(config, **{"prefixes.csv": "1", "route.lua": "2"}) == plain)
-    with open(os.path.join(ROOT, "sbc-node", "management", "config", "src", "machine.rs")) as file:
+    with open(os.path.join(ROOT, "sbc-node", "configuration", "config", "src", "machine.rs")) as file:
         keys = re.findall(r'^    \("([a-z.-]+[0-9]?)", Re', file.read(), re.M)
     check("shared: the machine has keys", len(keys) > 30, keys)
     sections = {key.split(".")[0] for key in keys} - {"interface", *mixed}

@@ -347,12 +347,12 @@ impl Section {
 }
 
 fn configuration() -> String {
-    let folder = sbc_tests::root().join("sbc-node/management/config/src");
+    let folder = sbc_tests::root().join("sbc-node/configuration/config/src");
     let mut sections = Vec::new();
     for path in files("rs").iter().filter(|path| path.starts_with(&folder)) {
         sections.extend(sections_of(path));
     }
-    let raw = source("sbc-node/management/config/src/raw.rs");
+    let raw = source("sbc-node/configuration/config/src/raw.rs");
     let (_, file) = raw.split_once("struct File {\n").expect("the whole file");
     let names = file.lines().map_while(|line| line.trim().strip_prefix("pub(super) "));
     let mut out = machine_keys(&sections);
@@ -364,7 +364,7 @@ fn configuration() -> String {
 
 /// The tables of the keys that a reload cannot change, and of those that stay with the machine.
 fn machine_keys(sections: &[Section]) -> String {
-    let table = source("sbc-node/management/config/src/machine.rs");
+    let table = source("sbc-node/configuration/config/src/machine.rs");
     let rows = table.lines().filter_map(|line| line.trim().strip_prefix("(\"")?.split_once('"'));
     let rows: Vec<(&str, bool)> = rows.map(|(key, rest)| (key, rest.contains("Restart"))).collect();
     let mut restart: BTreeMap<&str, Vec<String>> = BTreeMap::new();
