@@ -164,6 +164,10 @@ fn open_or_join(config: &Config, runtime: &Runtime) -> Result<(Opened, Seeds), S
         rejoin(config, runtime, Unusable::Removed)?
     } else {
         match open(config) {
+            Ok(Some(opened)) if rejoin::has_lapsed(config, &opened) => {
+                drop(opened);
+                rejoin(config, runtime, Unusable::Lapsed)?
+            }
             Ok(Some(opened)) => return Ok((opened, Seeds::new())),
             Ok(None) => create_directory(config, runtime)?,
             Err(StartError::Store(StoreError::Outdated)) => {

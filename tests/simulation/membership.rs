@@ -168,6 +168,10 @@ impl World {
 
     /// Lets a node without data ask any member for its admission.
     pub(crate) fn join(&mut self, node: usize) {
+        if self.nodes[node].has_lapsed() {
+            tell(None, format!("=== the first certificate of n{} has ended", node + 1));
+            self.nodes[node].set_log_aside();
+        }
         if self.nodes[node].id.is_some() {
             return;
         }

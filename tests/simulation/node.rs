@@ -227,6 +227,12 @@ impl Node {
         self.volume = None;
     }
 
+    /// Whether a node that does not run has to join again, because it got no state in time.
+    pub(crate) fn has_lapsed(&self) -> bool {
+        self.enter();
+        self.volume.as_ref().is_some_and(Volume::has_lapsed)
+    }
+
     /// Empties the data directory of a node that does not run.
     pub(crate) fn lose_data(&mut self) {
         self.set_log_aside();

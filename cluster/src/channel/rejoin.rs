@@ -14,10 +14,10 @@ use super::key::Proof;
 use super::lobby::{Lobby, WaitingNode};
 use super::pki::{self, Files, PkiError, Request};
 use super::{discovery, tls};
-use crate::config::{Config, Discovery};
+use crate::config::{Config, Discovery, Origin};
 use crate::error::StartError;
 use crate::join_key::JoinKey;
-use crate::store::StoreError;
+use crate::store::{Opened, StoreError};
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
 
@@ -30,6 +30,9 @@ pub(crate) enum Unusable {
     Outdated,
     #[error("this node was removed from its cluster")]
     Removed,
+    /// The node cannot sign itself a new one, because the key of the CA comes with the state.
+    #[error("this node's certificate has ended before it got the cluster's state")]
+    Lapsed,
 }
 
 impl Unusable {
@@ -37,7 +40,9 @@ impl Unusable {
     pub(crate) fn without_key(self) -> StartError {
         match self {
             Unusable::Outdated => StartError::Store(StoreError::Outdated),
-            Unusable::Damaged(_) | Unusable::Removed => self.not_admitted("it has no join key"),
+            Unusable::Damaged(_) | Unusable::Removed | Unusable::Lapsed => {
+                self.not_admitted("it has no join key")
+            }
         }
     }
 
@@ -45,11 +50,20 @@ impl Unusable {
     pub(crate) fn not_admitted(self, reason: &str) -> StartError {
         match self {
             Unusable::Damaged(damage) => StartError::Damaged(damage),
-            Unusable::Outdated | Unusable::Removed => {
+            Unusable::Outdated | Unusable::Removed | Unusable::Lapsed => {
                 StartError::NotAdmitted { cause: self.to_string(), reason: reason.to_owned() }
             }
         }
     }
+}
+
+/// Whether the node is [`Unusable::Lapsed`], and can join again by itself.
+pub(crate) fn has_lapsed(config: &Config, opened: &Opened) -> bool {
+    let has_state = opened.recovered.snapshot.index > 0;
+    if has_state || config.key.is_none() || !matches!(config.origin, Origin::Bootstrap { .. }) {
+        return false;
+    }
+    Files::new(&config.dir).load(&tls::provider()).is_ok_and(|own| own.validity.has_ended())
 }
 
 /// Asks the members, within [`Config::join_within`]. Returns the new key of
@@ -66,7 +80,7 @@ pub(crate) async fn ask(
             Some(pki::sha256(&Files::new(&config.dir).load(&tls::provider()).map_err(failed)?.ca))
         }
         // The cluster has gone on without these files, and a recovery may have given it another CA.
-        Unusable::Outdated | Unusable::Removed => None,
+        Unusable::Outdated | Unusable::Removed | Unusable::Lapsed => None,
     };
     let proof = Arc::new(Proof::new(key).map_err(failed)?);
     let server = Lobby::open(config, &proof, WaitingNode::WithData(config.name.clone())).await?;

@@ -22,7 +22,7 @@ use super::tls;
 use super::validity::{DAY_SECONDS, Times, Validity};
 use crate::config::{Config, Discovery, Origin};
 use crate::state::FORMAT_VERSION;
-use crate::{CertificateFault, Cluster, Handle, NodeId};
+use crate::{CertificateFault, Cluster, Handle, JoinKey, NodeId};
 
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -195,6 +195,24 @@ fn a_certificate_that_runs_out_or_is_not_valid_now_is_replaced_by_the_node_itsel
         again.stop();
     }
     a.stop();
+}
+
+#[test]
+fn a_node_whose_certificate_has_ended_before_it_got_the_state_joins_again_by_its_key() {
+    let dir = tempfile::tempdir().expect("directory");
+    let key = || JoinKey::derive(b"the join key that both nodes of this test have");
+    let first = Config { key: key(), ..config(dir.path(), "a") };
+    let a = Cluster::start(first.clone()).expect("a");
+    until("a quorum", WAIT, || a.lease_valid());
+    let seeds = Discovery::Static(vec![first.listen.expect("listens").to_string()]);
+    let origin = Origin::Bootstrap { begin: None, seeds };
+    let second = Config { key: key(), origin, ..config(dir.path(), "b") };
+    let admitted = Cluster::make(second.clone()).expect("admitted");
+    certify(&a, &second.dir, admitted, (-100, -10));
+    let b = restart(&second);
+    assert_ne!(b.id(), admitted);
+    until("b to have the tables", WAIT, || b.secret("x").is_some() && b.lease_valid());
+    assert!(a.read(|tables| tables.node(admitted).is_none()));
 }
 
 #[test]

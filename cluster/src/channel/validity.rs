@@ -60,6 +60,11 @@ impl Validity {
         Validity { not_after_s: new.not_after_s.max(self.not_after_s), ..new }
     }
 
+    /// Whether the certificate has ended by the machine's clock.
+    pub(crate) fn has_ended(self) -> bool {
+        self.not_after_s < Times::now(0).later_s
+    }
+
     /// Whether the certificate must be replaced.
     pub(crate) fn is_due(self, times: Times) -> bool {
         let days_left = (self.not_after_s - times.later_s) / DAY_SECONDS;

@@ -75,6 +75,10 @@ impl Disk {
         self.cached.push_back(persist);
     }
 
+    pub(crate) fn has_state(&self) -> bool {
+        self.durable.snapshot > 0
+    }
+
     pub(crate) fn has_cached(&self) -> bool {
         !self.cached.is_empty()
     }

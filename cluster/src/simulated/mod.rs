@@ -109,6 +109,11 @@ impl Volume {
     pub fn id(&self) -> NodeId {
         self.id
     }
+
+    /// Whether its certificate has ended before it got the cluster's state. A start then joins again.
+    pub fn has_lapsed(&self) -> bool {
+        !self.disk.has_state() && self.certificate.has_ended()
+    }
 }
 
 /// A message from one member to another.
