@@ -26,6 +26,8 @@ use super::version_gate::{Fitness, VersionGate};
 const TICK: Duration = Duration::from_millis(50);
 /// The time between two steps while calls are silent: they wait for an address, or for their re-INVITE.
 const HURRY: Duration = Duration::from_millis(2);
+/// The time after its start for which a node counts on its first lease.
+const FIRST_LEASE_WITHIN: Duration = Duration::from_secs(3);
 
 /// The state machine that takes over and gives up addresses and calls.
 ///
@@ -45,7 +47,11 @@ pub struct Takeover {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quorum {
     /// This run of the node has had no lease yet.
-    Awaited,
+    Awaited {
+        until: Instant,
+    },
+    /// It has had none in time. No other node can have the calls of this run.
+    Missed,
     Held,
     /// The shards end no call that another node may have taken over. That lasts beyond the return
     /// of the lease, until they have dropped those calls.
@@ -73,7 +79,7 @@ struct Parts {
 impl Takeover {
     pub fn new(id: NodeId, settings: &Settings, now: Instant) -> Takeover {
         let parts = Parts {
-            quorum: Quorum::Awaited,
+            quorum: Quorum::Awaited { until: now + FIRST_LEASE_WITHIN },
             on_quorum_loss: settings.on_quorum_loss,
             drain: Drain::new(),
             links: Links::new(settings.addresses.iter().map(|floating| floating.device.clone())),
@@ -319,13 +325,24 @@ impl Parts {
 
     fn follow_quorum(&mut self, step: &mut Step<'_, impl Host>) {
         match (self.quorum, step.facts.has_lease()) {
-            (Quorum::Awaited, true) => self.quorum = Quorum::Held,
+            (Quorum::Awaited { .. }, true) => self.quorum = Quorum::Held,
+            (Quorum::Awaited { until }, false) if step.now >= until => {
+                self.quorum = Quorum::Missed;
+                tracing::warn!("no quorum since the start: calls are unprotected");
+                step.broadcast(CoreCommand::NoMajority(true));
+            }
+            (Quorum::Missed, true) => {
+                self.quorum = Quorum::Held;
+                step.broadcast(CoreCommand::NoMajority(false));
+            }
             (Quorum::Held, false) => {
                 self.quorum = Quorum::Lost;
                 tracing::error!("no quorum: calls are unprotected from here on");
                 step.broadcast(CoreCommand::NoMajority(true));
             }
-            (Quorum::Awaited, false) | (Quorum::Held, true) | (Quorum::Lost, _) => {}
+            (Quorum::Awaited { .. } | Quorum::Missed, false)
+            | (Quorum::Held, true)
+            | (Quorum::Lost, _) => {}
         }
     }
 
@@ -339,7 +356,8 @@ impl Parts {
     }
 
     fn must_refuse_calls(&self, facts: &Facts) -> bool {
-        let rejects = self.quorum == Quorum::Lost && self.on_quorum_loss == OnQuorumLoss::Reject;
+        let lacks_quorum = matches!(self.quorum, Quorum::Missed | Quorum::Lost);
+        let rejects = lacks_quorum && self.on_quorum_loss == OnQuorumLoss::Reject;
         rejects || facts.fitness != Fitness::Fit || self.drain.refuses_calls(facts)
     }
 

@@ -172,6 +172,24 @@ fn the_shards_learn_of_the_majority_only_after_they_have_dropped_the_lost_calls(
 }
 
 #[test]
+fn a_node_that_starts_without_a_quorum_soon_acts_as_one_that_has_lost_it() {
+    let mut w = World::new(&[ONE]);
+    w.node(1).is_cut_off = true;
+    w.run_ms(2_000);
+    w.restart(1, ONE);
+    w.node(1).is_cut_off = true;
+    w.run_ms(2_900);
+    assert!(!w.node(1).commands.contains(&CoreCommand::NoMajority(true)));
+    w.run_ms(200);
+    assert!(w.node(1).commands.contains(&CoreCommand::NoMajority(true)));
+    assert!(w.node(1).is_draining);
+    w.node(1).is_cut_off = false;
+    w.run_ms(REPAIR_MS);
+    assert!(w.node(1).commands.contains(&CoreCommand::NoMajority(false)));
+    assert!(!w.node(1).is_draining);
+}
+
+#[test]
 fn a_regained_quorum_reopens_no_node_that_drains_or_stops() {
     for (drains, is_closed) in [(false, false), (true, false), (false, true)] {
         let mut w = World::new(&[ONE]);
