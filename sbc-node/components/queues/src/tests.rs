@@ -262,13 +262,3 @@ proptest! {
         prop_assert_eq!(two.offers(), [(1, "a")]);
     }
 }
-
-#[test]
-fn a_call_that_has_ended_by_a_clock_that_was_ahead_is_forgotten_in_time() {
-    let mut dispatcher = Dispatcher::new(1);
-    dispatcher.handle(7_200_000, [Input::Calls(vec![(CallRef(1), CallReport::Over)])]);
-    dispatcher.handle(1_000, []);
-    assert!(!dispatcher.is_idle());
-    dispatcher.handle(4_000, []);
-    assert!(dispatcher.is_idle());
-}

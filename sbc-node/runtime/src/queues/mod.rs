@@ -30,6 +30,8 @@ use crate::component::{Activation, Component};
 /// The shortest time between two turns, so that a busy node handles many changes in one.
 const TURN: Duration = Duration::from_millis(4);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The pause of a node that waits for the cluster's clock.
+const CLOCK_AGAIN_MS: u64 = 50;
 const WRITE_WITHIN: Duration = Duration::from_secs(5);
 /// The reports, and the wishes of agents, that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
@@ -41,7 +43,7 @@ pub struct Unconfirmed;
 
 #[derive(Default)]
 struct Inbox {
-    /// The last report of each call, and its shard.
+    /// The last report of each call, and its shard. Its times are of the node's own clock.
     calls: BTreeMap<CallRef, (usize, CallReport)>,
     others: Vec<Input>,
 }
@@ -98,10 +100,20 @@ impl Queues {
 
     /// The dispatcher's time. A step of the time of day would end waits early, and change their order.
     pub fn now_ms(&self) -> u64 {
-        let of_cluster = self.cluster.as_ref().and_then(|it| it.clock().now().cluster_ms());
+        self.shared_ms().unwrap_or_else(|| self.own_ms())
+    }
+
+    /// The clock of the rows. A member does not know it before its first lease.
+    fn shared_ms(&self) -> Option<u64> {
+        match &self.cluster {
+            Some(cluster) => cluster.clock().now().cluster_ms(),
+            None => Some(self.own_ms()),
+        }
+    }
+
+    fn own_ms(&self) -> u64 {
         let (began, began_ms) = self.began;
-        let elapsed_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(0);
-        of_cluster.unwrap_or_else(|| began_ms + elapsed_ms())
+        began_ms + u64::try_from(began.elapsed().as_millis()).unwrap_or(0)
     }
 
     fn configure(&self, plan: Arc<QueuePlan>) {
@@ -120,7 +132,7 @@ impl Queues {
         if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
             let day_ms = self.cluster.as_ref().map_or_else(unix_ms, |it| it.clock().now().unix_ms);
             let waited_ms = day_ms.saturating_sub(waiting.since_ms);
-            waiting.since_ms = self.now_ms().saturating_sub(waited_ms);
+            waiting.since_ms = self.own_ms().saturating_sub(waited_ms);
         }
         let mut inbox = self.inbox.lock();
         if inbox.calls.len() < INBOX_MAX {
@@ -159,7 +171,8 @@ impl Queues {
         if self.cluster.as_ref().is_some_and(|cluster| !cluster.lease_valid()) {
             return Err(Unconfirmed);
         }
-        self.dispatcher.lock().handle(self.now_ms(), [Input::Agent(agent.clone(), change)]);
+        let now_ms = self.shared_ms().ok_or(Unconfirmed)?;
+        self.dispatcher.lock().handle(now_ms, [Input::Agent(agent.clone(), change)]);
         self.wake.notify_one();
         let until = Instant::now() + WRITE_WITHIN;
         while self.read(|dispatcher| dispatcher.is_changing(agent)) {
@@ -223,9 +236,14 @@ impl Driver {
 
     /// Gives the dispatcher all that has happened. Returns its outputs and its deadline.
     fn turn(&mut self) -> (Vec<Output>, Option<u64>) {
+        // The node's own clock may be hours off, and its times would stay in the rows.
+        if self.queues.shared_ms().is_none() {
+            return (Vec::new(), Some(self.queues.own_ms() + CLOCK_AGAIN_MS));
+        }
         // The rows are read after the results of writes, so that they have what those have written.
         let Inbox { calls, others } = take(&mut *self.queues.inbox.lock());
         let mut dispatcher = self.queues.dispatcher.lock();
+        let (now_ms, own_ms) = (self.queues.now_ms(), self.queues.own_ms());
         let mut inputs = Vec::new();
         let sweeps = Instant::now() >= self.next_sweep;
         if sweeps {
@@ -234,7 +252,7 @@ impl Driver {
         match &self.queues.cluster {
             Some(cluster) => cluster.read(|tables| {
                 inputs.extend(self.rows.changes(tables));
-                // A node that has just started may have old tables, and does not know the cluster's clock.
+                // Without a lease, the tables may be old.
                 let sweeps = sweeps && cluster.lease_valid();
                 inputs.extend(sweeps.then(|| rows::vanished(tables, &dispatcher)).flatten());
             }),
@@ -243,7 +261,10 @@ impl Driver {
         }
         inputs.extend(others);
         let mut reports = Vec::new();
-        for (call, (shard, report)) in calls {
+        for (call, (shard, mut report)) in calls {
+            if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
+                waiting.since_ms = now_ms.saturating_sub(own_ms.saturating_sub(waiting.since_ms));
+            }
             match report {
                 CallReport::State(_) => self.shard_of.insert(call, shard),
                 CallReport::Over | CallReport::Moved => self.shard_of.remove(&call),
@@ -253,7 +274,7 @@ impl Driver {
         if !reports.is_empty() {
             inputs.push(Input::Calls(reports));
         }
-        dispatcher.handle(self.queues.now_ms(), inputs);
+        dispatcher.handle(now_ms, inputs);
         let outputs = std::iter::from_fn(|| dispatcher.poll()).collect();
         (outputs, dispatcher.deadline())
     }

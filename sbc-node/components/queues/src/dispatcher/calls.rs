@@ -12,7 +12,7 @@ use crate::rows::{CallerRow, Role, RowKey};
 /// A caller's place is at most this much later than its arrival, whatever the clocks of other nodes say.
 const SKEW_MAX_MS: u64 = 5_000;
 /// The time in which a write that is under way may still enter a call that has ended.
-pub(super) const ENDED_MS: u64 = 2_000;
+const ENDED_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
 pub(super) struct LocalCall {

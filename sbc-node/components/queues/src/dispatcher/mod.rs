@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use sbc_queue_types::{Address, AgentSign, CallRef, QueuePlan, QueueSign};
 
-use self::calls::{ENDED_MS, LocalCall};
+use self::calls::LocalCall;
 use self::writes::OpenWrite;
 use crate::agent::Edit;
 use crate::contract::{Input, Output, RowChange};
@@ -195,11 +195,7 @@ impl Dispatcher {
 
     fn tick(&mut self, now_ms: u64) {
         self.dirty.append(&mut self.failed);
-        self.ended.retain(|call, until_ms| {
-            // Until its first lease a node has its own clock, which may be hours ahead.
-            *until_ms = (*until_ms).min(now_ms + ENDED_MS);
-            *until_ms > now_ms || self.table.names(*call)
-        });
+        self.ended.retain(|call, until_ms| *until_ms > now_ms || self.table.names(*call));
         self.edits.retain(|agent, edits| {
             // The edits of an open write must stay: it removes them by their number when it is applied.
             if !self.open.contains_key(&RowKey::Agent(agent.clone())) {
