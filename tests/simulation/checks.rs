@@ -57,7 +57,14 @@ impl World {
             return;
         }
         let processes = self.nodes.iter().filter_map(|node| node.process());
-        let latest_ms = processes.map(|it| it.handle().read(|tables| tables.clock_ms())).max();
+        // The clock never steps. Rows from before an outage also lose the time that it has missed of that.
+        let latest_ms = processes.map(|process| {
+            process.handle().read(|tables| {
+                let missed_ms: u64 = tables.outages().corrections().map(|it| it.missed_ms).sum();
+                tables.clock_ms() + missed_ms
+            })
+        });
+        let latest_ms = latest_ms.max();
         let Some(latest) = latest_ms.filter(|ms| *ms > 0).map(ms) else { return };
         // The first entry that is seen is less than an interval old.
         let earliest = *self.clock_origin.get_or_insert(latest - now()) + now() + clock::skipped();

@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use crate::call::{CALLER, Call, Protection};
 use crate::clock::{ms, now};
@@ -12,6 +13,10 @@ use crate::report::Mark;
 use crate::sockets;
 use crate::story::tell;
 use crate::world::{Event, Party, World};
+
+/// The network loses no later retransmission. Faults may have taken all earlier ones, and no SBC can
+/// answer a request that it never gets.
+const LOST_WITHIN: Duration = ms(15_000);
 
 impl World {
     /// Sends the packets that a machine has just sent.
@@ -75,12 +80,18 @@ impl World {
 
     /// Puts a datagram on the network, which may lose it or let the next one overtake it.
     fn travel(&mut self, call: Option<usize>, text: String, arrival: Event) {
-        if now() < self.plan.losses_end() && self.dice.percent(self.plan.loss_percent) {
+        let is_late = self.plan.loss_percent > 0 && self.is_late(&text);
+        if now() < self.plan.losses_end() && self.dice.percent(self.plan.loss_percent) && !is_late {
             return tell(call, text + " (lost)");
         }
         tell(call, text);
         let takes = if self.plan.loss_percent == 0 { ms(2) } else { self.dice.ms(1..8) };
         self.schedule(now() + takes, arrival);
+    }
+
+    /// Whether a datagram is one of the last retransmissions of its message.
+    fn is_late(&mut self, text: &str) -> bool {
+        now() >= *self.first_sent.entry(text.to_owned()).or_insert_with(now) + LOST_WITHIN
     }
 
     pub(crate) fn reach_sbc(&mut self, frame: Frame) {

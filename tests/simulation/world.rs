@@ -85,6 +85,8 @@ pub(crate) struct World {
     pub(crate) holders: BTreeMap<u32, usize>,
     /// The cluster's clock at the start of the run, once a node has shown it.
     pub(crate) clock_origin: Option<Duration>,
+    /// The first time of each datagram on a network that loses some, by its line in the story.
+    pub(crate) first_sent: BTreeMap<String, Duration>,
     pub(crate) report: Report,
     pub(crate) dice: Dice,
     /// Events by their time, and then in the order in which they were scheduled.
@@ -110,6 +112,7 @@ impl World {
             centre: Centre::new(&plan, Dice(!dice.0)),
             connections: Connections::default(),
             clock_origin: None,
+            first_sent: BTreeMap::new(),
             ailments: Ailments::default(),
             membership: Membership::default(),
             darkness: None,
