@@ -48,6 +48,11 @@ pub mod cluster {
 /// With any other limit, a reply has 10,000 rows at most.
 pub const WHOLE_TABLE: u32 = u32::MAX;
 
+/// The gRPC metadata with the role of the person who asks. The node that answers checks it again.
+pub const ROLE_KEY: &str = "sbc-role";
+/// The binary gRPC metadata with the name of the person who asks, in UTF-8.
+pub const ACCOUNT_KEY: &str = "sbc-account-bin";
+
 /// The binary metadata of the reply to a change that does not hold on all nodes, or not over a
 /// restart: sentences that say so, in UTF-8.
 pub const NOTE_KEY: &str = "sbc-note-bin";

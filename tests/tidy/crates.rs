@@ -75,6 +75,16 @@ fn below<'c>(crates: &'c BTreeMap<String, Crate>, name: &str) -> BTreeSet<&'c st
     found
 }
 
+/// The longest chain from the core up to `name`; empty if `name` does not depend on the core.
+fn chain<'c>(crates: &'c BTreeMap<String, Crate>, name: &'c str) -> Vec<&'c str> {
+    let chains = crates[name].dependencies.iter().map(|lower| chain(crates, lower));
+    let mut longest = chains.max_by_key(Vec::len).unwrap_or_default();
+    if name == "sbc-core" || !longest.is_empty() {
+        longest.push(name);
+    }
+    longest
+}
+
 /// The table of `docs/internals/crates.md`.
 pub(super) fn table() -> String {
     let crates = shipped();
@@ -96,6 +106,15 @@ fn a_change_to_a_call_rebuilds_only_the_crates_that_run_calls() {
     let crates = shipped();
     let above = crates.keys().filter(|name| below(&crates, name).contains("sbc-core"));
     assert_eq!(above.collect::<Vec<_>>(), ABOVE_THE_CORE);
+}
+
+/// The crates of a chain are compiled one after the other, however many cores the machine has.
+#[test]
+fn a_change_of_the_core_rebuilds_at_most_seven_crates_in_turn() {
+    let crates = shipped();
+    let chains = ABOVE_THE_CORE.iter().map(|name| chain(&crates, name));
+    let too_long = chains.filter(|chain| chain.len() > 7);
+    report(&too_long.map(|chain| chain.join(" → ")).collect::<Vec<_>>());
 }
 
 #[test]

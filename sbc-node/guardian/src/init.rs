@@ -4,7 +4,6 @@
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
@@ -16,10 +15,10 @@ use nix::unistd::Pid;
 const GUARDIAN_TIME: Duration = Duration::from_millis(1_200);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Runs the node with the configuration at `path` as a child, if this is the first process and the node
-/// belongs to a cluster. `None` if the caller must run it. Must be called before any thread is started.
-pub fn run_as_child(path: &Path) -> Option<ExitCode> {
-    if std::process::id() != 1 || !has_cluster(path) {
+/// Runs the node as a child, if this is the first process and the node belongs to a cluster. `None` if
+/// the caller must run it. Must be called before any thread is started.
+pub fn run_as_child(has_cluster: impl FnOnce() -> bool) -> Option<ExitCode> {
+    if std::process::id() != 1 || !has_cluster() {
         return None;
     }
     // The first process gets only signals that it handles or blocks.
@@ -36,11 +35,6 @@ pub fn run_as_child(path: &Path) -> Option<ExitCode> {
     let code = supervise(node, &signals);
     wait_for_orphans();
     Some(ExitCode::from(code))
-}
-
-fn has_cluster(path: &Path) -> bool {
-    let Ok(text) = sbc_config::read(path) else { return false };
-    text.parse::<toml::Table>().is_ok_and(|sections| sections.contains_key("cluster"))
 }
 
 fn spawn(blocked: SigSet) -> io::Result<Pid> {

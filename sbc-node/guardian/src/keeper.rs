@@ -12,7 +12,7 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use sbc_cloud::steward::Steering;
 use sbc_cluster::{Event, Events, Handle, NodeId, Status, Table};
-use sbc_config::ClusterConfig;
+use sbc_edge::cluster::config::ClusterConfig;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;

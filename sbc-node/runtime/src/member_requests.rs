@@ -3,7 +3,7 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use sbc_console::{ACCOUNT_KEY, ROLE_KEY};
+use sbc_proto::{ACCOUNT_KEY, ROLE_KEY};
 use sbc_store::members::Member;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;

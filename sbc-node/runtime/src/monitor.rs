@@ -69,7 +69,7 @@ pub struct FormerHealth {
 
 impl FormerHealth {
     pub fn read(config: &Config) -> FormerHealth {
-        let path = saved::path(config);
+        let path = config.state_file("alarms.json");
         let mut health = SavedHealth::read(path.as_deref(), &config.node.name);
         let has_crashed = std::mem::replace(&mut health.is_running, true);
         let crashed_ms = path.as_deref().filter(|_| has_crashed).and_then(saved::touched_ms);

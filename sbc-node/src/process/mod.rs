@@ -55,7 +55,7 @@ const END_TIME: Duration = Duration::from_secs(7);
 
 /// `sbc-node run`: runs the node until it is asked to stop.
 pub fn run(path: &Path) -> ExitCode {
-    if let Some(code) = sbc_guardian::init::run_as_child(path) {
+    if let Some(code) = sbc_guardian::init::run_as_child(|| config::has_cluster(path)) {
         return code;
     }
     // Asked before the load, because the address may come in between.

@@ -110,7 +110,7 @@ pub(super) fn start(
     });
     let (history, feed) = history.transpose()?.unzip();
     let history = history.map(|history| metrics.with(history));
-    let tap = Tap::start(name, config.hep.as_ref(), config.trace.as_ref(), feed, runtime)
+    let tap = Tap::start(name, config.hep.as_ref(), config.trace.as_ref(), feed)
         .context("HEP and traces")?;
     if let Some(tap) = &tap {
         metrics.register(Arc::clone(&tap.stats));

@@ -13,7 +13,6 @@ use sbc_cdrs::ended::EndedCalls;
 use sbc_cdrs::sinks::NasAddress;
 use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::{CommandResult, Dialog, Handle, NodeId, Tables};
-use sbc_config::FailoverMode;
 use sbc_core::contract::{
     AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced, ResolveId,
     ShardAddress, StoreId, WallClock, Written,
@@ -22,6 +21,7 @@ use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
 use sbc_core::routing::CapacityRequest;
 use sbc_core::shares::{self, Requester};
+use sbc_edge::cluster::config::FailoverMode;
 use sbc_edge::cluster::keys::{call_of, lookup};
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::shard::run::Forwarding;

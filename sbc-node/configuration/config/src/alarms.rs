@@ -1,8 +1,7 @@
 //! The thresholds of the alarms about a trunk's calls.
 
-use std::time::Duration;
-
 use hashbrown::HashMap;
+use sbc_health::thresholds::AlarmThresholds;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -28,37 +27,6 @@ pub(super) struct RawAlarms {
     asr_percent: Option<Spanned<u32>>,
     /// The time for which a threshold has to be passed before its alarm begins. Default: `"10s"`.
     after: Option<Span>,
-}
-
-/// The points at which the calls of a trunk raise an alarm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AlarmThresholds {
-    /// The least number and share of bad calls among the latest ones.
-    pub bad_calls: u32,
-    pub bad_percent: u32,
-    /// The least number of calls in a row without a good one.
-    pub fruitless_calls: u32,
-    /// The share of the usual ASR below which the ASR has fallen.
-    pub asr_percent: u32,
-    /// The time for which the calls must be bad.
-    pub after: Duration,
-}
-
-impl AlarmThresholds {
-    /// The number of the latest calls that are judged.
-    pub const CALLS: u32 = 40;
-}
-
-impl Default for AlarmThresholds {
-    fn default() -> AlarmThresholds {
-        AlarmThresholds {
-            bad_calls: 10,
-            bad_percent: 50,
-            fruitless_calls: 30,
-            asr_percent: 50,
-            after: Duration::from_secs(10),
-        }
-    }
 }
 
 /// The thresholds that differ from the defaults, by the name of their trunk.

@@ -84,7 +84,6 @@ use sbc_core::registrar::GruuKey;
 use sbc_core::routing::{BuildError, RouteTarget, Table};
 use sbc_files::tables::Text;
 
-pub use alarms::AlarmThresholds;
 pub use console::{ConsoleConfig, OidcConfig};
 pub use control::ControlConfig;
 pub use decks::DeckFiles;
@@ -92,11 +91,14 @@ pub use diff::{Change, changed_entries, diff};
 pub use history::HistoryConfig;
 pub use mentioned::{Mentioned, warnings};
 pub use parse::{Document, Problem};
-pub use raw::{FailoverMode, LogFormat, OnQuorumLoss, Origin};
-pub use raw_trunk::CallCheck;
+pub use raw::{LogFormat, Origin};
 pub use registrar::changed_settings;
 pub use sbc_cdrs::CdrConfig;
+pub use sbc_edge::cluster::config::{
+    ClusterConfig, FailoverMode, FloatingConfig, JoinConfig, JoinToken, OnQuorumLoss,
+};
 pub use sbc_edge::telemetry::tap::Share;
+pub use sbc_health::thresholds::{AlarmThresholds, CallCheck};
 pub use snmp::{AgentxAddress, RootOid, SnmpConfig};
 pub use start::check_start;
 pub use turn::TurnConfig;
@@ -339,6 +341,18 @@ impl Config {
         self.cluster.as_ref().is_some_and(|c| c.failover == FailoverMode::Address)
     }
 
+    /// The place of a small file that outlasts a restart; `None` on a node that stores nothing.
+    pub fn state_file(&self, name: &str) -> Option<PathBuf> {
+        let directory = (self.history.as_ref().map(|history| history.directory.as_path()))
+            .or_else(|| Some(self.cluster.as_ref()?.data.as_path()))
+            .or_else(|| self.cdr.as_ref()?.file.parent())?;
+        // The CDR file may be `/dev/stdout`.
+        let is_device = directory == Path::new("/dev")
+            || directory.starts_with("/dev/fd")
+            || directory.starts_with("/proc");
+        (!is_device).then(|| directory.join(name))
+    }
+
     /// The files and directories in which the node keeps its data.
     pub fn data_places(&self) -> Vec<PathBuf> {
         let places = [
@@ -425,69 +439,6 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
-/// `[cluster]`.
-#[derive(Clone, Debug)]
-pub struct ClusterConfig {
-    /// Directory of the log, the snapshots and the certificates.
-    pub data: PathBuf,
-    /// `None` for a cluster of one, which opens no socket.
-    pub listen: Option<SocketAddr>,
-    /// `host:port` at which the other nodes reach this one, if it is not the listening address.
-    pub advertise: Option<String>,
-    /// Whether this member only votes and stores the log.
-    pub witness: bool,
-    /// The settings by which a node without data joins a cluster. Without this, it begins a new
-    /// one.
-    pub join: Option<JoinConfig>,
-    /// The store in which the node registers its address, for nodes that join and for members that
-    /// moved; etcd only.
-    pub register: Option<sbc_cluster::Discovery>,
-    /// `propose` is the time that a 2xx may wait for its dialog to be committed.
-    pub timing: sbc_cluster::Timing,
-    pub on_quorum_loss: OnQuorumLoss,
-    pub failover: FailoverMode,
-    pub early_dialogs: bool,
-    /// Calls re-INVITEd per second after a takeover without addresses.
-    pub reinvite_rate: u32,
-    /// Whether the leader spreads the address groups over the nodes.
-    pub balance: bool,
-    /// Whether the node makes sure that no other machine answers for a floating address.
-    pub probes_addresses: bool,
-    pub addresses: Vec<FloatingConfig>,
-    pub cloud: Option<sbc_cloud::CloudConfig>,
-}
-
-/// `[cluster.join]`.
-#[derive(Clone, Debug)]
-pub struct JoinConfig {
-    pub token: JoinToken,
-    pub seeds: sbc_cluster::Discovery,
-    /// Number of nodes without data that begin a new cluster together; only with a join key.
-    pub begin: Option<usize>,
-    /// The time for which the node tries to join.
-    pub within: Duration,
-}
-
-/// The credential that admits a node to the cluster. A token file is read when it is needed.
-#[derive(Clone, Debug)]
-pub enum JoinToken {
-    Text(sbc_base::secret::Secret),
-    File(PathBuf),
-    /// The join key that all nodes share, instead of a token.
-    Key(sbc_base::secret::Secret),
-}
-
-/// `[[cluster.address]]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FloatingConfig {
-    pub address: std::net::IpAddr,
-    pub device: String,
-    /// Addresses of one group move together.
-    pub group: u32,
-    /// The name of the node at which the group should be.
-    pub prefer: Option<String>,
-}
-
 /// The surroundings of a conversion: everything that it uses besides the text of the file.
 pub struct Surroundings<'a> {
     /// Relative paths start here: the directory of the file.
@@ -515,6 +466,12 @@ pub fn load_known(path: &Path, interfaces: &[Arc<str>]) -> Result<Config, Vec<Pr
 pub fn read(path: &Path) -> Result<String, Vec<Problem>> {
     let text = std::fs::read(path).map_err(|e| e.to_string()).and_then(Text::certain);
     text.map_err(|e| vec![Problem::general(format!("cannot read {}: {e}", path.display()))])
+}
+
+/// Whether a file has the section `[cluster]`, whatever problems it has.
+pub fn has_cluster(path: &Path) -> bool {
+    let Ok(text) = read(path) else { return false };
+    text.parse::<toml::Table>().is_ok_and(|sections| sections.contains_key("cluster"))
 }
 
 /// Whether a file needs the address of a network device that has none yet.

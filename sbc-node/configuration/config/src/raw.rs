@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use media_anchor::kernel::KernelMode;
 use sbc_core::routing::UnknownSource;
+use sbc_edge::cluster::config::{FailoverMode, OnQuorumLoss};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -627,28 +628,4 @@ pub(super) struct FloatingAddress {
 
 fn one() -> u32 {
     1
-}
-
-/// The treatment of new calls while the cluster has no quorum.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum OnQuorumLoss {
-    /// They are served, and counted as unprotected.
-    #[default]
-    Serve,
-    /// They are rejected with 503.
-    Reject,
-}
-
-/// The method by which traffic follows calls to another node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum FailoverMode {
-    /// Acts like `Reinvite`.
-    #[default]
-    None,
-    /// The survivor takes the addresses over.
-    Address,
-    /// The survivor re-INVITEs both legs from its own addresses.
-    Reinvite,
 }

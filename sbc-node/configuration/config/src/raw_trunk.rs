@@ -8,6 +8,7 @@ use sbc_core::routing::{
     Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, PreconditionMode, RecordMode,
     RedirectExtra, Redirects, SessionTimerMode, Strategy, Transfers,
 };
+use sbc_health::thresholds::CallCheck;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, MapAccess, Visitor};
@@ -283,31 +284,6 @@ impl Trunk {
 /// `platform`. Tables such as `codecs` are joined key by key; lists, `rates` and `tls-certificate`
 /// are replaced as a whole. In `source` of a route, the name stands for all trunks of the class.
 pub(super) type Class = Trunk;
-
-/// One way in which a trunk is judged by its calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CallCheck {
-    CallsTo,
-    CallsFrom,
-    Asr,
-    Mos,
-}
-
-impl CallCheck {
-    pub const ALL: [CallCheck; 4] =
-        [CallCheck::CallsTo, CallCheck::CallsFrom, CallCheck::Asr, CallCheck::Mos];
-
-    /// Its name in the file, between nodes, and in the id of its alarm.
-    pub fn name(self) -> &'static str {
-        match self {
-            CallCheck::CallsTo => "calls-to",
-            CallCheck::CallsFrom => "calls-from",
-            CallCheck::Asr => "asr",
-            CallCheck::Mos => "mos",
-        }
-    }
-}
 
 /// `true` for the defaults, a table, or `false`.
 #[derive(Debug, Default)]

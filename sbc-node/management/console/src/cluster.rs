@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
+pub use sbc_proto::{ACCOUNT_KEY, ROLE_KEY};
 use tonic::transport::Channel;
 
 use crate::accounts::Account;
 
-/// The gRPC metadata with the role of the person who asks. The node that answers checks it again.
-pub const ROLE_KEY: &str = "sbc-role";
 /// The gRPC metadata that is present if the person who asks has the right `recordings`.
 pub const RECORDINGS_KEY: &str = "sbc-recordings";
-/// The binary gRPC metadata with the name of the person who asks, in UTF-8.
-pub const ACCOUNT_KEY: &str = "sbc-account-bin";
 /// The gRPC metadata with the IP address of the person's browser.
 pub const SOURCE_KEY: &str = "sbc-source";
 /// The gRPC metadata of an error that the answering node has written to its audit log.

@@ -13,4 +13,5 @@ pub mod load;
 pub mod log;
 pub mod observation;
 pub mod saved;
+pub mod thresholds;
 pub mod traffic;

@@ -2,11 +2,10 @@
 //!
 //! Its modification time is the last time at which the node was known to run.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
-use sbc_config::Config;
 use sbc_files::replace::{Access, replace_file};
 use serde::{Deserialize, Serialize};
 
@@ -22,18 +21,6 @@ pub struct SavedHealth {
     pub is_running: bool,
     pub log: AlarmLog,
     pub traffic: Traffic,
-}
-
-/// `None` on a node that stores nothing.
-pub fn path(config: &Config) -> Option<PathBuf> {
-    let directory = (config.history.as_ref().map(|history| history.directory.as_path()))
-        .or_else(|| Some(config.cluster.as_ref()?.data.as_path()))
-        .or_else(|| config.cdr.as_ref()?.file.parent())?;
-    // The CDR file may be `/dev/stdout`.
-    let is_device = directory == Path::new("/dev")
-        || directory.starts_with("/dev/fd")
-        || directory.starts_with("/proc");
-    (!is_device).then(|| directory.join("alarms.json"))
 }
 
 /// Notes that the node runs. Blocks.

@@ -6,7 +6,6 @@ use std::{fs, io};
 
 use sbc_config::Config;
 use sbc_files::replace::{Access, replace_file};
-use sbc_health::saved;
 use serde::{Deserialize, Serialize};
 
 use super::board::Positions;
@@ -29,7 +28,7 @@ impl SwitchFile {
     /// `None` on a node that stores nothing. A file that is missing, unreadable or of another node
     /// counts as empty.
     pub(super) fn open(config: &Config) -> Option<SwitchFile> {
-        let path = saved::path(config)?.with_file_name("switches.json");
+        let path = config.state_file("switches.json")?;
         let node = config.node.name.to_string();
         let trunks = match fs::read(&path).map(|bytes| serde_json::from_slice::<Content>(&bytes)) {
             Ok(Ok(content)) if content.node == node => content.trunks,

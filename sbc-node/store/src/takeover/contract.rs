@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Command, CommandResult, Event, NodeId, ProposeError, Tables, Timing};
-use sbc_config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
 };
+use sbc_edge::cluster::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
 use sbc_edge::floating::{Mac, Placed};
 use sbc_edge::shard::delivery::EndElsewhere;
 use sbc_edge::transport::tcp::AddressLoss;

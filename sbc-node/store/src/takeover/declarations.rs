@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use sbc_cluster::{Address, AddressList, Command, Next, NodeId, NodeState, Tables};
-use sbc_config::FloatingConfig;
+use sbc_edge::cluster::config::FloatingConfig;
 
 use super::contract::{AddressProblem, Host, Purpose, Settings};
 use super::step::Step;

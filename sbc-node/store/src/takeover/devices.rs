@@ -6,7 +6,7 @@ use std::future::Future;
 use std::net::IpAddr;
 
 use sbc_cluster::Handle;
-use sbc_config::ClusterConfig;
+use sbc_edge::cluster::config::ClusterConfig;
 use sbc_edge::floating::{Floating, FloatingError, Mac, Permit, Placed, Probe};
 
 use super::addresses::lifetime;

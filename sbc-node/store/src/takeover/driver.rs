@@ -11,9 +11,9 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables};
-use sbc_config::{ClusterConfig, JoinToken};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
+use sbc_edge::cluster::config::{ClusterConfig, JoinToken};
 use sbc_edge::shard::delivery::{Delivery, EndElsewhere};
 use tokio::sync::{Notify, mpsc};
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use sbc_cluster::{Command, CommandResult, Event, NodeId, NodeState, ProposeError, Table};
-use sbc_config::OnQuorumLoss;
 use sbc_core::contract::{Census, Command as CoreCommand};
+use sbc_edge::cluster::config::OnQuorumLoss;
 use sbc_edge::cluster::keys::call_of;
 
 use super::addresses::{Addresses, Goal};

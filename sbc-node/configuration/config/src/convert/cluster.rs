@@ -68,20 +68,20 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
         cx.problem(span, "balance needs [[cluster.address]]");
     }
     let failover = raw.failover.as_ref().map(|f| *f.get_ref()).unwrap_or_default();
-    if (failover == raw::FailoverMode::Address) == addresses.is_empty() {
+    if (failover == crate::FailoverMode::Address) == addresses.is_empty() {
         let span = raw.failover.as_ref().map(Spanned::span);
         let span = span.or(raw.address.first().map(Spanned::span)).unwrap_or(0..0);
         cx.problem(span, "failover = \"address\" and [[cluster.address]] go together");
     }
     let timing = cluster_timing(cx, raw);
     // With a lease of the operator's choice and no addresses, any longer delay will do.
-    let is_free = raw.lease.is_some() && failover != raw::FailoverMode::Address;
+    let is_free = raw.lease.is_some() && failover != crate::FailoverMode::Address;
     if timing.handover < Timing::HANDOVER_MIN && !is_free {
         let span = raw.handover.as_ref().or(raw.lease.as_ref()).map_or(0..0, Spanned::span);
         cx.problem(span, "the handover delay is 150 ms or more");
     }
     let early_dialogs = raw.early_dialogs.as_ref().is_some_and(|early| *early.get_ref());
-    if early_dialogs && failover != raw::FailoverMode::Address {
+    if early_dialogs && failover != crate::FailoverMode::Address {
         let span = raw.early_dialogs.as_ref().map_or(0..0, Spanned::span);
         // A ringing phone answers only to the address that its INVITE came from.
         cx.problem(span, "early-dialogs needs failover = \"address\"");

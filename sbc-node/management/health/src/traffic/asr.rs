@@ -3,10 +3,10 @@
 //! Calls are judged in batches. The lower the usual ASR, the more calls a batch needs before a fall
 //! to the threshold cannot be chance. Only batches without a fall become part of the usual ASR.
 
-use sbc_config::AlarmThresholds;
 use serde::{Deserialize, Serialize};
 
 use super::latch::Verdict;
+use crate::thresholds::AlarmThresholds;
 
 /// A low batch is at least this many standard deviations below the usual ASR.
 const DEVIATIONS: f64 = 4.0;

@@ -15,11 +15,11 @@ use asr::Asr;
 use latch::Latch;
 use recent::RecentCalls;
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_config::{AlarmThresholds, CallCheck};
 use sbc_core::media::Mos;
 use serde::{Deserialize, Serialize};
 
 use crate::observation::{Fate, Observation};
+use crate::thresholds::{AlarmThresholds, CallCheck};
 
 /// A check without a call for this long is idle: the calls may have moved to another node.
 const IDLE_AFTER_MS: u64 = 300_000;

@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 
-use sbc_config::AlarmThresholds;
 use serde::{Deserialize, Serialize};
 
 use super::latch::Verdict;
+use crate::thresholds::AlarmThresholds;
 
 const CALLS_MAX: usize = AlarmThresholds::CALLS as usize;
 /// Fewer good calls than this do not end an alarm.

@@ -19,7 +19,6 @@ use sbc_core::registrar::Changed;
 use sbc_core::sip::{self, Limits};
 use sbc_files::tables::Text;
 use sbc_files::time::unix_ms;
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::hep::{Hep, HepConfig};
@@ -151,7 +150,7 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// Starts HEP and the traces as configured; `None` without them and without history.
+    /// Starts HEP and the traces on the current runtime; `None` without them and without history.
     ///
     /// # Errors
     /// If a socket or an exporter cannot be made.
@@ -160,7 +159,6 @@ impl Tap {
         hep: Option<&HepConfig>,
         trace: Option<&TraceConfig>,
         history: Option<HistoryFeed>,
-        runtime: &Runtime,
     ) -> anyhow::Result<Option<Tap>> {
         let shares = [hep.map(|h| h.share), trace.map(|t| t.share)];
         let share = shares.into_iter().flatten().max().unwrap_or_default();
@@ -168,7 +166,6 @@ impl Tap {
             return Ok(None);
         }
         let stats = Arc::new(TapStats::default());
-        let _inside = runtime.enter();
         let hep = match hep {
             Some(config) => Some(Hep::open(node, config, Arc::clone(&stats))?),
             None => None,
@@ -177,7 +174,7 @@ impl Tap {
             trace.map(|config| Spans::open(node, config, Arc::clone(&stats))).transpose()?;
         let (sender, receiver) = mpsc::channel(QUEUE);
         if share != Share::default() {
-            runtime.spawn(supervised("HEP and traces", watch(receiver, hep, spans)));
+            tokio::spawn(supervised("HEP and traces", watch(receiver, hep, spans)));
         }
         let traced = trace.map(|config| config.share).unwrap_or_default();
         Ok(Some(Tap { sender, share, traced, history, stats }))
@@ -383,7 +380,7 @@ mod tests {
 
     #[test]
     fn hep_goes_on_while_the_collector_of_traces_does_not_answer() {
-        let runtime = Runtime::new().unwrap();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let (request_sender, requests) = std_mpsc::channel();
@@ -400,7 +397,8 @@ mod tests {
             key_file: None,
         };
         let trace = TraceConfig { endpoint, ca: None, share: Share::of(1.0) };
-        let tap = Tap::start("n1", Some(&hep), Some(&trace), None, &runtime).unwrap().unwrap();
+        let tap = runtime.block_on(async { Tap::start("n1", Some(&hep), Some(&trace), None) });
+        let tap = tap.unwrap().unwrap();
 
         tap.message(&message(1));
         homer.recv(&mut [0; 1_500]).unwrap();
@@ -421,10 +419,9 @@ mod tests {
 
     #[test]
     fn history_gets_all_calls_and_its_full_queue_is_counted() {
-        let runtime = Runtime::new().unwrap();
         let (queue, observed) = std_mpsc::sync_channel(1);
         let feed = HistoryFeed { queue, ladders: true, overflowed_ms: Arc::default() };
-        let tap = Tap::start("n1", None, None, Some(feed), &runtime).unwrap().unwrap();
+        let tap = Tap::start("n1", None, None, Some(feed)).unwrap().unwrap();
         assert_eq!(tap.share(), Share::of(1.0));
         tap.message(&message(u64::MAX));
         tap.message(&message(2));

@@ -10,8 +10,8 @@ use sbc_diameter::{
     AccountingRecord, Application, CallInformation, Client, PeerConfig, RecordType, SUCCESS,
 };
 use sbc_edge::shard::shards::Shards;
-use sbc_policy::users::radius::packet::accounting::{Report, Status};
 
+use super::packet::{Report, Status};
 use super::radius::Unconfirmed;
 
 /// The settings of Rf; values only.

@@ -5,6 +5,7 @@
 //! when its call ends is sent just before the Stop.
 
 mod diameter;
+mod packet;
 mod radius;
 mod session;
 mod starts;
@@ -15,12 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
+use packet::Report;
 use radius::{Exchange, PACKETS_MAX, Unconfirmed};
 use sbc_base::secret::Secret;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::{EventHub, WatchItem};
 use sbc_files::time::unix_ms;
-use sbc_policy::users::radius::packet::accounting::Report;
 use sbc_record::CallRecord;
 use tokio::time::{Instant, interval, sleep};
 
@@ -264,9 +265,9 @@ mod tests {
     use serde_json::{Value, json};
     use tokio::net::UdpSocket;
 
+    use super::packet::answer;
     use super::*;
     use sbc_edge::telemetry::events::LiveEvent;
-    use sbc_policy::users::radius::packet::accounting::answer;
 
     async fn socket() -> (UdpSocket, SocketAddr) {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -11,12 +11,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_policy::users::radius::packet::accounting::{Report, Request};
 use tokio::net::UdpSocket;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::AccountingConfig;
+use super::packet::{Report, Request};
 
 /// Maximum number of packets in flight.
 pub(super) const PACKETS_MAX: usize = 256;

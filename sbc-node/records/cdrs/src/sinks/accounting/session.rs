@@ -5,8 +5,9 @@ use sbc_core::sip::value::{FromValue as _, Reason};
 use sbc_edge::telemetry::events::LiveEvent;
 use sbc_files::names::user_part;
 use sbc_files::time::unix_ms;
-use sbc_policy::users::radius::packet::accounting::{Report, Status};
 use sbc_record::{CallRecord, EndCause, EndedBy, Side};
+
+use super::packet::{Report, Status};
 
 /// Normal call clearing (ITU-T Q.850).
 const CLEARED: u8 = 16;

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use sbc_policy::users::radius::packet::accounting::Report;
 use tokio::sync::Notify;
+
+use super::packet::Report;
 
 /// Maximum number of waiting Starts; the oldest is dropped first.
 const STARTS_MAX: usize = 65_536;

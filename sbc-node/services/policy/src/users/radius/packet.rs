@@ -4,7 +4,6 @@
 //! Every packet has a Message-Authenticator (RFC 3579 §3.2) as its first attribute: without one, a
 //! man in the middle can forge an Access-Accept (CVE-2024-3596).
 
-pub mod accounting;
 mod challenge;
 pub mod fuzz;
 

@@ -8,17 +8,17 @@ use std::net::IpAddr;
 use md5::{Digest as _, Md5};
 use sbc_files::time::Utc;
 
-use super::{
-    Attributes, HEADER, NAS_IDENTIFIER, NAS_PORT_TYPE, SERVICE_TYPE, USER_NAME, VIRTUAL, same,
-};
-
+const HEADER: usize = 20;
 const ACCOUNTING_REQUEST: u8 = 4;
 const ACCOUNTING_RESPONSE: u8 = 5;
 
+const USER_NAME: u8 = 1;
 const NAS_IP_ADDRESS: u8 = 4;
+const SERVICE_TYPE: u8 = 6;
 const VENDOR_SPECIFIC: u8 = 26;
 const CALLED_STATION_ID: u8 = 30;
 const CALLING_STATION_ID: u8 = 31;
+const NAS_IDENTIFIER: u8 = 32;
 const ACCT_STATUS_TYPE: u8 = 40;
 const ACCT_INPUT_OCTETS: u8 = 42;
 const ACCT_OUTPUT_OCTETS: u8 = 43;
@@ -30,6 +30,7 @@ const ACCT_TERMINATE_CAUSE: u8 = 49;
 const ACCT_INPUT_GIGAWORDS: u8 = 52;
 const ACCT_OUTPUT_GIGAWORDS: u8 = 53;
 const EVENT_TIMESTAMP: u8 = 55;
+const NAS_PORT_TYPE: u8 = 61;
 const CONNECT_INFO: u8 = 77;
 const NAS_IPV6_ADDRESS: u8 = 95;
 
@@ -47,6 +48,8 @@ const H323_GW_ID: u8 = 33;
 
 /// Service-Type of a SIP session.
 const SIP_SESSION: u32 = 15;
+/// NAS-Port-Type: Virtual.
+const VIRTUAL: u32 = 5;
 /// Longest text that is sent; longer ones are cut.
 const TEXT_MAX: usize = 253;
 /// Longest text in a vendor-specific attribute, which has a header of its own.
@@ -54,7 +57,7 @@ const VENDOR_TEXT_MAX: usize = 247;
 
 /// The kind of a report (Acct-Status-Type).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Status {
+pub(super) enum Status {
     #[default]
     Start,
     Stop,
@@ -63,7 +66,7 @@ pub enum Status {
 
 /// A call as a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub(super) struct Report {
     pub status: Status,
     /// The id of the call.
     pub session: String,
@@ -136,16 +139,21 @@ impl Report {
 }
 
 /// An Accounting-Request as it is sent.
-pub struct Request {
+pub(super) struct Request {
     pub bytes: Vec<u8>,
 }
 
 impl Request {
-    pub fn new(report: &Report, nas_identifier: &str, secret: &[u8], identifier: u8) -> Request {
-        let mut all = Attributes { bytes: Vec::with_capacity(256), fits: true };
+    pub(super) fn new(
+        report: &Report,
+        nas_identifier: &str,
+        secret: &[u8],
+        identifier: u8,
+    ) -> Request {
+        let mut all = Vec::with_capacity(256);
         let mut text = |kind: u8, text: &str| {
             if !text.is_empty() {
-                all.put(kind, text.as_bytes().get(..TEXT_MAX).unwrap_or(text.as_bytes()));
+                put(&mut all, kind, text.as_bytes());
             }
         };
         text(USER_NAME, if report.user.is_empty() { &report.caller } else { &report.user });
@@ -157,8 +165,8 @@ impl Request {
             text(CONNECT_INFO, &format!("{status} {reason}"));
         }
         match report.nas {
-            Some(IpAddr::V4(v4)) => all.put(NAS_IP_ADDRESS, &v4.octets()),
-            Some(IpAddr::V6(v6)) => all.put(NAS_IPV6_ADDRESS, &v6.octets()),
+            Some(IpAddr::V4(v4)) => put(&mut all, NAS_IP_ADDRESS, &v4.octets()),
+            Some(IpAddr::V6(v6)) => put(&mut all, NAS_IPV6_ADDRESS, &v6.octets()),
             None => {}
         }
         for (kind, text) in report.of_cisco(nas_identifier) {
@@ -167,7 +175,7 @@ impl Request {
             let mut value = CISCO.to_be_bytes().to_vec();
             value.extend([kind, u8::try_from(text.len() + 2).unwrap_or(u8::MAX)]);
             value.extend_from_slice(text);
-            all.put(VENDOR_SPECIFIC, &value);
+            put(&mut all, VENDOR_SPECIFIC, &value);
         }
         let status = match report.status {
             Status::Start => 1,
@@ -196,20 +204,20 @@ impl Request {
             ]);
         }
         for (kind, number) in numbers {
-            all.put(kind, &number.to_be_bytes());
+            put(&mut all, kind, &number.to_be_bytes());
         }
         // The longest packet, with 22 texts, has less than 4,000 bytes.
-        let length = u16::try_from(HEADER + all.bytes.len()).unwrap_or(u16::MAX);
+        let length = u16::try_from(HEADER + all.len()).unwrap_or(u16::MAX);
         let mut bytes = vec![ACCOUNTING_REQUEST, identifier];
         bytes.extend(length.to_be_bytes());
-        let proof = proof(&bytes, &[0; 16], &all.bytes, secret);
+        let proof = proof(&bytes, &[0; 16], &all, secret);
         bytes.extend(proof);
-        bytes.append(&mut all.bytes);
+        bytes.append(&mut all);
         Request { bytes }
     }
 
     /// Whether a datagram confirms this request, and its sender has the secret.
-    pub fn is_confirmed_by(&self, datagram: &[u8], secret: &[u8]) -> bool {
+    pub(super) fn is_confirmed_by(&self, datagram: &[u8], secret: &[u8]) -> bool {
         let Some((head, rest)) = datagram.split_first_chunk::<4>() else { return false };
         let [code, identifier, high, low] = *head;
         let length = usize::from(u16::from_be_bytes([high, low]));
@@ -218,10 +226,18 @@ impl Request {
         };
         let Some((theirs, attributes)) = rest.split_first_chunk::<16>() else { return false };
         let Some(ours) = self.bytes.get(4..HEADER) else { return false };
-        code == ACCOUNTING_RESPONSE
-            && self.bytes.get(1) == Some(&identifier)
-            && same(&proof(head, ours, attributes, secret), theirs)
+        // As numbers they compare in constant time, which hides the place of the first difference.
+        let [made, given] =
+            [proof(head, ours, attributes, secret), *theirs].map(u128::from_ne_bytes);
+        code == ACCOUNTING_RESPONSE && self.bytes.get(1) == Some(&identifier) && made == given
     }
+}
+
+/// Appends an attribute, and cuts a value that is too long.
+fn put(attributes: &mut Vec<u8>, kind: u8, value: &[u8]) {
+    let value = value.get(..TEXT_MAX).unwrap_or(value);
+    attributes.extend([kind, u8::try_from(value.len() + 2).unwrap_or(u8::MAX)]);
+    attributes.extend_from_slice(value);
 }
 
 /// The authenticator of a packet (RFC 2866 §3).
@@ -230,8 +246,9 @@ fn proof(head: &[u8], before: &[u8], attributes: &[u8], secret: &[u8]) -> [u8; 1
     hash.chain_update(secret).finalize().into()
 }
 
-/// The confirmation that a server sends for a request; for tests.
-pub fn answer(request: &[u8], secret: &[u8]) -> Vec<u8> {
+/// The confirmation that a server sends for a request.
+#[cfg(test)]
+pub(super) fn answer(request: &[u8], secret: &[u8]) -> Vec<u8> {
     let head = [ACCOUNTING_RESPONSE, request[1], 0, 20];
     let mut answer = head.to_vec();
     answer.extend(proof(&head, &request[4..HEADER], &[], secret));
