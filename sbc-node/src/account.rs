@@ -25,6 +25,9 @@ pub enum Account {
         /// May also play and download recordings, which no role includes.
         #[arg(long)]
         recordings: bool,
+        /// Bind the account to this tenant: it then sees and changes only the tenant's users and calls.
+        #[arg(long, value_name = "DOMAIN")]
+        tenant: Option<String>,
         /// Print a random password instead of reading one.
         #[arg(long)]
         random: bool,
@@ -54,17 +57,16 @@ pub enum Account {
 pub fn run(command: &Account) -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     match command {
-        Account::Add { name, role, recordings, random, file }
-            if *random || std::io::stdin().is_terminal() =>
-        {
-            let password = accounts::random_password();
-            accounts::add(file, name, Rights { role: *role, recordings: *recordings }, &password)?;
-            writeln!(out, "{password}")?;
-        }
-        Account::Add { name, role, recordings, file, .. } => {
-            let password = std::io::stdin().lock().lines().next().transpose()?;
-            let rights = Rights { role: *role, recordings: *recordings };
-            accounts::add(file, name, rights, &password.unwrap_or_default())?;
+        Account::Add { name, role, recordings, tenant, random, file } => {
+            let rights = Rights { role: *role, recordings: *recordings, tenant: tenant.clone() };
+            if *random || std::io::stdin().is_terminal() {
+                let password = accounts::random_password();
+                accounts::add(file, name, rights, &password)?;
+                writeln!(out, "{password}")?;
+            } else {
+                let password = std::io::stdin().lock().lines().next().transpose()?;
+                accounts::add(file, name, rights, &password.unwrap_or_default())?;
+            }
         }
         Account::Remove { name, file } => {
             anyhow::ensure!(accounts::remove(file, name)?, "there is no account {name:?}");

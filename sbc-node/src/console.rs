@@ -124,6 +124,10 @@ impl sbc_console::Cluster for Host {
         admin::accounts::of_cluster(&self.context)
     }
 
+    fn has_tenant(&self, domain: &str) -> bool {
+        admin::access::is_tenant(&self.context, domain)
+    }
+
     fn session(&self, key: &str) -> Option<String> {
         let value = self.items()?.get(&item_name(key))?;
         String::from_utf8(value.to_vec()).ok()

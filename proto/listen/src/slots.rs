@@ -164,7 +164,7 @@ impl Slot {
     }
 
     /// Ends the client's time: the connection may stay for as long as the server wants.
-    pub(crate) fn serve(&self) {
+    pub fn serve(&self) {
         self.enter(Phase::Serving);
     }
 

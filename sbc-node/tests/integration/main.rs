@@ -32,6 +32,7 @@ mod secure;
 mod setup;
 mod sql_server;
 mod tcp;
+mod tenant_login;
 mod udp;
 mod users;
 mod watched;

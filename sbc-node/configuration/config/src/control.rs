@@ -1,5 +1,6 @@
 //! `[control]`: the HTTP API for applications, portals and pipelines.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -33,6 +34,13 @@ pub(super) struct Control {
     provision_users: bool,
     /// The token for the versions of the configuration: apply, confirm and rollback.
     config_token: Option<Spanned<SecretText>>,
+    /// The tokens of tenants, by their domains: `{ "b.example" = "${file:b.token}" }`. Each sees and changes only
+    /// [its own tenant](tenant-logins.md). Default: none.
+    #[serde(default)]
+    tenant_tokens: BTreeMap<Box<str>, Spanned<SecretText>>,
+    /// `"ADDR:PORT"` on which the holders of `tenant-tokens`, and nobody else, use gRPC. It has the certificate
+    /// of `listen`. Default: none.
+    tenant_grpc: Option<Spanned<SocketAddr>>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
@@ -50,6 +58,9 @@ pub struct ControlConfig {
     pub provision_token: Option<Secret>,
     pub provision_users: bool,
     pub config_token: Option<Secret>,
+    /// The domain of each, in lower case. It need not be a tenant: its token then opens nothing.
+    pub tenant_tokens: Vec<(String, Secret)>,
+    pub tenant_grpc: Option<SocketAddr>,
     /// `None` for HTTP on a loopback address.
     pub tls: Option<CertificateSource>,
 }
@@ -60,12 +71,15 @@ const TOKEN_MIN: usize = 16;
 pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, raw: &Control) -> ControlConfig {
     let tokens = [&raw.token, &raw.provision_token, &raw.config_token];
     let mut earlier = Vec::new();
-    for token in tokens.into_iter().flatten() {
+    for token in tokens.into_iter().flatten().chain(raw.tenant_tokens.values()) {
         let text = token.get_ref().expose();
         if text.len() < TOKEN_MIN {
             cx.problem(token.span(), format!("the token has fewer than {TOKEN_MIN} characters"));
         } else if earlier.contains(&text) {
-            cx.problem(token.span(), "token, provision-token and config-token have to differ");
+            cx.problem(
+                token.span(),
+                "token, provision-token and config-token have to differ, and so do tenant-tokens",
+            );
         }
         earlier.push(text);
     }
@@ -80,10 +94,27 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, raw: &Control) -> 
         name: raw.certificate_name.as_ref(),
     };
     let tls = server.tls(cx, file);
+    let is_bare =
+        |address: &&Spanned<SocketAddr>| tls.is_none() && !address.get_ref().ip().is_loopback();
+    if let Some(address) = raw.tenant_grpc.as_ref().filter(is_bare) {
+        cx.problem(address.span(), "tenant-grpc over the network needs certificate and key");
+    }
+    let tenant_tokens = raw.tenant_tokens.iter();
+    let tenant_tokens = tenant_tokens
+        .map(|(domain, token)| (domain.to_ascii_lowercase(), token.get_ref().secret()));
     let [token, provision_token, config_token] =
         tokens.map(|token| token.as_ref().map(|token| token.get_ref().secret()));
     let (listen, provision_users) = (*raw.listen.get_ref(), raw.provision_users);
-    ControlConfig { listen, token, provision_token, provision_users, config_token, tls }
+    ControlConfig {
+        listen,
+        token,
+        provision_token,
+        provision_users,
+        config_token,
+        tenant_tokens: tenant_tokens.collect(),
+        tenant_grpc: raw.tenant_grpc.as_ref().map(|address| *address.get_ref()),
+        tls,
+    }
 }
 
 /// The keys of a web server that concern TLS.

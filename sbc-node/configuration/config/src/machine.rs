@@ -58,6 +58,7 @@ const MACHINE_KEYS: &[(&str, Applied)] = &[
     ("control.provision-token", Reload),
     ("control.provision-users", Reload),
     ("control.config-token", Reload),
+    ("control.tenant-tokens", Reload),
     ("console", Restart),
     ("history", Restart),
     ("trace", Restart),

@@ -2,9 +2,11 @@
 //!
 //! A client on the socket or on the endpoint with mutual TLS may do everything. A console names the
 //! account and its role in the metadata of each request, and the node that answers checks that role
-//! again. Every method that needs more than the role `view` is audited, whoever calls it.
+//! again. A role may name a tenant, to which `tenant/` then confines the request. Every method that needs more than the role `view` is audited, whoever calls it.
 
-use sbc_console::{RECORDINGS_KEY, ROLE_KEY, Role};
+use std::sync::Arc;
+
+use sbc_console::{RECORDINGS_KEY, ROLE_KEY, Rights, Role, UnknownRole};
 use sbc_runtime::Context;
 use sbc_runtime::audit::{Actor, Change, Via};
 use serde::Serialize;
@@ -14,6 +16,7 @@ use tonic::{Extensions, Request, Status};
 
 use crate::actor;
 use crate::method::{Method, Needs};
+use crate::tenant::Tenant;
 
 /// The endpoint on which a request has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub(crate) enum Entrance {
     OwnConsole,
     /// The cluster's port.
     Members,
+    /// The endpoint for tenants' tokens, which gives each request its role.
+    Tenants,
 }
 
 /// The fields of requests that name the subject of an action. No other field is recorded, because
@@ -32,6 +37,7 @@ const SUBJECT_FIELDS: &[&str] = &[
     "id",
     "name",
     "role",
+    "tenant",
     "user",
     "aor",
     "net",
@@ -84,6 +90,18 @@ pub(crate) struct Verdict {
     pub(crate) refusal: Option<Status>,
     /// The change to audit with its outcome; `None` if the request only reads.
     pub(crate) change: Option<Change>,
+    /// The tenant that the caller is bound to.
+    pub(crate) tenant: Option<String>,
+}
+
+/// Whether a domain is a tenant in the configuration in force.
+pub fn is_tenant(context: &Arc<Context>, domain: &str) -> bool {
+    Tenant::of(context, domain).is_ok()
+}
+
+/// The rights that a request names.
+fn rights(metadata: &MetadataMap) -> Option<Result<Rights, UnknownRole>> {
+    Some(metadata.get(ROLE_KEY)?.to_str().unwrap_or_default().parse())
 }
 
 /// Decides whether a request is answered, and whether it is audited.
@@ -131,12 +149,14 @@ fn verdict(entrance: Entrance, context: &Context, request: &UntypedRequest<'_>) 
     // Nodes copy data to each other, and pass on questions that are audited where they were put.
     let is_routine = node.is_some() && refusal.is_none() && !metadata.contains_key(ROLE_KEY);
     let only_asks = refusal.is_none() && (request.only_asks)();
+    let tenant = rights(metadata).and_then(|rights| rights.ok()?.tenant);
     if !request.is_audited || is_routine || only_asks {
-        return Verdict { refusal, change: None };
+        return Verdict { refusal, change: None, tenant };
     }
     let actor = match (node, entrance) {
         (Some(node), _) if node.account.is_none() || !metadata.contains_key(ROLE_KEY) => node,
         (_, Entrance::Members | Entrance::OwnConsole) => actor::account(Via::Console, metadata),
+        (_, Entrance::Tenants) => actor::account(Via::Grpc, metadata),
         (_, Entrance::Operator) if metadata.contains_key(ROLE_KEY) => {
             actor::account(actor::operator(extensions).via, metadata)
         }
@@ -144,7 +164,7 @@ fn verdict(entrance: Entrance, context: &Context, request: &UntypedRequest<'_>) 
     };
     let action = format!("{}.{}", name.0.to_lowercase(), name.1.replace('_', "-"));
     let subject = subject(&(request.to_json)());
-    Verdict { refusal, change: Some(Change { actor, action, subject }) }
+    Verdict { refusal, change: Some(Change { actor, action, subject }), tenant }
 }
 
 /// A witness has none of the cluster's configuration, so it could neither check a change nor answer for
@@ -166,16 +186,16 @@ pub(crate) fn refused_by_witness() -> Status {
 
 /// The reason why a known caller may not use a method.
 fn missing_right(entrance: Entrance, needs: Needs, metadata: &MetadataMap) -> Option<String> {
-    let Some(role) = metadata.get(ROLE_KEY) else {
+    let Some(rights) = rights(metadata) else {
         return match (entrance, needs) {
             (Entrance::Operator, _) | (Entrance::Members, Needs::Node) => None,
-            (_, Needs::Role(Role::View)) => None,
-            (Entrance::OwnConsole | Entrance::Members, _) => {
+            (Entrance::OwnConsole | Entrance::Members, Needs::Role(Role::View)) => None,
+            (Entrance::OwnConsole | Entrance::Members | Entrance::Tenants, _) => {
                 Some("the request names no role".to_owned())
             }
         };
     };
-    match (role.to_str().unwrap_or_default().parse::<Role>(), needs) {
+    match (rights.map(|rights| rights.role), needs) {
         (Err(unknown), _) => Some(unknown.to_string()),
         (Ok(role), Needs::Role(needed)) if role >= needed => None,
         (Ok(_), Needs::Role(needed)) => Some(format!("this needs the role {needed}")),

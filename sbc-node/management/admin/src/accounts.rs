@@ -14,6 +14,7 @@ use sbc_store::items::{ClusterItems, ItemError};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
+use crate::access;
 use crate::blocking::off_thread;
 use crate::service::service;
 
@@ -21,9 +22,11 @@ const ACCOUNTS_MAX: usize = 1_000;
 
 service! {
     Accounts {
-        fn list(pb::ListAccountsRequest) -> pb::ListAccountsReply = administer(done, Full);
-        fn put(pb::PutAccountRequest) -> pb::PutAccountReply = administer(done, Full);
-        fn remove(pb::RemoveAccountRequest) -> pb::RemoveAccountReply = administer(done, Full);
+        fn list(pb::ListAccountsRequest) -> pb::ListAccountsReply =
+            administer(done, Full) => Denied;
+        fn put(pb::PutAccountRequest) -> pb::PutAccountReply = administer(done, Full) => Denied;
+        fn remove(pb::RemoveAccountRequest) -> pb::RemoveAccountReply =
+            administer(done, Full) => Denied;
     }
 }
 
@@ -70,13 +73,16 @@ async fn put(
     let items = items(&context)?;
     let rights: Rights =
         role.parse().map_err(|e: UnknownRole| Status::invalid_argument(e.to_string()))?;
+    if let Some(tenant) = rights.tenant.as_ref().filter(|it| !access::is_tenant(&context, it)) {
+        return Err(Status::invalid_argument(format!("\"{tenant}\" is not a tenant")));
+    }
     let item = item_name(&name);
     let replaced = items.get(&item).is_some();
     if !replaced && items.list(ACCOUNTS).len() >= ACCOUNTS_MAX {
         return Err(Status::resource_exhausted(format!("the cluster has {ACCOUNTS_MAX} accounts")));
     }
     let line = off_thread(move || {
-        accounts::line(&name, rights, &password)
+        accounts::line(&name, &rights, &password)
             .map_err(|e| Status::invalid_argument(e.to_string()))
     });
     items.write(Command::put_item(&item, None, line.await?.into())).await.map_err(unwritten)?;

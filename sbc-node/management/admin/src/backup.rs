@@ -27,8 +27,10 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(5);
 service! {
     Backup {
         type CreateStream = Replies<pb::BackupChunk>;
-        fn create(pb::CreateBackupRequest) -> Replies<pb::BackupChunk> = administer(done, Full);
-        fn restore(pb::RestoreBackupRequest) -> pb::RestoreBackupReply = administer(done, Full);
+        fn create(pb::CreateBackupRequest) -> Replies<pb::BackupChunk> =
+            administer(done, Full) => Denied;
+        fn restore(pb::RestoreBackupRequest) -> pb::RestoreBackupReply =
+            administer(done, Full) => Denied;
     }
 }
 

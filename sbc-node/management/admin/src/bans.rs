@@ -22,15 +22,15 @@ use crate::service::service;
 
 service! {
     Bans {
-        fn list(pb::ListBansRequest) -> pb::ListBansReply = view();
+        fn list(pb::ListBansRequest) -> pb::ListBansReply = view() => Denied;
         fn add(pb::AddBansRequest) -> pb::AddBansReply =
-            operate(add_outcome, Limited(&[Standalone, NoMajority]));
+            operate(add_outcome, Limited(&[Standalone, NoMajority])) => Denied;
         fn plan_add(pb::AddBansRequest) -> pb::AddBansReply =
-            operate(done, Full);
+            operate(done, Full) => Denied;
         fn remove(pb::RemoveBansRequest) -> pb::RemoveBansReply =
-            operate(remove_outcome, ByRequest(remove_note));
+            operate(remove_outcome, ByRequest(remove_note)) => Denied;
         fn flush(pb::FlushBansRequest) -> pb::FlushBansReply =
-            operate(done, ByRequest(|context, _| lifted_note(context, |_| true)));
+            operate(done, ByRequest(|context, _| lifted_note(context, |_| true))) => Denied;
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_bot_types::{NotCalled, OutgoingCall};
-use sbc_core::b2bua::{CallState, Control, Dial, NotDialled, Obstacle, Prompt};
+use sbc_core::b2bua::{CallState, CallSummary, Control, Dial, NotDialled, Obstacle, Prompt};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, DtmfDigits, Input, RecordingAction};
 use sbc_core::media::Side;
@@ -24,6 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::service::{Replies, service};
+use crate::tenant::{Party, Share, Tenant};
 use crate::{convert, prompts};
 
 /// Maximum number of rows of a list, unless the whole table is asked for.
@@ -41,13 +42,17 @@ const LAST_RUNGS: Duration = Duration::from_secs(1);
 service! {
     Calls {
         type TraceStream = Replies<pb::TraceEvent>;
-        fn list(pb::ListCallsRequest) -> pb::ListCallsReply = view();
-        fn show(pb::ShowCallRequest) -> pb::ShowCallReply = view();
-        fn explain(pb::ExplainCallRequest) -> pb::ExplainCallReply = view();
-        fn hangup(pb::HangupRequest) -> pb::HangupReply = operate(hangup_outcome, Full);
-        fn change(pb::ChangeCallRequest) -> pb::ChangeCallReply = operate(done, Full);
-        fn start(pb::StartCallRequest) -> pb::StartCallReply = operate(done, Full);
-        fn trace(pb::TraceRequest) -> Replies<pb::TraceEvent> = operate(done, Full);
+        fn list(pb::ListCallsRequest) -> pb::ListCallsReply = view() => confined(own_list);
+        fn show(pb::ShowCallRequest) -> pb::ShowCallReply = view() => confined(own_show);
+        fn explain(pb::ExplainCallRequest) -> pb::ExplainCallReply =
+            view() => confined(own_explain);
+        fn hangup(pb::HangupRequest) -> pb::HangupReply =
+            operate(hangup_outcome, Full) => confined(own_hangup);
+        fn change(pb::ChangeCallRequest) -> pb::ChangeCallReply =
+            operate(done, Full) => confined(own_change);
+        fn start(pb::StartCallRequest) -> pb::StartCallReply =
+            operate(done, Full) => confined(own_start);
+        fn trace(pb::TraceRequest) -> Replies<pb::TraceEvent> = operate(done, Full) => Denied;
     }
 }
 
@@ -127,6 +132,14 @@ pub(crate) async fn list(
     context: Arc<Context>,
     request: pb::ListCallsRequest,
 ) -> Result<pb::ListCallsReply, Status> {
+    list_for(&context, None, request).await
+}
+
+async fn list_for(
+    context: &Context,
+    tenant: Option<Tenant>,
+    request: pb::ListCallsRequest,
+) -> Result<pb::ListCallsReply, Status> {
     let pb::ListCallsRequest { limit, filter } = request;
     let limit = match usize::try_from(limit) {
         _ if limit == sbc_proto::WHOLE_TABLE => usize::MAX,
@@ -143,9 +156,16 @@ pub(crate) async fn list(
             // An ending call is over for both peers; only the BYE to a dead one may still be
             // repeated.
             for call in core.calls().filter(|call| call.state != CallState::Ending) {
+                let share = match tenant.as_ref().map(|tenant| tenant.share_of_live(&call)) {
+                    Some(None) => continue,
+                    share => share.flatten(),
+                };
                 total += 1;
                 if rows.len() < limit {
-                    let row = convert::call(0, &call, now_ms);
+                    let mut row = convert::call(0, &call, now_ms);
+                    if let Some(share) = share {
+                        row = share.row(row);
+                    }
                     if matches(&row, &filter) {
                         let streams = call.media.map(|id| anchor.stats(id)).unwrap_or_default();
                         let unheard_sides = convert::unheard_sides(&call, &streams);
@@ -236,7 +256,17 @@ pub(crate) async fn change(
     context: Arc<Context>,
     request: pb::ChangeCallRequest,
 ) -> Result<pb::ChangeCallReply, Status> {
-    let (id, change) = (call_id(&request.id)?, control(&context, &request)?);
+    call_id(&request.id)?;
+    let change = control(&context, &request)?;
+    apply(&context, &request, change).await
+}
+
+async fn apply(
+    context: &Context,
+    request: &pb::ChangeCallRequest,
+    change: Control,
+) -> Result<pb::ChangeCallReply, Status> {
+    let id = call_id(&request.id)?;
     let answers =
         context.shards.ask(move |core, now, anchor| core.control(now, anchor, id, &change)).await;
     let answers = answers.into_iter().map(|(_, answer)| answer);
@@ -387,4 +417,110 @@ async fn watch(
     if context.traces.unwatch(call) {
         context.shards.broadcast(|| Input::Command(CoreCommand::Trace { call, on: false })).await;
     }
+}
+
+/// A call of this node in which a tenant has a part.
+pub(crate) async fn own_call(tenant: &Tenant, id: CallId) -> Option<(CallSummary, Share)> {
+    let context = tenant.context();
+    let answers = context.shards.ask(move |core, _, _| core.call(id)).await;
+    let call = answers.into_iter().find_map(|(_, call)| call)?;
+    let share = tenant.share_of_live(&call)?;
+    Some((call, share))
+}
+
+async fn own_list(
+    tenant: Tenant,
+    request: pb::ListCallsRequest,
+) -> Result<pb::ListCallsReply, Status> {
+    list_for(&tenant.context(), Some(tenant), request).await
+}
+
+async fn own_show(
+    tenant: Tenant,
+    request: pb::ShowCallRequest,
+) -> Result<pb::ShowCallReply, Status> {
+    let id = call_id(&request.id)?;
+    let mut reply = show(tenant.context(), request).await?;
+    let (call, share) =
+        own_call(&tenant, id).await.ok_or_else(|| Status::not_found("no such call"))?;
+    // A call that still rings may have gone on to another target meanwhile.
+    let peer = call.b.and_then(|b| b.leg.peer).map(|peer| peer.to_string()).unwrap_or_default();
+    reply.legs.retain(|leg| leg.side == "A" || leg.peer == peer);
+    Ok(share.live(reply))
+}
+
+async fn own_explain(
+    tenant: Tenant,
+    request: pb::ExplainCallRequest,
+) -> Result<pb::ExplainCallReply, Status> {
+    let found = explain(tenant.context(), request).await?;
+    let record = tenant.record(&found.record).unwrap_or_default();
+    Ok(pb::ExplainCallReply { record, ..Default::default() })
+}
+
+async fn own_hangup(tenant: Tenant, request: pb::HangupRequest) -> Result<pb::HangupReply, Status> {
+    match own_call(&tenant, call_id(&request.id)?).await {
+        Some(_) => hangup(tenant.context(), request).await,
+        None => Ok(pb::HangupReply { found: false }),
+    }
+}
+
+async fn own_change(
+    tenant: Tenant,
+    request: pb::ChangeCallRequest,
+) -> Result<pb::ChangeCallReply, Status> {
+    let call = own_call(&tenant, call_id(&request.id)?).await;
+    let (_, share) = call.ok_or_else(|| refused(Obstacle::Unknown))?;
+    let no_prompts = || Status::permission_denied("prompts and DTMF are for the operator");
+    // The refusal of an unknown sound would list those of all tenants.
+    if !request.sound.is_empty() || CallAction::named(&request.action) == Some(CallAction::Play) {
+        return Err(no_prompts());
+    }
+    let context = tenant.context();
+    let change = match control(&context, &request)? {
+        Control::Prompt(..) => return Err(no_prompts()),
+        change @ (Control::Hold | Control::Resume) => change,
+        _ if share.is_shared => {
+            return Err(Status::permission_denied(
+                "the other side of this call does not allow that",
+            ));
+        }
+        change @ Control::Record { .. } => change,
+        Control::Connect { stays, to } => own_transfer(&tenant, &share, stays, to)?,
+        Control::Refer { by, to } => own_transfer(&tenant, &share, by.other(), to)?,
+    };
+    apply(&context, &request, change).await
+}
+
+/// A phone of the tenant makes the new call, and never a carrier: its barrings and limits then apply.
+fn own_transfer(
+    tenant: &Tenant,
+    share: &Share,
+    stays: Side,
+    to: Box<str>,
+) -> Result<Control, Status> {
+    tenant.check_target(&to)?;
+    let is_own = |side| Party::Own == if side == Side::A { share.caller } else { share.callee };
+    if is_own(stays) {
+        return Ok(Control::Connect { stays, to });
+    }
+    if is_own(stays.other()) {
+        return Ok(Control::Refer { by: stays.other(), to });
+    }
+    Err(Status::permission_denied("no phone of this tenant is in the call"))
+}
+
+async fn own_start(
+    tenant: Tenant,
+    request: pb::StartCallRequest,
+) -> Result<pb::StartCallReply, Status> {
+    if !request.trunk.is_empty() {
+        return Err(Status::permission_denied("the calls of bots are for the operator"));
+    }
+    if request.from.is_empty() {
+        return Err(Status::invalid_argument(START_KEYS));
+    }
+    tenant.check_target(&request.to)?;
+    let from = tenant.address(request.from.trim())?;
+    start(tenant.context(), pb::StartCallRequest { from, ..request }).await
 }

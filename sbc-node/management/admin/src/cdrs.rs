@@ -7,17 +7,21 @@ use sbc_cdrs::Archive;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cdrs_server::Cdrs;
 use sbc_runtime::Context;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::service::{Replies, service};
+use crate::tenant::{Tenant, without_details};
 
 service! {
     Cdrs {
         type ExportStream = Replies<pb::ExportCdrsReply>;
-        fn export(pb::ExportCdrsRequest) -> Replies<pb::ExportCdrsReply> = administer(done, Full);
-        fn list_files(pb::ListCdrFilesRequest) -> pb::ListCdrFilesReply = node(done, Full);
-        fn read_file(pb::ReadCdrFileRequest) -> pb::ReadCdrFileReply = node(done, Full);
+        fn export(pb::ExportCdrsRequest) -> Replies<pb::ExportCdrsReply> =
+            administer(done, Full) => confined(own_export);
+        fn list_files(pb::ListCdrFilesRequest) -> pb::ListCdrFilesReply =
+            node(done, Full) => Denied;
+        fn read_file(pb::ReadCdrFileRequest) -> pb::ReadCdrFileReply = node(done, Full) => Denied;
     }
 }
 
@@ -35,6 +39,23 @@ async fn export(
     let named = |why: Status| Status::new(why.code(), format!("this node {}", why.message()));
     let replies = cdrs::export(archive(&context).map_err(named)?, request)?;
     Ok(Box::pin(ReceiverStream::new(replies)))
+}
+
+async fn own_export(
+    tenant: Tenant,
+    request: pb::ExportCdrsRequest,
+) -> Result<Replies<pb::ExportCdrsReply>, Status> {
+    let replies = export(tenant.context(), request).await?.filter_map(move |reply| {
+        let Ok(reply) = reply else {
+            return Some(Err(Status::unavailable("the export has failed")));
+        };
+        let records: Vec<_> = reply.records.iter().filter_map(|line| tenant.record(line)).collect();
+        let gaps = without_details(&reply.gaps);
+        // Empty replies would count the calls of others.
+        (!records.is_empty() || !gaps.is_empty())
+            .then_some(Ok(pb::ExportCdrsReply { records, gaps }))
+    });
+    Ok(Box::pin(replies))
 }
 
 async fn list_files(

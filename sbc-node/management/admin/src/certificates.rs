@@ -20,10 +20,11 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 service! {
     Certificates {
-        fn list(pb::ListCertificatesRequest) -> pb::ListCertificatesReply = view();
-        fn renew(pb::RenewCertificateRequest) -> pb::RenewCertificateReply = administer(done, Full);
+        fn list(pb::ListCertificatesRequest) -> pb::ListCertificatesReply = view() => Denied;
+        fn renew(pb::RenewCertificateRequest) -> pb::RenewCertificateReply =
+            administer(done, Full) => Denied;
         fn check_challenges(pb::CheckChallengesRequest) -> pb::CheckChallengesReply =
-            node(done, Full);
+            node(done, Full) => Denied;
     }
 }
 

@@ -24,16 +24,20 @@ const TOKEN_TTL_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 service! {
     Cluster {
-        fn status(pb::ClusterStatusRequest) -> pb::ClusterStatusReply = view();
-        fn create_token(pb::CreateTokenRequest) -> pb::CreateTokenReply = administer(done, Full);
+        fn status(pb::ClusterStatusRequest) -> pb::ClusterStatusReply = view() => Denied;
+        fn create_token(pb::CreateTokenRequest) -> pb::CreateTokenReply =
+            administer(done, Full) => Denied;
         fn drain(pb::ClusterDrainRequest) -> pb::ClusterDone =
-            operate(done, ByRequest(|_, request| reach::of_drain(request.undo)));
-        fn remove(pb::RemoveNodeRequest) -> pb::ClusterDone = administer(done, Full);
-        fn transfer_leader(pb::TransferLeaderRequest) -> pb::ClusterDone = administer(done, Full);
-        fn snapshot(pb::SnapshotRequest) -> pb::ClusterDone = administer(done, Full);
-        fn move_addresses(pb::MoveAddressesRequest) -> pb::ClusterDone = operate(done, Full);
-        fn check_cloud(pb::CheckCloudRequest) -> pb::CheckCloudReply = operate(done, Full);
-        fn check_own_cloud(pb::CheckCloudRequest) -> pb::CloudCheck = node(done, Full);
+            operate(done, ByRequest(|_, request| reach::of_drain(request.undo))) => Denied;
+        fn remove(pb::RemoveNodeRequest) -> pb::ClusterDone = administer(done, Full) => Denied;
+        fn transfer_leader(pb::TransferLeaderRequest) -> pb::ClusterDone =
+            administer(done, Full) => Denied;
+        fn snapshot(pb::SnapshotRequest) -> pb::ClusterDone = administer(done, Full) => Denied;
+        fn move_addresses(pb::MoveAddressesRequest) -> pb::ClusterDone =
+            operate(done, Full) => Denied;
+        fn check_cloud(pb::CheckCloudRequest) -> pb::CheckCloudReply =
+            operate(done, Full) => Denied;
+        fn check_own_cloud(pb::CheckCloudRequest) -> pb::CloudCheck = node(done, Full) => Denied;
     }
 }
 

@@ -17,12 +17,12 @@ use crate::service::service;
 
 service! {
     Config {
-        fn show(pb::ShowConfigRequest) -> pb::ShowConfigReply = view();
+        fn show(pb::ShowConfigRequest) -> pb::ShowConfigReply = view() => Denied;
         // `check` and `diff` read any file that the request names.
-        fn check(pb::CheckConfigRequest) -> pb::CheckConfigReply = administer(done, Full);
-        fn diff(pb::DiffConfigRequest) -> pb::DiffConfigReply = administer(done, Full);
+        fn check(pb::CheckConfigRequest) -> pb::CheckConfigReply = administer(done, Full) => Denied;
+        fn diff(pb::DiffConfigRequest) -> pb::DiffConfigReply = administer(done, Full) => Denied;
         fn reload(pb::ReloadConfigRequest) -> pb::ReloadConfigReply =
-            administer(reload_outcome, Full);
+            administer(reload_outcome, Full) => Denied;
     }
 }
 

@@ -14,6 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use crate::service::{Api, MethodFuture, Replies};
+use crate::tenant::{Login, StreamSlot, Tenant, Work, confined};
 use crate::{access, method};
 
 /// Maximum number of events on their way to one watcher. Further ones wait in the hub, which is
@@ -46,14 +47,40 @@ fn watch_as_allowed(
     let is_shown = move |event: &Result<pb::NodeEvent, Status>| {
         !hides_keys || !event.as_ref().is_ok_and(|event| WITH_DTMF.contains(&event.kind.as_str()))
     };
-    api.answer(("Events", "watch"), method::view(), request, move |context, wanted| async move {
-        let events: Replies<pb::NodeEvent> =
-            Box::pin(watch(context, wanted).await?.filter(is_shown));
-        Ok(events)
+    api.answer(("Events", "watch"), method::view(), request, move |login, wanted| {
+        let events = watch_as(login, wanted);
+        Box::pin(async move {
+            let events: Replies<pb::NodeEvent> = Box::pin(events.await?.filter(is_shown));
+            Ok(events)
+        })
     })
 }
 
-pub(crate) async fn watch(
+pub(crate) fn watch_as(
+    login: Login,
+    wanted: pb::WatchEventsRequest,
+) -> Work<Replies<pb::NodeEvent>> {
+    login.pass(wanted, |node, wanted| Box::pin(watch(node, wanted)), confined(own_watch))
+}
+
+/// The stream ends when its tenant is removed.
+async fn own_watch(
+    tenant: Tenant,
+    mut wanted: pb::WatchEventsRequest,
+) -> Result<Replies<pb::NodeEvent>, Status> {
+    let slot = StreamSlot::take(&tenant)?;
+    // No event has this id, so a guess cannot reveal how many there were.
+    if !wanted.after.is_empty() {
+        "unknown".clone_into(&mut wanted.after);
+    }
+    let events = watch(tenant.context(), wanted).await?.map_while(move |event| {
+        let _held = &slot;
+        Some(tenant.renewed().ok()?.event(event.ok()?))
+    });
+    Ok(Box::pin(events.filter_map(|event| event.map(Ok))))
+}
+
+async fn watch(
     context: Arc<Context>,
     wanted: pb::WatchEventsRequest,
 ) -> Result<Replies<pb::NodeEvent>, Status> {
@@ -137,6 +164,7 @@ fn up(call: &CallSummary) -> pb::NodeEvent {
         ("trunk-a", Some(call.a.leg.trunk.to_string())),
         ("trunk-b", b),
         ("user", call.user.clone()),
+        ("called-user", call.called_user.clone()),
         ("answered-ms", call.answered_ms.map(|at| at.to_string())),
     ];
     let known = details.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));

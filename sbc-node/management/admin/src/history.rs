@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join, join_all};
 use sbc_files::time::Utc;
-use sbc_history::{Error, Reader, merge};
+use sbc_history::{Error, Reader, TenantView, merge};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::history_server::History;
@@ -16,10 +16,12 @@ use sbc_store::members::{self, Member};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 
+use crate::calls;
 use crate::service::service;
+use crate::tenant::{Tenant, without_causes};
 
 /// A call's start time is read once for its shard's whole batch. On a busy node it can therefore be
 /// earlier than the time of an event that came before the call.
@@ -31,21 +33,24 @@ const ANSWER_TIME: Duration = Duration::from_secs(2);
 const READ_TIME: Duration = Duration::from_millis(1_500);
 /// The largest reply of another node.
 const REPLY_BYTES_MAX: usize = 64 << 20;
+/// Each linked call that a tenant sees costs a further question.
+const LINKED_MAX: usize = 8;
 
 /// Limits the queries that read this node's files concurrently. Further ones are refused.
 static READERS: Semaphore = Semaphore::const_new(32);
 
 service! {
     History {
-        fn search(pb::SearchCallsRequest) -> pb::SearchCallsReply = view();
-        fn call(pb::PastCallRequest) -> pb::PastCallReply = view();
-        fn curves(pb::CurvesRequest) -> pb::CurvesReply = view();
-        fn trunks(pb::TrunkSumsRequest) -> pb::TrunkSumsReply = view();
-        fn alarms(pb::AlarmsRequest) -> pb::AlarmsReply = view();
-        fn registrations(pb::PastEventsRequest) -> pb::RegistrationChangesReply = view();
-        fn audit(pb::PastEventsRequest) -> pb::AuditReply = view();
-        fn sample(pb::SampleCallsRequest) -> pb::SampleCallsReply = node(done, Full);
-        fn copy(pb::HistoryCopy) -> pb::HistoryCopyReply = node(done, Full);
+        fn search(pb::SearchCallsRequest) -> pb::SearchCallsReply = view() => confined(own_search);
+        fn call(pb::PastCallRequest) -> pb::PastCallReply = view() => confined(own_call);
+        fn curves(pb::CurvesRequest) -> pb::CurvesReply = view() => Denied;
+        fn trunks(pb::TrunkSumsRequest) -> pb::TrunkSumsReply = view() => Denied;
+        fn alarms(pb::AlarmsRequest) -> pb::AlarmsReply = view() => Denied;
+        fn registrations(pb::PastEventsRequest) -> pb::RegistrationChangesReply =
+            view() => confined(own_registrations);
+        fn audit(pb::PastEventsRequest) -> pb::AuditReply = view() => Denied;
+        fn sample(pb::SampleCallsRequest) -> pb::SampleCallsReply = node(done, Full) => Denied;
+        fn copy(pb::HistoryCopy) -> pb::HistoryCopyReply = node(done, Full) => Denied;
     }
 }
 
@@ -54,13 +59,15 @@ struct Question<Q, R> {
     request: Q,
     /// Whether only this node's history is asked for.
     is_local: bool,
+    /// The tenant for which each node confines its answer. Only searches and registrations can have one.
+    tenant: Option<Tenant>,
     /// False if `complete` alone makes an answer, on a node without history.
     needs_history: bool,
     read: fn(&Reader, &Q, Instant) -> Result<R, Error>,
     /// Adds what this node has in memory only. It may block.
     complete: fn(&Context, &Q, &mut R),
     /// Asks another node for its own history.
-    ask: fn(HistoryClient<Channel>, Q) -> BoxFuture<'static, Result<R, Status>>,
+    ask: fn(HistoryClient<Channel>, Request<Q>) -> BoxFuture<'static, Result<R, Status>>,
     merge: fn(&Q, Vec<R>) -> R,
     coverage: fn(&mut R) -> &mut pb::Coverage,
 }
@@ -70,12 +77,13 @@ macro_rules! question {
     ($method:ident, $request:ident) => {
         Question {
             is_local: $request.local,
+            tenant: None,
             needs_history: true,
             request: $request,
             read: |reader, request, deadline| reader.$method(request, deadline),
             complete: |_, _, _| {},
             ask: |mut client, mut request| {
-                request.local = true;
+                request.get_mut().local = true;
                 Box::pin(async move { Ok(client.$method(request).await?.into_inner()) })
             },
             merge: merge::$method,
@@ -124,7 +132,8 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
         let history = kept(context)?;
         let permit = READERS.try_acquire();
         let permit = permit.map_err(|_| Status::unavailable("has too many searches at once"))?;
-        let (reader, request, node) = (history.reader(), self.request.clone(), Arc::clone(context));
+        let reader = history.reader().for_tenant(self.tenant.clone().map(view_of));
+        let (request, node) = (self.request.clone(), Arc::clone(context));
         let Question { read, complete, coverage, .. } = *self;
         let reading = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -156,7 +165,11 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
     async fn ask_member(&self, member: &Member) -> Result<R, String> {
         let client =
             HistoryClient::new(member.channel.clone()?).max_decoding_message_size(REPLY_BYTES_MAX);
-        match timeout(ANSWER_TIME, (self.ask)(client, self.request.clone())).await {
+        let request = match &self.tenant {
+            Some(tenant) => tenant.forwarded(self.request.clone()).map_err(|e| e.to_string())?,
+            None => Request::new(self.request.clone()),
+        };
+        match timeout(ANSWER_TIME, (self.ask)(client, request)).await {
             Ok(answer) => answer.map_err(|status| members::why_unanswered(&status)),
             Err(_) => Err("did not answer in time".to_owned()),
         }
@@ -325,6 +338,85 @@ async fn copy(
 ) -> Result<pb::HistoryCopyReply, Status> {
     kept(&context)?.add_copy(copy).await.map_err(Status::failed_precondition)?;
     Ok(pb::HistoryCopyReply {})
+}
+
+fn view_of(tenant: Tenant) -> TenantView {
+    TenantView {
+        domain: tenant.domain().to_owned(),
+        show: Arc::new(move |line| tenant.record(line)),
+    }
+}
+
+async fn own_search(
+    tenant: Tenant,
+    request: pb::SearchCallsRequest,
+) -> Result<pb::SearchCallsReply, Status> {
+    if !request.trunk.is_empty() {
+        return Err(Status::permission_denied("a search by trunk is for the operator"));
+    }
+    let context = tenant.context();
+    let question = Question { tenant: Some(tenant), ..question!(search, request) };
+    let mut reply = question.answer(&context).await?;
+    reply.calls.iter_mut().for_each(without_finding);
+    reply.coverage = without_causes(reply.coverage);
+    Ok(reply)
+}
+
+/// A finding advises the operator, and needs the whole CDR.
+fn without_finding(call: &mut pb::PastCall) {
+    call.cause.clear();
+    call.finding.clear();
+    call.advice.clear();
+}
+
+/// The nodes may each have a part of a ladder without its CDR, so only their merged answer can be confined.
+async fn own_call(
+    tenant: Tenant,
+    request: pb::PastCallRequest,
+) -> Result<pb::PastCallReply, Status> {
+    let whole = call(tenant.context(), request.clone()).await?;
+    let mut reply =
+        pb::PastCallReply { coverage: without_causes(whole.coverage), ..Default::default() };
+    let Some(record) = CallRecord::parse(&whole.record) else {
+        reply.ladder =
+            own_live_ladder(&tenant, &request.id, whole.ladder).await.unwrap_or_default();
+        return Ok(reply);
+    };
+    let Some(share) = tenant.share_of_record(&record) else { return Ok(reply) };
+    reply.record = tenant.record(&whole.record).unwrap_or_default();
+    reply.summary = sbc_history::summary(&reply.record);
+    reply.ladder = tenant.ladder(&share, &Vec::from_iter(record.ends()), whole.ladder);
+    for linked in whole.linked.into_iter().take(LINKED_MAX) {
+        let request = pb::PastCallRequest { id: linked.id, local: request.local };
+        let Ok(found) = question!(call, request).answer(&tenant.context()).await else { continue };
+        reply
+            .linked
+            .extend(tenant.record(&found.record).and_then(|own| sbc_history::summary(&own)));
+    }
+    reply.summary.iter_mut().chain(&mut reply.linked).for_each(without_finding);
+    Ok(reply)
+}
+
+/// Only the node that has a live call knows whose it is.
+async fn own_live_ladder(
+    tenant: &Tenant,
+    id: &str,
+    ladder: Vec<pb::TraceEvent>,
+) -> Option<Vec<pb::TraceEvent>> {
+    let (call, share) = calls::own_call(tenant, id.parse().ok()?).await?;
+    let ends = Vec::from_iter(call.b.as_ref().map(|b| (&*b.leg.trunk, b.leg.peer)));
+    Some(tenant.ladder(&share, &ends, ladder))
+}
+
+async fn own_registrations(
+    tenant: Tenant,
+    request: pb::PastEventsRequest,
+) -> Result<pb::RegistrationChangesReply, Status> {
+    let context = tenant.context();
+    let question = Question { tenant: Some(tenant), ..question!(registrations, request) };
+    let mut reply = question.answer(&context).await?;
+    reply.coverage = without_causes(reply.coverage);
+    Ok(reply)
 }
 
 /// The parameters of `GET /v1/history`: the filters of a search, with times as in CDRs.

@@ -1,9 +1,9 @@
 //! The management API: gRPC on a private unix socket, on TCP with mutual TLS, and on the cluster's port
 //! for the consoles of all members.
 //!
-//! One file per service: its `service!` declares each method with its role, audit outcome and reach,
-//! and a function of the same name handles it. `access.rs` checks the role, `service.rs` audits changes,
-//! `server.rs` listens, and `convert.rs` builds messages that several services use.
+//! One file per service: its `service!` declares each method with its role, audit outcome, reach and
+//! use by tenants, and a function of the same name handles it. `access.rs` checks the role, `tenant/` confines
+//! tenants' logins, `service.rs` audits changes, `server.rs` listens, and `convert.rs` builds messages that several services use.
 
 pub mod access;
 pub mod accounts;
@@ -42,6 +42,7 @@ mod service;
 #[cfg(feature = "full")]
 pub mod snmp;
 mod takeover;
+mod tenant;
 mod trunks;
 mod users;
 mod versions;

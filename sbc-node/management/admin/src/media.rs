@@ -16,7 +16,7 @@ const ROWS_MAX: usize = 10_000;
 
 service! {
     Media {
-        fn list(pb::ListMediaRequest) -> pb::ListMediaReply = view();
+        fn list(pb::ListMediaRequest) -> pb::ListMediaReply = view() => Denied;
     }
 }
 

@@ -13,9 +13,10 @@ use crate::service::service;
 
 service! {
     Member {
-        fn reload(pb::MemberReloadRequest) -> pb::ReloadConfigReply = node(reload_outcome, Full);
-        fn digests(pb::DigestsRequest) -> pb::DigestsReply = node(done, Full);
-        fn follow_switch(pb::TrunkRequest) -> pb::FollowSwitchReply = node(done, Full);
+        fn reload(pb::MemberReloadRequest) -> pb::ReloadConfigReply =
+            node(reload_outcome, Full) => Denied;
+        fn digests(pb::DigestsRequest) -> pb::DigestsReply = node(done, Full) => Denied;
+        fn follow_switch(pb::TrunkRequest) -> pb::FollowSwitchReply = node(done, Full) => Denied;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The declaration of a method: the permission that it needs, and the audit and reach of its change.
 //!
-//! Each line of a `service!` ends in one, written with the names of this module.
+//! Each line of a `service!` ends in one, and then in `=> Denied` or `=> confined(HANDLER)` for tenants' logins.
+//! Both are written with the names of this module.
 
 use sbc_console::Role;
 use sbc_runtime::audit::ChangeOutcome;
@@ -8,6 +9,8 @@ use sbc_runtime::audit::ChangeOutcome;
 use crate::reach::Reach;
 pub(crate) use crate::reach::Reach::{ByReply, ByRequest, Full, Limited};
 pub(crate) use crate::reach::Sharing::{NoItems, NoMajority, Standalone};
+pub(crate) use crate::tenant::ForTenants::Denied;
+pub(crate) use crate::tenant::confined;
 
 /// The permission that a method needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

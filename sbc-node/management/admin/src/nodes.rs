@@ -24,15 +24,15 @@ const CLOUD_LOOK_EVERY: Duration = Duration::from_millis(100);
 service! {
     Node {
         type TopStream = Replies<pb::TopSample>;
-        fn status(pb::StatusRequest) -> pb::StatusReply = view();
-        fn stats(pb::StatsRequest) -> pb::StatsReply = view();
-        fn top(pb::TopRequest) -> Replies<pb::TopSample> = view();
+        fn status(pb::StatusRequest) -> pb::StatusReply = view() => Denied;
+        fn stats(pb::StatsRequest) -> pb::StatsReply = view() => Denied;
+        fn top(pb::TopRequest) -> Replies<pb::TopSample> = view() => Denied;
         fn log_level(pb::LogLevelRequest) -> pb::LogLevelReply =
             operate(done, ByRequest(|_, _| Some(LOG_LEVEL_NOTE.to_owned())))
-                .only_asks_if(|request| request.level.is_empty());
+                .only_asks_if(|request| request.level.is_empty()) => Denied;
         fn drain(pb::DrainRequest) -> pb::DrainReply =
-            operate(done, ByRequest(|_, request| reach::of_drain(request.undo)));
-        fn refusals(pb::RefusalsRequest) -> pb::RefusalsReply = view();
+            operate(done, ByRequest(|_, request| reach::of_drain(request.undo))) => Denied;
+        fn refusals(pb::RefusalsRequest) -> pb::RefusalsReply = view() => Denied;
     }
 }
 

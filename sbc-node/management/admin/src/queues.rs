@@ -13,14 +13,16 @@ use sbc_runtime::Context;
 use tonic::Status;
 
 use crate::service::service;
+use crate::tenant::Tenant;
 
 const CALLERS: usize = 100;
 const CALLERS_MAX: usize = 20_000;
 
 service! {
     Queues {
-        fn list(pb::ListQueuesRequest) -> pb::ListQueuesReply = view();
-        fn set_agent(pb::SetAgentRequest) -> pb::AgentInfo = operate(done, Limited(&[Standalone]));
+        fn list(pb::ListQueuesRequest) -> pb::ListQueuesReply = view() => confined(own_list);
+        fn set_agent(pb::SetAgentRequest) -> pb::AgentInfo =
+            operate(done, Limited(&[Standalone])) => confined(own_set_agent);
     }
 }
 
@@ -49,12 +51,31 @@ pub(crate) async fn list(
     context: Arc<Context>,
     request: pb::ListQueuesRequest,
 ) -> Result<pb::ListQueuesReply, Status> {
+    list_among(&context, &request, |_| true)
+}
+
+async fn own_list(
+    tenant: Tenant,
+    mut request: pb::ListQueuesRequest,
+) -> Result<pb::ListQueuesReply, Status> {
+    if !request.name.is_empty() {
+        request.name = tenant.address(&request.name)?;
+    }
+    list_among(&tenant.context(), &request, |queue| tenant.has(queue))
+}
+
+fn list_among(
+    context: &Context,
+    request: &pb::ListQueuesRequest,
+    is_seen: impl Fn(&str) -> bool,
+) -> Result<pb::ListQueuesReply, Status> {
     let now_ms = context.queues.now_ms();
     let routing = Arc::clone(&context.running.load().core.routing);
     let limit = if request.limit == 0 { CALLERS } else { request.limit as usize };
     context.queues.read(|dispatcher| {
         let plan = dispatcher.plan();
         let mut queues = dispatcher.queues(now_ms);
+        queues.retain(|queue| is_seen(&queue.name));
         if !request.name.is_empty() {
             let only = find(plan.queues().map(|(name, _)| name), &request.name, "queue or slot")?;
             queues.retain(|queue| queue.name == only);
@@ -129,6 +150,14 @@ pub(crate) async fn set_agent(
     let changed = queues.change_agent(&agent, AgentChange { logged_in, paused }).await;
     changed.map_err(|why| Status::unavailable(why.to_string()))?;
     Ok(queues.read(|dispatcher| with_queues(dispatcher, queues.now_ms(), &agent)))
+}
+
+async fn own_set_agent(
+    tenant: Tenant,
+    request: pb::SetAgentRequest,
+) -> Result<pb::AgentInfo, Status> {
+    let name = tenant.address(&request.name)?;
+    set_agent(tenant.context(), pb::SetAgentRequest { name, ..request }).await
 }
 
 fn with_queues(dispatcher: &Dispatcher, now_ms: u64, agent: &Address) -> pb::AgentInfo {

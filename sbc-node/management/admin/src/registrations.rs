@@ -14,10 +14,11 @@ use sbc_runtime::Context;
 use sbc_runtime::audit::ChangeOutcome;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::outcome::incomplete;
 use crate::service::{Replies, service};
+use crate::tenant::Tenant;
 
 /// Maximum number of users of a list.
 const ROWS_MAX: usize = 10_000;
@@ -29,18 +30,19 @@ const EXPORTED_MAX: usize = 1_024;
 service! {
     Registrations {
         type ExportStream = Replies<pb::Registration>;
-        fn list(pb::ListRegistrationsRequest) -> pb::ListRegistrationsReply = view();
-        fn show(pb::ShowRegistrationRequest) -> pb::Registration = view();
+        fn list(pb::ListRegistrationsRequest) -> pb::ListRegistrationsReply =
+            view() => confined(own_list);
+        fn show(pb::ShowRegistrationRequest) -> pb::Registration = view() => confined(own_show);
         fn remove(pb::RemoveRegistrationRequest) -> pb::RemoveRegistrationReply =
-            operate(done, Limited(&[NoMajority]));
+            operate(done, Limited(&[NoMajority])) => confined(own_remove);
         fn import(pb::ImportRegistrationsRequest) -> pb::ImportRegistrationsReply =
-            administer(import_outcome, Limited(&[Standalone, NoMajority]));
+            administer(import_outcome, Limited(&[Standalone, NoMajority])) => Denied;
         fn plan_import(pb::ImportRegistrationsRequest) -> pb::ImportRegistrationsReply =
-            administer(done, Full);
+            administer(done, Full) => Denied;
         fn export(pb::ExportRegistrationsRequest) -> Replies<pb::Registration> =
-            administer(done, Full);
+            administer(done, Full) => Denied;
         fn set_waiting(pb::SetWaitingRequest) -> pb::SetWaitingReply =
-            operate(done, Limited(&[Standalone, NoMajority, NoItems]));
+            operate(done, Limited(&[Standalone, NoMajority, NoItems])) => confined(own_set_waiting);
     }
 }
 
@@ -201,6 +203,14 @@ async fn list(
     context: Arc<Context>,
     request: pb::ListRegistrationsRequest,
 ) -> Result<pb::ListRegistrationsReply, Status> {
+    Ok(list_for(context, None, request).await)
+}
+
+async fn list_for(
+    context: Arc<Context>,
+    tenant: Option<Tenant>,
+    request: pb::ListRegistrationsRequest,
+) -> pb::ListRegistrationsReply {
     let pb::ListRegistrationsRequest { limit, filter } = request;
     let limit = match usize::try_from(limit) {
         Ok(0) | Err(_) => ROWS_MAX,
@@ -211,7 +221,10 @@ async fn list(
         .shards
         .ask(move |core, now, _| {
             let fits = |text: &str| filter.fits(text);
-            core.registrar().map(|r| r.registrations(now, fits, limit)).unwrap_or_default()
+            let is_seen = |aor: &str| tenant.as_ref().is_none_or(|tenant| tenant.has(aor));
+            core.registrar()
+                .map(|r| r.registrations_among(now, is_seen, fits, limit))
+                .unwrap_or_default()
         })
         .await;
     let mut reply = pb::ListRegistrationsReply::default();
@@ -221,7 +234,7 @@ async fn list(
     }
     reply.registrations.sort_by(|a, b| a.aor.cmp(&b.aor));
     reply.registrations.truncate(limit);
-    Ok(reply)
+    reply
 }
 
 async fn show(
@@ -367,4 +380,44 @@ async fn send_all(context: Arc<Context>, sender: mpsc::Sender<Result<pb::Registr
             }
         }
     }
+}
+
+async fn own_list(
+    tenant: Tenant,
+    request: pb::ListRegistrationsRequest,
+) -> Result<pb::ListRegistrationsReply, Status> {
+    Ok(list_for(tenant.context(), Some(tenant), request).await)
+}
+
+/// The refusals in [`not_registered`] are found by a part of the name, and so may be another tenant's.
+fn without_refusal(status: Status) -> Status {
+    match status.code() {
+        Code::NotFound => Status::not_found("there is no such registration"),
+        _ => status,
+    }
+}
+
+async fn own_show(
+    tenant: Tenant,
+    request: pb::ShowRegistrationRequest,
+) -> Result<pb::Registration, Status> {
+    let aor = tenant.address(&request.aor)?;
+    show(tenant.context(), pb::ShowRegistrationRequest { aor }).await.map_err(without_refusal)
+}
+
+async fn own_remove(
+    tenant: Tenant,
+    mut request: pb::RemoveRegistrationRequest,
+) -> Result<pb::RemoveRegistrationReply, Status> {
+    request.aor = tenant.address(&request.aor)?;
+    remove(tenant.context(), request).await.map_err(without_refusal)
+}
+
+async fn own_set_waiting(
+    tenant: Tenant,
+    request: pb::SetWaitingRequest,
+) -> Result<pb::SetWaitingReply, Status> {
+    // The table of mailboxes is shared, so only users that exist get a row.
+    let aor = tenant.user(&request.aor)?;
+    set_waiting(tenant.context(), pb::SetWaitingRequest { aor, ..request }).await
 }

@@ -28,8 +28,8 @@ const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
 service! {
     Routes {
-        fn list(pb::ListRoutesRequest) -> pb::ListRoutesReply = view();
-        fn explain(pb::ExplainRouteRequest) -> pb::ExplainRouteReply = view();
+        fn list(pb::ListRoutesRequest) -> pb::ListRoutesReply = view() => Denied;
+        fn explain(pb::ExplainRouteRequest) -> pb::ExplainRouteReply = view() => Denied;
     }
 }
 

@@ -45,6 +45,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::Routes;
 use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 
@@ -60,7 +61,7 @@ const LIMITS: Limits =
     Limits { server: "management", connections_max: 256, wait_max: Duration::from_secs(10) };
 /// The interval of HTTP/2 pings, which find the connections of dead clients.
 const PING_EVERY: Duration = Duration::from_secs(10);
-/// The time that a member has to answer a ping.
+/// The time that a member or a tenant has to answer a ping.
 const MEMBER_PONG_TIME: Duration = Duration::from_secs(20);
 /// The time for an operator is longer: `sbcctl` does not answer while it waits for a pager or a password.
 const OPERATOR_PONG_TIME: Duration = Duration::from_secs(3_600);
@@ -153,20 +154,27 @@ pub fn own_channel(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<
 }
 
 fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> {
+    Ok(builder(entrance).add_routes(routes(context, entrance)?))
+}
+
+pub(crate) fn builder(entrance: Entrance) -> Server {
+    let pong_time = match entrance {
+        Entrance::Members | Entrance::Tenants => MEMBER_PONG_TIME,
+        Entrance::Operator | Entrance::OwnConsole => OPERATOR_PONG_TIME,
+    };
+    Server::builder()
+        .http2_keepalive_interval(Some(PING_EVERY))
+        .http2_keepalive_timeout(Some(pong_time))
+}
+
+pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Routes> {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(sbc_proto::DESCRIPTORS)
         .build_v1()?;
     // Health only says that the API answers. `Node.Status` and /readyz say whether calls are taken.
     let (_, health) = tonic_health::server::health_reporter();
     let api = Api { context: Arc::clone(context), entrance };
-    let pong_time = match entrance {
-        Entrance::Members => MEMBER_PONG_TIME,
-        _ => OPERATOR_PONG_TIME,
-    };
-    Ok(Server::builder()
-        .http2_keepalive_interval(Some(PING_EVERY))
-        .http2_keepalive_timeout(Some(pong_time))
-        .add_service(health)
+    Ok(Routes::new(health)
         .add_service(reflection)
         .add_service(NodeServer::new(api.clone()))
         .add_service(BackupServer::new(api.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

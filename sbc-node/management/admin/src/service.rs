@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 use crate::access::{self, Entrance, Verdict};
 use crate::method::Method;
 use crate::outcome;
+use crate::tenant::{Login, Work};
 
 /// Implements every service of the API.
 #[derive(Clone)]
@@ -28,25 +29,26 @@ pub(crate) struct Api {
 impl Api {
     /// Runs `handler` if the caller may use the method. Every request passes here, so every change
     /// and every refusal of one is audited.
-    pub(crate) fn answer<Q, R, F>(
+    pub(crate) fn answer<Q, R>(
         &self,
         name: (&str, &str),
         method: Method<Q, R>,
         request: Request<Q>,
-        handler: impl FnOnce(Arc<Context>, Q) -> F,
+        handler: impl FnOnce(Login, Q) -> Work<R>,
     ) -> MethodFuture<'static, R>
     where
         Q: Serialize + 'static,
         R: Send + 'static,
-        F: Future<Output = Result<R, Status>> + Send + 'static,
     {
-        let Verdict { refusal, change } =
+        let Verdict { refusal, change, tenant } =
             access::judge(self.entrance, &self.context, name, &method, &request);
+        // The notes are about the operator's cluster.
+        let has_note = change.is_some() && tenant.is_none();
         let limit =
-            change.as_ref().and_then(|_| method.reach.of_request(&self.context, request.get_ref()));
+            has_note.then(|| method.reach.of_request(&self.context, request.get_ref())).flatten();
         let work: BoxFuture<'static, _> = match refusal {
             Some(status) => Box::pin(std::future::ready(Err(status))),
-            None => Box::pin(handler(Arc::clone(&self.context), request.into_inner())),
+            None => handler(Login::new(Arc::clone(&self.context), tenant), request.into_inner()),
         };
         let Some(change) = change else {
             return Box::pin(async move { work.await.map(Response::new) });
@@ -115,7 +117,8 @@ pub(crate) type MethodFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>
 
 /// Implements a service trait for [`Api`]. Each method calls the handler of the same name in the
 /// module: `async fn method(context: Arc<Context>, request: Request) -> Result<Reply, Status>`. Its
-/// [`Method`] follows the `=`. The trait demands every method, so none can lack that.
+/// [`Method`] follows the `=`, and its use by tenants the `=>`. The trait demands every method, so none
+/// can lack these. The module `gate` has each method for a [`Login`], and both APIs call it there.
 ///
 /// In a method with lifetime parameters, as `#[tonic::async_trait]` writes them, the compiler has
 /// to prove again that all of [`Context`] is `Send` and `Sync`, which takes seconds per method. The
@@ -123,8 +126,24 @@ pub(crate) type MethodFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>
 macro_rules! service {
     ($service:ident {
         $(type $stream:ident = $replies:ty;)*
-        $(fn $method:ident($request:ty) -> $reply:ty = $declaration:expr;)+
+        $(fn $method:ident($request:ty) -> $reply:ty = $declaration:expr => $tenants:expr;)+
     }) => {
+        pub(crate) mod gate {
+            use super::*;
+            $(
+                pub(crate) fn $method(
+                    login: $crate::tenant::Login,
+                    request: $request,
+                ) -> $crate::tenant::Work<$reply> {
+                    let for_tenants = {
+                        use $crate::method::*;
+                        $tenants
+                    };
+                    login.pass(request, |node, request| Box::pin(super::$method(node, request)), for_tenants)
+                }
+            )+
+        }
+
         impl $service for $crate::service::Api {
             $(type $stream = $replies;)*
             $(
@@ -145,7 +164,7 @@ macro_rules! service {
                             $declaration
                         };
                         let name = (stringify!($service), stringify!($method));
-                        api.answer(name, declared, request, $method)
+                        api.answer(name, declared, request, gate::$method)
                     }
                     answer(self, request)
                 }

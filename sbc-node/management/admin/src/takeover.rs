@@ -14,8 +14,9 @@ use crate::service::service;
 
 service! {
     Takeover {
-        fn preview_drain(pb::PreviewDrainRequest) -> pb::PreviewDrainReply = view();
-        fn hold_ladders(pb::HoldLaddersRequest) -> pb::HoldLaddersReply = node(done, Full);
+        fn preview_drain(pb::PreviewDrainRequest) -> pb::PreviewDrainReply = view() => Denied;
+        fn hold_ladders(pb::HoldLaddersRequest) -> pb::HoldLaddersReply =
+            node(done, Full) => Denied;
     }
 }
 

@@ -13,10 +13,10 @@ use crate::service::service;
 
 service! {
     Trunks {
-        fn list(pb::ListTrunksRequest) -> pb::ListTrunksReply = view();
-        fn probe(pb::TrunkRequest) -> pb::TrunkReply = operate(done, Full);
-        fn enable(pb::TrunkRequest) -> pb::TrunkReply = operate(done, ByReply(note));
-        fn disable(pb::TrunkRequest) -> pb::TrunkReply = operate(done, ByReply(note));
+        fn list(pb::ListTrunksRequest) -> pb::ListTrunksReply = view() => Denied;
+        fn probe(pb::TrunkRequest) -> pb::TrunkReply = operate(done, Full) => Denied;
+        fn enable(pb::TrunkRequest) -> pb::TrunkReply = operate(done, ByReply(note)) => Denied;
+        fn disable(pb::TrunkRequest) -> pb::TrunkReply = operate(done, ByReply(note)) => Denied;
     }
 }
 

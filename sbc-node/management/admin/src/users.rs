@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
+use sbc_core::digest::Algorithm;
 use sbc_core::registrar::{self, User, UserSettings};
 use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
@@ -16,12 +17,14 @@ use sbc_runtime::audit::ChangeOutcome;
 use sbc_runtime::{Context, UserChange, UsersError, audit};
 use sbc_store::journal::{Authorship, Origin, Step, Subject};
 use sbc_store::users::settings_out;
+use tokio_stream::StreamExt as _;
 use tonic::Status;
 
 use crate::outcome::incomplete;
 use crate::paging::page;
 use crate::reach::{self, Sharing};
 use crate::service::{Replies, service};
+use crate::tenant::{NumberRule, Tenant};
 
 /// Maximum number of users of a list.
 const ROWS_MAX: usize = 10_000;
@@ -29,20 +32,24 @@ const ROWS_MAX: usize = 10_000;
 service! {
     Users {
         type ExportStream = Replies<pb::PutUserRequest>;
-        fn list(pb::ListUsersRequest) -> pb::ListUsersReply = view();
-        fn put(pb::PutUserRequest) -> pb::PutUserReply = administer(done, Limited(&[NoItems]));
+        fn list(pb::ListUsersRequest) -> pb::ListUsersReply = view() => confined(own_list);
+        fn put(pb::PutUserRequest) -> pb::PutUserReply =
+            administer(done, Limited(&[NoItems])) => confined(own_put);
         fn import(pb::ImportUsersRequest) -> pb::ImportUsersReply =
-            administer(import_outcome, Limited(&[NoItems]));
-        fn plan_import(pb::ImportUsersRequest) -> pb::ImportUsersReply = administer(done, Full);
-        fn export(pb::ExportUsersRequest) -> Replies<pb::PutUserRequest> = administer(done, Full);
+            administer(import_outcome, Limited(&[NoItems])) => confined(own_import);
+        fn plan_import(pb::ImportUsersRequest) -> pb::ImportUsersReply =
+            administer(done, Full) => confined(own_plan_import);
+        fn export(pb::ExportUsersRequest) -> Replies<pb::PutUserRequest> =
+            administer(done, Full) => confined(own_export);
         fn change(pb::ChangeUserRequest) -> pb::PutUserReply =
-            administer(done, Limited(&[NoItems]));
+            administer(done, Limited(&[NoItems])) => confined(own_change);
         fn remove(pb::RemoveUserRequest) -> pb::RemoveUserReply =
-            administer(done, Limited(&[NoItems]));
+            administer(done, Limited(&[NoItems])) => confined(own_remove);
         fn set(pb::SetUserRequest) -> pb::UserSettings =
-            administer(done, ByRequest(set_note)).only_asks_if(names_no_setting);
+            administer(done, ByRequest(set_note)).only_asks_if(names_no_setting)
+            => confined(own_set);
         fn issue_credentials(pb::IssueCredentialsRequest) -> pb::IssueCredentialsReply =
-            administer(done, Full);
+            administer(done, Full) => confined(own_issue_credentials);
     }
 }
 
@@ -88,6 +95,14 @@ async fn list(
     context: Arc<Context>,
     request: pb::ListUsersRequest,
 ) -> Result<pb::ListUsersReply, Status> {
+    list_among(&context, request, |_| true)
+}
+
+fn list_among(
+    context: &Context,
+    request: pb::ListUsersRequest,
+    is_seen: impl Fn(&str) -> bool,
+) -> Result<pb::ListUsersReply, Status> {
     let pb::ListUsersRequest { limit, filter, offset } = request;
     let limit = match usize::try_from(limit) {
         Ok(0) | Err(_) => ROWS_MAX,
@@ -98,7 +113,8 @@ async fn list(
         return Err(status(&UsersError::NoRegistrar));
     };
     let users = &registrar.users;
-    let found = matching(users, &Filter::new(&filter));
+    let mut found = matching(users, &Filter::new(&filter));
+    found.retain(|(name, _)| is_seen(name));
     let total = u64::try_from(found.len()).unwrap_or(u64::MAX);
     let found = page(found, offset, limit, |(name, _)| *name);
     let aors = found.iter().flat_map(|(_, user)| user.aors.iter());
@@ -459,6 +475,152 @@ async fn remove(
         .map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was removed by an operator");
     Ok(pb::RemoveUserReply {})
+}
+
+async fn own_list(
+    tenant: Tenant,
+    request: pb::ListUsersRequest,
+) -> Result<pb::ListUsersReply, Status> {
+    let mut reply = list_among(&tenant.context(), request, |name| tenant.has(name))?;
+    if !reply.realm.is_empty() {
+        tenant.domain().clone_into(&mut reply.realm);
+    }
+    reply.tenants = vec![tenant.domain().to_owned()];
+    Ok(reply)
+}
+
+fn check_forwardings(tenant: &Tenant, settings: Option<&pb::SetUserRequest>) -> Result<(), Status> {
+    let Some(it) = settings else { return Ok(()) };
+    let targets = [&it.forward, &it.forward_busy, &it.forward_no_answer, &it.forward_offline];
+    targets.into_iter().flatten().try_for_each(|target| tenant.check_target(target))
+}
+
+/// Drops the HA1 values that a tenant may not add, unless that leaves none.
+fn keep_offered(tenant: &Tenant, md5: &mut String, sha256: &mut String) -> Result<(), Status> {
+    let was_given = !md5.is_empty() || !sha256.is_empty();
+    for (algorithm, ha1) in [(Algorithm::Md5, &mut *md5), (Algorithm::Sha256, &mut *sha256)] {
+        if !tenant.may_use(algorithm) {
+            ha1.clear();
+        }
+    }
+    match was_given && md5.is_empty() && sha256.is_empty() {
+        true => {
+            Err(Status::invalid_argument("the registrar does not offer the algorithm of this HA1"))
+        }
+        false => Ok(()),
+    }
+}
+
+/// Puts a user into the tenant, if its numbers and forwardings are the tenant's.
+fn admit(
+    tenant: &Tenant,
+    rule: &NumberRule<'_>,
+    user: &mut pb::PutUserRequest,
+) -> Result<(), Status> {
+    if !user.realm.is_empty() {
+        tenant.address(&format!("{}@{}", user.name, user.realm))?;
+    }
+    tenant.domain().clone_into(&mut user.realm);
+    rule.check_user(&user.name, [&user.addresses, &user.aliases], Some(&user.caller_id))?;
+    check_forwardings(tenant, user.settings.as_ref())?;
+    keep_offered(tenant, &mut user.ha1_md5, &mut user.ha1_sha256)
+}
+
+async fn own_put(tenant: Tenant, mut user: pb::PutUserRequest) -> Result<pb::PutUserReply, Status> {
+    admit(&tenant, &tenant.number_rule(), &mut user)?;
+    check_room(&tenant, std::slice::from_ref(&user))?;
+    put(tenant.context(), user).await
+}
+
+fn check_room(tenant: &Tenant, users: &[pb::PutUserRequest]) -> Result<(), Status> {
+    tenant.check_room(users.iter().map(|user| user.name.as_str()))
+}
+
+fn admit_import(
+    tenant: &Tenant,
+    mut request: pb::ImportUsersRequest,
+) -> Result<pb::ImportUsersRequest, Status> {
+    let rule = tenant.number_rule();
+    request.users.iter_mut().try_for_each(|user| admit(tenant, &rule, user))?;
+    check_room(tenant, &request.users)?;
+    // The ids of changes belong to the operator's journal.
+    request.continues.clear();
+    Ok(request)
+}
+
+async fn own_import(
+    tenant: Tenant,
+    request: pb::ImportUsersRequest,
+) -> Result<pb::ImportUsersReply, Status> {
+    let reply = import(tenant.context(), admit_import(&tenant, request)?).await?;
+    Ok(pb::ImportUsersReply { change: String::new(), ..reply })
+}
+
+async fn own_plan_import(
+    tenant: Tenant,
+    request: pb::ImportUsersRequest,
+) -> Result<pb::ImportUsersReply, Status> {
+    plan_import(tenant.context(), admit_import(&tenant, request)?).await
+}
+
+async fn own_export(
+    tenant: Tenant,
+    request: pb::ExportUsersRequest,
+) -> Result<Replies<pb::PutUserRequest>, Status> {
+    let users = export(tenant.context(), request).await?;
+    Ok(Box::pin(
+        users.filter(move |user| user.as_ref().is_ok_and(|it| it.realm == tenant.domain())),
+    ))
+}
+
+async fn own_change(
+    tenant: Tenant,
+    mut request: pb::ChangeUserRequest,
+) -> Result<pb::PutUserReply, Status> {
+    request.name = tenant.address(&request.name)?;
+    let context = tenant.context();
+    let (_, stored) = context.users.settings_of(&request.name).unwrap_or_default();
+    let names = [&request.addresses, &request.aliases]
+        .map(|it| it.as_ref().map_or(&[][..], |it| &it.items));
+    tenant.number_rule().check_user(&request.name, names, request.caller_id.as_deref())?;
+    // A form sends a forwarding back that the operator has set.
+    if let Some(it) = &mut request.settings {
+        for (wanted, stored) in [
+            (&mut it.forward, &stored.always),
+            (&mut it.forward_busy, &stored.busy),
+            (&mut it.forward_no_answer, &stored.no_answer),
+            (&mut it.forward_offline, &stored.offline),
+        ] {
+            wanted.take_if(|wanted| stored.as_deref() == Some(wanted.as_str()));
+        }
+    }
+    check_forwardings(&tenant, request.settings.as_ref())?;
+    keep_offered(&tenant, &mut request.ha1_md5, &mut request.ha1_sha256)?;
+    change(context, request).await
+}
+
+async fn own_remove(
+    tenant: Tenant,
+    request: pb::RemoveUserRequest,
+) -> Result<pb::RemoveUserReply, Status> {
+    let name = tenant.address(&request.name)?;
+    remove(tenant.context(), pb::RemoveUserRequest { name }).await
+}
+
+async fn own_set(tenant: Tenant, request: pb::SetUserRequest) -> Result<pb::UserSettings, Status> {
+    let user = tenant.address(&request.user)?;
+    check_forwardings(&tenant, Some(&request))?;
+    set(tenant.context(), pb::SetUserRequest { user, ..request }).await
+}
+
+async fn own_issue_credentials(
+    tenant: Tenant,
+    request: pb::IssueCredentialsRequest,
+) -> Result<pb::IssueCredentialsReply, Status> {
+    // The holder of credentials shows their name as its number.
+    let name = tenant.user(&request.name)?;
+    tenant.number_rule().check_user(&name, [&[], &[]], None)?;
+    issue_credentials(tenant.context(), pb::IssueCredentialsRequest { name, ..request }).await
 }
 
 #[cfg(test)]

@@ -2,11 +2,14 @@
 //!
 //! `applications.rs`, `provisioning.rs` with `users.rs`, and `versions.rs` have the requests of the three
 //! tokens, and `openapi/` describes them. Each request passes `scope.rs`, which checks its token, and `audit.rs`.
+//! A handler then has only a [`Login`], so it reaches the node by the `gate` of a method, or as an operator.
+//! `grpc.rs` serves gRPC to the tokens of tenants.
 
 mod applications;
 mod audit;
 mod conditions;
 mod fault;
+mod grpc;
 mod openapi;
 mod provisioning;
 mod scope;
@@ -29,11 +32,13 @@ use sbc_files::tls;
 use sbc_listen::Limits;
 use sbc_listen::http::Server;
 use sbc_runtime::Context;
-use scope::Scope;
+use scope::{Holder, Scope};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
 use tonic::Status;
+
+use crate::tenant::Login;
 
 const LIMITS: Limits =
     Limits { server: "control", connections_max: 512, wait_max: Duration::from_secs(30) };
@@ -51,12 +56,13 @@ pub fn start(
     let bound = runtime.block_on(TcpListener::bind(config.listen));
     let listener = bound.with_context(|| format!("control on {}", config.listen))?;
     let tls = match &config.tls {
-        Some(source) => {
-            let certificate = context.certificates.open("control", source)?;
-            Some(TlsAcceptor::from(tls::web_server(certificate)?))
-        }
+        Some(source) => Some(tls::web_server(context.certificates.open("control", source)?)?),
         None => None,
     };
+    if let Some(address) = config.tenant_grpc {
+        grpc::start(context, address, tls.as_deref(), runtime)?;
+    }
+    let tls = tls.map(TlsAcceptor::from);
     let router = router(context);
     let server =
         Server { limits: LIMITS, head_bytes_max: HEAD_BYTES_MAX, keep_alive: true, tls, router };
@@ -76,26 +82,25 @@ fn router(context: &Arc<Context>) -> Router {
         // The description is the same on all nodes of a release, so it needs no token.
         .route("/v1/openapi.json", get(openapi::serve))
         .layer(map_response(fault::as_json))
-        .with_state(Arc::clone(context))
 }
 
-/// Passes the requests that have the token of their path.
-async fn admit(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
-    let running = context.running.load_full();
-    let control = running.config.control.as_ref();
-    let Some(held) = control.and_then(|control| Scope::of_token(control, request.headers())) else {
+/// Passes the requests that have the token of their path or that of a tenant, with their [`Login`].
+async fn admit(State(context): State<Arc<Context>>, mut request: Request, next: Next) -> Response {
+    let Some(holder) = Holder::of(&context, request.headers()) else {
         let reason = "the token is missing or wrong";
         audit::refused(&context, &request, None, reason);
         return Fault::from(Status::unauthenticated(reason)).into_response();
     };
-    // A stream of events must not keep an old configuration alive.
-    drop(running);
-    match Scope::of_path(request.uri().path()) {
-        needed if needed == held => audit::audited(context, held, request, next).await,
-        needed => {
+    let needed = Scope::of_path(request.uri().path());
+    let tenant = match &holder {
+        Holder::Operator(held) if *held == needed => None,
+        Holder::Tenant(domain) if needed != Scope::Configuration => Some(domain.clone()),
+        Holder::Operator(_) | Holder::Tenant(_) => {
             let reason = format!("this needs the {} of [control]", needed.key());
-            audit::refused(&context, &request, Some(held), &reason);
-            Fault::from(Status::permission_denied(reason)).into_response()
+            audit::refused(&context, &request, Some(&holder), &reason);
+            return Fault::from(Status::permission_denied(reason)).into_response();
         }
-    }
+    };
+    request.extensions_mut().insert(Login::new(Arc::clone(&context), tenant));
+    audit::audited(context, holder, request, next).await
 }

@@ -22,6 +22,9 @@ pub(super) enum Accounts {
         /// May also play and download recordings, which no role includes.
         #[arg(long)]
         recordings: bool,
+        /// Bind the account to this tenant: it then sees and changes only the tenant's users and calls.
+        #[arg(long, value_name = "DOMAIN")]
+        tenant: Option<String>,
     },
     /// Remove an account and end its sessions.
     Remove { name: String },
@@ -38,9 +41,10 @@ pub(super) async fn run(channel: Channel, command: Accounts, json: bool) -> Done
                 if rows.is_empty() { println!("no accounts") } else { rows.print() }
             })
         }
-        Accounts::Add { name, role, recordings } => {
+        Accounts::Add { name, role, recordings, tenant } => {
             let password = users::password(&name)?.expose().to_owned();
             let role = if recordings { format!("{role}+recordings") } else { role };
+            let role = tenant.map_or(role.clone(), |tenant| format!("{role}@{tenant}"));
             let request = pb::PutAccountRequest { name, role, password };
             show(json, &client.put(request).await.map_err(failure)?.into_inner(), |reply| {
                 println!("{}", if reply.replaced { "replaced" } else { "added" });

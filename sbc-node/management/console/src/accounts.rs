@@ -1,5 +1,5 @@
 //! The file of accounts: one line `NAME:ROLE:HASH` for each, with an Argon2id hash of the password.
-//! `ROLE+recordings` adds that right.
+//! `ROLE+recordings` adds that right, and `@DOMAIN` after it binds the account to a tenant.
 //!
 //! Empty lines and lines that begin with `#` are ignored, and kept when the file is changed.
 
@@ -27,6 +27,8 @@ pub enum Error {
     Line { path: PathBuf, line: usize, problem: String },
     #[error("a name has 1 to {NAME_BYTES_MAX} letters, digits, or characters of `.-_@+`")]
     Name,
+    #[error("a tenant is a domain, such as b.example")]
+    Tenant,
     #[error("a password has at least {PASSWORD_CHARS_MIN} characters")]
     ShortPassword,
     #[error("the password cannot be hashed: {0}")]
@@ -103,7 +105,7 @@ pub fn add(
     rights: impl Into<Rights>,
     password: &str,
 ) -> Result<(), Error> {
-    let line = line(name, rights.into(), password)?;
+    let line = line(name, &rights.into(), password)?;
     let others = without(&text(path, read_file(path))?, name);
     write(path, &format!("{others}{line}\n"))
 }
@@ -112,8 +114,12 @@ pub fn add(
 ///
 /// # Errors
 /// The name or the password is not allowed.
-pub fn line(name: &str, rights: Rights, password: &str) -> Result<String, Error> {
+pub fn line(name: &str, rights: &Rights, password: &str) -> Result<String, Error> {
     check_name(name)?;
+    // A line that cannot be read again would lock out every account of its file.
+    if rights.to_string().parse::<Rights>().is_err() {
+        return Err(Error::Tenant);
+    }
     if password.chars().count() < PASSWORD_CHARS_MIN {
         return Err(Error::ShortPassword);
     }
@@ -208,6 +214,11 @@ mod tests {
         for name in ["", "a:b", "a\nb", "#a", "a b"] {
             let added = add(&path, name, Role::View, &random_password());
             assert!(matches!(added, Err(Error::Name)), "{name:?}");
+        }
+        for tenant in ["", "a:b", "a\nroot:administer"] {
+            let rights = Rights { tenant: Some(tenant.to_owned()), ..Role::View.into() };
+            let added = add(&path, "ada", rights, &random_password());
+            assert!(matches!(added, Err(Error::Tenant)), "{tenant:?}");
         }
         assert!(!path.exists());
     }

@@ -17,7 +17,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::cluster::{
     ACCOUNT_KEY, AUDITED_KEY, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY, Shortfall,
 };
-use crate::role::Role;
+use crate::role::Rights;
 
 /// The timeout for data that a node has in memory.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -65,17 +65,16 @@ where
 #[derive(Clone)]
 pub(crate) struct Person {
     pub(crate) account: String,
-    pub(crate) role: Role,
-    /// Whether the person may hear recordings.
-    pub(crate) recordings: bool,
+    pub(crate) rights: Rights,
     pub(crate) source: IpAddr,
 }
 
 impl Interceptor for Person {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
-        metadata.insert(ROLE_KEY, MetadataValue::from_static(self.role.as_str()));
-        if self.recordings {
+        let role = self.rights.bound_role().parse();
+        metadata.insert(ROLE_KEY, role.map_err(|_| Status::internal("the role cannot be sent"))?);
+        if self.rights.recordings {
             metadata.insert(RECORDINGS_KEY, MetadataValue::from_static("yes"));
         }
         metadata.insert_bin(ACCOUNT_KEY, MetadataValue::from_bytes(self.account.as_bytes()));
@@ -127,6 +126,11 @@ impl Ask {
             unaudited: Mutex::default(),
             notes: Mutex::default(),
         }
+    }
+
+    /// The tenant that the person is bound to.
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        self.person.rights.tenant.as_deref()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -267,7 +271,10 @@ impl Ask {
         };
         // No such call, an id of another form, or a node without a cluster or registrar.
         let absent = [Code::NotFound, Code::InvalidArgument, Code::FailedPrecondition];
-        if !absent.contains(&status.code()) {
+        if self.tenant().is_some() && status.code() == Code::PermissionDenied {
+            let reason = "does not take this login yet".to_owned();
+            self.note(Gap::Node { name: name.to_owned(), reason });
+        } else if !absent.contains(&status.code()) {
             self.note(Gap::Node { name: name.to_owned(), reason: words(&status) });
         }
         None

@@ -60,6 +60,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// The accounts that the cluster keeps, in this node's copy.
     fn accounts(&self) -> Vec<Account>;
 
+    /// Whether a domain is a tenant in this node's configuration.
+    fn has_tenant(&self, domain: &str) -> bool;
+
     /// Reads a session from this node's copy of the table.
     fn session(&self, key: &str) -> Option<String>;
 

@@ -34,6 +34,7 @@ pub use cluster::{
     UnauditedChange,
 };
 pub use role::{Rights, Role, UnknownRole};
+pub use routes::addresses;
 pub use settings::{Settings, SingleSignOn};
 
 /// Serves the console on the current runtime, and returns the address that it listens on.

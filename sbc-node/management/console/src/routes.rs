@@ -1,88 +1,101 @@
-//! Every address of the console, with the role that it needs.
+//! Every address of the console, with the people who may use it.
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::{from_fn_with_state, map_response};
-use axum::routing::{get, post};
+use axum::routing::{MethodRouter, get, post};
 
 use crate::access::gate::Gate;
 use crate::access::{guard, login, prefix};
 use crate::assets;
+use crate::pages::edit::account::Account;
 use crate::pages::edit::rows::{BlockedCaller, Number};
 use crate::pages::edit::trunk::Trunk;
 use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
-    self, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers, overview,
-    quality, queues, registrations, routing, search, trunk_list, trunks, users, versions,
+    self, accounts, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers,
+    overview, quality, queues, registrations, routing, search, trunk_list, trunks, users, versions,
 };
-use crate::role::Role;
+use crate::role::Role::{Administer, Operate, View};
+use crate::visit::Audience::{self, Everybody, Operators};
 
 const LOGIN_BYTES_MAX: usize = 16 * 1024;
 
+/// An address behind the login, its audience and its handlers.
+type Route = (&'static str, Audience, MethodRouter<Arc<Gate>>);
+
+fn table() -> Vec<Route> {
+    vec![
+        ("/", Everybody(View), get(overview::show)),
+        ("/search", Everybody(View), get(search::show)),
+        ("/calls", Everybody(View), get(live::show)),
+        ("/calls/{id}", Everybody(View), get(call::show)),
+        ("/queues", Everybody(View), get(queues::show)),
+        ("/trunks", Operators(View), get(trunk_list::show)),
+        ("/trunks/{name}", Operators(View), get(trunks::show)),
+        ("/routes", Operators(View), get(routing::show)),
+        ("/users", Everybody(View), get(users::show)),
+        ("/bans", Operators(View), get(bans::show)),
+        ("/registrations", Everybody(View), get(registrations::show)),
+        ("/curves", Operators(View), get(charts::show)),
+        ("/quality", Operators(View), get(quality::show)),
+        ("/alarms", Operators(View), get(alarms::show)),
+        ("/nodes", Operators(View), get(nodes::list)),
+        ("/nodes/{name}", Operators(View), get(nodes::show)),
+        ("/configuration", Operators(View), get(configuration::show)),
+        ("/versions", Operators(View), get(versions::list)),
+        ("/numbers", Everybody(View), get(numbers::numbers)),
+        ("/blocked-callers", Operators(View), get(numbers::blocked_callers)),
+        ("/export/calls/{id}/{format}", Everybody(View), get(export::call)),
+        ("/export/search", Everybody(View), get(export::search)),
+        // The node checks the right `recordings`, and audits a refusal too.
+        ("/export/recordings/{id}/{part}", Everybody(View), get(export::recording)),
+        ("/logout", Everybody(View), post(login::sign_out)),
+        ("/{*unknown}", Everybody(View), get(pages::not_found)),
+        ("/change/call", Everybody(Operate), post(live::change)),
+        ("/change/agent", Everybody(Operate), post(queues::change)),
+        ("/change/trunk", Operators(Operate), post(trunks::change)),
+        ("/change/registration", Everybody(Operate), post(registrations::remove)),
+        ("/change/ban", Operators(Operate), post(bans::lift)),
+        ("/change/node", Operators(Operate), post(nodes::drain)),
+        ("/configuration/check", Operators(Administer), post(configuration::check)),
+        ("/change/configuration", Operators(Administer), post(configuration::reload)),
+        ("/erase", Operators(Administer), get(erase::show).post(erase::erase)),
+        ("/versions/{version}", Operators(Administer), get(versions::show)),
+        ("/change/version", Operators(Administer), post(versions::change)),
+        ("/export/backup", Operators(Administer), post(export::backup)),
+        ("/accounts", Operators(Administer), get(accounts::show)),
+        form::<Account>(),
+        form::<Trunk>(),
+        form::<Number>(),
+        form::<BlockedCaller>(),
+        form::<User>(),
+    ]
+}
+
+fn form<S: Subject>() -> Route {
+    (S::PATH, edit::audience::<S>(), get(edit::show::<S>).post(edit::submit::<S>))
+}
+
+/// All addresses behind the login, such as `/calls/{id}`.
+pub fn addresses() -> Vec<&'static str> {
+    table().into_iter().map(|(address, ..)| address).collect()
+}
+
 pub(crate) fn router(gate: Arc<Gate>) -> Router {
-    let needs = |role| from_fn_with_state((Arc::clone(&gate), role), guard::guard);
     let below_prefix = from_fn_with_state(gate.entrances.prefix.clone(), prefix::apply);
-    let open = Router::new()
+    let mut pages = Router::new()
         .route("/login", get(login::show).post(login::with_password))
         .route("/login/sso", get(login::begin_sign_on))
         .route(login::CALLBACK, get(login::finish_sign_on))
         .route_layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX));
-    let view = Router::new()
-        .route("/", get(overview::show))
-        .route("/search", get(search::show))
-        .route("/calls", get(live::show))
-        .route("/calls/{id}", get(call::show))
-        .route("/queues", get(queues::show))
-        .route("/trunks", get(trunk_list::show))
-        .route("/trunks/{name}", get(trunks::show))
-        .route("/routes", get(routing::show))
-        .route("/users", get(users::show))
-        .route("/bans", get(bans::show))
-        .route("/registrations", get(registrations::show))
-        .route("/curves", get(charts::show))
-        .route("/quality", get(quality::show))
-        .route("/alarms", get(alarms::show))
-        .route("/nodes", get(nodes::list))
-        .route("/nodes/{name}", get(nodes::show))
-        .route("/configuration", get(configuration::show))
-        .route("/versions", get(versions::list))
-        .route("/numbers", get(numbers::numbers))
-        .route("/blocked-callers", get(numbers::blocked_callers))
-        .route("/export/calls/{id}/{format}", get(export::call))
-        .route("/export/search", get(export::search))
-        // The node checks the right `recordings`, and audits a refusal too.
-        .route("/export/recordings/{id}/{part}", get(export::recording))
-        .route("/logout", post(login::sign_out))
-        .route("/{*unknown}", get(pages::not_found))
-        .route_layer(needs(Role::View));
-    let operate = Router::new()
-        .route("/change/call", post(live::change))
-        .route("/change/agent", post(queues::change))
-        .route("/change/trunk", post(trunks::change))
-        .route("/change/registration", post(registrations::remove))
-        .route("/change/ban", post(bans::lift))
-        .route("/change/node", post(nodes::drain))
-        .route_layer(needs(Role::Operate));
-    let administer = Router::new()
-        .route("/configuration/check", post(configuration::check))
-        .route("/change/configuration", post(configuration::reload))
-        .route("/erase", get(erase::show).post(erase::erase))
-        .route("/versions/{version}", get(versions::show))
-        .route("/change/version", post(versions::change))
-        .route("/export/backup", post(export::backup))
-        .merge(form::<Trunk>())
-        .merge(form::<Number>())
-        .merge(form::<BlockedCaller>())
-        .merge(form::<User>())
-        .route_layer(needs(Role::Administer));
-    let pages = open.merge(view).merge(operate).merge(administer).with_state(gate);
-    let routes = assets::router().merge(pages);
+    for (address, audience, handlers) in table() {
+        let guard = from_fn_with_state((Arc::clone(&gate), audience), guard::guard);
+        pages = pages.route(address, handlers.layer(guard));
+    }
+    let routes = assets::router().merge(pages.with_state(gate));
     Router::new().fallback_service(routes).layer(below_prefix).layer(map_response(guard::harden))
-}
-
-fn form<S: Subject>() -> Router<Arc<Gate>> {
-    Router::new().route(S::PATH, get(edit::show::<S>).post(edit::submit::<S>))
 }

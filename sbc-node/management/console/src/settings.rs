@@ -37,6 +37,7 @@ impl SingleSignOn {
         Some(Rights {
             role,
             recordings: self.recordings.iter().any(|group| groups.contains(group)),
+            tenant: None,
         })
     }
 }

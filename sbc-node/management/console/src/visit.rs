@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use sbc_files::time::unix_ms;
 use serde::{Deserialize, Serialize};
 
+use self::Audience::{Everybody, Operators};
 use crate::ask::{Ask, Gap};
 use crate::role::Role;
 use crate::show::inline::{Button, Inline, text};
@@ -17,25 +18,42 @@ use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 
-/// The menu: address and name.
-const VIEWS: &[(&str, &str)] = &[
-    ("/", "Overview"),
-    ("/search", "Search"),
-    ("/calls", "Live calls"),
-    ("/queues", "Queues"),
-    ("/trunks", "Trunks"),
-    ("/routes", "Routes"),
-    ("/numbers", "Numbers"),
-    ("/users", "Users"),
-    ("/registrations", "Registrations"),
-    ("/bans", "Bans"),
-    ("/blocked-callers", "Blocked callers"),
-    ("/curves", "Charts"),
-    ("/quality", "Quality"),
-    ("/alarms", "Alarms"),
-    ("/nodes", "Nodes"),
-    ("/configuration", "Configuration"),
-    ("/versions", "Versions"),
+/// The people who may use an address: those with at least this role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// Only those who are bound to no tenant.
+    Operators(Role),
+    /// Tenants' logins too. The nodes confine what they see and change.
+    Everybody(Role),
+}
+
+impl Audience {
+    pub(crate) fn role(self) -> Role {
+        let (Operators(role) | Everybody(role)) = self;
+        role
+    }
+}
+
+/// The menu: address, name and audience.
+const VIEWS: &[(&str, &str, Audience)] = &[
+    ("/", "Overview", Operators(Role::View)),
+    ("/search", "Search", Everybody(Role::View)),
+    ("/calls", "Live calls", Everybody(Role::View)),
+    ("/queues", "Queues", Everybody(Role::View)),
+    ("/trunks", "Trunks", Operators(Role::View)),
+    ("/routes", "Routes", Operators(Role::View)),
+    ("/numbers", "Numbers", Everybody(Role::View)),
+    ("/users", "Users", Everybody(Role::View)),
+    ("/registrations", "Registrations", Everybody(Role::View)),
+    ("/bans", "Bans", Operators(Role::View)),
+    ("/blocked-callers", "Blocked callers", Operators(Role::View)),
+    ("/curves", "Charts", Operators(Role::View)),
+    ("/quality", "Quality", Operators(Role::View)),
+    ("/alarms", "Alarms", Operators(Role::View)),
+    ("/nodes", "Nodes", Operators(Role::View)),
+    ("/configuration", "Configuration", Operators(Role::View)),
+    ("/versions", "Versions", Operators(Role::View)),
+    ("/accounts", "Accounts", Operators(Role::Administer)),
 ];
 
 /// The extractor by which a handler gets the visit.
@@ -67,7 +85,14 @@ pub(crate) fn back_to(page: &str, result: Result<String, String>) -> Response {
 
 impl Visit {
     pub(crate) fn may(&self, role: Role) -> bool {
-        self.ask.person.role >= role
+        self.ask.person.rights.role >= role
+    }
+
+    pub(crate) fn is_in(&self, audience: Audience) -> bool {
+        match audience {
+            Operators(role) => self.may(role) && self.ask.tenant().is_none(),
+            Everybody(role) => self.may(role),
+        }
     }
 
     /// A button for a change by an operator; nothing for a person who may only look.
@@ -93,12 +118,14 @@ impl Visit {
             let tone = if outcome.is_done { Tone::Good } else { Tone::Bad };
             Note::new(tone, outcome.text.as_str())
         });
+        let views = VIEWS.iter().filter(|(.., audience)| self.is_in(*audience));
         Frame {
-            views: VIEWS,
+            views: views.map(|(address, name, _)| (*address, *name)).collect(),
             view,
             title: title.into(),
             account: self.ask.person.account.clone(),
-            role: self.ask.person.role,
+            role: self.ask.person.rights.role,
+            tenant: self.ask.tenant().map(str::to_owned),
             node: self.ask.here().to_owned(),
             token: self.token.clone(),
             address: self.address.clone(),
@@ -117,11 +144,12 @@ impl Visit {
 
 /// The data that `base.html` shows around every page.
 pub(crate) struct Frame {
-    pub(crate) views: &'static [(&'static str, &'static str)],
+    pub(crate) views: Vec<(&'static str, &'static str)>,
     pub(crate) view: &'static str,
     pub(crate) title: String,
     pub(crate) account: String,
     pub(crate) role: Role,
+    pub(crate) tenant: Option<String>,
     pub(crate) node: String,
     pub(crate) token: String,
     pub(crate) address: String,

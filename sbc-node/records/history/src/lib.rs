@@ -16,11 +16,13 @@ mod record;
 mod sample;
 mod term;
 mod totals;
+mod view;
 mod writer;
 
 pub use error::Error;
 pub use number::{NotANumber, PersonalNumber};
 pub use reader::{PersonalCalls, Reader};
+pub use view::{Show, TenantView, summary};
 pub use writer::{Added, Erasure, Outgoing, Receipt, Settings, Writer};
 
 /// The number of rows that a request asks for, with its default and its bound.

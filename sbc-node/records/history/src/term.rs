@@ -156,6 +156,11 @@ pub(crate) fn user_search(text: &str) -> String {
     term
 }
 
+/// The end that the terms of all users of a domain have.
+pub(crate) fn end_of_users(domain: &str) -> String {
+    whole('@', &domain.to_lowercase())
+}
+
 pub(crate) fn address(ip: IpAddr) -> String {
     whole('p', &ip.to_canonical().to_string())
 }

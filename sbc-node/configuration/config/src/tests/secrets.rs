@@ -134,6 +134,7 @@ listen = "127.0.0.1:8088"
 token = "§-0123456789"
 provision-token = "§-provision-0"
 config-token = "§-configure-0"
+tenant-tokens = { "b.example" = "§-of-a-tenant" }
 
 [console]
 listen = "127.0.0.1:8080"
@@ -255,6 +256,7 @@ fn a_reload_takes_a_new_secret_unless_only_a_restart_applies_it() {
         ("§-0123456789", "control token: changed"),
         ("§-provision-0", "control provision-token: changed"),
         ("§-configure-0", "control config-token: changed"),
+        ("§-of-a-tenant", "control tenant-tokens b.example: changed"),
         ("client-secret = \"§", "console oidc client-secret: changed (needs a restart)"),
     ] {
         let new = text.replace(&line.replace('§', MARK), &line.replace('§', OTHER_MARK));

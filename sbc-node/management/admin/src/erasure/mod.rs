@@ -67,10 +67,13 @@ static ERASURES: Semaphore = Semaphore::const_new(1);
 
 service! {
     Erasure {
-        fn erase(pb::EraseRequest) -> pb::EraseReply = administer(erase_outcome, Full);
-        fn find_calls(pb::FindErasedCallsRequest) -> pb::FindErasedCallsReply = node(done, Full);
-        fn erase_recordings(pb::EraseLocalRequest) -> pb::NodeErasure = node(step_outcome, Full);
-        fn erase_history(pb::EraseLocalRequest) -> pb::NodeErasure = node(step_outcome, Full);
+        fn erase(pb::EraseRequest) -> pb::EraseReply = administer(erase_outcome, Full) => Denied;
+        fn find_calls(pb::FindErasedCallsRequest) -> pb::FindErasedCallsReply =
+            node(done, Full) => Denied;
+        fn erase_recordings(pb::EraseLocalRequest) -> pb::NodeErasure =
+            node(step_outcome, Full) => Denied;
+        fn erase_history(pb::EraseLocalRequest) -> pb::NodeErasure =
+            node(step_outcome, Full) => Denied;
     }
 }
 

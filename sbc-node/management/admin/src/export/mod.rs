@@ -14,21 +14,27 @@ use sbc_runtime::Context;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use self::recording::{read_recording, recording};
+use self::recording::{own_recording, read_recording, recording};
 use crate::history;
 use crate::service::{Replies, service};
+use crate::tenant::{Login, Tenant};
 
 /// Limits the searches that are exported at once. Further ones are refused.
 static SEARCHES: Semaphore = Semaphore::const_new(8);
+/// Tenants have a limit of their own, so that they cannot keep the operator waiting.
+static TENANTS_SEARCHES: Semaphore = Semaphore::const_new(8);
 
 service! {
     Export {
         type SearchStream = Replies<pb::ExportChunk>;
         type RecordingStream = Replies<pb::ExportChunk>;
-        fn call(pb::ExportCallRequest) -> pb::ExportChunk = audited_view();
-        fn search(pb::SearchCallsRequest) -> Replies<pb::ExportChunk> = audited_view();
-        fn recording(pb::ExportRecordingRequest) -> Replies<pb::ExportChunk> = recordings();
-        fn read_recording(pb::ReadRecordingRequest) -> pb::ReadRecordingReply = node(done, Full);
+        fn call(pb::ExportCallRequest) -> pb::ExportChunk = audited_view() => confined(own_call);
+        fn search(pb::SearchCallsRequest) -> Replies<pb::ExportChunk> =
+            audited_view() => confined(own_search);
+        fn recording(pb::ExportRecordingRequest) -> Replies<pb::ExportChunk> =
+            recordings() => confined(own_recording);
+        fn read_recording(pb::ReadRecordingRequest) -> pb::ReadRecordingReply =
+            node(done, Full) => Denied;
     }
 }
 
@@ -41,13 +47,25 @@ pub(crate) async fn call(
     context: Arc<Context>,
     request: pb::ExportCallRequest,
 ) -> Result<pb::ExportChunk, Status> {
+    call_for(Login::new(context, None), request).await
+}
+
+async fn own_call(
+    tenant: Tenant,
+    request: pb::ExportCallRequest,
+) -> Result<pb::ExportChunk, Status> {
+    call_for(tenant.login(), request).await
+}
+
+async fn call_for(login: Login, request: pb::ExportCallRequest) -> Result<pb::ExportChunk, Status> {
     let format = match request.format.as_str() {
         "pcap" => CallFormat::Pcap,
         "text" => CallFormat::Text,
         _ => return Err(Status::invalid_argument("the format is \"pcap\" or \"text\"")),
     };
     let question = pb::PastCallRequest { id: request.id, local: false };
-    let past = history::call(context, question).await?;
+    let has_finding = !login.is_bound();
+    let past = history::gate::call(login, question).await?;
     let record = CallRecord::parse(&past.record);
     let gaps = gaps(past.coverage.unwrap_or_default());
     let absent =
@@ -62,7 +80,9 @@ pub(crate) async fn call(
         }
         CallFormat::Text => {
             let story = match &record {
-                Some(record) => story::describe(record, story::finding(record).as_ref()),
+                Some(record) => {
+                    story::describe(record, story::finding(record).filter(|_| has_finding).as_ref())
+                }
                 None => format!("Call {id} has no CDR yet."),
             };
             ("txt", text::transcript(&story, &gaps, &past.ladder).into_bytes())
@@ -92,19 +112,32 @@ pub(crate) async fn search(
     context: Arc<Context>,
     request: pb::SearchCallsRequest,
 ) -> Result<Replies<pb::ExportChunk>, Status> {
-    let permit = SEARCHES.try_acquire();
+    search_for(Login::new(context, None), request).await
+}
+
+async fn own_search(
+    tenant: Tenant,
+    request: pb::SearchCallsRequest,
+) -> Result<Replies<pb::ExportChunk>, Status> {
+    search_for(tenant.login(), request).await
+}
+
+async fn search_for(
+    login: Login,
+    request: pb::SearchCallsRequest,
+) -> Result<Replies<pb::ExportChunk>, Status> {
+    let permit = if login.is_bound() { &TENANTS_SEARCHES } else { &SEARCHES }.try_acquire();
     let permit = permit.map_err(|_| Status::resource_exhausted("too many exports run at once"))?;
     let mut sheet = SearchSheet::new(request);
     // A mistake in the filters is an error of the request, and not a row of the file.
-    let page = history::search(Arc::clone(&context), sheet.request().unwrap_or_default()).await?;
+    let page = history::gate::search(login.clone(), sheet.request().unwrap_or_default()).await?;
     let first = sheet.add(page);
-    let rest =
-        stream::unfold((context, sheet, permit), |(context, mut sheet, permit)| async move {
-            let chunk = match history::search(Arc::clone(&context), sheet.request()?).await {
-                Ok(page) => sheet.add(page),
-                Err(status) => sheet.fail(status.message()),
-            };
-            Some((chunk, (context, sheet, permit)))
-        });
+    let rest = stream::unfold((login, sheet, permit), |(login, mut sheet, permit)| async move {
+        let chunk = match history::gate::search(login.clone(), sheet.request()?).await {
+            Ok(page) => sheet.add(page),
+            Err(status) => sheet.fail(status.message()),
+        };
+        Some((chunk, (login, sheet, permit)))
+    });
     Ok(Box::pin(stream::iter([first]).chain(rest).map(Ok)))
 }

@@ -19,6 +19,7 @@ use tonic::Status;
 
 use super::file_stem;
 use crate::service::Replies;
+use crate::tenant::Tenant;
 
 /// The time that a node has for one piece: a little more than it gives its bucket.
 const READ_TIME: Duration = Duration::from_secs(35);
@@ -85,13 +86,37 @@ pub(super) async fn recording(
     request: pb::ExportRecordingRequest,
 ) -> Result<Replies<pb::ExportChunk>, Status> {
     let record = find_record(&context, &request.id).await?;
+    stream_part(context, &record, &request).await
+}
+
+/// The recording of a call between two tenants is for neither.
+pub(super) async fn own_recording(
+    tenant: Tenant,
+    request: pb::ExportRecordingRequest,
+) -> Result<Replies<pb::ExportChunk>, Status> {
+    let context = tenant.context();
+    let is_own =
+        |record: &CallRecord| tenant.share_of_record(record).is_some_and(|it| !it.is_shared);
+    let record = find_record(&context, &request.id).await.ok().filter(is_own);
+    let record = record.ok_or_else(|| Status::not_found("there is no such recording"))?;
+    // The reasons name the operator's directories and buckets.
+    let unread = |status: Status| Status::new(status.code(), "the recording cannot be read");
+    let chunks = stream_part(context, &record, &request).await.map_err(unread)?;
+    Ok(Box::pin(chunks.map(move |chunk| chunk.map_err(unread))))
+}
+
+async fn stream_part(
+    context: Arc<Context>,
+    record: &CallRecord,
+    request: &pb::ExportRecordingRequest,
+) -> Result<Replies<pb::ExportChunk>, Status> {
     let index = (request.part as usize).checked_sub(1);
     let part = index.and_then(|index| record.recordings.get(index));
     let Some((part, file)) = part.and_then(|part| Some((part, part.file.clone()?))) else {
         return Err(Status::not_found(format!("the call has no file as part {}", request.part)));
     };
     let mut source = Source::new(context, file, part.node.as_deref());
-    let range = range(&request, source.read(0, 1).await?.file_bytes);
+    let range = range(request, source.read(0, 1).await?.file_bytes);
     let name = format!("{}-{}.wav", file_stem(&record.call), request.part);
     let head = pb::ExportChunk { name, range: Some(range), ..Default::default() };
     let end = range.end;

@@ -16,7 +16,7 @@ use crate::blocking::off_thread;
 use crate::paging::page;
 
 /// The most rows of a page.
-const ROWS_MAX: u32 = 10_000;
+pub(super) const ROWS_MAX: u32 = 10_000;
 
 /// The refusal of a node that runs its own file.
 pub(super) fn off() -> Status {

@@ -2,10 +2,11 @@
 //!
 //! `edits.rs` reads a request. Trunks and groups then go through `change/` as every version does,
 //! and `rows.rs` writes numbers and blocked callers. `lists.rs` reads all four. `portal.rs` bounds
-//! the edits of a portal, and `users.rs` has its users.
+//! the edits of a portal, and `users.rs` has its users. `own_numbers.rs` has the numbers of a tenant.
 
 mod edits;
 mod lists;
+mod own_numbers;
 mod portal;
 mod replaced;
 mod rows;
@@ -29,9 +30,11 @@ use tonic::Status;
 
 use crate::access;
 use crate::service::service;
+use crate::tenant::Login;
 
 pub(crate) use edits::{kind_of_subject, precondition, provisioned};
-pub(crate) use lists::{list_blocked_callers, list_numbers, list_provisioned};
+use lists::{list_blocked_callers, list_numbers, list_provisioned};
+use own_numbers::{own_list_numbers, own_provision};
 use portal::PortalGate;
 pub(crate) use replaced::some_of;
 use rows::await_rows;
@@ -42,15 +45,19 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 192 << 20;
 
 service! {
     Provisioning {
-        fn list_provisioned(pb::ListProvisionedRequest) -> pb::ListProvisionedReply = view();
-        fn list_numbers(pb::ListRowsRequest) -> pb::ListNumbersReply = view();
-        fn list_blocked_callers(pb::ListRowsRequest) -> pb::ListBlockedCallersReply = view();
-        fn provision(pb::ProvisionRequest) -> pb::ProvisionReply = administer(outcome, Full);
+        fn list_provisioned(pb::ListProvisionedRequest) -> pb::ListProvisionedReply =
+            view() => Denied;
+        fn list_numbers(pb::ListRowsRequest) -> pb::ListNumbersReply =
+            view() => confined(own_list_numbers);
+        fn list_blocked_callers(pb::ListRowsRequest) -> pb::ListBlockedCallersReply =
+            view() => Denied;
+        fn provision(pb::ProvisionRequest) -> pb::ProvisionReply =
+            administer(outcome, Full) => confined(own_provision);
         fn import_numbers(pb::ImportNumbersRequest) -> pb::ProvisionReply =
-            administer(outcome, Full);
+            administer(outcome, Full) => Denied;
         fn import_blocked_callers(pb::ImportBlockedCallersRequest) -> pb::ProvisionReply =
-            administer(outcome, Full);
-        fn await_rows(pb::AwaitRowsRequest) -> pb::AwaitRowsReply = node(done, Full);
+            administer(outcome, Full) => Denied;
+        fn await_rows(pb::AwaitRowsRequest) -> pb::AwaitRowsReply = node(done, Full) => Denied;
     }
 }
 
@@ -104,8 +111,19 @@ async fn import_blocked_callers(
     import_callers_of(context, request, Origin::Operator).await
 }
 
+/// `Provision` for a token of the HTTP API.
+pub(crate) async fn change_by_token(
+    login: Login,
+    request: pb::ProvisionRequest,
+) -> Result<pb::ProvisionReply, ProvisionError> {
+    match login.is_bound() {
+        true => Ok(gate::provision(login, request).await?),
+        false => change(login.operator()?, request, Origin::Portal).await,
+    }
+}
+
 /// `Provision`, with each node's problems.
-pub(crate) async fn change(
+async fn change(
     context: Arc<Context>,
     request: pb::ProvisionRequest,
     origin: Origin,

@@ -17,13 +17,14 @@ use sbc_store::rows::plan::Precondition;
 use tokio::sync::Mutex;
 use tonic::Status;
 
+use crate::tenant::{Login, Tenant};
 use crate::users::status;
 
 /// The attempts at a change while other nodes write the same user.
 const ATTEMPTS: usize = 5;
 
 /// A condition must hold until its change is made. Between nodes, the log sees to that.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+pub(super) static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
 /// A user as a portal sets it. Without any credentials, the stored ones stay.
 #[derive(Default)]
@@ -36,8 +37,9 @@ pub(crate) struct WantedUser {
     pub(crate) caller_id: Option<String>,
 }
 
-/// The users of the node, for the holder of the `provision-token`.
+/// The users of the node, for the holder of the `provision-token`; or those of one tenant, for its token.
 pub(crate) struct PortalUsers {
+    tenant: Option<Tenant>,
     context: Arc<Context>,
     source: Source,
     algorithms: Vec<Algorithm>,
@@ -45,9 +47,15 @@ pub(crate) struct PortalUsers {
 }
 
 impl PortalUsers {
-    pub(crate) fn of(context: Arc<Context>) -> Result<PortalUsers, Status> {
+    pub(crate) fn of(login: Login) -> Result<PortalUsers, Status> {
+        let tenant = login.tenant()?;
+        let context = match &tenant {
+            Some(tenant) => tenant.context(),
+            None => login.operator()?,
+        };
         let running = context.running.load_full();
-        if !running.config.control.as_ref().is_some_and(|control| control.provision_users) {
+        let is_allowed = running.config.control.as_ref().is_some_and(|it| it.provision_users);
+        if !is_allowed && tenant.is_none() {
             return Err(Status::permission_denied("this needs provision-users in [control]"));
         }
         let auth = running.core.registrar.as_ref().and_then(|it| it.policy.auth.as_ref());
@@ -55,7 +63,16 @@ impl PortalUsers {
             return Err(Status::failed_precondition("no [registrar] asks for passwords"));
         };
         let (algorithms, tag_key) = (auth.algorithms.clone(), auth.key.clone());
-        Ok(PortalUsers { context, source, algorithms, tag_key })
+        Ok(PortalUsers { tenant, context, source, algorithms, tag_key })
+    }
+
+    /// The result as this token may see it.
+    async fn shown<T>(&self, result: Result<T, UsersError>) -> Result<T, Status> {
+        let result = result.map_err(|error| status(&error));
+        match &self.tenant {
+            Some(tenant) => tenant.without_faults(result).await,
+            None => result,
+        }
     }
 
     /// The name in paths and bodies: with tenants `name@domain`.
@@ -73,7 +90,8 @@ impl PortalUsers {
     /// The users whose name or alias fits, by name.
     pub(crate) async fn list(&self, filter: &str) -> Result<Vec<Row>, Status> {
         let filter = Filter::new(filter);
-        let mut rows = self.context.users.user_rows().await.map_err(|e| status(&e))?;
+        let mut rows = self.shown(self.context.users.user_rows().await).await?;
+        rows.retain(|row| self.tenant.as_ref().is_none_or(|tenant| row.realm == tenant.domain()));
         rows.retain(|row| row.aliases.iter().chain([&self.name_of(row)]).any(|it| filter.fits(it)));
         rows.sort_by_cached_key(|row| self.name_of(row));
         Ok(rows)
@@ -84,7 +102,7 @@ impl PortalUsers {
         match self.context.users.user_row(&self.source.key(&name, &realm)).await {
             Ok(row) => Ok(Some(row)),
             Err(UsersError::Unknown(_)) => Ok(None),
-            Err(error) => Err(status(&error)),
+            Err(error) => self.shown(Err(error)).await,
         }
     }
 
@@ -92,6 +110,8 @@ impl PortalUsers {
         if !self.source.tenants {
             return Ok((name.to_owned(), self.source.realm.clone().unwrap_or_default()));
         }
+        let own = self.tenant.as_ref().map(|tenant| tenant.address(name)).transpose()?;
+        let name = own.as_deref().unwrap_or(name);
         let of_tenant = name.rsplit_once('@').and_then(|(name, domain)| {
             let known = self.source.domains.iter().find(|own| own.eq_ignore_ascii_case(domain))?;
             Some((name.to_owned(), known.to_string()))
@@ -137,7 +157,7 @@ impl PortalUsers {
             match made {
                 Ok(()) => return Ok((old, new)),
                 Err(UsersError::Shared(ItemError::Refused(Rejection::Conflict))) => {}
-                Err(error) => return Err(status(&error)),
+                Err(error) => return self.shown(Err(error)).await,
             }
         }
         Err(Status::unavailable("other changes keep coming first"))
@@ -145,6 +165,9 @@ impl PortalUsers {
 
     /// Refuses the numbers that the portal may not give a user.
     fn admit(&self, old: Option<&Row>, new: &Row) -> Result<(), Status> {
+        if let Some(tenant) = &self.tenant {
+            return admit_for(&tenant.renewed()?, old, new);
+        }
         let running = self.context.running.load();
         let Some(registrar) = &running.core.registrar else { return Ok(()) };
         let known = old.map(names_of).unwrap_or_default();
@@ -188,4 +211,22 @@ impl PortalUsers {
 fn names_of(row: &Row) -> Vec<&str> {
     let name = row.addresses.is_empty().then_some(&row.name);
     name.into_iter().chain(&row.addresses).chain(&row.aliases).map(String::as_str).collect()
+}
+
+fn admit_for(tenant: &Tenant, old: Option<&Row>, new: &Row) -> Result<(), Status> {
+    let had = old.map_or([false; 2], |old| [old.md5.is_some(), old.sha256.is_some()]);
+    let has = [(Algorithm::Md5, &new.md5), (Algorithm::Sha256, &new.sha256)];
+    for ((algorithm, ha1), had) in has.into_iter().zip(had) {
+        if ha1.is_some() && !had && !tenant.may_use(algorithm) {
+            return Err(Status::invalid_argument(
+                "the registrar does not offer the algorithm of an HA1",
+            ));
+        }
+    }
+    tenant.check_room([new.name.as_str()].into_iter())?;
+    tenant.number_rule().check_user(
+        &new.name,
+        [&new.addresses, &new.aliases],
+        new.caller_id.as_deref(),
+    )
 }

@@ -40,20 +40,23 @@ const CONFIRM_WITHIN_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 service! {
     Versions {
-        fn named_files(pb::NamedFilesRequest) -> pb::NamedFilesReply = view();
+        fn named_files(pb::NamedFilesRequest) -> pb::NamedFilesReply = view() => Denied;
         // A plan reads any file that its document names.
-        fn plan(pb::ApplyConfigRequest) -> pb::ConfigChange = administer(outcome, Full);
-        fn apply(pb::ApplyConfigRequest) -> pb::ConfigChange = administer(outcome, Full);
-        fn confirm(pb::ConfirmVersionRequest) -> pb::ConfirmVersionReply = administer(done, Full);
-        fn rollback(pb::RollbackRequest) -> pb::ConfigChange = administer(outcome, Full);
-        fn changes(pb::ListChangesRequest) -> pb::ListChangesReply = view();
-        fn undo(pb::UndoRequest) -> pb::UndoReply = administer(undo_outcome, Full);
-        fn list(pb::ListVersionsRequest) -> pb::ListVersionsReply = view();
+        fn plan(pb::ApplyConfigRequest) -> pb::ConfigChange = administer(outcome, Full) => Denied;
+        fn apply(pb::ApplyConfigRequest) -> pb::ConfigChange = administer(outcome, Full) => Denied;
+        fn confirm(pb::ConfirmVersionRequest) -> pb::ConfirmVersionReply =
+            administer(done, Full) => Denied;
+        fn rollback(pb::RollbackRequest) -> pb::ConfigChange = administer(outcome, Full) => Denied;
+        fn changes(pb::ListChangesRequest) -> pb::ListChangesReply = view() => Denied;
+        fn undo(pb::UndoRequest) -> pb::UndoReply = administer(undo_outcome, Full) => Denied;
+        fn list(pb::ListVersionsRequest) -> pb::ListVersionsReply = view() => Denied;
         // A script may hold secrets.
-        fn diff(pb::DiffVersionsRequest) -> pb::DiffVersionsReply = administer(done, Full);
-        fn export(pb::ExportVersionRequest) -> pb::ExportVersionReply = administer(done, Full);
-        fn prepare(pb::PrepareVersionRequest) -> pb::NodeVerdict = node(done, Full);
-        fn await_version(pb::AwaitVersionRequest) -> pb::NodeVerdict = node(done, Full);
+        fn diff(pb::DiffVersionsRequest) -> pb::DiffVersionsReply =
+            administer(done, Full) => Denied;
+        fn export(pb::ExportVersionRequest) -> pb::ExportVersionReply =
+            administer(done, Full) => Denied;
+        fn prepare(pb::PrepareVersionRequest) -> pb::NodeVerdict = node(done, Full) => Denied;
+        fn await_version(pb::AwaitVersionRequest) -> pb::NodeVerdict = node(done, Full) => Denied;
     }
 }
 

@@ -2,31 +2,30 @@
 //! stream (`text/event-stream`).
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use sbc_bot_types::Parameters;
 use sbc_proto::admin::v1 as pb;
-use sbc_runtime::Context;
 use serde::Deserialize;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::fault::{Fault, read};
+use crate::tenant::Login;
 use crate::{calls, events, export, history, queues, registrations, users};
 
 /// The keep-alive interval of an idle event stream.
 const ALIVE_EVERY: Duration = Duration::from_secs(15);
 
-pub(super) fn routes() -> Router<Arc<Context>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/v1/calls", get(list).post(dial))
         .route("/v1/calls/{id}", get(show))
@@ -49,34 +48,34 @@ struct Filter {
 }
 
 async fn list(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Query(Filter { filter }): Query<Filter>,
 ) -> Result<Json<pb::ListCallsReply>, Fault> {
     let request = pb::ListCallsRequest { limit: 0, filter };
-    Ok(Json(calls::list(context, request).await?))
+    Ok(Json(calls::gate::list(login, request).await?))
 }
 
 async fn search_history(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Query(query): Query<history::Query>,
 ) -> Result<Json<pb::SearchCallsReply>, Fault> {
-    Ok(Json(history::search(context, query.try_into()?).await?))
+    Ok(Json(history::gate::search(login, query.try_into()?).await?))
 }
 
 async fn export_call(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path((id, format)): Path<(String, String)>,
 ) -> Result<impl IntoResponse, Fault> {
-    let file = export::call(context, pb::ExportCallRequest { id, format }).await?;
+    let file = export::gate::call(login, pb::ExportCallRequest { id, format }).await?;
     let disposition = format!("attachment; filename=\"{}\"", file.name);
     Ok(([(header::CONTENT_DISPOSITION, disposition)], file.data))
 }
 
 async fn export_search(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Query(query): Query<history::Query>,
 ) -> Result<impl IntoResponse, Fault> {
-    let chunks = export::search(context, query.try_into()?).await?;
+    let chunks = export::gate::search(login, query.try_into()?).await?;
     let body = Body::from_stream(chunks.map(|chunk| chunk.map(|chunk| chunk.data)));
     Ok(([(header::CONTENT_TYPE, "text/csv; charset=utf-8")], body))
 }
@@ -97,22 +96,22 @@ struct Start {
 }
 
 async fn dial(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     body: Bytes,
 ) -> Result<(StatusCode, Json<pb::StartCallReply>), Fault> {
     let Start { from, to, trunk, caller, headers } = read(&body)?;
     let headers = headers.into_iter().collect();
     let request = pb::StartCallRequest { from, to, trunk, caller, headers };
-    let reply = calls::start(context, request).await?;
+    let reply = calls::gate::start(login, request).await?;
     Ok((StatusCode::ACCEPTED, Json(reply)))
 }
 
 async fn user(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path(user): Path<String>,
 ) -> Result<Json<pb::UserSettings>, Fault> {
     let request = pb::SetUserRequest { user, ..pb::SetUserRequest::default() };
-    Ok(Json(users::set(context, request).await?))
+    Ok(Json(users::gate::set(login, request).await?))
 }
 
 /// Settings of a user. Omitted ones stay unchanged; an empty target turns call forwarding off.
@@ -128,7 +127,7 @@ struct Settings {
 }
 
 async fn set_user(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path(user): Path<String>,
     body: Bytes,
 ) -> Result<Json<pb::UserSettings>, Fault> {
@@ -142,15 +141,15 @@ async fn set_user(
         do_not_disturb: settings.do_not_disturb,
         ring_s: settings.ring_time,
     };
-    Ok(Json(users::set(context, request).await?))
+    Ok(Json(users::gate::set(login, request).await?))
 }
 
 async fn show(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path(id): Path<String>,
 ) -> Result<Json<pb::ShowCallReply>, Fault> {
     let request = pb::ShowCallRequest { id };
-    Ok(Json(calls::show(context, request).await?))
+    Ok(Json(calls::gate::show(login, request).await?))
 }
 
 #[derive(Default, Deserialize)]
@@ -168,12 +167,12 @@ struct Change {
 }
 
 async fn change(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path((id, action)): Path<(String, String)>,
     body: Bytes,
 ) -> Result<StatusCode, Fault> {
     if action == "hangup" {
-        let reply = calls::hangup(context, pb::HangupRequest { id }).await?;
+        let reply = calls::gate::hangup(login, pb::HangupRequest { id }).await?;
         return match reply.found {
             true => Ok(StatusCode::ACCEPTED),
             false => Err(Status::not_found("there is no such call").into()),
@@ -193,7 +192,7 @@ async fn change(
         keys,
         by,
     };
-    calls::change(context, request).await?;
+    calls::gate::change(login, request).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -204,13 +203,13 @@ struct Validity {
 }
 
 async fn credentials(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Json<pb::IssueCredentialsReply>, Fault> {
     let Validity { seconds } = read(&body)?;
     let request = pb::IssueCredentialsRequest { name, seconds };
-    Ok(Json(users::issue_credentials(context, request).await?))
+    Ok(Json(users::gate::issue_credentials(login, request).await?))
 }
 
 #[derive(Default, Deserialize)]
@@ -221,12 +220,12 @@ struct Messages {
 }
 
 async fn waiting(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path(aor): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, Fault> {
     let Messages { new, old } = read(&body)?;
-    registrations::set_waiting(context, pb::SetWaitingRequest { aor, new, old }).await?;
+    registrations::gate::set_waiting(login, pb::SetWaitingRequest { aor, new, old }).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -238,10 +237,10 @@ struct QueueQuery {
 }
 
 async fn list_queues(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Query(QueueQuery { name, limit }): Query<QueueQuery>,
 ) -> Result<Json<pb::ListQueuesReply>, Fault> {
-    Ok(Json(queues::list(context, pb::ListQueuesRequest { name, limit }).await?))
+    Ok(Json(queues::gate::list(login, pb::ListQueuesRequest { name, limit }).await?))
 }
 
 #[derive(Default, Deserialize)]
@@ -252,12 +251,12 @@ struct AgentSwitches {
 }
 
 async fn set_agent(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Json<pb::AgentInfo>, Fault> {
     let AgentSwitches { logged_in, paused } = read(&body)?;
-    Ok(Json(queues::set_agent(context, pb::SetAgentRequest { name, logged_in, paused }).await?))
+    Ok(Json(queues::gate::set_agent(login, pb::SetAgentRequest { name, logged_in, paused }).await?))
 }
 
 #[derive(Deserialize)]
@@ -271,7 +270,7 @@ struct EventQuery {
 
 /// The events of the node. A client that reconnects names the last one in `Last-Event-ID`.
 async fn events(
-    State(context): State<Arc<Context>>,
+    Extension(login): Extension<Login>,
     Query(wanted): Query<EventQuery>,
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Fault> {
@@ -283,7 +282,7 @@ async fn events(
         after: last.map_or(wanted.after, str::to_owned),
         calls: true,
     };
-    let events = events::watch(context, request).await?;
+    let events = events::watch_as(login, request).await?;
     let events = events.filter_map(|event| {
         let event = event.ok()?;
         let data = serde_json::to_string(&event).ok()?;

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::fault::Fault;
-use super::scope::{BodyLimit, Scope};
+use super::scope::{BodyLimit, Holder, Scope};
 use crate::access;
 
 /// Bounds the memory of large bodies.
@@ -33,7 +33,7 @@ impl Subject {
 }
 
 /// Audits a request without the right token. Its body is not read.
-pub(super) fn refused(context: &Context, request: &Request, held: Option<Scope>, reason: &str) {
+pub(super) fn refused(context: &Context, request: &Request, held: Option<&Holder>, reason: &str) {
     if !request.method().is_safe() {
         context.audit.write(&change(request, held), &ChangeOutcome::Refused(reason.to_owned()));
     }
@@ -43,11 +43,12 @@ pub(super) fn refused(context: &Context, request: &Request, held: Option<Scope>,
 /// an extension.
 pub(super) async fn audited(
     context: Arc<Context>,
-    scope: Scope,
+    holder: Holder,
     request: Request,
     next: Next,
 ) -> Response {
     let path = request.uri().path();
+    let scope = Scope::of_path(path);
     let is_export = path.starts_with("/v1/export/")
         || (scope == Scope::Configuration && path != "/v1/config/versions");
     if request.method().is_safe() && !is_export {
@@ -55,8 +56,8 @@ pub(super) async fn audited(
     }
     // The task goes on if the client disconnects, so that the change gets its entry.
     let task = tokio::spawn(async move {
-        let mut change = change(&request, Some(scope));
-        let answered = audit::on_behalf_of(&change.actor, answer(scope, request, next)).await;
+        let mut change = change(&request, Some(&holder));
+        let answered = audit::on_behalf_of(&change.actor, answer(&holder, request, next)).await;
         let mut response = answered.unwrap_or_else(IntoResponse::into_response);
         if let Some(Subject(subject)) = response.extensions_mut().remove() {
             change.subject = subject;
@@ -72,8 +73,9 @@ pub(super) async fn audited(
     task.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 
-async fn answer(scope: Scope, request: Request, next: Next) -> Result<Response, Fault> {
-    let limit = BodyLimit::of(request.method(), request.uri().path());
+async fn answer(holder: &Holder, request: Request, next: Next) -> Result<Response, Fault> {
+    let scope = Scope::of_path(request.uri().path());
+    let limit = BodyLimit::of(holder, request.method(), request.uri().path());
     let turn = (limit == BodyLimit::BULK).then(|| BULK_REQUESTS.try_acquire()).transpose();
     let _turn = turn.map_err(|_| {
         Fault::new(StatusCode::TOO_MANY_REQUESTS, "other large requests are under way")
@@ -94,10 +96,10 @@ async fn answer(scope: Scope, request: Request, next: Next) -> Result<Response, 
     Ok(response)
 }
 
-fn change(request: &Request, held: Option<Scope>) -> Change {
+fn change(request: &Request, held: Option<&Holder>) -> Change {
     let remote = request.extensions().get::<ConnectInfo<SocketAddr>>();
     let source = remote.map(|remote| remote.0.ip().to_canonical().to_string()).unwrap_or_default();
-    let account = held.map(|scope| scope.account().to_owned());
+    let account = held.map(Holder::account);
     Change {
         actor: Actor { via: Via::Http, account, source },
         action: format!("{} {}", request.method(), request.uri().path()),

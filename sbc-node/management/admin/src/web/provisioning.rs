@@ -1,8 +1,6 @@
 //! The requests of portals: trunks, groups, numbers and blocked callers.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
@@ -10,7 +8,6 @@ use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
-use sbc_runtime::Context;
 use sbc_store::journal::Origin;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -20,16 +17,15 @@ use super::conditions::{ChangeQuery, Conditions, etag, switch};
 use super::fault::{Fault, malformed, read, read_bulk, read_object};
 use crate::provisioning as service;
 use crate::provisioning::ProvisionError;
+use crate::tenant::Login;
 
 const PAGE_ROWS: u32 = 1_000;
 pub(super) const PAGE_ROWS_MAX: u32 = 10_000;
 
-type Node = State<Arc<Context>>;
-type Methods = MethodRouter<Arc<Context>>;
-
-pub(super) fn routes() -> Router<Arc<Context>> {
+pub(super) fn routes() -> Router {
     use Provisionable::{BlockedCaller, Group, Number, Trunk};
-    let of = |kind: Provisionable, route: Methods| -> Methods { route.layer(Extension(kind)) };
+    let of =
+        |kind: Provisionable, route: MethodRouter| -> MethodRouter { route.layer(Extension(kind)) };
     Router::new()
         .route("/v1/trunks", of(Trunk, get(entries)))
         .route("/v1/trunks/{name}", of(Trunk, get(entry).put(change).delete(change)))
@@ -47,31 +43,31 @@ pub(super) fn routes() -> Router<Arc<Context>> {
 
 /// The version, and the objects of all trunks or groups, or of the one with this name.
 async fn objects(
-    context: Arc<Context>,
+    login: Login,
     kind: Provisionable,
     name: String,
 ) -> Result<(u64, Vec<Value>), Fault> {
     let request = pb::ListProvisionedRequest { kind: kind.into(), name };
-    let reply = service::list_provisioned(context, request).await?;
+    let reply = service::gate::list_provisioned(login, request).await?;
     let objects = reply.entries.iter().filter_map(|entry| serde_json::from_str(&entry.json).ok());
     Ok((reply.version, objects.collect()))
 }
 
 async fn entries(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Extension(kind): Extension<Provisionable>,
 ) -> Result<impl IntoResponse, Fault> {
-    let (version, objects) = objects(context, kind, String::new()).await?;
+    let (version, objects) = objects(login, kind, String::new()).await?;
     let plural = format!("{}s", kind.as_str());
     Ok((etag(version), Json(json!({ "version": version, plural: objects }))))
 }
 
 async fn entry(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Extension(kind): Extension<Provisionable>,
     Path(name): Path<String>,
 ) -> Result<impl IntoResponse, Fault> {
-    let (version, mut objects) = objects(context, kind, name).await?;
+    let (version, mut objects) = objects(login, kind, name).await?;
     Ok((etag(version), Json(objects.pop())))
 }
 
@@ -100,31 +96,37 @@ impl TryFrom<Page> for pb::ListRowsRequest {
     }
 }
 
-async fn numbers(State(context): Node, Query(page): Query<Page>) -> Result<Json<Value>, Fault> {
-    let reply = service::list_numbers(context, page.try_into()?).await?;
+async fn numbers(
+    Extension(login): Extension<Login>,
+    Query(page): Query<Page>,
+) -> Result<Json<Value>, Fault> {
+    let reply = service::gate::list_numbers(login, page.try_into()?).await?;
     Ok(Json(json!({ "total": reply.total, "numbers": reply.numbers, "next": reply.next })))
 }
 
-async fn callers(State(context): Node, Query(page): Query<Page>) -> Result<Json<Value>, Fault> {
-    let reply = service::list_blocked_callers(context, page.try_into()?).await?;
+async fn callers(
+    Extension(login): Extension<Login>,
+    Query(page): Query<Page>,
+) -> Result<Json<Value>, Fault> {
+    let reply = service::gate::list_blocked_callers(login, page.try_into()?).await?;
     Ok(Json(json!({ "total": reply.total, "callers": reply.callers, "next": reply.next })))
 }
 
 async fn number(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Path(number): Path<String>,
 ) -> Result<impl IntoResponse, Fault> {
     let request = pb::ListRowsRequest { number, ..Default::default() };
-    let mut reply = service::list_numbers(context, request).await?;
+    let mut reply = service::gate::list_numbers(login, request).await?;
     Ok((etag(reply.tag), Json(reply.numbers.pop())))
 }
 
 async fn caller(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Path(number): Path<String>,
 ) -> Result<impl IntoResponse, Fault> {
     let request = pb::ListRowsRequest { number, ..Default::default() };
-    let mut reply = service::list_blocked_callers(context, request).await?;
+    let mut reply = service::gate::list_blocked_callers(login, request).await?;
     Ok((etag(reply.tag), Json(reply.callers.pop())))
 }
 
@@ -181,7 +183,7 @@ fn edit(
 
 /// PUT or DELETE.
 async fn change(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Extension(kind): Extension<Provisionable>,
     Path(name): Path<String>,
     Query(ChangeQuery { dry_run, accept_losses, message }): Query<ChangeQuery>,
@@ -198,7 +200,7 @@ async fn change(
     let edits = vec![pb::ProvisionEdit { only_if, only_new, ..edit(kind, name, value)? }];
     let request = pb::ProvisionRequest { edits, dry_run, parent, message, accept_losses };
     let subject = Subject::of(&request);
-    let result = service::change(context, request, Origin::Portal).await;
+    let result = service::change_by_token(login, request).await;
     let is_created = !dry_run && result.as_ref().is_ok_and(|reply| reply.added > 0);
     let has_version = matches!(kind, Provisionable::Trunk | Provisionable::Group);
     let mut response = respond(subject, result, has_version);
@@ -225,7 +227,7 @@ struct OneChange {
 }
 
 async fn changes(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(ChangeQuery { dry_run, accept_losses, message }): Query<ChangeQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -243,11 +245,7 @@ async fn changes(
     let edits = edits.collect::<Result<_, _>>()?;
     let parent = Conditions::parent_of(&headers)?;
     let request = pb::ProvisionRequest { edits, dry_run, parent, message, accept_losses };
-    Ok(respond(
-        Subject::of(&request),
-        service::change(context, request, Origin::Portal).await,
-        true,
-    ))
+    Ok(respond(Subject::of(&request), service::change_by_token(login, request).await, true))
 }
 
 #[derive(Default, Deserialize)]
@@ -260,7 +258,7 @@ struct ImportQuery {
 }
 
 async fn import_numbers(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(ImportQuery { dry_run, replace }): Query<ImportQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -270,6 +268,7 @@ async fn import_numbers(
     struct Body {
         numbers: Vec<NumberBody>,
     }
+    let context = login.operator()?;
     Conditions::refuse(&headers)?;
     let rows = read_bulk::<Body>(body).await?.numbers.into_iter();
     let rows = rows.map(|NumberBody { number, to, fallback }| pb::ProvisionedNumber {
@@ -285,7 +284,7 @@ async fn import_numbers(
 }
 
 async fn import_callers(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(ImportQuery { dry_run, replace }): Query<ImportQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -295,6 +294,7 @@ async fn import_callers(
     struct Body {
         callers: Vec<CallerBody>,
     }
+    let context = login.operator()?;
     Conditions::refuse(&headers)?;
     let rows = read_bulk::<Body>(body).await?.callers.into_iter();
     let rows = rows.map(|CallerBody { number, note }| pb::BlockedCaller { number, note });

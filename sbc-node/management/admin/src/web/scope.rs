@@ -1,9 +1,11 @@
-//! The three parts of the HTTP API. Each has a token that opens no other part.
+//! The three parts of the HTTP API. Each has a token that opens no other part. The token of a tenant
+//! opens its share of the first two.
 
 use std::time::Duration;
 
 use axum::http::{HeaderMap, Method, header};
-use sbc_config::ControlConfig;
+use sbc_base::secret::Secret;
+use sbc_runtime::Context;
 use sha2::{Digest as _, Sha256};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,20 +31,6 @@ impl Scope {
         }
     }
 
-    /// The part whose token a request has. It compares digests, so that the time reveals nothing
-    /// about a token.
-    pub(super) fn of_token(control: &ControlConfig, headers: &HeaderMap) -> Option<Scope> {
-        let given = Sha256::digest(bearer_token(headers.get(header::AUTHORIZATION)?.as_bytes())?);
-        Scope::ALL.into_iter().find(|scope| {
-            let token = match scope {
-                Scope::Applications => &control.token,
-                Scope::Provisioning => &control.provision_token,
-                Scope::Configuration => &control.config_token,
-            };
-            token.as_ref().is_some_and(|token| Sha256::digest(token.expose()) == given)
-        })
-    }
-
     /// The key of its token in `[control]`.
     pub(super) fn key(self) -> &'static str {
         match self {
@@ -51,12 +39,43 @@ impl Scope {
             Scope::Configuration => "config-token",
         }
     }
+}
 
-    /// The name of the token's holder in the audit log and in the list of versions.
-    pub(super) fn account(self) -> &'static str {
+/// The holder of a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Holder {
+    Operator(Scope),
+    Tenant(String),
+}
+
+impl Holder {
+    /// The holder of a request's token. It compares digests, so that the time reveals nothing about a
+    /// token.
+    pub(super) fn of(context: &Context, headers: &HeaderMap) -> Option<Holder> {
+        let running = context.running.load();
+        let control = running.config.control.as_ref()?;
+        let given = Sha256::digest(bearer_token(headers.get(header::AUTHORIZATION)?.as_bytes())?);
+        let fits = |token: &Secret| Sha256::digest(token.expose()) == given;
+        let scope = Scope::ALL.into_iter().find(|scope| {
+            let token = match scope {
+                Scope::Applications => &control.token,
+                Scope::Provisioning => &control.provision_token,
+                Scope::Configuration => &control.config_token,
+            };
+            token.as_ref().is_some_and(fits)
+        });
+        scope.map(Holder::Operator).or_else(|| {
+            let (domain, _) = control.tenant_tokens.iter().find(|(_, token)| fits(token))?;
+            Some(Holder::Tenant(domain.clone()))
+        })
+    }
+
+    /// Its name in the audit log and in the list of versions.
+    pub(super) fn account(&self) -> String {
         match self {
-            Scope::Applications => "application",
-            Scope::Provisioning | Scope::Configuration => self.key(),
+            Holder::Operator(Scope::Applications) => "application".to_owned(),
+            Holder::Operator(scope) => scope.key().to_owned(),
+            Holder::Tenant(domain) => format!("token of {domain}"),
         }
     }
 }
@@ -70,14 +89,17 @@ pub(super) struct BodyLimit {
 
 impl BodyLimit {
     const COMMAND: BodyLimit = BodyLimit { bytes_max: 16 << 10, within: Duration::from_secs(15) };
-    const EDITS: BodyLimit = BodyLimit { bytes_max: 1 << 20, within: Duration::from_secs(15) };
+    pub(super) const EDITS: BodyLimit =
+        BodyLimit { bytes_max: 1 << 20, within: Duration::from_secs(15) };
     /// An import, or a configuration with its files.
     pub(super) const BULK: BodyLimit =
         BodyLimit { bytes_max: 64 << 20, within: Duration::from_secs(120) };
 
-    pub(super) fn of(method: &Method, path: &str) -> BodyLimit {
+    pub(super) fn of(holder: &Holder, method: &Method, path: &str) -> BodyLimit {
         match (method.as_str(), path) {
-            ("POST", "/v1/numbers" | "/v1/blocked-callers") | ("PUT", "/v1/config") => {
+            ("POST", "/v1/numbers" | "/v1/blocked-callers") | ("PUT", "/v1/config")
+                if matches!(holder, Holder::Operator(_)) =>
+            {
                 BodyLimit::BULK
             }
             _ if Scope::of_path(path) == Scope::Provisioning => BodyLimit::EDITS,

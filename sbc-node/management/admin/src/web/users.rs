@@ -1,8 +1,6 @@
 //! The requests of portals for the users who register.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -11,7 +9,6 @@ use bytes::Bytes;
 use sbc_base::secret::Secret;
 use sbc_lists::users::Row;
 use sbc_proto::admin::v1 as pb;
-use sbc_runtime::Context;
 use sbc_store::rows::plan::Counts;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -23,10 +20,9 @@ use super::fault::{Fault, read_object};
 use super::provisioning::Page;
 use crate::provisioning::precondition;
 use crate::provisioning::users::{PortalUsers, WantedUser};
+use crate::tenant::Login;
 
-type Node = State<Arc<Context>>;
-
-pub(super) fn routes() -> Router<Arc<Context>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/v1/provisioned-users", get(list))
         .route("/v1/provisioned-users/{name}", get(user).put(change).delete(change))
@@ -41,9 +37,12 @@ fn shown(users: &PortalUsers, row: &Row) -> Value {
     })
 }
 
-async fn list(State(context): Node, Query(page): Query<Page>) -> Result<Json<Value>, Fault> {
+async fn list(
+    Extension(login): Extension<Login>,
+    Query(page): Query<Page>,
+) -> Result<Json<Value>, Fault> {
     let pb::ListRowsRequest { filter, after, limit, .. } = page.try_into()?;
-    let users = PortalUsers::of(context)?;
+    let users = PortalUsers::of(login)?;
     let all = users.list(&filter).await?;
     let rest = &all[all.partition_point(|row| users.name_of(row) <= after)..];
     let (page, later) = rest.split_at(rest.len().min(limit as usize));
@@ -52,8 +51,11 @@ async fn list(State(context): Node, Query(page): Query<Page>) -> Result<Json<Val
     Ok(Json(json!({ "total": all.len(), "users": page, "next": next.unwrap_or_default() })))
 }
 
-async fn user(State(context): Node, Path(name): Path<String>) -> Result<impl IntoResponse, Fault> {
-    let users = PortalUsers::of(context)?;
+async fn user(
+    Extension(login): Extension<Login>,
+    Path(name): Path<String>,
+) -> Result<impl IntoResponse, Fault> {
+    let users = PortalUsers::of(login)?;
     let row = users.get(&name).await?;
     let row = row.ok_or_else(|| Status::not_found(format!("no user {name:?}")))?;
     Ok((etag(users.tag(&row)), Json(shown(&users, &row))))
@@ -103,14 +105,14 @@ struct ChangeQuery {
 
 /// PUT or DELETE.
 async fn change(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Path(name): Path<String>,
     Query(ChangeQuery { dry_run }): Query<ChangeQuery>,
     method: Method,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Fault> {
-    let users = PortalUsers::of(context)?;
+    let users = PortalUsers::of(login)?;
     let wanted = (method == Method::PUT).then(|| wanted(&name, &body)).transpose()?;
     let Conditions { parent, mut only_if, only_new } = Conditions::of(&headers)?;
     // The number of a version is the tag of no user.

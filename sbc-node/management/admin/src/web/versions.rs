@@ -1,9 +1,8 @@
 //! The requests of pipelines: the operator's document and its versions.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -12,7 +11,6 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use sbc_files::tables::Text;
 use sbc_proto::admin::v1 as pb;
-use sbc_runtime::Context;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tonic::Status;
@@ -20,11 +18,10 @@ use tonic::Status;
 use super::audit::Subject;
 use super::conditions::{ChangeQuery, Conditions, etag, switch};
 use super::fault::{Fault, read, read_bulk, read_object};
+use crate::tenant::Login;
 use crate::versions as service;
 
-type Node = State<Arc<Context>>;
-
-pub(super) fn routes() -> Router<Arc<Context>> {
+pub(super) fn routes() -> Router {
     Router::new()
         .route("/v1/config", get(in_force).put(apply))
         .route("/v1/config/versions", get(list))
@@ -46,12 +43,15 @@ struct Documents {
     binary_files: BTreeMap<String, String>,
 }
 
-async fn in_force(context: Node) -> Result<Response, Fault> {
-    version(context, Path(0)).await
+async fn in_force(login: Extension<Login>) -> Result<Response, Fault> {
+    version(login, Path(0)).await
 }
 
-async fn version(State(context): Node, Path(version): Path<u64>) -> Result<Response, Fault> {
-    let reply = service::export(context, pb::ExportVersionRequest { version }).await?;
+async fn version(
+    Extension(login): Extension<Login>,
+    Path(version): Path<u64>,
+) -> Result<Response, Fault> {
+    let reply = service::gate::export(login, pb::ExportVersionRequest { version }).await?;
     let (mut texts, mut others) = (Map::new(), Map::new());
     for pb::VersionFile { path, data } in reply.files {
         match str::from_utf8(&data) {
@@ -76,7 +76,7 @@ struct ApplyQuery {
 }
 
 async fn apply(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(query): Query<ApplyQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -102,8 +102,8 @@ async fn apply(
         accept_losses: query.accept_losses,
     };
     let result = match query.dry_run {
-        true => service::plan(context, request).await,
-        false => service::apply(context, request).await,
+        true => service::gate::plan(login, request).await,
+        false => service::gate::apply(login, request).await,
     };
     Ok(respond(Subject::of(&json!({ "dry_run": query.dry_run })), result))
 }
@@ -133,7 +133,7 @@ struct Choice {
 }
 
 async fn rollback(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(ChangeQuery { dry_run, accept_losses, message }): Query<ChangeQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -141,7 +141,7 @@ async fn rollback(
     let Choice { version } = read_object(&body)?;
     let parent = Conditions::parent_of(&headers)?;
     let request = pb::RollbackRequest { version, message, parent, dry_run, accept_losses };
-    Ok(respond(Subject::of(&request), service::rollback(context, request).await))
+    Ok(respond(Subject::of(&request), service::gate::rollback(login, request).await))
 }
 
 fn respond(subject: Subject, result: Result<pb::ConfigChange, Status>) -> Response {
@@ -162,7 +162,7 @@ fn respond(subject: Subject, result: Result<pb::ConfigChange, Status>) -> Respon
 struct NoQuery {}
 
 async fn confirm(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(NoQuery {}): Query<NoQuery>,
     headers: HeaderMap,
     body: Bytes,
@@ -171,11 +171,11 @@ async fn confirm(
     let Choice { version } = read(&body)?;
     let request = pb::ConfirmVersionRequest { version };
     let subject = Extension(Subject::of(&request));
-    Ok((subject, service::confirm(context, request).await.map(Json).map_err(Fault::from)))
+    Ok((subject, service::gate::confirm(login, request).await.map(Json).map_err(Fault::from)))
 }
 
-async fn list(State(context): Node) -> Result<impl IntoResponse, Fault> {
-    let reply = service::list(context, pb::ListVersionsRequest {}).await?;
+async fn list(Extension(login): Extension<Login>) -> Result<impl IntoResponse, Fault> {
+    let reply = service::gate::list(login, pb::ListVersionsRequest {}).await?;
     Ok((etag(reply.versions.first().map_or(0, |first| first.version)), Json(reply)))
 }
 
@@ -187,8 +187,8 @@ struct Range {
 }
 
 async fn diff(
-    State(context): Node,
+    Extension(login): Extension<Login>,
     Query(Range { from, to }): Query<Range>,
 ) -> Result<Json<Value>, Fault> {
-    Ok(Json(json!(service::diff(context, pb::DiffVersionsRequest { from, to }).await?)))
+    Ok(Json(json!(service::gate::diff(login, pb::DiffVersionsRequest { from, to }).await?)))
 }

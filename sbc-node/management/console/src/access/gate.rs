@@ -93,17 +93,26 @@ impl Gate {
         read.await.ok()?
     }
 
-    /// The current rights of a session; `None` if its account is gone or has a new password.
+    /// The current rights of a session; `None` if its account or its tenant is gone, or if the account
+    /// has a new password.
     pub(super) async fn rights_of(&self, session: &Session) -> Option<Rights> {
+        self.rights_of_account(session).await.filter(|rights| !self.has_lost_tenant(rights))
+    }
+
+    pub(super) fn has_lost_tenant(&self, rights: &Rights) -> bool {
+        rights.tenant.as_ref().is_some_and(|tenant| !self.cluster.has_tenant(tenant))
+    }
+
+    async fn rights_of_account(&self, session: &Session) -> Option<Rights> {
         let Some(password) = &session.password else {
-            return self.sign_on.as_ref().map(|_| session.rights);
+            return self.sign_on.as_ref().map(|_| session.rights.clone());
         };
         if password.is_shared {
             return self.shared_account(&session.account, &password.mark).map(|it| it.rights);
         }
         match self.passwords().await?.validity(session, password, &self.node_name()) {
             // An account of this name may have more rights here than where its password was checked.
-            Validity::Valid(rights) => Some(rights.common(session.rights)),
+            Validity::Valid(rights) => rights.common(&session.rights),
             Validity::Unknown | Validity::Revoked => None,
         }
     }

@@ -20,13 +20,13 @@ use super::cookie::Cookie;
 use super::entrance::Entrance;
 use super::gate::{Gate, PAGES_MAX};
 use crate::ask::{Ask, Person};
-use crate::role::{Rights, Role};
+use crate::role::Role;
 use crate::secret;
 use crate::show::address;
 use crate::show::inline::prose;
 use crate::show::table::Note;
 use crate::show::tone::Tone;
-use crate::visit::{ChangeNotice, Visit};
+use crate::visit::{Audience, ChangeNotice, Visit};
 
 /// Enough for a configuration that is pasted to be checked.
 const FORM_BYTES_MAX: usize = 1 << 20;
@@ -58,16 +58,16 @@ pub(crate) async fn harden(mut response: Response) -> Response {
     response
 }
 
-/// Passes on the requests of people with the role `needed`, with a [`Visit`] as an extension.
+/// Passes on the requests of the people in the audience, with a [`Visit`] as an extension.
 pub(crate) async fn guard(
-    State((gate, needed)): State<(Arc<Gate>, Role)>,
+    State((gate, audience)): State<(Arc<Gate>, Audience)>,
     Extension(remote): Extension<SocketAddr>,
     request: Request,
     next: Next,
 ) -> Response {
     let (mut parts, mut body) = request.into_parts();
     let entrance = gate.entrances.of(&parts.headers);
-    let is_change = needed > Role::View && !is_reading(&parts);
+    let is_change = audience.role() > Role::View && !is_reading(&parts);
     let log = is_change.then_some(&*gate.cluster);
     let mut attempt = Attempt::new(log, &parts, remote.ip().to_canonical());
     let Some(visit) = identify(&gate, &entrance, &parts, remote).await else {
@@ -81,7 +81,7 @@ pub(crate) async fn guard(
         let note = Note::new(Tone::Warn, what).advice("Try again, or use another node.");
         return visit.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
     };
-    let mut checked = check_role(&visit, needed);
+    let mut checked = check_audience(&visit, audience);
     if !is_reading(&parts) {
         let form = read_form(&parts.headers, body).await;
         checked = checked.and(check_form(&entrance, &visit, &parts.headers, form.as_ref()));
@@ -118,14 +118,13 @@ async fn identify(
     let now_ms = unix_ms();
     let cookie = entrance.cookies.read(&parts.headers, Cookie::Session)?;
     let session = gate.sessions.find(now_ms, cookie)?;
-    let Rights { role, recordings } = gate.rights_of(&session).await?;
+    let rights = gate.rights_of(&session).await?;
     let mut outcome = None;
     if !parts.headers.contains_key(REFRESH) {
         gate.sessions.note_use(now_ms, cookie, &session);
         outcome = entrance.cookies.read(&parts.headers, Cookie::Outcome).and_then(decode);
     }
-    let person =
-        Person { account: session.account, role, recordings, source: remote.ip().to_canonical() };
+    let person = Person { account: session.account, rights, source: remote.ip().to_canonical() };
     Some(Visit {
         ask: Ask::new(gate.cluster.nodes(), person),
         token: secret::hash("form", cookie),
@@ -162,13 +161,15 @@ fn refuse(visit: &Visit, why: &str) -> Response {
     visit.problem(StatusCode::FORBIDDEN, "Not allowed", note)
 }
 
-fn check_role(visit: &Visit, needed: Role) -> Result<(), String> {
-    match visit.may(needed) {
-        true => Ok(()),
-        false => {
-            Err(format!("This needs the role {needed}, and yours is {}.", visit.ask.person.role))
-        }
+fn check_audience(visit: &Visit, audience: Audience) -> Result<(), String> {
+    let (needed, role) = (audience.role(), visit.ask.person.rights.role);
+    if visit.is_in(audience) {
+        return Ok(());
     }
+    if role >= needed {
+        return Err("This is for the operator, and not for a tenant's login.".to_owned());
+    }
+    Err(format!("This needs the role {needed}, and yours is {role}."))
 }
 
 /// A form as it has arrived, and its fields.

@@ -34,6 +34,7 @@ const WRONG: &str = "The name or the password is wrong.";
 const UNREADABLE: &str = "The file of accounts cannot be read. The log of this node says why.";
 const NO_ACCOUNTS: &str = "This node has no accounts yet. Make one with `sbcctl accounts add`, or \
                            set `accounts` in `[console]` and use `sbc-node account add`.";
+const NO_TENANT: &str = "The tenant of this account is not served here.";
 const NO_SIGN_ON: &str = "Single sign-on is not configured on this node.";
 
 #[derive(Template)]
@@ -121,6 +122,9 @@ pub(crate) async fn with_password(
         return refusal.page(&gate, "", "").await;
     };
     match check_password(&gate, name.trim(), password, remote.ip()).await {
+        Ok(account) if gate.has_lost_tenant(&account.rights) => {
+            Refusal::forbidden(NO_TENANT).page(&gate, &next, &name).await
+        }
         Ok(account) => {
             let mark = account.password_mark();
             let is_shared = gate.shared_account(&account.name, &mark).is_some();

@@ -18,7 +18,7 @@ use crate::role::Rights;
 const FILE_CLOCK_LAG_MS: u64 = 10;
 
 /// The validity of a session by this node's file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Validity {
     Valid(Rights),
     /// This node does not have the account. Other nodes may.
@@ -60,7 +60,7 @@ impl Passwords {
                 Some(_) | None => changed_ms,
             };
             // Of two lines with one name, the first one counts, as at the login.
-            let entry = Entry { account: Some((mark, account.rights)), since_ms };
+            let entry = Entry { account: Some((mark, account.rights.clone())), since_ms };
             self.0.entry(account.name.clone()).or_insert(entry);
         }
         for (name, entry) in before {
@@ -79,9 +79,9 @@ impl Passwords {
         let entry = self.0.get(&session.account);
         let has_changed = entry.is_some_and(|entry| entry.since_ms >= session.began_ms);
         match entry.and_then(|entry| entry.account.as_ref()) {
-            Some((mark, rights)) if *mark == password.mark => Validity::Valid(*rights),
+            Some((mark, rights)) if *mark == password.mark => Validity::Valid(rights.clone()),
             _ if password.node == here || has_changed => Validity::Revoked,
-            Some((_, rights)) => Validity::Valid(*rights),
+            Some((_, rights)) => Validity::Valid(rights.clone()),
             None => Validity::Unknown,
         }
     }

@@ -34,6 +34,11 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
     let mut past = past.unwrap_or_default();
     if past.record.is_empty() {
         if let Some((node, call)) = live.first() {
+            // Only the node that has a call knows which of its messages a tenant may see.
+            if ask.tenant().is_some() && *node != ask.here() {
+                let request = pb::PastCallRequest { id: id.clone(), ..Default::default() };
+                past = ask.one(node, rpc!(HistoryClient.call(request))).await.unwrap_or_default();
+            }
             return respond(StatusCode::OK, &live_page(&visit, node, call, &past.ladder));
         }
         // The CDR files may reach further back than the history, and get a call slightly earlier.
@@ -82,22 +87,29 @@ fn past_page(visit: &Visit, record: &CallRecord, past: &pb::PastCallReply) -> Pa
     let files = (1..).zip(&record.recordings).filter(|(_, part)| part.file.is_some());
     PastPage {
         outcome: state(record.disposition().as_str()),
-        finding: finding(record, past.summary.as_ref()),
+        finding: finding(visit, record, past.summary.as_ref()),
         story: story::steps(record).into_iter().map(|step| (time(step.at), step.text)).collect(),
-        facts: record::facts(record),
+        facts: record::facts(visit, record),
         ladder: record::ladder(record, &past.ladder),
         media: record::media(record),
         export: address::call_export(&record.call),
         recordings: record::recordings(record),
         files: files.map(|(part, _)| address::recording(&record.call, part)).collect(),
-        may_listen: visit.ask.person.recordings,
+        may_listen: visit.ask.person.rights.recordings,
         linked: calls::past_table(&past.linked, ""),
         fields: record::fields(&past.record),
         frame: visit.frame("/search", title).still(),
     }
 }
 
-fn finding(record: &CallRecord, summary: Option<&pb::PastCall>) -> Note {
+fn finding(visit: &Visit, record: &CallRecord, summary: Option<&pb::PastCall>) -> Note {
+    // A finding advises the operator, and needs the whole CDR.
+    if visit.ask.tenant().is_some() {
+        return Note::new(
+            Tone::Plain,
+            words::sentence(record.hangup.as_deref().unwrap_or_default()),
+        );
+    }
     // The history may know more than the record, such as why a registration ended.
     let stored = summary.filter(|call| !call.finding.is_empty());
     let found = stored.map(|call| (call.finding.clone(), call.advice.clone()));
@@ -170,7 +182,7 @@ fn live_page<'a>(
     for leg in &reply.legs {
         legs.row([
             text(Side::from_letter(&leg.side).map_or("", record::side_title)),
-            trunk_link(&leg.trunk),
+            trunk_link(visit, &leg.trunk),
             code(&leg.peer),
             text(leg.codecs.join(", ")),
             code(&leg.call_id),

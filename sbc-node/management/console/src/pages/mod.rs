@@ -3,6 +3,7 @@
 //! `calls`, `listing`, `marks`, `period` and `totals` hold the parts that several views share. `edit` has
 //! the forms.
 
+pub(crate) mod accounts;
 pub(crate) mod alarms;
 pub(crate) mod bans;
 pub(crate) mod call;

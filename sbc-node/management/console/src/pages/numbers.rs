@@ -64,8 +64,12 @@ struct RowsPage {
 
 pub(crate) async fn numbers(visit: Visitor, Query(part): Query<Part>) -> Response {
     let reply = visit.ask.read(rpc!(ProvisioningClient.list_numbers(part.request()))).await;
+    let (target, label) = match visit.ask.tenant() {
+        Some(_) => ("User, group or queue", "Number or user"),
+        None => ("Trunk or group", "Number, trunk or group"),
+    };
     let listed = reply.map(|reply| {
-        let titles = ["Number", "Trunk or group", "Fallback"];
+        let titles = ["Number", target, "Fallback"];
         let mut rows = Table::new(&titles, "There is no such number.").wide(2);
         for row in &reply.numbers {
             let others = link(address::with_query(Number::LIST, &[("to", &row.to)]), &row.to);
@@ -74,7 +78,7 @@ pub(crate) async fn numbers(visit: Visitor, Query(part): Query<Part>) -> Respons
         }
         RowsPage { total: reply.total, next: reply.next, rows }
     });
-    page::<Number>(&visit, "Numbers", "Number, trunk or group", &part, listed)
+    page::<Number>(&visit, "Numbers", label, &part, listed)
 }
 
 pub(crate) async fn blocked_callers(visit: Visitor, Query(part): Query<Part>) -> Response {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Redirect, Response};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::words::MemberState;
@@ -47,6 +47,10 @@ struct Page {
 
 pub(crate) async fn show(visit: Visitor) -> Response {
     let ask = &visit.ask;
+    // The overview is about nodes and trunks.
+    if ask.tenant().is_some() {
+        return Redirect::to("/calls").into_response();
+    }
     let period = Period::new("1h");
     let failed = pb::SearchCallsRequest {
         from_ms: period.from_ms,

@@ -16,6 +16,7 @@ use crate::show::table::{Facts, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
+use crate::visit::Visit;
 
 /// A note without a side that is this close to a takeover is taken as the new node's note of that
 /// takeover.
@@ -37,8 +38,8 @@ fn time(at: Option<Utc>) -> Inline {
     at.map(|at| Time::short(at.0).into()).unwrap_or_default()
 }
 
-pub(super) fn trunk_link(name: &str) -> Inline {
-    link(address::trunk(name), name)
+pub(super) fn trunk_link(visit: &Visit, name: &str) -> Inline {
+    if visit.ask.tenant().is_some() { text(name) } else { link(address::trunk(name), name) }
 }
 
 /// Leads to all calls of this party.
@@ -54,8 +55,8 @@ pub(super) fn caller(from: &str, name: &str) -> Inline {
     join([party_link(from), text(printable::line(name))], " ")
 }
 
-pub(super) fn facts(record: &CallRecord) -> Facts {
-    let place = |leg: &Leg| join([trunk_link(&leg.trunk), code(shown(leg.peer))], " at ");
+pub(super) fn facts(visit: &Visit, record: &CallRecord) -> Facts {
+    let place = |leg: &Leg| join([trunk_link(visit, &leg.trunk), code(shown(leg.peer))], " at ");
     let mut facts = Facts::default();
     if let Some(Utc(ms)) = record.started {
         let utc = Time::minute(ms).text();

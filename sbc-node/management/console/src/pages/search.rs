@@ -25,7 +25,7 @@ use crate::show::table::{Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor};
+use crate::visit::{Audience, Frame, Visit, Visitor};
 
 const PAGE_CALLS: u32 = 50;
 const LIVE_SHOWN: usize = 5;
@@ -232,7 +232,7 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
         older,
         refusals,
         sheet: filters.address("/export/search", ""),
-        may_erase: visit.may(Role::Administer),
+        may_erase: visit.is_in(Audience::Operators(Role::Administer)),
     };
     respond(status, &page)
 }
@@ -273,7 +273,9 @@ async fn live(
 /// A banned source leaves no calls, so the ban is the answer to the search. Some bans are known to one
 /// node only.
 async fn bans(visit: &Visit, subject: &Subject<'_>) -> Vec<Note> {
-    let Subject::Address(address) = subject else { return Vec::new() };
+    let (Subject::Address(address), None) = (subject, visit.ask.tenant()) else {
+        return Vec::new();
+    };
     let request =
         pb::ListBansRequest { address: address.to_string(), limit: 1, ..Default::default() };
     let replies = visit.ask.each(rpc!(BansClient.list(request))).await;
@@ -308,6 +310,9 @@ async fn refusals(ask: &Ask, subject: &Subject<'_>) -> Table {
 
 /// The requests that all nodes have refused from users or sources that contain `filter`.
 pub(super) async fn refused(ask: &Ask, filter: &str) -> Vec<pb::Refusal> {
+    if ask.tenant().is_some() {
+        return Vec::new();
+    }
     let request = pb::RefusalsRequest { filter: filter.to_owned() };
     let replies = ask.each(rpc!(NodeClient.refusals(request))).await;
     replies.into_iter().flat_map(|(_, reply)| reply.refusals).collect()

@@ -132,6 +132,9 @@ pub(super) async fn all(ask: &Ask) -> BTreeMap<String, Trunk<'_>> {
 
 /// The names for a list to choose from. `chosen` is among them even if it is no longer configured.
 pub(super) async fn names(ask: &Ask, chosen: &str) -> Vec<String> {
+    if ask.tenant().is_some() {
+        return Vec::new();
+    }
     let reply = ask.one(ask.here(), rpc!(TrunksClient.list(pb::ListTrunksRequest {}))).await;
     let trunks = reply.into_iter().flat_map(|reply| reply.trunks);
     let mut names: Vec<_> = trunks.map(|trunk| trunk.name).chain([chosen.to_owned()]).collect();

@@ -140,7 +140,7 @@ async fn a_session_ends_with_its_account_or_password_and_loses_its_role() {
 async fn an_account_of_the_cluster_holds_on_every_node_until_it_changes() {
     let site = Site::start().await;
     let set = |password: &str| {
-        let line = accounts::line("ada", Role::View.into(), password).unwrap();
+        let line = accounts::line("ada", &Role::View.into(), password).unwrap();
         *site.cluster.accounts.lock() = vec![accounts::Account::parse(&line).unwrap()];
     };
     set(PASSWORD);

@@ -75,7 +75,7 @@ async fn only_an_account_with_the_right_gets_a_player_and_only_while_it_has_the_
     let mut administrator = site.signed_in(Role::Administer).await;
     assert!(!administrator.get("/calls/8a").await.html.contains(player));
 
-    let rights = Rights { role: Role::View, recordings: true };
+    let rights = Rights { role: Role::View, recordings: true, tenant: None };
     accounts::add(&site.accounts(), "quality", rights, PASSWORD).unwrap();
     let mut browser = site.console(0, site.settings()).await;
     browser.sign_in("quality", PASSWORD).await;

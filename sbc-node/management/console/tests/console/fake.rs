@@ -154,6 +154,10 @@ impl Cluster for Member {
         self.0.audited.lock().push(change);
     }
 
+    fn has_tenant(&self, domain: &str) -> bool {
+        domain == "b.example"
+    }
+
     fn session(&self, key: &str) -> Option<String> {
         self.0.sessions.lock().get(key).cloned()
     }

@@ -18,13 +18,21 @@ struct EventFilter<'a> {
     /// Events that have not ended always pass.
     ended_from_ms: u64,
     words: &'a str,
+    /// The end that the words of an event must have.
+    ending: String,
     limit: u32,
 }
 
 impl<'a> From<&'a pb::PastEventsRequest> for EventFilter<'a> {
     fn from(request: &'a pb::PastEventsRequest) -> EventFilter<'a> {
         let began = period(request.from_ms, request.to_ms);
-        EventFilter { began, ended_from_ms: 0, words: &request.filter, limit: request.limit }
+        EventFilter {
+            began,
+            ended_from_ms: 0,
+            words: &request.filter,
+            ending: String::new(),
+            limit: request.limit,
+        }
     }
 }
 
@@ -41,6 +49,7 @@ impl Reader {
             began: 0..period.end,
             ended_from_ms,
             words: "",
+            ending: String::new(),
             limit: request.limit,
         };
         // Active alarms come first, however many have begun and ended since.
@@ -60,7 +69,9 @@ impl Reader {
         request: &pb::PastEventsRequest,
         deadline: Instant,
     ) -> Result<pb::RegistrationChangesReply, Error> {
-        let (changes, coverage) = self.events(&request.into(), deadline)?;
+        let ending = self.tenant.as_ref().map(|tenant| format!("@{}", tenant.domain));
+        let wanted = EventFilter { ending: ending.unwrap_or_default(), ..request.into() };
+        let (changes, coverage) = self.events(&wanted, deadline)?;
         Ok(pb::RegistrationChangesReply { changes, coverage: Some(coverage) })
     }
 
@@ -94,7 +105,8 @@ impl Reader {
             while events.len() < limit
                 && let Some(row) = rows.next()?
             {
-                if filter.fits(&row.get::<_, String>(0)?) {
+                let words: String = row.get(0)?;
+                if words.ends_with(&wanted.ending) && filter.fits(&words) {
                     events.push(E::decode(row.get::<_, Vec<u8>>(1)?.as_slice())?);
                 }
             }

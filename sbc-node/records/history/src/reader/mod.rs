@@ -21,6 +21,7 @@ use crate::Error;
 use crate::day::{self, Day, END_OF_TIME_MS};
 use crate::pack::Unpacker;
 use crate::record::Record;
+use crate::view::TenantView;
 
 pub use person::PersonalCalls;
 
@@ -41,11 +42,19 @@ pub(crate) struct Damage {
 pub struct Reader {
     directory: PathBuf,
     damaged: Arc<Mutex<BTreeMap<Day, Damage>>>,
+    tenant: Option<TenantView>,
 }
 
 impl Reader {
     pub fn new(directory: PathBuf) -> Reader {
-        Reader { directory, damaged: Arc::default() }
+        Reader { directory, damaged: Arc::default(), tenant: None }
+    }
+
+    /// A reader whose [`Reader::search`] and [`Reader::registrations`] find only what a tenant sees. Its
+    /// other answers are not confined.
+    #[must_use]
+    pub fn for_tenant(self, tenant: Option<TenantView>) -> Reader {
+        Reader { tenant, ..self }
     }
 
     pub(crate) fn take_damaged(&self) -> BTreeMap<Day, Damage> {

@@ -21,8 +21,9 @@ use crate::Error;
 use crate::day::DAY_MS;
 use crate::key::Key;
 use crate::pack::Unpacker;
-use crate::record::hundredths;
+use crate::record::{Record, hundredths};
 use crate::term::{self, END, Party};
+use crate::view::TenantView;
 
 /// Up to this many calls of a day are counted to choose the filter that drives the query.
 const FEW: u64 = 500;
@@ -37,20 +38,26 @@ impl Reader {
         request: &pb::SearchCallsRequest,
         deadline: Instant,
     ) -> Result<pb::SearchCallsReply, Error> {
-        let filters = Filters::new(request)?;
+        let filters = Filters::new(request, self.tenant.clone())?;
         let keys = keys(request)?;
         let limit = crate::rows(request.limit);
         let mut unpacker = Unpacker::new()?;
         let mut reply = pb::SearchCallsReply::default();
         let period = keys.start.started_ms..keys.end.started_ms + 1;
         let coverage = self.each_day(&period, deadline, |day, file| {
+            let mut rows = keys.start.row(day)..keys.end.row(day);
             // Read one extra row to learn whether there is another page.
-            let wanted = limit + 1 - reply.calls.len();
-            let ids = filters.find(file, &(keys.start.row(day)..keys.end.row(day)), wanted)?;
-            let summary = |id| with_record(file, &mut unpacker, id, |record| record.summary());
-            let calls = ids.into_iter().map(summary).collect::<Result<Vec<_>, _>>()?;
+            while reply.calls.len() <= limit {
+                let wanted = limit + 1 - reply.calls.len();
+                let ids = filters.find(file, &rows, wanted)?;
+                for &id in &ids {
+                    reply.calls.extend(with_record(file, &mut unpacker, id, |it| filters.row(it))?);
+                }
+                // A tenant does not see every call that the index finds.
+                let Some(&last) = ids.get(wanted - 1) else { break };
+                rows.end = last;
+            }
             reply.sampled |= has_omitted_calls(file)?;
-            reply.calls.extend(calls);
             let is_full = reply.calls.len() > limit;
             Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
@@ -138,11 +145,23 @@ struct Filters {
     shape: Sql,
     /// For each of the other filters, a list of prefixes. A call needs a term with one of them.
     terms: Vec<Vec<String>>,
+    tenant: Option<TenantView>,
 }
 
 impl Filters {
-    fn new(request: &pb::SearchCallsRequest) -> Result<Filters, Error> {
-        Ok(Filters { shape: shape_conditions(request)?, terms: term_filters(request)? })
+    fn new(request: &pb::SearchCallsRequest, tenant: Option<TenantView>) -> Result<Filters, Error> {
+        Ok(Filters { shape: shape_conditions(request)?, terms: term_filters(request)?, tenant })
+    }
+
+    /// The row for a call that the index has found. For a tenant, the terms must also fit the part of the
+    /// record that it sees: otherwise searches would reveal the rest.
+    fn row(&self, record: &Record<'_>) -> Option<pb::PastCall> {
+        let Some(tenant) = &self.tenant else { return Some(record.summary()) };
+        let shown = (tenant.show)(record.json)?;
+        let shown = Record::parse(shown.as_bytes())?;
+        let terms = shown.filter_terms();
+        let is_met = |beginning: &String| terms.iter().any(|term| term.starts_with(beginning));
+        self.terms.iter().all(|beginnings| beginnings.iter().any(is_met)).then(|| shown.summary())
     }
 
     /// The row ids of the last calls among `ids` that fit.
@@ -160,6 +179,10 @@ impl Filters {
                     select.push(" OR instr(terms, ?)", [format!("{END}{beginning}").into()]);
                 }
                 select.push(" FROM call WHERE id = found)", []);
+            }
+            if let Some(tenant) = &self.tenant {
+                let ending = term::end_of_users(&tenant.domain).into();
+                select.push(" AND (SELECT instr(terms, ?) FROM call WHERE id = found)", [ending]);
             }
             // Both forms of the called number of a call may fit.
             select.push(" ORDER BY found DESC LIMIT ?", [integer(2 * limit as u64)]);

@@ -12,6 +12,7 @@ use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
 use crate::redact;
+use crate::user_id::UserId;
 
 /// The state of a call, as it is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,6 +35,8 @@ pub struct LegSummary {
     /// Name of the codec or format in use in each live stream; before the answer, the first of
     /// our offer.
     pub codecs: Vec<String>,
+    /// The user, queue or park slot that is the peer of this leg.
+    pub user: Option<UserId>,
 }
 
 /// A call as it is now.
@@ -48,6 +51,8 @@ pub struct CallSummary {
     pub dialled: String,
     /// Address of record of the registered user who called.
     pub user: Option<String>,
+    /// Address of record of the first registered user that was called.
+    pub called_user: Option<String>,
     /// Address of the node that answered the call, if this one has taken it over.
     pub nas: Option<IpAddr>,
     /// Unix milliseconds.
@@ -115,6 +120,7 @@ impl CallSummary {
             to: redact::uri(call.a.parties().1).into_owned(),
             dialled: redact::uri(call.facts.dialled()).into_owned(),
             user: call.facts.billing().user.as_deref().map(str::to_owned),
+            called_user: call.facts.billing().called_user.as_deref().map(str::to_owned),
             nas: call.facts.billing().nas,
             started_ms: call.facts.started_ms(),
             answered_ms: call.facts.answered_ms(),
@@ -142,5 +148,5 @@ fn leg(leg: &Leg, answered: &[String]) -> LegSummary {
     if codecs.is_empty() {
         codecs = codecs_of(leg.sdp.local());
     }
-    LegSummary { leg: CdrLeg::of(leg), codecs }
+    LegSummary { leg: CdrLeg::of(leg), codecs, user: leg.user.clone() }
 }

@@ -273,7 +273,7 @@ impl EventHub {
                 ("from", cdr.from.clone()),
                 ("dialled", cdr.dialled.clone()),
             ];
-            details.extend(cdr.billing.user.as_ref().map(|user| ("user", user.to_string())));
+            details.extend(users(&cdr.billing));
             details.extend(cdr.b.as_ref().map(|b| ("trunk-b", b.trunk.to_string())));
             let transferred = cdr.billing.transfer_of;
             details.extend(transferred.map(|call| ("transfer-of", call.to_string())));
@@ -281,12 +281,14 @@ impl EventHub {
         });
         if let Some(user) = cdr.billing.called_user.as_ref().filter(|_| cdr.answered_ms.is_none()) {
             self.publish("call.missed", || {
-                let details = vec![
+                let mut details = vec![
                     ("call", cdr.call.to_string()),
                     ("from", cdr.from.clone()),
                     ("dialled", cdr.dialled.clone()),
                     ("status", cdr.status.to_string()),
+                    ("trunk-a", cdr.a.trunk.to_string()),
                 ];
+                details.extend(users(&cdr.billing));
                 (user.to_string(), details)
             });
         }
@@ -369,9 +371,15 @@ fn answered(
         ("trunk-a", a.to_owned()),
         ("trunk-b", b.to_owned()),
     ];
-    details.extend(billing.user.as_ref().map(|user| ("user", user.to_string())));
+    details.extend(users(billing));
     details.extend(billing.transfer_of.map(|call| ("transfer-of", call.to_string())));
     details
+}
+
+/// The details that name the registered users of a call.
+fn users(billing: &Billing) -> impl Iterator<Item = (&'static str, String)> {
+    let users = [("user", &billing.user), ("called-user", &billing.called_user)];
+    users.into_iter().filter_map(|(key, user)| Some((key, user.as_ref()?.to_string())))
 }
 
 impl Source for EventHub {

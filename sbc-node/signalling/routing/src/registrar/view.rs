@@ -67,12 +67,23 @@ impl Registrar {
         filter: impl Fn(&str) -> bool,
         limit: usize,
     ) -> (usize, Vec<Registration>) {
+        self.registrations_among(now, |_| true, filter, limit)
+    }
+
+    /// As [`Registrar::registrations`], as if only the addresses of record that `is_seen` accepts existed.
+    pub fn registrations_among(
+        &self,
+        now: Instant,
+        is_seen: impl Fn(&str) -> bool,
+        filter: impl Fn(&str) -> bool,
+        limit: usize,
+    ) -> (usize, Vec<Registration>) {
         let now_s = self.bindings.seconds(now);
         let mut found = Vec::new();
         let mut total = 0;
         for (aor, bindings) in self.bindings.all() {
             let live = || bindings.iter().filter(|b| b.expires_s > now_s);
-            if live().next().is_none() {
+            if !is_seen(aor) || live().next().is_none() {
                 continue;
             }
             total += 1;

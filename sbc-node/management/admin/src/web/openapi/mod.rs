@@ -10,12 +10,14 @@ mod operation;
 
 use std::sync::LazyLock;
 
-use axum::http::header;
+use axum::http::{Method, header};
 use axum::response::IntoResponse;
 use serde_json::{Map, Value, json};
 
 use super::scope::Scope;
 use operation::Operation;
+
+const TENANT_TOKEN: &str = "tenant-token";
 
 static TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
 
@@ -23,10 +25,26 @@ pub(super) async fn serve() -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str())
 }
 
+/// The gates of the methods decide this. A test with a running node compares the two.
+fn is_for_tenants(method: &Method, path: &str) -> bool {
+    match path {
+        "/v1/numbers" => method == Method::GET,
+        "/v1/numbers/{number}" | "/v1/changes" => true,
+        _ => {
+            path.starts_with("/v1/provisioned-users") || Scope::of_path(path) == Scope::Applications
+        }
+    }
+}
+
 fn document() -> Value {
     let mut paths = json!({});
     let operations = applications::operations().into_iter().chain(changes::operations());
-    for Operation { method, path, fields } in operations {
+    for Operation { method, path, mut fields } in operations {
+        if is_for_tenants(&method, &path)
+            && let Some(tokens) = fields["security"].as_array_mut()
+        {
+            tokens.push(json!({ TENANT_TOKEN: [] }));
+        }
         paths[path][method.as_str().to_lowercase()] = fields;
     }
     let mut schemas = changes::schemas();
@@ -35,6 +53,10 @@ fn document() -> Value {
         let text = format!("{} in [control]", scope.key());
         (scope.key().to_owned(), json!({ "type": "http", "scheme": "bearer", "description": text }))
     });
+    let text = "One of tenant-tokens in [control]. It sees and changes only its tenant's users, \
+                numbers, queues and calls.";
+    let of_tenant = json!({ "type": "http", "scheme": "bearer", "description": text });
+    let tokens = tokens.into_iter().chain([(TENANT_TOKEN.to_owned(), of_tenant)]);
     json!({
         "openapi": "3.1.0",
         "info": { "title": "sbc", "version": env!("CARGO_PKG_VERSION") },

@@ -3,6 +3,7 @@
 //! A form carries a hash of the values that it was opened with. If they have changed since, nothing
 //! is saved, and the form comes back with what was typed beside what is stored now.
 
+pub(crate) mod account;
 mod field;
 pub(crate) mod rows;
 pub(crate) mod trunk;
@@ -29,7 +30,7 @@ use crate::show::inline::{Inline, link, prose};
 use crate::show::table::Note;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
+use crate::visit::{Audience, Frame, Visit, Visitor, back_to};
 use field::{Field, Input, Kind, NAME, Values};
 
 /// A change returns when every living node runs it.
@@ -45,6 +46,8 @@ pub(crate) trait Subject: 'static {
     /// The address of the list, which takes a `filter`.
     const LIST: &'static str;
     const FIELDS: &'static [Field];
+    /// The fields for a tenant's login; `None` if the form is for operators only.
+    const TENANT_FIELDS: Option<&'static [Field]> = None;
 
     /// The stored thing; `NotFound` if there is none.
     fn read(ask: &Ask, name: &str) -> impl Future<Output = Result<Original, Status>> + Send;
@@ -63,6 +66,23 @@ pub(crate) trait Subject: 'static {
         ask: &Ask,
         stored: &Original,
     ) -> impl Future<Output = Result<Vec<String>, Refusal>> + Send;
+}
+
+pub(crate) fn audience<S: Subject>() -> Audience {
+    match S::TENANT_FIELDS {
+        Some(_) => Audience::Everybody(Role::Administer),
+        None => Audience::Operators(Role::Administer),
+    }
+}
+
+fn fields<S: Subject>(ask: &Ask) -> &'static [Field] {
+    ask.tenant().and(S::TENANT_FIELDS).unwrap_or(S::FIELDS)
+}
+
+/// The words of the link to an empty form, and its title.
+fn add_words<S: Subject>() -> String {
+    let article = if S::NOUN.starts_with('a') { "an" } else { "a" };
+    format!("Add {article} {}", S::NOUN)
 }
 
 /// A thing as a node has it, before the form changes it.
@@ -115,7 +135,7 @@ impl Page {
     fn new<S: Subject>(visit: &Visit, values: &Values, seen: String) -> Page {
         let subject = format!("{} {}", S::NOUN, values.get(NAME));
         let title = match seen.is_empty() {
-            true => format!("Add a {}", S::NOUN),
+            true => add_words::<S>(),
             false => format!("Change {subject}"),
         };
         Page {
@@ -123,7 +143,7 @@ impl Page {
             path: S::PATH,
             list: S::LIST,
             note: None,
-            inputs: S::FIELDS.iter().map(|field| Input::new(field, values)).collect(),
+            inputs: fields::<S>(&visit.ask).iter().map(|field| Input::new(field, values)).collect(),
             seen,
             subject,
         }
@@ -173,7 +193,7 @@ impl Page {
 impl Visit {
     /// The address of the form of a thing; empty for a person who may not change it.
     pub(super) fn form_of<S: Subject>(&self, name: &str) -> String {
-        match self.may(Role::Administer) {
+        match self.is_in(audience::<S>()) {
             true => address::with_query(S::PATH, &[(NAME, name)]),
             false => String::new(),
         }
@@ -184,7 +204,7 @@ impl Visit {
     }
 
     pub(super) fn link_to_add<S: Subject>(&self) -> Inline {
-        self.link_to_form::<S>("", format!("Add a {}", S::NOUN))
+        self.link_to_form::<S>("", add_words::<S>())
     }
 
     fn link_to_form<S: Subject>(&self, name: &str, label: String) -> Inline {
@@ -246,7 +266,7 @@ pub(crate) async fn submit<S: Subject>(visit: Visitor, Form(typed): Form<Values>
         }
         Refusal::Node(status) => {
             let message = status.message();
-            let field = field::blame(S::NOUN, S::FIELDS, &typed, message);
+            let field = field::blame(S::NOUN, fields::<S>(&visit.ask), &typed, message);
             page.refuse(field.filter(|_| !is_removal), message);
             http_status(&status)
         }

@@ -27,6 +27,10 @@ async fn remove(ask: &Ask, kind: Provisionable, stored: &Original) -> Result<Vec
 
 /// Rows need a cluster. The list of blocked callers is the shorter one.
 async fn check_setup(ask: &Ask) -> Result<(), Status> {
+    // A tenant's numbers are not rows, but aliases of its users.
+    if ask.tenant().is_some() {
+        return Ok(());
+    }
     ask.read(rpc!(ProvisioningClient.list_blocked_callers(one_row("")))).await.map(drop)
 }
 
@@ -48,6 +52,10 @@ impl Subject for Number {
             "A number that is called if the trunk fails; optional.",
         ),
     ];
+    const TENANT_FIELDS: Option<&'static [Field]> = Some(&[
+        Field::text(NAME, "Number", "One of your numbers, or a number from one of your blocks."),
+        Field::text("target", "User", "It gets the calls to the number: `100`"),
+    ]);
 
     async fn read(ask: &Ask, name: &str) -> Result<Original, Status> {
         let reply = ask.read(rpc!(ProvisioningClient.list_numbers(one_row(name)))).await?;
@@ -70,7 +78,8 @@ impl Subject for Number {
     ) -> Result<Vec<String>, Refusal> {
         let (to, fallback) = (typed.get("target").to_owned(), typed.get("fallback").to_owned());
         if to.is_empty() {
-            return Err(Refusal::Field("target", "a number needs a trunk or group".to_owned()));
+            let target = if ask.tenant().is_some() { "user" } else { "trunk or group" };
+            return Err(Refusal::Field("target", format!("a number needs a {target}")));
         }
         let edit = pb::ProvisionEdit { to, fallback, ..edit(Provisionable::Number, typed) };
         provision(ask, edit, stored).await

@@ -29,6 +29,7 @@ impl Subject for User {
         Field::text("ring", "Ring time", "5 to 600 seconds. Empty: that of the phones' trunk."),
         Field::text("do-not-disturb", "Do not disturb", "").of(Kind::Checkbox),
     ];
+    const TENANT_FIELDS: Option<&'static [Field]> = Some(Self::FIELDS);
 
     async fn read(ask: &Ask, name: &str) -> Result<Original, Status> {
         let user = find(ask, name).await?;
@@ -141,7 +142,7 @@ async fn credentials(ask: &Ask, typed: &Values) -> Result<pb::PutUserRequest, Re
         Some((name, domain)) => {
             (name, known.tenants.iter().find(|own| own.eq_ignore_ascii_case(domain)))
         }
-        None => ("", None),
+        None => (typed.get(NAME), ask.tenant().and(known.tenants.first())),
     };
     let Some(realm) = realm else {
         let names = known.tenants.join(" or NAME@");

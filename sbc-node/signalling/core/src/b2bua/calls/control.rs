@@ -25,6 +25,9 @@ pub enum Control {
         /// A number, a user, or a `sip:`, `sips:` or `tel:` URI.
         to: Box<str>,
     },
+    /// Transfers the other side as a REFER of the phone on side `by` would: by the routes, barrings and
+    /// limits of its user.
+    Refer { by: Side, to: Box<str> },
     /// Plays a prompt to a side, or handles its DTMF.
     Prompt(Side, Prompt),
     /// Starts, pauses, resumes or stops the recording. `by` names who asks, for the event.
@@ -73,7 +76,9 @@ impl Call {
             Control::Record { action, by } => {
                 self.with_recording(|recording, call| recording.control(cx, call, *action, by))
             }
-            Control::Hold | Control::Resume | Control::Connect { .. } if is_busy => {
+            Control::Hold | Control::Resume | Control::Connect { .. } | Control::Refer { .. }
+                if is_busy =>
+            {
                 Err(Obstacle::Busy)
             }
             Control::Hold | Control::Resume if !cx.env.config.calls.anchor_media => {
@@ -88,6 +93,7 @@ impl Call {
                 Ok(())
             }
             Control::Connect { stays, to } => self.bridge().connect_to(cx, *stays, to),
+            Control::Refer { by, to } => self.bridge().connect_for(cx, *by, to),
         }
     }
 }

@@ -261,6 +261,24 @@ impl Bridge<'_> {
         Ok(())
     }
 
+    /// Transfers the other side to the party `to`, on behalf of the phone on side `by`.
+    pub(crate) fn connect_for(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: Side,
+        to: &str,
+    ) -> Result<(), Obstacle> {
+        let leg = self.leg(by).ok_or(Obstacle::NotUp)?;
+        if leg.trunk.config.is_waiting_room() {
+            return Err(Obstacle::Waiting);
+        }
+        let (trunk, user) = (leg.trunk.clone(), leg.user.clone());
+        let transferor = self.diverting(cx, by);
+        let begin = Begin { trunk, user, transferor, ..self.call_to(cx, by.other(), to)? };
+        self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(by, 0, true));
+        Ok(())
+    }
+
     /// Lets the queue or park slot on side B transfer its caller, as a user's phone would.
     pub(crate) fn connect_waiting(
         &mut self,

@@ -1,0 +1,103 @@
+//! The events that a tenant sees, and its share of the node's watchers.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use sbc_proto::admin::v1 as pb;
+use tonic::Status;
+
+use super::Tenant;
+use super::calls::Parties;
+
+const STREAMS_OF_ONE_MAX: usize = 4;
+/// The node has 64 watchers, so tenants leave the operator 16.
+const STREAMS_OF_ALL_MAX: usize = 48;
+
+/// The details that name neither a party nor anything of the operator.
+const DETAILS: &[&str] = &[
+    "answered-ms",
+    "call",
+    "caller",
+    "contacts",
+    "ended-by",
+    "outcome",
+    "state",
+    "status",
+    "talked-ms",
+    "wait-ms",
+];
+/// The details that a tenant sees if they name one of its users.
+const USER_DETAILS: &[&str] = &["agent", "called-user", "user"];
+
+/// The tenant of each open stream.
+static STREAMS: Mutex<Vec<Arc<str>>> = Mutex::new(Vec::new());
+
+/// A tenant's right to one stream of events, until it is dropped.
+pub(crate) struct StreamSlot(Arc<str>);
+
+impl StreamSlot {
+    pub(crate) fn take(tenant: &Tenant) -> Result<StreamSlot, Status> {
+        let mut streams = STREAMS.lock();
+        let own = streams.iter().filter(|domain| **domain == tenant.domain).count();
+        if own >= STREAMS_OF_ONE_MAX || streams.len() >= STREAMS_OF_ALL_MAX {
+            return Err(Status::resource_exhausted("too many watchers"));
+        }
+        streams.push(Arc::clone(&tenant.domain));
+        Ok(StreamSlot(Arc::clone(&tenant.domain)))
+    }
+}
+
+impl Drop for StreamSlot {
+    fn drop(&mut self) {
+        let mut streams = STREAMS.lock();
+        if let Some(at) = streams.iter().position(|domain| *domain == self.0) {
+            streams.swap_remove(at);
+        }
+    }
+}
+
+impl Tenant {
+    /// An event as the tenant sees it. It has no id and no count of missed events: both count those of all
+    /// tenants.
+    pub(crate) fn event(&self, event: pb::NodeEvent) -> Option<pb::NodeEvent> {
+        let mut details = event.details.clone();
+        details.retain(|key, value| {
+            DETAILS.contains(&&**key) || (USER_DETAILS.contains(&&**key) && self.has(value))
+        });
+        match event.kind.as_str() {
+            "missed" | "resync" => {}
+            "call.up" | "call.answered" | "call.ended" => details.extend(self.parties(&event)?),
+            "call.missed" if self.has(&event.subject) => details.extend(self.parties(&event)?),
+            "queue.agent"
+            | "queue.joined"
+            | "queue.left"
+            | "registration.expired"
+            | "registration.gone"
+            | "registration.registered"
+            | "registration.removed"
+                if self.has(&event.subject) => {}
+            _ => return None,
+        }
+        let pb::NodeEvent { at_ms, kind, subject, .. } = event;
+        Some(pb::NodeEvent { at_ms, kind, subject, details, ..Default::default() })
+    }
+
+    /// The details about the parties of a call; `None` if the call is not the tenant's.
+    fn parties(&self, event: &pb::NodeEvent) -> Option<[(String, String); 4]> {
+        let detail = |key: &str| event.details.get(key).map(String::as_str);
+        let share = self.share(&Parties {
+            user: detail("user"),
+            called_user: detail("called-user"),
+            from: detail("from").unwrap_or_default(),
+            dialled: detail("dialled").unwrap_or_default(),
+            trunk_a: detail("trunk-a").unwrap_or_default(),
+            trunk_b: detail("trunk-b").unwrap_or_default(),
+            called_number: "",
+            is_transfer: detail("transfer-of").is_some(),
+        })?;
+        let [a, b] = share.trunks();
+        let details =
+            [("from", &*share.from), ("dialled", &*share.dialled), ("trunk-a", a), ("trunk-b", b)];
+        Some(details.map(|(key, value)| (key.to_owned(), value.to_owned())))
+    }
+}
