@@ -15,6 +15,7 @@ use sbc_core::media::{
 };
 #[cfg(test)]
 use sbc_core::{media::Latch, net::InterfaceId};
+use sbc_runtime::ports::Ports;
 
 /// Events that may wait for a shard.
 const EVENTS_MAX: usize = 8_192;
@@ -92,8 +93,8 @@ impl MediaEvents {
 pub struct ShardAnchor {
     handle: Handle,
     fingerprint: Fingerprint,
-    /// It has the relay of MSRP.
-    interconnect: Option<std::sync::Arc<crate::Interconnect>>,
+    /// One of them has the relay of MSRP.
+    ports: Option<std::sync::Arc<Ports>>,
     /// SDP endpoints of sides that have no port yet: an offer's endpoint is known before the answer
     /// gives that side its port. They are applied when the port is bound.
     early: HashMap<MediaId, Vec<Early>>,
@@ -118,16 +119,13 @@ impl ShardAnchor {
         let handle = anchor.handle(shard, &sink);
         let fingerprint = anchor.fingerprint();
         (
-            ShardAnchor { handle, fingerprint, interconnect: None, early: HashMap::new() },
+            ShardAnchor { handle, fingerprint, ports: None, early: HashMap::new() },
             MediaEvents(events),
         )
     }
 
-    pub(crate) fn with_msrp(
-        self,
-        interconnect: std::sync::Arc<crate::Interconnect>,
-    ) -> ShardAnchor {
-        ShardAnchor { interconnect: Some(interconnect), ..self }
+    pub(crate) fn with_msrp(self, ports: std::sync::Arc<Ports>) -> ShardAnchor {
+        ShardAnchor { ports: Some(ports), ..self }
     }
 }
 
@@ -145,11 +143,11 @@ impl ShardAnchor {
 
 impl Anchor for ShardAnchor {
     fn msrp_terms(&self) -> Option<MsrpTerms> {
-        self.interconnect.as_ref()?.msrp_terms()
+        self.ports.as_ref()?.msrp_terms()
     }
 
     fn relay_msrp(&mut self, id: MediaId, streams: &[MsrpStream]) {
-        self.interconnect.iter().for_each(|relay| relay.relay_msrp(id, streams));
+        self.ports.iter().for_each(|relay| relay.relay_msrp(id, streams));
     }
 
     fn open(&mut self, id: MediaId, timeout: Option<Duration>) -> Result<(), MediaError> {

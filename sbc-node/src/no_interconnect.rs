@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use sbc_base::metrics::{Sample, Source};
 use sbc_config::Config;
-use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
-use sbc_core::net::Flow;
 use sbc_edge::shard::shards::Shards;
-use sbc_policy::services::PendingQuestion;
 use sbc_runtime::Component;
+use sbc_runtime::ports::Port;
 
 pub(crate) struct Interconnect;
 
@@ -22,22 +19,10 @@ impl Interconnect {
         Ok(Arc::new(Interconnect))
     }
 
-    pub(crate) fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        Some(question)
-    }
-
-    pub(crate) fn receive(&self, _shard: usize, _: &Flow, _: &Bytes) -> bool {
-        false
-    }
-
-    pub(crate) fn msrp_terms(&self) -> Option<MsrpTerms> {
-        None
-    }
-
-    pub(crate) fn relay_msrp(&self, _: MediaId, _: &[MsrpStream]) {}
-
     pub(crate) async fn stop(&self) {}
 }
+
+impl Port for Interconnect {}
 
 impl Component for Interconnect {}
 

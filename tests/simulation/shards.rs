@@ -20,6 +20,7 @@ use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, Mailbox};
 use sbc_edge::shard::run::{self, Forwarding, NodeHandle, Shard};
 use sbc_edge::{shard, transport};
+use sbc_runtime::ports::Port as _;
 use sbc_runtime::queues::Queues;
 use sbc_store::commit::Store;
 
@@ -200,13 +201,13 @@ struct Link {
 
 impl NodeHandle for Link {
     fn event(&mut self, event: Event) {
+        self.queues.event(self.shard, &event);
         match event {
             Event::Cdr(cdr) => {
                 self.store.ending(&cdr);
                 self.store.ended(cdr, &self.cdrs);
             }
             Event::Unprotected(cdr) => self.store.answered_unprotected(&cdr, &self.cdrs),
-            Event::Queue { call, report } => self.queues.report(self.shard, call, *report),
             Event::Refused(refused) => tracing::warn!("refused: {}", refused.why),
             _ => {}
         }

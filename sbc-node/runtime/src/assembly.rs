@@ -54,6 +54,7 @@ pub struct Inputs {
     pub changed_settings: mpsc::Receiver<ChangedByUser>,
     /// Charging, SMS and MSRP. The process supplies them, because not every build has them.
     pub interconnect: Arc<dyn Component>,
+    pub ports: Arc<crate::ports::Ports>,
 }
 
 /// Starts all components but the [`Monitor`]. Call it inside the runtime, on a thread that may block,
@@ -96,6 +97,7 @@ pub fn start(parts: Parts, inputs: Inputs) -> Arc<Context> {
         parts.bots.clone(),
         parts.queues.clone(),
         inputs.interconnect,
+        inputs.ports,
         certificates.clone(),
         switches.clone(),
         users.clone(),

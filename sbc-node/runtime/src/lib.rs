@@ -8,6 +8,7 @@
 //! prepare      builds and activates it
 //! …            the other components, one module each
 //! in_force     the configuration in force; `sources` has the texts that it was loaded from
+//! ports        the way from the shards to the components
 //! component    the trait
 //! ```
 
@@ -32,6 +33,7 @@ pub mod membership;
 pub mod monitor;
 pub mod numbers;
 mod peers;
+pub mod ports;
 mod prepare;
 pub mod queues;
 pub mod recordings;

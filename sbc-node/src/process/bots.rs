@@ -12,12 +12,13 @@ use sbc_base::metrics::{Sample, Source};
 use sbc_bot_types::{BotReport, BotSettings, NotCalled, OutgoingCall};
 use sbc_bots::{Bot, Gateway, NewCall, Path, Sbc};
 use sbc_config::Config;
-use sbc_core::contract::Input;
-use sbc_core::net::{Flow, INTERNAL, Transport};
-use sbc_core::shard::{Core, InternalCall};
+use sbc_core::contract::{ComponentOrder, Event, Input, WatchReport};
+use sbc_core::net::{Flow, INTERNAL, InternalPeer, Transport};
+use sbc_core::shard::InternalCall;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
+use sbc_runtime::ports::Port;
 use sbc_runtime::{Activation, Component};
 
 pub(super) struct Bots {
@@ -32,16 +33,30 @@ impl Bots {
         Ok(bots)
     }
 
-    /// Takes a message that a shard sends on the internal interface; false if there is no gateway.
-    pub(super) fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+    pub(super) fn stop(&self) {
+        if let Some(gateway) = self.gateway.get() {
+            gateway.stop();
+        }
+    }
+}
+
+impl Port for Bots {
+    fn plays(&self) -> Option<InternalPeer> {
+        Some(InternalPeer::Bot)
+    }
+
+    fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
         let Some(gateway) = self.gateway.get() else { return false };
         gateway.receive(Path { shard, interface: flow.interface, peer: flow.remote }, data);
         true
     }
 
-    pub(super) fn stop(&self) {
-        if let Some(gateway) = self.gateway.get() {
-            gateway.stop();
+    fn event(&self, shard: usize, event: &Event) {
+        if let Event::Watched(report) = event
+            && let WatchReport::Dialog(tag, call) = &**report
+            && let Some(gateway) = self.gateway.get()
+        {
+            gateway.follow_dialog(shard, tag, call.map(|call| call.to_string()));
         }
     }
 }
@@ -101,9 +116,8 @@ impl Sbc for ToShards {
     fn report(&self, path: Path, tag: String, report: BotReport) {
         if let Some(shard) = self.0.handles.get(path.shard) {
             // With a full queue the CDR has an earlier report.
-            let _ = shard.command(Command::Job(Box::new(move |core: &mut Core, _, _| {
-                core.note_bot(&tag, report);
-            })));
+            let order = Box::new(ComponentOrder::Bot(tag.into(), report));
+            let _ = shard.command(Command::Input(Input::Order(order)));
         }
     }
 
@@ -116,18 +130,7 @@ impl Sbc for ToShards {
         })
     }
 
-    fn calls(&self, tags: Arc<[Arc<str>]>) -> BoxFuture<'_, Option<Vec<Option<String>>>> {
-        Box::pin(async move {
-            let mut calls = vec![None; tags.len()];
-            let find = move |core: &Core| Vec::from_iter(tags.iter().map(|tag| core.call_of(tag)));
-            let answers = self.0.ask(move |core, _, _| find(core)).await;
-            if answers.len() < self.0.len() {
-                return None;
-            }
-            for (_, found) in answers {
-                calls.iter_mut().zip(found).for_each(|(call, found)| *call = call.or(found));
-            }
-            Some(calls.into_iter().map(|call| call.map(|id| id.to_string())).collect())
-        })
+    fn watch(&self, path: Path, tag: Arc<str>) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.order(path.shard, ComponentOrder::WatchDialog(tag)))
     }
 }

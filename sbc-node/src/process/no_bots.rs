@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use sbc_base::metrics::{Sample, Source};
 use sbc_bot_types::{NotCalled, OutgoingCall};
 use sbc_config::Config;
-use sbc_core::net::Flow;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::Component;
 use sbc_runtime::bots::BotGateway;
+use sbc_runtime::ports::Port;
 
 pub(super) struct Bots;
 
@@ -19,12 +18,10 @@ impl Bots {
         Ok(Arc::new(Bots))
     }
 
-    pub(super) fn receive(&self, _shard: usize, _: &Flow, _: Bytes) -> bool {
-        false
-    }
-
     pub(super) fn stop(&self) {}
 }
+
+impl Port for Bots {}
 
 impl Component for Bots {}
 

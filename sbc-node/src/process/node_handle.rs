@@ -31,11 +31,10 @@ use sbc_health::observation::Observer;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
 use sbc_runtime::ChangedByUser;
-use sbc_runtime::queues::Queues;
+use sbc_runtime::ports::Ports;
 use sbc_store::commit::Store;
 use tokio::sync::mpsc;
 
-use super::bots::Bots;
 use crate::anchor::{MediaEvent, MediaEvents};
 
 /// The time for which a shard that ends waits for the last files of its calls.
@@ -61,9 +60,7 @@ pub(super) struct ShardNodeHandle {
     pub(super) refusals: Refusals,
     /// `None` without HEP and traces.
     pub(super) tap: Option<Tap>,
-    pub(super) bots: Arc<Bots>,
-    pub(super) interconnect: Arc<crate::Interconnect>,
-    pub(super) queues: Arc<Queues>,
+    pub(super) ports: Arc<Ports>,
 }
 
 impl ShardNodeHandle {
@@ -104,6 +101,7 @@ impl ShardNodeHandle {
 
 impl NodeHandle for ShardNodeHandle {
     fn event(&mut self, event: Event) {
+        self.ports.event(self.shard, &event);
         match event {
             Event::Answered(cdr) => {
                 self.events.answered(&cdr);
@@ -121,7 +119,6 @@ impl NodeHandle for ShardNodeHandle {
                     self.traces.publish(Watched::Ended(cdr.call));
                 }
                 self.events.ended(&cdr);
-                self.queues.ended(&cdr);
                 if let Some(tap) = &self.tap {
                     tap.ended(&cdr);
                 }
@@ -145,10 +142,8 @@ impl NodeHandle for ShardNodeHandle {
                     tap.registration(&changed);
                 }
                 self.events.registration(&changed);
-                self.queues.registration(&changed);
             }
-            Event::Queue { call, report } => self.queues.report(self.shard, call, *report),
-            Event::Agent { agent, change } => self.queues.wish(agent, change),
+            Event::Watched(_) | Event::Agent { .. } => {}
             Event::UserSettings { aor, settings } => {
                 tracing::info!(user = %aor, "a user has changed its settings by a code");
                 if let Err(error) = self.settings.try_send((aor, settings)) {
@@ -231,7 +226,7 @@ impl NodeHandle for ShardNodeHandle {
 
     fn ask(&mut self, id: ResolveId, question: Box<Question>) -> Option<Box<Question>> {
         let Some(services) = &self.services else { return Some(question) };
-        let pending = self.interconnect.ask(PendingQuestion { shard: self.shard, id, question })?;
+        let pending = self.ports.ask(PendingQuestion { shard: self.shard, id, question })?;
         services.try_send(pending).err().map(|error| error.into_inner().question)
     }
 
@@ -260,8 +255,7 @@ impl NodeHandle for ShardNodeHandle {
     }
 
     fn send_internal(&mut self, flow: &Flow, data: Bytes) -> bool {
-        self.interconnect.receive(self.shard, flow, &data)
-            || self.bots.receive(self.shard, flow, data)
+        self.ports.send(self.shard, flow, data)
     }
 
     fn is_held_elsewhere(&self, address: IpAddr) -> bool {

@@ -26,12 +26,11 @@ use sbc_health::observation::Observer;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup::Question;
 use sbc_runtime::ChangedByUser;
-use sbc_runtime::queues::Queues;
+use sbc_runtime::ports::Ports;
 use sbc_store::commit::Store;
 use sbc_store::registrants::PROBING_SHARD;
 use tokio::sync::mpsc;
 
-use super::bots::Bots;
 use super::node_handle::ShardNodeHandle;
 use crate::anchor::ShardAnchor;
 
@@ -61,9 +60,7 @@ pub(super) struct ShardParts {
     pub(super) users: Option<mpsc::Sender<Question>>,
     pub(super) services: mpsc::Sender<PendingQuestion>,
     pub(super) settings: mpsc::Sender<ChangedByUser>,
-    pub(super) bots: Arc<Bots>,
-    pub(super) interconnect: Arc<crate::Interconnect>,
-    pub(super) queues: Arc<Queues>,
+    pub(super) ports: Arc<Ports>,
 }
 
 impl ShardParts {
@@ -81,7 +78,7 @@ impl ShardParts {
         for (index, mailbox) in mailboxes.into_iter().enumerate() {
             let waker = self.handles.get(index).cloned().context("a shard without queues")?;
             let (anchor, media) = ShardAnchor::new(&self.anchor, index, move || waker.wake());
-            let anchor = anchor.with_msrp(Arc::clone(&self.interconnect));
+            let anchor = anchor.with_msrp(Arc::clone(&self.ports));
             let node = ShardNodeHandle {
                 shard: index,
                 cdrs: self.cdrs.clone(),
@@ -98,9 +95,7 @@ impl ShardParts {
                 events: self.events.clone(),
                 refusals: self.refusals.clone(),
                 tap: self.tap.clone(),
-                bots: Arc::clone(&self.bots),
-                interconnect: Arc::clone(&self.interconnect),
-                queues: Arc::clone(&self.queues),
+                ports: Arc::clone(&self.ports),
             };
             let shard = Shard::new(run::Parts {
                 index,

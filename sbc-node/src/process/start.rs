@@ -40,6 +40,7 @@ use sbc_runtime::assembly::{self, Inputs};
 use sbc_runtime::guard::{Border, load};
 use sbc_runtime::history::{History, copies};
 use sbc_runtime::monitor::FormerHealth;
+use sbc_runtime::ports::Ports;
 use sbc_runtime::queues::Queues;
 use sbc_runtime::recordings::Recordings;
 use sbc_runtime::replication::Replication;
@@ -212,6 +213,8 @@ pub(super) fn start(
     let interconnect = metrics.with(Interconnect::new(&config, &shards, member.clone())?);
     let queues = Queues::new(&config, Arc::clone(&shards), member.clone(), events.clone());
     let queues = metrics.with(Arc::new(queues));
+    let ports = Ports::new(&config, vec![bots.clone(), interconnect.clone(), queues.clone()]);
+    let ports = Arc::new(ports);
     let shared = ShardParts {
         core: Arc::clone(&core),
         clock: WallClock::new(Instant::now(), unix_ms()),
@@ -231,9 +234,7 @@ pub(super) fn start(
         users,
         services: services::start(&services, handles),
         settings,
-        bots: Arc::clone(&bots),
-        interconnect: Arc::clone(&interconnect),
-        queues: Arc::clone(&queues),
+        ports: Arc::clone(&ports),
     };
     let built = shared.build(mailboxes)?;
     drop(shared);
@@ -287,6 +288,7 @@ pub(super) fn start(
         standby,
         changed_settings,
         interconnect: interconnect.clone(),
+        ports,
     };
     let context = assembly::start(parts, inputs);
     #[cfg(feature = "full")]

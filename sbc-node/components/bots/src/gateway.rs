@@ -1,7 +1,7 @@
 //! The bots of a node and their calls. Gives each SIP message to its call, and ends the calls that the
 //! shards no longer have.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,35 +12,20 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
-use sbc_base::supervisor::supervised;
 use sbc_bot_types::{NotCalled, OutgoingCall};
 use sbc_sip::sip::{self, Limits, Message, Method};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::bot::Bot;
+use crate::calls::{Calls, Inbox};
 use crate::driver::{Driver, RtpPort};
 use crate::protocol::Role;
 use crate::sbc::{Path, Sbc};
 use crate::session::{Budget, Session, Setup, role};
 
-/// A call has two file descriptors, and a listener three.
-const CALLS_MAX: usize = 10_000;
-/// The SIP messages that wait for one call. The core repeats a request that is dropped.
-const INBOX_MAX: usize = 32;
-/// A call that the shards lack at two checks in a row has left this node.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// A dialog may be on no shard for a moment, and a call may need one to close its WebSocket.
+const ABSENT_MAX: Duration = Duration::from_millis(500);
 const STOP_WITHIN: Duration = Duration::from_millis(300);
-
-type Inbox = mpsc::Receiver<(Path, Message)>;
-
-/// A call has the core's tag as its key, or the Call-ID if the gateway has begun it.
-type Calls = HashMap<Arc<str>, Call>;
-
-struct Call {
-    sender: mpsc::Sender<(Path, Message)>,
-    /// The core's tag. An outgoing call has none before its answer.
-    tag: Option<Arc<str>>,
-}
 
 /// See the crate's documentation. It has threads of its own, which last as long as the process.
 pub struct Gateway {
@@ -67,10 +52,9 @@ impl Gateway {
             calls: Mutex::default(),
             budget: Budget::default(),
         });
-        let checks = supervised("bots", Arc::clone(&gateway).check_calls());
         std::thread::Builder::new()
             .name("bots".to_owned())
-            .spawn(move || runtime.block_on(checks))?;
+            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
         Ok(gateway)
     }
 
@@ -92,8 +76,14 @@ impl Gateway {
     /// Takes a SIP message of a shard. It does not block.
     pub fn receive(self: &Arc<Self>, path: Path, data: Bytes) {
         let Ok(message) = sip::parse(data, &Limits::default()) else { return };
-        match (self.queue_of(&message), message.method()) {
-            (Some(call), _) => _ = call.try_send((path, message)),
+        let found = self.calls.lock().find(&message);
+        match (found, message.method()) {
+            (Some((call, unwatched)), _) => {
+                _ = call.try_send((path, message));
+                if let Some(tag) = unwatched {
+                    self.watch(path, tag);
+                }
+            }
             (None, Some(Method::Invite)) => self.begin(path, message),
             (None, Some(Method::Ack) | None) => {}
             // After a takeover these may come before the re-INVITE, and 481 would end the call.
@@ -101,19 +91,23 @@ impl Gateway {
         }
     }
 
-    fn queue_of(&self, message: &Message) -> Option<mpsc::Sender<(Path, Message)>> {
-        let tag = if message.is_request() { Some(message.from_tag()) } else { message.to_tag() };
-        let mut calls = self.calls.lock();
-        if let Some(call) = tag.and_then(|tag| calls.get(tag)) {
-            return Some(call.sender.clone());
+    /// Asks for the reports of a dialog.
+    fn watch(&self, path: Path, tag: Arc<str>) {
+        let sbc = Arc::clone(&self.sbc);
+        self.runtime.spawn(async move { sbc.watch(path, tag).await });
+    }
+
+    /// Takes a shard's report of the dialog in which the core has this tag: the id of its call, or `None` if
+    /// the shard does not have it. No SIP message says that a call has moved to another node. It does not block.
+    pub fn follow_dialog(self: &Arc<Self>, shard: usize, tag: &Arc<str>, call: Option<String>) {
+        let now = Instant::now();
+        if self.calls.lock().follow_dialog(now, shard, tag, call) {
+            let (gateway, tag) = (Arc::clone(self), Arc::clone(tag));
+            self.runtime.spawn(async move {
+                tokio::time::sleep(ABSENT_MAX).await;
+                gateway.calls.lock().drop_absent(&tag, now);
+            });
         }
-        let call = calls.get_mut(message.call_id().ok()?)?;
-        if let (None, Some(200..300), Ok("INVITE")) =
-            (&call.tag, message.status(), message.cseq().map(|cseq| cseq.method))
-        {
-            call.tag = tag.map(Arc::from);
-        }
-        Some(call.sender.clone())
     }
 
     fn respond(&self, path: Path, request: &Message, status: u16, reason: &str) {
@@ -127,22 +121,16 @@ impl Gateway {
             return self.respond(path, &invite, status, "Bot Is Not Configured");
         };
         let tag: Arc<str> = invite.from_tag().into();
-        let Some(inbox) = self.admit(&tag, Some(Arc::clone(&tag))) else {
+        let Some((inbox, call)) = self.calls.lock().admit_incoming(&tag) else {
             return self.respond(path, &invite, 503, "Too Many Calls To Bots");
         };
+        self.watch(path, Arc::clone(&tag));
         let gateway = Arc::clone(self);
-        self.spawn(tag, async move { gateway.answer(bot, path, invite, inbox).await });
-    }
-
-    /// Enters a call into the table; `None` if that is full.
-    fn admit(&self, key: &Arc<str>, tag: Option<Arc<str>>) -> Option<Inbox> {
-        let mut calls = self.calls.lock();
-        if calls.len() >= CALLS_MAX {
-            return None;
-        }
-        let (sender, inbox) = mpsc::channel(INBOX_MAX);
-        calls.insert(Arc::clone(key), Call { sender, tag });
-        Some(inbox)
+        self.spawn(tag, async move {
+            // The core repeats the INVITE if it still has the call.
+            let Ok(call) = call.await else { return };
+            gateway.answer(bot, call, path, invite, inbox).await;
+        });
     }
 
     /// Runs the task of a call, which owns its inbox, and then removes the call.
@@ -150,11 +138,7 @@ impl Gateway {
         let gateway = Arc::clone(self);
         self.runtime.spawn(async move {
             task.await;
-            // A call that has left and come back has another task by now.
-            let mut calls = gateway.calls.lock();
-            if calls.get(&key).is_some_and(|call| call.sender.is_closed()) {
-                calls.remove(&key);
-            }
+            gateway.calls.lock().task_ended(&key);
         });
     }
 
@@ -174,10 +158,7 @@ impl Gateway {
         Some((setup, ports))
     }
 
-    async fn answer(&self, bot: Arc<Bot>, path: Path, invite: Message, inbox: Inbox) {
-        let found = self.sbc.calls([invite.from_tag().into()].into()).await;
-        // The core repeats the INVITE if it still has the call.
-        let Some(call) = found.and_then(|mut calls| calls.pop().flatten()) else { return };
+    async fn answer(&self, bot: Arc<Bot>, call: String, path: Path, invite: Message, inbox: Inbox) {
         let Some((setup, ports)) = self.prepare(&bot, call, role(&invite)) else {
             return self.respond(path, &invite, 503, "No Port For The Bot");
         };
@@ -204,7 +185,7 @@ impl Gateway {
         let (setup, ports) = prepared.ok_or_else(|| unavailable("the node has no free port"))?;
         let session = Session::calling(Instant::now(), setup, &new, call)?;
         let key: Arc<str> = new.call_id.into();
-        let inbox = self.admit(&key, None);
+        let inbox = self.calls.lock().admit_outgoing(&key);
         let inbox = inbox.ok_or_else(|| unavailable("the node has too many calls with bots"))?;
         let (sender, begun) = oneshot::channel();
         let (sbc, path) = (Arc::clone(&self.sbc), new.path);
@@ -216,30 +197,9 @@ impl Gateway {
         Ok(new.id)
     }
 
-    /// No SIP message says that a call has moved to another node.
-    async fn check_calls(self: Arc<Self>) {
-        let mut missed = HashSet::new();
-        loop {
-            tokio::time::sleep(CHECK_EVERY).await;
-            let tags: Arc<[Arc<str>]> =
-                self.calls.lock().values().filter_map(|call| call.tag.clone()).collect();
-            if tags.is_empty() {
-                continue;
-            }
-            let Some(found) = self.sbc.calls(Arc::clone(&tags)).await else { continue };
-            let missing = tags.iter().zip(found).filter(|(_, call)| call.is_none());
-            let missing: HashSet<Arc<str>> = missing.map(|(tag, _)| Arc::clone(tag)).collect();
-            let has_left = |tag: &Arc<str>| missing.contains(tag) && missed.contains(tag);
-            if !missing.is_empty() {
-                self.calls.lock().retain(|_, call| !call.tag.as_ref().is_some_and(has_left));
-            }
-            missed = missing;
-        }
-    }
-
     /// Closes all WebSockets, and blocks for a moment so that the bots learn why.
     pub fn stop(&self) {
-        self.calls.lock().clear();
+        *self.calls.lock() = Calls::default();
         let is_open = |bot: &Arc<Bot>| bot.health.stats.open.load(Ordering::Relaxed) > 0;
         let until = Instant::now() + STOP_WITHIN;
         while Instant::now() < until && self.bots.read().values().any(is_open) {

@@ -11,6 +11,7 @@
 //! `session` has all decisions about a call, and no I/O.
 
 mod bot;
+mod calls;
 mod driver;
 pub mod fuzz;
 mod gateway;

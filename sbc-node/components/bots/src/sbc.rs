@@ -40,7 +40,7 @@ pub trait Sbc: Send + Sync + 'static {
     /// Names a call of the bot with this [`Path::peer`]. `None` if no shard answers.
     fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>>;
 
-    /// For each of the core's tags, the id of its call, if that is on this node. `None` if a shard does not
-    /// answer.
-    fn calls(&self, tags: Arc<[Arc<str>]>) -> BoxFuture<'_, Option<Vec<Option<String>>>>;
+    /// Has a shard report the dialog in which it has this tag: now, and when the dialog leaves it. The reports
+    /// go to [`Gateway::follow_dialog`](crate::Gateway::follow_dialog), and none is lost.
+    fn watch(&self, path: Path, tag: Arc<str>) -> BoxFuture<'_, ()>;
 }

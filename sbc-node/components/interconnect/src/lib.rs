@@ -19,10 +19,12 @@ use sbc_base::alarm::Alarm;
 use sbc_base::metrics::{Sample, Source};
 use sbc_cluster::Handle;
 use sbc_config::Config;
+use sbc_core::contract::{Event, WatchReport};
 use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
-use sbc_core::net::Flow;
+use sbc_core::net::{Flow, InternalPeer};
 use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
+use sbc_runtime::ports::Port;
 use sbc_runtime::{Activation, Component};
 
 use msrp::Msrp;
@@ -57,29 +59,39 @@ impl Interconnect {
         Ok(all)
     }
 
-    /// Takes a question about credit, and gives any other back.
-    pub fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        self.prepaid.ask(question)
-    }
-
-    /// Takes a message that a shard sends on the internal interface; `false` if it is not for SMS.
-    pub fn receive(&self, shard: usize, flow: &Flow, data: &Bytes) -> bool {
-        self.sms.receive(shard, flow, data)
-    }
-
-    /// `None` without `[msrp]`.
-    pub fn msrp_terms(&self) -> Option<MsrpTerms> {
-        self.msrp.terms()
-    }
-
-    /// Replaces the MSRP streams of a call.
-    pub fn relay_msrp(&self, id: MediaId, streams: &[MsrpStream]) {
-        self.msrp.relay(id, streams);
-    }
-
     /// Reports the calls that have ended with the node, and leaves the message centres to other nodes.
     pub async fn stop(&self) {
         tokio::join!(self.prepaid.stop(), self.sms.stop());
+    }
+}
+
+impl Port for Interconnect {
+    fn plays(&self) -> Option<InternalPeer> {
+        Some(InternalPeer::SmsCentre)
+    }
+
+    fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+        self.sms.receive(shard, flow, &data)
+    }
+
+    fn event(&self, _shard: usize, event: &Event) {
+        if let Event::Watched(report) = event
+            && let WatchReport::Charged(id, call) = &**report
+        {
+            self.prepaid.report(*id, call);
+        }
+    }
+
+    fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
+        self.prepaid.ask(question)
+    }
+
+    fn msrp_terms(&self) -> Option<MsrpTerms> {
+        self.msrp.terms()
+    }
+
+    fn relay_msrp(&self, id: MediaId, streams: &[MsrpStream]) {
+        self.msrp.relay(id, streams);
     }
 }
 

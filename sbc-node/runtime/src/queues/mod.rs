@@ -3,7 +3,6 @@
 
 mod telemetry;
 
-use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +12,9 @@ use sbc_base::supervisor::supervised;
 use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::Input as ShardInput;
+use sbc_core::contract::{ComponentOrder, Event, Input as ShardInput, WatchReport};
 use sbc_core::queues::{Address, AgentChange, CallRef, CallReport, CallState, QueuePlan};
 use sbc_core::registrar::{Change, Changed};
-use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
@@ -26,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::component::{Activation, Component};
+use crate::ports::{Port, WatchedCalls};
 
 /// The shortest time between two turns, so that a busy node handles many changes in one.
 const TURN: Duration = Duration::from_millis(4);
@@ -33,7 +32,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The pause of a node that waits for the cluster's clock.
 const CLOCK_AGAIN_MS: u64 = 50;
 const WRITE_WITHIN: Duration = Duration::from_secs(5);
-/// The reports, and the wishes of agents, that may wait for a turn. Further ones are dropped.
+/// The wishes of agents that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
 
 /// The reason why the state of an agent is not known to have changed.
@@ -41,16 +40,11 @@ const INBOX_MAX: usize = 1_000_000;
 #[error("no majority of the cluster has confirmed the change")]
 pub struct Unconfirmed;
 
-#[derive(Default)]
-struct Inbox {
-    /// The last report of each call, and its shard. Its times are of the node's own clock.
-    calls: BTreeMap<CallRef, (usize, CallReport)>,
-    others: Vec<Input>,
-}
-
 pub struct Queues {
     dispatcher: Mutex<Dispatcher>,
-    inbox: Mutex<Inbox>,
+    /// Their times are of the node's own clock.
+    calls: WatchedCalls<CallReport>,
+    inbox: Mutex<Vec<Input>>,
     wake: Notify,
     /// The plan in force, for the shards, which must not wait for the dispatcher.
     plan: arc_swap::ArcSwap<QueuePlan>,
@@ -66,7 +60,6 @@ pub struct Queues {
 struct Driver {
     queues: Arc<Queues>,
     rows: QueueRows,
-    shard_of: BTreeMap<CallRef, usize>,
     next_sweep: Instant,
 }
 
@@ -85,6 +78,7 @@ impl Queues {
             dispatcher: Mutex::new(Dispatcher::new(
                 cluster.as_ref().map_or(0, |cluster| cluster.id().0),
             )),
+            calls: WatchedCalls::new(Arc::clone(&shards)),
             inbox: Mutex::default(),
             wake: Notify::new(),
             plan: arc_swap::ArcSwap::default(),
@@ -123,37 +117,33 @@ impl Queues {
     }
 
     fn push(&self, input: Input) {
-        self.inbox.lock().others.push(input);
+        self.inbox.lock().push(input);
         self.wake.notify_one();
     }
 
-    /// Takes the report of a shard, without waiting.
-    pub fn report(&self, shard: usize, call: CallId, mut report: CallReport) {
+    fn report(&self, shard: usize, call: CallId, mut report: CallReport) {
         if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
             let day_ms = self.cluster.as_ref().map_or_else(unix_ms, |it| it.clock().now().unix_ms);
             let waited_ms = day_ms.saturating_sub(waiting.since_ms);
             waiting.since_ms = self.own_ms().saturating_sub(waited_ms);
         }
-        let mut inbox = self.inbox.lock();
-        if inbox.calls.len() < INBOX_MAX {
-            inbox.calls.insert(CallRef(call.0), (shard, report));
-        }
-        drop(inbox);
+        let is_last = !matches!(report, CallReport::State(_));
+        self.calls.report(shard, call, report, is_last);
         self.wake.notify_one();
     }
 
     /// Changes the state of an agent, without waiting.
     pub fn wish(&self, agent: Address, change: AgentChange) {
-        if self.inbox.lock().others.len() < INBOX_MAX {
+        if self.inbox.lock().len() < INBOX_MAX {
             self.push(Input::Agent(agent, change));
         }
     }
 
     /// Ends the pause of an agent whose phone was off.
-    pub fn registration(&self, changed: &Changed) {
+    fn registration(&self, changed: &Changed) {
         if changed.how == Change::Registered
             && let Some(agent) = self.plan.load().agent(&changed.aor)
-            && self.inbox.lock().others.len() < INBOX_MAX
+            && self.inbox.lock().len() < INBOX_MAX
         {
             self.push(Input::Registered(agent.clone()));
         }
@@ -241,7 +231,8 @@ impl Driver {
             return (Vec::new(), Some(self.queues.own_ms() + CLOCK_AGAIN_MS));
         }
         // The rows are read after the results of writes, so that they have what those have written.
-        let Inbox { calls, others } = take(&mut *self.queues.inbox.lock());
+        let others = take(&mut *self.queues.inbox.lock());
+        let calls = self.queues.calls.take();
         let mut dispatcher = self.queues.dispatcher.lock();
         let (now_ms, own_ms) = (self.queues.now_ms(), self.queues.own_ms());
         let mut inputs = Vec::new();
@@ -261,15 +252,11 @@ impl Driver {
         }
         inputs.extend(others);
         let mut reports = Vec::new();
-        for (call, (shard, mut report)) in calls {
+        for (call, mut report) in calls {
             if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
                 waiting.since_ms = now_ms.saturating_sub(own_ms.saturating_sub(waiting.since_ms));
             }
-            match report {
-                CallReport::State(_) => self.shard_of.insert(call, shard),
-                CallReport::Over | CallReport::Moved => self.shard_of.remove(&call),
-            };
-            reports.push((call, report));
+            reports.push((CallRef(call.0), report));
         }
         if !reports.is_empty() {
             inputs.push(Input::Calls(reports));
@@ -280,33 +267,41 @@ impl Driver {
     }
 
     async fn carry_out(&self, output: Output) {
-        let shards = &self.queues.shards;
         match output {
             Output::Write(write) => self.queues.write(write),
             Output::Order(call, order) => {
-                let input = ShardInput::QueueOrder { call: CallId(call.0), order: Box::new(order) };
-                // The dispatcher waits for the outcome, so the order must not be dropped.
-                if let Some(shard) = self.shard_of.get(&call).and_then(|at| shards.handles.get(*at))
-                {
-                    shard.put(Command::Input(input)).await;
-                }
+                let call = CallId(call.0);
+                self.queues.calls.order(call, ComponentOrder::Queue(call, order)).await;
             }
             Output::Sign(sign) => {
-                shards.broadcast(|| ShardInput::QueueSign(Box::new(sign.clone()))).await;
+                let input = || ShardInput::Order(Box::new(ComponentOrder::Sign(sign.clone())));
+                self.queues.shards.broadcast(input).await;
             }
             Output::Event(event) => telemetry::publish(&self.queues.events, event),
         }
     }
 }
 
+impl Port for Queues {
+    fn event(&self, shard: usize, event: &Event) {
+        match event {
+            Event::Watched(report) => {
+                if let WatchReport::Queued(call, report) = &**report {
+                    self.report(shard, *call, report.clone());
+                }
+            }
+            Event::Agent { agent, change } => self.wish(agent.clone(), *change),
+            Event::Registration(changed) => self.registration(changed),
+            Event::Cdr(cdr) => self.ended(cdr),
+            _ => {}
+        }
+    }
+}
+
 impl Component for Queues {
     fn start(self: Arc<Self>) {
-        let driver = Driver {
-            queues: self,
-            rows: QueueRows::default(),
-            shard_of: BTreeMap::new(),
-            next_sweep: Instant::now(),
-        };
+        let driver =
+            Driver { queues: self, rows: QueueRows::default(), next_sweep: Instant::now() };
         tokio::spawn(supervised("queues", driver.run()));
     }
 

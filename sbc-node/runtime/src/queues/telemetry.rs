@@ -28,7 +28,7 @@ pub(super) fn publish(events: &EventHub, event: QueueEvent) {
 
 impl Queues {
     /// Counts and reports a call that has ended, if it has come to a queue or a park slot.
-    pub fn ended(&self, cdr: &Cdr) {
+    pub(super) fn ended(&self, cdr: &Cdr) {
         let Some((visit, wait_ms)) = cdr.queue() else { return };
         if visit.outcome == QueueOutcome::Offer {
             return;

@@ -46,7 +46,7 @@ impl dyn Script {
             | Event::TakenOver(_)
             | Event::Refused(_)
             | Event::UserSettings { .. }
-            | Event::Queue { .. }
+            | Event::Watched(_)
             | Event::Agent { .. }
             | Event::Recording(_)
             | Event::Drained => {}

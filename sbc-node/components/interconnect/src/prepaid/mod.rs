@@ -1,8 +1,7 @@
 //! Prepaid calls by Diameter Ro: answers the core's question for credit, renews that credit, and ends a call
 //! that has used it up.
 //!
-//! The core reports nothing. Four times a second this component asks the shards for the calls of its
-//! sessions, and once a second for those in the rows of other nodes. The node that has a call claims its row.
+//! The core reports the calls. The node that has a call claims its row.
 
 mod session;
 
@@ -19,10 +18,9 @@ use sbc_base::metrics::Sample;
 use sbc_base::samples;
 use sbc_base::supervisor::supervised;
 use sbc_config::interconnect::{OnFailure, PrepaidConfig};
-use sbc_core::b2bua::ChargedCall;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::{Charge, Question, Reply};
-use sbc_core::contract::{Command as CoreCommand, Input};
+use sbc_core::contract::{ChargedCall, ComponentOrder, Input};
 use sbc_core::sip::bare_user;
 use sbc_diameter::{Application, Client, CreditAnswer, CreditRequest, SUCCESS, ServerRequest};
 use sbc_edge::shard::command::Command;
@@ -55,6 +53,7 @@ pub(crate) struct Prepaid {
     runtime: Handle,
     /// The server, and the tasks that end with it.
     running: Mutex<Option<(Arc<Server>, JoinSet<()>)>>,
+    calls: Mutex<HashMap<CallId, ChargedCall>>,
     /// By the name of their row.
     sessions: Mutex<HashMap<String, Entry>>,
     /// The reason why a connected peer has not answered the last request.
@@ -106,6 +105,7 @@ impl Prepaid {
             shards,
             runtime,
             running: Mutex::default(),
+            calls: Mutex::default(),
             sessions: Mutex::default(),
             failure: Mutex::default(),
             counts: Default::default(),
@@ -173,7 +173,7 @@ impl Prepaid {
                     self.sessions.lock().values_mut().for_each(|entry| entry.shift(jump_ms));
                 }
                 if self.rows.has_lease() && u64::is_multiple_of(tick, TICKS_PER_SEARCH) {
-                    self.claim_sessions().await;
+                    self.claim_sessions();
                 }
                 self.follow_calls(&server).await;
             }
@@ -256,30 +256,29 @@ impl Prepaid {
         result.ok()
     }
 
-    /// The call of each session on this node; `None` if a shard has not answered.
-    async fn find_calls(
-        &self,
-        keys: Arc<[(CallId, Option<String>)]>,
-    ) -> Option<Vec<Option<ChargedCall>>> {
-        let mut calls = vec![None; keys.len()];
-        if keys.is_empty() {
-            return Some(calls);
+    pub(crate) fn report(&self, id: CallId, call: &ChargedCall) {
+        match call.end {
+            Some(_) => self.calls.lock().remove(&id),
+            None => self.calls.lock().insert(id, call.clone()),
+        };
+    }
+
+    /// The call of each session on this node.
+    fn find_calls(&self, keys: &[(CallId, Option<String>)]) -> Vec<Option<(CallId, ChargedCall)>> {
+        let calls = self.calls.lock();
+        let mut by_tag: HashMap<&str, CallId> = HashMap::new();
+        for (id, call) in calls.iter() {
+            by_tag.extend(call.answered.iter().flat_map(|it| &it.1).map(|tag| (&**tag, *id)));
         }
-        let answers = self.shards.ask(move |core, _, _| {
-            Vec::from_iter(keys.iter().map(|(id, tag)| core.charged_call(*id, tag.as_deref())))
-        });
-        let answers = answers.await;
-        if answers.len() < self.shards.len() {
-            return None;
-        }
-        for (_, found) in answers {
-            calls.iter_mut().zip(found).for_each(|(call, found)| *call = call.take().or(found));
-        }
-        Some(calls)
+        let find = |(id, tag): &(CallId, Option<String>)| {
+            let id = tag.as_deref().map_or(Some(id), |tag| by_tag.get(tag))?;
+            Some((*id, calls.get(id)?.clone()))
+        };
+        keys.iter().map(find).collect()
     }
 
     /// Takes the rows whose calls have come here, and those whose calls have ended with their node.
-    async fn claim_sessions(&self) {
+    fn claim_sessions(&self) {
         let mut foreign: Vec<(String, Bytes)> = Vec::new();
         {
             let sessions = self.sessions.lock();
@@ -294,8 +293,8 @@ impl Prepaid {
             Some((serde_json::from_slice::<Session>(&stored).ok()?, name, stored))
         };
         let foreign: Vec<_> = foreign.into_iter().filter_map(read).collect();
-        let keys = foreign.iter().map(|(session, ..)| key_of(session)).collect();
-        let Some(calls) = self.find_calls(keys).await else { return };
+        let keys: Vec<_> = foreign.iter().map(|(session, ..)| key_of(session)).collect();
+        let calls = self.find_calls(&keys);
         for ((mut session, name, stored), call) in foreign.into_iter().zip(calls) {
             session.take_clock(self.rows.clock_offset_ms());
             let answered_ms = session.answered.as_ref().map_or(0, |(at_ms, _)| *at_ms);
@@ -323,7 +322,7 @@ impl Prepaid {
             .iter()
             .map(|(name, it)| (name.clone(), key_of(&it.session)))
             .unzip();
-        let Some(calls) = self.find_calls(keys.into()).await else { return };
+        let calls = self.find_calls(&keys);
         let now_ms = unix_ms();
         let has_lease = self.rows.has_lease();
         let mut spent = Vec::new();
@@ -362,7 +361,7 @@ impl Prepaid {
             }
         }
         for call in spent {
-            self.shards.broadcast(|| Input::Command(CoreCommand::NoCredit(call))).await;
+            self.shards.broadcast(|| Input::Order(Box::new(ComponentOrder::NoCredit(call)))).await;
         }
     }
 
@@ -454,13 +453,13 @@ impl Parties {
 }
 
 impl Entry {
-    fn see(&mut self, call: ChargedCall, now_ms: u64) {
+    fn see(&mut self, (id, call): (CallId, ChargedCall), now_ms: u64) {
         let session = &mut self.session;
         self.seen_ms = now_ms;
-        self.is_changed |= session.call != call.id.0;
-        session.call = call.id.0;
+        self.is_changed |= session.call != id.0;
+        session.call = id.0;
         if session.answered.is_none() && call.answered.is_some() && session.ended_ms().is_none() {
-            session.answered = call.answered;
+            session.answered = call.answered.map(|(at_ms, [_, b])| (at_ms, b.to_string()));
             self.is_changed = true;
         }
         self.is_changed |= session.is_silent() != call.silent_since_ms.is_some();

@@ -12,7 +12,7 @@
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
 //! | `in_dialog` | requests and responses that cross a call, and our own |
 //! | `takeover` | the decisions about calls that move between nodes, and legs that have lost their connection |
-//! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages; reports for queues |
+//! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages; reports for queues and charging |
 //! | `ending` | our BYE, the last record and the CDR |
 //! | `setup` | from the INVITE to its final response |
 //! | `waiting` | requests that wait for an answer from another shard, node or system |

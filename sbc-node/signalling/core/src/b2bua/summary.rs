@@ -74,29 +74,6 @@ pub struct CallSummary {
     pub transcodings: Vec<[Option<Transcoding>; 2]>,
 }
 
-/// A call as its charging sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ChargedCall {
-    pub id: CallId,
-    /// The time of the answer and our tag on leg B, once the call is up.
-    pub answered: Option<(u64, String)>,
-    /// The start of an outage after which the call has shown no life.
-    pub silent_since_ms: Option<u64>,
-}
-
-impl ChargedCall {
-    /// `None` if the call has ended.
-    pub(crate) fn of(call: CallView<'_>) -> Option<ChargedCall> {
-        let answered = match call.phase {
-            Phase::Setup(_) => None,
-            Phase::Up(up) => call.facts.answered_ms().zip(Some(up.b.dialog.local_tag.to_string())),
-            Phase::Ending(_) => return None,
-        };
-        let silent_since_ms = call.facts.billing().silent_since_ms;
-        Some(ChargedCall { id: call.key.id, answered, silent_since_ms })
-    }
-}
-
 impl CallSummary {
     pub(crate) fn of(call: CallView<'_>) -> Self {
         let (state, trying) = match call.phase {

@@ -13,7 +13,7 @@ use super::call::{
 use super::env::Cx;
 use super::offer_answer::Media;
 use crate::call_id::CallId;
-use crate::contract::RecordingState;
+use crate::contract::{EndCause, EndedBy, RecordingState};
 use crate::ids::ShardHint;
 use crate::media::{Digit, Encryption, Play, Side};
 use crate::net::InterfaceId;
@@ -165,6 +165,13 @@ impl<'a> CallView<'a> {
     /// Whether a cloud may be the reason why a transaction of the call has timed out.
     pub(crate) fn excuses_silence(self, cx: &Cx<'_>) -> bool {
         self.was_undelivered(cx, cx.env.txn.config().timers.f)
+    }
+
+    /// Whether another node may carry on this call, which has ended here, from its record.
+    pub(crate) fn may_have_moved(self, cx: &Cx<'_>) -> bool {
+        let has_left =
+            matches!(self.facts.ended_by(), None | Some(EndedBy::Sbc(EndCause::AddressMoved)));
+        has_left || cx.env.node.lacks_majority
     }
 
     /// The encryption of each stream on both legs; empty until a callee has answered.

@@ -8,7 +8,7 @@ use super::{RecordingPart, RecordingState, ReplicatedCall};
 const STEP_MIN_MS: u64 = 50;
 
 /// Maps the core's monotonic clock to the time of day, for CDRs and records.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WallClock {
     /// `at` and `unix_ms` are the same moment; `unix_ms` is in Unix milliseconds.
     pub at: Instant,

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    AudioEvent, Cdr, CdrAttempt, Config, DialogName, JoinMessage, MediaReport, MissedTime,
-    PickupMessage, RecordedFile, RecordingEvent, RecordingFault, RefusedRequest, Replaced,
-    ReplicatedCall, ReplicatedSubscription, ShardAddress,
+    AudioEvent, Cdr, CdrAttempt, ComponentOrder, Config, DialogName, JoinMessage, MediaReport,
+    MissedTime, PickupMessage, RecordedFile, RecordingEvent, RecordingFault, RefusedRequest,
+    Replaced, ReplicatedCall, ReplicatedSubscription, ShardAddress, WatchReport,
 };
 use crate::call_id::CallId;
 use crate::consult::{Question, Reply};
@@ -23,7 +23,7 @@ use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::presence;
-use crate::queues::{Address, AgentChange, CallReport, QueueOrder, QueueSign};
+use crate::queues::{Address, AgentChange};
 use crate::registrar::{
     AorRecord, AorState, AskUser, Device, DirectoryReply, Gone, LocatedContact,
 };
@@ -130,10 +130,8 @@ pub enum Input {
     Join(JoinMessage),
     /// A message of a call pickup, from a shard of any node.
     Pickup(Box<PickupMessage>),
-    /// An order of the dispatcher of queues, for a call of this shard.
-    QueueOrder { call: CallId, order: Box<QueueOrder> },
-    /// A sign of that dispatcher. Goes to every shard.
-    QueueSign(Box<QueueSign>),
+    /// An order of a component beside the core.
+    Order(Box<ComponentOrder>),
     /// Another shard of this node needs a connection to the peer of a trunk; its own has closed.
     FindPeer { from: u32, interface: InterfaceId, host: IpAddr },
     /// The answer to [`Input::FindPeer`]: a connection that another shard has from the peer.
@@ -343,8 +341,6 @@ pub enum Command {
     MissedTime(MissedTime),
     /// BYE (or CANCEL and 503) on both legs of one call.
     Hangup(CallId),
-    /// Ends a prepaid call whose credit is used up.
-    NoCredit(CallId),
     /// [`Command::Hangup`] for every call: the end of a drain.
     HangupAll,
     /// Another node carries on this call: drop it without a BYE and without a CDR.
@@ -474,8 +470,8 @@ pub enum Event {
     Registration(crate::registrar::Changed),
     /// A user has changed its settings by a feature code. They are in force on this node already.
     UserSettings { aor: Box<str>, settings: Box<crate::registrar::UserSettings> },
-    /// The state of a call has changed for the dispatcher of queues.
-    Queue { call: CallId, report: Box<CallReport> },
+    /// A call or a dialog that a component watches has changed.
+    Watched(Box<WatchReport>),
     /// An agent has dialled a feature code.
     Agent { agent: Address, change: AgentChange },
     /// Probes found that a peer of a trunk went up or down.

@@ -14,6 +14,7 @@
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
 //! | `moved_dialogs.rs` | dialogs that an attended transfer has moved to another shard |
 //! | `pickup.rs` | the messages between shards by which a phone picks up a call |
+//! | `watch.rs` | reports to the components beside the core, and their orders |
 
 mod cdr;
 mod census;
@@ -30,6 +31,7 @@ mod refused_request;
 mod replicated_call;
 mod replicated_subscription;
 mod sdp_history;
+mod watch;
 
 pub use cdr::*;
 pub use census::*;
@@ -46,3 +48,4 @@ pub use refused_request::*;
 pub use replicated_call::*;
 pub use replicated_subscription::*;
 pub use sdp_history::*;
+pub use watch::*;

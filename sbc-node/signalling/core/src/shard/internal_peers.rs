@@ -1,10 +1,8 @@
-//! The questions and reports of components beside the core: the gateways to bots and SMS, and charging.
-
-use sbc_bot_types::BotReport;
+//! The questions of components beside the core: the gateway to bots, and accounting.
 
 use super::Core;
 use crate::accounts::Accounts;
-use crate::b2bua::{ChargedCall, internal_call_id};
+use crate::b2bua::internal_call_id;
 use crate::call_id::CallId;
 use crate::consult::Payer;
 use crate::ids::ShardHint;
@@ -28,12 +26,6 @@ impl Core {
         self.env.dialogs.call_of(tag)
     }
 
-    /// A prepaid call. Once it is up it is found by the tag of its leg B, which may move to another call.
-    pub fn charged_call(&self, id: CallId, tag: Option<&str>) -> Option<ChargedCall> {
-        let id = tag.map_or(Some(id), |tag| self.call_of(tag))?;
-        ChargedCall::of(self.calls.find(id)?)
-    }
-
     /// The calling party for the accounting record of a call from `trunk`, by the CDR's `user` and the user
     /// part of its From.
     pub fn calling_party(&self, trunk: &str, user: Option<&UserId>, from: &str) -> Payer {
@@ -50,12 +42,5 @@ impl Core {
         let call_id = ids.call_id(hint).as_str().to_owned();
         let id = internal_call_id(ids.hints(), &call_id);
         Some(InternalCall { shard: hint.shard(self.env.node.shards()), interface, call_id, id })
-    }
-
-    /// Keeps the report for the CDR of the call whose leg has this local tag.
-    pub fn note_bot(&mut self, tag: &str, report: BotReport) {
-        if let Some(dialog) = self.env.dialogs.find(tag) {
-            self.calls.bot_report(dialog, report);
-        }
     }
 }

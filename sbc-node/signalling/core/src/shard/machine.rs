@@ -85,6 +85,7 @@ impl Core {
             transfers: Default::default(),
             script: None,
             wiretap: Default::default(),
+            watches: Default::default(),
             stats: Stats::default(),
             bugs: Default::default(),
         };
@@ -261,8 +262,7 @@ impl Core {
                     crate::b2bua::dialog_lookup::found(&mut cx, id, found.map(|found| *found));
                 resume(&mut cx, &mut self.calls, waited);
             }
-            Input::QueueOrder { call, order } => self.calls.queue_order(&mut cx, call, &order),
-            Input::QueueSign(sign) => served::take_sign(&mut cx, &sign),
+            Input::Order(order) => self.calls.component_order(&mut cx, *order),
             Input::Pickup(message) => self.calls.pickup_message(&mut cx, *message),
             Input::Join(message) => self.calls.join_message(&mut cx, message),
             Input::Withdraw(caller) => self.calls.withdraw(&mut cx, caller),
@@ -477,6 +477,7 @@ impl Core {
             && self.env.txn.is_idle()
             && self.env.timers.is_empty()
             && self.env.dialogs.is_empty()
+            && self.env.watches.is_empty()
             && !self.env.node.groups.has_suspended()
             && self.env.waiters.is_idle()
             && self.env.out.is_empty()
@@ -624,7 +625,7 @@ impl Core {
         self.calls.resume_pickups(&mut cx);
         super::users::flush(&mut cx, &mut self.stun);
         served::flush(&mut cx);
-        cx.env.update_wiretap(now);
+        cx.env.follow_ended_dialogs(now);
         let empty = self.calls.len() == 0;
         if cx.env.node.is_draining && empty && !self.drained {
             cx.event(Event::Drained);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use sbc_bot_types::{BotProtocol, BotSettings, OutgoingCall};
 use sbc_bots::session::{Input, LinkEvent, LinkOrder, Output, Session, Setup};
 use sbc_bots::{ConnectError, Data, NewCall, Path};
+use sbc_core::contract::ComponentOrder;
 use sbc_core::net::INTERNAL;
 use sbc_core::shard::{Core, InternalCall};
 use sbc_core::sip::{self, Limits};
@@ -34,8 +35,7 @@ pub(crate) struct Gateway {
     calls: Vec<Call>,
     sessions: u16,
     pub(crate) outbox: Vec<Message>,
-    /// For the core: its tag, and the report.
-    pub(crate) reports: Vec<(String, sbc_bot_types::BotReport)>,
+    pub(crate) orders: Vec<ComponentOrder>,
     /// The bot refuses connections.
     pub(crate) is_down: bool,
     /// The messages to the bot, without its audio.
@@ -52,7 +52,7 @@ impl Gateway {
             calls: Vec::new(),
             sessions: 0,
             outbox: Vec::new(),
-            reports: Vec::new(),
+            orders: Vec::new(),
             is_down: false,
             told: Vec::new(),
             ticked_at: 0,
@@ -108,6 +108,7 @@ impl Gateway {
         } else if message.method() != "INVITE" {
             self.outbox.push(message.response(200, "bot"));
         } else if let Some(id) = core.call_of(parsed.from_tag()) {
+            self.orders.push(ComponentOrder::WatchDialog(parsed.from_tag().into()));
             match Session::invited(now, self.setup(id.to_string()), &parsed) {
                 Ok(session) => self.add(call_id, session),
                 Err((status, _)) => self.outbox.push(message.response(status, "bot")),
@@ -139,7 +140,7 @@ impl Gateway {
     pub(crate) fn die(&mut self) {
         self.calls.clear();
         self.outbox.clear();
-        self.reports.clear();
+        self.orders.clear();
     }
 
     fn drain(&mut self, now: Instant, received: Option<&Message>) -> Checked {
@@ -166,7 +167,9 @@ impl Gateway {
                     Output::Link(LinkOrder::Ping) => event = Some(LinkEvent::Pong),
                     Output::Link(LinkOrder::Close(_)) => call.is_open = false,
                     Output::Link(LinkOrder::Text(text)) => self.told.push(text),
-                    Output::Report(tag, report) => self.reports.push((tag, report)),
+                    Output::Report(tag, report) => {
+                        self.orders.push(ComponentOrder::Bot(tag.into(), report))
+                    }
                     Output::Link(LinkOrder::Audio(_)) | Output::Rtp(_) | Output::Begun(_) => {}
                 }
                 event.into_iter().for_each(|event| call.session.handle(now, Input::Link(event)));

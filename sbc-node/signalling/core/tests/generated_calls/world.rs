@@ -180,9 +180,10 @@ impl World {
         act: impl FnOnce(&mut Gateway, Instant, &mut Core) -> Checked,
     ) -> Checked {
         let Some(gateway) = &mut self.gateway else { return Ok(()) };
-        act(gateway, self.start + Duration::from_millis(self.now), &mut self.core)?;
-        for (tag, report) in gateway.reports.drain(..) {
-            self.core.note_bot(&tag, report);
+        let now = self.start + Duration::from_millis(self.now);
+        act(gateway, now, &mut self.core)?;
+        for order in gateway.orders.drain(..) {
+            self.core.handle(now, Input::Order(Box::new(order)), &mut self.relay);
         }
         self.peers[BOT].txn.outbox.append(&mut gateway.outbox);
         Ok(())

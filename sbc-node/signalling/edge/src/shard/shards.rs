@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sbc_core::contract::Input;
+use sbc_core::contract::{ComponentOrder, Input};
 use sbc_core::media::Anchor;
 use sbc_core::shard::Core;
 use tokio::sync::oneshot;
@@ -99,6 +99,13 @@ impl Shards {
         };
         let mut all = before.iter().enumerate();
         all.find(|(shard, then)| !answers(*shard) && !turned(*shard, then)).map(|(shard, _)| shard)
+    }
+
+    /// Gives a shard the order of a component, and waits while its queue is full.
+    pub async fn order(&self, shard: usize, order: ComponentOrder) {
+        if let Some(handle) = self.handles.get(shard) {
+            handle.put(Command::Input(Input::Order(Box::new(order)))).await;
+        }
     }
 
     /// Gives every shard an input.

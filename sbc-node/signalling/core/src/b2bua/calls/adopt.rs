@@ -125,6 +125,7 @@ impl CallTable {
             return;
         };
         cx.env.stats.adopted += 1;
+        cx.env.watches.add_charged(key);
         self.with(cx, key, |call, cx| {
             let plan = call.with_recording(|new, call| {
                 if let Some(recording) = &record.recording {
@@ -189,6 +190,7 @@ impl CallTable {
         let key = self.insert(cx, record.id, |cx, key| restored_call(cx, key, record, a, b));
         let Some(key) = key else { return };
         queues::adopted(cx, record.id);
+        cx.env.watches.add_charged(key);
         if obstacle.is_none() {
             let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.started_ms));
             self.answered_elsewhere.note(cx.now, &record.a.dialog, age);

@@ -436,13 +436,6 @@ impl CallTable {
                     self.with(cx, key, |call, cx| hang_up(call, cx, EndCause::Operator));
                 }
             }
-            Command::NoCredit(id) => {
-                let Some(key) = self.key_of(*id) else { return };
-                let reason = Some("SIP;cause=402;text=\"No credit\"");
-                self.with(cx, key, |call, cx| {
-                    call.end(cx, EndedBy::Sbc(EndCause::NoCredit), None, reason)
-                });
-            }
             Command::HangupAll => {
                 for group in cx.env.node.groups.with_suspended() {
                     self.resume(cx, group, &[]);

@@ -16,7 +16,7 @@ use crate::b2bua::in_dialog::commit;
 use crate::b2bua::message::dtmf_relay;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::recording::UNAVAILABLE;
-use crate::b2bua::served::{blf, queues};
+use crate::b2bua::served::{blf, charging, queues};
 use crate::b2bua::view::Order;
 use crate::contract::{EndCause, EndedBy, Record};
 use crate::invite_dialog::{DialogDue, earlier};
@@ -92,6 +92,7 @@ impl Call {
             self.obey(cx, [order]);
         }
         queues::update(cx, self.view());
+        charging::update(cx, self.view());
         last_record::release_if_done(&mut self.bridge(), cx);
 
         if self.bridge().replicator().needs_write(cx, hasher) {

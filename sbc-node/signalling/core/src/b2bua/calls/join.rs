@@ -56,6 +56,8 @@ struct Target {
     fraud_entries: SmallVec<[FraudEntry; 1]>,
     recording: Option<RecordPolicy>,
     ended_ms: u64,
+    /// A component watches the dialog.
+    is_watched: bool,
 }
 
 impl CallTable {
@@ -137,6 +139,7 @@ impl CallTable {
         if a.group != 0 {
             b.group = a.group;
         }
+        let watched = target.is_watched.then(|| b.dialog.local_tag.clone());
         let phase = Phase::Up(Box::new(Established::new(b)));
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |_, key| Call::new(key, hint, phase, a, facts)) else {
@@ -151,6 +154,9 @@ impl CallTable {
             call.open_joined(cx, [&moving.streams, &far.streams]);
             call.joined(cx, by, offers, recording);
         });
+        if let Some(tag) = watched {
+            cx.env.watch_dialog(tag);
+        }
         self.write_last(cx, by, record);
     }
 }
@@ -204,9 +210,11 @@ impl Call {
         };
         let HandedOver { mut moving, record, .. } = self.hand_over(cx, Some(ended_ms), false)?;
         let tag = moving.leg.dialog.local_tag.clone();
+        let is_watched = cx.env.watches.has_leg(&tag);
         cx.env.dialogs.ended(&tag);
         moving.leg.detour = Some(cx.env.node.moved_dialogs.enter(tag, shard));
-        let target = Target { moving, dialled, billing, fraud_entries, recording, ended_ms };
+        let target =
+            Target { moving, dialled, billing, fraud_entries, recording, ended_ms, is_watched };
         Some((Box::new(target), record))
     }
 

@@ -17,7 +17,7 @@ use crate::user_id::UserId;
 const NO_AGENT: &str = "SIP;cause=480;text=\"No agent\"";
 
 impl CallTable {
-    pub(crate) fn queue_order(&mut self, cx: &mut Cx<'_>, id: CallId, order: &QueueOrder) {
+    pub(super) fn queue_order(&mut self, cx: &mut Cx<'_>, id: CallId, order: &QueueOrder) {
         let key = self.key_of(id).filter(|_| cx.users.queues.calls.contains_key(&id));
         match key {
             Some(key) => _ = self.with(cx, key, |call, cx| call.take_order(cx, order)),

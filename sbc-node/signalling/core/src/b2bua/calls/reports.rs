@@ -1,15 +1,11 @@
-//! The reports about the audio of a call. The relay's: DTMF, end of playback, quality, damaged packets.
-//! Those of the gateway to bots are for the CDR.
-
-use sbc_bot_types::BotReport;
+//! The relay's reports about the audio of a call: DTMF, end of playback, quality, damaged packets.
 
 use super::CallTable;
-use crate::b2bua::call::{DialogRef, FORK_OVER};
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::raise;
 use crate::b2bua::view::CallViews;
 use crate::call_id::CallId;
-use crate::contract::{AudioEventKind, CdrBot, Event, MediaReport};
+use crate::contract::{AudioEventKind, Event, MediaReport};
 use crate::media::{MediaId, Side};
 
 /// The relay reports the quality of a call at this interval.
@@ -26,14 +22,6 @@ fn is_tally_due(unix_ms: u64, call: CallId, calls: usize) -> bool {
 }
 
 impl CallTable {
-    pub(crate) fn bot_report(&mut self, dialog: DialogRef, report: BotReport) {
-        let DialogRef { call: key, side, fork } = dialog;
-        let call = self.slots.get_mut(key.index as usize).filter(|call| call.key() == key);
-        if let Some(call) = call.filter(|call| fork != FORK_OVER && call.phase.up().is_some()) {
-            call.facts.bot_reported(CdrBot { side, report });
-        }
-    }
-
     pub(crate) fn media_report(&mut self, cx: &mut Cx<'_>, session: MediaId, report: MediaReport) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
         let calls = self.len();

@@ -122,6 +122,15 @@ impl DialogTable {
         Some(Traced { call, side: TraceSide::Recorder })
     }
 
+    /// The tags that this input has removed, and not entered again.
+    pub(super) fn gone_legs(&self) -> impl Iterator<Item = &str> {
+        self.ended_tags.iter().map(|(tag, _)| &**tag).filter(|tag| !self.tags.contains_key(*tag))
+    }
+
+    pub(super) fn gone_recorders(&self) -> impl Iterator<Item = RecorderId> {
+        self.ended_recorders.iter().map(|(id, _)| *id).filter(|id| !self.recorders.contains_key(id))
+    }
+
     pub(super) fn report_ended(&mut self, now: Instant, wiretap: &mut Wiretap) {
         for (tag, dialog) in self.ended_tags.drain(..) {
             let traced = Traced { call: dialog.call.id, side: dialog.side.into() };

@@ -19,6 +19,7 @@ mod relays;
 mod stats;
 mod users;
 mod waiting;
+mod watches;
 mod wiretap;
 
 pub(crate) use bugs::*;
@@ -50,6 +51,7 @@ use bytes::Bytes;
 
 use dialog_table::DialogTable;
 use names::{Names, Settings};
+use watches::Watches;
 use wiretap::Wiretap;
 
 use super::call::{
@@ -172,6 +174,7 @@ pub(crate) struct Env {
     pub(crate) transfers: VecDeque<Step>,
     pub(crate) script: Option<Box<dyn Script>>,
     pub(crate) wiretap: Wiretap,
+    pub(crate) watches: Watches,
     pub(crate) stats: Stats,
     pub(crate) bugs: Bugs,
 }
@@ -195,8 +198,9 @@ impl Env {
         self.wiretap.observe(message, sighting, |tag| self.dialogs.traced(tag));
     }
 
-    /// Hands the dialogs that have ended to the wiretap. Call it after each input.
-    pub(crate) fn update_wiretap(&mut self, now: Instant) {
+    /// Hands the dialogs that have ended to their watchers and to the wiretap. Call it after each input.
+    pub(crate) fn follow_ended_dialogs(&mut self, now: Instant) {
+        self.report_ended_dialogs();
         self.dialogs.report_ended(now, &mut self.wiretap);
         self.wiretap.expire(now);
     }

@@ -5,10 +5,12 @@
 //! SUBSCRIBE, PUBLISH, MESSAGE ─▶ requests.rs ─ Serve ─▶ shard of the user ─ Served ─▶ the answer
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
 //! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ the BLF of an agent's key
+//! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
 pub(super) mod blf;
+pub(super) mod charging;
 mod due;
 mod messages;
 mod mwi;
@@ -31,7 +33,6 @@ use crate::sip::Method;
 pub(crate) use due::flush;
 pub(crate) use notify::event;
 pub(crate) use push::{pushed, wake, wake_for_refresh};
-pub(crate) use queues::take_sign;
 pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub(crate) use roaming::phone_arrived;
 

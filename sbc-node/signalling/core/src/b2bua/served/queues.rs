@@ -6,7 +6,7 @@ use crate::b2bua::env::{Cx, ReportedCall, queue_plan};
 use crate::b2bua::message::wire;
 use crate::b2bua::view::{CallView, Order, Progress};
 use crate::call_id::CallId;
-use crate::contract::{EndCause, EndedBy, Event, RegistrarConfig};
+use crate::contract::{RegistrarConfig, WatchReport};
 use crate::media::{Play, PlayMode, Side};
 use crate::queues::{Address, CallReport, CallState, Part, Queue, QueueSign, WaitingCaller};
 use crate::registrar::AgentCode;
@@ -75,7 +75,8 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     };
     if state == CallState::default() {
         if cx.users.queues.calls.remove(&id).is_some() {
-            report(cx, id, last_report(cx, call));
+            let has_moved = call.progress() == Progress::Ending && call.may_have_moved(cx);
+            report(cx, id, if has_moved { CallReport::Moved } else { CallReport::Over });
         }
         return;
     }
@@ -95,17 +96,7 @@ pub(crate) fn adopted(cx: &mut Cx<'_>, call: CallId) {
 }
 
 pub(crate) fn report(cx: &mut Cx<'_>, call: CallId, report: CallReport) {
-    cx.event(Event::Queue { call, report: Box::new(report) });
-}
-
-fn last_report(cx: &Cx<'_>, call: CallView<'_>) -> CallReport {
-    match call.facts.ended_by() {
-        _ if call.progress() != Progress::Ending => CallReport::Over,
-        // Another node may carry it on from its record.
-        None | Some(EndedBy::Sbc(EndCause::AddressMoved)) => CallReport::Moved,
-        Some(_) if cx.env.node.lacks_majority => CallReport::Moved,
-        Some(_) => CallReport::Over,
-    }
+    cx.env.report_watched(WatchReport::Queued(call, report));
 }
 
 fn waiting(

@@ -23,6 +23,7 @@ impl Dialer<'_> {
             attempt.addresses.push(b.hop.target);
         }
         self.setup.credit.get_or_insert_default().is_waiting = true;
+        cx.env.watches.add_charged(self.account.key);
         let waiter = Waiter::Credit { call: self.account.key, is_of_caller };
         if cx.ask(question, waiter).is_err() {
             self.credit_answered(cx, Err(503), is_of_caller);

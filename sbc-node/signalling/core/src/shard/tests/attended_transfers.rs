@@ -1,8 +1,10 @@
 //! Attended transfers that the SBC carries out: it joins the legs of two calls, on one shard or two.
 
+use std::sync::Arc;
+
 use super::basic::*;
 use super::world::*;
-use crate::contract::{AdoptMode, EndCause, EndedBy, Input, Replaced};
+use crate::contract::{AdoptMode, ComponentOrder, EndCause, EndedBy, Input, Replaced, WatchReport};
 use crate::media::Side;
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message};
@@ -135,6 +137,34 @@ impl Office {
 
     fn assert_clean(&mut self) {
         self.shards.iter_mut().for_each(World::assert_clean);
+    }
+}
+
+#[test]
+fn the_watch_of_a_dialog_follows_it_to_the_joined_call_on_any_shard() {
+    for there in 0..2 {
+        let mut office = Office::new(there, SDP_B);
+        let tag: Arc<str> = office.second.invite.from_tag().into();
+        office.shards[there].order(ComponentOrder::WatchDialog(tag.clone()));
+        // Whether each shard has the dialog, by its last report since the last look.
+        let look = |office: &mut Office| {
+            office.shards.each_mut().map(|w| {
+                let of_dialog = |report| match report {
+                    WatchReport::Dialog(_, call) => Some(call.is_some()),
+                    WatchReport::Queued(..) | WatchReport::Charged(..) => None,
+                };
+                w.watched.drain(..).filter_map(of_dialog).next_back()
+            })
+        };
+        assert_eq!(look(&mut office)[there], Some(true));
+        office.refer();
+        office.complete();
+        assert_eq!(look(&mut office), [Some(true), (there == 1).then_some(false)]);
+        office.target_hangs_up();
+        assert_eq!(look(&mut office), [Some(false), None]);
+        office.shards[0].order(ComponentOrder::WatchDialog(tag));
+        assert_eq!(look(&mut office), [Some(false), None]);
+        office.assert_clean();
     }
 }
 

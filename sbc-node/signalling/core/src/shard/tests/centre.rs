@@ -11,7 +11,7 @@ use super::hoster::*;
 use super::world::*;
 use crate::b2bua::{CallState, CallSummary};
 use crate::call_id::CallId;
-use crate::contract::{Cdr, Input, MediaReport};
+use crate::contract::{Cdr, ComponentOrder, Input, MediaReport};
 use crate::media::{Play, Side};
 use crate::queues::{Address, Queue, QueueOutcome, QueuePlan, RingGroup};
 use crate::sip::{HeaderName, Message, Method};
@@ -97,9 +97,9 @@ impl Centre {
                 w.for_queues.push(QueueInput::Written { name: write.name, is_applied: true });
             }
             Output::Order(call, order) => {
-                w.input(Input::QueueOrder { call: CallId(call.0), order: Box::new(order) });
+                w.order(ComponentOrder::Queue(CallId(call.0), order));
             }
-            Output::Sign(sign) => w.input(Input::QueueSign(Box::new(sign))),
+            Output::Sign(sign) => w.order(ComponentOrder::Sign(sign)),
             Output::Event(_) => {}
         }
     }

@@ -9,7 +9,7 @@ use super::basic::{SDP_A, SDP_B, sdp};
 use super::users;
 use super::world::*;
 use crate::b2bua::{Control, Dial};
-use crate::contract::{Config, Input};
+use crate::contract::{ComponentOrder, Config, Input};
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::fixtures;
 use crate::media::Side;
@@ -346,8 +346,8 @@ impl Hoster {
                 _ => (None, QueueOutcome::Timeout),
             };
             let call = self.w.core.calls().next().unwrap().id;
-            let order = Box::new(QueueOrder::Call { serial: 1, to, ring, outcome });
-            self.w.input(Input::QueueOrder { call, order });
+            let order = QueueOrder::Call { serial: 1, to, ring, outcome };
+            self.w.order(ComponentOrder::Queue(call, order));
         }
     }
 

@@ -1,10 +1,15 @@
 //! Prepaid calls: no INVITE leaves without credit.
 
+use std::collections::HashMap;
+
 use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::hoster::{A100, A102, B100, Cause, Hoster, hoster};
 use super::world::*;
+use crate::call_id::CallId;
 use crate::consult::{Charge, Payer, Question, Reply};
-use crate::contract::{Command, EndCause, EndedBy, Input};
+use crate::contract::{
+    CallEnd, ChargedCall, ComponentOrder, EndCause, EndedBy, Input, WatchReport,
+};
 use crate::routing::{Assignment, Field, Transfers, Translation};
 use crate::user_id::UserId;
 
@@ -24,6 +29,15 @@ fn credit(w: &mut World, result: Result<(), u16>) -> Charge {
     subject
 }
 
+/// Takes the reports of charged calls.
+pub(super) fn reported(w: &mut World) -> Vec<(CallId, ChargedCall)> {
+    let charged = |report| match report {
+        WatchReport::Charged(call, state, _) => Some((call, state)),
+        WatchReport::Queued(..) | WatchReport::Dialog(..) => None,
+    };
+    w.watched.drain(..).filter_map(charged).collect()
+}
+
 #[test]
 fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
     let mut w = prepaid_caller();
@@ -31,7 +45,7 @@ fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
     w.nothing(Who::B);
     let subject = credit(&mut w, Ok(()));
     assert_eq!([&*subject.trunk, &subject.called], ["pbx", "+4930123"]);
-    assert_eq!(w.core.charged_call(subject.id, None).unwrap().answered, None);
+    assert_eq!(reported(&mut w), [(subject.id, ChargedCall::default())]);
     let first = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &first, 503, "b", "");
     let invite = w.expect(Who::C, "INVITE");
@@ -40,16 +54,17 @@ fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
     super::basic::a_acks(&mut w, &ok);
     w.expect(Who::C, "ACK");
     assert!(w.questions.is_empty());
-    assert_eq!(
-        w.core.charged_call(subject.id, None).unwrap().answered.unwrap().1,
-        invite.from_tag()
-    );
+    let [(_, up)] = &reported(&mut w)[..] else { panic!("one report of the answer") };
+    let (answered_ms, [_, b]) = up.answered.clone().unwrap();
+    assert_eq!(&*b, invite.from_tag());
 
-    w.input(Input::Command(Command::NoCredit(subject.id)));
+    w.ms(70);
+    w.order(ComponentOrder::NoCredit(subject.id));
     w.expect(Who::A, "BYE");
     w.expect(Who::C, "BYE");
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::NoCredit));
-    assert_eq!(w.core.charged_call(subject.id, Some(invite.from_tag())), None);
+    let end = Some(CallEnd { at_ms: answered_ms + 70, may_go_on: false });
+    assert_eq!(reported(&mut w), [(subject.id, ChargedCall { end, ..up.clone() })]);
 }
 
 #[test]
@@ -89,8 +104,9 @@ fn a_transferor_pays_for_its_target_and_the_leg_that_it_has_called_is_still_foun
     );
     let target = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &target, 200, "target", &sdp(SDP_B));
-    let moved = w.core.charged_call(first.id, Some(invite.from_tag())).unwrap();
-    assert_eq!(moved.id, second.id);
+    let last: HashMap<_, _> = reported(&mut w).into_iter().collect();
+    assert!(last[&first.id].end.unwrap().may_go_on);
+    assert_eq!(&*last[&second.id].answered.as_ref().unwrap().1[0], invite.from_tag());
 }
 
 const TO_PREMIUM: &str = "Contact: <sip:+49900123@10.0.0.9>\n";

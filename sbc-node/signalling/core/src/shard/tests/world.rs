@@ -12,8 +12,8 @@ use bytes::Bytes;
 use crate::b2bua::{Control, NotDialled, Obstacle};
 use crate::call_id::CallId;
 use crate::contract::{
-    CallPolicy, Cdr, Config, Destination, Event, Input, Output, Record, RefusedRequest,
-    ReplicatedCall, ResolveId, SendError, StoreId, WallClock,
+    CallPolicy, Cdr, ComponentOrder, Config, Destination, Event, Input, Output, Record,
+    RefusedRequest, ReplicatedCall, ResolveId, SendError, StoreId, WallClock, WatchReport,
 };
 use crate::fixtures;
 pub(super) use crate::media::fake::FakeAnchor;
@@ -119,6 +119,8 @@ pub(super) struct World {
     pub(super) config: Arc<Config>,
     /// Reports and agents' wishes for the dispatcher of queues.
     pub(super) for_queues: Vec<sbc_queues::Input>,
+    /// The reports for other components.
+    pub(super) watched: Vec<WatchReport>,
     /// STUN messages to the peers.
     pub(super) stun: VecDeque<(Who, Bytes)>,
     /// Lookups of users in another system.
@@ -407,6 +409,7 @@ impl World {
             sent_from: None,
             config: config.clone(),
             for_queues: Vec::new(),
+            watched: Vec::new(),
             asked: Vec::new(),
             rooms: Vec::new(),
             elsewhere: Vec::new(),
@@ -541,10 +544,13 @@ impl World {
                 Output::Event(Event::Recording(event)) => self.recording.push(*event),
                 Output::Event(Event::TakenOver(_)) => self.traces.push("taken over".to_owned()),
                 Output::Event(Event::Connected { .. }) => {}
-                Output::Event(Event::Queue { call, report }) => {
-                    let reports = vec![(crate::queues::CallRef(call.0), *report)];
-                    self.for_queues.push(sbc_queues::Input::Calls(reports));
-                }
+                Output::Event(Event::Watched(report)) => match *report {
+                    WatchReport::Queued(call, report) => {
+                        let reports = vec![(crate::queues::CallRef(call.0), report)];
+                        self.for_queues.push(sbc_queues::Input::Calls(reports));
+                    }
+                    other => self.watched.push(other),
+                },
                 Output::Event(Event::Agent { agent, change }) => {
                     self.for_queues.push(sbc_queues::Input::Agent(agent, change));
                 }
@@ -570,6 +576,10 @@ impl World {
                 }
             }
         }
+    }
+
+    pub(super) fn order(&mut self, order: ComponentOrder) {
+        self.input(Input::Order(Box::new(order)));
     }
 
     /// Whether the peer can still be reached this way; only a connection can fail.

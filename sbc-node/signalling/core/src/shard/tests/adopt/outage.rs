@@ -2,7 +2,7 @@
 
 use super::in_flight::{a_says, call_with, hold_answer, hold_offer, settings};
 use super::*;
-use crate::contract::{Command, GroupChange, MissedTime, WallClock};
+use crate::contract::{CallEnd, Command, ComponentOrder, GroupChange, MissedTime, WallClock};
 use crate::media::MediaId;
 
 /// The time of day at which each world begins.
@@ -56,7 +56,10 @@ fn a_silent_call_ends_at_the_outage_whatever_clears_it() {
     let ends: [fn(&mut World); 4] = [
         time_out,
         |w| command(w, Command::Hangup),
-        |w| command(w, Command::NoCredit),
+        |w| {
+            let call = w.core.calls().next().unwrap().id;
+            w.order(ComponentOrder::NoCredit(call));
+        },
         |w| command(w, |_| Command::HangupAll),
     ];
     for end in ends {
@@ -64,6 +67,10 @@ fn a_silent_call_ends_at_the_outage_whatever_clears_it() {
         w.ms(20_000);
         end(&mut w);
         assert_eq!(billed(&w), (4, true));
+        let reports = crate::shard::tests::prepaid::reported(&mut w);
+        let [(_, came), (_, ended)] = &reports[..] else { panic!("{reports:?}") };
+        assert_eq!((came.silent_since_ms, came.end), (Some(OUTAGE_MS), None));
+        assert_eq!(ended.end, Some(CallEnd { at_ms: OUTAGE_MS, may_go_on: false }));
     }
 }
 

@@ -1,0 +1,193 @@
+//! The one way from the shards to the components: events, questions, and the messages for the peers inside
+//! the process. Orders go back by [`Shards::order`].
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sbc_config::Config;
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{ComponentOrder, Event};
+use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
+use sbc_core::net::{Flow, InternalPeer, WAITING_ROOM};
+use sbc_edge::shard::shards::Shards;
+use sbc_policy::services::PendingQuestion;
+
+use crate::component::{Activation, Component};
+
+/// The calls that one component may watch.
+const WATCHED_MAX: usize = 1_000_000;
+
+/// A component as the shards see it. The methods run on the thread of a shard, so they must not wait. Each
+/// does nothing unless the component needs it.
+pub trait Port: Send + Sync {
+    /// The kind of the internal peers that it plays.
+    fn plays(&self) -> Option<InternalPeer> {
+        None
+    }
+
+    /// Takes a SIP message for one of those peers; `false` if it is not running.
+    fn receive(&self, _shard: usize, _: &Flow, _: Bytes) -> bool {
+        false
+    }
+
+    fn event(&self, _shard: usize, _: &Event) {}
+
+    /// Takes a question that it will answer, and gives any other back.
+    fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
+        Some(question)
+    }
+
+    /// `None` unless it relays MSRP.
+    fn msrp_terms(&self) -> Option<MsrpTerms> {
+        None
+    }
+
+    /// Replaces the MSRP streams of a call.
+    fn relay_msrp(&self, _: MediaId, _: &[MsrpStream]) {}
+}
+
+/// The ports of a node, and the registry of its internal peers.
+pub struct Ports {
+    all: Vec<Arc<dyn Port>>,
+    peers: ArcSwap<HashMap<SocketAddr, InternalPeer>>,
+}
+
+fn peers_of(config: &Config) -> HashMap<SocketAddr, InternalPeer> {
+    let bots = config.bots.iter().map(|bot| (bot.peer, InternalPeer::Bot));
+    let centres = config.interconnect.centres.iter().map(|it| (it.peer, InternalPeer::SmsCentre));
+    // The core plays this one itself.
+    bots.chain(centres).chain([(WAITING_ROOM, InternalPeer::Queues)]).collect()
+}
+
+impl Ports {
+    pub fn new(config: &Config, all: Vec<Arc<dyn Port>>) -> Ports {
+        Ports { all, peers: ArcSwap::from_pointee(peers_of(config)) }
+    }
+
+    /// Gives a message to the peer at `flow.remote`; `false` if no component plays it.
+    pub fn send(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+        // Only a bot has dialogs, which outlast its trunk.
+        let kind = self.peers.load().get(&flow.remote).copied().unwrap_or(InternalPeer::Bot);
+        let port = self.all.iter().find(|port| port.plays() == Some(kind));
+        port.is_some_and(|port| port.receive(shard, flow, data))
+    }
+
+    pub fn event(&self, shard: usize, event: &Event) {
+        self.all.iter().for_each(|port| port.event(shard, event));
+    }
+
+    /// Gives the question back if no component takes it.
+    pub fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
+        self.all.iter().try_fold(question, |question, port| port.ask(question))
+    }
+
+    pub fn msrp_terms(&self) -> Option<MsrpTerms> {
+        self.all.iter().find_map(|port| port.msrp_terms())
+    }
+
+    pub fn relay_msrp(&self, id: MediaId, streams: &[MsrpStream]) {
+        self.all.iter().for_each(|port| port.relay_msrp(id, streams));
+    }
+}
+
+impl Component for Ports {
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let peers = Arc::new(peers_of(new));
+        Ok(Box::new(move || self.peers.store(peers)))
+    }
+}
+
+/// The reports of calls on their way to a component's task, and the way back for its orders.
+///
+/// A call has one place, in which a later report replaces an earlier one. It keeps that place until the task
+/// has taken its last report. At the bound further calls get no place, so a call that has one never loses
+/// its end.
+pub struct WatchedCalls<R> {
+    shards: Arc<Shards>,
+    places: Mutex<Places<R>>,
+    calls_max: usize,
+}
+
+struct Places<R> {
+    shard_of: HashMap<CallId, usize>,
+    /// Each report, and whether it is the last.
+    waiting: BTreeMap<CallId, (R, bool)>,
+}
+
+impl<R> Places<R> {
+    fn admit(&mut self, shard: usize, call: CallId, calls_max: usize) -> bool {
+        let has_place = self.shard_of.len() < calls_max || self.shard_of.contains_key(&call);
+        if has_place {
+            self.shard_of.insert(call, shard);
+        }
+        has_place
+    }
+}
+
+impl<R> WatchedCalls<R> {
+    pub fn new(shards: Arc<Shards>) -> WatchedCalls<R> {
+        let places = Places { shard_of: HashMap::new(), waiting: BTreeMap::new() };
+        WatchedCalls { shards, places: Mutex::new(places), calls_max: WATCHED_MAX }
+    }
+
+    /// Gives a call its place before its first report; `false` at the bound.
+    pub fn admit(&self, shard: usize, call: CallId) -> bool {
+        self.places.lock().admit(shard, call, self.calls_max)
+    }
+
+    pub fn report(&self, shard: usize, call: CallId, report: R, is_last: bool) {
+        let mut places = self.places.lock();
+        if places.admit(shard, call, self.calls_max) {
+            places.waiting.insert(call, (report, is_last));
+        }
+    }
+
+    /// The latest report of each call that has changed.
+    pub fn take(&self) -> Vec<(CallId, R)> {
+        let Places { shard_of, waiting } = &mut *self.places.lock();
+        let take = |(call, (report, is_last))| {
+            if is_last {
+                shard_of.remove(&call);
+            }
+            (call, report)
+        };
+        std::mem::take(waiting).into_iter().map(take).collect()
+    }
+
+    /// The shard of a call, until its last report is taken.
+    pub fn shard_of(&self, call: CallId) -> Option<usize> {
+        self.places.lock().shard_of.get(&call).copied()
+    }
+
+    /// Gives an order to the shard of a call, unless that call is over.
+    pub async fn order(&self, call: CallId, order: ComponentOrder) {
+        if let Some(shard) = self.shard_of(call) {
+            self.shards.order(shard, order).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_refuses_further_calls_and_keeps_the_end_of_each_that_it_has() {
+        let shards = Arc::new(Shards { handles: Vec::new(), stats: Vec::new() });
+        let calls = WatchedCalls { calls_max: 2, ..WatchedCalls::new(shards) };
+        calls.report(0, CallId(1), "rings", false);
+        assert_eq!(calls.take(), [(CallId(1), "rings")]);
+        calls.report(0, CallId(2), "rings", false);
+        assert!(!calls.admit(0, CallId(3)));
+        calls.report(0, CallId(3), "rings", false);
+        calls.report(0, CallId(1), "is up", false);
+        calls.report(0, CallId(1), "has ended", true);
+        assert_eq!(calls.take(), [(CallId(1), "has ended"), (CallId(2), "rings")]);
+        calls.report(0, CallId(3), "is up", false);
+        assert_eq!(calls.take(), [(CallId(3), "is up")]);
+    }
+}

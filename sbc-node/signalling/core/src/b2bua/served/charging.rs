@@ -1,0 +1,39 @@
+//! Charging as a feature of calls: after each step of a call that may have credit, the component of
+//! prepaid calls gets its state if that has changed. `setup/credit.rs` asks for the credit.
+
+use crate::b2bua::env::Cx;
+use crate::b2bua::view::{CallView, Progress};
+use crate::contract::{CallEnd, ChargedCall, EndCause, EndedBy, WallClock, WatchReport};
+
+/// Runs after every event.
+pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
+    let is_ending = call.progress() == Progress::Ending;
+    // The credit for a leg follows it through a transfer.
+    if call.facts.billing().transfer_of.is_some() && !is_ending {
+        cx.env.watches.add_charged(call.key);
+    }
+    let Some(known) = cx.env.watches.charged.get(&call.key) else { return };
+    // An adopted call may end in the event that has brought it.
+    let was_up = call.facts.ended_by().is_some() && call.facts.is_completed();
+    let b = call.phase.b().filter(|_| call.progress() == Progress::Up || was_up);
+    let tags = b.map(|b| [call.a, b].map(|leg| leg.dialog.local_tag.clone()));
+    let state = ChargedCall {
+        answered: call.facts.answered_ms().zip(tags).or_else(|| known.as_ref()?.answered.clone()),
+        silent_since_ms: call.facts.billing().silent_since_ms,
+        end: is_ending.then(|| CallEnd {
+            at_ms: call.facts.billed_until_ms(cx.unix_ms()),
+            may_go_on: call.may_have_moved(cx)
+                || call.facts.ended_by() == Some(EndedBy::Sbc(EndCause::Transferred)),
+        }),
+    };
+    if known.as_ref() == Some(&state) {
+        return;
+    }
+    if is_ending {
+        cx.env.watches.charged.remove(&call.key);
+    } else {
+        cx.env.watches.charged.insert(call.key, Some(state.clone()));
+    }
+    let clock = WallClock { at: cx.now, unix_ms: cx.unix_ms(), ..cx.env.clock };
+    cx.env.report_watched(WatchReport::Charged(call.key.id, state, clock));
+}

@@ -1,0 +1,58 @@
+//! The port of the components beside the core: its reports about the calls that they watch, and their orders.
+//!
+//! A report has the whole state of its subject, so a later one may replace an earlier one that still waits,
+//! and the first report after a takeover is like any other. Each watched subject gets a last report.
+
+use std::sync::Arc;
+
+use sbc_bot_types::BotReport;
+
+use super::WallClock;
+use crate::call_id::CallId;
+use crate::queues::{CallReport, QueueOrder, QueueSign};
+
+/// A change of something that a component watches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WatchReport {
+    /// A call with a caller in a queue, or with an agent.
+    Queued(CallId, CallReport),
+    /// A call that may have credit: it has asked for some, has come from another node, or has a leg of
+    /// another call. The clock is that of its times, as read at the report.
+    Charged(CallId, ChargedCall, WallClock),
+    /// The call that has the dialog of [`ComponentOrder::WatchDialog`]. `None` is the last report of this
+    /// shard: the dialog has ended, or has moved to another shard or node.
+    Dialog(Arc<str>, Option<CallId>),
+}
+
+/// A call as its charging sees it. The times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChargedCall {
+    /// The time of the answer, and our tags on the legs A and B, once the call is up.
+    pub answered: Option<(u64, [Arc<str>; 2])>,
+    /// The start of an outage after which the call has shown no life.
+    pub silent_since_ms: Option<u64>,
+    /// Set in the last report.
+    pub end: Option<CallEnd>,
+}
+
+/// The end of a call on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallEnd {
+    pub at_ms: u64,
+    /// Another node may carry the call on, or another call one of its legs.
+    pub may_go_on: bool,
+}
+
+/// An order of a component. One for a call or a dialog goes to the shard that has reported it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ComponentOrder {
+    Queue(CallId, QueueOrder),
+    /// Goes to every shard.
+    Sign(QueueSign),
+    /// Ends a prepaid call whose credit is used up.
+    NoCredit(CallId),
+    /// Reports the dialog of a leg or a recorder with this local tag: now, and when it leaves the shard.
+    WatchDialog(Arc<str>),
+    /// Keeps a report for the CDR of the call whose leg has this local tag.
+    Bot(Arc<str>, BotReport),
+}
