@@ -38,6 +38,11 @@ pub enum MediaEvent {
 pub struct MediaEvents(Receiver<relay::Event>);
 
 impl MediaEvents {
+    /// For a shard whose anchor is not the relay.
+    pub fn none() -> MediaEvents {
+        MediaEvents(std::sync::mpsc::channel().1)
+    }
+
     /// The next event.
     pub fn next_event(&self) -> Option<MediaEvent> {
         self.0.try_recv().ok().map(MediaEvents::translate)

@@ -218,7 +218,7 @@ impl World {
             if process.has_pending_cdrs() {
                 return found(Kind::Leftover, "has CDRs that wait");
             }
-            if !process.queues.read(|dispatcher| dispatcher.is_idle()) {
+            if process.queues.iter().any(|queues| !queues.read(|dispatcher| dispatcher.is_idle())) {
                 return found(Kind::Leftover, "has rows or calls of the queue");
             }
             digests.insert(handle.read(|tables| tables.digest()));

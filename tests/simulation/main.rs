@@ -2,7 +2,8 @@
 //! the same each time. `docs/internals/testing.md` says how to run it and what it checks.
 //!
 //! Raft, the tables, the channel's decisions about members and certificates, all of `sbc_store`, and the shards
-//! with their loops, transports and SIP cores are the shipped code. These parts are stand-ins:
+//! with their loops, transports and SIP cores are the shipped code. So are the subsystems that the node's list
+//! marks as `simulated`. These parts are stand-ins:
 //!
 //! ```text
 //! clock                      time and randomness

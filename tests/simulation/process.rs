@@ -13,8 +13,8 @@ use sbc_config::{Config, documents};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::queue::mailbox_with;
 use sbc_edge::shard::shards::Shards as ShardHandles;
-use sbc_edge::telemetry::events::EventHub;
-use sbc_runtime::Component as _;
+use sbc_node::process::subsystems::{SUBSYSTEMS, Subsystem};
+use sbc_runtime::Assembly;
 use sbc_runtime::queues::Queues;
 use sbc_runtime::replication::{self, Replication};
 use sbc_store::replicated_call;
@@ -66,10 +66,14 @@ pub(crate) struct Process {
     /// Its requests to look for CDRs in the files of all nodes.
     pub(crate) searches: mpsc::Receiver<SearchRequest>,
     pub(crate) versions: ClusterVersions,
-    pub(crate) queues: Arc<Queues>,
+    /// `None` until the start is finished.
+    pub(crate) queues: Option<Arc<Queues>>,
     /// The version that the shards have; 0 for the node's file.
     running_version: u64,
     file: Arc<File>,
+    kernel: Kernel,
+    /// The node that waits for its tables, and the subsystems that it still lacks.
+    starting: Option<(Assembly, &'static [Subsystem])>,
     member: Member,
     replication: Arc<Replication>,
     settler: Settler,
@@ -85,8 +89,51 @@ pub(crate) struct Process {
     cdrs_at: Duration,
 }
 
+/// Runs a line of the node's list, or its stand-in.
+fn assemble(node: &mut Assembly, subsystem: &Subsystem, kernel: &Kernel, bug: Option<Bug>) {
+    match subsystem.name {
+        "CDR file" => {
+            let opened = Writer::open(node.config.cdr_settings(), &node.config.node.name);
+            let (sink, writer) = opened.expect("the CDR file");
+            node.put(sink);
+            node.put(writer);
+        }
+        "cluster" => join(node, kernel, bug),
+        "transport" => node.put(node.config.transport_settings()),
+        "queues" if bug == Some(Bug::QueueOfEachNode) => {
+            let member = node.member.take();
+            (subsystem.assemble)(node).expect("queues");
+            node.member = member;
+        }
+        name if subsystem.is_simulated => (subsystem.assemble)(node).expect(name),
+        _ => {}
+    }
+}
+
+/// Starts a member on the simulated disk and devices.
+fn join(node: &mut Assembly, kernel: &Kernel, bug: Option<Bug>) {
+    let volume: Volume = node.take().expect("a disk");
+    let settings = node.config.cluster.as_ref().expect("a cluster");
+    let mut raft = sbc_cluster::Config::new(&settings.data, &*node.config.node.name);
+    raft.timing = settings.timing;
+    raft.limits.keep_log_bytes = 0;
+    let member = Member::start(&raft, volume);
+    let devices = Netlink::new(kernel.clone(), settings.timing.handover, bug);
+    let takeover = |handle, delivery| {
+        let driver = Driver::new(handle, delivery, settings, devices);
+        let shared = driver.handle();
+        tokio::spawn(driver.run());
+        Ok((shared, tokio::sync::oneshot::channel().1))
+    };
+    let connected = replication::connect(node, member.handle().clone(), settings, takeover);
+    let (replication, settler) = connected.expect("the node starts");
+    replication.add_to(node);
+    node.put(member);
+    node.put(settler);
+}
+
 impl Process {
-    /// Starts the parts in the order of `sbc_node::process`. The shards follow when the node has its tables.
+    /// Assembles the node as far as it can without its tables. [`Process::finish_start`] does the rest.
     pub(crate) fn start(
         file: &Arc<File>,
         volume: Volume,
@@ -94,62 +141,40 @@ impl Process {
         relay: Relay,
         dice: Dice,
     ) -> Process {
-        let (config, name) = (&file.config, &file.config.node.name);
-        let settings = config.cluster.as_ref().expect("a cluster");
+        let config = &file.config;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime");
         let inside = runtime.enter();
-        let (cdrs, cdr_writer) = Writer::open(config.cdr_settings(), name).expect("the CDR file");
         let mailboxes =
             (0..config.node.shards).map(|_| mailbox_with(QUEUE_MAX, QUEUE_MAX).expect("queues"));
         let (handles, mailboxes): (Vec<_>, Vec<_>) = mailboxes.unzip();
-        let mut raft = sbc_cluster::Config::new(&settings.data, &**name);
-        raft.timing = settings.timing;
-        raft.limits.keep_log_bytes = 0;
-        let member = Member::start(&raft, volume);
-        let devices = Netlink::new(kernel.clone(), settings.timing.handover, relay.bug);
-        let takeover = |handle, delivery| {
-            let driver = Driver::new(handle, delivery, settings, devices);
-            let shared = driver.handle();
-            runtime.spawn(driver.run());
-            Ok((shared, tokio::sync::oneshot::channel().1))
-        };
-        let (node, nas) = ((&**name, member.handle().clone()), Default::default());
-        let assembled =
-            replication::assemble(node, settings, &handles, cdrs.clone(), nas, &runtime, takeover);
-        let (replication, settler) = assembled.expect("the node starts");
         let of_shards = Arc::new(ShardHandles { handles: handles.clone(), stats: Vec::new() });
-        let shares_rows = !replication.is_witness && relay.bug != Some(Bug::QueueOfEachNode);
-        let cluster = shares_rows.then(|| member.handle().clone());
-        let queues = Arc::new(Queues::new(config, of_shards, cluster, EventHub::default()));
-        Arc::clone(&queues).start();
+        let mut node = Assembly::new(file.home.join("sbc.toml"), config.clone(), of_shards);
+        node.put(volume);
+        let mut rest = SUBSYSTEMS.iter();
+        for subsystem in rest.by_ref().take_while(|subsystem| subsystem.name != "version") {
+            assemble(&mut node, subsystem, kernel, relay.bug);
+        }
         drop(inside);
+        let replication: Arc<Replication> = node.get().expect("a cluster");
         replication.ended.stats.copied_mark.store(0, Ordering::Relaxed);
-        let parts = shards::Parts {
-            handles,
-            mailboxes,
-            transport: config.transport_settings(),
-            store: replication.store.clone(),
-            cdrs: cdrs.clone(),
-            queues: Arc::clone(&queues),
-            relay,
-            dice,
-        };
         Process {
-            shards: Shards::new(parts),
+            shards: Shards::new(shards::Parts { handles, mailboxes, relay, dice }),
             arrivals: Vec::new(),
             is_stalled: false,
             wakes_shards_first: false,
             searches: replication.take_searches().expect("nobody else takes them"),
-            versions: ClusterVersions::new(member.handle().clone()),
-            queues,
+            versions: ClusterVersions::new(replication.handle.clone()),
+            queues: None,
             running_version: 0,
             file: Arc::clone(file),
-            member,
-            replication: Arc::new(replication),
-            settler,
-            cdr_writer,
-            cdrs,
+            kernel: kernel.clone(),
+            member: node.take().expect("a cluster"),
+            replication,
+            settler: node.take().expect("a cluster"),
+            cdr_writer: node.take().expect("a CDR file"),
+            cdrs: node.get().expect("a CDR file"),
+            starting: Some((node, rest.as_slice())),
             runtime,
             moving_away: None,
             is_syncing: false,
@@ -203,7 +228,7 @@ impl Process {
         let runs_tasks = self.member.run(packets) || self.tasks_at <= now();
         if runs_tasks {
             self.tasks_at = now() + TASKS_EVERY;
-            self.open_shards();
+            self.finish_start();
             self.run_version_in_force();
             // The runtime fires its timers in the first pause, and runs their tasks in the second.
             self.runtime.block_on(async {
@@ -215,14 +240,16 @@ impl Process {
         self.is_busy
     }
 
-    fn open_shards(&mut self) {
-        if self.shards.config().is_some() || self.handle().secret("").is_none() {
-            return;
-        }
-        let core = self.core_config(&self.file.config);
+    fn finish_start(&mut self) {
+        let has_tables = |_: &mut _| self.member.handle().secret("").is_some();
+        let Some((mut node, rest)) = self.starting.take_if(has_tables) else { return };
         let _inside = self.runtime.enter();
-        self.replication.follow(&core, &self.runtime);
-        self.shards.open(&core);
+        for subsystem in rest {
+            assemble(&mut node, subsystem, &self.kernel, self.shards.relay().bug);
+        }
+        self.shards.open(&node);
+        node.start();
+        self.queues = node.find();
     }
 
     fn core_config(&self, config: &Config) -> Arc<sbc_core::contract::Config> {

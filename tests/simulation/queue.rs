@@ -261,7 +261,8 @@ impl World {
             return;
         }
         let processes = self.nodes.iter().filter_map(|node| node.process());
-        let queues = processes.flat_map(|it| it.queues.read(|dispatcher| dispatcher.queues(0)));
+        let queues = processes.filter_map(|it| it.queues.as_ref());
+        let queues = queues.flat_map(|it| it.read(|dispatcher| dispatcher.queues(0)));
         for listed in queues.flat_map(|queue| queue.callers) {
             let callers = self.centre.callers.iter_mut();
             for caller in callers.filter(|caller| caller.phone.name == *listed.caller) {

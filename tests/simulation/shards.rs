@@ -2,26 +2,23 @@
 //! them.
 
 use std::any::Any;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use media_sockets::Events;
-use sbc_cdrs::writer::CdrSink;
 use sbc_core::b2bua::CallSummary;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{self, Config, Event, Input, MessageOwner, Record, StoreId, WallClock};
+use sbc_core::contract::{self, Config, Input};
 use sbc_core::media::fake::FakeAnchor;
-use sbc_core::net::Flow;
 use sbc_core::shard::Core;
-use sbc_edge::resolve::Request;
+use sbc_edge::shard;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, Mailbox};
-use sbc_edge::shard::run::{self, Forwarding, NodeHandle, Shard};
-use sbc_edge::{shard, transport};
-use sbc_runtime::ports::Port as _;
-use sbc_runtime::queues::Queues;
+use sbc_edge::shard::run::{self, Shard};
+use sbc_node::anchor::MediaEvents;
+use sbc_node::process::node_handle::ShardNodeHandle;
+use sbc_runtime::Assembly;
 use sbc_store::commit::Store;
 
 use crate::clock::{self, Dice, ms, now};
@@ -32,10 +29,6 @@ use crate::sockets;
 pub(crate) struct Parts {
     pub(crate) handles: Vec<Handle<Core>>,
     pub(crate) mailboxes: Vec<Mailbox<Core>>,
-    pub(crate) transport: transport::Settings,
-    pub(crate) store: Arc<dyn Store>,
-    pub(crate) cdrs: CdrSink,
-    pub(crate) queues: Arc<Queues>,
     pub(crate) relay: Relay,
     pub(crate) dice: Dice,
 }
@@ -65,9 +58,10 @@ impl Shards {
     }
 
     /// Makes the cores, and opens their listeners.
-    pub(crate) fn open(&mut self, config: &Arc<Config>) {
-        let Parts { handles, mailboxes, transport, store, cdrs, queues, relay, dice } =
-            &mut self.parts;
+    pub(crate) fn open(&mut self, node: &Assembly) {
+        let Parts { handles, mailboxes, relay, dice } = &mut self.parts;
+        let config: &Arc<Config> = &node.get().expect("a configuration");
+        let store: Arc<dyn Store> = node.get().expect("a cluster");
         let count = u32::try_from(handles.len()).expect("a few shards");
         for (place, mailbox) in (0..count).zip(std::mem::take(mailboxes)) {
             let index = place as usize;
@@ -78,18 +72,15 @@ impl Shards {
                 index,
                 machine,
                 anchor: Box::new(relay.anchor(index)),
-                node: Box::new(Link {
-                    shard: index,
-                    store: Arc::clone(store),
-                    cdrs: cdrs.clone(),
-                    queues: Arc::clone(queues),
-                }),
+                node: Box::new(
+                    ShardNodeHandle::new(node, index, MediaEvents::none()).expect("ports"),
+                ),
                 mailbox,
                 shards: handles.clone(),
                 interfaces: Arc::from(config.interfaces.clone()),
                 // A shard that gathers messages would sleep in real time.
                 settings: shard::Settings { gather: Duration::ZERO, ..shard::Settings::default() },
-                transport: transport.clone(),
+                transport: node.get().expect("settings"),
                 stats: Arc::default(),
                 seed: dice.next(),
             });
@@ -188,64 +179,5 @@ impl Shards {
             }
         }
         false
-    }
-}
-
-/// Connects a shard to the store, as the process does. It leaves out the telemetry.
-struct Link {
-    shard: usize,
-    store: Arc<dyn Store>,
-    cdrs: CdrSink,
-    queues: Arc<Queues>,
-}
-
-impl NodeHandle for Link {
-    fn event(&mut self, event: Event) {
-        self.queues.event(self.shard, &event);
-        match event {
-            Event::Cdr(cdr) => {
-                self.store.ending(&cdr);
-                self.store.ended(cdr, &self.cdrs);
-            }
-            Event::Unprotected(cdr) => self.store.answered_unprotected(&cdr, &self.cdrs),
-            Event::Refused(refused) => tracing::warn!("refused: {}", refused.why),
-            _ => {}
-        }
-    }
-
-    fn store(&mut self, id: StoreId, wait: Option<Duration>, record: Record) -> bool {
-        self.store.write(self.shard, id, wait, record)
-    }
-
-    fn resolve(&mut self, _: Request) -> bool {
-        panic!("no peer has a name")
-    }
-
-    fn forward(&mut self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
-        self.store.forward(wanted, flow, data)
-    }
-
-    fn send_on_remote_flow(&mut self, flow: &Flow, data: &Bytes) -> bool {
-        self.store.send_on_remote_flow(flow, data)
-    }
-
-    fn send_by_holder(&mut self, flow: &Flow, data: &Bytes) -> Option<bool> {
-        self.store.send_by_holder(flow, data)
-    }
-
-    fn is_held_elsewhere(&self, address: IpAddr) -> bool {
-        self.store.is_held_elsewhere(address)
-    }
-
-    fn has_lease(&self) -> bool {
-        self.store.has_lease()
-    }
-
-    fn clock(&self, now: Instant) -> Option<WallClock> {
-        Some(self.store.clock(now))
-    }
-
-    fn next_input(&mut self) -> Option<Input> {
-        None
     }
 }

@@ -10,6 +10,7 @@ use super::report;
 /// needs only secrets, users or routes takes `sbc-base` or `sbc-routing`.
 const ABOVE_THE_CORE: &[&str] = &[
     "sbc-admin",
+    "sbc-bot-subsystem",
     "sbc-cdrs",
     "sbc-config",
     "sbc-edge",

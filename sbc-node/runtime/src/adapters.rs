@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use media_anchor::MediaAnchor;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::supervisor::supervised;
 use sbc_cdrs::Archive;
 use sbc_cdrs::sinks::Sinks;
-use sbc_cdrs::writer::CdrSink;
 use sbc_config::Config;
 use sbc_edge::telemetry::log::LogControl;
 use sbc_edge::transport::connection_policy::ConnectionPolicies;
@@ -15,9 +13,9 @@ use sbc_edge::transport::revocation;
 use sbc_policy::decks;
 use sbc_policy::services::Services;
 use sbc_policy::users::lookup::Lookup;
+use tokio::runtime::Runtime;
 
 use crate::component::{Activation, Component};
-use crate::media;
 
 impl Component for LogControl {
     fn prepare(self: Arc<Self>, old: &Config, new: &Config) -> anyhow::Result<Activation> {
@@ -29,23 +27,6 @@ impl Component for LogControl {
                 tracing::error!(%error, "a log level that was checked is not applied");
             }
         }))
-    }
-}
-
-impl Component for MediaAnchor {
-    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let settings = media::settings(new);
-        self.check(&settings)?;
-        Ok(Box::new(move || {
-            if let Err(error) = self.update(&settings) {
-                tracing::error!(%error, "media settings that were checked are not applied");
-            }
-        }))
-    }
-
-    fn alarms(&self) -> Vec<Alarm> {
-        let problems = self.service_totals().recording_problem.into_iter();
-        problems.map(|why| Alarm::new(AlarmKind::Recording, "recording-failing", why)).collect()
     }
 }
 
@@ -99,11 +80,9 @@ impl Component for Sinks {
     fn alarms(&self) -> Vec<Alarm> {
         Sinks::alarms(self)
     }
-}
 
-impl Component for CdrSink {
-    fn alarms(&self) -> Vec<Alarm> {
-        self.alarm().into_iter().collect()
+    fn stop(&self, runtime: &Runtime) {
+        runtime.block_on(Sinks::stop(self));
     }
 }
 

@@ -14,6 +14,7 @@ use sbc_proto::admin::v1::member_client::MemberClient;
 use sbc_store::members::{self, Member};
 use tonic::Code;
 
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::in_force::InForce;
 use crate::member_requests::ask;
@@ -35,6 +36,17 @@ pub struct Agreement {
     digests: Mutex<Option<(Weak<Table>, Digests)>>,
 }
 
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    node.add(Agreement {
+        running: node.get()?,
+        cluster: Replication::for_components(node),
+        switches: node.get()?,
+        drift: Mutex::default(),
+        digests: Mutex::default(),
+    });
+    Ok(())
+}
+
 impl Component for Agreement {
     fn start(self: Arc<Self>) {
         if let Some(cluster) = self.cluster.clone() {
@@ -48,14 +60,6 @@ impl Component for Agreement {
 }
 
 impl Agreement {
-    pub(crate) fn new(
-        running: Arc<InForce>,
-        cluster: Option<Arc<Replication>>,
-        switches: Arc<Switches>,
-    ) -> Agreement {
-        Agreement { running, cluster, switches, drift: Mutex::default(), digests: Mutex::default() }
-    }
-
     /// The digests of the configuration in force; `None` while it is being changed, and until the
     /// next comparison.
     pub fn digests(&self) -> Option<Digests> {

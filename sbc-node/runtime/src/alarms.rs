@@ -15,7 +15,7 @@ use sbc_core::routing::{PeerHealth, RegistrationState, Trunk, TrunkStatus};
 use sbc_edge::resolve::unresolved::Unresolved;
 use sbc_health::log::LoggedAlarm;
 
-use crate::component::Component;
+use crate::component::Components;
 use crate::in_force::InForce;
 use crate::replication::Replication;
 
@@ -29,7 +29,7 @@ const FIRST_COPIES: Duration = Duration::from_secs(360);
 
 /// The sources of a node's alarms.
 pub(crate) struct Reports {
-    pub(crate) components: Vec<Arc<dyn Component>>,
+    pub(crate) components: Components,
     pub(crate) running: Arc<InForce>,
     pub(crate) cluster: Option<Arc<Replication>>,
     pub(crate) unresolved: Unresolved,

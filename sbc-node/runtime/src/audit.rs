@@ -12,6 +12,7 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_store::journal::{Authorship, Origin};
 
+use crate::assembly::Assembly;
 use crate::history::History;
 
 /// The most characters of one field of an entry.
@@ -192,6 +193,12 @@ impl Recent {
 /// A short text without the secrets of URIs, which cannot forge a line of the log.
 fn one_line(text: &str) -> String {
     printable::line(&redact::uri(text)).chars().take(TEXT_MAX).collect()
+}
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let name = Arc::clone(&node.config.node.name);
+    node.put(Arc::new(AuditLog::new(name, node.events.clone(), node.find())));
+    Ok(())
 }
 
 impl AuditLog {

@@ -1,11 +1,9 @@
-//! The gateway to voice bots as management uses it. The process supplies it, because not every build has one.
+//! The gateway to voice bots as management uses it. Not every build has one.
 
 use futures_util::future::BoxFuture;
 use sbc_bot_types::{NotCalled, OutgoingCall};
 
-use crate::component::Component;
-
-pub trait BotGateway: Component {
+pub trait BotGateway: Send + Sync {
     /// Connects to a bot and calls for it. Returns the id of the call once that has begun.
     fn call(&self, call: OutgoingCall) -> BoxFuture<'_, Result<String, NotCalled>>;
 }

@@ -13,6 +13,7 @@ use sbc_proto::record::v1::cdr_answer::Found;
 use sbc_proto::record::v1::link::Body;
 use sbc_store::cdr_search::{CdrSearchResult, encode};
 
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::history::History;
 use crate::replication::Replication;
@@ -22,11 +23,22 @@ const HISTORY_TIME: Duration = Duration::from_secs(2);
 
 /// Finds the CDR of a call, also for other nodes.
 pub struct CdrFinder {
-    pub(crate) node: Arc<str>,
-    pub(crate) cdrs: CdrSink,
-    pub(crate) history: Option<History>,
-    pub(crate) shards: Arc<Shards>,
-    pub(crate) cluster: Option<Arc<Replication>>,
+    node: Arc<str>,
+    cdrs: CdrSink,
+    history: Option<History>,
+    shards: Arc<Shards>,
+    cluster: Option<Arc<Replication>>,
+}
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    node.add(CdrFinder {
+        node: Arc::clone(&node.config.node.name),
+        cdrs: node.get()?,
+        history: node.find(),
+        shards: Arc::clone(&node.shards),
+        cluster: Replication::for_components(node),
+    });
+    Ok(())
 }
 
 impl Component for CdrFinder {

@@ -1,6 +1,5 @@
 //! A running node as the management interfaces use it: its components and its state.
 
-use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -15,23 +14,28 @@ use sbc_edge::telemetry::core_metrics::CoreStats;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::http::Pages;
 use sbc_edge::telemetry::log::LogControl;
-use sbc_edge::telemetry::metrics::{Fetched, Metrics};
+use sbc_edge::telemetry::metrics::{CallMetrics, Fetched, Metrics, ProcessSource};
 use sbc_edge::telemetry::refusals::Refusals;
 use sbc_edge::telemetry::trace::TraceHub;
 use sbc_edge::telemetry::{media_metrics, routing_metrics};
+use sbc_edge::transport;
 use sbc_edge::transport::peer_certificates::PeerCertificates;
+use sbc_files::time::unix_ms;
 use sbc_policy::script::Shared;
 use sbc_store::journal::Step;
 use sbc_store::rows::ClusterRows;
 use sbc_versions::Bundle;
+use tokio::runtime::Runtime;
 use tonic::Status;
 
 use crate::agreement::Agreement;
 use crate::alarms;
+use crate::assembly::Assembly;
 use crate::audit::AuditLog;
 use crate::bots::BotGateway;
 use crate::cdr_search::CdrFinder;
 use crate::certificates::Certificates;
+use crate::component::Components;
 use crate::guard::Border;
 use crate::history::History;
 use crate::in_force::InForce;
@@ -65,8 +69,8 @@ impl NodeState {
     }
 }
 
-/// The parts of a node that exist before its shards, and that management uses as they are.
-pub struct Parts {
+/// A running node. Only management and the process have it; the components do not.
+pub struct Context {
     pub shards: Arc<Shards>,
     pub anchor: Arc<MediaAnchor>,
     /// The kernel relay in use, and the reason for the choice.
@@ -92,14 +96,11 @@ pub struct Parts {
     pub rows: Option<Arc<ClusterRows>>,
     /// The guard of this node, with its lists and bans.
     pub border: Arc<Border>,
-    pub bots: Arc<dyn BotGateway>,
+    /// `None` in a build without bots.
+    pub bots: Option<Arc<dyn BotGateway>>,
     pub queues: Arc<Queues>,
     pub metrics: Metrics,
-}
-
-/// A running node. Only management and the process have it; the components do not.
-pub struct Context {
-    pub(crate) parts: Parts,
+    pub call_metrics: Arc<CallMetrics>,
     pub running: Arc<InForce>,
     pub started_ms: u64,
     pub users: Arc<Users>,
@@ -112,19 +113,63 @@ pub struct Context {
     pub cdr_finder: Arc<CdrFinder>,
     pub audit: Arc<AuditLog>,
     pub monitor: Arc<Monitor>,
-    pub(crate) state: AtomicU8,
-    pub(crate) fetched: Fetched,
-}
-
-impl Deref for Context {
-    type Target = Parts;
-
-    fn deref(&self) -> &Parts {
-        &self.parts
-    }
+    components: Components,
+    state: AtomicU8,
+    fetched: Fetched,
 }
 
 impl Context {
+    /// # Errors
+    /// The node lacks a subsystem that management needs.
+    pub fn new(node: Assembly) -> anyhow::Result<Context> {
+        let started_ms = unix_ms();
+        node.metrics.register(ProcessSource { started_ms });
+        Ok(Context {
+            anchor: node.get()?,
+            kernel: node.get()?,
+            traces: node.get()?,
+            refusals: node.get()?,
+            unresolved: node.get()?,
+            cdrs: node.get()?,
+            archive: node.find(),
+            history: node.find(),
+            recordings: node.get()?,
+            scripts: node.get()?,
+            log: node.get()?,
+            peer_certificates: node.get::<transport::Settings>()?.certificates,
+            cluster: node.find(),
+            rows: node.find(),
+            border: node.get()?,
+            bots: node.find(),
+            queues: node.get()?,
+            running: node.get()?,
+            call_metrics: node.get()?,
+            started_ms,
+            users: node.get()?,
+            certificates: node.get()?,
+            switches: node.get()?,
+            follower: node.get()?,
+            changes: node.get()?,
+            reloader: node.get()?,
+            agreement: node.get()?,
+            cdr_finder: node.get()?,
+            audit: node.get()?,
+            monitor: node.get()?,
+            state: AtomicU8::new(0),
+            fetched: node.metrics.with(Fetched::default()),
+            shards: node.shards,
+            events: node.events,
+            metrics: node.metrics,
+            components: node.components,
+        })
+    }
+
+    /// Stops the components, from the last to the first. Call it outside the runtime, when the shards
+    /// have ended.
+    pub fn stop(&self, runtime: &Runtime) {
+        self.components.stop(runtime);
+    }
+
     pub fn node(&self) -> Arc<str> {
         self.running.node()
     }

@@ -11,8 +11,6 @@ use sbc_config::ClusterConfig;
 use sbc_edge::floating::Permit;
 use sbc_proto::admin::v1 as pb;
 
-use crate::guard::table_name;
-
 const PUBLISH_AGAIN: Duration = Duration::from_millis(200);
 
 /// The fence of this node's floating addresses.
@@ -143,4 +141,11 @@ pub(crate) fn samples(handle: &Handle, out: &mut Vec<Sample>) {
         /// confirmation. The lease lapses if this exceeds `lease`.
         gauge "sbc_cluster_lease_gap_max_seconds" = counters.lease_age_max.as_secs_f64();
     }
+}
+
+/// The name of an nftables table. Nodes that share a network namespace must not share a table.
+pub(crate) fn table_name(purpose: &str, node: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    let node: String = node.chars().take(64).map(plain).collect();
+    format!("sbc_{purpose}_{node}")
 }

@@ -19,6 +19,7 @@ use sbc_edge::shard::shards::Shards;
 use sbc_edge::transport::{self, sockopt};
 use sbc_files::time::unix_ms;
 
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::in_force::{InForce, Retiring, Running};
 
@@ -107,9 +108,14 @@ pub(crate) fn probe_media(
 }
 
 /// Closes retired listeners once they are no longer used.
-pub(crate) struct RetiredListeners {
-    pub(crate) running: Arc<InForce>,
-    pub(crate) shards: Arc<Shards>,
+struct RetiredListeners {
+    running: Arc<InForce>,
+    shards: Arc<Shards>,
+}
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    node.add(RetiredListeners { running: node.get()?, shards: Arc::clone(&node.shards) });
+    Ok(())
 }
 
 impl Component for RetiredListeners {

@@ -1,27 +1,56 @@
 //! Starts the media relay: in the kernel where it permits that, and in userspace.
 
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use media_anchor::{MediaAnchor, kernel};
 use media_crypto::dtls::Identity;
 use rand::Rng;
+use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_config::{Config, Keys};
+use sbc_edge::telemetry::media_metrics::KernelMetrics;
 
-/// Starts the relay threads.
-///
-/// # Errors
-/// A bad certificate, or ports that cannot be opened.
-pub fn start(
-    config: &Config,
-    keys: &Keys,
-    kernel: Option<Box<dyn media_anchor::offload::Offload>>,
-) -> anyhow::Result<MediaAnchor> {
+use crate::assembly::Assembly;
+use crate::component::{Activation, Component};
+use crate::in_force::InForce;
+use crate::replication::Replication;
+use crate::standby;
+
+/// Starts the relay threads, and prepares them for the calls of other nodes.
+pub fn relay(node: &mut Assembly) -> anyhow::Result<()> {
+    let keys: Keys = node.get()?;
     let identity = Identity::from_secret(&keys.certificate).context("certificate for media")?;
-    let config = media_anchor::config::Config { identity: Some(identity), ..settings(config) };
-    MediaAnchor::start(config, kernel).context("media relay")
+    let config =
+        media_anchor::config::Config { identity: Some(identity), ..settings(&node.config) };
+    let offload = node.take::<kernel::Opened>()?.offload;
+    let mut anchor = MediaAnchor::start(config, offload).context("media relay")?;
+    let standby = anchor.take_standby();
+    let anchor: Arc<MediaAnchor> = node.add(anchor);
+    let running: Arc<InForce> = node.get()?;
+    let cluster = Replication::for_components(node);
+    node.on_start(move || standby::spawn(&running, cluster.as_deref(), &anchor, standby));
+    Ok(())
+}
+
+impl Component for MediaAnchor {
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let settings = settings(new);
+        self.check(&settings)?;
+        Ok(Box::new(move || {
+            if let Err(error) = self.update(&settings) {
+                tracing::error!(%error, "media settings that were checked are not applied");
+            }
+        }))
+    }
+
+    fn alarms(&self) -> Vec<Alarm> {
+        let problems = self.service_totals().recording_problem.into_iter();
+        problems.map(|why| Alarm::new(AlarmKind::Recording, "recording-failing", why)).collect()
+    }
 }
 
 /// The configuration of the media relay, at the start and after a reload.
-pub(crate) fn settings(config: &Config) -> media_anchor::config::Config {
+fn settings(config: &Config) -> media_anchor::config::Config {
     media_anchor::config::Config {
         shards: config.node.shards,
         seed: rand::rng().next_u64(),
@@ -34,13 +63,14 @@ pub(crate) fn settings(config: &Config) -> media_anchor::config::Config {
 
 /// Opens the kernel relay that the configuration asks for. The relay logs its
 /// own choice and the reason.
-pub fn open_kernel(config: &Config) -> anyhow::Result<kernel::Opened> {
+pub fn kernel(node: &mut Assembly) -> anyhow::Result<()> {
+    let config = &node.config;
     // Nodes that share a network namespace must not share a table.
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    let node: String = config.node.name.chars().take(64).map(plain).collect();
+    let name: String = config.node.name.chars().take(64).map(plain).collect();
     let opened = kernel::open(&kernel::KernelConfig {
         way: config.kernel,
-        table: format!("sbc_media_{node}"),
+        table: format!("sbc_media_{name}"),
         flows_max: config.kernel_flows_max,
         devices: kernel_devices(config),
         ..kernel::KernelConfig::default()
@@ -48,7 +78,10 @@ pub fn open_kernel(config: &Config) -> anyhow::Result<kernel::Opened> {
     if config.kernel == kernel::KernelMode::Required && opened.offload.is_none() {
         anyhow::bail!("media.kernel is required: {}", opened.report.status().reason);
     }
-    Ok(opened)
+    node.metrics.register(KernelMetrics(Arc::clone(&opened.report)));
+    node.put(Arc::clone(&opened.report));
+    node.put(opened);
+    Ok(())
 }
 
 /// The devices to which the kernel relay is attached at the start: the configured ones, and those

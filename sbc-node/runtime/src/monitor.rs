@@ -12,7 +12,7 @@ use media_anchor::MediaAnchor;
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::supervisor::{SUPERVISOR, supervised};
-use sbc_config::Config;
+use sbc_core::contract::Event;
 use sbc_core::routing::{PeerHealth, Trunk};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
@@ -20,7 +20,7 @@ use sbc_edge::telemetry::metrics::ProcessUse;
 use sbc_files::time::unix_ms;
 use sbc_health::load::{CallLoad, LoadSample, Meter};
 use sbc_health::log::LoggedAlarm;
-use sbc_health::observation::{Observation, Observed};
+use sbc_health::observation::{Observation, Observed, Observer};
 use sbc_health::saved::{self, SavedHealth};
 use sbc_health::traffic::{Condition, TrunkRules};
 use sbc_proto::admin::v1 as pb;
@@ -30,7 +30,8 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
 use crate::alarms::Reports;
-use crate::history::History;
+use crate::assembly::Assembly;
+use crate::history::{History, LastingAlarms};
 use crate::replication::Replication;
 use crate::resources;
 
@@ -60,25 +61,59 @@ pub enum TrunkHealth {
 }
 
 /// The alarms that the previous process of this node has left.
-pub struct FormerHealth {
+struct FormerHealth {
     health: SavedHealth,
     path: Option<PathBuf>,
     /// The last time at which that process was known to run, if it did not stop in order.
     crashed_ms: Option<u64>,
 }
 
-impl FormerHealth {
-    pub fn read(config: &Config) -> FormerHealth {
-        let path = config.state_file("alarms.json");
-        let mut health = SavedHealth::read(path.as_deref(), &config.node.name);
-        let has_crashed = std::mem::replace(&mut health.is_running, true);
-        let crashed_ms = path.as_deref().filter(|_| has_crashed).and_then(saved::touched_ms);
-        FormerHealth { health, path, crashed_ms }
-    }
+/// Reads the alarms of the previous process, and collects the outcomes of calls for the [`Monitor`].
+pub fn observe(node: &mut Assembly) -> anyhow::Result<()> {
+    let path = node.config.state_file("alarms.json");
+    let mut health = SavedHealth::read(path.as_deref(), &node.config.node.name);
+    let has_crashed = std::mem::replace(&mut health.is_running, true);
+    let crashed_ms = path.as_deref().filter(|_| has_crashed).and_then(saved::touched_ms);
+    let open = health.log.open().iter().map(|logged| logged.entry(&health.node)).collect();
+    node.put(LastingAlarms(open));
+    node.put(FormerHealth { health, path, crashed_ms });
+    let (observer, observed) = Observer::new();
+    node.put(observed);
+    node.on_event(move |event| match event {
+        Event::Connected { from, to, others } => observer.connected(from.as_ref(), to, others),
+        Event::Cdr(cdr) => observer.ended(cdr),
+        _ => {}
+    });
+    Ok(())
+}
 
-    pub fn open_alarms(&self) -> Vec<pb::AlarmEntry> {
-        self.health.log.open().iter().map(|logged| logged.entry(&self.health.node)).collect()
-    }
+/// The monitor collects the alarms of the components of all earlier subsystems, and of no later one.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let former: FormerHealth = node.take()?;
+    let reports = Reports {
+        components: node.components.clone(),
+        running: node.get()?,
+        cluster: node.find(),
+        unresolved: node.get()?,
+        cdrs: node.get()?,
+        started: Instant::now(),
+        has_had_lease: AtomicBool::new(false),
+    };
+    node.put(Arc::new(Monitor {
+        reports,
+        shards: Arc::clone(&node.shards),
+        anchor: node.get()?,
+        events: node.events.clone(),
+        history: node.find(),
+        health: Mutex::new(former.health),
+        file: former.path.map(Mutex::new),
+        crashed_ms: former.crashed_ms,
+        is_unsaved: AtomicBool::new(true),
+        meter: Mutex::default(),
+        disks: Mutex::default(),
+        notifier: OnceLock::new(),
+    }));
+    Ok(())
 }
 
 /// The alarms and the load of a node.
@@ -101,30 +136,6 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(
-        former: FormerHealth,
-        reports: Reports,
-        shards: Arc<Shards>,
-        anchor: Arc<MediaAnchor>,
-        events: EventHub,
-        history: Option<History>,
-    ) -> Monitor {
-        Monitor {
-            reports,
-            shards,
-            anchor,
-            events,
-            history,
-            health: Mutex::new(former.health),
-            file: former.path.map(Mutex::new),
-            crashed_ms: former.crashed_ms,
-            is_unsaved: AtomicBool::new(true),
-            meter: Mutex::default(),
-            disks: Mutex::default(),
-            notifier: OnceLock::new(),
-        }
-    }
-
     pub fn uptime(&self) -> Duration {
         self.reports.started.elapsed()
     }

@@ -6,8 +6,10 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use hashbrown::HashSet;
+use sbc_base::supervisor::supervised;
 use sbc_cluster::{ROWS_BYTES_MAX, RowWrite, Versions};
 use sbc_config::Config;
 use sbc_config::portal::Holders;
@@ -17,6 +19,7 @@ use sbc_store::rows::plan::{Plan, RowEdit};
 use sbc_store::rows::{self, ClusterRows};
 use tonic::Status;
 
+use crate::assembly::Assembly;
 use crate::replication::Replication;
 
 /// The names that a number may have as its target: groups, and trunks with peers.
@@ -201,6 +204,16 @@ fn check_removals(
     Err(format!(
         "{name:?} cannot be removed or lose its peers: {numbers}. See `sbcctl numbers list --to {name}`"
     ))
+}
+
+/// Loads the numbers and blocked callers of the cluster into the routing, and follows them.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let Some(cluster) = node.find::<Arc<Replication>>() else { return Ok(()) };
+    let core: Arc<sbc_core::contract::Config> = node.get()?;
+    let rows = ClusterRows::load(cluster.handle.clone(), core.routing.rows().clone());
+    tokio::spawn(supervised("numbers", Arc::clone(&rows).follow(cluster.items.clone())));
+    node.put(node.metrics.with(rows));
+    Ok(())
 }
 
 #[cfg(test)]

@@ -64,7 +64,7 @@ fn peers_of(config: &Config) -> HashMap<SocketAddr, InternalPeer> {
 }
 
 impl Ports {
-    pub fn new(config: &Config, all: Vec<Arc<dyn Port>>) -> Ports {
+    pub(crate) fn new(config: &Config, all: Vec<Arc<dyn Port>>) -> Ports {
         Ports { all, peers: ArcSwap::from_pointee(peers_of(config)) }
     }
 
@@ -80,9 +80,9 @@ impl Ports {
         self.all.iter().for_each(|port| port.event(shard, event));
     }
 
-    /// Gives the question back if no component takes it.
+    /// Asks the last port first, and gives the question back if none takes it.
     pub fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        self.all.iter().try_fold(question, |question, port| port.ask(question))
+        self.all.iter().rev().try_fold(question, |question, port| port.ask(question))
     }
 
     pub fn msrp_terms(&self) -> Option<MsrpTerms> {

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use sbc_config as config;
 use sbc_config::succession::{Made, core_config};
-use sbc_config::{Config, Problem};
+use sbc_config::{Config, Keys, Problem};
 use sbc_core::script::Source as _;
 use sbc_core::stir::Signer;
 use sbc_edge::shard::listen::Opened;
@@ -16,11 +16,12 @@ use sbc_files::time::unix_ms;
 use sbc_policy::script::{LuaSource, Shared};
 use sbc_policy::stir::{Key, SignerStats};
 
-use crate::component::{Activation, Component};
+use crate::assembly::Assembly;
+use crate::component::{Activation, Components};
 use crate::guard::Border;
 use crate::in_force::{InForce, Running};
 use crate::interfaces::{self, retiring};
-use crate::replication::Replication;
+use crate::replication::{self, Replication};
 use crate::sources::Sources;
 use crate::switches::Switches;
 use crate::users::{Users, add_shared};
@@ -35,7 +36,7 @@ pub(crate) struct Prepared {
     core: sbc_core::contract::Config,
     /// The new listeners of each shard.
     opened: Vec<Vec<Opened>>,
-    activations: Vec<Activation>,
+    activation: Activation,
 }
 
 impl Prepared {
@@ -75,10 +76,27 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(refused)?
 }
 
+/// Builds the first configuration of the shards.
+pub fn for_shards(node: &mut Assembly) -> anyhow::Result<()> {
+    let keys = match node.find::<Arc<Replication>>() {
+        Some(cluster) => replication::keys(&cluster.handle)?,
+        None => Keys::drawn(),
+    };
+    let made = node.take().unwrap_or_default();
+    let core = core_config(&node.config, None, &keys, made);
+    let mut core = core.map_err(|errors| anyhow::anyhow!(errors.join("; ")))?;
+    if let Some(border) = node.find::<Arc<Border>>() {
+        border.configure_core(&mut core);
+    }
+    node.put(keys);
+    node.put(Arc::new(core));
+    Ok(())
+}
+
 /// The one way of a new configuration into a node.
 pub(crate) struct Loader {
     pub(crate) running: Arc<InForce>,
-    pub(crate) components: Vec<Arc<dyn Component>>,
+    pub(crate) components: Components,
     // The fields below help to build the configuration of the shards. Their order matters, so
     // `prepare` and `activate` call them by name.
     pub(crate) shards: Arc<Shards>,
@@ -91,6 +109,21 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
+    /// It prepares the components that the node has so far.
+    pub(crate) fn new(node: &Assembly) -> anyhow::Result<Loader> {
+        Ok(Loader {
+            running: node.get()?,
+            components: node.components.clone(),
+            shards: Arc::clone(&node.shards),
+            cluster: Replication::for_components(node),
+            border: node.get()?,
+            switches: node.get()?,
+            users: node.get()?,
+            scripts: node.get()?,
+            signatures: node.get()?,
+        })
+    }
+
     /// Builds all that `config` needs in the place of `base`. Blocks.
     ///
     /// # Errors
@@ -108,21 +141,17 @@ impl Loader {
         let core = core_config(&config, Some(&base.core), &base.keys, made);
         let core = core.map_err(|errors| refused(errors.join("; ")))?;
         let opened = self.open_listeners(&base, &config, &core).map_err(refused)?;
-        let mut activations = Vec::new();
-        for component in &self.components {
-            activations
-                .push(Arc::clone(component).prepare(&base.config, &config).map_err(refused)?);
-        }
-        Ok(Prepared { base, config: Arc::new(config), changes, core, opened, activations })
+        let activation = self.components.prepare(&base.config, &config).map_err(refused)?;
+        Ok(Prepared { base, config: Arc::new(config), changes, core, opened, activation })
     }
 
     /// Puts a prepared configuration in force. The caller holds the lock of `InForce`, and the
     /// configuration in force is still `prepared.base`.
     pub(crate) async fn activate(&self, prepared: Prepared, sources: Sources) {
-        let Prepared { base, config, mut core, opened, activations, .. } = prepared;
+        let Prepared { base, config, mut core, opened, activation, .. } = prepared;
         let config = Arc::unwrap_or_clone(config);
         debug_assert!(Arc::ptr_eq(&base, &self.running.load()), "prepared on another base");
-        activations.into_iter().for_each(|activate| activate());
+        activation();
         // A version comes with every new customer, and must not bring back a ban that was lifted.
         let is_reload = sources.is_reloaded_since(&base.sources);
         self.border.configure(&config, if is_reload { &[] } else { &base.config.ban_set.lists });

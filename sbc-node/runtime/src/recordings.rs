@@ -10,6 +10,7 @@ use sbc_cdrs::writer::CdrSink;
 use sbc_config::Config;
 use sbc_recordings::{Keeper, Prepared};
 
+use crate::assembly::Assembly;
 use crate::component::{Activation, Component};
 
 /// Deletes and uploads the finished recordings.
@@ -18,15 +19,11 @@ pub struct Recordings {
     cdrs: CdrSink,
 }
 
-impl Recordings {
-    /// # Errors
-    /// The storage of `config` cannot be used.
-    pub fn new(config: &Config, cdrs: CdrSink) -> anyhow::Result<Arc<Recordings>> {
-        let recordings = Arc::new(Recordings { keeper: Arc::default(), cdrs });
-        let activate = Arc::clone(&recordings).prepare(config, config)?;
-        activate();
-        Ok(recordings)
-    }
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let recordings = Recordings { keeper: Arc::default(), cdrs: node.get()? };
+    let recordings: Arc<Recordings> = node.add_with_metrics(recordings);
+    recordings.prepare(&node.config, &node.config)?();
+    Ok(())
 }
 
 pub(crate) fn open_storage(config: &Config) -> anyhow::Result<Option<Prepared>> {

@@ -12,9 +12,7 @@ use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source, number, samples};
 use sbc_base::supervisor::{SUPERVISOR, supervised};
 use sbc_cdrs::ended::{self, EndedCalls, SearchRequest, Settler};
-use sbc_cdrs::sinks::NasAddress;
-use sbc_cdrs::writer::CdrSink;
-use sbc_cloud::CloudConfig;
+use sbc_cdrs::sinks::Sinks;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
     CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeId,
@@ -26,10 +24,7 @@ use sbc_core::digest::NonceKey;
 use sbc_core::ids::HintKey;
 use sbc_core::net::Interface;
 use sbc_core::routing::Table;
-use sbc_core::shard::Core;
 use sbc_edge::shard::delivery::Delivery;
-use sbc_edge::shard::queue::Handle;
-use sbc_edge::telemetry::metrics::CloudMetrics;
 use sbc_edge::transport::remote_flow;
 use sbc_guardian::{Cover, Guardian, Ward};
 use sbc_store::bans::ClusterBans;
@@ -38,6 +33,8 @@ use sbc_store::binding::Names;
 use sbc_store::cdr_search::CdrSearch;
 use sbc_store::cloud::{self, Cloud};
 use sbc_store::cluster::{ClusterStore, Parts};
+use sbc_store::commit::Store;
+use sbc_store::events::publish_all;
 use sbc_store::holders::Holders;
 use sbc_store::items::ClusterItems;
 use sbc_store::journal::Journal;
@@ -52,6 +49,7 @@ use sbc_store::versions::ClusterVersions;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::fence::{self, Fencing};
 use crate::{membership, peers};
@@ -158,18 +156,13 @@ fn emulated(config: Config) -> Config {
     config
 }
 
-/// Starts the cluster node and the task that carries out its decisions.
+/// Starts the cluster node and the task that carries out its decisions, if the node has a cluster.
 ///
 /// # Errors
 /// A data directory that cannot be used, a cluster that cannot be joined, netlink refused.
-pub fn start(
-    name: &str,
-    config: &ClusterConfig,
-    shards: &[Handle<Core>],
-    sink: CdrSink,
-    nas: NasAddress,
-    runtime: &Runtime,
-) -> anyhow::Result<Replication> {
+pub fn join(node: &mut Assembly) -> anyhow::Result<()> {
+    let Some(config) = &node.config.cluster else { return Ok(()) };
+    let name = &*node.config.node.name;
     let fencing = Fencing::open(name, config);
     let config = &ClusterConfig { timing: fencing.timing(config.timing), ..config.clone() };
     let made = Config {
@@ -189,20 +182,25 @@ pub fn start(
         ..Config::new(&config.data, name)
     };
     let made = emulated(made);
-    let _inside = runtime.enter();
     let handle = membership::start(config, made)?;
     // A node that has just joined has no tables yet.
     keys(&handle)?;
     membership::check_role(&handle, config)?;
-    runtime.spawn(fence::publish(handle.clone(), name.to_owned(), fencing.obstacle()));
+    tokio::spawn(fence::publish(handle.clone(), name.to_owned(), fencing.obstacle()));
     let (guardian, ward) = Guardian::start(&handle, config).context("guardian")?;
     let takeover = |handle, delivery| start_takeover(handle, delivery, config, fencing, ward);
-    let (mut replication, settler) =
-        assemble((name, handle), config, shards, sink, nas, runtime, takeover)?;
+    let (mut replication, settler) = connect(node, handle, config, takeover)?;
     replication.guardian = Some(guardian);
     settler.spawn().context("the thread for the ends of calls")?;
     await_groups(&replication.handle, config)?;
-    Ok(replication)
+    let clock = replication.handle.clock().clone();
+    sbc_files::time::follow(move || {
+        let now = clock.now();
+        (now.unix_ms, now.offset_ms)
+    });
+    media_anchor::follow_time(sbc_files::time::unix_ms);
+    replication.add_to(node);
+    Ok(())
 }
 
 /// Refuses a configuration that gives a floating address another group than the cluster does: a
@@ -229,22 +227,19 @@ fn await_groups(handle: &ClusterHandle, config: &ClusterConfig) -> anyhow::Resul
 pub type RunningTakeover = (Arc<TakeoverHandle>, oneshot::Receiver<()>);
 
 /// Connects a running cluster node to the shards. The simulation begins here, with a cluster node
-/// and devices of its own. Must be called inside `runtime`. The caller runs the [`Settler`].
+/// and devices of its own. The caller runs the [`Settler`], and calls [`Replication::add_to`].
 ///
 /// # Errors
 /// A data directory that cannot be used, or the error of `start_takeover`.
-pub fn assemble(
-    (name, handle): (&str, ClusterHandle),
+pub fn connect(
+    node: &Assembly,
+    handle: ClusterHandle,
     config: &ClusterConfig,
-    shards: &[Handle<Core>],
-    sink: CdrSink,
-    nas: NasAddress,
-    runtime: &Runtime,
     start_takeover: impl FnOnce(ClusterHandle, Arc<Delivery>) -> anyhow::Result<RunningTakeover>,
 ) -> anyhow::Result<(Replication, Settler)> {
-    let delivery = Arc::new(Delivery::new(shards.to_vec()));
+    let delivery = Arc::new(Delivery::new(node.shards.handles.clone()));
     let holders = Arc::new(Holders::default());
-    runtime.spawn(supervised("holders of addresses", Arc::clone(&holders).follow(handle.clone())));
+    tokio::spawn(supervised("holders of addresses", Arc::clone(&holders).follow(handle.clone())));
     let names = Arc::new(Names::default());
     let linked = Arc::new(LinkStats::default());
     let (ask, requests) = mpsc::channel(INPUTS_MAX);
@@ -252,18 +247,18 @@ pub fn assemble(
     let (search, searches) = mpsc::channel(1);
     let (ended, settler) = Settler::new(ended::Parts {
         handle: handle.clone(),
-        name,
+        name: &node.config.node.name,
         data: &config.data,
         handover: config.timing.handover,
         delivery: Arc::clone(&delivery),
-        sink,
+        sink: node.get()?,
         searches: search,
     })
     .context("CDRs that wait for the cluster")?;
     let items = ClusterItems::new(handle.clone());
     let store = ClusterStore::new(Parts {
         ended: ended.clone(),
-        nas,
+        nas: node.find::<Arc<Sinks>>().map(|sinks| sinks.nas_address()).unwrap_or_default(),
         items: items.clone(),
         stats,
         reservations: ask.clone(),
@@ -341,34 +336,38 @@ fn start_takeover(
     Ok((taken, end))
 }
 
-impl Replication {
-    /// Starts the provider of a cloud. Must be called inside the runtime, before [`Replication::follow`].
-    ///
-    /// # Errors
-    /// If the provider cannot be opened.
-    pub fn start_cloud(
-        &self,
-        name: &str,
-        config: &CloudConfig,
-        core: &sbc_core::contract::Config,
-        metrics: CloudMetrics,
-    ) -> anyhow::Result<()> {
+/// Starts the provider of a cloud, and the tasks that need the shards' configuration.
+pub fn follow(node: &mut Assembly) -> anyhow::Result<()> {
+    let Some(cluster) = node.find::<Arc<Replication>>() else { return Ok(()) };
+    let core: Arc<sbc_core::contract::Config> = node.get()?;
+    if let Some(config) = node.config.cluster.as_ref().and_then(|own| own.cloud.as_ref()) {
         let parts = cloud::Parts {
-            name,
-            handle: self.handle.clone(),
-            takeover: Arc::clone(&self.taken),
+            name: &node.config.node.name,
+            handle: cluster.handle.clone(),
+            takeover: Arc::clone(&cluster.taken),
             elsewhere: Arc::clone(&core.elsewhere),
-            metrics,
+            metrics: node.metrics.cloud.clone(),
         };
         let cloud = Cloud::start(config, parts).context("[cluster.cloud]")?;
-        self.cloud.get_or_init(|| cloud);
-        Ok(())
+        cluster.cloud.get_or_init(|| cloud);
+    }
+    cluster.follow(&core);
+    let events = publish_all(cluster.handle.subscribe(), node.events.clone());
+    node.spawn("events of the cluster", events);
+    Ok(())
+}
+
+impl Replication {
+    pub fn add_to(self, node: &mut Assembly) {
+        node.metrics.register(Arc::clone(&self.ended.stats));
+        node.member = (!self.is_witness).then(|| self.handle.clone());
+        node.put::<Arc<dyn Store>>(self.store.clone());
+        node.add_with_metrics(self);
     }
 
-    /// The cluster as the components get it. On a witness they get none: with its empty configuration they
-    /// would take the rows of the nodes' queues, sessions and users for obsolete.
-    pub fn for_components(self: Arc<Self>) -> Option<Arc<Self>> {
-        if self.is_witness { None } else { Some(self) }
+    /// The cluster as the components get it, by the rule of [`Assembly::member`].
+    pub(crate) fn for_components(node: &Assembly) -> Option<Arc<Self>> {
+        node.find::<Arc<Self>>().filter(|cluster| !cluster.is_witness)
     }
 
     pub fn cloud(&self) -> Option<&Cloud> {
@@ -393,7 +392,7 @@ impl Replication {
 
     /// Starts the tasks that need the shared keys, such as the one that gives the
     /// shards what other nodes write.
-    pub fn follow(&self, core: &sbc_core::contract::Config, runtime: &Runtime) {
+    fn follow(&self, core: &sbc_core::contract::Config) {
         self.configured(core);
         if self.is_witness {
             return;
@@ -407,8 +406,8 @@ impl Replication {
             hints: core.hint_key,
             stats: Arc::clone(&self.followed),
         };
-        runtime.spawn(supervised("tables", follow.run()));
-        runtime.spawn(supervised("items", self.items.clone().follow()));
+        tokio::spawn(supervised("tables", follow.run()));
+        tokio::spawn(supervised("items", self.items.clone().follow()));
         let users = UserFollower {
             handle: self.handle.clone(),
             items: self.items.clone(),
@@ -418,7 +417,7 @@ impl Replication {
             stats: Arc::clone(&self.followed),
             live: Mutex::default(),
         };
-        runtime.spawn(supervised("state of users", users.run()));
+        tokio::spawn(supervised("state of users", users.run()));
         let link = Link {
             handle: self.handle.clone(),
             delivery: Arc::clone(&self.delivery),
@@ -428,7 +427,7 @@ impl Replication {
             cdrs: Arc::clone(&self.cdrs),
             shares: self.share_inputs.clone(),
         };
-        runtime.spawn(supervised("link between nodes", link.run()));
+        tokio::spawn(supervised("link between nodes", link.run()));
         if let Some(requests) = self.requests.lock().take() {
             let keeper = ShareKeeper {
                 handle: self.handle.clone(),
@@ -438,7 +437,7 @@ impl Replication {
                 delivery: Arc::clone(&self.delivery),
                 guard: core.guard.clone(),
             };
-            runtime.spawn(supervised("shares of limits", keeper.run(requests, self.beat)));
+            tokio::spawn(supervised("shares of limits", keeper.run(requests, self.beat)));
         }
         let registrants = Registrants {
             handle: self.handle.clone(),
@@ -449,7 +448,7 @@ impl Replication {
             takeover: Arc::clone(&self.taken),
             has_cloud: self.cloud().is_some(),
         };
-        runtime.spawn(supervised("registrations with trunks", registrants.run(self.beat)));
+        tokio::spawn(supervised("registrations with trunks", registrants.run(self.beat)));
         // The first write of this run shows the other nodes that the previous run has ended.
         self.handle.submit(sbc_cluster::Command::set_counts(&[]), Duration::from_secs(5), |_| {});
     }
@@ -495,22 +494,6 @@ impl Replication {
         let until = Instant::now() + SETTLE_WITHIN;
         while !self.ended.is_settled() && self.handle.lease_valid() && Instant::now() < until {
             std::thread::sleep(LOOK_EVERY);
-        }
-    }
-
-    /// Stops the cluster node and gives up the floating addresses; all accepted commands are then
-    /// on disk. Blocks for seconds if calls have just ended, or this node has just been removed.
-    pub fn stop(&self, runtime: &Runtime) {
-        self.wait_until_left();
-        self.wait_until_settled();
-        self.handle.stop();
-        self.ended.flush(FLUSH);
-        let end = self.takeover.lock().take();
-        let Some(end) = end else { return };
-        // The timeout is created inside the future, because it needs the runtime's clock.
-        let ended = runtime.block_on(async { tokio::time::timeout(RELEASE_WITHIN, end).await });
-        if ended.is_err() {
-            tracing::error!("floating addresses were not given up in time: the kernel will");
         }
     }
 
@@ -626,6 +609,22 @@ impl Replication {
 }
 
 impl Component for Replication {
+    /// Stops the cluster node and gives up the floating addresses; all accepted commands are then
+    /// on disk. Blocks for seconds if calls have just ended, or this node has just been removed.
+    fn stop(&self, runtime: &Runtime) {
+        self.wait_until_left();
+        self.wait_until_settled();
+        self.handle.stop();
+        self.ended.flush(FLUSH);
+        let end = self.takeover.lock().take();
+        let Some(end) = end else { return };
+        // The timeout is created inside the future, because it needs the runtime's clock.
+        let ended = runtime.block_on(async { tokio::time::timeout(RELEASE_WITHIN, end).await });
+        if ended.is_err() {
+            tracing::error!("floating addresses were not given up in time: the kernel will");
+        }
+    }
+
     fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.ended.alarm().into_iter().collect();
         if !self.handle.lease_valid() {

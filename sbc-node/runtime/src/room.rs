@@ -10,6 +10,7 @@ use sbc_base::supervisor::supervised;
 use sbc_cdrs::room::{Volume, VolumeUser};
 use sbc_cdrs::writer::CdrSink;
 
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::history::History;
 use crate::in_force::InForce;
@@ -17,11 +18,21 @@ use crate::in_force::InForce;
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
 
 /// Measures the volume of the cluster's log, and closes it to the other writers.
-pub(crate) struct RoomWatch {
-    pub(crate) running: Arc<InForce>,
-    pub(crate) cdrs: CdrSink,
-    pub(crate) history: Option<History>,
-    pub(crate) anchor: Arc<MediaAnchor>,
+struct RoomWatch {
+    running: Arc<InForce>,
+    cdrs: CdrSink,
+    history: Option<History>,
+    anchor: Arc<MediaAnchor>,
+}
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    node.add(RoomWatch {
+        running: node.get()?,
+        cdrs: node.get()?,
+        history: node.find(),
+        anchor: node.get()?,
+    });
+    Ok(())
 }
 
 impl Component for RoomWatch {

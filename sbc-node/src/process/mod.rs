@@ -1,15 +1,13 @@
 //! The process `sbc-node run`: starts a node, follows signals, drains and stops.
 //!
-//! `start.rs` starts the components and `shards.rs` the threads of the shards. `node_handle.rs`
-//! connects a shard to the other components.
+//! `start.rs` assembles the node from the list in `subsystems.rs`, and `shards.rs` starts the threads of the
+//! shards. `node_handle.rs` connects a shard to the subsystems.
 
 mod allocator;
-mod archive;
-#[cfg_attr(not(feature = "full"), path = "no_bots.rs")]
-mod bots;
-mod node_handle;
+pub mod node_handle;
 mod shards;
 mod start;
+pub mod subsystems;
 mod systemd;
 
 use std::path::Path;
@@ -25,7 +23,6 @@ use sbc_edge::telemetry::log::{self, LogControl};
 use sbc_edge::telemetry::log_lines::print_error;
 use sbc_files::{owner, privilege};
 use sbc_runtime::audit::Via;
-use sbc_runtime::history::copies;
 use sbc_runtime::versions::start::{Loaded, from_disk};
 use sbc_runtime::{Context, NodeState};
 use shards::ShardEnd;
@@ -127,8 +124,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     };
     let (up, is_up) = oneshot::channel();
     let early = runtime.spawn(signals.leave_early(is_up));
-    let Started { context, cdrs, sinks, bots, interconnect, threads, ends } =
-        start::start(path, loaded, log, &runtime)?;
+    let Started { context, threads, ends } = start::start(path, loaded, log, &runtime)?;
     drop(up);
     let signals = runtime.block_on(early)?;
     let systemd = Systemd::of_environment();
@@ -151,18 +147,7 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
             tracing::error!("a shard ended by a panic");
         }
     }
-    context.border.stop();
-    runtime.block_on(interconnect.stop());
-    if let Some(history) = &context.history {
-        let cluster = context.cluster.as_ref().map(|cluster| &cluster.handle);
-        runtime.block_on(copies::flush(history, cluster));
-    }
-    if let Some(cluster) = &context.cluster {
-        cluster.stop(&runtime);
-    }
-    runtime.block_on(sinks.stop());
-    cdrs.stop();
-    bots.stop();
+    context.stop(&runtime);
     runtime.shutdown_timeout(Duration::from_millis(200));
     tracing::info!("stopped");
     Ok(code)

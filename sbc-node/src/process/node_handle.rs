@@ -1,5 +1,7 @@
-//! Connects a shard to the rest of the node: CDRs go to the writer, traced messages to the
-//! watchers, name lookups to the resolver and replicated records to the store.
+//! Connects a shard to the rest of the node: events go to the ports, CDRs to the writer, name lookups to
+//! the resolver and replicated records to the store.
+
+pub(super) mod telemetry;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,66 +14,60 @@ use sbc_cdrs::writer::CdrSink;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    DialogName, Event, Input, MessageOwner, PickupMessage, Record, RecordingEvent, RefusedRequest,
-    Replaced, ResolveId, ShardAddress, StoreId, WallClock,
+    DialogName, Event, Input, MessageOwner, PickupMessage, Record, Replaced, ResolveId,
+    ShardAddress, StoreId, WallClock,
 };
 use sbc_core::net::Flow;
 use sbc_core::registrar::AskUser;
-use sbc_core::routing::{CapacityRequest, RegistrationState};
-use sbc_core::sip::reason_phrase;
+use sbc_core::routing::CapacityRequest;
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::run::{Forwarding, NodeHandle};
 use sbc_edge::telemetry::events::EventHub;
-use sbc_edge::telemetry::metrics::CallMetrics;
-use sbc_edge::telemetry::refusals::Refusals;
-use sbc_edge::telemetry::tap::Tap;
-use sbc_edge::telemetry::trace::{Note, TraceHub, Watched};
-use sbc_files::time::unix_ms;
-use sbc_health::observation::Observer;
+use sbc_edge::telemetry::trace::Note;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
-use sbc_runtime::ChangedByUser;
+use sbc_runtime::Assembly;
 use sbc_runtime::ports::Ports;
-use sbc_store::commit::Store;
+use sbc_store::commit::{Standalone, Store};
 use tokio::sync::mpsc;
 
+use self::telemetry::Ladders;
 use crate::anchor::{MediaEvent, MediaEvents};
 
 /// The time for which a shard that ends waits for the last files of its calls.
 const LAST_FILES_WAIT: Duration = Duration::from_secs(3);
 
 /// The connections of one shard to the rest of the node.
-pub(super) struct ShardNodeHandle {
-    pub(super) shard: usize,
-    pub(super) cdrs: CdrSink,
-    pub(super) traces: TraceHub,
-    pub(super) calls: Arc<CallMetrics>,
-    pub(super) observer: Observer,
-    pub(super) resolver: mpsc::Sender<Request>,
+pub struct ShardNodeHandle {
+    shard: usize,
+    ports: Arc<Ports>,
+    store: Arc<dyn Store>,
+    cdrs: CdrSink,
+    pending: PendingCdrs,
+    media: MediaEvents,
+    events: EventHub,
+    ladders: Ladders,
+    resolver: Option<mpsc::Sender<Request>>,
     /// `None` without an external system for users.
-    pub(super) users: Option<mpsc::Sender<lookup::Question>>,
-    pub(super) services: Option<mpsc::Sender<PendingQuestion>>,
-    /// Settings that users have changed.
-    pub(super) settings: mpsc::Sender<ChangedByUser>,
-    pub(super) store: Arc<dyn Store>,
-    pub(super) media: MediaEvents,
-    pub(super) pending: PendingCdrs,
-    pub(super) events: EventHub,
-    pub(super) refusals: Refusals,
-    /// `None` without HEP and traces.
-    pub(super) tap: Option<Tap>,
-    pub(super) ports: Arc<Ports>,
+    users: Option<mpsc::Sender<lookup::Question>>,
 }
 
 impl ShardNodeHandle {
-    /// Adds a note to all ladders of a call.
-    fn note(&self, call: CallId, note: Note) {
-        if let Some(tap) = &self.tap {
-            tap.note(call, note);
-        }
-        if self.traces.watched() {
-            self.traces.publish(Watched::Note(call, note));
-        }
+    /// # Errors
+    /// The node lacks its ports or its file of CDRs.
+    pub fn new(node: &Assembly, shard: usize, media: MediaEvents) -> anyhow::Result<Self> {
+        Ok(ShardNodeHandle {
+            shard,
+            ports: node.get()?,
+            store: node.find::<Arc<dyn Store>>().unwrap_or_else(|| Arc::new(Standalone)),
+            cdrs: node.get()?,
+            pending: PendingCdrs::default(),
+            media,
+            events: node.events.clone(),
+            ladders: node.find().unwrap_or_default(),
+            resolver: node.find(),
+            users: node.find(),
+        })
     }
 
     /// Completes a waiting CDR by an event of the relay, or returns the input for the core.
@@ -79,7 +75,7 @@ impl ShardNodeHandle {
         let complete = match event {
             MediaEvent::Input(input) => return Some(input),
             MediaEvent::Dtmf(session, side) => {
-                self.note(CallId(session.0), Note::Digit(side));
+                self.ladders.note(CallId(session.0), Note::Digit(side));
                 return None;
             }
             MediaEvent::Final(session, streams) => {
@@ -103,110 +99,17 @@ impl NodeHandle for ShardNodeHandle {
     fn event(&mut self, event: Event) {
         self.ports.event(self.shard, &event);
         match event {
-            Event::Answered(cdr) => {
-                self.events.answered(&cdr);
-                self.cdrs.answered(&cdr);
-            }
+            Event::Answered(cdr) => self.cdrs.answered(&cdr),
             Event::Unprotected(cdr) => self.store.answered_unprotected(&cdr, &self.cdrs),
-            Event::Connected { from, to, others } => {
-                self.observer.connected(from.as_ref(), &to, &others);
-            }
             Event::Cdr(cdr) => {
-                let trace_id = self.tap.as_ref().and_then(|tap| tap.trace_id(cdr.call));
-                self.calls.ended(&cdr, trace_id);
-                self.observer.ended(&cdr);
-                if self.traces.watched() {
-                    self.traces.publish(Watched::Ended(cdr.call));
-                }
-                self.events.ended(&cdr);
-                if let Some(tap) = &self.tap {
-                    tap.ended(&cdr);
-                }
                 self.store.ending(&cdr);
                 if let Some(cdr) = self.pending.take(cdr, Instant::now()) {
                     self.store.ended(cdr, &self.cdrs);
                 }
             }
-            Event::Trace(trace) => {
-                let trace = Arc::from(trace);
-                if let Some(tap) = &self.tap {
-                    tap.message(&trace);
-                }
-                if self.traces.watched() {
-                    self.traces.publish(Watched::Message(trace));
-                }
-            }
-            Event::TakenOver(call) => self.note(call, Note::TakenOver),
-            Event::Registration(changed) => {
-                if let Some(tap) = &self.tap {
-                    tap.registration(&changed);
-                }
-                self.events.registration(&changed);
-            }
-            Event::Watched(_) | Event::Agent { .. } => {}
-            Event::UserSettings { aor, settings } => {
-                tracing::info!(user = %aor, "a user has changed its settings by a code");
-                if let Err(error) = self.settings.try_send((aor, settings)) {
-                    tracing::warn!(%error, "settings of a user are lost at the next restart");
-                }
-            }
-            Event::Audio(event) => self.events.audio(&event),
-            Event::Quality { trunk, mos, limit } => {
-                if let Some(turn) = self.calls.scores.add(unix_ms(), trunk.clone(), mos, limit) {
-                    self.events.trunk_quality(&trunk, turn);
-                }
-            }
-            Event::Recording(event) => {
-                if let RecordingEvent::Failed { call, failure, .. } = &*event {
-                    tracing::warn!(%call, "a recording has failed: {failure}");
-                }
-                self.events.recording(&event);
-            }
+            Event::Trace(trace) => self.ladders.message(Arc::from(trace)),
             Event::Drained => tracing::info!(shard = self.shard, "drained"),
-            Event::Refused(refused) => {
-                let RefusedRequest { method, from, source, status, why, left_out, .. } = &*refused;
-                let others = match left_out {
-                    0 => String::new(),
-                    left_out => format!("; {left_out} more refusals were not logged"),
-                };
-                tracing::warn!(%method, %from, %source, status, "refused: {why}{others}");
-                if let Some(tap) = &self.tap {
-                    tap.refused(&refused);
-                }
-                self.refusals.add(&refused);
-                self.events.refused(&refused);
-            }
-            Event::TrunkRegistration { trunk, aor, state, failure, problem } => {
-                match state {
-                    RegistrationState::Failed => {
-                        let status = failure.unwrap_or_default();
-                        let why = if problem.is_empty() { reason_phrase(status) } else { &problem };
-                        tracing::warn!(%trunk, %aor, status, "not registered with the trunk: {why}");
-                    }
-                    _ => tracing::info!(%trunk, %aor, state = state.as_str(), "registration"),
-                }
-                self.events.publish("trunk.registration", || {
-                    let mut details =
-                        vec![("aor", aor.to_string()), ("state", state.as_str().to_owned())];
-                    details.extend(failure.map(|status| ("failure", status.to_string())));
-                    details.extend(
-                        Some(("problem", problem.to_string())).filter(|(_, p)| !p.is_empty()),
-                    );
-                    (trunk.to_string(), details)
-                });
-            }
-            Event::Peer { trunk, host, up: true, .. } => {
-                tracing::info!(%trunk, %host, "peer is up");
-                let peer = || (trunk.to_string(), vec![("host", host.to_string())]);
-                self.events.publish("peer.up", peer);
-            }
-            Event::Peer { trunk, host, up: false, problem } => {
-                let why = problem.map_or_else(String::new, |problem| problem.to_string());
-                tracing::warn!(%trunk, %host, "peer is down: {why}");
-                self.events.publish("peer.down", || {
-                    (trunk.to_string(), vec![("host", host.to_string()), ("problem", why)])
-                });
-            }
+            _ => {}
         }
     }
 
@@ -216,7 +119,7 @@ impl NodeHandle for ShardNodeHandle {
     }
 
     fn resolve(&mut self, request: Request) -> bool {
-        self.resolver.try_send(request).is_ok()
+        self.resolver.as_ref().is_some_and(|resolver| resolver.try_send(request).is_ok())
     }
 
     fn find_user(&mut self, id: ResolveId, ask: Box<AskUser>) -> bool {
@@ -225,9 +128,8 @@ impl NodeHandle for ShardNodeHandle {
     }
 
     fn ask(&mut self, id: ResolveId, question: Box<Question>) -> Option<Box<Question>> {
-        let Some(services) = &self.services else { return Some(question) };
-        let pending = self.ports.ask(PendingQuestion { shard: self.shard, id, question })?;
-        services.try_send(pending).err().map(|error| error.into_inner().question)
+        let left = self.ports.ask(PendingQuestion { shard: self.shard, id, question })?;
+        Some(left.question)
     }
 
     fn request_capacity(&mut self, id: ResolveId, request: CapacityRequest) -> bool {

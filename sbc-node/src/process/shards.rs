@@ -3,31 +3,20 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use anyhow::Context as _;
 use media_anchor::MediaAnchor;
 use rand::Rng;
-use sbc_cdrs::pending::PendingCdrs;
-use sbc_cdrs::writer::CdrSink;
-use sbc_core::contract::WallClock;
+use sbc_core::contract::{Config, WallClock};
 use sbc_core::net::Interface;
 use sbc_core::shard::Core;
-use sbc_edge::resolve::Request;
-use sbc_edge::shard::queue::{Handle, Mailbox};
+use sbc_edge::shard::queue::Mailbox;
 use sbc_edge::shard::run::{self, Shard};
-use sbc_edge::telemetry::events::EventHub;
-use sbc_edge::telemetry::metrics::CallMetrics;
-use sbc_edge::telemetry::refusals::Refusals;
-use sbc_edge::telemetry::shard_stats::ShardStats;
 use sbc_edge::telemetry::tap::Tap;
-use sbc_edge::telemetry::trace::TraceHub;
 use sbc_edge::transport;
-use sbc_health::observation::Observer;
-use sbc_policy::services::PendingQuestion;
-use sbc_policy::users::lookup::Question;
-use sbc_runtime::ChangedByUser;
-use sbc_runtime::ports::Ports;
-use sbc_store::commit::Store;
+use sbc_files::time::unix_ms;
+use sbc_runtime::Assembly;
 use sbc_store::registrants::PROBING_SHARD;
 use tokio::sync::mpsc;
 
@@ -40,93 +29,55 @@ pub(super) struct ShardEnd {
     pub(super) reason: String,
 }
 
-/// The parts that all shards share.
-pub(super) struct ShardParts {
-    pub(super) core: Arc<sbc_core::contract::Config>,
-    pub(super) clock: WallClock,
-    pub(super) transport: transport::Settings,
-    pub(super) anchor: Arc<MediaAnchor>,
-    pub(super) handles: Vec<Handle<Core>>,
-    pub(super) stats: Vec<Arc<ShardStats>>,
-    pub(super) store: Arc<dyn Store>,
-    pub(super) cdrs: CdrSink,
-    pub(super) calls: Arc<CallMetrics>,
-    pub(super) observer: Observer,
-    pub(super) traces: TraceHub,
-    pub(super) events: EventHub,
-    pub(super) refusals: Refusals,
-    pub(super) tap: Option<Tap>,
-    pub(super) resolver: mpsc::Sender<Request>,
-    pub(super) users: Option<mpsc::Sender<Question>>,
-    pub(super) services: mpsc::Sender<PendingQuestion>,
-    pub(super) settings: mpsc::Sender<ChangedByUser>,
-    pub(super) ports: Arc<Ports>,
+/// Builds a shard for each mailbox and opens its listeners.
+///
+/// # Errors
+/// A listener that cannot be opened.
+pub(super) fn open(
+    node: &Assembly,
+    mailboxes: Vec<Mailbox<Core>>,
+) -> anyhow::Result<Vec<Shard<Core>>> {
+    let interfaces: Arc<[_]> = Arc::from(node.get::<Arc<Config>>()?.interfaces.clone());
+    let transport: transport::Settings = node.get()?;
+    for listener in interfaces.iter().flat_map(Interface::sockets) {
+        transport::sockopt::probe(listener.local, listener.transport, &transport)
+            .with_context(|| format!("cannot open the listeners: {}", listener.local))?;
+    }
+    let relay: Arc<MediaAnchor> = node.get()?;
+    let clock = WallClock::new(Instant::now(), unix_ms());
+    let mut opened = Vec::new();
+    for (index, mailbox) in mailboxes.into_iter().enumerate() {
+        let waker = node.shards.handles.get(index).cloned().context("a shard without queues")?;
+        let (anchor, media) = ShardAnchor::new(&relay, index, move || waker.wake());
+        let shard = Shard::new(run::Parts {
+            index,
+            machine: machine(node, index, clock)?,
+            anchor: Box::new(anchor.with_msrp(node.get()?)),
+            node: Box::new(ShardNodeHandle::new(node, index, media)?),
+            mailbox,
+            shards: node.shards.handles.clone(),
+            interfaces: Arc::clone(&interfaces),
+            settings: sbc_edge::shard::Settings::default(),
+            transport: transport.clone(),
+            stats: node.shards.stats.get(index).cloned().unwrap_or_default(),
+            seed: rand::rng().next_u64(),
+        });
+        opened.push(shard.context("cannot open the listeners")?);
+    }
+    Ok(opened)
 }
 
-impl ShardParts {
-    /// Builds a shard for each mailbox and opens its listeners.
-    ///
-    /// # Errors
-    /// A listener that cannot be opened.
-    pub(super) fn build(&self, mailboxes: Vec<Mailbox<Core>>) -> anyhow::Result<Vec<Shard<Core>>> {
-        let interfaces: Arc<[_]> = Arc::from(self.core.interfaces.clone());
-        for listener in interfaces.iter().flat_map(Interface::sockets) {
-            transport::sockopt::probe(listener.local, listener.transport, &self.transport)
-                .with_context(|| format!("cannot open the listeners: {}", listener.local))?;
-        }
-        let mut built = Vec::new();
-        for (index, mailbox) in mailboxes.into_iter().enumerate() {
-            let waker = self.handles.get(index).cloned().context("a shard without queues")?;
-            let (anchor, media) = ShardAnchor::new(&self.anchor, index, move || waker.wake());
-            let anchor = anchor.with_msrp(Arc::clone(&self.ports));
-            let node = ShardNodeHandle {
-                shard: index,
-                cdrs: self.cdrs.clone(),
-                traces: self.traces.clone(),
-                calls: Arc::clone(&self.calls),
-                observer: self.observer.clone(),
-                resolver: self.resolver.clone(),
-                users: self.users.clone(),
-                services: Some(self.services.clone()),
-                settings: self.settings.clone(),
-                store: Arc::clone(&self.store),
-                media,
-                pending: PendingCdrs::default(),
-                events: self.events.clone(),
-                refusals: self.refusals.clone(),
-                tap: self.tap.clone(),
-                ports: Arc::clone(&self.ports),
-            };
-            let shard = Shard::new(run::Parts {
-                index,
-                machine: self.machine(index)?,
-                anchor: Box::new(anchor),
-                node: Box::new(node),
-                mailbox,
-                shards: self.handles.clone(),
-                interfaces: Arc::clone(&interfaces),
-                settings: sbc_edge::shard::Settings::default(),
-                transport: self.transport.clone(),
-                stats: self.stats.get(index).cloned().unwrap_or_default(),
-                seed: rand::rng().next_u64(),
-            });
-            built.push(shard.context("cannot open the listeners")?);
-        }
-        Ok(built)
+fn machine(node: &Assembly, index: usize, clock: WallClock) -> anyhow::Result<Core> {
+    let mut machine = Core::new(node.get()?, rand::random(), clock);
+    machine.set_place(u32::try_from(index)?, u32::try_from(node.shards.len())?);
+    machine.start_script(clock.at);
+    if index == PROBING_SHARD {
+        machine.probe_trunks(clock.at, 0);
     }
-
-    fn machine(&self, index: usize) -> anyhow::Result<Core> {
-        let mut machine = Core::new(Arc::clone(&self.core), rand::random(), self.clock);
-        machine.set_place(u32::try_from(index)?, u32::try_from(self.handles.len())?);
-        machine.start_script(self.clock.at);
-        if index == PROBING_SHARD {
-            machine.probe_trunks(self.clock.at, 0);
-        }
-        if let Some(tap) = &self.tap {
-            machine.sample(tap.share().below());
-        }
-        Ok(machine)
+    if let Some(tap) = node.find::<Tap>() {
+        machine.sample(tap.share().below());
     }
+    Ok(machine)
 }
 
 /// Starts a thread per shard. A thread that ends unexpectedly sends a [`ShardEnd`].

@@ -17,52 +17,39 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sbc_base::alarm::Alarm;
 use sbc_base::metrics::{Sample, Source};
-use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_core::contract::{Event, WatchReport};
 use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
 use sbc_core::net::{Flow, InternalPeer};
-use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
 use sbc_runtime::ports::Port;
-use sbc_runtime::{Activation, Component};
+use sbc_runtime::{Activation, Assembly, Component};
+use tokio::runtime::Runtime;
 
 use msrp::Msrp;
 use prepaid::Prepaid;
 use rows::Rows;
 use sms::Sms;
 
-pub struct Interconnect {
+struct Interconnect {
     prepaid: Arc<Prepaid>,
     sms: Sms,
     msrp: Msrp,
 }
 
-impl Interconnect {
-    /// Call it inside the runtime.
-    ///
-    /// # Errors
-    /// A part cannot be used as configured.
-    pub fn new(
-        config: &Config,
-        shards: &Arc<Shards>,
-        cluster: Option<Handle>,
-    ) -> anyhow::Result<Arc<Interconnect>> {
-        let rows = Arc::new(Rows::new(cluster));
-        let runtime = tokio::runtime::Handle::current();
-        let all = Arc::new(Interconnect {
-            prepaid: Arc::new(Prepaid::new(rows.clone(), shards.clone(), runtime.clone())),
-            sms: Sms::new(rows, shards.clone(), runtime.clone()),
-            msrp: Msrp::new(runtime),
-        });
-        Arc::clone(&all).prepare(config, config)?();
-        Ok(all)
-    }
-
-    /// Reports the calls that have ended with the node, and leaves the message centres to other nodes.
-    pub async fn stop(&self) {
-        tokio::join!(self.prepaid.stop(), self.sms.stop());
-    }
+/// # Errors
+/// A part cannot be used as configured.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let (rows, shards) = (Arc::new(Rows::new(node.member.clone())), Arc::clone(&node.shards));
+    let runtime = tokio::runtime::Handle::current();
+    let all: Arc<Interconnect> = node.add_with_metrics(Interconnect {
+        prepaid: Arc::new(Prepaid::new(rows.clone(), shards.clone(), runtime.clone())),
+        sms: Sms::new(rows, shards, runtime.clone()),
+        msrp: Msrp::new(runtime),
+    });
+    Arc::clone(&all).prepare(&node.config, &node.config)?();
+    node.add_port(all);
+    Ok(())
 }
 
 impl Port for Interconnect {
@@ -109,6 +96,11 @@ impl Component for Interconnect {
 
     fn alarms(&self) -> Vec<Alarm> {
         [self.prepaid.alarms(), self.sms.alarms(), self.msrp.alarms()].concat()
+    }
+
+    /// Reports the calls that have ended with the node, and leaves the message centres to other nodes.
+    fn stop(&self, runtime: &Runtime) {
+        runtime.block_on(async { tokio::join!(self.prepaid.stop(), self.sms.stop()) });
     }
 }
 

@@ -321,7 +321,11 @@ async fn start_for_bot(
         caller: caller.trim().to_owned(),
         headers: headers.into_iter().collect(),
     };
-    let id = context.bots.call(call).await.map_err(|why| match why {
+    let called = match &context.bots {
+        Some(bots) => bots.call(call).await,
+        None => Err(NotCalled::NoBot),
+    };
+    let id = called.map_err(|why| match why {
         NotCalled::NoBot => Status::not_found(why.to_string()),
         NotCalled::Number | NotCalled::Headers => Status::invalid_argument(why.to_string()),
         NotCalled::Unavailable(_) | NotCalled::Refused { status: 500..600, .. } => {

@@ -23,7 +23,7 @@ const SHARDS_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 /// Starts the subagent if the node has `[snmp]`. Must be called inside the runtime, and before
 /// anything asks for the alarms.
-pub fn start(context: &Arc<Context>, calls: Arc<CallMetrics>) {
+pub fn start(context: &Arc<Context>) {
     let running = context.running.load();
     let Some(config) = &running.config.snmp else { return };
     let master = match &config.agentx {
@@ -34,6 +34,7 @@ pub fn start(context: &Arc<Context>, calls: Arc<CallMetrics>) {
     let subagent = Arc::new(Subagent::new(master, root, &printable::line(&context.node())));
     let link = context.metrics.with(SubagentLink(Arc::clone(&subagent)));
     context.monitor.notifier.get_or_init(|| Box::new(link));
+    let calls = Arc::clone(&context.call_metrics);
     let source = NodeSource { context: Arc::clone(context), calls, shards: BTreeMap::new() };
     tokio::spawn(supervised("SNMP", async move { subagent.run(source).await }));
 }

@@ -23,6 +23,7 @@ use sbc_files::time::{Utc, unix_ms};
 use sbc_files::tls;
 use toml::Table;
 
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::in_force::InForce;
 use crate::replication::Replication;
@@ -47,6 +48,17 @@ pub struct Certificates {
     pub acme: Arc<Keeper>,
     /// The certificates of management, API and console, each with the name of its listener.
     listeners: Mutex<Vec<(&'static str, Arc<OwnCertificate>)>>,
+}
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    node.add_with_metrics(Certificates {
+        running: node.get()?,
+        events: node.events.clone(),
+        dns: node.get()?,
+        acme: acme::keeper(Replication::for_components(node).as_deref()),
+        listeners: Mutex::default(),
+    });
+    Ok(())
 }
 
 impl Component for Certificates {
@@ -95,16 +107,6 @@ impl Source for Certificates {
 }
 
 impl Certificates {
-    pub(crate) fn new(
-        running: Arc<InForce>,
-        events: EventHub,
-        dns: Arc<Client>,
-        cluster: Option<&Replication>,
-    ) -> Certificates {
-        let acme = acme::keeper(cluster);
-        Certificates { running, events, dns, acme, listeners: Mutex::default() }
-    }
-
     /// Opens the certificate of a listener that runs as long as the process, and follows its files.
     pub fn open(
         &self,

@@ -14,7 +14,11 @@ use super::Border;
 const EVERY: Duration = Duration::from_millis(100);
 
 /// Measures until the task is dropped, and passes the load on to the guard and overload control.
-pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>, cluster: Option<Handle>) {
+pub(super) async fn measure(
+    border: Arc<Border>,
+    stats: Vec<Arc<ShardStats>>,
+    cluster: Option<Handle>,
+) {
     match cluster {
         Some(cluster) => _ = tokio::join!(shards(&border, &stats), commits(&border, &cluster)),
         None => shards(&border, &stats).await,

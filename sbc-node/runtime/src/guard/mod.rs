@@ -4,11 +4,12 @@
 //! thread that follows the guard, `load.rs` the measurement.
 
 pub mod keeper;
-pub mod load;
+mod load;
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use keeper::Keeper;
 use media_anchor::kernel::{BanConfig, BanStatus, Bans};
@@ -18,6 +19,12 @@ use sbc_core::guard::{Guard, Overload};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_lists::bans;
 use sbc_store::bans::ClusterBans;
+use tokio::runtime::Runtime;
+
+use crate::assembly::Assembly;
+use crate::component::Component;
+use crate::fence::table_name;
+use crate::replication::Replication;
 
 /// The guard of a running node, with its connections to the kernel and the cluster.
 pub struct Border {
@@ -28,10 +35,18 @@ pub struct Border {
     cluster: Option<ClusterBans>,
 }
 
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let bans = node.find::<Arc<Replication>>().map(|cluster| cluster.bans.clone());
+    let border = Border::new(&node.config, bans, node.events.clone()).context("guard")?;
+    let border = node.add_with_metrics(border);
+    node.spawn("load", load::measure(border, node.shards.stats.clone(), node.member.clone()));
+    Ok(())
+}
+
 impl Border {
     /// Starts the guard and the thread that follows it. Unless switched off, the kernel drops
     /// banned sources; if it cannot, bans are enforced in userspace alone.
-    pub fn start(
+    fn new(
         config: &Config,
         cluster: Option<ClusterBans>,
         events: EventHub,
@@ -92,9 +107,11 @@ impl Border {
                 "bans imported");
         }
     }
+}
 
+impl Component for Border {
     /// Lifts the kernel's bans and removes its table.
-    pub fn stop(&self) {
+    fn stop(&self, _: &Runtime) {
         self.keeper.stop();
     }
 }
@@ -166,11 +183,4 @@ impl Source for Border {
             counter "sbc_guard_kernel_refused_bans" = kernel.refused;
         }
     }
-}
-
-/// The name of an nftables table. Nodes that share a network namespace must not share a table.
-pub(crate) fn table_name(purpose: &str, node: &str) -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    let node: String = node.chars().take(64).map(plain).collect();
-    format!("sbc_{purpose}_{node}")
 }

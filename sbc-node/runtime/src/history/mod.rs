@@ -20,12 +20,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use keeper::Keeper;
 use ladders::{Ladders, Rung};
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_base::supervisor::SUPERVISOR;
+use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::NodeId;
 use sbc_config::HistoryConfig;
 use sbc_core::call_id::CallId;
@@ -33,9 +35,12 @@ use sbc_edge::telemetry::tap::HistoryFeed;
 use sbc_files::time::unix_ms;
 use sbc_history::{Erasure, Outgoing, Reader, Receipt};
 use sbc_proto::admin::v1 as pb;
+use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
+use crate::assembly::Assembly;
 use crate::component::Component;
+use crate::replication::Replication;
 
 /// Messages that may wait for the thread: more than two seconds of 2,000 calls a second.
 const OBSERVED_MAX: usize = 65_536;
@@ -248,11 +253,38 @@ impl History {
     }
 }
 
-impl Component for History {
+/// The alarms that are still open when the node starts.
+pub(crate) struct LastingAlarms(pub(crate) Vec<pb::AlarmEntry>);
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let LastingAlarms(lasting) = node.take()?;
+    let cdrs: CdrSink = node.get()?;
+    let Some((config, records)) = node.config.history.as_ref().zip(cdrs.file()) else {
+        return Ok(());
+    };
+    let cluster = node.find::<Arc<Replication>>().map(|cluster| cluster.handle.clone());
+    let started =
+        History::start(config, &node.config.node.name, &records, cluster.is_some(), lasting);
+    let (history, feed) = started.context("history")?;
+    if let Some(cluster) = &cluster {
+        copies::start(&history, cluster);
+    }
+    node.put(feed);
+    node.put(node.metrics.with(history.clone()));
+    node.add(RunningHistory { history, cluster });
+    Ok(())
+}
+
+struct RunningHistory {
+    history: History,
+    cluster: Option<sbc_cluster::Handle>,
+}
+
+impl Component for RunningHistory {
     fn alarms(&self) -> Vec<Alarm> {
-        let mut problems = self.shared.problems.lock().clone();
-        problems.extend(self.shared.copy_problem.lock().clone());
-        let behind_ms = self.behind_ms();
+        let mut problems = self.history.shared.problems.lock().clone();
+        problems.extend(self.history.shared.copy_problem.lock().clone());
+        let behind_ms = self.history.behind_ms();
         if behind_ms >= ALARMING_DELAY_MS {
             problems.push(format!("{} min behind the CDRs", behind_ms / 60_000));
         }
@@ -260,6 +292,10 @@ impl Component for History {
             .into_iter()
             .map(|problem| Alarm::new(AlarmKind::History, "history", problem))
             .collect()
+    }
+
+    fn stop(&self, runtime: &Runtime) {
+        runtime.block_on(copies::flush(&self.history, self.cluster.as_ref()));
     }
 }
 

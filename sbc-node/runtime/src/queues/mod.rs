@@ -23,6 +23,7 @@ use sbc_store::queues::{self as rows, QueueRows};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use crate::assembly::Assembly;
 use crate::component::{Activation, Component};
 use crate::ports::{Port, WatchedCalls};
 
@@ -67,8 +68,16 @@ fn plan_of(config: &Config) -> Arc<QueuePlan> {
     config.registrar.as_ref().map(|registrar| Arc::clone(&registrar.queues)).unwrap_or_default()
 }
 
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let shards = Arc::clone(&node.shards);
+    let queues = Queues::new(&node.config, shards, node.member.clone(), node.events.clone());
+    let queues: Arc<Queues> = node.add_with_metrics(queues);
+    node.add_port(queues);
+    Ok(())
+}
+
 impl Queues {
-    pub fn new(
+    fn new(
         config: &Config,
         shards: Arc<Shards>,
         cluster: Option<Handle>,

@@ -13,11 +13,13 @@ use sbc_config as config;
 use sbc_config::Problem;
 use sbc_store::rows::ClusterRows;
 
+use crate::assembly::Assembly;
 use crate::audit::{Actor, AuditLog, Change, ChangeOutcome, Via};
 use crate::component::Component;
 use crate::numbers;
 use crate::prepare::{Loader, on_own_thread, refused};
 use crate::versions::Follower;
+use crate::versions::queue::ChangeQueue;
 
 /// The result of a reload.
 #[derive(Clone, Debug, Default)]
@@ -83,6 +85,24 @@ pub struct Reloader {
     refusal: Mutex<Option<String>>,
 }
 
+/// Reloads, and the versions of the cluster. They give a new configuration to the components of all earlier
+/// subsystems, and to no later one.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let loader = Arc::new(Loader::new(node)?);
+    let problems: Vec<Problem> = node.take()?;
+    let follower = Follower::new(Arc::clone(&loader), node.events.clone(), problems);
+    let follower = node.add_with_metrics(follower);
+    let (counts, refusal) = Default::default();
+    let (rows, audit) = (node.find(), node.get()?);
+    node.add_with_metrics(Reloader { loader, follower, rows, audit, counts, refusal });
+    let changes = Arc::new(ChangeQueue::default());
+    if node.member.is_some() {
+        node.metrics.register(Arc::clone(&changes));
+    }
+    node.put(changes);
+    Ok(())
+}
+
 impl Component for Reloader {
     fn start(self: Arc<Self>) {
         if let Some(cluster) = self.loader.cluster.clone() {
@@ -98,16 +118,6 @@ impl Component for Reloader {
 }
 
 impl Reloader {
-    pub(crate) fn new(
-        loader: Arc<Loader>,
-        follower: Arc<Follower>,
-        rows: Option<Arc<ClusterRows>>,
-        audit: Arc<AuditLog>,
-    ) -> Reloader {
-        let (counts, refusal) = Default::default();
-        Reloader { loader, follower, rows, audit, counts, refusal }
-    }
-
     /// Reloads for somebody who has not come through the API, and so also logs and audits the result.
     pub async fn reload_for(self: &Arc<Self>, via: Via, account: String) -> ReloadResult {
         let result = self.reload().await;

@@ -28,8 +28,9 @@ use tokio::sync::Notify;
 use tonic::Code;
 use tonic::transport::Channel;
 
+use crate::assembly::Assembly;
 use crate::component::Component;
-use crate::in_force::Running;
+use crate::in_force::{InForce, Running};
 use crate::member_requests::{as_administrator, ask};
 use crate::replication::Replication;
 
@@ -80,9 +81,15 @@ fn value_of(position: Option<bool>) -> Bytes {
     })
 }
 
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let running = node.get::<Arc<InForce>>()?.load_full();
+    node.add(Switches::new(&running, Replication::for_components(node)));
+    Ok(())
+}
+
 impl Switches {
     /// Applies the switches that the previous process of this node has left.
-    pub(crate) fn new(running: &Running, cluster: Option<Arc<Replication>>) -> Switches {
+    fn new(running: &Running, cluster: Option<Arc<Replication>>) -> Switches {
         let file = SwitchFile::open(&running.config);
         let positions = file.as_ref().map(|file| file.positions().clone()).unwrap_or_default();
         let switches = Switches {

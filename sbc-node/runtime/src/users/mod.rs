@@ -11,19 +11,22 @@ mod tables;
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
+use sbc_core::contract::Event;
 use sbc_edge::shard::shards::Shards;
 use tokio::sync::{Notify, mpsc};
 
 pub use self::change::UserChange;
 pub use self::edit::{UsersError, add_shared};
 use self::owners::Absences;
-pub use self::settings::ChangedByUser;
 pub use self::tables::Replacement;
+use crate::assembly::Assembly;
 use crate::component::Component;
 use crate::in_force::InForce;
 use crate::replication::Replication;
+
+/// Settings of users that may wait to be stored.
+const SETTINGS_MAX: usize = 1_024;
 
 /// Edits users and their settings, and follows those of the cluster.
 pub struct Users {
@@ -31,36 +34,32 @@ pub struct Users {
     cluster: Option<Arc<Replication>>,
     shards: Arc<Shards>,
     absences: Absences,
-    /// The settings that users change by feature codes, until the start.
-    changed_settings: Mutex<Option<mpsc::Receiver<ChangedByUser>>>,
     /// Signals each change of the settings in force, which BLF may have to show.
     settings_changed: Arc<Notify>,
 }
 
-impl Users {
-    pub(crate) fn new(
-        running: Arc<InForce>,
-        cluster: Option<Arc<Replication>>,
-        shards: Arc<Shards>,
-        changed_settings: mpsc::Receiver<ChangedByUser>,
-    ) -> Users {
-        let changed_settings = Mutex::new(Some(changed_settings));
-        Users {
-            running,
-            cluster,
-            shards,
-            absences: Absences::default(),
-            changed_settings,
-            settings_changed: Arc::default(),
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let users: Arc<Users> = node.add(Users {
+        running: node.get()?,
+        cluster: Replication::for_components(node),
+        shards: Arc::clone(&node.shards),
+        absences: Absences::default(),
+        settings_changed: Arc::default(),
+    });
+    let (changed, changes) = mpsc::channel(SETTINGS_MAX);
+    node.spawn("user settings", users.follow_settings(changes));
+    node.on_event(move |event| {
+        let Event::UserSettings { aor, settings } = event else { return };
+        tracing::info!(user = %aor, "a user has changed its settings by a code");
+        if let Err(error) = changed.try_send((aor.clone(), settings.clone())) {
+            tracing::warn!(%error, "settings of a user are lost at the next restart");
         }
-    }
+    });
+    Ok(())
 }
 
 impl Component for Users {
     fn start(self: Arc<Self>) {
-        if let Some(changes) = self.changed_settings.lock().take() {
-            tokio::spawn(supervised("user settings", Arc::clone(&self).follow_settings(changes)));
-        }
         tokio::spawn(supervised("settings for BLF", Arc::clone(&self).announce_settings()));
         let Some(cluster) = self.cluster.clone() else { return };
         settings::follow_shared_settings(&cluster, Arc::clone(&self.settings_changed));

@@ -22,7 +22,7 @@ use crate::replication::Replication;
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The settings that a user has changed, with its address of record.
-pub type ChangedByUser = (Box<str>, Box<UserSettings>);
+type ChangedByUser = (Box<str>, Box<UserSettings>);
 
 impl Users {
     /// The address of record of a user, and its call settings. `user` is a name, a number or an

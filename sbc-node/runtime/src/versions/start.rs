@@ -1,6 +1,6 @@
 //! Chooses the configuration with which a node starts.
 //!
-//! [`from_disk`] needs no cluster. [`from_cluster`] then replaces its choice by the version in force,
+//! [`from_disk`] needs no cluster. [`assemble`] then replaces its choice by the version in force,
 //! before the node opens a listener or adopts a call.
 
 use std::path::Path;
@@ -10,15 +10,19 @@ use std::time::{Duration, Instant};
 use sbc_cluster::{Handle, REMOVED};
 use sbc_config as config;
 use sbc_config::{Config, Problem};
+use sbc_files::time::unix_ms;
 use sbc_policy::stir::Key;
 use sbc_store::rows;
 use sbc_versions::Bundle;
 
 use super::own_copy::OwnCopy;
+use crate::assembly::Assembly;
+use crate::in_force::{InForce, Running};
 use crate::prepare::refused;
 use crate::recordings;
 use crate::replication::Replication;
 use crate::sources::{NodeFile, Shared, Sources, bundle_of, follows_cluster};
+use crate::users::add_shared;
 
 /// The time for which a starting node looks for a majority before it goes by its own copy.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(3);
@@ -64,16 +68,45 @@ pub fn from_disk(path: &Path) -> Result<Loaded, Vec<Problem>> {
     }
 }
 
+/// Gives a member its cluster's version and users. Earlier subsystems use only the machine's part of the
+/// configuration.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let Some(cluster) = node.find::<Arc<Replication>>() else { return Ok(()) };
+    let own = node.take()?;
+    let mut loaded = from_cluster(&node.path, own, &cluster).map_err(|problems| {
+        let located: Vec<String> = problems.iter().map(|each| each.located(&node.path)).collect();
+        anyhow::anyhow!(located.join("; "))
+    })?;
+    cluster.set_own_version(loaded.sources.own_version(0));
+    add_shared(&mut loaded.config, &cluster);
+    node.config = loaded.config.clone();
+    node.put(loaded);
+    Ok(())
+}
+
+/// Puts the first configuration in force.
+pub fn in_force(node: &mut Assembly) -> anyhow::Result<()> {
+    let Loaded { config, sources, problems } = node.take()?;
+    let running = Running {
+        path: node.path.clone(),
+        loaded_ms: unix_ms(),
+        config,
+        core: node.get()?,
+        keys: node.get()?,
+        retiring: Vec::new(),
+        sources,
+    };
+    node.put(Arc::new(InForce::new(running, Arc::clone(&node.shards))));
+    node.put::<Vec<Problem>>(problems);
+    Ok(())
+}
+
 /// Waits for the cluster's tables, and returns the version in force if this node can load it. If
 /// not, the follower of versions tries again and raises the alarm.
 ///
 /// # Errors
 /// The machine's part of the file does not load any more.
-pub fn from_cluster(
-    path: &Path,
-    own: Loaded,
-    cluster: &Replication,
-) -> Result<Loaded, Vec<Problem>> {
+fn from_cluster(path: &Path, own: Loaded, cluster: &Replication) -> Result<Loaded, Vec<Problem>> {
     if !own.sources.follows_cluster() {
         // Numbers and blocked callers may have changed while the node was away.
         if rows::has_rows(&cluster.handle) {

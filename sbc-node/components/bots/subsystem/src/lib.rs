@@ -1,5 +1,7 @@
 //! Connects the gateway to voice bots with the shards and the configuration. The gateway starts with the
 //! first trunk that has a bot.
+//!
+//! This is a crate of its own, so that a change of the core does not rebuild the gateway.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -19,25 +21,23 @@ use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
 use sbc_runtime::ports::Port;
-use sbc_runtime::{Activation, Component};
+use sbc_runtime::{Activation, Assembly, Component};
+use tokio::runtime::Runtime;
 
-pub(super) struct Bots {
+struct Bots {
     shards: Arc<Shards>,
     gateway: OnceLock<Arc<Gateway>>,
 }
 
-impl Bots {
-    pub(super) fn start(shards: &Arc<Shards>, config: &Config) -> anyhow::Result<Arc<Bots>> {
-        let bots = Arc::new(Bots { shards: Arc::clone(shards), gateway: OnceLock::new() });
-        Arc::clone(&bots).prepare(config, config)?();
-        Ok(bots)
-    }
-
-    pub(super) fn stop(&self) {
-        if let Some(gateway) = self.gateway.get() {
-            gateway.stop();
-        }
-    }
+/// # Errors
+/// A bot cannot be used as configured.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let bots = Bots { shards: Arc::clone(&node.shards), gateway: OnceLock::new() };
+    let bots: Arc<Bots> = node.add_with_metrics(bots);
+    Arc::clone(&bots).prepare(&node.config, &node.config)?();
+    node.put::<Arc<dyn BotGateway>>(bots.clone());
+    node.add_port(bots);
+    Ok(())
 }
 
 impl Port for Bots {
@@ -80,6 +80,12 @@ impl Component for Bots {
 
     fn alarms(&self) -> Vec<Alarm> {
         self.gateway.get().map(|gateway| gateway.alarms()).unwrap_or_default()
+    }
+
+    fn stop(&self, _: &Runtime) {
+        if let Some(gateway) = self.gateway.get() {
+            gateway.stop();
+        }
     }
 }
 
