@@ -70,7 +70,7 @@ pub(crate) enum Mode {
 impl From<Latch> for Mode {
     fn from(latch: Latch) -> Mode {
         match latch {
-            Latch::Off => Mode::Off,
+            Latch::Off | Latch::Internal => Mode::Off,
             Latch::Auto => Mode::Auto,
             Latch::Force => Mode::Force,
             Latch::ForceOwnHost => Mode::ForceOwnHost,

@@ -202,7 +202,9 @@ impl Engine {
             stream.side_mut(id.from).latch.confirm();
             stream.read_kernel(now, unix_ms, id.from, before, insight);
         }
-        session.active_at = now;
+        if stream.shows_life(id.from) {
+            session.active_at = now;
+        }
         self.report_digits(id);
     }
 

@@ -55,7 +55,10 @@ impl Engine {
             Content::Rtcp => {
                 let verdict = rtcp(stream, now, at, src, buffer, len, self.insight);
                 // An endpoint that is muted or holds the call may send nothing but reports.
-                if matches!(verdict, Verdict::Relay { .. }) {
+                // Those for a waiting room go nowhere.
+                let is_heard =
+                    matches!(verdict, Verdict::Relay { .. } | Verdict::Drop(DropReason::NoPeer));
+                if is_heard && stream.shows_life(at.side) {
                     session.active_at = now;
                 }
                 return verdict;
@@ -100,7 +103,9 @@ impl Engine {
         if !audio && matches!(verdict, Verdict::Relay { .. }) {
             stream.side_mut(at.side.other()).unprompted = false;
         }
-        session.active_at = now;
+        if stream.shows_life(at.side) {
+            session.active_at = now;
+        }
         if is_new_digit {
             let event = Event::DtmfSeen { session: session.id, side: at.side };
             self.outputs.push_back(Output::Event { shard: session.shard, event });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_crypto::ice::Agent;
-use media_types::{Remote, Side, StreamKind};
+use media_types::{Latch, Remote, Side, StreamKind};
 
 use super::event_counter::EventCounter;
 use super::flow_state::FlowState;
@@ -198,7 +198,10 @@ impl Session {
     fn expects_media(&self) -> bool {
         self.indexed().any(|(_, stream)| {
             let [a, b] = &stream.sides;
-            a.is_signalled() && b.is_signalled() && a.sends_to(b) && b.sends_to(a)
+            // A waiting room has no address.
+            let is_known = (a.is_signalled() && (b.is_signalled() || b.is_in_process()))
+                || (b.is_signalled() && a.is_in_process());
+            is_known && a.sends_to(b) && b.sends_to(a)
         })
     }
 }
@@ -212,6 +215,11 @@ impl Stream {
     /// The processing, unless the stream has changed to another kind than audio.
     pub(super) fn audio_work(&self) -> Option<&Work> {
         if self.kind == StreamKind::Audio { self.work.as_deref() } else { None }
+    }
+
+    /// Whether a packet of this side shows that the call is still wanted.
+    pub(super) fn shows_life(&self, side: Side) -> bool {
+        !self.side(side).is_in_process() || self.side(side.other()).is_in_process()
     }
 
     /// Whether the endpoint of a side sends UDPTL to a fax gateway.
@@ -328,6 +336,10 @@ impl SideState {
     /// Whether the other end is another session of this node.
     pub(super) fn is_internal(&self) -> bool {
         self.linked
+    }
+
+    fn is_in_process(&self) -> bool {
+        self.remote.is_some_and(|remote| remote.latch == Latch::Internal)
     }
 
     pub(super) fn mode(&self) -> Option<Mode> {

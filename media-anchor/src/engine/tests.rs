@@ -617,6 +617,34 @@ fn muted_endpoints_that_send_reports_are_not_silent() {
 }
 
 #[test]
+fn only_the_caller_keeps_a_call_with_a_bot_or_a_waiting_room_alive() {
+    let bot = remote(endpoint(Side::B), Latch::Internal);
+    let reports_from = SocketAddr::new(endpoint(Side::A).ip(), endpoint(Side::A).port() + 1);
+    for peer in [bot, Remote { rtp: None, ..bot }] {
+        let mut bench = Bench::call(Latch::Auto);
+        bench.talk();
+        bench.signal(Side::B, &peer);
+        let timeouts = |bench: &Bench| {
+            bench.events.iter().filter(|event| matches!(event, Event::Timeout { .. })).count()
+        };
+        for _ in 0..8 {
+            bench.pass(5_000);
+            bench.packet_from(Side::A, endpoint(Side::A));
+        }
+        for _ in 0..8 {
+            bench.pass(5_000);
+            bench.raw(Side::A, Component::Rtcp, reports_from, &[0x80, 201, 0, 1, 0, 0, 0, 1]);
+        }
+        assert_eq!(timeouts(&bench), 0);
+        for _ in 0..8 {
+            bench.pass(5_000);
+            bench.packet_from(Side::B, endpoint(Side::B));
+        }
+        assert_eq!(timeouts(&bench), 1, "{peer:?}");
+    }
+}
+
+#[test]
 fn strangers_do_not_break_the_silence() {
     let mut bench = Bench::call(Latch::Auto);
     bench.talk();

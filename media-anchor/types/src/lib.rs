@@ -99,6 +99,10 @@ pub enum Latch {
     /// it gets media at the signalled address until its source is learnt.
     #[serde(skip)]
     ForceOwnHost,
+    /// As `Off`, for a peer inside the process, such as a queue or the gateway to bots. It is there
+    /// whether or not the other side is, so only that side's packets keep the call from its timeout.
+    #[serde(skip)]
+    Internal,
 }
 
 /// One side of one stream as signalled by SDP.

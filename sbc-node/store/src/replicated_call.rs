@@ -326,7 +326,7 @@ fn side_out(side: &ReplicatedStreamSide) -> wire::StreamSide {
             sends: r.sends,
             receives: r.receives,
             latch: match r.latch {
-                Latch::Off => wire::Latch::Off,
+                Latch::Off | Latch::Internal => wire::Latch::Off,
                 Latch::Auto => wire::Latch::Auto,
                 Latch::Force | Latch::ForceOwnHost => wire::Latch::Force,
             }

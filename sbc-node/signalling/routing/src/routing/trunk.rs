@@ -250,7 +250,7 @@ impl TrunkConfig {
             peers: vec![peer],
             outbound_only: true,
             media_security: Some(MediaSecurity::Plain),
-            latch: Latch::Off,
+            latch: Latch::Internal,
             early_offer: true,
             preconditions: PreconditionMode::Never,
             ..TrunkConfig::new(TrunkConfig::WAITING_ROOM, interface)
@@ -274,7 +274,7 @@ impl TrunkConfig {
         self.audio.transcode = [codec].into_iter().collect();
         self.audio.dtmf = DtmfMode::Rfc4733;
         self.media_security = Some(MediaSecurity::Plain);
-        self.latch = Latch::Off;
+        self.latch = Latch::Internal;
         self.early_offer = true;
         self.preconditions = PreconditionMode::Never;
         if self.transfers == Transfers::Pass {

@@ -282,7 +282,7 @@ pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> R
 fn host_for_name(latch: Latch, signalling: IpAddr) -> IpAddr {
     match latch {
         Latch::Auto | Latch::Force | Latch::ForceOwnHost => signalling,
-        Latch::Off => Ipv4Addr::UNSPECIFIED.into(),
+        Latch::Off | Latch::Internal => Ipv4Addr::UNSPECIFIED.into(),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::b2bua::view::CallView;
 use crate::contract::{
     AdoptMode, ReplicatedCall, ReplicatedLeg, ReplicatedStream, ReplicatedStreamSide,
 };
-use crate::media::{MediaId, Side, SideSpec, SideStats, StreamKind, StreamOrders, Taken};
+use crate::media::{Latch, MediaId, Side, SideSpec, SideStats, StreamKind, StreamOrders, Taken};
 use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor, first_address};
 
 /// Binds one side of a stream of another node's call. If its address moved here, it uses the port
@@ -107,17 +107,23 @@ impl Media {
         }
         let id = self.id();
         let mut remotes = Vec::new();
+        // The record has this mode as `Off`, which earlier releases can read.
+        let is_internal = [Some(a), phase.b_at(self.fork())]
+            .map(|leg| leg.is_some_and(|leg| leg.trunk.config.latch == Latch::Internal));
         for (index, stream) in record.streams.iter().enumerate() {
             let place = (id, index, stream.kind);
             let sides = [(Side::A, &record.a, &stream.a), (Side::B, &record.b, &stream.b)];
             let [a, b] = sides.map(|(side, leg, old)| {
                 let group = group_here(cx, record, leg);
-                let (bound, relearn) = bind_side(cx, place, (side, group), old, mode);
+                let (mut bound, relearn) = bind_side(cx, place, (side, group), old, mode);
+                if let Some(remote) = bound.remote.as_mut().filter(|_| is_internal[slot(side)]) {
+                    remote.latch = Latch::Internal;
+                }
                 if let Some(tally) = &old.tally {
                     cx.anchor.continue_tally(id, index, side, **tally);
                 }
                 moved[slot(side)] |= bound.local != old.local;
-                remotes.extend(old.remote.map(|remote| (index, side, remote, relearn)));
+                remotes.extend(bound.remote.map(|remote| (index, side, remote, relearn)));
                 bound
             });
             self.stream_restored(StreamState { kind: stream.kind, a, b });
