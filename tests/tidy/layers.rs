@@ -147,6 +147,22 @@ fn b2bua_calls_only_the_layers_below() {
 }
 
 #[test]
+fn only_the_gate_asks_for_routes_and_for_the_limits_of_users() {
+    let mut bad = Vec::new();
+    for (path, code) in sources().iter().filter(|(path, _)| *path != "inbound/permission.rs") {
+        let is_guarded = |(receiver, name): &(&str, &str)| {
+            matches!(*name, "route_via" | "admit_call" | "call_started")
+                || (*name == "route" && receiver.starts_with("routing"))
+        };
+        let found = calls(code).filter(is_guarded);
+        bad.extend(
+            found.map(|(_, name)| format!("{path}: {name} passes by inbound/permission.rs")),
+        );
+    }
+    report(&bad);
+}
+
+#[test]
 fn an_upward_call_is_found_by_its_receiver_or_its_name() {
     let high = "impl Dialer {\n    fn end() {}\n    fn hang_up() {}\n    fn ack() {}\n    fn bye() {}\n}\n";
     let low = "impl Dialer {\n    fn a() { self\n        .end(); other.hang_up(); timer.ack(); }\n}\n\

@@ -158,12 +158,19 @@ impl Dialog {
         let (mut out, seq) = self.request(&Method::Refer);
         let sbc = sip::UriRef::parse(&self.target).map_or("invalid", |uri| uri.host());
         out.header(HeaderName::Contact, &self.contact);
-        out.header(HeaderName::ReferTo, format_args!("<sip:{}@{sbc}>", sip::escape_user(to)));
+        let (user, host) = to.rsplit_once('@').filter(is_address).unwrap_or((to, sbc));
+        out.header(HeaderName::ReferTo, format_args!("<sip:{}@{host}>", sip::escape_user(user)));
         for (name, value) in headers {
             out.other(name, value);
         }
         (out.finish(), seq)
     }
+}
+
+/// Whether the parts of a target are those of `100@b.example`.
+fn is_address((user, domain): &(&str, &str)) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
+    !user.is_empty() && !domain.is_empty() && domain.chars().all(is_plain)
 }
 
 pub(super) fn is_number(number: &str) -> bool {

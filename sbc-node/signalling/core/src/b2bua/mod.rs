@@ -20,7 +20,7 @@
 //! | `recording` | files and recorders of a call |
 //! | `restore` | legs, media and services in a record, and back |
 //! | `media_services` | prompts and DTMF |
-//! | `inbound` | checks and refusals of new requests |
+//! | `inbound` | the gate for all that a party causes; checks and refusals of new requests |
 //! | `dialogs` | the user agent: requests, responses and ACKs in the dialogs of legs and recorders |
 //! | `parts.rs` | the borrowers, each with the parts of a call that its operations change |
 //! | `view.rs` | the read-only view of a call, and the orders of features |
@@ -59,6 +59,8 @@ pub use media_services::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 
+#[cfg(test)]
+pub(crate) use call::Way;
 pub(crate) use call::{Recipient, Referral, SubKey};
 pub(crate) use calls::CallTable;
 pub(crate) use dialogs::acknowledge_inherited_failure;

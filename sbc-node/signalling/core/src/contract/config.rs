@@ -15,6 +15,7 @@ use crate::queues::QueuePlan;
 use crate::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays, UserSettings, Users};
 use crate::routing::Table;
 use crate::rules::Rules;
+use crate::sip::Method;
 use crate::stir::Signer;
 use crate::user_id::UserId;
 use crate::{presence, script, sip, transaction};
@@ -128,8 +129,16 @@ impl RegistrarConfig {
         gone.filter(|user| self.needs_entry(user)).collect()
     }
 
+    /// Whether a user may cause a request: it is neither locked nor removed. A method that is not challenged
+    /// needs no entry.
+    pub(crate) fn may_act(&self, user: &UserId, method: &Method) -> bool {
+        let is_open = self.policy.auth.as_ref().is_some_and(|auth| auth.open.contains(method));
+        let is_removed = !is_open && self.policy.serves(user.domain()) && self.rules_out(user);
+        !is_removed && !self.locks_out(user)
+    }
+
     /// Whether a user may not log in. A core registrar authenticates its users itself.
-    pub(crate) fn locks_out(&self, user: &UserId) -> bool {
+    fn locks_out(&self, user: &UserId) -> bool {
         self.policy.auth.is_some()
             && self.users.is_locked(user.aor())
             && self.policy.upstream_of(user.domain()).is_none()

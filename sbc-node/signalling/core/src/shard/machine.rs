@@ -88,6 +88,8 @@ impl Core {
             watches: Default::default(),
             stats: Stats::default(),
             bugs: Default::default(),
+            #[cfg(test)]
+            ways: Vec::new(),
         };
         Core {
             env,

@@ -14,7 +14,7 @@ use crate::guard::OverLimit;
 use super::admission::{CallLimits, Counted, Denial, Gate, Pass, Permit};
 use super::share::{Claims, LimitKey, Purpose, Sharing, Shortage};
 use super::users::{UserGates, UserLimitKey};
-use super::{Reject, RejectCause};
+use super::{Caller, Reject, RejectCause};
 
 /// The calls that a limit counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,35 +102,31 @@ impl Callers {
         }
     }
 
-    /// Claims capacity in every limit that applies to a call to `number`.
+    /// Claims capacity in every limit that applies to a call.
     pub(super) fn claim(
         &self,
-        user: Option<&str>,
-        number: &str,
+        caller: &Caller<'_>,
         now_ns: u64,
         claims: &mut Claims,
     ) -> Result<(), Shortage> {
-        for (limit, counted) in self.applying(user, number) {
-            let Some(counted) = counted else { continue };
+        for (limit, counted) in self.applying(caller) {
+            let Some(counted) = counted.filter(|it| !is_continued(caller, it)) else { continue };
             claims.claim(counted.gate(), &limit.config.limits, Purpose::Caller, now_ns)?;
         }
         Ok(())
     }
 
-    /// Counts a call to `number` in every limit that applies to it, or refuses it if one of them is
+    /// Counts a call in every limit that applies to it, or refuses it if one of them is
     /// reached.
-    pub(super) fn admit(
-        &self,
-        user: Option<&str>,
-        number: &str,
-        pass: &mut Pass<'_>,
-    ) -> Result<Permit, Reject> {
+    pub(super) fn admit(&self, caller: &Caller<'_>, pass: &mut Pass<'_>) -> Result<Permit, Reject> {
         let mut permit = Permit::none();
-        for (limit, counted) in self.applying(user, number) {
+        for (limit, counted) in self.applying(caller) {
             let Some(counted) = counted else {
                 self.uncounted.fetch_add(1, Ordering::Relaxed);
                 continue;
             };
+            let force = pass.force || is_continued(caller, &counted);
+            let pass = &mut Pass { now_ns: pass.now_ns, force, claims: pass.claims };
             if let Err(denial) = permit.enter((counted, limit.config.limits), pass) {
                 limit.refused.fetch_add(1, Ordering::Relaxed);
                 return Err(limit.config.reject(denial));
@@ -142,10 +138,10 @@ impl Callers {
     /// The limits that apply to a call, each with its gate. A user has none if their table is full.
     fn applying<'a>(
         &'a self,
-        user: Option<&str>,
-        number: &'a str,
+        caller: &Caller<'a>,
     ) -> impl Iterator<Item = (&'a Limit, Option<Counted>)> + use<'a> {
-        let mut user = self.place(user);
+        let mut user = self.place(caller);
+        let number = caller.number;
         self.limits.iter().enumerate().filter_map(move |(index, limit)| match &limit.config.by {
             CallsBy::User(_) | CallsBy::Domain(_) => {
                 let (_, key) = user.take_if(|(at, _)| *at == index)?;
@@ -159,10 +155,13 @@ impl Callers {
     }
 
     /// The index of the limit that applies to a user, and the key of the user's gate in it.
-    fn place(&self, user: Option<&str>) -> Option<(usize, UserLimitKey)> {
-        let user = user?;
+    fn place(&self, caller: &Caller<'_>) -> Option<(usize, UserLimitKey)> {
+        let user = caller.user?;
         let domain = user.rfind('@').and_then(|at| user.get(at..)).unwrap_or(user);
         let about = |limit: &Limit| match &limit.config.by {
+            CallsBy::User(only) if caller.is_service => {
+                only.iter().any(|own| own.eq_ignore_ascii_case(user))
+            }
             CallsBy::User(only) | CallsBy::Domain(only) => {
                 let is =
                     |own: &str| own.eq_ignore_ascii_case(user) || own.eq_ignore_ascii_case(domain);
@@ -214,6 +213,11 @@ impl Callers {
     }
 }
 
+/// Whether a gate has the call that this one continues.
+fn is_continued(caller: &Caller<'_>, counted: &Counted) -> bool {
+    caller.is_successor && matches!(counted, Counted::User(_))
+}
+
 impl CallerLimit {
     fn reject(&self, denial: Denial) -> Reject {
         let cause = denial.cause;
@@ -251,7 +255,8 @@ mod tests {
         number: &str,
         force: bool,
     ) -> Result<Permit, Reject> {
-        callers.admit(user, number, &mut Pass { now_ns: 0, force, claims: &mut Claims::default() })
+        let caller = Caller { user, number, ..Caller::default() };
+        callers.admit(&caller, &mut Pass { now_ns: 0, force, claims: &mut Claims::default() })
     }
 
     #[test]

@@ -153,7 +153,7 @@ pub struct RouteQuery<'a> {
 }
 
 /// The caller's side of a call, as far as limits are concerned.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Caller<'a> {
     /// The trunk that the call comes from, unless that counts the call already.
     pub trunk: Option<&'a Trunk>,
@@ -161,6 +161,10 @@ pub struct Caller<'a> {
     pub user: Option<&'a str>,
     /// The called number.
     pub number: &'a str,
+    /// `user` is a ring group, a queue or a slot. A limit for each user covers it only by its name.
+    pub is_service: bool,
+    /// The call takes the place of one that counts for `user`, so that user's limit does not refuse it.
+    pub is_successor: bool,
 }
 
 /// The party in the From of a request that a registered user causes.
@@ -232,6 +236,18 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The called number after translation.
+    pub fn called(&self) -> &str {
+        match (self.targets.first(), &self.fallback) {
+            (Some(hop), _) => &hop.numbers.ruri,
+            (None, Some(fallback)) => &fallback.called,
+            (None, None) => {
+                let own = self.redirect.as_ref().and_then(|redirect| redirect.own_uri.as_deref());
+                own.map_or("", |numbers| numbers.ruri.as_str())
+            }
+        }
+    }
+
     /// Lets the first target of another plan ring together with the first ones of this plan. All further
     /// targets are dropped.
     pub fn ring_with(&mut self, other: Plan) {
@@ -644,15 +660,8 @@ impl Routing {
             Some(source) => self.table.admit(source, pass)?,
             None => Permit::none(),
         };
-        permit.join(self.table.admit_caller(caller.user, caller.number, pass)?);
+        permit.join(self.table.admit_caller(caller, pass)?);
         Ok(permit)
-    }
-
-    /// Counts a call that was admitted before in the limits of its user and of the called number;
-    /// never refuses.
-    pub fn count_caller(&self, now: Instant, user: Option<&str>, number: &str) -> Option<Permit> {
-        let caller = Caller { trunk: None, user, number };
-        self.admit_call(now, &caller, true, &mut Claims::default()).ok()
     }
 
     /// Admits an attempt to call a hop, by the limits of its trunk and group. The caller holds the

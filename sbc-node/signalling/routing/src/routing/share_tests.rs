@@ -34,7 +34,7 @@ fn targets(
     let now = Instant::now();
     let redirecting = Redirecting::AsRouted;
     let pbx = get(routing, "pbx");
-    let caller = Caller { trunk: Some(&pbx), user: None, number: "1" };
+    let caller = Caller { trunk: Some(&pbx), number: "1", ..Caller::default() };
     loop {
         let query = RouteQuery { full: claims.full(), redirecting, ..query("1") };
         let plan = routing.route(now, &pbx, &query)?;

@@ -574,6 +574,12 @@ impl Table {
             .is_some_and(|it| it.members.iter().any(|member| Some(&member.1) == id))
     }
 
+    /// Whether a target is a trunk of the phones, or a group with one.
+    pub fn leads_to_phones(&self, target: &str) -> bool {
+        let mut phones = self.trunks().filter(|trunk| trunk.config.users);
+        phones.any(|trunk| **trunk.name() == *target || self.leads_to(target, trunk.name()))
+    }
+
     /// The group with this name, or a trunk with peers as a group.
     fn group_named(&self, name: &str) -> Option<Named<'_>> {
         if let Some(id) = self.group_names.get(name) {

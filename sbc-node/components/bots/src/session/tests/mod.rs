@@ -417,6 +417,17 @@ fn a_bot_that_hangs_up_is_heard_to_its_end() {
 }
 
 #[test]
+fn a_transfer_names_a_user_with_its_domain_and_nothing_else_by_an_at_sign() {
+    for (to, uri) in
+        [("100@b.example", "<sip:100@b.example>"), ("100@b>", "<sip:100%40b%3E@127.0.0.9>")]
+    {
+        let mut w = World::up(None);
+        w.bot(&json!({ "event": "transfer", "to": to }));
+        assert_eq!(w.responds("REFER", 202).header(HeaderName::ReferTo), Some(uri));
+    }
+}
+
+#[test]
 fn a_transfer_follows_the_audio_and_its_failure_returns_to_the_bot() {
     let mut w = World::up(None);
     let transfer =

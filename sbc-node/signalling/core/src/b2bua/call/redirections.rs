@@ -10,8 +10,9 @@ use super::failure::Failure;
 use super::identity::CallerId;
 use super::key::CallKey;
 use super::leg::Leg;
+use super::owner::{Owner, Way};
 use crate::consult::Decision;
-use crate::contract::{Billing, RegistrarConfig};
+use crate::contract::Billing;
 use crate::routing::{Claims, Forwarding, Permit, Plan, Trunk};
 use crate::script::Vars;
 use crate::sip::Message;
@@ -88,9 +89,7 @@ pub(crate) struct Redirections {
     /// The domain of a phone that has redirected a call of its core registrar.
     pub(crate) passed: Option<Box<str>>,
     /// The party that sent the call to its current target.
-    pub(crate) forwarder: Option<Forwarder>,
-    /// Set if the REFER of a trunk's peer has asked for the call.
-    pub(crate) outsider: Option<Outsider>,
+    pub(crate) forwarder: Option<Owner>,
     /// Whether the last permit and the last fraud profile entry of the call are those of the
     /// current contact.
     pub(crate) counted: (bool, bool),
@@ -115,13 +114,6 @@ impl Redirections {
     }
 }
 
-/// The peer of a trunk that transfers a call. It belongs to no tenant itself.
-#[derive(Clone, Debug)]
-pub(crate) struct Outsider {
-    /// The tenant whose call it transfers.
-    pub(crate) tenant: Option<Box<str>>,
-}
-
 /// The way in which a member of a ring group, an agent or a parker is called.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Member {
@@ -135,30 +127,6 @@ pub(crate) enum Redirection {
     Contact(Box<Contact>),
     /// The rest of the plan at the time of a redirection.
     Plan(Box<Rest>),
-}
-
-/// A party that redirects a call. The call is then treated as a call by this party.
-#[derive(Clone, Debug)]
-pub(crate) struct Forwarder {
-    pub(crate) trunk: Arc<Trunk>,
-    /// The registered user, if the party is a phone.
-    pub(crate) user: Option<UserId>,
-}
-
-impl Forwarder {
-    /// Identifies the user by its main address of record, as in its own calls, whichever address
-    /// was called.
-    pub(crate) fn new(
-        config: Option<&RegistrarConfig>,
-        trunk: Arc<Trunk>,
-        user: Option<UserId>,
-    ) -> Forwarder {
-        let user = match (config, user) {
-            (Some(config), Some(user)) => Some(UserId::new(config.users.main_address(user.aor()))),
-            (_, user) => user,
-        };
-        Forwarder { trunk, user }
-    }
 }
 
 /// The progress of a contact through the script and the application (`setup/clearance.rs`). `invite` is the
@@ -187,23 +155,27 @@ pub(crate) struct Contact {
     pub(crate) uri: Box<str>,
     /// The trunk that supplied the contact.
     pub(crate) from: Arc<Trunk>,
-    /// The contact came from a REFER.
-    pub(crate) referred: bool,
+    pub(crate) way: Way,
     /// The number whose fallback the contact is. It stands for a user when rounds of a loop are counted.
     pub(crate) fallback_of: Option<UserId>,
     pub(crate) member: Option<Member>,
     pub(crate) clearance: Clearance,
-    pub(crate) forwarder: Option<Forwarder>,
+    pub(crate) forwarder: Option<Owner>,
     /// The parties that have diverted the call, including this redirection.
     pub(crate) diverted: SmallVec<[Diverted; 1]>,
 }
 
 impl Contact {
-    pub(crate) fn new(uri: Box<str>, from: Arc<Trunk>, forwarder: Option<Forwarder>) -> Contact {
+    pub(crate) fn new(
+        way: Way,
+        uri: Box<str>,
+        from: Arc<Trunk>,
+        forwarder: Option<Owner>,
+    ) -> Contact {
         Contact {
             uri,
             from,
-            referred: false,
+            way,
             fallback_of: None,
             member: None,
             clearance: Clearance::New,
@@ -219,7 +191,7 @@ pub(crate) struct Rest {
     pub(crate) plan: Plan,
     pub(crate) next_hop: usize,
     pub(crate) diverted: SmallVec<[Diverted; 1]>,
-    pub(crate) forwarder: Option<Forwarder>,
+    pub(crate) forwarder: Option<Owner>,
     pub(crate) billing: Billing,
 }
 

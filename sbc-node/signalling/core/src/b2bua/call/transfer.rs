@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::key::CallKey;
 use super::leg::Leg;
-use super::redirections::{Diverted, Member, Outsider};
+use super::owner::{Owner, Way};
+use super::redirections::{Diverted, Member};
 use crate::contract::{DialogName, Replaced, StoreId};
 use crate::ids::ShardHint;
 use crate::media::Side;
@@ -15,7 +16,6 @@ use crate::queues::QueueVisit;
 use crate::routing::Trunk;
 use crate::sip::Message;
 use crate::transaction::ServerId;
-use crate::user_id::UserId;
 
 /// A transfer that the SBC is carrying out, in the call that it changes.
 #[derive(Debug)]
@@ -178,11 +178,8 @@ pub(crate) struct Begin {
     pub(crate) hint: ShardHint,
     /// The leg that will be connected to the target.
     pub(crate) leg: Leg,
-    /// The trunk whose routes lead to the target.
-    pub(crate) trunk: Arc<Trunk>,
-    /// The registered user that transfers the call.
-    pub(crate) user: Option<UserId>,
-    pub(crate) outsider: Option<Outsider>,
+    pub(crate) owner: Owner,
+    pub(crate) way: Way,
     /// The INVITE that the transferring side would have sent.
     pub(crate) invite: Message,
     pub(crate) transferor: Option<Diverted>,

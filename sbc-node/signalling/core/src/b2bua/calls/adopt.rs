@@ -16,6 +16,7 @@ use crate::b2bua::call::{
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::permission;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{body, wire};
@@ -23,7 +24,6 @@ use crate::b2bua::offer_answer::msrp::has_msrp;
 use crate::b2bua::restore::side::{age_step, restore_dialog, restore_transfers, restored_identity};
 use crate::b2bua::restore::{group_here, knows_our_contact, renew_sdp, restored_leg};
 use crate::b2bua::served::queues;
-use crate::b2bua::setup::invite;
 use crate::b2bua::setup::progress::keep_tag;
 use crate::b2bua::takeover::early::{ParsedRecord, restored_setup};
 use crate::b2bua::takeover::successors::LocalRecord;
@@ -308,10 +308,9 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &a.trunk, true).ok();
     let target = cx.env.routing.carry_on(cx.now, &b.trunk);
-    let user = record.billing.user.clone();
     let number = wire::uri_of(&b.dialog.remote);
     let number = crate::sip::UriRef::parse(number).ok().and_then(|u| u.user()).unwrap_or("");
-    let caller = cx.env.routing.count_caller(cx.now, user.as_deref(), number);
+    let caller = permission::count(cx, record.billing.user.as_deref(), number);
     let facts = Facts::restored(record);
     let mut up = Established::new(b);
     if let Some(ends_by_ms) = record.ends_by_ms {
@@ -337,9 +336,7 @@ fn restored_early_call(
     let facts = Facts::restored_early(record, early, written);
     // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
-    let user = record.billing.user.as_deref().map(str::to_ascii_lowercase);
-    let number = invite::called(&setup.search.plan);
-    let caller = cx.env.routing.count_caller(cx.now, user.as_deref(), number);
+    let caller = permission::count(cx, record.billing.user.as_deref(), setup.search.plan.called());
     let awaited = early.unacknowledged.then(|| {
         let data = early.provisional.clone();
         let parsed = sip::parse(data.clone(), &cx.env.config.limits).ok();

@@ -3,7 +3,7 @@
 
 use super::CallTable;
 use super::call::Call;
-use crate::b2bua::call::Obstacle;
+use crate::b2bua::call::{Obstacle, Way};
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::Prompt;
 use crate::b2bua::view::CallViews;
@@ -92,7 +92,9 @@ impl Call {
                 }
                 Ok(())
             }
-            Control::Connect { stays, to } => self.bridge().connect_to(cx, *stays, to),
+            Control::Connect { stays, to } => {
+                self.bridge().connect_to(cx, Way::Connect, *stays, to)
+            }
             Control::Refer { by, to } => self.bridge().connect_for(cx, *by, to),
         }
     }

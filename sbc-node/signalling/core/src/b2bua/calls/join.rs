@@ -26,6 +26,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::{Cx, Purpose, new_call_id};
+use crate::b2bua::inbound::permission;
 use crate::b2bua::message::wire;
 use crate::b2bua::offer_answer::transfer::{audio_place, match_sessions};
 use crate::b2bua::view::CallViews;
@@ -240,8 +241,7 @@ impl Call {
         let source = cx.env.routing.admit(cx.now, &self.a.trunk, true).ok();
         let target = cx.env.routing.carry_on(cx.now, &up.b.trunk);
         let Billing { user, number, .. } = self.facts.billing();
-        let user = user.as_deref().map(str::to_ascii_lowercase);
-        let caller = cx.env.routing.count_caller(cx.now, user.as_deref(), number);
+        let caller = permission::count(cx, user.as_deref(), number);
         self.admitted(source.into_iter().chain(target).chain(caller));
         cx.env.stats.attempts += 1;
         cx.env.stats.answered += 1;

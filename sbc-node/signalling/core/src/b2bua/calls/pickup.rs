@@ -20,6 +20,7 @@ use super::call::Call;
 use super::dialling::conclude;
 use crate::b2bua::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer, Step, Taker};
 use crate::b2bua::env::{Cx, GroupState};
+use crate::b2bua::inbound::permission;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{body, identity, wire};
 use crate::b2bua::offer_answer::pickup::Offers;
@@ -155,9 +156,8 @@ fn connect(
     let b = picker.leg;
     cx.env.dialogs.begun(b.dialog.local_tag.clone(), call.key(), Side::B, 0);
     // The picker's shard has admitted it, so no limit refuses it here.
-    let user = claim.query.picker.aor().to_ascii_lowercase();
     call.admitted(cx.env.routing.carry_on(cx.now, &b.trunk));
-    call.admitted(cx.env.routing.count_caller(cx.now, Some(&user), ""));
+    call.admitted(permission::count(cx, Some(claim.query.picker.aor()), ""));
     conclude(call, cx, b, answered);
     Ok(())
 }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{
-    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Forwarder,
-    JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker,
-    TargetKind, TransferTarget,
+    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, JoinOffer,
+    Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker, TargetKind,
+    TransferTarget, Way,
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -265,7 +265,9 @@ impl CallTable {
         self.with(cx, key, |call, cx| {
             let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
             call.accept_target(cx);
-            let begun = to.is_some_and(|to| call.bridge().connect_to(cx, Side::B, &to).is_ok());
+            let begun = to.is_some_and(|to| {
+                call.bridge().connect_to(cx, Way::ClickToDial, Side::B, &to).is_ok()
+            });
             if !begun || !call.bridge().leaves_transfer(cx, Side::A) {
                 end_target(call, cx);
             }
@@ -310,20 +312,8 @@ impl CallTable {
 /// The call to a transfer target. Until the target answers, its leg A is only a copy of the leg that
 /// will be connected.
 fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
-    let Begin {
-        by,
-        hint,
-        leg,
-        trunk,
-        user,
-        outsider,
-        mut invite,
-        transferor,
-        replaced,
-        server,
-        flow,
-        target,
-    } = begin;
+    let Begin { by, hint, leg, owner, way, mut invite, transferor, replaced, server, flow, target } =
+        begin;
     let is_for_picker = matches!(target, TargetKind::Picker);
     let (member, queue) = match target {
         TargetKind::Member(member, visit) => (Some(member), Some(visit)),
@@ -333,9 +323,8 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);
     cx.env.stats.attempts += 1;
     let dialled: Box<str> = invite.request_uri_str().into();
-    let forwarder = Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user);
     let billing = Billing {
-        user: forwarder.user.as_ref().map(Into::into),
+        user: owner.payer().map(Into::into),
         transfer_of: Some(by.id),
         queue,
         ..Billing::default()
@@ -352,12 +341,11 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     numbers::internationalise(&mut invite, &a.trunk.config, &names);
     let offered = body::sdp(&invite).is_some();
     let mut setup = Setup {
-        referred: Some(Referred { by, trunk, dials: None, transferor }),
+        referred: Some(Referred { by, trunk: owner.trunk.clone(), dials: None, transferor }),
         received: named.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())
     };
-    setup.search.redirections = Redirections::referred(dialled, forwarder, member);
-    setup.search.redirections.outsider = outsider;
+    setup.search.redirections = Redirections::referred(way, dialled, owner, member);
     if is_for_picker {
         setup.stage = Stage::Trying(Box::default());
     } else if replaced.as_ref().is_some_and(|replaced| replaced.ringing.is_some()) {

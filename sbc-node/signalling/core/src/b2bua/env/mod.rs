@@ -177,6 +177,9 @@ pub(crate) struct Env {
     pub(crate) watches: Watches,
     pub(crate) stats: Stats,
     pub(crate) bugs: Bugs,
+    /// The ways that have come to the gate.
+    #[cfg(test)]
+    pub(crate) ways: Vec<crate::b2bua::call::Way>,
 }
 
 impl Env {

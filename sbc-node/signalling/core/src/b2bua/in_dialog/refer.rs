@@ -3,7 +3,7 @@
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
 use crate::b2bua::call::{
-    DialogRef, Established, Leg, PendingRequest, Referral, RelayedRefer, Step,
+    DialogRef, Established, Leg, PendingRequest, Referral, RelayedRefer, Step, Way,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
@@ -23,7 +23,7 @@ use crate::media::Side;
 use crate::registrar::is_public_number;
 use crate::routing::{Transfers, Trunk, TrunkConfig};
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, NameAddr, UriRef};
+use crate::sip::{HeaderName, Message, Method, NameAddr, UriRef};
 use crate::transaction::ServerId;
 
 /// REFERs of one call that are remembered for their NOTIFYs.
@@ -133,12 +133,6 @@ fn is_upstream(cx: &Cx<'_>, from: &Leg, to: &Leg) -> bool {
     upstream.is_some_and(|upstream| upstream.trunk == *to.trunk.name())
 }
 
-/// Whether the phone on a leg belongs to a user that has been locked or removed since the call began.
-fn is_locked_out(cx: &Cx<'_>, leg: &Leg) -> bool {
-    let (Some(registrar), Some(user)) = (&cx.env.config.registrar, &leg.user) else { return false };
-    leg.trunk.config.users && (registrar.locks_out(user) || registrar.rules_out(user))
-}
-
 impl Bridge<'_> {
     /// Passes a REFER to the other side, and rewrites every value that refers to the sender's side.
     pub(crate) fn refer(
@@ -148,18 +142,22 @@ impl Bridge<'_> {
         pending: PendingRequest,
         referral: Referral,
     ) {
-        let (Some(from), Some(to)) = (self.leg(side), self.leg(side.other())) else {
+        let (Some(from), Some(to), Some((owner, way))) =
+            (self.leg(side), self.leg(side.other()), self.referrer(cx, side))
+        else {
             return cx.bug("a REFER was taken by a call that is not up");
         };
-        let referrer = Originator::of_referrer(cx, from, self.outsider(cx, side));
+        let referrer = Originator::of_owner(cx, owner);
         let referral = referrer.confine(cx, referral);
         match from.trunk.config.transfers {
             // A queue cannot be transferred to anybody.
             _ if to.trunk.config.is_waiting_room() => {
                 return self.answer(cx, side, &pending, 403, &[]);
             }
-            // A REFER is not challenged, and would make a new call in the user's name.
-            _ if is_locked_out(cx, from) => return self.answer(cx, side, &pending, 403, &[]),
+            // An attended transfer calls nobody, so it would not come to the gate.
+            _ if way == Way::Transfer && referrer.check_lock(cx, way, &Method::Invite).is_err() => {
+                return self.answer(cx, side, &pending, 403, &[]);
+            }
             Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),
             Transfers::CarryOut => return self.carry_out(cx, side, &pending, referral),
             // A phone of another tenant would call the target within that tenant, and at that

@@ -27,22 +27,25 @@
 //! can reach the other while it handles an event, so they leave a [`Step`] for the table of calls
 //! (`calls/transfer.rs`).
 
+use std::sync::Arc;
+
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, Claim, Diverted, ExchangeKind, FarCall, Obstacle, Outsider, Peer,
-    PendingRequest, Referral, Request, Step, Taker, TargetKind, Transfer, TransferTarget,
+    Begin, CallKey, Claim, Client, Diverted, ExchangeKind, FarCall, Obstacle, Outsider, Owner,
+    Peer, PendingRequest, Referral, Request, Step, Taker, TargetKind, Transfer, TransferTarget,
+    Way,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
+use crate::b2bua::inbound::permission::first_trunk;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{hide, secure, wire};
 use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
 use crate::b2bua::parts::Bridge;
-use crate::b2bua::setup::users;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::{Record, Replaced};
 use crate::media::Side;
-use crate::net::Flow;
+use crate::net::{Flow, INTERNAL};
 use crate::presence::uri_of;
 use crate::routing::HeaderRule;
 use crate::sip::{
@@ -201,13 +204,13 @@ impl Bridge<'_> {
             Referral::Attended(replaced) | Referral::Ringing(replaced) => Some(replaced),
             Referral::Blind | Referral::Unknown => None,
         };
+        let (owner, way) = self.referrer(cx, side)?;
         Some(Box::new(Begin {
             by: self.key,
             hint: self.hint,
             leg: stand_in(cx, transferee, transferor),
-            trunk: transferor.trunk.clone(),
-            user: transferor.user.clone(),
-            outsider: self.outsider(cx, side),
+            owner,
+            way,
             invite,
             transferor: self.diverting(cx, side),
             replaced,
@@ -217,17 +220,32 @@ impl Bridge<'_> {
         }))
     }
 
-    /// The party on `side` as the sender of a REFER; `None` for a phone. The call belongs to the tenant of
-    /// the other side, or else to that of the user who has forwarded it.
-    pub(super) fn outsider(&self, cx: &Cx<'_>, side: Side) -> Option<Outsider> {
-        if self.leg(side)?.trunk.config.users {
-            return None;
+    /// The party on `side` as the sender of a REFER.
+    pub(super) fn referrer(&self, cx: &Cx<'_>, side: Side) -> Option<(Owner, Way)> {
+        let leg = self.leg(side)?;
+        let config = cx.env.config.registrar.as_ref();
+        let owner = Owner::new(config, leg.trunk.clone(), leg.user.clone());
+        if leg.trunk.config.users {
+            return Some((owner, Way::Transfer));
         }
+        // For a peer that was called, the call belongs to the party that has sent it there. That may be a
+        // queue of another tenant than the caller's.
+        let other = self.leg(side.other())?;
         let payer = self.facts.billing().user.as_deref().map(UserId::new);
-        let user = self.leg(side.other())?.user.as_ref().or(payer.as_ref());
-        let registrar = cx.users.registrar.as_ref().filter(|_| user.is_some());
-        let tenant = registrar.and_then(|registrar| registrar.policy().tenant_of(user));
-        Some(Outsider { tenant: tenant.map(Into::into) })
+        let user = match side {
+            Side::A => other.user.as_ref().or(payer.as_ref()),
+            Side::B => payer.as_ref().or(other.user.as_ref()),
+        };
+        let tenant = config.filter(|_| user.is_some()).and_then(|it| it.policy.tenant_of(user));
+        let tenant = tenant.map(Into::into);
+        let is_bot = cx.listener(&leg.hop).is_some_and(|listener| listener.local == INTERNAL);
+        let client = payer.filter(|_| is_bot && side == Side::B).and_then(|user| {
+            let is_present = other.user.as_ref() == Some(&user);
+            let trunk = if is_present { &other.trunk } else { first_trunk(cx)? };
+            Some(Arc::new(Client { trunk: trunk.clone(), user, is_present }))
+        });
+        let way = if is_bot { Way::BotTransfer } else { Way::TrunkTransfer };
+        Some((Owner { outsider: Some(Outsider { tenant, client }), ..owner }, way))
     }
 
     /// The number of the transferor on `side`. Many carriers accept the transferee's number only with
@@ -249,10 +267,11 @@ impl Bridge<'_> {
     pub(crate) fn connect_to(
         &mut self,
         cx: &mut Cx<'_>,
+        way: Way,
         stays: Side,
         to: &str,
     ) -> Result<(), Obstacle> {
-        let begin = self.call_to(cx, stays, to)?;
+        let begin = self.call_to(cx, way, stays, to)?;
         self.begin_transfer(
             cx,
             Step::Begin(Box::new(begin)),
@@ -272,9 +291,10 @@ impl Bridge<'_> {
         if leg.trunk.config.is_waiting_room() {
             return Err(Obstacle::Waiting);
         }
-        let (trunk, user) = (leg.trunk.clone(), leg.user.clone());
+        let (owner, _) = self.referrer(cx, by).ok_or(Obstacle::NotUp)?;
         let transferor = self.diverting(cx, by);
-        let begin = Begin { trunk, user, transferor, ..self.call_to(cx, by.other(), to)? };
+        let begin =
+            Begin { owner, transferor, ..self.call_to(cx, Way::TransferByApi, by.other(), to)? };
         self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(by, 0, true));
         Ok(())
     }
@@ -287,16 +307,21 @@ impl Bridge<'_> {
         target: TargetKind,
     ) -> Result<(), Obstacle> {
         let user = self.view().waiting_room().ok_or(Obstacle::NotUp)?.user.clone();
-        let trunk = users::first_trunk(cx).ok_or(Obstacle::Target)?.clone();
+        let owner = Owner::new(None, first_trunk(cx).ok_or(Obstacle::Target)?.clone(), user);
+        let way = match target {
+            TargetKind::Member(..) => Way::Offer,
+            TargetKind::Dialled => Way::QueueFallback,
+            TargetKind::Picker => Way::Pickup,
+        };
         let transferor = self.diverting(cx, Side::B);
         let begin =
-            Begin { trunk, user, transferor, target, ..self.call_to(cx, Side::A, &uri_of(to))? };
+            Begin { owner, transferor, target, ..self.call_to(cx, way, Side::A, &uri_of(to))? };
         self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(Side::B, 0, true));
         Ok(())
     }
 
     /// The call from the side that stays to the party `to`.
-    fn call_to(&self, cx: &mut Cx<'_>, stays: Side, to: &str) -> Result<Begin, Obstacle> {
+    fn call_to(&self, cx: &mut Cx<'_>, way: Way, stays: Side, to: &str) -> Result<Begin, Obstacle> {
         let leg = self.leg(stays).ok_or(Obstacle::NotUp)?;
         if leg.trunk.config.is_waiting_room() {
             return Err(Obstacle::Waiting);
@@ -328,9 +353,12 @@ impl Bridge<'_> {
             by: self.key,
             hint: self.hint,
             leg: stand_in(cx, leg, self.leg(by).ok_or(Obstacle::NotUp)?),
-            trunk: leg.trunk.clone(),
-            user: leg.user.clone(),
-            outsider: None,
+            owner: Owner::new(
+                cx.env.config.registrar.as_ref(),
+                leg.trunk.clone(),
+                leg.user.clone(),
+            ),
+            way,
             invite: invite.ok_or(Obstacle::Target)?,
             transferor: None,
             replaced: None,

@@ -2,6 +2,7 @@
 
 pub(crate) mod demands;
 pub(crate) mod originator;
+pub(crate) mod permission;
 pub(crate) mod refusal;
 pub(crate) mod refused;
 pub(crate) mod tenancy;

@@ -2,30 +2,28 @@
 //!
 //! Routing sees a request only through [`Originator::query`]. A call that is dialled, forwarded,
 //! transferred or started by the API therefore gets the same trunk, routes, tenant and caller ID.
+//! `permission.rs` decides whether it may go on.
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{CallerId, Forwarder, Leg, Outsider, Redirections, Referral};
+use crate::b2bua::call::{CallerId, Leg, Owner, Redirections, Referral};
 use crate::b2bua::env::{Cx, Refuse, Sender};
 use crate::b2bua::message::emergency::is_exempt;
 use crate::b2bua::message::identity;
-use crate::consult::{Decision, RedirectTo};
+use crate::consult::Decision;
 use crate::contract::Replaced;
-use crate::registrar::{KnownUsers, is_public_number};
-use crate::routing::{Field, FromNames, Phones, Plan, RejectCause, RouteQuery, Transfers, Trunk};
+use crate::registrar::is_public_number;
+use crate::routing::{Field, FromNames, Phones, Plan, RouteQuery, Transfers, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
 use crate::user_id::UserId;
 
 /// A trunk, or a registered user on its own trunk.
 #[derive(Clone, Debug)]
 pub(crate) struct Originator {
-    trunk: Arc<Trunk>,
-    user: Option<UserId>,
+    owner: Owner,
     caller: CallerId,
     /// Set if this party forwards or transfers the call of another.
     diverted: Option<DivertedCall>,
-    /// Set if this party is the peer of a trunk, and acts by a REFER.
-    outsider: Option<Outsider>,
 }
 
 #[derive(Clone, Debug)]
@@ -43,31 +41,22 @@ impl Originator {
         let user = sender.owner(named);
         let is_user = user.is_some() && sender.own_name.is_none();
         let caller = CallerId { is_user, number: sender.caller_id.clone(), asserted };
-        Originator { trunk: sender.trunk.clone(), user, caller, diverted: None, outsider: None }
-    }
-
-    /// The party of a leg, if its request is not at hand: after a takeover, or in a transfer.
-    pub(crate) fn of_leg(cx: &Cx<'_>, leg: &Leg) -> Self {
-        Originator::of_user(cx, leg.trunk.clone(), leg.user.clone())
-    }
-
-    /// The party of a leg as the sender of a REFER.
-    pub(crate) fn of_referrer(cx: &Cx<'_>, leg: &Leg, outsider: Option<Outsider>) -> Self {
-        Originator { outsider, ..Originator::of_leg(cx, leg) }
+        let owner = Owner { trunk: sender.trunk.clone(), user, outsider: None };
+        Originator { owner, caller, diverted: None }
     }
 
     /// A party with the caller ID that the configuration gives it.
-    pub(crate) fn of_user(cx: &Cx<'_>, trunk: Arc<Trunk>, user: Option<UserId>) -> Self {
+    pub(crate) fn of_owner(cx: &Cx<'_>, owner: Owner) -> Self {
         let mut caller = CallerId::default();
-        if let (Some(user), Some(config)) = (&user, &cx.env.config.registrar) {
-            let owner = config.users.owner(user.aor());
+        if let (Some(user), Some(config)) = (&owner.user, &cx.env.config.registrar) {
+            let entry = config.users.owner(user.aor());
             // A PBX that passes on foreign callers may put anybody in From.
-            caller.is_user = !owner.is_some_and(|owner| owner.foreign_callers);
+            caller.is_user = !entry.is_some_and(|entry| entry.foreign_callers);
             caller.number = caller_id_of(cx, user).filter(|_| caller.is_user);
             // Only an authenticated name is asserted (RFC 3325 §5).
             caller.asserted = config.policy.auth.as_ref().map(|_| escape_user(user.name()));
         }
-        Originator { trunk, user, caller, diverted: None, outsider: None }
+        Originator { owner, caller, diverted: None }
     }
 
     /// The originator of a call in set-up: `forwarder` if there is one, otherwise the caller on leg `a`.
@@ -75,29 +64,32 @@ impl Originator {
         cx: &Cx<'_>,
         a: &Leg,
         redirections: &Redirections,
-        forwarder: Option<&Forwarder>,
+        forwarder: Option<&Owner>,
     ) -> Self {
-        let mut caller = Originator::of_leg(cx, a);
+        let own = Owner { trunk: a.trunk.clone(), user: a.user.clone(), outsider: None };
+        let mut caller = Originator::of_owner(cx, own);
         if let Some(id) = &redirections.caller {
             caller.caller = id.clone();
         }
-        let Some(Forwarder { trunk, user }) = forwarder else { return caller };
-        let number = user.as_ref().and_then(|user| public_number_of(cx, user));
+        let Some(owner) = forwarder else { return caller };
+        let number = owner.user.as_ref().and_then(|user| public_number_of(cx, user));
         Originator {
-            trunk: trunk.clone(),
-            user: user.clone(),
+            owner: owner.clone(),
             caller: caller.caller,
-            diverted: Some(DivertedCall { caller_trunk: caller.trunk, number }),
-            outsider: redirections.outsider.clone().filter(|_| user.is_none()),
+            diverted: Some(DivertedCall { caller_trunk: caller.owner.trunk, number }),
         }
     }
 
+    pub(crate) fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
     pub(crate) fn trunk(&self) -> &Arc<Trunk> {
-        &self.trunk
+        &self.owner.trunk
     }
 
     pub(crate) fn user(&self) -> Option<&UserId> {
-        self.user.as_ref()
+        self.owner.user.as_ref()
     }
 
     pub(crate) fn caller_id(&self) -> &CallerId {
@@ -106,25 +98,25 @@ impl Originator {
 
     /// The tenant that the requests of this party stay in; `None` for a trunk, and without tenants.
     pub(crate) fn tenant(&self, cx: &Cx<'_>) -> Option<&str> {
-        let registrar = cx.users.registrar.as_ref().filter(|_| self.trunk.config.users)?;
-        registrar.policy().tenant_of(self.user.as_ref())
+        let registrar = cx.users.registrar.as_ref().filter(|_| self.owner.trunk.config.users)?;
+        registrar.policy().tenant_of(self.owner.user.as_ref())
     }
 
     /// The tenant in which this party names users: its own, or that of the call which it transfers.
     pub(crate) fn scope(&self, cx: &Cx<'_>) -> Option<&str> {
-        self.tenant(cx).or_else(|| self.outsider.as_ref()?.tenant.as_deref())
+        self.tenant(cx).or_else(|| self.owner.outsider.as_ref()?.tenant.as_deref())
     }
 
     /// Whether a transfer by this party may put a call into a park slot.
     pub(crate) fn may_park(&self, cx: &Cx<'_>, slot: &UserId) -> bool {
-        let Some(outsider) = &self.outsider else {
+        let Some(outsider) = &self.owner.outsider else {
             return self.tenant(cx).is_none_or(|tenant| tenant == slot.domain());
         };
         let has_tenants = cx.users.registrar.as_ref().is_some_and(|r| r.policy().tenants);
         if has_tenants && outsider.tenant.as_deref() != Some(slot.domain()) {
             return false;
         }
-        let config = &self.trunk.config;
+        let config = &self.owner.trunk.config;
         config.trusted || config.transfers == Transfers::CarryOut
     }
 
@@ -139,10 +131,11 @@ impl Originator {
     /// Whether a PBX whose transfers the SBC carries out names a call of its own. Its user may have
     /// consulted any tenant by a public number.
     fn is_own_consultation(&self, replaced: &Replaced) -> bool {
-        let config = &self.trunk.config;
+        let config = &self.owner.trunk.config;
         let is_pbx = config.trusted && config.transfers == Transfers::CarryOut;
-        let is_own = replaced.far.as_ref().is_some_and(|(trunk, _)| trunk == self.trunk.name());
-        self.outsider.is_some() && is_pbx && is_own
+        let is_own =
+            replaced.far.as_ref().is_some_and(|(trunk, _)| trunk == self.owner.trunk.name());
+        self.owner.outsider.is_some() && is_pbx && is_own
     }
 
     /// Treats the dialog in a REFER of this party as unknown, if the party may not replace it.
@@ -159,64 +152,17 @@ impl Originator {
         }
     }
 
-    /// Routes a request of this party, or follows the decision of the script or an application.
-    pub(crate) fn route(
-        &self,
-        cx: &mut Cx<'_>,
-        query: &RouteQuery<'_>,
-        decision: &Decision,
-    ) -> Result<Plan, Refuse> {
-        let mut plan = self.choose_targets(cx, query, decision)?;
-        // A trunk keeps its own routes when it transfers a call, but finds users as the call's tenant does.
-        if plan.tenant.is_none() {
-            plan.tenant = self.scope(cx).map(Into::into);
-        }
-        Ok(plan)
-    }
-
-    fn choose_targets(
-        &self,
-        cx: &mut Cx<'_>,
-        query: &RouteQuery<'_>,
-        decision: &Decision,
-    ) -> Result<Plan, Refuse> {
-        let registrar = cx.env.config.registrar.as_ref();
-        let known_users =
-            registrar.map(|own| KnownUsers { policy: &own.policy, users: &own.users });
-        let query = &RouteQuery { known_users, ..*query };
-        match decision {
-            Decision::None | Decision::Redirect(RedirectTo::Routed, _) => {
-                Ok(cx.env.routing.route(cx.now, &self.trunk, query)?)
-            }
-            Decision::Route(to) | Decision::Redirect(RedirectTo::Chosen(to), _) => {
-                Ok(cx.env.routing.route_via(cx.now, &self.trunk, query, to)?)
-            }
-            Decision::Redirect(RedirectTo::OwnUri, _) => {
-                match Plan::by_script(&self.trunk, query) {
-                    Some(mut plan) => {
-                        plan.emergency |= cx.env.routing.table().is_emergency(query.ruri_user);
-                        Ok(plan)
-                    }
-                    None => Ok(cx.env.routing.route(cx.now, &self.trunk, query)?),
-                }
-            }
-            Decision::Reject { status, reason } => {
-                Err(Refuse { cause: Some(RejectCause::Script), ..Refuse::new(*status, reason) })
-            }
-        }
-    }
-
     /// Describes a request of this party to routing. Its numbers are international already.
     pub(crate) fn query<'m>(
         &'m self,
         cx: &Cx<'_>,
         message: &'m Message,
     ) -> Result<RouteQuery<'m>, Refuse> {
-        let writer = self.diverted.as_ref().map_or(&self.trunk, |call| &call.caller_trunk);
+        let writer = self.diverted.as_ref().map_or(&self.owner.trunk, |call| &call.caller_trunk);
         let mut query = read(message, writer, cx.unix_ms() / 1_000)?;
         self.present_caller(cx, &mut query, message);
-        query.emergency = is_exempt(message, self.trunk.config.users || writer.config.users);
-        query.user = self.user.as_ref();
+        query.emergency = is_exempt(message, self.owner.trunk.config.users || writer.config.users);
+        query.user = self.owner.user.as_ref();
         query.tenant = self.tenant(cx);
         // A request to our Contact at a core registrar is for a user of the domain in `rd`. A phone cannot
         // use the parameter to make routes see another domain than the registrar does.
@@ -269,14 +215,16 @@ impl Originator {
     /// Whether the number in From may move to P-Asserted-Identity. An untrusted trunk could otherwise
     /// have any number asserted by asking for privacy (RFC 3325 §5).
     fn may_assert_from(&self) -> bool {
-        let writer = self.diverted.as_ref().map_or(&self.trunk, |call| &call.caller_trunk);
-        self.user.is_some() || writer.config.trusted || writer.config.users
+        let writer = self.diverted.as_ref().map_or(&self.owner.trunk, |call| &call.caller_trunk);
+        self.owner.user.is_some() || writer.config.trusted || writer.config.users
     }
 
     /// Whether this is a user of a core registrar. That core knows its phones by From, and applies
     /// their privacy itself.
     fn is_behind_core(&self, cx: &Cx<'_>) -> bool {
-        let (Some(user), Some(registrar)) = (&self.user, &cx.users.registrar) else { return false };
+        let (Some(user), Some(registrar)) = (&self.owner.user, &cx.users.registrar) else {
+            return false;
+        };
         registrar.policy().upstream_of(user.domain()).is_some()
     }
 }

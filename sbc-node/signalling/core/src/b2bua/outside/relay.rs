@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
 use super::return_path::ReturnPath;
-use crate::b2bua::call::{PeerPath, PendingRequest, Recipient, Referral};
+use crate::b2bua::call::{PeerPath, PendingRequest, Recipient, Referral, Way};
 use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{demands, refusal, tenancy};
@@ -17,6 +17,7 @@ use crate::b2bua::message::body::{any_body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{auth, refer_to, secure};
+use crate::b2bua::setup::clearance::barring;
 use crate::b2bua::setup::failure::{held_back, mapped, relayed_status};
 use crate::b2bua::setup::outgoing::outgoing_dialog;
 use crate::b2bua::setup::{redirect, users};
@@ -134,8 +135,8 @@ impl Relays {
             return Err(Refuse::new(483, ""));
         }
         demands::require(message)?;
-        if referral.is_some() {
-            may_refer(message, &from)?;
+        if let Some(referral) = &referral {
+            may_refer(cx, message, sender, referral)?;
         }
         // Otherwise the other side would try to replace a dialog that does not exist.
         let replaces = match &referral {
@@ -459,7 +460,8 @@ fn planned(
     let by = Originator::of_sender(sender, message, sender.asserted(&request));
     // The numbers of these requests are as their sender wrote them.
     let query = by.query(cx, &request).map(|query| RouteQuery { foreign: Field::ALL, ..query });
-    let plan = query.and_then(|query| by.route(cx, &query, &decision));
+    let way = if message.method() == Some(&Method::Message) { Way::Text } else { Way::Request };
+    let plan = query.and_then(|query| by.route(cx, way, &query, &decision));
     if served::takes(cx, incoming, sender, &plan) {
         return Ok(None);
     }
@@ -558,16 +560,25 @@ fn authorize(cx: &mut Cx<'_>, relay: &mut Relay, index: u32, challenge: &Message
         .is_some()
 }
 
-/// Accepts a REFER only from trunks that may send it, and only with a usable Refer-To.
-fn may_refer(message: &Message, from: &Trunk) -> Result<(), Refuse> {
-    if from.config.transfers == Transfers::Refuse {
+/// Accepts a REFER only from trunks that may send it, and only with a Refer-To that its sender may call.
+fn may_refer(
+    cx: &mut Cx<'_>,
+    message: &Message,
+    sender: &Sender,
+    referral: &Referral,
+) -> Result<(), Refuse> {
+    if sender.trunk.config.transfers == Transfers::Refuse {
         return Err(Refuse::new(403, ""));
     }
     let value = message.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
-    if value.is_none_or(|v| v.uri().is_err()) {
+    let Some(target) = value.and_then(|value| value.uri().ok()) else {
         return Err(Refuse::new(400, "Bad Request: no usable Refer-To"));
+    };
+    if !matches!(referral, Referral::Blind) {
+        return Ok(());
     }
-    Ok(())
+    let by = Originator::of_sender(sender, message, None);
+    barring(cx, &by, message, target).map_or(Ok(()), |status| Err(Refuse::new(status, "")))
 }
 
 /// Whether OPTIONS is for a user behind us: it names one, and its trunk has `route-options`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::push;
 use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent};
-use crate::b2bua::inbound::tenancy;
+use crate::b2bua::inbound::{permission, tenancy};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{identity, secure};
@@ -38,7 +38,7 @@ pub(super) fn envelope(
     let table = cx.env.routing.table();
     let mut trunks = config.trunks.iter().filter_map(|name| table.trunk_by_name(name));
     let untrusted = trunks.find(|trunk| !trunk.config.trusted);
-    let to = &untrusted.or(hop.map(|hop| &hop.trunk)).or(users::first_trunk(cx))?.config;
+    let to = &untrusted.or(hop.map(|hop| &hop.trunk)).or(permission::first_trunk(cx))?.config;
     let sender = request.from().ok()?.uri().ok()?;
     // Phones see neither the host of a trunk nor the domain of another tenant.
     let is_shown =

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::b2bua::call::{CallAccount, Clearance, Contact, Redirection, Search};
+use crate::b2bua::call::{CallAccount, Clearance, Contact, Owner, Redirection, Search, Way};
 use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for, called};
 use crate::b2bua::inbound::tenancy;
@@ -59,7 +59,7 @@ impl Search {
             }
         }
         let by = Originator::of_call(cx, call.a, &self.redirections, contact.forwarder.as_ref());
-        let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Arc::from);
+        let user = contact.forwarder.as_ref().and_then(Owner::payer).map(Arc::from);
         if matches!(contact.clearance, Clearance::LookedUp) {
             if secure::wants_tls(&self.invite) {
                 let uri = secure::as_sips(cx, call.a, &contact.uri);
@@ -139,7 +139,7 @@ pub(super) fn check_forwarding(
     let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
     let has_others = cx.env.config.registrar.as_ref().is_some_and(|r| r.trunks.len() > 1);
     let needs_route = has_others && !is_scripted;
-    match by.route(cx, &query, &Decision::None) {
+    match by.route(cx, Way::ForwardingCode, &query, &Decision::None) {
         Err(refuse) if refuse.cause == Some(RejectCause::Blocked) => Err(refuse),
         Err(refuse) if refuse.cause == Some(RejectCause::NoRoute) && needs_route => Err(refuse),
         Ok(_) | Err(_) => Ok(()),
@@ -157,7 +157,7 @@ pub(crate) fn barring(
     by.user()?;
     let invite = readdressed(cx, by, refer, target.as_str().split('?').next()?).ok()?;
     let query = by.query(cx, &invite).ok()?;
-    let refuse = by.route(cx, &query, &Decision::None).err()?;
+    let refuse = by.route(cx, Way::PassedTransfer, &query, &Decision::None).err()?;
     (refuse.cause == Some(RejectCause::Blocked)).then_some(refuse.status)
 }
 
@@ -235,7 +235,7 @@ fn plan(
     // An emergency number is also recognised in its untranslated form.
     let emergency = query.emergency || cx.env.routing.table().is_emergency(number);
     let query = RouteQuery { emergency, full, ..query };
-    let routed = by.route(cx, &query, decision);
+    let routed = by.route(cx, contact.way, &query, decision);
     // A phone can redirect only to numbers and users; a server may also choose the trunk.
     if contact.from.config.users || *decision != Decision::None {
         return routed;
@@ -252,11 +252,11 @@ fn plan(
     let number = match routed {
         // In a REFER, only a URI without a number addresses the referring trunk itself: its
         // parameters identify the target.
-        _ if contact.referred && (!number.is_empty() || trunk.id != contact.from.id) => {
+        _ if contact.way.is_transfer() && (!number.is_empty() || trunk.id != contact.from.id) => {
             return routed;
         }
         // A redirection does not reach numbers that its user may not call.
-        Err(refuse) if !contact.referred && refuse.cause != Some(RejectCause::NoTrunk) => {
+        Err(refuse) if !contact.way.is_transfer() && refuse.cause != Some(RejectCause::NoTrunk) => {
             return Err(refuse);
         }
         // The redirecting server knows which format this trunk wants, so the number is not translated.

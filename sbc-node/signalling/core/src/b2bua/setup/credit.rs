@@ -132,7 +132,6 @@ impl Search {
         // As with a phone, a later redirection by a server does not change the payer.
         let latest = diverted.iter().rev().take(if forwarder.is_some() { 1 } else { usize::MAX });
         let of_trunk = latest.filter_map(|it| it.prepaid_trunk.as_ref()).next();
-        let of_user = forwarder.as_ref().filter(|by| by.trunk.config.is_prepaid);
-        of_trunk.map(|name| (name, None)).or(of_user.map(|by| (by.trunk.name(), by.user.as_ref())))
+        of_trunk.map(|name| (name, None)).or_else(|| forwarder.as_ref()?.prepaid_account())
     }
 }

@@ -12,10 +12,12 @@
 use std::sync::Arc;
 
 use super::invite::Opening;
-use super::users;
-use crate::b2bua::call::{CallKey, ConnectedIdentity, Facts, Leg, Negotiation, Referred, Setup};
+use crate::b2bua::call::{
+    CallKey, ConnectedIdentity, Facts, Leg, Negotiation, Owner, Referred, Setup,
+};
 use crate::b2bua::env::{Cx, GroupState, new_call_id, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::permission::first_trunk;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::wire;
 use crate::b2bua::offer_answer::early_offer::our_offer;
@@ -101,7 +103,7 @@ pub(crate) struct First {
 impl First {
     /// `None` without a trunk for phones and an address on its interface.
     fn new(cx: &mut Cx<'_>, aor: &str, to: &str) -> Option<First> {
-        let trunk = users::first_trunk(cx)?.clone();
+        let trunk = first_trunk(cx)?.clone();
         let interface = trunk.config.interface;
         let listeners = &cx.env.config.interfaces.iter().find(|i| i.id == interface)?.listeners;
         // The call gets its media addresses from the group of this listener.
@@ -128,7 +130,8 @@ impl First {
             out.finish_with("application/sdp", offer.as_bytes())
         };
         let invite = sip::parse(text, &cx.env.config.limits).ok()?;
-        let user = Originator::of_user(cx, trunk.clone(), Some(UserId::new(aor)));
+        let user =
+            Originator::of_owner(cx, Owner::new(None, trunk.clone(), Some(UserId::new(aor))));
         let query = user.query(cx, &invite).ok()?;
         let plan = cx.env.routing.route_to(cx.now, &trunk, &query, &trunk, 0, name.to_owned());
         Some(First { trunk, flow, invite, plan, aor: aor.into(), to: to.into() })

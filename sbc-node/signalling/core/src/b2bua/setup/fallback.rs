@@ -7,7 +7,7 @@
 use super::failure::keep_best;
 use super::{loops, users};
 use crate::b2bua::call::{
-    CalledUser, Contact, Diverted, Facts, Failure, Forwarder, Redirection, Search,
+    CalledUser, Contact, Diverted, Facts, Failure, Owner, Redirection, Search, Way,
 };
 use crate::b2bua::env::Cx;
 use crate::contract::AttemptCause;
@@ -55,8 +55,8 @@ impl Search {
             uri: diverting.into(),
             reason: REASON.into(),
         });
-        let contact =
-            Contact::new(uri.into(), by.clone(), Some(Forwarder { trunk: by, user: None }));
+        let owner = Owner::new(None, by.clone(), None);
+        let contact = Contact::new(Way::NumberFallback, uri.into(), by, Some(owner));
         let contact = Contact { fallback_of: Some(UserId::new(called)), diverted, ..contact };
         self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true

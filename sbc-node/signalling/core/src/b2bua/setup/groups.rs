@@ -6,9 +6,10 @@
 
 use super::redirect::diverting_uri;
 use super::{loops, users};
-use crate::b2bua::call::{Contact, Diverted, Failure, Forwarder, Member, Redirection, Search};
+use crate::b2bua::call::{Contact, Diverted, Failure, Member, Owner, Redirection, Search, Way};
 use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::permission::first_trunk;
 use crate::b2bua::message::secure;
 use crate::b2bua::parts::Dialer;
 use crate::contract::AttemptCause;
@@ -54,11 +55,12 @@ impl Dialer<'_> {
         for to in members {
             let is_together = group.order == RingOrder::All && !contacts.is_empty();
             let member = Some(Member { ring: group.ring, is_together });
-            let contact = search.contact_of(cx, name, to, "unconditional");
+            let contact = search.contact_of(cx, Way::Member, name, to, "unconditional");
             contacts.extend(contact.map(|contact| Contact { member, ..contact }));
         }
         let fallback = group.fallback.as_ref();
-        contacts.extend(fallback.and_then(|to| search.contact_of(cx, name, to, "no-answer")));
+        let way = Way::GroupFallback;
+        contacts.extend(fallback.and_then(|to| search.contact_of(cx, way, name, to, "no-answer")));
         self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
     }
 
@@ -79,7 +81,9 @@ impl Dialer<'_> {
         self.account.facts.queued(visit(outcome));
         // The user that tries to park a call in a taken slot keeps the call.
         let fallback = queue.fallback.as_ref().filter(|_| !queue.is_slot);
-        let contact = fallback.and_then(|to| self.setup.search.contact_of(cx, name, to, reason));
+        let way = Way::GroupFallback;
+        let contact =
+            fallback.and_then(|to| self.setup.search.contact_of(cx, way, name, to, reason));
         self.divert(cx, number, Vec::from_iter(contact), failure);
     }
 
@@ -137,7 +141,14 @@ fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
 
 impl Search {
     /// The contact to which the group or queue `by` sends the call; `None` if it has come from there.
-    fn contact_of(&self, cx: &Cx<'_>, by: &UserId, to: &str, reason: &str) -> Option<Contact> {
+    fn contact_of(
+        &self,
+        cx: &Cx<'_>,
+        way: Way,
+        by: &UserId,
+        to: &str,
+        reason: &str,
+    ) -> Option<Contact> {
         let uri = uri_of(to);
         let diverting = diverting_uri(cx, &self.invite, Some(by));
         if loops::returns(&self.invite, &diverting, &uri) {
@@ -145,9 +156,9 @@ impl Search {
         }
         let mut diverted = self.redirections.diverted.clone();
         diverted.push(Diverted { prepaid_trunk: None, uri: diverting, reason: reason.into() });
-        let trunk = users::first_trunk(cx)?.clone();
-        let forwarder = Forwarder { trunk: trunk.clone(), user: Some(by.clone()) };
-        Some(Contact { diverted, ..Contact::new(uri.into(), trunk, Some(forwarder)) })
+        let trunk = first_trunk(cx)?.clone();
+        let forwarder = Owner::new(None, trunk.clone(), Some(by.clone()));
+        Some(Contact { diverted, ..Contact::new(way, uri.into(), trunk, Some(forwarder)) })
     }
 
     /// Sets the plan of a member aside, until all that ring with it have theirs.

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Setup,
+    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Setup, Way,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
 use crate::b2bua::inbound::originator::{Originator, application_for};
+use crate::b2bua::inbound::permission;
 use crate::b2bua::message::uas::{remote_target, uas_dialog};
 use crate::b2bua::message::{body, gate, wire};
 use crate::contract::{Billing, Destination, DialogName, Refused, Replaced};
-use crate::grounds::{Grounds, LimitReached};
+use crate::grounds::Grounds;
 use crate::ids::ShardHint;
 use crate::invite_dialog::interval_too_small;
 use crate::media::Side;
@@ -109,7 +110,8 @@ pub(crate) fn accept(
             Some(routed) => *routed,
             None => route(cx, candidate, &originator, unless_redirected)?,
         };
-        let caller = Caller { trunk: Some(trunk), user, number: called(&routed.plan) };
+        let caller =
+            Caller { trunk: Some(trunk), ..permission::caller(cx, user, routed.plan.called()) };
         let claims = &mut candidate.claims;
         match cx.env.routing.claim_call(cx.now, &caller, &routed.plan, claims) {
             Claimed::Decided => {}
@@ -119,9 +121,9 @@ pub(crate) fn accept(
                 return Err(NotYet::Capacity(request));
             }
         }
-        let permit = cx.env.routing.admit_call(cx.now, &caller, routed.plan.emergency, claims)?;
+        let account = user.unwrap_or(trunk.name());
+        let (permit, fraud_entry) = permission::admit(cx, &caller, account, &routed.plan, claims)?;
         let Routed { plan, replaced } = routed;
-        let fraud_entry = check_fraud(cx, user, trunk, &plan)?;
         let claims = std::mem::take(claims);
         return Ok(Accepted { originator, plan, permit, claims, fraud_entry, replaced });
     }
@@ -140,7 +142,12 @@ fn route(
     let emergency = query.emergency || candidate.emergency;
     let query = RouteQuery { emergency, full: candidate.claims.full(), ..query };
     let query = RouteQuery { redirecting: redirecting(cx, candidate, &query), ..query };
-    let plan = originator.route(cx, &query, &candidate.decision);
+    let way = match (&candidate.pickup, trunk.config.users) {
+        (Some(_), _) => Way::Pickup,
+        (None, true) => Way::Dial,
+        (None, false) => Way::TrunkCall,
+    };
+    let plan = originator.route(cx, way, &query, &candidate.decision);
     // An INVITE with Replaces may be connected all the same, see `Accepted::redirect`.
     let is_redirected = plan.as_ref().is_ok_and(|plan| plan.redirect.is_some())
         && !message.has(HeaderName::Replaces);
@@ -297,41 +304,6 @@ impl FraudEntry {
             guard.call_ended(cx.now, &self.user, &self.number, Duration::ZERO);
         }
     }
-}
-
-/// The called number after translation.
-pub(crate) fn called(plan: &Plan) -> &str {
-    match (plan.targets.first(), &plan.fallback) {
-        (Some(hop), _) => &hop.numbers.ruri,
-        (None, Some(fallback)) => &fallback.called,
-        (None, None) => {
-            let own = plan.redirect.as_ref().and_then(|redirect| redirect.own_uri.as_deref());
-            own.map_or("", |numbers| numbers.ruri.as_str())
-        }
-    }
-}
-
-/// Reports a call to the fraud profiles, and refuses it if they block it.
-pub(crate) fn check_fraud(
-    cx: &mut Cx<'_>,
-    user: Option<&str>,
-    trunk: &Trunk,
-    plan: &Plan,
-) -> Result<Option<FraudEntry>, Refuse> {
-    let Some(guard) = cx.env.config.guard.clone().filter(|g| g.watches_calls()) else {
-        return Ok(None);
-    };
-    let user = user.unwrap_or(&trunk.config.name);
-    let number = called(plan);
-    let found = guard.call_started(cx.now, cx.unix_ms(), user, number);
-    if let Some(found) = found.filter(|found| found.block && !plan.emergency) {
-        guard.call_ended(cx.now, user, number, Duration::ZERO);
-        let owner = format!("fraud profile {}", found.profile);
-        let limit = |value| LimitReached::new(found.kind.as_str(), value, owner.clone());
-        let about = Grounds::of_limit(owner.clone(), found.critical.map(limit));
-        return Err(Refuse { cause: Some(RejectCause::Fraud), about, ..Refuse::new(403, "") });
-    }
-    Ok(Some(FraudEntry { user: user.into(), number: number.into(), talked: Default::default() }))
 }
 
 /// Keeps only the targets that may get every part of the body that must be understood; 415 if none

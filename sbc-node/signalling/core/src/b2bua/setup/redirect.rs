@@ -22,14 +22,14 @@ use smallvec::SmallVec;
 use super::clearance::{Cleared, target_uri, trunk_of};
 use super::failure::keep_best;
 use super::targets::Next;
-use super::{invite, loops, users};
+use super::{loops, users};
 use crate::b2bua::call::{
-    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Forwarder, Leg, Member,
-    Redirection, Redirections, Rest, Search,
+    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Leg, Member, Owner, Redirection,
+    Redirections, Rest, Search, Way,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::inbound::originator::public_number_of;
-use crate::b2bua::inbound::tenancy;
+use crate::b2bua::inbound::{permission, tenancy};
 use crate::b2bua::message::hide::Hosted;
 use crate::b2bua::message::refer_to::refer_to;
 use crate::b2bua::message::secure;
@@ -37,7 +37,7 @@ use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Billing};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;
-use crate::routing::{Caller, Claimed, Claims, Permit, Plan, Redirects, Trunk};
+use crate::routing::{Claimed, Claims, Permit, Plan, Redirects, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef};
 use crate::user_id::UserId;
@@ -49,9 +49,14 @@ const CONTACTS_MAX: usize = 8;
 
 impl Redirections {
     /// The redirections of a call requested by REFER: the transfer target is the only contact.
-    pub(crate) fn referred(uri: Box<str>, by: Forwarder, member: Option<Member>) -> Redirections {
-        let contact = Contact::new(uri, by.trunk.clone(), Some(by));
-        let contact = Contact { referred: true, member, ..contact };
+    pub(crate) fn referred(
+        way: Way,
+        uri: Box<str>,
+        by: Owner,
+        member: Option<Member>,
+    ) -> Redirections {
+        let contact = Contact::new(way, uri, by.trunk.clone(), Some(by));
+        let contact = Contact { member, ..contact };
         Redirections {
             left: vec![Redirection::Contact(Box::new(contact))],
             ..Redirections::default()
@@ -62,7 +67,7 @@ impl Redirections {
     /// than the caller pays for it, that user has forwarded it.
     pub(crate) fn restored(cx: &Cx<'_>, billing: &Billing, a: &Leg) -> Redirections {
         let payer = billing.user.as_deref().map(UserId::new);
-        let (Some(user), Some(trunk)) = (payer, users::first_trunk(cx)) else {
+        let (Some(user), Some(trunk)) = (payer, permission::first_trunk(cx)) else {
             return Redirections::default();
         };
         if a.user.as_ref() == Some(&user) || billing.called_user.is_none() {
@@ -77,7 +82,7 @@ impl Redirections {
                 uri,
                 reason: "unknown".into(),
             }]),
-            forwarder: Some(Forwarder { trunk: trunk.clone(), user: Some(user) }),
+            forwarder: Some(Owner::new(None, trunk.clone(), Some(user))),
             ..Redirections::default()
         }
     }
@@ -180,12 +185,13 @@ impl Search {
         let diverting = diverting_uri(cx, &self.invite, user.as_ref());
         let forwarder = match &user {
             Some(_) => {
-                Some(Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user.clone()))
+                Some(Owner::new(cx.env.config.registrar.as_ref(), trunk.clone(), user.clone()))
             }
             // If a server redirects a call that a phone has forwarded, the phone's user remains the
             // forwarder.
             None => self.redirections.forwarder.clone(),
         };
+        let way = if user.is_some() { Way::PhoneRedirect } else { Way::ServerRedirect };
         let dialled = self.invite.request_uri().ok();
         if let Some(uri) = dialled {
             self.redirections.is_new(uri);
@@ -215,7 +221,7 @@ impl Search {
                     reason: reason(message, rang).into(),
                 });
             }
-            let contact = Contact::new(uri.into(), trunk.clone(), forwarder.clone());
+            let contact = Contact::new(way, uri.into(), trunk.clone(), forwarder.clone());
             contacts.push(Redirection::Contact(Box::new(Contact { diverted, ..contact })));
         }
         if contacts.is_empty() {
@@ -251,9 +257,9 @@ impl Search {
         let mut diverted = self.redirections.diverted.clone();
         diverted.push(Diverted { prepaid_trunk: None, uri: diverting, reason: reason.into() });
         let config = cx.env.config.registrar.as_ref();
-        let forwarder = Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()));
-        let contact =
-            Contact { diverted, ..Contact::new(uri.into(), by.trunk.clone(), Some(forwarder)) };
+        let forwarder = Owner::new(config, by.trunk.clone(), Some(by.user.clone()));
+        let contact = Contact::new(Way::Forward, uri.into(), by.trunk.clone(), Some(forwarder));
+        let contact = Contact { diverted, ..contact };
         self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true
     }
@@ -346,7 +352,8 @@ impl Search {
         plan: &Plan,
     ) -> Claimed {
         account.permits.iter_mut().for_each(Permit::leave_prefixes);
-        cx.env.routing.claim_call(cx.now, &caller_of(contact, plan), plan, &mut self.claims)
+        let caller = permission::forwarder(cx, contact.forwarder.as_ref(), plan);
+        cx.env.routing.claim_call(cx.now, &caller, plan, &mut self.claims)
     }
 
     /// Makes the plan for a contact the call's plan. Limits, fraud profiles and CDR are then those
@@ -360,23 +367,23 @@ impl Search {
     ) -> Result<(), Refuse> {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
-        if let Some(user) = contact.fallback_of.as_ref().or(forwarder).filter(|_| !contact.referred)
-        {
+        let sender = contact.fallback_of.as_ref().or(forwarder);
+        if let Some(user) = sender.filter(|_| !contact.way.is_transfer()) {
             // A call that goes on to its next contact counts once.
             self.redirections.forwarding = None;
             self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;
         }
-        let caller = caller_of(contact, &plan);
-        let permit =
-            cx.env.routing.admit_call(cx.now, &caller, plan.emergency, &mut self.claims)?;
-        let user = match forwarder {
-            Some(user) => Some(user.aor().to_ascii_lowercase().into()),
+        let caller = permission::forwarder(cx, contact.forwarder.as_ref(), &plan);
+        let user = match caller.user {
+            Some(user) => Some(user.to_ascii_lowercase().into()),
             // The trunk that has the number pays for its fallback.
             None if contact.fallback_of.is_some() => None,
             None => self.redirections.replace_fraud_entry(cx, account),
         };
-        let fraud_entry = invite::check_fraud(cx, user.as_deref(), by.trunk(), &plan)?;
-        account.facts.redirected(plan.route.clone(), by.user());
+        let charged = user.as_deref().unwrap_or(by.trunk().name());
+        let (permit, fraud_entry) =
+            permission::admit(cx, &caller, charged, &plan, &mut self.claims)?;
+        account.facts.redirected(plan.route.clone(), by.owner().payer());
         self.controlled_routes.extend(controlled_route);
         self.redirections.counted = (true, fraud_entry.is_some());
         account.permits.push(permit);
@@ -394,16 +401,14 @@ impl Search {
     /// for their number before, so no limit refuses it now.
     fn go_back(&mut self, cx: &mut Cx<'_>, account: &mut CallAccount<'_>, rest: Rest) {
         let Rest { invite, plan, next_hop, diverted, forwarder, billing } = rest;
-        let user: Option<Box<str>> =
-            forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Into::into);
+        let user: Option<Box<str>> = forwarder.as_ref().and_then(Owner::payer).map(Into::into);
         let charged = match &user {
             Some(user) => Some(user.clone()),
             None => self.redirections.replaced.take().map(|fraud_entry| fraud_entry.user),
         };
-        let permit = cx.env.routing.count_caller(cx.now, user.as_deref(), invite::called(&plan));
-        let fraud_entry = charged.and_then(|charged| {
-            invite::check_fraud(cx, Some(&*charged), &account.a.trunk, &plan).ok().flatten()
-        });
+        let permit = permission::count(cx, user.as_deref(), plan.called());
+        let fraud_entry =
+            charged.and_then(|charged| permission::check_fraud(cx, &charged, &plan).ok().flatten());
         self.redirections.counted = (permit.is_some(), fraud_entry.is_some() && user.is_some());
         self.invite = invite;
         self.plan = plan;
@@ -441,12 +446,6 @@ impl Redirections {
             entry.withdraw(cx);
         }
     }
-}
-
-/// The call to a contact counts for the user that has named it.
-fn caller_of<'a>(contact: &'a Contact, plan: &'a Plan) -> Caller<'a> {
-    let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
-    Caller { trunk: None, user: user.map(UserId::aor), number: invite::called(plan) }
 }
 
 /// Whether a trunk leads to the core registrar of a domain.

@@ -161,12 +161,6 @@ impl From<RegistrarReply> for Refuse {
     }
 }
 
-/// The first trunk of the phones.
-pub(crate) fn first_trunk<'a>(cx: &'a Cx<'_>) -> Option<&'a Arc<Trunk>> {
-    let names = &cx.env.config.registrar.as_ref()?.trunks;
-    names.first().and_then(|name| cx.env.routing.table().trunk_by_name(name))
-}
-
 /// Pairs each contact of a user with the target that calls it: a phone is called by the trunk of
 /// the interface on which it registered. If that trunk differs from the one of target `hop`, a
 /// further target is inserted into the plan before `next_hop`, so that failover does not try it

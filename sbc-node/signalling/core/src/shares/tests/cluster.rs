@@ -465,7 +465,12 @@ impl Cluster {
         let node = call.node;
         let routing = &mut self.nodes[node].routing;
         let source = routing.table().trunk_by_name("pbx").unwrap().clone();
-        let caller = Caller { trunk: Some(&source), user: Some("bob@example.com"), number: "1" };
+        let caller = Caller {
+            trunk: Some(&source),
+            user: Some("bob@example.com"),
+            number: "1",
+            ..Caller::default()
+        };
         let result: Result<Vec<Permit>, Reject> = loop {
             let query =
                 RouteQuery { ruri_user: "1", full: call.claims.full(), ..Default::default() };

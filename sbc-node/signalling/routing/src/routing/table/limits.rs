@@ -49,7 +49,7 @@ impl Table {
         if let Some(source) = caller.trunk {
             self.claim_source(now, source, claims)?;
         }
-        self.callers.claim(caller.user, caller.number, self.ns(now), claims)
+        self.callers.claim(caller, self.ns(now), claims)
     }
 
     pub(in crate::routing) fn claim_source(
@@ -89,11 +89,10 @@ impl Table {
 
     pub(in crate::routing) fn admit_caller(
         &self,
-        user: Option<&str>,
-        number: &str,
+        caller: &Caller<'_>,
         pass: &mut Pass<'_>,
     ) -> Result<Permit, Reject> {
-        self.callers.admit(user, number, pass)
+        self.callers.admit(caller, pass)
     }
 
     pub(in crate::routing) fn admit_hop(

@@ -76,6 +76,20 @@ impl Table {
         Ok(plan)
     }
 
+    /// The refusal of a request, if the route that decides about it bars it. No target takes its turn.
+    pub fn barring(&self, source: &Trunk, query: &RouteQuery<'_>) -> Option<Reject> {
+        let mut numbers = Numbers::of(query, &source.config);
+        let mut routes = self.candidates(source, query, &numbers);
+        let decided =
+            routes.find_map(|route| self.try_route(route, source, query, &mut numbers))?;
+        decided.err().filter(|reject| reject.cause == RejectCause::Blocked)
+    }
+
+    /// Whether a request is for the emergency services.
+    pub fn is_emergency_call(&self, source: &Trunk, query: &RouteQuery<'_>) -> bool {
+        query.emergency || self.dials_emergency(query, &Numbers::of(query, &source.config))
+    }
+
     /// Whether a route with `redirect` takes calls of this trunk.
     pub fn may_redirect(&self, source: &Trunk) -> bool {
         self.redirecting.iter().filter_map(|at| self.routes.get(*at)).any(|route| {
