@@ -42,6 +42,7 @@ mod ladders;
 mod latching;
 mod limits;
 mod listeners;
+mod matrix;
 mod media_security;
 mod moves;
 mod moving_legs;

@@ -1,5 +1,5 @@
-//! Every feature with every way to name a user of another tenant. A new feature adds a row: a `Cause` in
-//! `hoster.rs` if it makes calls, otherwise an entry in `REQUESTS`.
+//! Every feature with every way to name a user of another tenant. `matrix` crosses the features with all
+//! other rules.
 
 use std::sync::Arc;
 

@@ -1,0 +1,206 @@
+//! Every way to cause a call or a message, crossed with every guard, limit, timer and record.
+//!
+//! A new [`Way`] does not compile until it has its row here, and a new [`Rule`] is expected to hold in all
+//! rows. Every cell is played. One with a [`Reason`] must show that the rule does not hold there, so no
+//! exception outlives its cause.
+
+mod owners;
+mod plays;
+mod stage;
+
+use self::stage::{Party, Stage};
+use crate::b2bua::Way;
+
+/// Declares an enum with the list of its variants.
+macro_rules! columns {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        enum Rule { $($(#[$doc])* $name,)* }
+        const RULES: &[Rule] = &[$(Rule::$name,)*];
+    };
+}
+
+columns! {
+    /// A route refuses the number for the owner's tenant.
+    TenantBarring,
+    /// The same for the owner.
+    UserBarring,
+    Script,
+    Application,
+    Lock,
+    /// The user, the group or the queue is deleted.
+    Removal,
+    /// A full limit that names the owner.
+    UserLimit,
+    /// A full limit for each user.
+    EachUserLimit,
+    TenantLimit,
+    NumberLimit,
+    /// The target's trunk is full.
+    TrunkLimit,
+    /// The fraud profile of the owner is at its threshold.
+    Fraud,
+    /// The owner has no credit for the number.
+    Credit,
+    /// The extension of another tenant is not reached.
+    Isolation,
+    /// That of the own tenant is.
+    OwnExtension,
+    RingTimeout,
+    MaxDuration,
+    MediaTimeout,
+    /// The call counts once in the owner's limit while it is up.
+    Count,
+    /// Another node counts it so too, and names the owner in its CDR.
+    Takeover,
+    /// The CDR names the owner and the number. A bill and an erasure find the call by them.
+    Cdr,
+}
+
+/// The reason why a rule does not hold for a way.
+#[derive(Clone, Copy, Debug)]
+enum Reason {
+    /// A trunk causes the call and pays for it, and has no user's rules.
+    TrunkPays,
+    /// The call belongs to no tenant.
+    NoTenant,
+    /// It is a setting, which a lock leaves in force.
+    SettingsStay,
+    /// A group or a queue has no password that could be stolen.
+    NoLogin,
+    /// The call was let in before, and goes on.
+    CallGoesOn,
+    /// The call takes the place of one that the owner's limit counts.
+    CountedAlready,
+    /// The operator's script has chosen the target.
+    ScriptDecides,
+    /// The SBC makes no call: the other side does, or a later caller.
+    NoCall,
+    /// It is a message, which has no limits, credit, timers or CDR.
+    Message,
+    /// It goes back to the sender of a text, by no route.
+    ReturnPath,
+    /// No INVITE leaves, and the call stays that of its caller.
+    CallerPays,
+}
+
+struct Row {
+    owner: Party,
+    play: fn(&mut Stage),
+    exceptions: &'static [(Reason, &'static [Rule])],
+}
+
+/// Declares the list of the ways together with a `match` without a wildcard.
+macro_rules! rows {
+    ($($way:ident => $owner:expr, $play:ident, $exceptions:expr;)*) => {
+        const WAYS: &[Way] = &[$(Way::$way,)*];
+
+        fn row(way: Way) -> Row {
+            use {Party::*, Reason::*, Rule::*};
+            match way {
+                $(Way::$way => Row { owner: $owner, play: plays::$play, exceptions: &$exceptions },)*
+            }
+        }
+    };
+}
+
+const OF_USERS: &[Rule] = {
+    use Rule::*;
+    &[UserBarring, UserLimit, EachUserLimit, TenantLimit, Count, Takeover]
+};
+const OWN_LIMITS: &[Rule] = &[Rule::UserLimit, Rule::EachUserLimit, Rule::TenantLimit];
+const OF_CALLS: &[Rule] = {
+    use Rule::*;
+    &[
+        Application,
+        UserLimit,
+        EachUserLimit,
+        TenantLimit,
+        NumberLimit,
+        TrunkLimit,
+        Fraud,
+        Credit,
+        RingTimeout,
+        MaxDuration,
+        MediaTimeout,
+        Count,
+        Takeover,
+        Cdr,
+    ]
+};
+
+rows! {
+    Dial => User, dial, [];
+    TrunkCall => Carrier, trunk_call, [
+        (TrunkPays, OF_USERS),
+        (NoTenant, &[TenantBarring, Lock, Removal, Isolation, OwnExtension]),
+    ];
+    Pickup => User, pickup, [(CallerPays, &[TrunkLimit, Credit, RingTimeout, Takeover, Cdr])];
+    ClickToDial => User, click_to_dial, [];
+    Connect => User, connect, [];
+    Forward => User, forward, [(SettingsStay, &[Lock])];
+    ForwardingCode => User, forwarding_code, [(NoCall, OF_CALLS), (NoCall, &[Script, OwnExtension])];
+    PhoneRedirect => User, phone_redirect, [];
+    ServerRedirect => User, server_redirect, [
+        (CallGoesOn, &[Lock, Removal, Script, Application]),
+        (CountedAlready, OWN_LIMITS),
+    ];
+    Reroute => User, reroute, [
+        (CallGoesOn, &[Lock, Removal]),
+        (CountedAlready, OWN_LIMITS),
+        (ScriptDecides, &[TenantBarring, UserBarring, Script, Application, NumberLimit, Fraud, Credit]),
+    ];
+    NumberFallback => Gateway, number_fallback, [
+        (TrunkPays, OF_USERS),
+        (TrunkPays, &[Script, Application]),
+        (NoTenant, &[TenantBarring, Lock, Removal, OwnExtension]),
+    ];
+    Member => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
+    GroupFallback => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
+    Offer => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
+    QueueFallback => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
+    Transfer => User, transfer, [];
+    TrunkTransfer => Carrier, trunk_transfer, [
+        (TrunkPays, OF_USERS),
+        (TrunkPays, &[Script, Application, Lock, Removal]),
+    ];
+    BotTransfer => User, bot_transfer, [(CountedAlready, OWN_LIMITS)];
+    PassedTransfer => User, passed_transfer, [(NoCall, OF_CALLS), (NoCall, &[Script])];
+    Text => User, text, [(Message, OF_CALLS)];
+    Receipt => Gateway, receipt, [
+        (Message, OF_CALLS),
+        (ReturnPath, &[TenantBarring, UserBarring, Script, OwnExtension]),
+    ];
+    Request => User, request, [(Message, OF_CALLS)];
+}
+
+#[test]
+fn every_row_plays_its_way_and_reaches_its_target_without_a_guard() {
+    for &way in WAYS {
+        let stage = Stage::played(way, None);
+        assert!(stage.c.h.w.core.env.ways.contains(&way), "{way:?}\n{}", stage.ladder());
+        assert!(stage.is_reached(), "{way:?}\n{}", stage.ladder());
+    }
+}
+
+#[test]
+fn every_rule_holds_for_every_way_or_has_a_reason() {
+    let mut wrong = Vec::new();
+    let mut first_ladder = None;
+    for &way in WAYS {
+        for &rule in RULES {
+            let mut exceptions = row(way).exceptions.iter();
+            let reason = exceptions.find(|(_, rules)| rules.contains(&rule)).map(|it| it.0);
+            let mut stage = Stage::played(way, Some(rule));
+            match (stage.shows(rule), reason) {
+                (true, None) | (false, Some(_)) => continue,
+                (false, None) => wrong.push(format!("{way:?}: {rule:?} does not hold")),
+                (true, Some(reason)) => {
+                    wrong.push(format!("{way:?}: {rule:?} holds despite {reason:?}"))
+                }
+            }
+            first_ladder.get_or_insert_with(|| stage.ladder().to_owned());
+        }
+    }
+    assert!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), first_ladder.unwrap_or_default());
+}

@@ -1,0 +1,174 @@
+//! The situation of each way. `Stage::arm` marks the moment before the owner acts.
+
+use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
+use super::super::hoster::*;
+use super::super::world::*;
+use super::stage::{BOT, OTHER_NUMBER, REROUTED, Stage};
+use crate::b2bua::{Control, Dial};
+use crate::contract::RETURN_PATH_HEADER;
+use crate::media::Side;
+use crate::registrar::UserSettings;
+use crate::routing::Assignment;
+use crate::sip::Message;
+
+const TEXT: &str = "Content-Type: text/plain\n\nhello";
+
+/// A user of the other tenant calls the owner, so that neither is taken for the other.
+fn is_called(s: &mut Stage) -> Message {
+    s.c.dials(B100, "+4930111100");
+    s.settle();
+    s.c.invite(A100)
+}
+
+fn talks(s: &mut Stage) -> Message {
+    is_called(s);
+    s.c.responds(A100, 200)
+}
+
+/// The owner calls a number at the carrier. Returns the INVITE there.
+fn calls_out(s: &mut Stage) -> Message {
+    s.c.dials(A100, OTHER_NUMBER);
+    s.settle();
+    s.c.h.carrier_got().unwrap()
+}
+
+pub(super) fn dial(s: &mut Stage) {
+    s.arm();
+    let uri = s.uri();
+    A100.calls(&mut s.c.h.w, &uri);
+}
+
+pub(super) fn trunk_call(s: &mut Stage) {
+    s.arm();
+    let uri = s.uri();
+    s.c.h.carrier_dials(&uri, "");
+}
+
+pub(super) fn pickup(s: &mut Stage) {
+    let phone = if s.to.contains('@') { B101 } else { A101 };
+    s.c.h.carrier_calls(phone, "");
+    s.c.responds(phone, 180);
+    s.forget(phone.who());
+    s.arm();
+    let uri = s.uri().replace("sip:", "sip:**");
+    A100.sends(&mut s.c.h.w, "INVITE", &uri, &sdp(SDP_B));
+}
+
+pub(super) fn click_to_dial(s: &mut Stage) {
+    s.c.h.w.dial(&Dial { user: A100.0.into(), to: s.to.into() }).unwrap();
+    s.arm();
+    s.c.responds(A100, 200);
+}
+
+pub(super) fn connect(s: &mut Stage) {
+    talks(s);
+    s.arm();
+    let call = s.c.h.w.core.calls().next().unwrap().id;
+    s.c.h.w.control(call, &Control::Connect { stays: Side::B, to: s.to.into() }).unwrap();
+}
+
+pub(super) fn forward(s: &mut Stage) {
+    s.c.h.set(A100, UserSettings { busy: Some(s.to.into()), ..Default::default() });
+    is_called(s);
+    s.arm();
+    s.c.responds(A100, 486);
+}
+
+pub(super) fn forwarding_code(s: &mut Stage) {
+    s.arm();
+    let uri = s.uri().replace("sip:", "sip:*21*").replace('@', "%23@");
+    A100.calls(&mut s.c.h.w, &uri);
+}
+
+pub(super) fn phone_redirect(s: &mut Stage) {
+    let invite = is_called(s);
+    s.arm();
+    let contact = format!("Contact: <{}>\n", s.uri());
+    s.c.h.w.answer(Who::B, &invite, 302, "phone", &contact);
+}
+
+pub(super) fn server_redirect(s: &mut Stage) {
+    let invite = calls_out(s);
+    s.arm();
+    let contact = format!("Contact: <{}>\n", s.uri());
+    s.c.h.w.answer(Who::A, &invite, 302, "far", &contact);
+}
+
+pub(super) fn reroute(s: &mut Stage) {
+    let invite = calls_out(s);
+    s.arm();
+    s.c.h.w.answer(Who::A, &invite, REROUTED, "far", "");
+}
+
+pub(super) fn number_fallback(s: &mut Stage) {
+    let row = Assignment { to: "two".into(), fallback: Some(s.to.parse().unwrap()) };
+    let numbers = &s.c.h.w.core.routing().table().rows().numbers;
+    numbers.set("+4930999".parse().unwrap(), row).unwrap();
+    s.c.dials(B100, "+4930999");
+    s.settle();
+    s.arm();
+    let invite = s.bot_invite();
+    s.gateway_says(&response_text(Who::C, &invite, 503, "bot", ""));
+}
+
+/// The target is a member, an agent or a fallback of the group or queue that the stage has.
+pub(super) fn service(s: &mut Stage) {
+    s.arm();
+    s.c.dials(B100, "+4930111600");
+    s.wait_s(2);
+}
+
+pub(super) fn transfer(s: &mut Stage) {
+    let invite = talks(s);
+    s.arm();
+    let uri = s.uri();
+    A100.refers(&mut s.c.h.w, &invite, &uri);
+}
+
+pub(super) fn trunk_transfer(s: &mut Stage) {
+    let invite = calls_out(s);
+    s.c.h.w.answer(Who::A, &invite, 200, "far", &sdp(SDP_A));
+    s.settle();
+    s.arm();
+    let rest = format!("Refer-To: <{}>\n", s.uri());
+    let refer = b_request(&mut s.c.h.w, &invite, "far", "REFER", 1, &rest);
+    s.c.h.w.says(Who::A, &refer.replace("192.0.2.1", "10.0.0.1"));
+}
+
+pub(super) fn bot_transfer(s: &mut Stage) {
+    s.c.dials(A100, BOT);
+    s.settle();
+    s.bot_answers();
+    s.arm();
+    s.bot_transfers(s.to);
+}
+
+pub(super) fn passed_transfer(s: &mut Stage) {
+    let invite = s.c.h.talks(A100);
+    s.settle();
+    s.arm();
+    let uri = s.uri();
+    A100.refers(&mut s.c.h.w, &invite, &uri);
+}
+
+pub(super) fn text(s: &mut Stage) {
+    s.arm();
+    let uri = s.uri();
+    A100.sends(&mut s.c.h.w, "MESSAGE", &uri, TEXT);
+}
+
+pub(super) fn receipt(s: &mut Stage) {
+    s.arm();
+    let (uri, branch) = (s.uri(), s.c.h.w.branch());
+    s.gateway_says(&format!(
+        "MESSAGE {uri} SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch={branch}\nMax-Forwards: 70\n\
+         From: <sip:+4915100001@192.0.2.2>;tag=1\nTo: <{uri}>\nCall-ID: {branch}\nCSeq: 1 MESSAGE\n\
+         {RETURN_PATH_HEADER}: one:100:100%40a.example\n{TEXT}"
+    ));
+}
+
+pub(super) fn request(s: &mut Stage) {
+    s.arm();
+    let uri = s.uri();
+    A100.sends(&mut s.c.h.w, "NOTIFY", &uri, "Event: check-sync\nSubscription-State: active\n");
+}

@@ -1,0 +1,476 @@
+//! A hoster with a bot, on which one cell of the matrix is played. The owner is of `a.example`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
+use super::super::centre::{Centre, Services, address};
+use super::super::hoster::*;
+use super::super::scripts::{Verdict, script};
+use super::super::world::*;
+use super::{Rule, row};
+use crate::b2bua::{CallState, CallSummary, Way};
+use crate::consult::{Decision, Destination, Question, Reply};
+use crate::contract::{AdoptMode, EndCause, EndedBy, Input};
+use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
+use crate::media::{AudioCodec, Side};
+use crate::net::{Flow, INTERNAL, InterfaceId};
+use crate::queues::{Queue, QueuePlan, RingGroup, RingOrder};
+use crate::registrar::Users;
+use crate::routing::{
+    CallLimits, Caller, CallerLimit, CallsBy, Claims, Permit, RouteConfig, RouteMatch, RouteTarget,
+    Transfers,
+};
+use crate::rules::{Name, Part};
+use crate::script::{Hook, Source};
+use crate::sip::{HeaderName, Message, Method};
+
+pub(super) const NUMBER: &str = "+4989777";
+/// A number at the carrier that no rule is about.
+pub(super) const OTHER_NUMBER: &str = "+4989111";
+pub(super) const EMERGENCY: &str = "112";
+pub(super) const BOT: &str = "800";
+/// The script sends a call that fails with this status to the target.
+pub(super) const REROUTED: u16 = 404;
+
+const GATEWAY_INTERFACE: InterfaceId = InterfaceId(2);
+const RING: Duration = Duration::from_secs(4);
+const DURATION: Duration = Duration::from_secs(6);
+const TRUNK_CALLS_MAX: u32 = 2;
+
+/// The party that must be the owner.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Party {
+    User,
+    /// The ring group or the queue 600.
+    Service,
+    Carrier,
+    /// The trunk of the bot and of the gateway to SMS.
+    Gateway,
+}
+
+impl Party {
+    fn user(self) -> Option<&'static str> {
+        match self {
+            Party::User => Some(A100.0),
+            Party::Service => Some("600@a.example"),
+            Party::Carrier | Party::Gateway => None,
+        }
+    }
+
+    /// The user that rules for users name. A trunk must pass them.
+    fn subject(self) -> &'static str {
+        self.user().unwrap_or(A100.0)
+    }
+
+    fn account(self) -> &'static str {
+        match self {
+            Party::User | Party::Service => self.subject(),
+            Party::Carrier => "pbx",
+            Party::Gateway => "two",
+        }
+    }
+}
+
+pub(super) struct Stage {
+    pub(super) c: Centre,
+    way: Way,
+    rule: Option<Rule>,
+    owner: Party,
+    /// The target, with its domain if that is not the owner's.
+    pub(super) to: &'static str,
+    /// The calls that fill a limit.
+    permits: Vec<Permit>,
+}
+
+impl Stage {
+    pub(super) fn played(way: Way, rule: Option<Rule>) -> Stage {
+        let mut stage = Stage::new(way, rule);
+        (row(way).play)(&mut stage);
+        stage.settle();
+        stage
+    }
+
+    pub(super) fn new(way: Way, rule: Option<Rule>) -> Stage {
+        let to = match (way, rule) {
+            (_, Some(Rule::Isolation)) => B101.0,
+            (Way::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
+            (_, _) => NUMBER,
+        };
+        Stage::with(way, rule, to)
+    }
+
+    pub(super) fn with(way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+        let owner = row(way).owner;
+        let mut settings = settings(way, to, rule);
+        if let Some(rule) = rule {
+            configure(&mut settings, rule, owner, to);
+        }
+        let c = Centre::begin_with(settings, services(way, to));
+        Stage { c, way, rule, owner, to, permits: Vec::new() }
+    }
+
+    pub(super) fn ladder(&self) -> &str {
+        &self.c.h.w.ladder
+    }
+
+    pub(super) fn uri(&self) -> String {
+        let to = self.to;
+        if to.contains('@') { format!("sip:{to}") } else { format!("sip:{to}@10.0.0.9") }
+    }
+
+    /// Puts the part of the rule in force that would hinder the calls before the owner's act.
+    pub(super) fn arm(&mut self) {
+        let Some(rule) = self.rule else { return };
+        let (w, subject) = (&self.c.h.w, self.owner.subject());
+        let routing = w.core.routing();
+        let fill =
+            |caller| routing.admit_call(w.now, &caller, true, &mut Claims::default()).unwrap();
+        match rule {
+            Rule::UserLimit | Rule::EachUserLimit | Rule::TenantLimit => {
+                self.permits.push(fill(Caller { user: Some(subject), ..Caller::default() }));
+            }
+            Rule::NumberLimit => {
+                self.permits.push(fill(Caller { number: self.to, ..Caller::default() }))
+            }
+            Rule::TrunkLimit => {
+                let trunk = routing.table().trunk_by_name("pbx").map(|trunk| &**trunk);
+                self.permits.extend(
+                    (0..TRUNK_CALLS_MAX).map(|_| fill(Caller { trunk, ..Caller::default() })),
+                );
+            }
+            Rule::Fraud => {
+                let guard = w.config.guard.as_ref().unwrap();
+                assert!(
+                    guard.call_started(w.now, 1_000_000, self.owner.account(), self.to).is_none()
+                );
+            }
+            Rule::Lock | Rule::Removal => self.shut_out(subject, rule == Rule::Removal),
+            _ => {}
+        }
+    }
+
+    /// Locks or removes a user by a reload.
+    pub(super) fn shut_out(&mut self, subject: &str, is_removed: bool) {
+        let h = &mut self.c.h;
+        let mut users = Users::default();
+        for (key, user) in
+            h.registrar.users.iter().filter(|(key, _)| !is_removed || *key != subject)
+        {
+            let mut user = user.clone();
+            user.md5.take_if(|_| key == subject);
+            users.insert(key, user);
+        }
+        for (alias, aor) in
+            h.registrar.users.aliases().filter(|(_, aor)| !is_removed || *aor != subject)
+        {
+            users.alias(alias, aor);
+        }
+        h.registrar.users = Arc::new(users);
+        h.plan(if is_removed { QueuePlan::default() } else { (*h.registrar.queues).clone() });
+    }
+
+    /// Lets all peers and services answer.
+    pub(super) fn settle(&mut self) {
+        self.c.settle();
+        while let Some((id, question)) = self.c.h.w.questions.pop_front() {
+            let reply = match question {
+                Question::Control { .. } => Reply::Controlled(refusal()),
+                Question::Credit(charge) => {
+                    let is_owner =
+                        charge.payer.user.as_ref().map(|it| it.aor()) == self.owner.user();
+                    let is_refused = is_owner && *charge.called == *self.to;
+                    Reply::Credited(if is_refused { Err(402) } else { Ok(()) })
+                }
+                _ => continue,
+            };
+            self.c.h.w.input(Input::Answered { id, reply });
+            self.c.settle();
+        }
+    }
+
+    pub(super) fn wait_s(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.settle();
+            self.c.wait_s(1);
+        }
+        self.settle();
+    }
+
+    pub(super) fn forget(&mut self, who: Who) {
+        self.c.h.w.seen.remove(&who);
+    }
+
+    pub(super) fn gateway_says(&mut self, text: &str) {
+        let flow = Flow { interface: GATEWAY_INTERFACE, local: INTERNAL, ..Who::C.flow() };
+        self.c.h.w.input(Input::Here { flow, data: wire_form(text).into() });
+    }
+
+    pub(super) fn bot_invite(&self) -> Message {
+        let is_for_bot = |it: &Message| is_new(it) && !it.request_uri_str().contains(".example");
+        let invite = received(&self.c.h.w, Who::C).into_iter().rfind(is_for_bot);
+        invite.unwrap_or_else(|| panic!("the bot is not called\n{}", self.ladder()))
+    }
+
+    pub(super) fn bot_answers(&mut self) {
+        let invite = self.bot_invite();
+        self.gateway_says(&response_text(Who::C, &invite, 200, "bot", &sdp(SDP_B)));
+        self.settle();
+    }
+
+    /// Sends the REFER that the gateway writes for a target.
+    pub(super) fn bot_transfers(&mut self, to: &str) {
+        let to = if to.contains('@') { to.to_owned() } else { format!("{to}@{}", INTERNAL.ip()) };
+        let invite = self.bot_invite();
+        let refer = b_request(
+            &mut self.c.h.w,
+            &invite,
+            "bot",
+            "REFER",
+            self.refers,
+            &format!("Refer-To: <sip:{to}>\n"),
+        );
+        self.gateway_says(&refer.replace("192.0.2.1", "192.0.2.2"));
+        self.settle();
+    }
+
+    /// The request for the target that the carrier has got.
+    fn at_carrier(&self) -> Option<Message> {
+        let is_for_target = |it: &Message| {
+            (is_new(it) && it.request_uri_str().contains(self.to))
+                || it.header(HeaderName::ReferTo).is_some_and(|to| to.contains(self.to))
+        };
+        received(&self.c.h.w, Who::A).into_iter().rfind(is_for_target)
+    }
+
+    pub(super) fn is_reached(&self) -> bool {
+        let w = &self.c.h.w;
+        match self.way {
+            Way::Pickup => self.up().is_some(),
+            Way::ForwardingCode => !w.settings.is_empty(),
+            Way::Receipt => A100.got(w).is_some(),
+            _ => self.at_carrier().is_some(),
+        }
+    }
+
+    fn reaches(&self, phone: Phone) -> bool {
+        if self.way == Way::Pickup { self.is_reached() } else { phone.got(&self.c.h.w).is_some() }
+    }
+
+    pub(super) fn up(&self) -> Option<CallSummary> {
+        self.c.h.w.core.calls().find(|call| call.state == CallState::Up)
+    }
+
+    fn carrier_responds(&mut self, status: u16, rest: &str) -> Option<Message> {
+        let invite = self.at_carrier().filter(|it| it.method() == Some(&Method::Invite))?;
+        self.c.h.w.answer(Who::A, &invite, status, "target", rest);
+        self.wait_s(1);
+        Some(invite)
+    }
+
+    /// Lets the target answer. Returns its call, which is the only one then.
+    pub(super) fn connect(&mut self) -> Option<CallSummary> {
+        if self.way != Way::Pickup {
+            self.carrier_responds(200, &sdp(SDP_A))?;
+        }
+        self.up()
+    }
+
+    fn has_ended(&self, call: &CallSummary, cause: EndCause) -> bool {
+        let mut cdrs = self.c.h.w.cdrs.iter();
+        cdrs.any(|cdr| cdr.call == call.id && cdr.ended_by == EndedBy::Sbc(cause))
+    }
+
+    pub(super) fn counted(&self) -> u64 {
+        self.c.h.w.core.routing().table().caller_status().0[0].calls
+    }
+
+    /// Lets the call run out. Returns whether its CDR names the owner and the target.
+    fn is_recorded(&mut self, call: &CallSummary) -> bool {
+        self.wait_s(DURATION.as_secs() + 1);
+        self.c.h.w.cdrs.iter().filter(|cdr| cdr.call == call.id).any(|cdr| {
+            cdr.billing.user.as_deref() == self.owner.user() && *cdr.billing.number == *self.to
+        })
+    }
+
+    /// A node that has taken the last call over.
+    pub(super) fn heir(&mut self) -> Stage {
+        let record = Box::new(self.c.h.w.records.pop().unwrap());
+        let mut heir = Stage::with(self.way, self.rule, self.to);
+        heir.c.h.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+        heir.settle();
+        heir
+    }
+
+    /// Whether the rule has held in the situation that was played.
+    pub(super) fn shows(&mut self, rule: Rule) -> bool {
+        use Rule::*;
+        match rule {
+            TenantBarring | UserBarring | Script | Application | Lock | Removal | UserLimit
+            | EachUserLimit | TenantLimit | NumberLimit | TrunkLimit | Fraud | Credit => {
+                !self.is_reached()
+            }
+            Isolation => !self.reaches(B101),
+            OwnExtension => self.reaches(A101),
+            RingTimeout => self.carrier_responds(180, "").is_some_and(|invite| {
+                self.wait_s(RING.as_secs());
+                !self.c.got(Who::A, invite.call_id().unwrap(), "CANCEL").is_empty()
+            }),
+            MaxDuration => self.connect().is_some_and(|call| {
+                self.wait_s(DURATION.as_secs() + 1);
+                self.has_ended(&call, EndCause::DurationLimit)
+            }),
+            MediaTimeout => self.connect().is_some_and(|call| self.ends_in_silence(&call)),
+            Count => self.connect().is_some() && self.counted() == 1,
+            Takeover => self.connect().is_some_and(|call| {
+                let mut heir = self.heir();
+                heir.counted() == 1 && heir.is_recorded(&call)
+            }),
+            Cdr => self.connect().is_some_and(|call| self.is_recorded(&call)),
+        }
+    }
+
+    /// Whether the relay expects media of both sides, and its report of silence ends the call.
+    fn ends_in_silence(&mut self, call: &CallSummary) -> bool {
+        let session = call.media.unwrap();
+        let is_expected = Side::BOTH.into_iter().all(|side| {
+            let remote = self.c.h.w.anchor.port((session, 0, side)).and_then(|port| port.remote);
+            remote.is_some_and(|it| it.rtp.is_some() && it.sends && it.receives)
+        });
+        self.c.h.w.input(Input::MediaTimeout { session });
+        self.wait_s(1);
+        is_expected && self.has_ended(call, EndCause::MediaTimeout)
+    }
+}
+
+fn is_new(message: &Message) -> bool {
+    message.is_request() && message.to_tag().is_none() && message.method() != Some(&Method::Cancel)
+}
+
+fn refusal() -> Decision {
+    Decision::Reject { status: 403, reason: "".into() }
+}
+
+fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
+    let mut settings = hoster();
+    settings.pbx.transfers = Transfers::CarryOut;
+    settings.one.unsolicited_notify = true;
+    if way == Way::PassedTransfer {
+        settings.one.transfers = Transfers::Pass;
+    }
+    settings.two.interface = GATEWAY_INTERFACE;
+    settings.two.enabled = true;
+    settings.two.lead_to_bot(Who::C.addr(), AudioCodec::Pcmu);
+    settings.admission.emergency = vec![EMERGENCY.into()];
+    settings.calls.ring_timeout = RING;
+    settings.script = Some(operators_script(target, rule == Some(Rule::Script)));
+    let own = [
+        route(RouteMatch::default(), RouteTarget::Numbers),
+        route(prefixes(&[BOT]), to("two")),
+        route(prefixes(&["+4989", EMERGENCY]), to("pbx")),
+    ];
+    settings.routes.splice(0..0, own);
+    settings
+}
+
+fn operators_script(target: &'static str, bars: bool) -> Arc<dyn Source> {
+    script(move |hook, scene, _| {
+        let is_target = Name::RequestUri.part(Part::User, &scene.draft) == target;
+        Verdict::Go(match hook {
+            Hook::Request | Hook::Other if bars && is_target => refusal(),
+            Hook::Failure if scene.failure == Some(REROUTED) && !is_target => {
+                let to = if target == NUMBER { "pbx" } else { "one" }.into();
+                let called = Some(target.into());
+                Decision::Route(vec![Destination { to, called, ..Destination::default() }])
+            }
+            _ => Decision::None,
+        })
+    })
+}
+
+fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static str) {
+    let subject = || vec![owner.subject().into()];
+    let mut limit = |by| {
+        let limits = CallLimits { max_calls: Some(1), max_cps: None };
+        let over = OverLimit::Forbidden;
+        settings.admission.callers.push(CallerLimit {
+            name: "limit".into(),
+            by,
+            limits,
+            over,
+            retry_after_s: 1,
+        });
+    };
+    let number = prefixes(&[target]);
+    let barring = |matches| route(matches, RouteTarget::Reject(403));
+    match rule {
+        Rule::TenantBarring => {
+            settings
+                .routes
+                .insert(0, barring(RouteMatch { tenants: vec!["a.example".into()], ..number }));
+        }
+        Rule::UserBarring => {
+            settings.routes.insert(0, barring(RouteMatch { users: subject(), ..number }))
+        }
+        Rule::Application => {
+            let plain = route(number, to(if target == NUMBER { "pbx" } else { "one" }));
+            settings.routes.insert(0, RouteConfig { control: Some("application".into()), ..plain });
+        }
+        Rule::UserLimit | Rule::Count | Rule::Takeover => limit(CallsBy::User(subject())),
+        Rule::EachUserLimit => limit(CallsBy::User(Vec::new())),
+        Rule::TenantLimit => limit(CallsBy::Domain(vec!["@a.example".into()])),
+        Rule::NumberLimit => limit(CallsBy::Prefix(vec![target.into()])),
+        Rule::TrunkLimit => settings.pbx.limits.max_calls = Some(TRUNK_CALLS_MAX),
+        Rule::Fraud => {
+            let concurrent = Threshold { warning: None, critical: Some(2) };
+            let prefixes = vec![target.into()];
+            let fraud =
+                vec![FraudProfile { block: true, prefixes, concurrent, ..Default::default() }];
+            let config = GuardConfig { fraud, ..GuardConfig::default() };
+            settings.guard = Some(Arc::new(Guard::new(config, Instant::now())));
+        }
+        Rule::Credit => {
+            settings.one.is_prepaid = true;
+            settings.two.is_prepaid = true;
+            settings.pbx.is_prepaid = owner == Party::Carrier;
+        }
+        Rule::Script
+        | Rule::Lock
+        | Rule::Removal
+        | Rule::Isolation
+        | Rule::OwnExtension
+        | Rule::RingTimeout
+        | Rule::MaxDuration
+        | Rule::MediaTimeout
+        | Rule::Cdr => {}
+    }
+    if matches!(rule, Rule::MaxDuration | Rule::Takeover | Rule::Cdr) {
+        settings.calls.max_duration = Some(DURATION);
+    }
+}
+
+/// The group or the queue 600, which calls the target in this way.
+fn services(way: Way, target: &str) -> Services {
+    let target = if target.contains('@') { target.into() } else { address(target) };
+    let away = address("103");
+    let group = |member, fallback| {
+        let group =
+            RingGroup { members: vec![member], order: RingOrder::All, ring: RING, fallback };
+        Services { groups: vec![("600", group)], ..Services::default() }
+    };
+    let queue = |queue| Services { queues: vec![("600", queue)], ..Services::default() };
+    match way {
+        Way::Member => group(target, None),
+        Way::GroupFallback => group(away, Some(target)),
+        Way::Offer => queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) }),
+        Way::QueueFallback => {
+            let wait_max = Duration::from_secs(1);
+            queue(Queue {
+                wait_max,
+                fallback: Some(target),
+                ..Queue::new("music".into(), vec![away])
+            })
+        }
+        _ => Services::default(),
+    }
+}
