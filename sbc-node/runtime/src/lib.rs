@@ -32,6 +32,7 @@ pub mod media;
 mod member_requests;
 pub mod membership;
 pub mod monitor;
+pub mod names;
 pub mod numbers;
 mod peers;
 pub mod ports;

@@ -4,7 +4,6 @@
 //! targets it has checked. A version that removes a target names the count of writes that it has seen.
 //! Whichever comes second is rejected, and checks again.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,8 +11,7 @@ use hashbrown::HashSet;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::{ROWS_BYTES_MAX, RowWrite, Versions};
 use sbc_config::Config;
-use sbc_config::portal::Holders;
-use sbc_store::journal::{Origin, Step, Subject};
+use sbc_store::journal::Step;
 use sbc_store::rows::bucket::{self, RowTable};
 use sbc_store::rows::plan::{Plan, RowEdit};
 use sbc_store::rows::{self, ClusterRows};
@@ -76,39 +74,6 @@ pub fn check_targets(
         ))),
         None => Ok(()),
     }
-}
-
-/// Refuses the steps of a portal with numbers that are beyond its bounds. The steps lead from the
-/// configuration `before` to `after`.
-pub fn check_portal(
-    origin: Origin,
-    steps: &[Step],
-    before: &Config,
-    after: &Config,
-) -> Result<(), Status> {
-    if origin != Origin::Portal || !after.portal.is_bounded() {
-        return Ok(());
-    }
-    let holders = LazyCell::new(|| {
-        after.registrar.as_ref().map(|it| Holders::of(&it.users)).unwrap_or_default()
-    });
-    for step in steps.iter().filter(|step| step.subject == Subject::Number) {
-        if let Some((to, _)) = step.old_text().map(bucket::fields) {
-            before.portal.check_former_target(&step.key, to).map_err(Status::permission_denied)?;
-        }
-        if let Some((to, fallback)) = step.new_text().map(bucket::fields) {
-            after
-                .portal
-                .check_number(&step.key, to, fallback)
-                .map_err(Status::permission_denied)?;
-            if step.old_text().is_none() && !holders.domains(&step.key).is_empty() {
-                let message =
-                    format!("{} would take calls of a user, a group or a queue", step.key);
-                return Err(Status::permission_denied(message));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// The writes of a plan, if one entry of the log holds them.

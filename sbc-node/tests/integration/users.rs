@@ -269,6 +269,8 @@ fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
         ("registrations remove 100", choices),
         ("calls start 100 101", choices),
         ("users add 101@example.com --alias +4930111100", "another tenant has the number"),
+        ("users add 101@example.com --alias 004930111100", "another tenant has the number"),
+        ("users add 101@example.com --alias 100", "is taken"),
     ] {
         let (code, out) = run(words);
         assert!(code != 0 && out.contains(why), "{words}: {code} {out}");

@@ -3,7 +3,6 @@
 //! They apply to each change and not to a version, because an operator may exceed them.
 
 mod bounds;
-mod holders;
 mod neighbours;
 #[cfg(test)]
 mod tests;
@@ -19,7 +18,6 @@ use serde_json::{Map, Value as Json};
 use toml::Spanned;
 
 use self::bounds::Bounds;
-pub use self::holders::Holders;
 pub use self::neighbours::taken_sources;
 pub use self::users::{NewNames, UserRefusal};
 use crate::convert::Context;

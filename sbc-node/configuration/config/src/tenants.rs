@@ -1,7 +1,8 @@
-//! Checks the users and tenants that routes name, and that no number belongs to two tenants.
+//! Checks the users and tenants that routes name, and that no name or number belongs to two parties.
 
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::registrar::RegistrarPolicy;
+use sbc_core::registrar::names::{Claim, Names, Role};
 use toml::Spanned;
 
 use super::convert::Context;
@@ -16,13 +17,27 @@ pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&R
     }
     let (Some(registrar), Some(raw)) = (registrar, &file.registrar) else { return };
     for_users(cx, file, registrar);
-    if !registrar.policy.tenants {
-        return;
+    for (one, other) in Names::of(&registrar.users, registrar.policy.tenants).conflicts() {
+        cx.mistake(raw.span(), conflict(one, other));
     }
-    for (number, domains) in registrar.users.contested_numbers() {
-        let domains = domains.join(" and ");
-        let message = format!("{domains} have the number {number}: calls to it reach none of them");
-        cx.mistake(raw.span(), message);
+}
+
+fn conflict(one: &Claim<'_>, other: &Claim<'_>) -> String {
+    let Claim { holder, name, domain, .. } = one;
+    if one.role == Role::CallerId {
+        format!("{holder:?} shows the number {name}, which {} has", other.domain)
+    } else if *domain == other.domain {
+        format!(
+            "{name:?} of {holder:?} and {:?} of {:?} are the same name",
+            other.name, other.holder
+        )
+    } else if *name == other.name {
+        format!(
+            "{domain} and {} have the number {name}: calls to it reach none of them",
+            other.domain
+        )
+    } else {
+        format!("{domain} has the number {name}, which {} has as {}", other.domain, other.name)
     }
 }
 

@@ -14,12 +14,13 @@ use sbc_policy::users::Source;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use sbc_runtime::audit::ChangeOutcome;
-use sbc_runtime::{Context, UserChange, UsersError, audit};
+use sbc_runtime::{Context, UserChange, UsersError, audit, names};
 use sbc_store::journal::{Authorship, Origin, Step, Subject};
 use sbc_store::users::settings_out;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
 
+use crate::blocking::off_thread;
 use crate::outcome::incomplete;
 use crate::paging::page;
 use crate::reach::{self, Sharing};
@@ -252,14 +253,9 @@ fn begin(context: &Context, message: String) -> UserChange {
 
 async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutUserReply, Status> {
     let running = context.running.load_full();
-    let (Some(registrar), Some(source)) = (&running.config.registrar, &running.config.users) else {
-        return Err(status(&UsersError::NoRegistrar));
-    };
+    let source = running.config.users.as_ref().ok_or_else(|| status(&UsersError::NoRegistrar))?;
     let create = user.create;
     let row = row_of(source, user);
-    if create {
-        source.check_numbers(&registrar.users, &row).map_err(Status::invalid_argument)?;
-    }
     let name = row.name.clone();
     let edit = if create { Edit::Add(row) } else { Edit::Passwd(row) };
     let verb = if create { "add" } else { "change the password of" };
@@ -433,6 +429,12 @@ pub(crate) async fn issue_credentials(
     if seconds > VALID_MAX_S {
         return Err(Status::invalid_argument(format!("at most {VALID_MAX_S} seconds")));
     }
+    let (own, asked, domain) = (Arc::clone(&running), user.to_owned(), tenant.clone());
+    off_thread(move || {
+        let checked = names::check_credentials(&own, &asked, domain.as_deref());
+        checked.map_err(|taken| Status::failed_precondition(taken.to_string()))
+    })
+    .await?;
     let auth = policy.and_then(|policy| policy.auth.as_ref());
     let name = tenant.as_ref().map_or_else(|| user.to_owned(), |domain| format!("{user}@{domain}"));
     let issuer = auth.and_then(|auth| auth.ephemeral.as_ref());

@@ -16,10 +16,10 @@ use sbc_store::rows::ClusterRows;
 use crate::assembly::Assembly;
 use crate::audit::{Actor, AuditLog, Change, ChangeOutcome, Via};
 use crate::component::Component;
-use crate::numbers;
 use crate::prepare::{Loader, on_own_thread, refused};
 use crate::versions::Follower;
 use crate::versions::queue::ChangeQueue;
+use crate::{names, numbers};
 
 /// The result of a reload.
 #[derive(Clone, Debug, Default)]
@@ -168,6 +168,7 @@ impl Reloader {
                 numbers::check_reload(own.rows.as_deref(), &running.config, &new)
                     .map_err(refused)?;
             }
+            names::check_config(&running, &new).map_err(|taken| refused(taken.to_string()))?;
             let prepared = own.loader.prepare(running, new)?;
             let mut changes = prepared.changes.clone();
             if sources.ignores_sections() {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::Users;
 use super::change::{UserChange, shared, step};
 use crate::in_force::Running;
+use crate::names;
 use crate::replication::Replication;
 
 /// The users of an import whose writes are under way at a time. Calls and registrations never wait
@@ -86,6 +87,7 @@ impl Users {
         self.prepare_owners().await;
         if let Edit::Add(row) = &edit {
             check_emergency(&self.running.load().config, std::slice::from_ref(row))?;
+            self.check_names(vec![row.clone()]).await?;
         }
         let Edit::Remove(name) = &edit else { return self.write_edit(edit, change).await };
         let name = name.clone();
@@ -93,6 +95,15 @@ impl Users {
         self.write_edit(edit, change).await?;
         self.forget_removed(&before, [name.as_str()]).await;
         Ok(())
+    }
+
+    /// Returns the rows, unless one takes or shows the name of another party.
+    pub(super) async fn check_names(&self, rows: Vec<Row>) -> Result<Vec<Row>, UsersError> {
+        let running = self.running.load_full();
+        let check = move || names::check_users(&running, &rows).map(|()| rows);
+        let checked = tokio::task::spawn_blocking(check).await;
+        let checked = checked.map_err(|e| UsersError::Failed(e.to_string()))?;
+        Ok(checked.map_err(|taken| EditError::Bad(taken.to_string()))?)
     }
 
     /// Forgets the settings, messages and contacts of users that `before` had. Only the named ones are
@@ -202,6 +213,7 @@ impl Users {
         let new = tokio::task::spawn_blocking(move || used.new_users(rows)).await;
         let new = new.map_err(|e| UsersError::Failed(e.to_string()))?.map_err(EditError::Bad)?;
         check_emergency(&self.running.load().config, &new)?;
+        let new = self.check_names(new).await?;
         if new.is_empty() || change.dry_run {
             return Ok(new.len());
         }

@@ -4,10 +4,12 @@
 //! number. So all of them count, like its caller ID.
 
 use sbc_core::registrar::Users;
+use sbc_core::registrar::names::{
+    Claim, Names, Role, has_many_digits, may_be_public, overlapping_rows,
+};
 use sbc_core::routing::{NumberPattern, Table};
 
 use super::Portal;
-use super::holders::{Holders, has_many_digits, is_public};
 
 /// The names that a change adds to a user. Those that it has already stay, because an operator may have
 /// given them.
@@ -39,21 +41,23 @@ impl Portal {
         users: &Users,
         table: &Table,
     ) -> Result<(), UserRefusal> {
-        let addresses = new.addresses.iter().copied().filter(|name| is_public(name));
-        let caller_id = new.caller_id.filter(|id| is_public(id) || has_many_digits(id));
+        let addresses = new.addresses.iter().copied().filter(|name| may_be_public(name));
+        let caller_id = new.caller_id.filter(|id| may_be_public(id) || has_many_digits(id));
         let numbers: Vec<&str> = addresses.chain(caller_id).collect();
         if self.is_bounded() {
             numbers.iter().try_for_each(|number| self.check_user_number(number, table))?;
         }
         let Some(tenant) = new.tenant.filter(|_| !numbers.is_empty()) else { return Ok(()) };
-        let holders = Holders::of(users);
-        // Without bounds, a portal may give all tenants one caller ID that reaches none of them.
-        let shown =
-            if self.is_bounded() { Holders::of_caller_ids(users) } else { Holders::default() };
+        let names = Names::of(users, true);
         for number in numbers {
-            let (having, showing) = (holders.domains(number), shown.domains(number));
-            let is_own = having.contains(&tenant) || showing.contains(&tenant);
-            if having.iter().any(|domain| *domain != tenant) || (!showing.is_empty() && !is_own) {
+            let claims = names.overlapping(number);
+            let is_own = claims.iter().any(|claim| claim.domain == tenant);
+            // Without bounds, a portal may give all tenants one caller ID that reaches none of them.
+            let bars = |claim: &&Claim<'_>| {
+                claim.domain != tenant
+                    && (claim.role != Role::CallerId || (self.is_bounded() && !is_own))
+            };
+            if claims.iter().any(bars) {
                 return Err(UserRefusal::OfTenant(number.to_owned()));
             }
         }
@@ -71,16 +75,13 @@ impl Portal {
         if !spellings.iter().any(is_within) {
             return Err(UserRefusal::BeyondBounds(written.to_owned()));
         }
-        let is_of_phones =
-            |target: &str| table.trunk_by_name(target).is_some_and(|it| it.config.users);
-        let numbers = &table.rows().numbers;
-        let around = spellings.iter().filter_map(|it| numbers.lookup(it.trim_end_matches('*')));
-        let patterns = spellings.iter().filter_map(|it| it.parse::<NumberPattern>().ok());
-        let within = patterns.filter(|it| it.is_block()).flat_map(|block| numbers.within(block));
-        let mut rows = around.map(|(_, row)| row).chain(within);
-        match rows.any(|row| !self.targets.contains_key(&row.to) && !is_of_phones(&row.to)) {
-            true => Err(UserRefusal::OfOperator(written.to_owned())),
-            false => Ok(()),
+        let rows = overlapping_rows(written, table);
+        if rows
+            .iter()
+            .any(|row| !self.targets.contains_key(&row.to) && !table.leads_to_phones(&row.to))
+        {
+            return Err(UserRefusal::OfOperator(written.to_owned()));
         }
+        Ok(())
     }
 }

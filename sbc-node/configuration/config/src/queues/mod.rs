@@ -12,7 +12,7 @@ use std::time::Duration;
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::queues::{Address, PriorityRule, Queue, QueuePlan, RingGroup};
 use sbc_core::registrar::{RegistrarPolicy, UserSettings, Users};
-use sbc_core::routing::RoutingConfig;
+use sbc_core::routing::{NumberPattern, RoutingConfig};
 use toml::Spanned;
 
 use self::raw::{ParkText, QueueText, RingGroupText};
@@ -44,15 +44,13 @@ pub(super) fn add_users(
         let caller_id = users::target(cx, caller_id.as_ref());
         let (aor, domain) = add_user(cx, all, policy, name, domain.as_ref(), caller_id);
         for alias in aliases {
-            if !is_name(alias.get_ref()) {
-                cx.problem(
-                    alias.span(),
-                    format!("\"{}\" is not a number or a name", alias.get_ref()),
-                );
+            let name = name_in(alias);
+            if !is_name(&name) {
+                cx.problem(alias.span(), format!("{name:?} is not a number or a name"));
             }
-            let address = format!("{}@{domain}", alias.get_ref());
+            let address = format!("{name}@{domain}");
             if all.has(&address) || !all.alias(&address, &aor) {
-                cx.problem(alias.span(), format!("the alias \"{address}\" is taken"));
+                cx.problem(alias.span(), format!("the alias {address:?} is taken"));
             }
         }
     }
@@ -75,7 +73,7 @@ fn add_user(
     let domain = domain_of(cx, named_domain, name, policy);
     let text = name.get_ref();
     if !is_name(text) {
-        cx.problem(name.span(), format!("\"{text}\" is not a number or a name"));
+        cx.problem(name.span(), format!("{text:?} is not a number or a name"));
     }
     let aor = format!("{text}@{domain}");
     let mut is_new = all.insert_service(if policy.tenants { &aor } else { text }, &aor, caller_id);
@@ -96,6 +94,15 @@ fn add_user(
 
 fn is_name(text: &str) -> bool {
     UserSettings::is_target(text) && !text.contains('@')
+}
+
+/// A name as it is written, or a number without the blanks and brackets that `numbers set` takes too.
+fn name_in(text: &Spanned<String>) -> String {
+    let text = text.get_ref();
+    let is_spaced =
+        !is_name(text) && !text.contains(['@', ';']) && !text.contains(char::is_control);
+    let number = text.parse::<NumberPattern>().ok().filter(|_| is_spaced);
+    number.map_or_else(|| text.clone(), |number| number.to_string())
 }
 
 /// The domain of an entry. `name` is the place for a problem of an entry without one.

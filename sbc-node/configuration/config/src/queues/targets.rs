@@ -9,7 +9,7 @@ use sbc_core::registrar::is_public_number;
 use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig};
 use toml::Spanned;
 
-use super::is_name;
+use super::{is_name, name_in};
 use crate::convert::Context;
 use crate::raw::File;
 
@@ -105,7 +105,7 @@ impl<'a> Targets<'a> {
     /// A user, or a number that leaves by a trunk.
     fn party(&self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
         let address = self.address(cx, text, domain);
-        let name = text.get_ref();
+        let name = &name_in(text);
         self.refuse_emergency(cx, text);
         if !self.registrar.users.knows(&address) && !is_public_number(name) && !self.has_route(name)
         {
@@ -116,11 +116,11 @@ impl<'a> Targets<'a> {
     }
 
     fn address(&self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
-        let name = text.get_ref();
+        let name = &name_in(text);
         let address = format!("{name}@{domain}");
         if !is_name(name) || address.len() > ADDRESS_BYTES_MAX {
             let message =
-                format!("\"{name}\" is neither a number nor the name of a user without its domain");
+                format!("{name:?} is neither a number nor the name of a user without its domain");
             cx.problem(text.span(), message);
         }
         let users = &self.registrar.users;
@@ -132,7 +132,7 @@ impl<'a> Targets<'a> {
     }
 
     fn refuse_emergency(&self, cx: &mut Context<'_>, text: &Spanned<String>) {
-        if self.routing.admission.emergency.iter().any(|number| **number == **text.get_ref()) {
+        if self.routing.admission.emergency.iter().any(|number| **number == *name_in(text)) {
             cx.problem(text.span(), format!("{} is an emergency number", text.get_ref()));
         }
     }

@@ -50,6 +50,15 @@ fn members_are_users_by_any_name_outside_numbers_or_routed_numbers() {
 }
 
 #[test]
+fn numbers_may_have_blanks_as_in_the_table_of_numbers() {
+    let queue =
+        queue("600", "aliases = [\"+49 (0)30 600\"]").replace("\"10\"", "\"0049 151 12345\"");
+    let registrar = good(&(OFFICE.to_owned() + &queue)).registrar.expect("a registrar");
+    let queue = registrar.queues.queue(registrar.users.resolve("+4930600@example.com"));
+    assert_eq!(queue.expect("a queue").agents, ["+4915112345@example.com".into()]);
+}
+
+#[test]
 fn mistakes_are_named() {
     let with_member = |name: &str| group("500", "").replace("\"10\"", name);
     for (entries, problem) in [

@@ -120,6 +120,15 @@ fn a_public_number_of_two_tenants_is_a_mistake() {
 }
 
 #[test]
+fn a_number_of_another_tenant_in_another_spelling_or_as_caller_id_still_starts() {
+    let theirs = user("domain = \"b.example\"\naliases = \"+4940222100\"\n");
+    for key in ["aliases = \"004940222100\"", "caller-id = \"4940222100\""] {
+        let config = good(&hoster(&(user(&format!("domain = \"a.example\"\n{key}\n")) + &theirs)));
+        assert_eq!(mistakes_about_tenants(&config).len(), 1, "{key}");
+    }
+}
+
+#[test]
 fn a_user_without_its_tenant_starts_as_before_and_is_warned_of() {
     let warned = |more: &str| {
         let config = good(&hoster(&user(more)));

@@ -23,7 +23,8 @@ use sbc_config::portal::taken_sources;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::{ProblemDocument, VerdictState};
 use sbc_runtime::Context;
-use sbc_runtime::numbers::{NextVersion, RowCommit, check_portal};
+use sbc_runtime::names;
+use sbc_runtime::numbers::{NextVersion, RowCommit};
 use sbc_runtime::replication::Replication;
 use sbc_runtime::versions::Trial;
 use sbc_runtime::versions::queue::{
@@ -302,7 +303,7 @@ impl Attempts<'_> {
         Err(ChangeError::NodeFault { node: faulty.node, cause }.into())
     }
 
-    /// Refuses a draft that removes a target of numbers. Returns the rows of its commit.
+    /// Refuses a draft that removes a target of numbers, or takes a name. Returns the rows of its commit.
     async fn check_numbers(
         &self,
         versions: &Versions,
@@ -312,7 +313,7 @@ impl Attempts<'_> {
         let (context, versions) = (Arc::clone(self.context), versions.clone());
         let (base, config) = (Arc::clone(&trial.base), Arc::clone(&trial.config));
         let (bundle, edits) = (Arc::clone(&draft.bundle), self.options.rows.clone());
-        let origin = self.options.authorship.origin;
+        let (origin, is_rollback) = (self.options.authorship.origin, self.options.is_rollback);
         let check = move || {
             let commit = sbc_runtime::numbers::check_version(
                 context.cluster.as_deref(),
@@ -325,7 +326,11 @@ impl Attempts<'_> {
                     edits: &edits,
                 },
             )?;
-            check_portal(origin, &commit.steps, &base.config, &config)?;
+            names::check_numbers(origin, &commit.steps, &base, &config)?;
+            if !is_rollback {
+                let checked = names::check_config(&base, &config);
+                checked.map_err(|taken| tonic::Status::invalid_argument(taken.to_string()))?;
+            }
             Ok(commit)
         };
         draft::off_thread(check).await?.map_err(ChangeError::Edit)

@@ -1,4 +1,4 @@
-//! Keeps a portal's edits of trunks and groups within its bounds. `numbers::check_portal` of the
+//! Keeps a portal's edits of trunks and groups within its bounds. `names::check_numbers` of the
 //! runtime does that for its numbers.
 
 use std::sync::Arc;

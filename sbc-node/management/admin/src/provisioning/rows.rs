@@ -12,7 +12,8 @@ use sbc_config::Config;
 use sbc_files::tables::Faults;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
-use sbc_runtime::numbers::{check_portal, check_targets, named_by, no_target, targets, writes_of};
+use sbc_runtime::names::check_numbers;
+use sbc_runtime::numbers::{check_targets, named_by, no_target, targets, writes_of};
 use sbc_runtime::replication::Replication;
 use sbc_runtime::sources::Shared;
 use sbc_runtime::versions::queue::{ChangeError, ChangeOptions};
@@ -94,10 +95,10 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Refuses the steps of a portal that are beyond its bounds.
+    /// Refuses numbers that are taken, or beyond the bounds of a portal.
     fn admit(&self, steps: &[Step]) -> Result<(), Status> {
         let running = self.context.running.load();
-        check_portal(self.origin, steps, &running.config, &running.config)
+        check_numbers(self.origin, steps, &running, &running.config)
     }
 
     /// The version in force, if the rows may be written while it is.
@@ -365,7 +366,7 @@ async fn import(
         let (import, named) = read()?;
         let (whole, _) = import.batch(0, usize::MAX, |table, index| store.bucket(table, index))?;
         let steps = whole.steps();
-        check_portal(origin, &steps, &running.config, &running.config)?;
+        check_numbers(origin, &steps, &running, &running.config)?;
         Ok((import, named, whole.counts, replaced(&steps)))
     })
     .await?;

@@ -86,13 +86,21 @@ fn row(
     ha1: Ha1<'_>,
 ) -> Result<Row, String> {
     let text = |column| Some(cells.get(column).to_owned()).filter(|text| !text.is_empty());
-    let (name, other) = (cells.get(0).to_owned(), text(1));
+    // Commands name the user of a tenant as `100@b.example`.
+    let (name, other) = match cells.get(0).rsplit_once('@').filter(|_| !realms.tenants.is_empty()) {
+        Some((name, domain)) if text(1).is_none_or(|realm| realm.eq_ignore_ascii_case(domain)) => {
+            (name.to_owned(), Some(domain.to_owned()))
+        }
+        Some(_) | None => (cells.get(0).to_owned(), text(1)),
+    };
     unspoiled(&name)?;
     let named = other
         .as_deref()
         .and_then(|other| realms.tenants.iter().find(|realm| realm.eq_ignore_ascii_case(other)));
     if named.is_none() && !realms.tenants.is_empty() {
-        return Err(format!("the domain of \"{name}\" is missing or not served"));
+        return Err(format!(
+            "the domain of \"{name}\" is missing or not served: write NAME@DOMAIN, or give it in a column realm"
+        ));
     }
     let realm = named.unwrap_or(&realms.own);
     unspoiled(cells.get(PASSWORD)).map_err(|_| {
@@ -218,6 +226,15 @@ mod tests {
         };
         let realms = Realms { own: "example.com".to_owned(), tenants: Vec::new() };
         rows(&text, &realms, &ha1).map_err(|faults| faults.lines().collect())
+    }
+
+    #[test]
+    fn the_user_of_a_tenant_may_have_its_domain_in_its_name() {
+        let text = Text::of(b"name,password\n201@B.example,secret\n".to_vec()).unwrap();
+        let ha1 = |_: &str, _: &str, _: &str| (Some("a".repeat(32)), None);
+        let realms = Realms { own: "a.example".to_owned(), tenants: vec!["b.example".to_owned()] };
+        let sheet = rows(&text, &realms, &ha1).ok().unwrap();
+        assert_eq!([&*sheet.rows[0].name, &*sheet.rows[0].realm], ["201", "b.example"]);
     }
 
     #[test]

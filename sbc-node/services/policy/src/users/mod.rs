@@ -186,8 +186,7 @@ impl Source {
                 continue;
             }
             row.check()?;
-            self.check_numbers(&users, &row)
-                .and_then(|()| self.add(&mut users, row.clone()))
+            self.add(&mut users, row.clone())
                 .map_err(|fault| format!("user \"{}\": {fault}", row.name))?;
             new.push(row);
         }
@@ -214,21 +213,13 @@ impl Source {
         Source { shared, ..self.clone() }.new_users(rows)
     }
 
-    /// Refuses a new user with a public number of another tenant: calls to it would then reach
-    /// neither.
-    ///
-    /// # Errors
-    /// The number.
-    pub fn check_numbers(&self, users: &Users, row: &Row) -> Result<(), String> {
-        if !self.tenants {
-            return Ok(());
+    /// The users of these rows alone. Faulty rows are left out.
+    pub fn users_of(&self, rows: &[Row]) -> Users {
+        let mut users = Users::default();
+        for row in rows {
+            _ = self.add(&mut users, row.clone());
         }
-        let names = row.aliases.iter().chain(&row.addresses).chain([&row.name]);
-        let mut numbers = names.filter_map(|name| name.split('@').next());
-        match numbers.find(|number| users.is_number_of_another(&row.realm, number)) {
-            Some(number) => Err(format!("another tenant has the number {number}")),
-            None => Ok(()),
-        }
+        users
     }
 
     fn add(&self, users: &mut Users, row: Row) -> Result<(), String> {

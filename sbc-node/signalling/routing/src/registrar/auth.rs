@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use hashbrown::{DefaultHashBuilder, HashMap};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 
 use super::aor::DomainAliases;
 use super::ephemeral::{Ephemeral, EphemeralName};
@@ -54,8 +54,8 @@ pub struct Users {
     numbers: HashMap<Box<str>, Option<Box<str>>>,
     /// The first alias in E.164 of each address of record.
     first_numbers: HashMap<Box<str>, Box<str>>,
-    /// The number of entries that are ring groups, queues or park slots.
-    services: usize,
+    /// The keys of the entries that are ring groups, queues or park slots.
+    services: HashSet<Box<str>>,
 }
 
 /// Longest number that can be in a block. E.164 allows 15 digits, PBXs add some of their own.
@@ -83,8 +83,13 @@ impl Users {
     pub fn insert_service(&mut self, name: &str, aor: &str, caller_id: Option<Box<str>>) -> bool {
         let user = User { aors: vec![aor.into()], caller_id, ..User::default() };
         let is_new = !self.has(aor) && !self.aliases.contains_key(aor) && self.insert(name, user);
-        self.services += usize::from(is_new);
+        self.services.extend(is_new.then(|| name.into()));
         is_new
+    }
+
+    /// Whether the entry with this key is a ring group, a queue or a park slot.
+    pub fn is_service(&self, name: &str) -> bool {
+        self.services.contains(name)
     }
 
     /// Gives a user other secrets; adds the user if it is new.
@@ -136,9 +141,9 @@ impl Users {
         blocks.find_map(|block| self.numbers.get(&*block))?.as_deref()
     }
 
-    /// The domain that has exactly this number or block: `Some(None)` if several have it.
-    pub(super) fn claims(&self, number: &str) -> Option<Option<&str>> {
-        self.numbers.get(number).map(Option::as_deref)
+    /// Whether any domain has exactly this number or block.
+    pub(super) fn has_number(&self, number: &str) -> bool {
+        self.numbers.contains_key(number)
     }
 
     pub fn get(&self, name: &str) -> Option<&User> {
@@ -147,7 +152,7 @@ impl Users {
 
     /// Whether there is no user with a phone.
     pub fn is_empty(&self) -> bool {
-        self.by_name.len() == self.services
+        self.by_name.len() == self.services.len()
     }
 
     /// Every user with its name, in no particular order.

@@ -14,6 +14,7 @@ mod flows;
 mod gruu;
 mod index;
 mod learn;
+pub mod names;
 mod nat;
 mod phone;
 mod policy;

@@ -7,13 +7,11 @@
 use std::time::{Duration, Instant};
 
 use super::auth::is_number;
+use super::names::PUBLIC_DIGITS_MIN;
 use super::{ANONYMOUS, Access, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
 use crate::net::Flow;
 use crate::sip::{Method, UriRef};
 use crate::user_id::UserId;
-
-/// A number without `+` that has fewer digits than this is an extension or a short alias.
-const PUBLIC_DIGITS_MIN: usize = 7;
 
 /// Whether an alias is a number, or a block of numbers, of the public network.
 pub fn is_public_number(alias: &str) -> bool {
@@ -173,29 +171,5 @@ impl Registrar {
             return Ok((register::called(&self.users, user, domain), device));
         }
         Ok((aor, device))
-    }
-}
-
-impl Users {
-    /// The public numbers that several domains have, each with these domains, in order. With tenants,
-    /// calls from carriers to such a number reach nobody.
-    pub fn contested_numbers(&self) -> Vec<(&str, Vec<&str>)> {
-        let aors = self.iter().flat_map(|(_, user)| &user.aors).map(|aor| &**aor);
-        let addresses = self.aliases().map(|(alias, _)| alias).chain(aors);
-        let mut contested: Vec<(&str, &str)> = addresses
-            .filter_map(|address| address.split_once('@'))
-            .filter(|(number, _)| is_public_number(number) && self.claims(number) == Some(None))
-            .collect();
-        contested.sort_unstable();
-        contested.dedup();
-        let by_number = contested.chunk_by(|a, b| a.0 == b.0);
-        by_number
-            .filter_map(|all| Some((all.first()?.0, all.iter().map(|a| a.1).collect())))
-            .collect()
-    }
-
-    /// Whether another domain has exactly this public number, or this block.
-    pub fn is_number_of_another(&self, domain: &str, number: &str) -> bool {
-        is_public_number(number) && self.claims(number).is_some_and(|owner| owner != Some(domain))
     }
 }

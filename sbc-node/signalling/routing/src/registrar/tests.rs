@@ -5,6 +5,7 @@ mod auth;
 mod gruu;
 mod keepalives;
 mod learn;
+mod names;
 mod repeat;
 
 use std::sync::Arc;
