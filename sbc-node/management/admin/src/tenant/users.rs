@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use hashbrown::HashSet;
-use sbc_config::portal::Holders;
 use sbc_core::digest::Algorithm;
+use sbc_core::registrar::names::{Names, Role};
 use sbc_files::names;
 use tonic::Status;
 
@@ -107,7 +107,7 @@ impl Tenant {
             tenant: self,
             numbers: self.numbers(),
             caller_ids: own.filter_map(|(_, user)| user.caller_id.as_deref()).collect(),
-            holders: Holders::of(users),
+            registry: Names::of(users, true),
         }
     }
 }
@@ -117,7 +117,7 @@ pub(crate) struct NumberRule<'a> {
     tenant: &'a Tenant,
     numbers: BTreeMap<&'a str, &'a str>,
     caller_ids: HashSet<&'a str>,
-    holders: Holders<'a>,
+    registry: Names<'a>,
 }
 
 impl NumberRule<'_> {
@@ -133,7 +133,11 @@ impl NumberRule<'_> {
         };
         // The operator may have given a part of the block to another tenant.
         self.numbers.keys().any(is_around)
-            && self.holders.domains(number).iter().all(|domain| *domain == self.tenant.domain())
+            && self
+                .registry
+                .overlapping(number)
+                .iter()
+                .all(|it| it.role == Role::CallerId || it.domain == self.tenant.domain())
     }
 
     /// Checks the name, an address or an alias of a user.

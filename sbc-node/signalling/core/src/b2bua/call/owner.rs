@@ -77,7 +77,8 @@ impl Way {
         use Way::*;
         match self {
             Dial | TrunkCall | Pickup | ClickToDial | Connect | ForwardingCode | PhoneRedirect
-            | Transfer | TrunkTransfer | BotTransfer | TransferByApi | PassedTransfer | Text | Request => true,
+            | Transfer | TrunkTransfer | BotTransfer | TransferByApi | PassedTransfer | Text
+            | Request => true,
             Forward | ServerRedirect | Reroute | NumberFallback | Member | GroupFallback
             | Offer | QueueFallback | Receipt => false,
         }

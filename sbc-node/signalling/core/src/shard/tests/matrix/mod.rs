@@ -160,6 +160,7 @@ rows! {
     Offer => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
     QueueFallback => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
     Transfer => User, transfer, [];
+    TransferByApi => User, transfer_by_api, [];
     TrunkTransfer => Carrier, trunk_transfer, [
         (TrunkPays, OF_USERS),
         (TrunkPays, &[Script, Application, Lock, Removal]),

@@ -125,6 +125,13 @@ pub(super) fn transfer(s: &mut Stage) {
     A100.refers(&mut s.c.h.w, &invite, &uri);
 }
 
+pub(super) fn transfer_by_api(s: &mut Stage) {
+    talks(s);
+    s.arm();
+    let call = s.c.h.w.core.calls().next().unwrap().id;
+    s.c.h.w.control(call, &Control::Refer { by: Side::B, to: s.to.into() }).unwrap();
+}
+
 pub(super) fn trunk_transfer(s: &mut Stage) {
     let invite = calls_out(s);
     s.c.h.w.answer(Who::A, &invite, 200, "far", &sdp(SDP_A));
