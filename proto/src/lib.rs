@@ -6,6 +6,7 @@
     reason = "generated code"
 )]
 
+mod calls;
 pub mod words;
 
 /// The management API of a node (`proto/admin.proto`).

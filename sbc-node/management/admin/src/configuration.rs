@@ -80,7 +80,8 @@ async fn check(
 ) -> Result<pb::CheckConfigReply, Status> {
     let pb::CheckConfigRequest { path, toml } = request;
     let problems = load(&context, path, toml).await?.map_or_else(|p| p, |config| config.mistakes);
-    Ok(pb::CheckConfigReply { ok: problems.is_empty(), problems: convert::problems(&problems) })
+    let problems = convert::problems(&problems);
+    Ok(pb::CheckConfigReply { ok: problems.is_empty(), problems, warnings: Vec::new() })
 }
 
 async fn diff(

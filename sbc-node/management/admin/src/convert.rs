@@ -27,7 +27,7 @@ pub(crate) fn call(shard: usize, call: &CallSummary, now_ms: u64) -> pb::CallSum
         answered_ms: call.answered_ms.unwrap_or(0),
         duration_ms: duration,
         shard: u32::try_from(shard).unwrap_or(u32::MAX),
-        unheard_sides: Vec::new(),
+        ..pb::CallSummary::default()
     }
 }
 

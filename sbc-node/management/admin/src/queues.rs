@@ -126,6 +126,7 @@ fn queue_info(
         agents_present: count(present.count()),
         agents_idle: count(agents.iter().filter(|agent| agent.state == AgentState::Idle).count()),
         callers: status.callers.iter().take(limit).map(caller).collect(),
+        ..pb::QueueInfo::default()
     }
 }
 

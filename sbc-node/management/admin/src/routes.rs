@@ -172,6 +172,7 @@ fn target(hop: Hop) -> pb::RouteTarget {
         called: hop.numbers.ruri,
         caller: hop.numbers.from,
         peer: peer.unwrap_or_default(),
+        notes: Vec::new(),
     }
 }
 

@@ -135,6 +135,7 @@ fn list_among(
         let has = [("MD5", user.md5.is_some()), ("SHA-256", user.sha256.is_some())];
         pb::UserEntry {
             name: name.to_owned(),
+            kind: String::new(),
             addresses: user.aors.iter().map(|a| a.to_string()).collect(),
             aliases,
             algorithms: has.iter().filter(|(_, has)| *has).map(|(a, _)| (*a).into()).collect(),
@@ -476,7 +477,7 @@ async fn remove(
         .await
         .map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was removed by an operator");
-    Ok(pb::RemoveUserReply {})
+    Ok(pb::RemoveUserReply::default())
 }
 
 async fn own_list(

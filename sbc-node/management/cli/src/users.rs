@@ -517,7 +517,7 @@ fn list_file(file: &PathBuf, filter: &str, limit: u32, json: bool) -> Done {
                 algorithms: has.iter().filter(|(_, has)| *has).map(|(a, _)| (*a).into()).collect(),
                 fixed: false,
                 caller_id: row.caller_id.unwrap_or_default(),
-                settings: None,
+                ..pb::UserEntry::default()
             });
         }
     }

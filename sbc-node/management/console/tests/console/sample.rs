@@ -168,7 +168,13 @@ fn teach_tables(node: &FakeNode) {
         } else if request.called.starts_with("+49") {
             let pb::ExplainRouteRequest { trunk, called, caller, .. } = request;
             reply.route = "out".into();
-            reply.targets = vec![pb::RouteTarget { trunk, called, caller, peer: "peer".into() }];
+            reply.targets = vec![pb::RouteTarget {
+                trunk,
+                called,
+                caller,
+                peer: "peer".into(),
+                notes: Vec::new(),
+            }];
         } else {
             reply.status = 404;
             reply.reason = "Not Found".into();
