@@ -4,15 +4,18 @@
 //! from the documents without secrets.
 
 mod contents;
+mod origins;
 mod users;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
+use sbc_core::routing::{RouteConfig, RouteTarget};
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
+use self::origins::Item;
 use super::{Config, machine};
 use sbc_policy::users::lookup::LookupConfig;
 
@@ -58,7 +61,8 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     tables(&old.document, &new.document, "", "", &mut shown);
     let shown: HashMap<_, _> =
         shown.into_iter().map(|change| (change.place, change.what)).collect();
-    for change in &mut changes {
+    // Items without names that come and go may have one place.
+    for change in changes.iter_mut().filter(|it| !matches!(&*it.what, "added" | "removed")) {
         // The documents without secrets are equal where only a secret has changed.
         change.what = shown.get(&change.place).map_or("changed", String::as_str).to_owned();
     }
@@ -99,22 +103,13 @@ pub(super) fn places(old: &Table, new: &Table) -> Vec<String> {
 /// Differences that the documents do not show: prefix tables, sounds, credentials, and the users of
 /// other systems.
 fn files(old: &Config, new: &Config) -> Vec<Change> {
-    use sbc_core::routing::RouteTarget;
     let mut changes = Vec::new();
     let change =
         |place: String| Change { place, what: "content changed".to_owned(), restart: false };
-    let mut before: HashMap<&str, Vec<_>> = HashMap::new();
-    for route in &old.routing.routes {
-        if let RouteTarget::Table(table) = &route.target {
-            before.entry(&route.name).or_default().insert(0, table);
-        }
-    }
     // Many routes may share one large table.
     let mut differs = HashMap::new();
-    for route in &new.routing.routes {
-        // Routes with one name are compared in their order.
-        if let RouteTarget::Table(b) = &route.target
-            && let Some(a) = before.get_mut(&*route.name).and_then(Vec::pop)
+    for (before, route) in continued_routes(old, new) {
+        if let (RouteTarget::Table(a), RouteTarget::Table(b)) = (&before.target, &route.target)
             && *differs.entry((Arc::as_ptr(a), Arc::as_ptr(b))).or_insert_with(|| a != b)
         {
             changes.push(change(format!("prefixes of route \"{}\"", route.name)));
@@ -149,6 +144,16 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
         }
     }
     changes
+}
+
+/// Each route of `new` that continues one of `old`, after that one.
+pub(super) fn continued_routes<'c>(
+    old: &'c Config,
+    new: &'c Config,
+) -> impl Iterator<Item = (&'c RouteConfig, &'c RouteConfig)> {
+    let [before, after] = [old, new].map(|config| named(config.written.0.get("route"), "route"));
+    let routes = origins::of(&before, &after).into_iter().zip(&new.routing.routes);
+    routes.filter_map(|(origin, route)| Some((old.routing.routes.get(origin?)?, route)))
 }
 
 /// The first item of each name.
@@ -228,7 +233,7 @@ fn is_items(value: Option<&Value>) -> bool {
     }
 }
 
-/// Named items are compared by name, others by place in the list.
+/// Compares each item with the one that it continues.
 fn items(
     old: Option<&Value>,
     new: Option<&Value>,
@@ -237,26 +242,24 @@ fn items(
     changes: &mut Vec<Change>,
 ) {
     let (old, new) = (named(old, path), named(new, path));
-    let olds = by_name(&old, |item| &item.0);
-    let news = by_name(&new, |item| &item.0);
-    for (name, table) in old.iter().filter(|(name, _)| !news.contains_key(name.as_str())) {
-        values(Some(*table), None, path, &format!("{place} {name}"), changes);
+    let origins = origins::of(&old, &new);
+    let kept: BTreeSet<usize> = origins.iter().flatten().copied().collect();
+    for (_, item) in old.iter().enumerate().filter(|(index, _)| !kept.contains(index)) {
+        values(Some(item.table), None, path, &format!("{place} {}", item.label), changes);
     }
-    for (name, table) in &new {
-        let before = olds.get(name.as_str()).map(|item| item.1);
-        values(before, Some(*table), path, &format!("{place} {name}"), changes);
+    for (item, origin) in new.iter().zip(&origins) {
+        let before = origin.and_then(|index| old.get(index)).map(|before| before.table);
+        values(before, Some(item.table), path, &format!("{place} {}", item.label), changes);
     }
-    let old_order = old.iter().map(|item| item.0.as_str()).filter(|n| news.contains_key(*n));
-    let new_order = new.iter().map(|item| item.0.as_str()).filter(|n| olds.contains_key(*n));
     // The first route, rule, limit or account that fits decides. Interfaces are sorted by name.
-    if path != "interface" && !old_order.eq(new_order) {
+    if path != "interface" && !origins.iter().flatten().is_sorted() {
         let what = "order changed".to_owned();
         changes.push(Change { place: place.to_owned(), what, restart: false });
     }
 }
 
 /// The tables of a list, each with its name or its place. No two have the same.
-fn named<'v>(list: Option<&'v Value>, path: &str) -> Vec<(String, &'v Value)> {
+fn named<'v>(list: Option<&'v Value>, path: &str) -> Vec<Item<'v>> {
     let mut seen: HashMap<String, usize> = HashMap::new();
     let mut named = Vec::new();
     for (index, table) in list.map(as_list).unwrap_or_default().iter().enumerate() {
@@ -271,7 +274,8 @@ fn named<'v>(list: Option<&'v Value>, path: &str) -> Vec<(String, &'v Value)> {
         };
         let count = seen.entry(name.clone()).or_default();
         *count += 1;
-        named.push((if *count == 1 { name } else { format!("{name} #{count}") }, table));
+        let label = if *count == 1 { name } else { format!("{name} #{count}") };
+        named.push(Item { label, has_name: text("name").is_some(), table });
     }
     named
 }

@@ -215,11 +215,9 @@ impl Config {
             |text| self.empty_prefixes.contains(text) && !running.empty_prefixes.contains(text);
         let mistakes = self.mistakes.iter().filter(|one| !known || is_new_empty(&one.message));
         let mut mistakes: Vec<Problem> = mistakes.cloned().collect();
-        let routes = diff::by_name(&running.routing.routes, |route| &route.name);
-        for route in &self.routing.routes {
-            let before = routes.get(&*route.name);
-            if let (RouteTarget::Table(new), Some(RouteTarget::Table(old))) =
-                (&route.target, before.map(|r| &r.target))
+        for (before, route) in diff::continued_routes(running, self) {
+            if let (RouteTarget::Table(new), RouteTarget::Table(old)) =
+                (&route.target, &before.target)
                 && old.has_plus()
                 && !new.has_plus()
             {

@@ -50,9 +50,9 @@ impl Search<'_> {
                 _ if form.is_path() => self.files(value, &place),
                 Value::Table(inner) => self.table(inner, form, &path, &place),
                 _ => {
-                    for (name, item) in named(Some(value), &path) {
-                        let Some(inner) = item.as_table() else { break };
-                        self.table(inner, form, &path, &format!("{place} {name}"));
+                    for item in named(Some(value), &path) {
+                        let Some(inner) = item.table.as_table() else { break };
+                        self.table(inner, form, &path, &format!("{place} {}", item.label));
                     }
                 }
             }
