@@ -58,8 +58,14 @@ impl AgentRow {
         if self.pause != Some(Pause::Wanted) {
             self.pause = pause;
         }
-        self.idle_since_ms = now_ms;
+        self.go_last(now_ms);
         self.rests_until_ms = now_ms + rest_ms;
+    }
+
+    /// Takes the last place among the idle agents, without having had a call.
+    fn go_last(&mut self, now_ms: u64) {
+        self.last_call_ms.get_or_insert(self.idle_since_ms);
+        self.idle_since_ms = now_ms;
     }
 
     pub(crate) fn role_in(&self, call: CallRef) -> Option<Role> {
@@ -89,7 +95,10 @@ impl AgentRow {
             Role::Talks => 0,
             Role::Serves { wrap_up_ms } => wrap_up_ms,
         };
-        self.idle_since_ms = now_ms;
+        self.go_last(now_ms);
+        if old.role != Role::Claimed {
+            self.last_call_ms = None;
+        }
         if rest_ms > 0 {
             self.rests_until_ms = self.rests_until_ms.max(now_ms.saturating_add(rest_ms));
         }
@@ -107,5 +116,23 @@ impl AgentRow {
             is_paused: self.pause.is_some(),
             idle_since_ms,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_miss_costs_an_agent_its_place_but_is_not_its_last_call() {
+        let mut row = AgentRow::default();
+        for (now_ms, miss) in [(1, Miss::Unreachable), (2, Miss::Declined), (3, Miss::NoAnswer)] {
+            row.edit(now_ms, Edit::Missed { miss, misses_max: 0 });
+            assert_eq!((row.idle_since_ms, row.last_call_ms), (now_ms, Some(0)));
+        }
+        row.release(4, Engagement { call: CallRef(1), node: 0, role: Role::Talks }, 0);
+        assert_eq!((row.idle_since_ms, row.last_call_ms), (4, None));
+        row.edit(5, Edit::Missed { miss: Miss::NoAnswer, misses_max: 0 });
+        assert_eq!((row.idle_since_ms, row.last_call_ms), (5, Some(4)));
     }
 }

@@ -60,7 +60,11 @@ pub(crate) struct AgentRow {
     pub(crate) pause: Option<Pause>,
     /// Unanswered calls in a row.
     pub(crate) misses: u32,
+    /// The end of its last call, or its last miss. The longest idle agent gets the next caller.
     pub(crate) idle_since_ms: u64,
+    /// After a miss, the end of its last call; 0 if it has had none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_call_ms: Option<u64>,
     /// The end of the wrap-up, or of the rest after a miss.
     pub(crate) rests_until_ms: u64,
     pub(crate) calls: Vec<Engagement>,

@@ -54,12 +54,13 @@ pub(crate) fn queues(now_ms: u64, plan: &QueuePlan, table: &Table) -> Vec<QueueS
 pub(crate) fn agent(now_ms: u64, name: &Address, table: &Table) -> AgentStatus {
     let without_row = AgentRow::default();
     let row = table.agent(name).unwrap_or(&without_row);
-    let is_known = row.idle_since_ms > 0 && row.calls.is_empty();
+    let last_call_ms = row.last_call_ms.unwrap_or(row.idle_since_ms);
+    let is_known = last_call_ms > 0 && row.calls.is_empty();
     AgentStatus {
         name: name.clone(),
         state: row.state(now_ms),
         is_logged_in: !row.is_logged_out,
         pause: row.pause,
-        idle_ms: is_known.then(|| now_ms.saturating_sub(row.idle_since_ms)),
+        idle_ms: is_known.then(|| now_ms.saturating_sub(last_call_ms)),
     }
 }
