@@ -186,6 +186,13 @@ fn check(file: &std::path::Path) -> ExitCode {
                 let warning = Problem { message, ..warning };
                 eprintln!("{}", warning.located(file));
             }
+            if let unlisted @ 1.. = config.missing_members().len() {
+                eprintln!(
+                    "{}: note: the files lack {unlisted} of the agents and members. `sbcctl config check` \
+                     looks for them among the cluster's users",
+                    file.display()
+                );
+            }
             // A caller that only needs the exit code may have closed the output.
             let _ = writeln!(std::io::stdout(), "{}: ok", file.display());
             return ExitCode::SUCCESS;

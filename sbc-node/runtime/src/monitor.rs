@@ -25,6 +25,7 @@ use sbc_health::saved::{self, SavedHealth};
 use sbc_health::traffic::{Condition, TrunkRules};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
+use sbc_record::peers::without_addresses;
 use sbc_store::members;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
@@ -173,11 +174,18 @@ impl Monitor {
         let condition = self.health.lock().traffic.condition(unix_ms(), trunk.name());
         match condition {
             _ if !trunk.is_up() => TrunkHealth::Down,
+            _ if self.gateway_problem(trunk).is_some() => TrunkHealth::Failing,
             Condition::Failing => TrunkHealth::Failing,
             Condition::Working => TrunkHealth::Up,
             Condition::Unknown if answers => TrunkHealth::Up,
             Condition::Unknown => TrunkHealth::Unknown,
         }
+    }
+
+    /// The cause in the alarm of a trunk's bot or message centre.
+    pub fn gateway_problem(&self, trunk: &Trunk) -> Option<String> {
+        let subject = self.reports.running.load().config.peer_names.gateway(trunk.name())?.title();
+        self.health.lock().log.problem_of(&subject).map(str::to_owned)
     }
 
     /// Adds the state of a trunk, and what its calls show, to its status.
@@ -229,7 +237,7 @@ impl Monitor {
         let ports = self.anchor.totals().ports.into_iter();
         let ports = ports.map(|(interface, address, pairs)| pb::MediaPortUse {
             interface: self.reports.running.interface_name(interface.0),
-            address: address.to_string(),
+            address: without_addresses(&address.to_string()).into_owned(),
             pairs: pairs.total as u64,
             used_pairs: pairs.used as u64,
         });

@@ -22,7 +22,8 @@ use crate::replication::Replication;
 
 /// The names that a number may have as its target: groups, and trunks with peers.
 pub fn targets(config: &Config) -> HashSet<&str> {
-    let trunks = config.routing.trunks.iter().filter(|trunk| !trunk.peers.is_empty());
+    let trunks = config.routing.trunks.iter().filter(|trunk| !trunk.is_waiting_room());
+    let trunks = trunks.filter(|trunk| !trunk.peers.is_empty());
     let groups = config.routing.groups.iter().map(|group| &*group.name);
     trunks.map(|trunk| &*trunk.name).chain(groups).collect()
 }

@@ -13,6 +13,8 @@ mod fuzz;
 mod health;
 mod history;
 #[cfg(feature = "full")]
+mod internal_peers;
+#[cfg(feature = "full")]
 mod lookups;
 mod mistakes;
 mod mysql;

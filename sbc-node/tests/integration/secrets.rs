@@ -2,7 +2,6 @@
 //!
 //! The schema's own test (`sbc-config`) finds every key that holds a secret.
 
-use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
@@ -13,6 +12,7 @@ use sbc_kit::http;
 use sbc_kit::ports::free_local;
 
 use crate::applications::ask;
+use crate::process::browser::Browser;
 use crate::process::register::{ctl_with_input, registering};
 use crate::process::{Node, Phone};
 
@@ -111,55 +111,6 @@ oidc = { issuer = "https://u:§@SERVER", client-id = "sbc", client-secret = "§"
 const TRUNK_SECRETS: &str = r#"credentials = { realm = "r", username = "u", password = "§" }
 headers = { set = { X-Api-Key = "§" } }"#;
 
-/// The most pages of the console that are read.
-const PAGES_MAX: usize = 150;
-
-/// A person in the console.
-struct Browser {
-    console: SocketAddr,
-    cookie: String,
-}
-
-impl Browser {
-    fn request(&self, line: &str, form: &str) -> String {
-        let Browser { console, cookie } = self;
-        let headers = [
-            &format!("Host: {console}"),
-            &format!("Origin: http://{console}"),
-            &format!("Cookie: {cookie}"),
-            "Content-Type: application/x-www-form-urlencoded",
-        ];
-        http::ask(TcpStream::connect(console).unwrap(), line, &headers, form).unwrap()
-    }
-
-    fn signed_in(console: SocketAddr) -> Browser {
-        let stranger = Browser { console, cookie: String::new() };
-        let answer = stranger.request("POST /login", &format!("name=ada&password={PASSWORD}"));
-        let cookies = answer.lines().filter_map(|line| line.strip_prefix("set-cookie: "));
-        let cookies: Vec<&str> = cookies.filter_map(|cookie| cookie.split(';').next()).collect();
-        Browser { console, cookie: cookies.join("; ") }
-    }
-
-    /// The pages that links lead to, from those at `starts`: one for each path and set of parameters.
-    fn all_pages(&self, starts: &[&str]) -> Vec<(String, String)> {
-        let mut open: Vec<String> = starts.iter().map(ToString::to_string).collect();
-        let mut seen = BTreeSet::new();
-        let mut pages = Vec::new();
-        while let Some(address) = open.pop() {
-            let names = address.split('&').filter_map(|part| part.split('=').next());
-            if pages.len() >= PAGES_MAX || !seen.insert(names.collect::<String>()) {
-                continue;
-            }
-            let page = self.request(&format!("GET {address}"), "");
-            let links = page.split("href=\"/").skip(1).filter_map(|rest| rest.split('"').next());
-            let links = links.map(|link| link.replace("&#38;", "&").replace("&amp;", "&"));
-            open.splice(0..0, links.map(|link| format!("/{}", link.split('#').next().unwrap())));
-            pages.push((address, page));
-        }
-        pages
-    }
-}
-
 /// The value of `response` in the credentials of a request.
 fn digest_of(request: &str) -> String {
     let (_, rest) = request.split_once("response=\"").expect("credentials");
@@ -231,7 +182,7 @@ fn no_output_of_a_running_node_shows_a_secret() {
     let pbx = Phone::at(node.pbx);
     let mut node = node.restarted();
     let events = follow_events(control);
-    let browser = Browser::signed_in(console);
+    let browser = Browser::signed_in(console, PASSWORD);
     let mut outputs: Vec<(String, String)> = Vec::new();
     let mut run = |command: &str| {
         for format in ["table", "json"] {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
 use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
 use sbc_core::routing::TrunkConfig;
+use sbc_record::peers::{InternalPeer, PeerKind, PeerNames};
 use sha2::{Digest as _, Sha256};
 
-use super::raw;
+use super::{Config, raw};
 
 /// Its name and its realm. No interface of the file can have them.
 pub(super) const INTERFACE: &str = "(internal)";
@@ -35,6 +36,29 @@ pub(super) fn waiting_room<'a>(
 /// The SIP address of a trunk's gateway. Every node derives the same one.
 pub(super) fn peer_of(trunk: &str) -> std::net::SocketAddr {
     (address_of(trunk), INTERNAL.port()).into()
+}
+
+/// The bots, centres and slots as operators see them.
+pub(super) fn names(config: &Config) -> PeerNames {
+    let mut names = PeerNames::default();
+    for bot in &config.bots {
+        let server = sbc_base::redact::url(&bot.url);
+        names.add(
+            InternalPeer { server, ..InternalPeer::new(PeerKind::Bot, &bot.trunk) },
+            Some(bot.peer),
+        );
+    }
+    for centre in &config.interconnect.centres {
+        let (host, port) = &centre.server;
+        let server = format!("{host}:{port}");
+        let peer = InternalPeer { server, ..InternalPeer::new(PeerKind::Centre, &centre.trunk) };
+        names.add(peer, Some(centre.peer));
+    }
+    let queues = config.registrar.iter().flat_map(|registrar| registrar.queues.queues());
+    for (name, _) in queues.filter(|(_, queue)| queue.is_slot) {
+        names.add(InternalPeer::new(PeerKind::Slot, name), None);
+    }
+    names
 }
 
 /// The keys of a trunk that describe a SIP peer, or its media.

@@ -202,6 +202,9 @@ pub struct Config {
     empty_prefixes: Vec<String>,
     /// Names and own addresses, for the warnings of `check`.
     pub mentioned: Mentioned,
+    unlisted_users: queues::UnlistedUsers,
+    /// The names that views show in place of the addresses of bots, centres and queues.
+    pub peer_names: Arc<sbc_record::peers::PeerNames>,
 }
 
 impl Config {

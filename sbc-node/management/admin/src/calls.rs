@@ -25,7 +25,7 @@ use tonic::Status;
 
 use crate::service::{Replies, service};
 use crate::tenant::{Party, Share, Tenant};
-use crate::{convert, prompts};
+use crate::{convert, peers, prompts};
 
 /// Maximum number of rows of a list, unless the whole table is asked for.
 const ROWS_MAX: usize = 10_000;
@@ -147,22 +147,21 @@ async fn list_for(
         Ok(limit) => limit.min(ROWS_MAX),
     };
     let filter = Filter::new(&filter);
+    let names = peers::names(context);
     let now_ms = unix_ms();
     let answers = context
         .shards
         .ask(move |core, _, anchor| {
             let mut total = 0_u64;
             let mut rows = Vec::new();
-            // An ending call is over for both peers; only the BYE to a dead one may still be
-            // repeated.
-            for call in core.calls().filter(|call| call.state != CallState::Ending) {
+            for call in core.calls().filter(is_listed) {
                 let share = match tenant.as_ref().map(|tenant| tenant.share_of_live(&call)) {
                     Some(None) => continue,
                     share => share.flatten(),
                 };
                 total += 1;
                 if rows.len() < limit {
-                    let mut row = convert::call(0, &call, now_ms);
+                    let mut row = convert::call(&names, 0, &call, now_ms);
                     if let Some(share) = share {
                         row = share.row(row);
                     }
@@ -187,6 +186,16 @@ async fn list_for(
     Ok(reply)
 }
 
+fn is_listed(call: &CallSummary) -> bool {
+    match call.state {
+        // It is over for both peers; only the BYE to a dead one may still be repeated.
+        CallState::Ending => false,
+        // The row of a waiting caller names the agent whose phone rings.
+        CallState::Calling | CallState::Ringing | CallState::Committing => call.queue.is_none(),
+        CallState::Up => true,
+    }
+}
+
 pub(crate) async fn show(
     context: Arc<Context>,
     request: pb::ShowCallRequest,
@@ -205,10 +214,14 @@ pub(crate) async fn show(
     let found = answers.into_iter().find_map(|(shard, answer)| Some((shard, answer?)));
     let (shard, (call, streams)) = found.ok_or_else(|| Status::not_found("no such call"))?;
     let legs = [("A", Some(&call.a)), ("B", call.b.as_ref())];
-    let legs = legs.into_iter().filter_map(|(side, l)| Some(convert::leg(side, l?)));
+    let names = peers::names(&context);
+    let legs = legs.into_iter().filter_map(|(side, l)| Some(convert::leg(&names, side, l?)));
     let unheard_sides = convert::unheard_sides(&call, &streams);
     Ok(pb::ShowCallReply {
-        summary: Some(pb::CallSummary { unheard_sides, ..convert::call(shard, &call, now_ms) }),
+        summary: Some(pb::CallSummary {
+            unheard_sides,
+            ..convert::call(&names, shard, &call, now_ms)
+        }),
         legs: legs.collect(),
         streams: convert::streams(&streams),
         protected: call.replicated,
@@ -231,7 +244,11 @@ async fn explain(
         ..pb::ExplainCallReply::default()
     };
     match found {
-        Some((_, Found::Record(record))) => reply.record = record,
+        Some((_, Found::Record(record))) => {
+            let call = peers::shown_call(&context, &record).await;
+            reply.internal_peers = call.as_ref().map(peers::of_call).unwrap_or_default();
+            reply.record = record;
+        }
         Some((node, Found::Up(_))) => reply.up_on = node,
         Some((_, Found::Problem(_))) | None => {}
     }
@@ -363,7 +380,12 @@ async fn trace(
 
 fn matches(row: &pb::CallSummary, filter: &Filter) -> bool {
     let parties = [&row.from, &row.from_name, &row.to, &row.dialled];
-    [&row.id, &row.trunk_a, &row.trunk_b].into_iter().chain(parties).any(|text| filter.fits(text))
+    let queue = row.queue.as_ref().map(|queue| &queue.name);
+    [&row.id, &row.trunk_a, &row.trunk_b]
+        .into_iter()
+        .chain(parties)
+        .chain(queue)
+        .any(|text| filter.fits(text))
 }
 
 /// Copies events to one watcher until it or its call is gone.
@@ -399,7 +421,9 @@ async fn watch(
             }
         };
         let message = match event {
-            Ok(Watched::Message(trace)) if wanted(trace.call) => convert::trace(&trace),
+            Ok(Watched::Message(trace)) if wanted(trace.call) => {
+                convert::trace(&peers::names(&context), &trace)
+            }
             Ok(Watched::Note(id, own)) if wanted(id) => {
                 events::note(unix_ms(), id, own.side(), own.text().to_owned())
             }
@@ -448,7 +472,8 @@ async fn own_show(
     let (call, share) =
         own_call(&tenant, id).await.ok_or_else(|| Status::not_found("no such call"))?;
     // A call that still rings may have gone on to another target meanwhile.
-    let peer = call.b.and_then(|b| b.leg.peer).map(|peer| peer.to_string()).unwrap_or_default();
+    let names = peers::names(&tenant.context());
+    let peer = call.b.and_then(|b| b.leg.peer).map(|peer| names.address(peer)).unwrap_or_default();
     reply.legs.retain(|leg| leg.side == "A" || leg.peer == peer);
     Ok(share.live(reply))
 }

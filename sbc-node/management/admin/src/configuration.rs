@@ -79,9 +79,11 @@ async fn check(
     request: pb::CheckConfigRequest,
 ) -> Result<pb::CheckConfigReply, Status> {
     let pb::CheckConfigRequest { path, toml } = request;
-    let problems = load(&context, path, toml).await?.map_or_else(|p| p, |config| config.mistakes);
-    let problems = convert::problems(&problems);
-    Ok(pb::CheckConfigReply { ok: problems.is_empty(), problems, warnings: Vec::new() })
+    let config = load(&context, path, toml).await?;
+    let warnings = config.as_ref().map(config::Config::missing_members).unwrap_or_default();
+    let problems = convert::problems(&config.map_or_else(|p| p, |config| config.mistakes));
+    let warnings = convert::problems(&warnings);
+    Ok(pb::CheckConfigReply { ok: problems.is_empty(), problems, warnings })
 }
 
 async fn diff(

@@ -5,36 +5,49 @@ use std::time::Instant;
 use sbc_config::Problem;
 use sbc_core::b2bua::{CallState, CallSummary, LegSummary};
 use sbc_core::media::{SideStats, StreamStats};
-use sbc_core::routing::TrunkConfig;
 use sbc_core::routing::{PeerHealth, Registration, Trunk};
 use sbc_proto::admin::v1 as pb;
+use sbc_record::peers::{PeerNames, is_internal};
 
-pub(crate) use sbc_runtime::history::events::trace;
+use crate::peers;
+
+/// One message of a live ladder.
+pub(crate) fn trace(names: &PeerNames, trace: &sbc_core::contract::Trace) -> pb::TraceEvent {
+    let mut event = sbc_runtime::history::events::trace(trace);
+    peers::name_event(names, &mut event);
+    event
+}
 
 /// One call as a row.
-pub(crate) fn call(shard: usize, call: &CallSummary, now_ms: u64) -> pb::CallSummary {
+pub(crate) fn call(
+    names: &PeerNames,
+    shard: usize,
+    call: &CallSummary,
+    now_ms: u64,
+) -> pb::CallSummary {
     let duration = call.answered_ms.map_or(0, |at| now_ms.saturating_sub(at));
     pb::CallSummary {
         id: call.id.to_string(),
         state: state(call.state).to_owned(),
-        from: call.from.clone(),
+        from: peers::text(&call.from),
         from_name: call.from_name.clone(),
-        to: call.to.clone(),
-        dialled: call.dialled.clone(),
+        to: peers::text(&call.to),
+        dialled: peers::text(&call.dialled),
         trunk_a: call.a.leg.trunk.to_string(),
-        trunk_b: call.b.as_ref().map(|b| b.leg.trunk.to_string()).unwrap_or_default(),
+        trunk_b: call.b.as_ref().map(|b| peers::trunk(&b.leg.trunk)).unwrap_or_default(),
         started_ms: call.started_ms,
         answered_ms: call.answered_ms.unwrap_or(0),
         duration_ms: duration,
         shard: u32::try_from(shard).unwrap_or(u32::MAX),
-        ..pb::CallSummary::default()
+        unheard_sides: Vec::new(),
+        queue: peers::stay(names, call, now_ms),
     }
 }
 
 /// The sides of an answered call of which none of its `streams` has relayed anything.
 pub(crate) fn unheard_sides(call: &CallSummary, streams: &[StreamStats]) -> Vec<String> {
     let mut sides = Vec::new();
-    let waits = call.b.as_ref().is_some_and(|b| *b.leg.trunk == *TrunkConfig::WAITING_ROOM);
+    let waits = call.b.as_ref().is_some_and(|b| peers::trunk(&b.leg.trunk).is_empty());
     if call.state != CallState::Up || call.is_held || waits || streams.is_empty() {
         return sides;
     }
@@ -58,15 +71,15 @@ fn state(state: CallState) -> &'static str {
 }
 
 /// One leg; `side` is `A` or `B`.
-pub(crate) fn leg(side: &str, summary: &LegSummary) -> pb::LegInfo {
+pub(crate) fn leg(names: &PeerNames, side: &str, summary: &LegSummary) -> pb::LegInfo {
     let leg = &summary.leg;
     pb::LegInfo {
         side: side.to_owned(),
-        trunk: leg.trunk.to_string(),
+        trunk: peers::trunk(&leg.trunk),
         call_id: leg.call_id.clone(),
         local_tag: leg.local_tag.clone(),
         remote_tag: leg.remote_tag.clone(),
-        peer: leg.peer.map_or_else(String::new, |peer| peer.to_string()),
+        peer: leg.peer.map_or_else(String::new, |peer| names.address(peer)),
         codecs: summary.codecs.clone(),
     }
 }
@@ -83,8 +96,9 @@ pub(crate) fn streams(stats: &[StreamStats]) -> Vec<pb::StreamInfo> {
 }
 
 fn side(stats: &SideStats) -> pb::StreamSide {
+    let latched = stats.latched.filter(|address| !is_internal(address.ip()));
     pb::StreamSide {
-        latched: stats.latched.map(|a| a.to_string()).unwrap_or_default(),
+        latched: latched.map(|a| a.to_string()).unwrap_or_default(),
         packets: stats.packets,
         bytes: stats.bytes,
         dropped: stats.dropped,
@@ -115,6 +129,7 @@ pub(crate) fn trunk(trunk: &Trunk, interface: String, realm: String) -> pb::Trun
     pb::TrunkStatus {
         name: status.name.to_string(),
         class: trunk.config.class.as_deref().unwrap_or_default().to_owned(),
+        has_probes: Some(trunk.config.probe.is_some() && !trunk.config.users),
         realm,
         interface,
         enabled: status.enabled,

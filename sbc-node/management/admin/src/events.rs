@@ -167,7 +167,7 @@ fn up(call: &CallSummary) -> pb::NodeEvent {
         ("called-user", call.called_user.clone()),
         ("answered-ms", call.answered_ms.map(|at| at.to_string())),
     ];
-    let known = details.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
+    let known = details.into_iter().filter_map(|(key, value)| Some(detail(key, &value?)));
     pb::NodeEvent { subject: call.id.to_string(), details: known.collect(), ..own("call.up") }
 }
 
@@ -177,12 +177,22 @@ fn fits(wanted: &pb::WatchEventsRequest, event: &LiveEvent) -> bool {
         && event.subject.contains(wanted.subject.as_str())
 }
 
+/// A detail without the placeholders of bots, centres and queues.
+fn detail(key: &str, value: &str) -> (String, String) {
+    let value = match key {
+        "trunk-b" => crate::peers::trunk(value),
+        "from" | "dialled" | "source" | "hangup" => crate::peers::text(value),
+        _ => value.to_owned(),
+    };
+    (key.to_owned(), value)
+}
+
 fn convert(event: &LiveEvent) -> pb::NodeEvent {
     pb::NodeEvent {
         at_ms: event.at_ms,
         kind: event.kind.to_owned(),
         subject: event.subject.clone(),
-        details: event.details.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect(),
+        details: event.details.iter().map(|(key, value)| detail(key, value)).collect(),
         missed: 0,
         id: event.id.clone(),
     }

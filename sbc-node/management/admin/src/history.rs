@@ -10,6 +10,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::history_server::History;
 use sbc_record::CallRecord;
+use sbc_record::peers::WAITING_ROOM_TRUNK;
 use sbc_record::story::{self, Finding, RegistrationEnd};
 use sbc_runtime::{Context, history};
 use sbc_store::members::{self, Member};
@@ -19,9 +20,9 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::calls;
 use crate::service::service;
 use crate::tenant::{Tenant, without_causes};
+use crate::{calls, peers};
 
 /// A call's start time is read once for its shard's whole batch. On a busy node it can therefore be
 /// earlier than the time of an event that came before the call.
@@ -188,7 +189,11 @@ pub(crate) async fn search(
     context: Arc<Context>,
     request: pb::SearchCallsRequest,
 ) -> Result<pb::SearchCallsReply, Status> {
-    Question { complete: add_ban, ..question!(search, request) }.answer(&context).await
+    let question = Question { complete: add_ban, ..question!(search, request) };
+    let mut reply = question.answer(&context).await?;
+    let names = peers::names(&context);
+    reply.calls.iter_mut().for_each(|call| peers::name_past_call(&names, call));
+    Ok(reply)
 }
 
 /// A banned address has no calls to find, so a search for it reports the ban.
@@ -213,24 +218,51 @@ pub(crate) async fn call(
     context: Arc<Context>,
     request: pb::PastCallRequest,
 ) -> Result<pb::PastCallReply, Status> {
+    // Nodes merge their ladders by equal events, so only the one that asks names their peers.
+    let is_local = request.local;
+    let mut reply = stored_call(&context, request).await?;
+    if is_local {
+        return Ok(reply);
+    }
+    let names = peers::names(&context);
+    reply.ladder.iter_mut().for_each(|event| peers::name_event(&names, event));
+    for call in reply.summary.iter_mut().chain(&mut reply.linked) {
+        peers::name_past_call(&names, call);
+    }
+    let call = peers::shown_call(&context, &reply.record).await;
+    if let Some((call, summary)) = call.zip(reply.summary.as_mut())
+        && !call.internal_peers().is_empty()
+    {
+        reply.internal_peers = peers::of_call(&call);
+        let finding = story::finding(&call).map(|it| (it.kind, it.what, it.advice));
+        (summary.cause, summary.finding, summary.advice) = finding.unwrap_or_default();
+    }
+    explain_offline(context, &mut reply).await;
+    Ok(reply)
+}
+
+/// A call with the addresses that its messages had, also those inside the process.
+pub(crate) async fn stored_call(
+    context: &Arc<Context>,
+    request: pb::PastCallRequest,
+) -> Result<pb::PastCallReply, Status> {
     let question = |request: pb::PastCallRequest| Question {
         complete: add_unstored_ladder,
         ..question!(call, request)
     };
-    let mut reply = question(request.clone()).answer(&context).await?;
+    let mut reply = question(request.clone()).answer(context).await?;
     if request.local {
         return Ok(reply);
     }
     // A node that has only a part of the ladder does not know the Call-IDs of the legs.
     if let Some(summary) = reply.summary.as_ref().filter(|summary| summary.id != request.id) {
         let request = pb::PastCallRequest { id: summary.id.clone(), ..request };
-        reply = question(request).answer(&context).await?;
+        reply = question(request).answer(context).await?;
     }
     // A node of an earlier release may have stored the ladder, with more secrets in it.
     for event in &mut reply.ladder {
         event.message = sbc_core::redact::message(&event.message);
     }
-    explain_offline(context, &mut reply).await;
     Ok(reply)
 }
 
@@ -281,17 +313,27 @@ async fn curves(
     context: Arc<Context>,
     request: pb::CurvesRequest,
 ) -> Result<pb::CurvesReply, Status> {
-    question!(curves, request).answer(&context).await
+    let mut reply = question!(curves, request).answer(&context).await?;
+    // Earlier releases have counted the waiting room as a trunk.
+    reply.points.retain(|point| point.trunk != WAITING_ROOM_TRUNK);
+    Ok(reply)
 }
 
 async fn trunks(
     context: Arc<Context>,
     request: pb::TrunkSumsRequest,
 ) -> Result<pb::TrunkSumsReply, Status> {
-    question!(trunks, request).answer(&context).await
+    let mut reply = question!(trunks, request).answer(&context).await?;
+    reply.trunks.retain(|sums| sums.trunk != WAITING_ROOM_TRUNK);
+    let names = peers::names(&context);
+    for sums in &mut reply.trunks {
+        let Some(gateway) = names.gateway(&sums.trunk) else { continue };
+        sums.errors.iter_mut().for_each(|error| gateway.address().clone_into(&mut error.peer));
+    }
+    Ok(reply)
 }
 
-async fn alarms(
+pub(crate) async fn alarms(
     context: Arc<Context>,
     request: pb::AlarmsRequest,
 ) -> Result<pb::AlarmsReply, Status> {

@@ -8,8 +8,8 @@ use sbc_proto::admin::v1::media_server::Media;
 use sbc_runtime::Context;
 use tonic::Status;
 
-use crate::convert;
 use crate::service::service;
+use crate::{convert, peers};
 
 /// Maximum number of sessions of a list, unless the whole table is asked for.
 const ROWS_MAX: usize = 10_000;
@@ -45,7 +45,7 @@ async fn list(
     let totals = context.anchor.totals();
     let ports = totals.ports.iter().map(|(interface, address, counts)| pb::MediaPorts {
         interface: context.running.interface_name(interface.0),
-        address: address.to_string(),
+        address: peers::text(&address.to_string()),
         used: counts.used.try_into().unwrap_or(0),
         total: counts.total.try_into().unwrap_or(0),
         occupied: counts.occupied,

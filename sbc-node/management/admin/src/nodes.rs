@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::service::{Replies, service};
-use crate::{reach, trunks};
+use crate::{peers, reach, trunks};
 
 /// The interval at which a drain looks whether the cloud has moved the addresses.
 const CLOUD_LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -42,13 +42,14 @@ async fn refusals(
     context: Arc<Context>,
     request: pb::RefusalsRequest,
 ) -> Result<pb::RefusalsReply, Status> {
+    let names = peers::names(&context);
     let refusals = context.refusals.list(&request.filter).into_iter().map(|refusal| {
         let latest = refusal.latest();
         pb::Refusal {
             at_ms: latest.at_ms,
             method: refusal.request.method.into(),
-            from: refusal.request.from.into(),
-            source: refusal.request.source.to_string(),
+            from: peers::text(&refusal.request.from),
+            source: names.address(refusal.request.source),
             status: refusal.request.status.into(),
             reason: latest.why.into(),
             times: latest.times,

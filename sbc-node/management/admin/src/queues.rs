@@ -70,7 +70,7 @@ fn list_among(
     is_seen: impl Fn(&str) -> bool,
 ) -> Result<pb::ListQueuesReply, Status> {
     let now_ms = context.queues.now_ms();
-    let routing = Arc::clone(&context.running.load().core.routing);
+    let core = Arc::clone(&context.running.load().core);
     let limit = if request.limit == 0 { CALLERS } else { request.limit as usize };
     context.queues.read(|dispatcher| {
         let plan = dispatcher.plan();
@@ -91,9 +91,16 @@ fn list_among(
                 let info = agents.entry(name).or_insert_with(|| agent_info(agent));
                 info.queues.push(status.name.to_string());
             }
-            let open = queue.is_open(routing.zone(), unix_ms() / 1_000);
-            let info =
-                pb::QueueInfo { open, ..queue_info(&status, queue, &of_queue, limit.min(room)) };
+            let open = queue.is_open(core.routing.zone(), unix_ms() / 1_000);
+            let settings = core.registrar.as_ref().and_then(|own| own.settings_of(&status.name));
+            let forward = settings.as_ref().and_then(|it| it.always.as_deref()).unwrap_or_default();
+            let do_not_disturb = settings.as_ref().is_some_and(|it| it.do_not_disturb);
+            let info = pb::QueueInfo {
+                open,
+                forward: forward.to_owned(),
+                do_not_disturb,
+                ..queue_info(&status, queue, &of_queue, limit.min(room))
+            };
             room -= info.callers.len();
             if queue.is_slot { &mut reply.slots } else { &mut reply.queues }.push(info);
         }

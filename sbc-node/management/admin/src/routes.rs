@@ -16,9 +16,11 @@ use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::routes_server::Routes;
+use sbc_record::peers::PeerNames;
 use sbc_runtime::Context;
 use tonic::Status;
 
+use crate::callee;
 use crate::service::service;
 
 /// Maximum number of routes of a list, and of values of each condition in it.
@@ -162,17 +164,20 @@ fn days(schedule: &Schedule) -> Vec<String> {
     texts(chosen.map(|(_, day)| day))
 }
 
-fn target(hop: Hop) -> pb::RouteTarget {
+fn target(names: &PeerNames, hop: Hop, mut notes: Vec<String>) -> pb::RouteTarget {
     let peer = hop.trunk.config.peers.get(hop.peer).map(|Peer { host, port, .. }| match port {
         Some(port) => format!("{host}:{port}"),
         None => host.to_string(),
     });
+    let gateway = names.gateway(hop.trunk.name());
+    notes.extend(gateway.map(|it| format!("that is the {} at {}", it.kind.as_str(), it.address())));
+    let peer = gateway.map(|gateway| gateway.address().to_owned()).or(peer);
     pb::RouteTarget {
         trunk: hop.trunk.name().to_string(),
         called: hop.numbers.ruri,
         caller: hop.numbers.from,
         peer: peer.unwrap_or_default(),
-        notes: Vec::new(),
+        notes,
     }
 }
 
@@ -215,10 +220,15 @@ async fn explain(
     let explanation = table.explain(Instant::now(), trunk, &query);
     let redirection = explanation.is_redirected.then(|| (302, "Moved Temporarily".to_owned()));
     let (status, reason) = explanation.refusal.or(redirection).unwrap_or_default();
+    let with_notes = |hop: Hop| {
+        let registrar = running.core.registrar.as_ref().filter(|_| hop.trunk.config.users);
+        let notes = registrar.map(|own| callee::notes(own, table, &query, &hop.numbers.ruri));
+        target(&running.config.peer_names, hop, notes.unwrap_or_default())
+    };
     Ok(pb::ExplainRouteReply {
         steps: explanation.steps,
         route: explanation.route.as_deref().unwrap_or_default().to_owned(),
-        targets: explanation.targets.into_iter().map(target).collect(),
+        targets: explanation.targets.into_iter().map(with_notes).collect(),
         status: status.into(),
         reason,
     })

@@ -43,6 +43,17 @@ fn status(context: &Context, trunk: &sbc_core::routing::Trunk) -> pb::TrunkStatu
     }
     status.max_calls_per_second = trunk.config.limits.max_cps.unwrap_or(0.0);
     context.monitor.describe(trunk, &mut status);
+    if let Some(gateway) = running.config.peer_names.gateway(trunk.name()) {
+        let problem = context.monitor.gateway_problem(trunk);
+        let state = match &*status.state {
+            _ if problem.is_some() => "down",
+            "up" => "up",
+            _ => "unknown",
+        };
+        let (address, state) = (gateway.address().to_owned(), state.to_owned());
+        status.peers = vec![pb::TrunkPeer { address, state, problem: problem.unwrap_or_default() }];
+        gateway.kind.as_str().clone_into(&mut status.kind);
+    }
     status
 }
 

@@ -133,9 +133,10 @@ fn list_among(
             .collect();
         aliases.sort_unstable();
         let has = [("MD5", user.md5.is_some()), ("SHA-256", user.sha256.is_some())];
+        let kind = user.aors.first().and_then(|aor| registrar.queues.kind(aor));
         pb::UserEntry {
             name: name.to_owned(),
-            kind: String::new(),
+            kind: kind.unwrap_or_default().to_owned(),
             addresses: user.aors.iter().map(|a| a.to_string()).collect(),
             aliases,
             algorithms: has.iter().filter(|(_, has)| *has).map(|(a, _)| (*a).into()).collect(),
@@ -470,6 +471,7 @@ async fn remove(
     request: pb::RemoveUserRequest,
 ) -> Result<pb::RemoveUserReply, Status> {
     let name = qualified(&context, &request.name)?;
+    let notes = memberships(&context, &name);
     let mut change = begin(&context, format!("remove user {name}"));
     context
         .users
@@ -477,7 +479,22 @@ async fn remove(
         .await
         .map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was removed by an operator");
-    Ok(pb::RemoveUserReply::default())
+    Ok(pb::RemoveUserReply { notes })
+}
+
+/// Sentences about the queues and groups that would go on calling a user.
+fn memberships(context: &Context, name: &str) -> Vec<String> {
+    let running = context.running.load();
+    let Some(registrar) = &running.config.registrar else { return Vec::new() };
+    let user = registrar.users.get(name).or_else(|| registrar.users.owner(name));
+    let mut notes = Vec::new();
+    for aor in user.into_iter().flat_map(|user| user.aors.iter()) {
+        for caller in registrar.queues.callers_of(aor) {
+            let kind = registrar.queues.kind(caller).unwrap_or_default();
+            notes.push(format!("{kind} {caller} still calls {aor}: remove it there too"));
+        }
+    }
+    notes
 }
 
 async fn own_list(

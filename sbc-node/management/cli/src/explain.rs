@@ -5,8 +5,8 @@ use std::path::Path;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_record::search;
 use sbc_record::story::{self, Finding};
-use sbc_record::{CallRecord, search};
 use serde_json::Value;
 use tonic::transport::Channel;
 
@@ -16,7 +16,7 @@ use super::{Failure, history, ladder, output};
 /// Explains a call from a file of records, without a node.
 pub(super) fn from_file(id: &str, file: &Path, json: bool) -> Done {
     match search::find_in(id, file) {
-        Ok(Some(record)) => show(&record, None, json),
+        Ok(Some(record)) => show(&pb::PastCallReply { record, ..Default::default() }, json),
         Ok(None) => Err(Failure::Refused(format!("{} has no call {id}", file.display()))),
         Err(error) => Err(Failure::Refused(format!("{}: {error}", file.display()))),
     }
@@ -26,20 +26,19 @@ pub(super) fn from_file(id: &str, file: &Path, json: bool) -> Done {
 pub(super) async fn run(channel: Channel, id: &str, json: bool) -> Done {
     // Without a history, the records still know the call.
     let past = past_call(channel.clone(), id).await.unwrap_or_default();
-    show(&record(channel, id, &past).await?, past.summary.as_ref(), json)
+    show(&with_record(channel, id, past).await?, json)
 }
 
 /// Explains a call, and shows the messages that the history has kept.
 pub(super) async fn with_ladder(channel: Channel, id: &str, full: bool, json: bool) -> Done {
-    let mut past = past_call(channel.clone(), id).await?;
-    let record = record(channel, id, &past).await?;
+    let past = past_call(channel.clone(), id).await?;
+    let past = with_record(channel, id, past).await?;
     if json {
-        past.record = record;
         let mut reply = serde_json::json!(past);
         reply["ladder"] = past.ladder.iter().map(ladder::json).collect();
         return output::json(&reply);
     }
-    show(&record, past.summary.as_ref(), false)?;
+    show(&past, false)?;
     println!();
     if past.ladder.is_empty() {
         println!("The messages of this call were not kept: see `ladders` in `[history]`.");
@@ -53,17 +52,21 @@ async fn past_call(channel: Channel, id: &str) -> Result<pb::PastCallReply, Fail
     Ok(client!(HistoryClient, channel).call(request).await.map_err(history::failure)?.into_inner())
 }
 
-/// The record that the history has, or else the one in the files of CDRs.
-async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<String, Failure> {
+/// Takes the record from the files of CDRs if the history lacks it.
+async fn with_record(
+    channel: Channel,
+    id: &str,
+    past: pb::PastCallReply,
+) -> Result<pb::PastCallReply, Failure> {
     if !past.record.is_empty() {
-        return Ok(past.record.clone());
+        return Ok(past);
     }
     let request = pb::ExplainCallRequest { id: id.to_owned() };
     let reply = client!(CallsClient, channel).explain(request).await?.into_inner();
     if reply.record.is_empty() {
         return Err(Failure::Refused(absent(id, &reply)));
     }
-    Ok(reply.record)
+    Ok(pb::PastCallReply { record: reply.record, internal_peers: reply.internal_peers, ..past })
 }
 
 /// The reason why there is no record.
@@ -77,14 +80,16 @@ pub(super) fn absent(id: &str, reply: &pb::ExplainCallReply) -> String {
     format!("no record of a call {id}{nodes}")
 }
 
-fn show(line: &str, summary: Option<&pb::PastCall>, json: bool) -> Done {
+fn show(past: &pb::PastCallReply, json: bool) -> Done {
+    let line = &past.record;
     let unreadable = || Failure::Refused("the record of the call is not readable".to_owned());
     if json {
         return output::json(&serde_json::from_str::<Value>(line).map_err(|_| unreadable())?);
     }
-    let record = CallRecord::parse(line).ok_or_else(unreadable)?;
+    let record =
+        sbc_export::peers::shown_call(line, &past.internal_peers).ok_or_else(unreadable)?;
     // The node knows more than the record, such as why a phone was not registered.
-    let finding = match summary {
+    let finding = match &past.summary {
         Some(call) if !call.finding.is_empty() => Some(Finding {
             kind: call.cause.clone(),
             what: call.finding.clone(),

@@ -157,9 +157,13 @@ pub(super) fn call_row(call: &pb::PastCall) -> [String; 9] {
         call.id.clone(),
         output::party(&call.caller, &call.caller_name),
         call.called.clone(),
-        format!("{} > {}", output::or_dash(&call.trunk_a), output::or_dash(&call.trunk_b)),
+        output::ends(&call.ends()),
         call.status.to_string(),
-        if is_answered { output::duration(call.duration_ms) } else { "-".to_owned() },
+        match call.wait_ms() {
+            Some(wait_ms) => format!("waited {}", output::duration(wait_ms)),
+            None if is_answered => output::duration(call.duration_ms),
+            None => "-".to_owned(),
+        },
         if call.score > 0.0 { format!("{:.1}", call.score) } else { "-".to_owned() },
         cause,
     ]

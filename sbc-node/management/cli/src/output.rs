@@ -107,14 +107,27 @@ pub(super) fn call_table(before: &[&str]) -> Table {
     table(&[before, &["id", "state", "from", "to", "trunks", "duration"]].concat())
 }
 
+/// `carrier > phones`.
+pub(super) fn ends([from, to]: &[String; 2]) -> String {
+    format!("{} > {}", or_dash(from), or_dash(to))
+}
+
+/// The state of a call, with the agent whose phone rings for a waiting caller.
+fn state(call: &pb::CallSummary) -> String {
+    match call.wait().filter(|wait| !wait.agent.is_empty()) {
+        Some(wait) => format!("{}, rings at {}", call.shown_state(), wait.agent),
+        None => call.shown_state().to_owned(),
+    }
+}
+
 pub(super) fn call_row(call: &pb::CallSummary) -> [String; 6] {
-    let trunks = format!("{} > {}", or_dash(&call.trunk_a), or_dash(&call.trunk_b));
+    let trunks = ends(&call.ends());
     let duration = match call.answered_ms {
         0 => "-".to_owned(),
         _ => duration(call.duration_ms),
     };
     let from = party(&names::readable(&call.from), &call.from_name);
-    [call.id.clone(), call.state.clone(), from, names::readable(&call.to), trunks, duration]
+    [call.id.clone(), state(call), from, names::readable(&call.to), trunks, duration]
 }
 
 pub(super) fn calls(reply: &pb::ListCallsReply) {
@@ -131,12 +144,14 @@ pub(super) fn calls(reply: &pb::ListCallsReply) {
 
 pub(super) fn call(reply: &pb::ShowCallReply) {
     if let Some(call) = &reply.summary {
-        println!("call {}  {}", call.id, call.state);
+        println!("call {}  {}", call.id, state(call));
         println!("  from      {}", party(&names::readable(&call.from), &call.from_name));
         println!("  to        {}", names::readable(&call.to));
         println!("  dialled   {}", names::readable(&call.dialled));
         println!("  started   {}", Utc(call.started_ms));
-        if call.answered_ms > 0 {
+        if let Some(wait) = call.wait() {
+            println!("  waits     {} in {}", duration(call.duration_ms), wait.title());
+        } else if call.answered_ms > 0 {
             let (at, lasting) = (Utc(call.answered_ms), duration(call.duration_ms));
             println!("  answered  {at}  ({lasting})");
         }
@@ -148,8 +163,8 @@ pub(super) fn call(reply: &pb::ShowCallReply) {
     for leg in &reply.legs {
         let codecs = leg.codecs.join(" ");
         legs.add_row([
-            &leg.side,
-            &leg.trunk,
+            leg.side.as_str(),
+            or_dash(&leg.trunk),
             &leg.peer,
             &leg.call_id,
             &leg.local_tag,
@@ -222,6 +237,7 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
         if !target.caller.is_empty() {
             println!("   caller: {}", target.caller);
         }
+        target.notes.iter().for_each(|note| println!("   {note}"));
     }
 }
 
@@ -257,7 +273,11 @@ pub(super) fn trunks(trunks: &[pb::TrunkStatus]) {
         let peers: Vec<String> = trunk.peers.iter().map(peer).collect();
         rows.add_row([
             trunk.name.clone(),
-            trunk.interface.clone(),
+            if trunk.kind.is_empty() {
+                trunk.interface.clone()
+            } else {
+                format!("({})", trunk.kind)
+            },
             trunk.state.clone(),
             if trunk.enabled { "yes" } else { "no" }.to_owned(),
             calls,

@@ -68,7 +68,11 @@ fn queues(reply: &pb::ListQueuesReply) {
     for queue in &reply.queues {
         rows.add_row([
             queue.name.as_str(),
-            if queue.open { "yes" } else { "no" },
+            &match queue {
+                _ if !queue.forward.is_empty() => format!("forwarded to {}", queue.forward),
+                _ if queue.do_not_disturb => "do not disturb".to_owned(),
+                _ => if queue.open { "yes" } else { "no" }.to_owned(),
+            },
             &format!("{} of {}", queue.waiting, queue.size),
             &output::duration(queue.longest_wait_ms),
             &queue.agents.to_string(),

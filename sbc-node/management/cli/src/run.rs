@@ -276,6 +276,9 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
             let reply = client.check(request).await?.into_inner();
             verdict(json, &reply, reply.ok, &reply.problems, &name)?;
             if !json {
+                for warning in &reply.warnings {
+                    eprintln!("warning: line {}: {}", warning.line, warning.message);
+                }
                 println!("ok");
             }
             Ok(())

@@ -243,7 +243,10 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
         }
         Users::Remove { name, .. } => {
             let reply = client.remove(pb::RemoveUserRequest { name }).await?;
-            show_change(json, &reply, |_| println!("removed"))
+            show_change(json, &reply, |reply| {
+                println!("removed");
+                reply.notes.iter().for_each(|note| eprintln!("note: {note}"));
+            })
         }
         Users::Add { name, how, addresses, aliases, caller_id } => {
             let (name, realm) = Realms::of(&mut client).await?.named(&name)?;
@@ -487,7 +490,12 @@ fn list(reply: &pb::ListUsersReply, place: &str) {
             user.name.as_str(),
             &user.addresses.join(" "),
             &user.aliases.join(" "),
-            &user.algorithms.join(" "),
+            // Groups, queues and slots have no password.
+            &if user.kind.is_empty() {
+                user.algorithms.join(" ")
+            } else {
+                format!("({})", user.kind)
+            },
             if user.fixed { "configuration" } else { place },
             &user.settings.as_ref().map(phrase).unwrap_or_default(),
         ]);

@@ -46,6 +46,11 @@ impl LoggedAlarm {
     }
 }
 
+/// The text of an alarm without its subject.
+pub fn problem_in<'a>(text: &'a str, subject: &str) -> &'a str {
+    text.strip_prefix(subject).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(text)
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct AlarmLog {
     /// By id.
@@ -68,6 +73,12 @@ impl AlarmLog {
 
     pub fn has_open(&self, kind: AlarmKind) -> bool {
         self.open.values().any(|open| open.alarm.kind == kind)
+    }
+
+    /// The problem in the open alarm of a subject.
+    pub fn problem_of(&self, subject: &str) -> Option<&str> {
+        let open = self.open.values().find(|open| open.alarm.subject == subject)?;
+        Some(problem_in(&open.alarm.text, subject))
     }
 
     /// An alarm that is shown, but not logged.

@@ -64,13 +64,16 @@ impl Observer {
 
     pub fn ended(&self, cdr: &Cdr) {
         if cdr.answered_ms.is_none() {
-            self.send(&cdr.a.trunk, Observation::CallFrom(admission(cdr)));
+            // The caller of a transfer, or of an offer to an agent, has been counted before.
+            if cdr.billing.transfer_of.is_none() {
+                self.send(&cdr.a.trunk, Observation::CallFrom(admission(cdr)));
+            }
             return self.attempts(&cdr.attempts, Some(cdr));
         }
         if let Some(quality) = cdr.media.iter().find_map(|stream| stream.a.quality) {
             self.send(&cdr.a.trunk, Observation::Audio(quality.mean));
         }
-        if let Some(leg) = &cdr.b
+        if let Some(leg) = cdr.leg_to_trunk()
             && let Some(quality) = cdr.media.iter().find_map(|stream| stream.b.quality)
         {
             self.send(&leg.trunk, Observation::Audio(quality.mean));
@@ -80,7 +83,8 @@ impl Observer {
     /// A trunk counts a call once, however many of its peers were tried: the last one decides.
     fn attempts(&self, attempts: &[CdrAttempt], unanswered: Option<&Cdr>) {
         for (index, attempt) in attempts.iter().enumerate() {
-            if attempts.iter().skip(index + 1).all(|later| later.trunk != attempt.trunk) {
+            let is_last = attempts.iter().skip(index + 1).all(|later| later.trunk != attempt.trunk);
+            if is_last && unanswered.is_none_or(|cdr| cdr.counts(attempt)) {
                 self.send(&attempt.trunk, Observation::CallTo(fate(attempt, unanswered)));
             }
         }
@@ -122,6 +126,7 @@ fn admission(cdr: &Cdr) -> Fate {
         EndedBy::Sbc(EndCause::Media | EndCause::NotRecorded | EndCause::InternalError)
     );
     match cdr.attempts.last() {
+        Some(last) if last.has_met_full_queue() => Fate::Passed,
         Some(last) if matches!(last.cause, Some(AttemptCause::Full(_))) => {
             Fate::Failed(reason(last))
         }
@@ -265,6 +270,26 @@ mod tests {
             assert_eq!(fate(&cdr.attempts[0], Some(&cdr)), Fate::Missed, "{cdr:?}");
             assert_eq!(admission(&cdr), Fate::Passed);
         }
+    }
+
+    #[test]
+    fn absent_agents_and_full_queues_show_nothing_about_trunks_but_a_broken_carrier_does() {
+        use sbc_core::queues::{QueueOutcome, QueueVisit};
+
+        let offer = |attempt| {
+            let mut cdr = call(&[attempt]);
+            let visit =
+                QueueVisit { queue: "6@x".into(), agent: None, outcome: QueueOutcome::Offer };
+            cdr.billing.queue = Some(Box::new(visit));
+            cdr.billing.transfer_of = Some(CallId(2));
+            observed(|observer| observer.ended(&cdr))
+        };
+        assert_eq!(offer(("phones", 480, Some(AttemptCause::Offline))), []);
+        assert_eq!(offer(("alpha", 480, None)), []);
+        assert!(matches!(&*offer(("alpha", 503, None)), [(_, CallTo(Fate::Failed(_)))]));
+        let full = call(&[("phones", 486, Some(AttemptCause::Full(None)))]);
+        let expected = [("pbx".into(), CallFrom(Fate::Passed))];
+        assert_eq!(observed(|observer| observer.ended(&full)), expected);
     }
 
     #[test]

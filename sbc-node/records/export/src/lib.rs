@@ -9,6 +9,7 @@
 //! | `search` | the pages of a search as such CSV, with notes about the calls that it lacks |
 
 pub mod pcap;
+pub mod peers;
 pub mod rungs;
 pub mod search;
 pub mod sheet;

@@ -15,7 +15,7 @@ const GAPS_MAX: usize = 100;
 const PAGE_CALLS: u32 = 1_000;
 
 /// New columns go to the end.
-const COLUMNS: [&str; 17] = [
+const COLUMNS: [&str; 20] = [
     "call",
     "node",
     "started",
@@ -33,6 +33,9 @@ const COLUMNS: [&str; 17] = [
     "finding",
     "hangup",
     "transfer_of",
+    "queue",
+    "queue_outcome",
+    "wait_ms",
 ];
 
 /// Writes one file. Send each [`SearchSheet::request`] to the history, and give its reply to
@@ -130,6 +133,7 @@ impl SearchSheet {
 
 fn row(call: &pb::PastCall) -> [Cell; COLUMNS.len()] {
     let mos = if call.score > 0.0 { format!("{:.2}", call.score) } else { String::new() };
+    let queue = call.queue.clone().unwrap_or_default();
     [
         Cell::text(&call.id),
         Cell::text(&call.node),
@@ -148,6 +152,9 @@ fn row(call: &pb::PastCall) -> [Cell; COLUMNS.len()] {
         Cell::text(&call.finding),
         Cell::text(&call.hangup),
         Cell::text(&call.transfer_of),
+        Cell::text(&queue.name),
+        Cell::text(&queue.outcome),
+        queue.wait_ms.map(Cell::number).unwrap_or_default(),
     ]
 }
 
@@ -182,7 +189,7 @@ mod tests {
         let search = pb::SearchCallsRequest { trunk: "pbx".to_owned(), ..Default::default() };
         let mut sheet = SearchSheet::new(search);
         let first = sheet.add(page(1, "7-1"));
-        let row = "8a,,1970-01-01T00:00:00.000Z,'030123,\"'=Müller, E.\",,,,,200,,0,,,,,";
+        let row = "8a,,1970-01-01T00:00:00.000Z,'030123,\"'=Müller, E.\",,,,,200,,0,,,,,,,,";
         assert_eq!(lines(&first), [&format!("\u{feff}{}", COLUMNS.join(",")), row]);
         assert_eq!(first.name, "calls.csv");
         let next = sheet.request().unwrap();
@@ -205,7 +212,10 @@ mod tests {
         sheet.add(without_node("8-1"));
         let last = sheet.add(page(0, ""));
         assert_eq!(last.gaps, ["node n2 was not searched: is down"]);
-        assert_eq!(lines(&last), ["INCOMPLETE: node n2 was not searched: is down,,,,,,,,,,,,,,,,"]);
+        assert_eq!(
+            lines(&last),
+            ["INCOMPLETE: node n2 was not searched: is down,,,,,,,,,,,,,,,,,,,"]
+        );
     }
 
     #[test]

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use sbc_base::printable;
 use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
+use sbc_record::peers::PeerKind;
 use sbc_record::story::{self, Finding};
 use sbc_record::{
-    Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media, Refusal, Side, Unusable,
+    Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media, Refusal, ShownCall, Side,
+    Unusable,
 };
 
 use crate::key::Key;
@@ -40,7 +42,7 @@ pub(crate) struct Shape {
 pub(crate) struct Record<'a> {
     pub(crate) json: &'a str,
     pub(crate) key: Key,
-    cdr: CallRecord,
+    cdr: ShownCall,
     outcome: Disposition,
     finding: Option<Finding>,
 }
@@ -52,6 +54,7 @@ impl<'a> Record<'a> {
         }
         let json = str::from_utf8(line).ok()?.trim();
         let cdr = CallRecord::parse(json).filter(|cdr| !cdr.call.is_empty())?;
+        let cdr = ShownCall::from(cdr);
         let key = Key::new(cdr.started?.0, &cdr.call);
         let outcome = cdr.disposition();
         let finding = story::finding(&cdr);
@@ -147,9 +150,14 @@ impl<'a> Record<'a> {
     }
 
     fn failed_attempts(&self) -> impl Iterator<Item = &Attempt> {
-        self.cdr.attempts.iter().filter(|attempt| {
+        self.counted_attempts().filter(|attempt| {
             attempt.failure.is_some() && attempt.unanswered_disposition() == Disposition::Failed
         })
+    }
+
+    /// The attempts that show something about a trunk.
+    fn counted_attempts(&self) -> impl Iterator<Item = &Attempt> {
+        self.cdr.attempts.iter().filter(|it| !it.trunk.is_empty() && self.cdr.counts(it))
     }
 
     /// The last failure of this call on its way to `trunk`.
@@ -185,12 +193,18 @@ impl<'a> Record<'a> {
     pub(crate) fn sums(&self) -> BTreeMap<(&str, &'static str), pb::CallSums> {
         let limited = u64::from(self.is_over_own_limit() || self.has_met_full_target());
         let all = pb::CallSums { limited, ..self.sums_with_media(&Side::BOTH) };
-        let mut sums = BTreeMap::from([(("", ""), all)]);
+        let mut sums = BTreeMap::new();
+        // A caller is one call, however many agents are tried for it.
+        let all = if self.cdr.is_offer() { self.continued(all) } else { Some(all) };
+        sums.extend(all.map(|all| (("", ""), all)));
         let source = self.cdr.a.trunk.as_str();
         if !source.is_empty() {
             let limited = u64::from(self.is_over_own_limit());
             let from = pb::CallSums { limited, ..self.sums_with_media(&[Side::Caller]) };
-            sums.insert((source, INBOUND), from);
+            // The trunk has delivered the caller once, whatever becomes of its transfers.
+            let from =
+                if self.cdr.transfer_of.is_some() { self.continued(from) } else { Some(from) };
+            sums.extend(from.map(|from| ((source, INBOUND), from)));
         }
         for (trunk, state) in self.cdr.refused_targets() {
             let limited = u64::from(state == Unusable::Full);
@@ -198,9 +212,9 @@ impl<'a> Record<'a> {
             sums.insert((trunk, OUTBOUND), pb::CallSums { limited, ..failed });
         }
         // A trunk counts a call once, however many of its peers were tried: the last one decides.
-        for attempt in &self.cdr.attempts {
+        for attempt in self.counted_attempts() {
             let trunk = attempt.trunk.as_str();
-            if !trunk.is_empty() && attempt.cause != Some(AttemptCause::Forwarded) {
+            if attempt.cause != Some(AttemptCause::Forwarded) {
                 let outcome = attempt.unanswered_disposition();
                 let limited = u64::from(attempt.cause == Some(AttemptCause::Full));
                 let tried = pb::CallSums { limited, ..counted(outcome, attempt.status) };
@@ -208,7 +222,8 @@ impl<'a> Record<'a> {
             }
         }
         let target = self.target();
-        if !target.is_empty() {
+        let is_counted = self.cdr.attempts.last().is_none_or(|last| self.cdr.counts(last));
+        if !target.is_empty() && (is_counted || self.outcome == Disposition::Answered) {
             let whole = self.sums_with_media(&[Side::Callee]);
             let tried = sums.entry((target, OUTBOUND)).or_insert(whole);
             if self.outcome == Disposition::Answered {
@@ -219,6 +234,13 @@ impl<'a> Record<'a> {
             }
         }
         sums
+    }
+
+    /// The talk and the media of a call that continues one which has been counted; `None` if it has neither.
+    fn continued(&self, sums: pb::CallSums) -> Option<pb::CallSums> {
+        let talk =
+            pb::CallSums { attempts: 0, answered: 0, effective: 0, delay_ms: 0, delays: 0, ..sums };
+        (self.outcome == Disposition::Answered).then_some(talk)
     }
 
     /// Whether a limit has refused the call as it came in.
@@ -275,6 +297,13 @@ impl<'a> Record<'a> {
             score: self.score(&Side::BOTH).unwrap_or(0) as f64 / 100.0,
             hangup: text(&cdr.hangup).to_owned(),
             transfer_of: text(&cdr.transfer_of).to_owned(),
+            queue: cdr.queue.as_ref().map(|queue| pb::QueueStay {
+                name: queue.name.clone(),
+                is_slot: cdr.room().is_some_and(|room| room.kind == PeerKind::Slot),
+                outcome: queue.outcome.as_str().to_owned(),
+                wait_ms: cdr.wait_ms(),
+                agent: text(&queue.agent).to_owned(),
+            }),
             ..pb::PastCall::default()
         };
         if let Some(finding) = self.finding.clone() {

@@ -42,9 +42,10 @@ pub(crate) fn add_load(total: &mut pb::CallSums, more: &pb::LoadSums, peak: fn(u
 
 /// Whether `one` is a later state of the same totals than `other`.
 pub(crate) fn is_newer(one: &pb::CallSums, other: &pb::CallSums) -> bool {
-    // Redirected calls are not attempts.
-    let age =
-        |sums: &pb::CallSums| (sums.attempts, sums.status_3xx, sums.load.map(|load| load.samples));
+    // Redirected calls are not attempts, and a call that continues another adds only its talk.
+    let age = |sums: &pb::CallSums| {
+        (sums.attempts, sums.status_3xx, sums.load.map(|load| load.samples), sums.duration_ms)
+    };
     age(one) > age(other)
 }
 

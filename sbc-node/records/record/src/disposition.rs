@@ -53,6 +53,9 @@ impl CallRecord {
         }
         let last = self.attempts.iter().rfind(|attempt| !attempt.was_cancelled());
         if let Some(attempt) = last.filter(|attempt| attempt.failure.is_some()) {
+            if !self.counts(attempt) {
+                return Disposition::Missed;
+            }
             return attempt.unanswered_disposition();
         }
         match &self.cause {
@@ -64,9 +67,38 @@ impl CallRecord {
             None => Disposition::of_refusal(self.status),
         }
     }
+
+    /// Whether a queue or a park slot has made this call, to an agent or to the parker.
+    pub fn is_offer(&self) -> bool {
+        self.queue.as_ref().is_some_and(|queue| queue.outcome.as_str() == "offer")
+    }
+
+    /// Whether an attempt shows something about its trunk, and not about a queue or an absent agent.
+    pub fn counts(&self, attempt: &Attempt) -> bool {
+        if attempt.has_met_full_queue() {
+            return false;
+        }
+        if !self.is_offer() || attempt.failure.is_none() {
+            return true;
+        }
+        self.called_user.is_none() && !attempt.has_missed_callee()
+    }
 }
 
 impl Attempt {
+    /// A full trunk has the same cause, with another status.
+    pub fn has_met_full_queue(&self) -> bool {
+        self.status == 486 && self.cause == Some(AttemptCause::Full)
+    }
+
+    fn has_missed_callee(&self) -> bool {
+        match &self.cause {
+            None => matches!(self.status, 404 | 408 | 410 | 480 | 486 | 487 | 600..),
+            Some(AttemptCause::Offline) => true,
+            Some(_) => self.unanswered_disposition() == Disposition::Missed,
+        }
+    }
+
     /// Whether another target answered, or the caller gave up.
     pub fn was_cancelled(&self) -> bool {
         self.cause == Some(AttemptCause::Cancelled)

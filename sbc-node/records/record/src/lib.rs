@@ -4,8 +4,10 @@
 //! `sbc-edge` writes the records, and `docs/reference/call-records.md` describes their fields.
 
 mod disposition;
+pub mod peers;
 mod record;
 pub mod search;
+mod shown;
 pub mod story;
 mod words;
 
@@ -14,4 +16,5 @@ pub use record::{
     Attempt, CallRecord, Contact, Fax, Gap, Leg, Limit, Media, Recording, Side, Stream, Unknown,
     UnusableTrunk,
 };
+pub use shown::{Place, ShownCall};
 pub use words::{AttemptCause, Barred, EndCause, EndedBy, Refusal, TlsFault, Unusable};

@@ -489,7 +489,7 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn any_object_is_a_record_with_a_story(json in any_json()) {
-            let record = CallRecord::parse(&json.to_string()).unwrap();
+            let record = CallRecord::parse(&json.to_string()).unwrap().into();
             let story = story::describe(&record, story::finding(&record).as_ref());
             prop_assert!(story.starts_with("Call "));
         }

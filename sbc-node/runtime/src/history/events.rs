@@ -7,7 +7,7 @@ use sbc_core::registrar::{Change, Changed};
 use sbc_core::sip::{self, Limits, StartLine};
 use sbc_edge::telemetry::mask::without_digits;
 use sbc_proto::admin::v1 as pb;
-use sbc_record::CallRecord;
+use sbc_record::ShownCall;
 use sbc_record::story::RegistrationEnd;
 
 /// One message of a call's ladder.
@@ -53,11 +53,11 @@ pub fn note(at_ms: u64, call: CallId, side: Option<Side>, note: String) -> pb::T
 }
 
 /// Notes about the media that each side of an answered call has sent.
-pub(super) fn media_notes(at_ms: u64, call: CallId, record: &CallRecord) -> Vec<pb::TraceEvent> {
+pub(super) fn media_notes(at_ms: u64, call: CallId, record: &ShownCall) -> Vec<pb::TraceEvent> {
     let mut notes = Vec::new();
     for (index, stream) in record.media.iter().enumerate() {
         let codec = record.codec(index).unwrap_or("unknown codec");
-        for (side, own) in [Side::A, Side::B].into_iter().zip(sbc_record::Side::BOTH) {
+        for (side, own) in [Side::A, Side::B].into_iter().zip(record.senders().iter().copied()) {
             let who = own.words();
             let sent = stream.sent_by(own);
             let mut text = match sent.packets {

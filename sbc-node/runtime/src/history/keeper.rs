@@ -15,7 +15,7 @@ use sbc_edge::telemetry::trace::Note;
 use sbc_files::time::unix_ms;
 use sbc_history::{Settings, Writer};
 use sbc_proto::admin::v1 as pb;
-use sbc_record::{CallRecord, Disposition, story};
+use sbc_record::{CallRecord, Disposition, ShownCall, story};
 use serde::Deserialize;
 
 use super::ladders::{self, Rung};
@@ -198,7 +198,7 @@ impl Keeper {
         let Some(share) = self.shared.config.ladders else { return };
         let now_ms = unix_ms();
         for line in records {
-            let Some(record) = CallRecord::parse(line) else { continue };
+            let Some(record) = CallRecord::parse(line).map(ShownCall::from) else { continue };
             let Ok(call) = record.call.parse() else {
                 continue;
             };
@@ -329,7 +329,7 @@ impl Keeper {
 }
 
 /// Whether somebody is likely to ask for the messages of this call.
-fn is_kept(call: CallId, record: &CallRecord, share: Share) -> bool {
+fn is_kept(call: CallId, record: &ShownCall, share: Share) -> bool {
     share.holds(call)
         || record.disposition() == Disposition::Failed
         || !record.takeovers.is_empty()
@@ -349,7 +349,7 @@ mod tests {
             "media": [{ "a": { "packets": 9 }, "b": { "packets": 9 } }],
         });
         let kept = |record: &Value, share| {
-            is_kept(CallId(7), &CallRecord::deserialize(record).unwrap(), Share::of(share))
+            is_kept(CallId(7), &CallRecord::deserialize(record).unwrap().into(), Share::of(share))
         };
         assert!(!kept(&good, 0.0) && kept(&good, 1.0));
         let mut one_way = good.clone();

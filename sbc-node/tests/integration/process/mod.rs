@@ -1,6 +1,7 @@
 //! Runs the binaries as processes, with phones that speak just enough SIP
 //! to make calls through them.
 
+pub(crate) mod browser;
 pub(crate) mod register;
 
 use std::io::{BufRead, BufReader};

@@ -164,6 +164,23 @@ impl QueuePlan {
         self.queues.iter()
     }
 
+    /// The word for the thing at an address; `None` for a user.
+    pub fn kind(&self, address: &str) -> Option<&'static str> {
+        match self.queue(address) {
+            Some(queue) => Some(if queue.is_slot { "slot" } else { "queue" }),
+            None => self.group(address).map(|_| "ring group"),
+        }
+    }
+
+    /// The queues and groups that call a user, as an agent, a member or a fallback.
+    pub fn callers_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a Address> {
+        let groups = self.groups.iter().map(|(name, it)| (name, &it.members, &it.fallback));
+        let queues = self.queues.iter().map(|(name, it)| (name, &it.agents, &it.fallback));
+        groups.chain(queues).filter_map(move |(name, members, fallback)| {
+            members.iter().chain(fallback).any(|own| **own == *user).then_some(name)
+        })
+    }
+
     pub fn has_slots(&self) -> bool {
         self.has_slots
     }

@@ -21,13 +21,30 @@ use super::audio::sound_name;
 use super::convert::Context;
 use super::raw::File;
 use super::value::Span;
-use super::{schedule, users};
+use super::{Config, Problem, schedule, users};
 
 const MEMBERS_MAX: usize = 50;
 const AGENTS_MAX: usize = 5_000;
 const SIZE_MAX: usize = 20_000;
 const RANGE_MAX: u64 = 100;
 const RING_TIME: Duration = Duration::from_secs(20);
+
+/// The members, agents and fallbacks that only the cluster's users can have, each with its warning.
+pub(super) type UnlistedUsers = Vec<(Address, Problem)>;
+
+impl Config {
+    /// Warns of the members, agents and fallbacks that are not users. A configuration has the cluster's
+    /// users only inside a node.
+    pub fn missing_members(&self) -> Vec<Problem> {
+        let Some(registrar) = &self.registrar else { return Vec::new() };
+        // Only a directory, or the phones themselves, know the users.
+        if !registrar.knows_all_users() && registrar.users.is_empty() {
+            return Vec::new();
+        }
+        let missing = self.unlisted_users.iter().filter(|(user, _)| !registrar.users.knows(user));
+        missing.map(|(_, warning)| warning.clone()).collect()
+    }
+}
 
 /// Gives the registrar the names of all groups, queues and slots.
 pub(super) fn add_users(
@@ -152,7 +169,7 @@ pub(super) fn convert(
     file: &File,
     routing: &RoutingConfig,
     registrar: Option<&RegistrarConfig>,
-) -> QueuePlan {
+) -> (QueuePlan, UnlistedUsers) {
     let waiting = file.queue.iter().map(Spanned::span).chain(file.park.iter().map(Spanned::span));
     if let Some(span) = waiting.clone().next().filter(|_| file.calls.anchor_media == Some(false)) {
         cx.problem(
@@ -169,7 +186,7 @@ pub(super) fn convert(
                 "groups, queues and park slots need a [registrar], which has their numbers",
             );
         }
-        return QueuePlan::default();
+        return Default::default();
     };
     let policy = &*registrar.policy;
     let mut targets = Targets::new(file, routing, registrar);
@@ -200,7 +217,7 @@ pub(super) fn convert(
     }
     let plan = QueuePlan::new(groups, queues, &pickup_groups);
     targets.check_against(cx, &plan);
-    plan
+    (plan, targets.unlisted)
 }
 
 fn ring_time(cx: &mut Context<'_>, text: Option<&Spanned<Span>>) -> Duration {

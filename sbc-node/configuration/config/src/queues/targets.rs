@@ -9,7 +9,7 @@ use sbc_core::registrar::is_public_number;
 use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig};
 use toml::Spanned;
 
-use super::{is_name, name_in};
+use super::{UnlistedUsers, is_name, name_in};
 use crate::convert::Context;
 use crate::raw::File;
 
@@ -24,6 +24,7 @@ pub(super) struct Targets<'a> {
     members: Vec<(Address, Range<usize>)>,
     /// The owner of each fallback, and its place.
     fallbacks: Vec<(Address, Range<usize>)>,
+    pub(super) unlisted: UnlistedUsers,
 }
 
 fn domain_in(address: &str) -> &str {
@@ -37,7 +38,14 @@ impl<'a> Targets<'a> {
         registrar: &'a RegistrarConfig,
     ) -> Self {
         let has_cluster = file.cluster.is_some();
-        Targets { routing, registrar, has_cluster, members: Vec::new(), fallbacks: Vec::new() }
+        Targets {
+            routing,
+            registrar,
+            has_cluster,
+            members: Vec::new(),
+            fallbacks: Vec::new(),
+            unlisted: Vec::new(),
+        }
     }
 
     /// The address of a group, a queue or a slot.
@@ -96,21 +104,21 @@ impl<'a> Targets<'a> {
     ) -> Address {
         let user = self.address(cx, text, domain);
         if !self.registrar.users.knows(&user) {
-            self.unknown(cx, text, format!("there is no user \"{user}\""));
+            self.unknown(cx, text, &user, format!("there is no user \"{user}\""));
         }
         self.members.push((user.clone(), text.span()));
         user
     }
 
     /// A user, or a number that leaves by a trunk.
-    fn party(&self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
+    fn party(&mut self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
         let address = self.address(cx, text, domain);
         let name = &name_in(text);
         self.refuse_emergency(cx, text);
         if !self.registrar.users.knows(&address) && !is_public_number(name) && !self.has_route(name)
         {
             let message = format!("there is no user \"{address}\", and no route names that number");
-            self.unknown(cx, text, message);
+            self.unknown(cx, text, &address, message);
         }
         address
     }
@@ -149,10 +157,18 @@ impl<'a> Targets<'a> {
         patterns.any(|pattern| pattern.holds(number))
     }
 
-    fn unknown(&self, cx: &mut Context<'_>, text: &Spanned<String>, message: String) {
-        if self.registrar.knows_all_users() && !self.has_cluster {
+    fn unknown(
+        &mut self,
+        cx: &mut Context<'_>,
+        text: &Spanned<String>,
+        user: &Address,
+        message: String,
+    ) {
+        if self.has_cluster {
+            self.unlisted.push((user.clone(), cx.at(&text.span(), message)));
+        } else if self.registrar.knows_all_users() {
             cx.mistake(text.span(), message);
-        } else if self.has_cluster || !self.registrar.users.is_empty() {
+        } else if !self.registrar.users.is_empty() {
             cx.warning(text.span(), format!("{message}, as far as the files show"));
         }
     }

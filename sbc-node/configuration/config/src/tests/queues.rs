@@ -59,6 +59,18 @@ fn numbers_may_have_blanks_as_in_the_table_of_numbers() {
 }
 
 #[test]
+fn in_a_cluster_a_member_is_missing_only_until_the_node_adds_its_users() {
+    let cluster = "[cluster]\ndata = \"raft\"\nlisten = \"192.0.2.1:7000\"\n";
+    let mut config = good(&(OFFICE.to_owned() + &queue("600", "fallback = \"12\"") + cluster));
+    assert_eq!(config.mentioned.doubts, []);
+    let [missing] = &config.missing_members()[..] else { panic!("one is missing") };
+    assert!(missing.message.contains("there is no user \"12@example.com\""), "{missing:?}");
+    let users = good(&OFFICE.replace("\"11\"", "\"12\"")).registrar.unwrap().users;
+    config.registrar.as_mut().unwrap().users = users;
+    assert_eq!(config.missing_members(), []);
+}
+
+#[test]
 fn mistakes_are_named() {
     let with_member = |name: &str| group("500", "").replace("\"10\"", name);
     for (entries, problem) in [

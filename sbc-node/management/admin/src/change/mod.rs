@@ -266,6 +266,10 @@ impl Attempts<'_> {
             change.notes.extend(taken.iter().map(|loss| format!("loss: {loss}")));
             losses.extend(taken);
         }
+        if self.options.replay != ReplayScope::Provisioned {
+            let missing = trial.config.missing_members().into_iter();
+            change.notes.extend(missing.map(|warning| format!("warning: {}", warning.message)));
+        }
         if !self.options.accept_losses && !losses.is_empty() {
             let losses = losses.join("; ");
             change.refusal =

@@ -9,7 +9,7 @@ use sbc_export::search::SearchSheet;
 use sbc_export::{pcap, text};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::export_server::Export;
-use sbc_record::{CallRecord, story};
+use sbc_record::story;
 use sbc_runtime::Context;
 use tokio::sync::Semaphore;
 use tonic::Status;
@@ -65,8 +65,12 @@ async fn call_for(login: Login, request: pb::ExportCallRequest) -> Result<pb::Ex
     };
     let question = pb::PastCallRequest { id: request.id, local: false };
     let has_finding = !login.is_bound();
-    let past = history::gate::call(login, question).await?;
-    let record = CallRecord::parse(&past.record);
+    let past = match (&format, login.clone().operator()) {
+        // A packet needs an address. A tenant gets no message of an internal peer.
+        (CallFormat::Pcap, Ok(context)) => history::stored_call(&context, question).await?,
+        (CallFormat::Pcap | CallFormat::Text, _) => history::gate::call(login, question).await?,
+    };
+    let record = sbc_export::peers::shown_call(&past.record, &past.internal_peers);
     let gaps = gaps(past.coverage.unwrap_or_default());
     let absent =
         |what: &str| Status::not_found([&[what.to_owned()][..], &gaps].concat().join("; "));

@@ -115,6 +115,8 @@ impl Share {
             answered_ms: row.answered_ms,
             duration_ms: row.duration_ms,
             unheard_sides: row.unheard_sides,
+            // The queue that has called a user may be another tenant's.
+            queue: row.queue.filter(|it| it.wait_ms.is_some() && self.callee == Party::Own),
             ..Default::default()
         }
     }
@@ -175,7 +177,7 @@ impl Tenant {
 
     /// Whether users or queues are behind a trunk; `None` if the configuration no longer has it.
     fn has_users(&self, trunk: &str) -> Option<bool> {
-        let config = &self.routing.trunk_by_name(trunk)?.config;
+        let config = &self.routing.trunk_of_leg(trunk)?.config;
         Some(config.users || config.is_waiting_room())
     }
 

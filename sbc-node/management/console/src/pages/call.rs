@@ -10,7 +10,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::words::CallAction;
-use sbc_record::{CallRecord, Disposition, Side, story};
+use sbc_record::{Disposition, ShownCall, Side, story};
 
 use super::calls;
 use super::record::{self, party_link, trunk_link};
@@ -44,9 +44,10 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
         // The CDR files may reach further back than the history, and get a call slightly earlier.
         let request = pb::ExplainCallRequest { id: id.clone() };
         let found = ask.one(ask.here(), rpc!(CallsClient.explain(request))).await;
-        past.record = found.unwrap_or_default().record;
+        let found = found.unwrap_or_default();
+        (past.record, past.internal_peers) = (found.record, found.internal_peers);
     }
-    match CallRecord::parse(&past.record) {
+    match sbc_export::peers::shown_call(&past.record, &past.internal_peers) {
         Some(record) => respond(StatusCode::OK, &past_page(&visit, &record, &past)),
         None => {
             let note = Note::new(Tone::Warn, text("No node has a call ") + code(id) + ".")
@@ -81,12 +82,12 @@ struct PastPage {
     fields: Facts,
 }
 
-fn past_page(visit: &Visit, record: &CallRecord, past: &pb::PastCallReply) -> PastPage {
+fn past_page(visit: &Visit, record: &ShownCall, past: &pb::PastCallReply) -> PastPage {
     let time = |at: Option<Utc>| at.map(|at| Time::exact(at.0).into()).unwrap_or_default();
     let title = title(&record.from, &record.dialled);
     let files = (1..).zip(&record.recordings).filter(|(_, part)| part.file.is_some());
     PastPage {
-        outcome: state(record.disposition().as_str()),
+        outcome: state(outcome(record).shown_outcome()),
         finding: finding(visit, record, past.summary.as_ref()),
         story: story::steps(record).into_iter().map(|step| (time(step.at), step.text)).collect(),
         facts: record::facts(visit, record),
@@ -102,7 +103,17 @@ fn past_page(visit: &Visit, record: &CallRecord, past: &pb::PastCallReply) -> Pa
     }
 }
 
-fn finding(visit: &Visit, record: &CallRecord, summary: Option<&pb::PastCall>) -> Note {
+/// The row of a call that the history may lack, as far as its outcome needs it.
+fn outcome(record: &ShownCall) -> pb::PastCall {
+    let queue = record.queue.as_ref().map(|queue| pb::QueueStay {
+        outcome: queue.outcome.as_str().to_owned(),
+        wait_ms: record.wait_ms(),
+        ..Default::default()
+    });
+    pb::PastCall { outcome: record.disposition().as_str().to_owned(), queue, ..Default::default() }
+}
+
+fn finding(visit: &Visit, record: &ShownCall, summary: Option<&pb::PastCall>) -> Note {
     // A finding advises the operator, and needs the whole CDR.
     if visit.ask.tenant().is_some() {
         return Note::new(
@@ -167,7 +178,14 @@ fn live_page<'a>(
         buttons = button("Hold", CallAction::Hold) + button("Resume", CallAction::Resume) + buttons;
     }
     let mut facts = Facts::default();
-    facts.add("State", state(&call.state) + format!(" for {}", words::span(calls::live_ms(&call))));
+    facts.add(
+        "State",
+        state(call.shown_state()) + format!(" for {}", words::span(calls::live_ms(&call))),
+    );
+    if let Some(queue) = &call.queue {
+        facts.add("Queue", record::queue_link(&queue.name));
+        facts.add("Agent", queue.agent.as_str());
+    }
     if calls::lacks_audio(&call) {
         facts.add("Audio", calls::live_state(&call));
     }
@@ -182,14 +200,19 @@ fn live_page<'a>(
     for leg in &reply.legs {
         legs.row([
             text(Side::from_letter(&leg.side).map_or("", record::side_title)),
-            trunk_link(visit, &leg.trunk),
+            match call.wait().filter(|_| leg.trunk.is_empty()) {
+                Some(wait) => record::queue_link(&wait.name),
+                None => trunk_link(visit, &leg.trunk),
+            },
             code(&leg.peer),
             text(leg.codecs.join(", ")),
             code(&leg.call_id),
         ]);
     }
     let trunk_at = |address: &str| {
-        reply.legs.iter().find(|leg| leg.peer == address).map(|leg| leg.trunk.clone())
+        let leg = reply.legs.iter().find(|leg| leg.peer == address)?;
+        let queue = call.wait().filter(|_| leg.trunk.is_empty());
+        Some(queue.map_or(&leg.trunk, |queue| &queue.name).clone())
     };
     LivePage {
         frame: visit.frame("/calls", title(&call.from, &call.dialled)),
@@ -199,19 +222,22 @@ fn live_page<'a>(
         facts,
         legs,
         ladder: Ladder::new(events, trunk_at),
-        media: live_media(&reply.streams),
+        media: live_media(&reply.streams, call.wait().is_some()),
         id: call.id,
     }
 }
 
-fn live_media(streams: &[pb::StreamInfo]) -> Table {
+/// A queue sends no media: the relay plays its music.
+fn live_media(streams: &[pb::StreamInfo], waits: bool) -> Table {
     let titles = ["From", "Packets", "Lost", "Jitter", "Address", "Encryption", "Relayed by"];
     let mut table = Table::new(&titles, "The SBC relays no media for this call.")
         .numbers(1..4)
         .narrow(&[0, 4], &[1, 2, 3]);
     for stream in streams {
         for (sender, side) in Side::BOTH.into_iter().zip([&stream.a, &stream.b]) {
-            let Some(side) = side else { continue };
+            let Some(side) = side.as_ref().filter(|_| !waits || sender == Side::Caller) else {
+                continue;
+            };
             table.row([
                 text(record::side_title(sender)),
                 text(words::count(side.packets)),

@@ -75,7 +75,7 @@ pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> 
             Time::short(call.started_ms).into(),
             caller(&names::user(&call.from), &call.from_name),
             text(names::user(&call.dialled)),
-            trunks(&call.trunk_a, &call.trunk_b),
+            trunks(call.ends()),
             live_state(call),
             text(node),
             text(words::span(live_ms(call))),
@@ -93,8 +93,11 @@ pub(super) fn lacks_audio(call: &pb::CallSummary) -> bool {
 
 /// The state of a call. One that lacks audio is not shown as good.
 pub(super) fn live_state(call: &pb::CallSummary) -> Inline {
+    if let Some(wait) = call.wait().filter(|wait| !wait.agent.is_empty()) {
+        return state(call.shown_state()).detail(format!("rings at {}", wait.agent));
+    }
     if !lacks_audio(call) {
-        return state(&call.state);
+        return state(call.shown_state());
     }
     match call.unheard_sides.as_slice() {
         [letter] => {
@@ -129,13 +132,22 @@ pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
             Time::short(call.started_ms).into(),
             caller(&call.caller, &call.caller_name),
             text(&call.called),
-            trunks(&call.trunk_a, &call.trunk_b),
-            state(&call.outcome),
+            trunks(call.ends()),
+            match call.wait_ms() {
+                Some(wait_ms) => {
+                    state(call.shown_outcome()).detail(format!("after {}", words::span(wait_ms)))
+                }
+                None => state(call.shown_outcome()),
+            },
             match call.finding.as_str() {
                 "" => text(words::sentence(&call.hangup)),
                 finding => prose(&words::sentence(finding)),
             },
-            if is_answered { text(words::span(call.duration_ms)) } else { Inline::default() },
+            if is_answered && call.wait_ms().is_none() {
+                text(words::span(call.duration_ms))
+            } else {
+                Inline::default()
+            },
             totals::mos_badge((call.score > 0.0).then_some(call.score)),
         ];
         table.linked_row(address::call(&call.id), cells);
@@ -147,6 +159,6 @@ fn caller(user: &str, name: &str) -> Inline {
     if name == user { text(user) } else { text(user).detail(&*printable::line(name)) }
 }
 
-fn trunks(from: &str, to: &str) -> Inline {
-    join([text(if from.is_empty() { "unknown" } else { from }), text(to)], " → ")
+fn trunks([from, to]: [String; 2]) -> Inline {
+    join([text(if from.is_empty() { "unknown" } else { &from }), text(to)], " → ")
 }

@@ -64,6 +64,10 @@ fn queues(all: &[pb::QueueInfo]) -> Table {
     let mut table = Table::new(&titles, "The configuration has no queue.").numbers(2..6);
     for queue in all {
         let state = match queue {
+            _ if !queue.forward.is_empty() => {
+                badge(Tone::Info, "forwarded").detail(format!("to {}", queue.forward))
+            }
+            _ if queue.do_not_disturb => badge(Tone::Warn, "do not disturb"),
             _ if !queue.open => badge(Tone::Plain, "closed"),
             _ if queue.agents_present == 0 => badge(Tone::Bad, "no agent"),
             _ if queue.waiting >= queue.size => badge(Tone::Warn, "full"),

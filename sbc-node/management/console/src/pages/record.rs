@@ -5,7 +5,8 @@ use sbc_base::printable;
 use sbc_files::names;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
-use sbc_record::{CallRecord, Leg, Media, Side, story};
+use sbc_record::peers::{self, WAITING_ROOM_TRUNK};
+use sbc_record::{Media, Place, ShownCall, Side, story};
 use serde_json::Value;
 
 use super::totals;
@@ -42,6 +43,21 @@ pub(super) fn trunk_link(visit: &Visit, name: &str) -> Inline {
     if visit.ask.tenant().is_some() { text(name) } else { link(address::trunk(name), name) }
 }
 
+pub(super) fn queue_link(name: &str) -> Inline {
+    link(address::with_query("/queues", &[("name", name)]), name)
+}
+
+fn place(visit: &Visit, place: Place<'_>) -> Inline {
+    match place {
+        Place::Internal(room) if !room.kind.is_gateway() => {
+            text(format!("{} ", room.kind.as_str())) + queue_link(&room.name)
+        }
+        Place::Internal(_) | Place::Sip { .. } => {
+            join([trunk_link(visit, place.name()), code(place.address())], " at ")
+        }
+    }
+}
+
 /// Leads to all calls of this party.
 pub(super) fn party_link(party: &str) -> Inline {
     link(address::search(&[("q", names::user_part(party))]), names::user(party))
@@ -55,22 +71,23 @@ pub(super) fn caller(from: &str, name: &str) -> Inline {
     join([party_link(from), text(printable::line(name))], " ")
 }
 
-pub(super) fn facts(visit: &Visit, record: &CallRecord) -> Facts {
-    let place = |leg: &Leg| join([trunk_link(visit, &leg.trunk), code(shown(leg.peer))], " at ");
+pub(super) fn facts(visit: &Visit, record: &ShownCall) -> Facts {
+    let place = |side| record.place_of(side).map(|own| place(visit, own)).unwrap_or_default();
     let mut facts = Facts::default();
     if let Some(Utc(ms)) = record.started {
         let utc = Time::minute(ms).text();
         facts.add("Began", Inline::from(Time::full(ms)).detail(format!("{utc} UTC")));
     }
     let caller = caller(&record.from, record.from_name.as_deref().unwrap_or_default());
-    facts.add("Caller", caller.detail(place(&record.a)));
-    let target = record.b.as_ref().map(place).unwrap_or_default();
-    facts.add("Called", party_link(&record.dialled).detail(target));
+    facts.add("Caller", caller.detail(place(Side::Caller)));
+    facts.add("Called", party_link(&record.dialled).detail(place(Side::Callee)));
     facts.add("Route", shown(record.route.as_ref()));
     if record.status != 0 {
         facts.add("Response", format!("{} {}", record.status, record.reason));
     }
-    if record.is_answered() {
+    if let Some(wait_ms) = record.wait_ms() {
+        facts.add("Waited", words::span(wait_ms));
+    } else if record.is_answered() {
         facts.add("Talked", words::span(record.duration_ms));
     }
     facts.add("Node", record.node.as_str());
@@ -81,11 +98,11 @@ pub(super) fn facts(visit: &Visit, record: &CallRecord) -> Facts {
 }
 
 /// The ladder of a call: the messages of both legs, the received media, and the takeovers.
-pub(super) fn ladder(record: &CallRecord, events: &[pb::TraceEvent]) -> Ladder {
+pub(super) fn ladder(record: &ShownCall, events: &[pb::TraceEvent]) -> Ladder {
     let trunk_at = |address: &str| {
-        let address = address.parse().ok()?;
-        let (trunk, _) = record.ends().find(|(_, peer)| *peer == Some(address))?;
-        (!trunk.is_empty()).then(|| trunk.to_owned())
+        let mut places = record.ends().map(|(trunk, peer)| record.place(trunk, peer));
+        let name = places.find(|place| place.address() == address)?.name();
+        (!name.is_empty()).then(|| name.to_owned())
     };
     // At the end the node notes what each side has sent. The record says the same, and is drawn below.
     let ended_ms = record.ended.map_or(u64::MAX, |ended| ended.0);
@@ -107,11 +124,11 @@ pub(super) fn ladder(record: &CallRecord, events: &[pb::TraceEvent]) -> Ladder {
     let acks =
         events.iter().filter(|own| own.at_ms >= answered_ms && own.summary.starts_with("ACK"));
     let at_ms = acks.take(2).last().map_or(answered_ms, |ack| ack.at_ms);
-    let callee = shown(record.b.as_ref().and_then(|leg| leg.peer));
+    let callee = shown(record.place_of(Side::Callee).map(Place::address));
     for (index, stream) in record.media.iter().enumerate() {
         let codec = record.codec(index).unwrap_or("media");
         let unheard = story::unheard_sides(record, stream);
-        for side in Side::BOTH {
+        for &side in record.senders() {
             let sent = stream.sent_by(side);
             let label = match (sent.packets, sent.lost) {
                 (0, _) if sent.has_arrived() => format!("{codec}: came, but was dropped"),
@@ -130,7 +147,7 @@ pub(super) fn ladder(record: &CallRecord, events: &[pb::TraceEvent]) -> Ladder {
     ladder
 }
 
-pub(super) fn media(record: &CallRecord) -> Table {
+pub(super) fn media(record: &ShownCall) -> Table {
     let titles = [
         "From",
         "MOS",
@@ -147,7 +164,7 @@ pub(super) fn media(record: &CallRecord) -> Table {
         return table;
     }
     for (index, stream) in record.media.iter().enumerate() {
-        for side in Side::BOTH {
+        for &side in record.senders() {
             let sent = stream.sent_by(side);
             // The record has the address in the SDP for the first stream only.
             let signalled = match index {
@@ -196,7 +213,7 @@ pub(super) fn jitter(us: u64) -> String {
     measure(words::quotient(us, 1_000), 1, "ms")
 }
 
-pub(super) fn recordings(record: &CallRecord) -> Table {
+pub(super) fn recordings(record: &ShownCall) -> Table {
     let mut table = Table::new(&["From", "To", "Node", "File or recorder", "State"], "").wide(3);
     for part in &record.recordings {
         let outcome = match (&part.failure, part.gaps.len()) {
@@ -214,7 +231,7 @@ pub(super) fn recordings(record: &CallRecord) -> Table {
     table
 }
 
-/// Every field that has a value, under its path: `attempts.0.trunk`.
+/// Every field that has a value, under its path: `attempts.0.trunk`. Placeholders are left out.
 pub(super) fn fields(json: &str) -> Facts {
     let mut facts = Facts::default();
     add_fields(&mut facts, "", &serde_json::from_str(json).unwrap_or_default());
@@ -226,7 +243,8 @@ fn add_fields(facts: &mut Facts, path: &str, value: &Value) {
     let below = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
     match value {
         Value::Null => {}
-        Value::String(own) => facts.add(path, code(own)),
+        Value::String(own) if own == WAITING_ROOM_TRUNK => {}
+        Value::String(own) => facts.add(path, code(&*peers::without_addresses(own))),
         Value::Bool(_) | Value::Number(_) => facts.add(path, code(value.to_string())),
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {

@@ -150,7 +150,7 @@ fn targets(targets: &[pb::RouteTarget]) -> Table {
             text(format!("{place}.")),
             link(address::trunk(&target.trunk), &target.trunk),
             code(&target.peer),
-            text(&target.called),
+            text(&target.called).detail(words::sentence(&target.notes.join("; "))),
             text(&target.caller),
         ]);
     }

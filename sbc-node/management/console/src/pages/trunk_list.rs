@@ -179,7 +179,7 @@ fn table<'a>(
     for Row { name, trunk, past, total } in rows {
         let error = past.and_then(|past| past.errors.first());
         let cells = [
-            text(*name),
+            text(*name).detail(trunk.kind()),
             trunk.state().detail(totals::limited_badge(total, " over limit")),
             traffic(&period.curve(points, name)).into(),
             text(trunk.calls()),

@@ -33,6 +33,8 @@ const NUMBERS_SHOWN: u32 = 8;
 /// With more trunks than this, a form has a field for the name instead of a list.
 pub(super) const LISTED_MAX: usize = 200;
 const NOT_PROBED: &str = "not probed";
+/// A bot or a centre has no probes, but an alarm if it cannot be reached.
+const NO_ALARM: &str = "no alarm";
 const CERTIFICATE_METRIC: &str = "sbc_trunk_certificate_expiry_seconds";
 const CERTIFICATE_WARN_DAYS: f64 = 30.0;
 
@@ -47,7 +49,12 @@ impl Trunk<'_> {
     pub(super) fn state(&self) -> Inline {
         let seen = || self.views.iter().map(|(node, trunk)| (*node, state_word(trunk)));
         let is_judged = seen().any(|(_, word)| matches!(word, "up" | "failing"));
-        states(seen().filter(|(_, word)| !is_judged || *word != NOT_PROBED))
+        states(seen().filter(|(_, word)| !is_judged || ![NOT_PROBED, NO_ALARM].contains(word)))
+    }
+
+    /// `bot` or `message centre`; otherwise empty.
+    pub(super) fn kind(&self) -> &str {
+        self.views.first().map_or("", |(_, trunk)| &trunk.kind)
     }
 
     /// Whether it is down or failing on any node.
@@ -97,13 +104,17 @@ fn state_word(trunk: &pb::TrunkStatus) -> &str {
         _ if !trunk.enabled => "disabled",
         // An earlier release reports every trunk without peers as down.
         "down" if trunk.peers.is_empty() => NOT_PROBED,
-        state => probed(state),
+        state => probed(trunk, state),
     }
 }
 
 /// Without probes or recent calls, a node cannot know whether a peer is there.
-fn probed(state: &str) -> &str {
-    if state == "unknown" { NOT_PROBED } else { state }
+fn probed<'a>(trunk: &pb::TrunkStatus, state: &'a str) -> &'a str {
+    match state {
+        "unknown" if trunk.kind.is_empty() => NOT_PROBED,
+        "unknown" => NO_ALARM,
+        state => state,
+    }
 }
 
 fn states<'a>(seen: impl Iterator<Item = (&'a str, &'a str)>) -> Inline {
@@ -218,7 +229,10 @@ fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
         visit.button("/change/trunk", label, &[("name", name), ("action", action)], question)
     };
     let disabled = trunk.disabled_on().len();
-    let mut buttons = button("Probe now", "probe", "");
+    let mut buttons = Inline::default();
+    if trunk.views.iter().any(|(_, trunk)| trunk.has_probes != Some(false)) {
+        buttons = button("Probe now", "probe", "");
+    }
     if disabled > 0 {
         buttons = buttons + button("Enable", "enable", "");
     }
@@ -259,8 +273,11 @@ fn facts(trunk: &Trunk<'_>, numbers: Inline) -> Facts {
             facts.add("New calls", format!("at most {} a second", status.max_calls_per_second));
         }
         facts.add("Class", status.class.as_str());
-        facts.add("Interface", status.interface.as_str());
-        facts.add("Realm", status.realm.as_str());
+        facts.add("Kind", status.kind.as_str());
+        if status.kind.is_empty() {
+            facts.add("Interface", status.interface.as_str());
+            facts.add("Realm", status.realm.as_str());
+        }
     }
     facts.add("Numbers", numbers);
     facts
@@ -270,16 +287,20 @@ fn peers(name: &str, trunk: &Trunk<'_>, expiries: &[pb::Stat]) -> Table {
     let mut by_address = BTreeMap::<_, Vec<_>>::new();
     for (node, status) in &trunk.views {
         for peer in &status.peers {
-            by_address.entry(&peer.address).or_default().push((*node, peer));
+            by_address.entry(&peer.address).or_default().push((
+                *node,
+                probed(status, &peer.state),
+                &peer.problem,
+            ));
         }
     }
     let mut table =
         Table::new(&["Peer", "State", "Certificate", "Problem"], "The trunk has no peers.").wide(3);
     for (address, views) in by_address {
-        let problem = views.iter().map(|(_, peer)| &peer.problem).find(|text| !text.is_empty());
+        let problem = views.iter().map(|(.., problem)| *problem).find(|text| !text.is_empty());
         table.row([
             code(address),
-            states(views.iter().map(|(node, peer)| (*node, probed(&peer.state)))),
+            states(views.iter().map(|(node, state, _)| (*node, *state))),
             certificate(name, address, expiries),
             problem.map(text).unwrap_or_default(),
         ]);

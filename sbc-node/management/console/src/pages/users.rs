@@ -61,7 +61,7 @@ fn table(visit: &Visit, users: &[pb::UserEntry]) -> Table {
             text(words::some_of(list.iter().map(|address| names::readable(address)), list.len()))
         };
         let cells = [
-            text(names::readable(&user.name)),
+            text(names::readable(&user.name)).detail(user.kind.as_str()),
             readable(&user.addresses),
             readable(&user.aliases),
             text(&user.caller_id),
@@ -71,7 +71,11 @@ fn table(visit: &Visit, users: &[pb::UserEntry]) -> Table {
             if user.fixed { Inline::default() } else { visit.link_to_change::<User>(&user.name) },
         ];
         let aor = user.addresses.first().unwrap_or(&user.name);
-        table.linked_row(address::with_query("/registrations", &[("filter", aor)]), cells);
+        let more = match user.kind.as_str() {
+            "queue" | "slot" => address::with_query("/queues", &[("name", aor)]),
+            _ => address::with_query("/registrations", &[("filter", aor)]),
+        };
+        table.linked_row(more, cells);
     }
     table
 }

@@ -24,10 +24,13 @@ impl Tone {
     /// The tone of a word by which the nodes describe a call, trunk, node or registration.
     pub(crate) fn of_state(state: &str) -> Tone {
         match state {
-            "up" | "running" | "registered" | "answered" | "added" => Tone::Good,
+            "up" | "running" | "registered" | "answered" | "added" | "retrieved" => Tone::Good,
             "down" | "failing" | "failed" | "critical" | "refused" | "missing" => Tone::Bad,
             "warning" | "draining" | "drained" | "stopping" | "leaving" | "disabled" => Tone::Warn,
-            "calling" | "ringing" | "committing" | "joining" | "trying" => Tone::Info,
+            "abandoned" | "timeout" | "full" => Tone::Warn,
+            "waiting" | "parked" | "calling" | "ringing" | "committing" | "joining" | "trying" => {
+                Tone::Info
+            }
             _ => Tone::Plain,
         }
     }

@@ -246,6 +246,7 @@ fn past_reply() -> pb::PastCallReply {
         ..Default::default()
     };
     pb::PastCallReply {
+        internal_peers: Vec::new(),
         record: record.to_string(),
         summary: Some(past_call()),
         ladder: vec![invite("A", "192.0.2.1:5060"), invite("B", "192.0.2.7:5060")],

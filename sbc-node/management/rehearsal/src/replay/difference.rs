@@ -74,7 +74,7 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
                 format!("get {new_status} instead of {old_status}: {}", new.why),
             );
         }
-        (End::Sent(_) | End::Served | End::Redirected(_), End::Refused(new)) => {
+        (End::Sent(_) | End::Served(_) | End::Redirected(_), End::Refused(new)) => {
             let doubt = if new.is_doubtful { ", if its look-up finds nothing" } else { "" };
             return one(Kind::Refused, format!("be refused: {}{doubt}", new.why));
         }
@@ -84,7 +84,13 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
                 format!("leave by {} instead of being refused{route}", first(new)),
             );
         }
-        (End::Refused(_), End::Served) => {
+        (End::Refused(_), End::Served(Some(queue))) => {
+            return one(
+                Kind::Accepted,
+                format!("wait in queue {queue} instead of being refused{route}"),
+            );
+        }
+        (End::Refused(_), End::Served(None)) => {
             return one(
                 Kind::Accepted,
                 "be answered by the SBC instead of being refused".to_owned(),
@@ -94,27 +100,32 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
             let text = format!("be redirected to {} instead of being refused{route}", new.trunks);
             return one(Kind::Accepted, text);
         }
-        (End::Sent(_) | End::Served, End::Redirected(new)) => one(
+        (End::Sent(_) | End::Served(_), End::Redirected(new)) => one(
             Kind::Target,
             format!("be redirected to {} instead of being connected{route}", new.trunks),
         ),
         (End::Redirected(_), End::Sent(new)) => {
             one(Kind::Target, format!("leave by {} instead of being redirected{route}", first(new)))
         }
-        (End::Redirected(_), End::Served) => {
-            one(Kind::Target, "be a feature code instead of being redirected".to_owned())
+        (End::Redirected(_), End::Served(new)) => {
+            one(Kind::Target, format!("{} instead of being redirected", served(new.as_deref())))
         }
         (End::Redirected(old), End::Redirected(new)) => {
             Vec::from_iter(between_redirections(old, new, &route))
         }
-        (End::Served, End::Served) => Vec::new(),
-        (End::Served, End::Sent(new)) => one(
-            Kind::Target,
-            format!("leave by {} instead of being a feature code{route}", first(new)),
-        ),
-        (End::Sent(old), End::Served) => {
-            one(Kind::Target, format!("be a feature code instead of leaving by {}", first(old)))
+        (End::Served(old), End::Served(new)) if old == new => Vec::new(),
+        (End::Served(old), End::Served(new)) => {
+            let (old, new) = (being_served(old.as_deref()), served(new.as_deref()));
+            one(Kind::Target, format!("{new} instead of {old}{route}"))
         }
+        (End::Served(old), End::Sent(new)) => one(
+            Kind::Target,
+            format!("leave by {} instead of {}{route}", first(new), being_served(old.as_deref())),
+        ),
+        (End::Sent(old), End::Served(new)) => one(
+            Kind::Target,
+            format!("{} instead of leaving by {}", served(new.as_deref()), first(old)),
+        ),
         (End::Sent(old), End::Sent(new)) => between_legs(old, new, &route),
     };
     if before.source != after.source {
@@ -127,6 +138,17 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
         found.insert(0, Difference { harm: Harm::Way, ..Difference::new(Kind::Request, text) });
     }
     found
+}
+
+fn served(queue: Option<&str>) -> String {
+    queue.map_or_else(|| "be a feature code".to_owned(), |queue| format!("wait in queue {queue}"))
+}
+
+fn being_served(queue: Option<&str>) -> String {
+    queue.map_or_else(
+        || "being a feature code".to_owned(),
+        |queue| format!("waiting in queue {queue}"),
+    )
 }
 
 fn status(status: u16) -> String {

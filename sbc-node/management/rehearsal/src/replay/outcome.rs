@@ -26,8 +26,8 @@ pub(super) struct CallOutcome {
 pub(super) enum End {
     /// The INVITEs that leave if each one fails; never empty.
     Sent(Vec<Leg>),
-    /// The SBC answers the call itself, such as a feature code.
-    Served,
+    /// The SBC answers the call itself: in this queue or slot, or else as a feature code.
+    Served(Option<Arc<str>>),
     Redirected(Redirection),
     Refused(Refusal),
 }

@@ -15,12 +15,14 @@ use sbc_core::contract::{
 };
 use sbc_core::media::fake::FakeAnchor;
 use sbc_core::net::{Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
+use sbc_core::queues::QueueOutcome;
 use sbc_core::registrar::{AskUser, DirectoryReply, LocatedContact, Reach, User, aor_of};
 use sbc_core::routing::{RejectCause, Routing, Trunk};
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, Limits, Message, Method, UriRef};
 use sbc_core::user_id::UserId;
 use sbc_policy::script::Shared;
+use sbc_record::peers::{PeerNames, is_internal_peer};
 
 use super::calls::{Call, Source, becomes_emergency};
 use super::outcome::{CallOutcome, End, Leg, Refusal, hash_without};
@@ -41,6 +43,7 @@ const LOCATION: &str = "Geolocation: <https://replay.invalid/location>\r\n";
 
 pub(super) struct Player {
     config: Arc<contract::Config>,
+    peer_names: Arc<PeerNames>,
     guarded: Core,
     /// For calls from made-up addresses, about which access lists say nothing. Made when needed.
     unguarded: Option<Core>,
@@ -65,6 +68,7 @@ impl Player {
         let guarded = start(Arc::clone(&core), now);
         Player {
             config: core,
+            peer_names: Arc::clone(&config.peer_names),
             guarded,
             unguarded: None,
             anchor: ports(config),
@@ -122,6 +126,7 @@ impl Player {
             core,
             anchor: &mut self.anchor,
             config: &self.config,
+            peer_names: &self.peer_names,
             call,
             number: self.played,
             now: self.now,
@@ -251,6 +256,7 @@ struct Run<'a> {
     core: &'a mut Core,
     anchor: &'a mut FakeAnchor,
     config: &'a contract::Config,
+    peer_names: &'a PeerNames,
     call: &'a Call,
     /// Makes the branches of its INVITEs unique.
     number: u32,
@@ -448,16 +454,18 @@ impl Run<'_> {
 
     fn outcome(&self, flow: &Flow, sender: Option<&Trunk>, is_emergency: bool) -> CallOutcome {
         let cdr = self.cdr.as_deref();
+        let queue = self.core.calls().find_map(|call| call.queue).map(|visit| visit.queue);
         let source = cdr.map(|cdr| &cdr.a.trunk).or(sender.map(Trunk::name));
         let status = self.reply.as_ref().and_then(Message::status).unwrap_or(0);
         let legs = cdr.map_or_else(Vec::new, |cdr| self.legs(cdr));
         let contacts = cdr.map(|cdr| &*cdr.billing.contacts).unwrap_or_default();
         let end = match &self.reply {
+            _ if queue.is_some() => End::Served(queue),
             _ if !legs.is_empty() => End::Sent(legs),
             Some(reply) if !contacts.is_empty() => {
                 End::Redirected(super::outcome::Redirection::new(contacts, reply))
             }
-            _ if (200..300).contains(&status) => End::Served,
+            _ if (200..300).contains(&status) => End::Served(None),
             _ => End::Refused(self.refusal(status, flow, sender)),
         };
         CallOutcome {
@@ -477,7 +485,8 @@ impl Run<'_> {
             let at = invites.iter().position(|(flow, _)| Some(flow.remote) == attempt.peer)?;
             let (flow, invite) = invites.remove(at);
             let name = self.names.iter().find(|(ip, _)| *ip == flow.remote.ip());
-            let mut peer = name.map_or_else(|| flow.remote.to_string(), |(_, name)| name.clone());
+            let mut peer =
+                name.map_or_else(|| self.peer_names.address(flow.remote), |(_, name)| name.clone());
             if flow.transport != Transport::Udp {
                 peer = format!("{peer} by {}", flow.transport);
             }
@@ -502,13 +511,22 @@ impl Run<'_> {
         let ip = flow.remote.ip();
         let reply = self.reply.as_ref().map(|reply| String::from_utf8_lossy(reply.as_bytes()));
         let line = reply.as_deref().and_then(|text| text.lines().next()?.strip_prefix("SIP/2.0 "));
+        let visit = self.cdr.as_ref().and_then(|cdr| cdr.billing.queue.as_ref());
+        let turned_away =
+            visit.filter(|it| matches!(it.outcome, QueueOutcome::Closed | QueueOutcome::Full));
         let why = match (&self.cdr, cause) {
+            _ if is_stranger && is_internal_peer(flow.remote) => {
+                format!("trunk {} has no bot any more", caller.trunk)
+            }
             _ if is_stranger && caller.trunk.is_empty() => format!("no trunk has the source {ip}"),
             _ if is_stranger => format!("{ip} is no source of trunk {} any more", caller.trunk),
             _ if status == 407 => "the user is unknown, or its password does not fit".to_owned(),
             (_, Some(RejectCause::Access)) => format!("an access list or a ban blocks {ip}"),
             (None, _) if status == 0 || line == Some("403 Forbidden") => {
                 format!("an access list or a ban blocks {ip}")
+            }
+            _ if let Some(visit) = turned_away => {
+                format!("queue {} is {}", visit.queue, visit.outcome.as_str())
             }
             (Some(cdr), _) => {
                 let why = cdr

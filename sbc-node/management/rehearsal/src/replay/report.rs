@@ -98,10 +98,10 @@ impl<'a> Report<'a> {
     pub(super) fn add(&mut self, call: &Call, before: &CallOutcome, mut after: CallOutcome) {
         self.refuse_dead_end(before, &mut after);
         let is_lost = match (&before.end, &after.end) {
-            (End::Sent(_) | End::Served | End::Redirected(_), End::Refused(refusal)) => {
+            (End::Sent(_) | End::Served(_) | End::Redirected(_), End::Refused(refusal)) => {
                 !refusal.is_doubtful
             }
-            (End::Refused(_), _) | (_, End::Sent(_) | End::Served | End::Redirected(_)) => false,
+            (End::Refused(_), _) | (_, End::Sent(_) | End::Served(_) | End::Redirected(_)) => false,
         };
         self.count(call, before, &after, is_lost);
         let is_emergency = self.is_emergency(call, before);

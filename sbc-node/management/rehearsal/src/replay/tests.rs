@@ -567,3 +567,21 @@ proptest! {
         prop_assert_eq!(lines(&report), ["1 answered call would be refused: a route blocks it (route barred)"]);
     }
 }
+
+#[test]
+fn queues_and_bots_are_named_as_what_they_are() {
+    let peers = "[[sound]]\nname = 'music'\ntones = '440/1000'\n\
+                 [[queue]]\nname = '600'\nagents = 'bob'\nmusic = 'music'\n\
+                 [[trunk]]\nname = 'bot'\nbot = { url = 'wss://old.example/?key=1' }\n\
+                 [[route]]\nname = 'survey'\nruri = '2'\ntarget = 'bot'\n[[group]]";
+    let peers = ("[[group]]", peers);
+    let to_queue = ("ruri = \"bob\"", "ruri = ['bob', '600']");
+    let calls = [outbound("600"), outbound("200")];
+    let report = Running::new(&[peers]).replay(&[peers, to_queue, ("old.", "new.")], &calls);
+    let lines = lines(&report).join("\n");
+    assert!(lines.contains("wait in queue 600@example.com instead of leaving by alpha"), "{lines}");
+    assert!(
+        lines.contains("go to wss://new.example/?key=<secret> instead of wss://old."),
+        "{lines}"
+    );
+}

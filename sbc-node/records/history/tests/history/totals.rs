@@ -166,3 +166,30 @@ fn peaks_of_load_are_added_over_nodes_but_not_over_time_and_copies_count_once() 
     let total = total(&[&one, &two]);
     assert_eq!((total.attempts, total.load), (1, None));
 }
+
+#[test]
+fn a_caller_in_a_queue_is_one_answered_call_whatever_its_agents_do() {
+    let room = json!({ "trunk": "(queues)", "peer": "127.83.66.68:5060", "status": 200 });
+    let wait = json!({
+        "b": room, "attempts": [room], "trunk": "(queues)",
+        "queue": { "name": "6@x", "outcome": "answered" },
+    });
+    let offer = json!({ "transfer_of": "wait", "queue": { "name": "6@x", "outcome": "offer" } });
+    let offline = json!({
+        "b": null, "attempts": [{ "trunk": "phones", "status": 480, "cause": "offline", "failure": "f" }],
+    });
+    let mut node = Node::new("sbc1");
+    node.add(&[
+        with(answered("wait", NOW), wait),
+        with(with(refused("no-phone", NOW, 480), offer.clone()), offline),
+        with(refused("switched-off", NOW, 408), offer.clone()),
+        with(refused("carrier-fails", NOW, 503), offer.clone()),
+        with(answered("talk", NOW), offer),
+    ]);
+    let reply = trunks(&[&node], &pb::TrunkSumsRequest::default());
+    let [carrier, pbx] = &reply.trunks[..] else { panic!("{reply:?}") };
+    let counts = |sums: Option<pb::CallSums>| sums.map(|s| (s.attempts, s.answered, s.duration_ms));
+    assert_eq!([pbx.inbound, reply.total].map(counts), [Some((1, 1, 120_000)); 2]);
+    assert_eq!(counts(carrier.outbound), Some((2, 1, 60_000)));
+    assert_eq!(found(&[&node], |search| search.outcome = "failed".into()), ["carrier-fails"]);
+}

@@ -3,14 +3,14 @@
 mod circumstances;
 mod finding;
 pub(crate) mod legacy;
-
-use std::net::SocketAddr;
+mod queue;
 
 use sbc_base::printable;
 use sbc_files::names;
 use sbc_files::time::Utc;
 
-use crate::record::{CallRecord, Side, Stream};
+use crate::record::{Side, Stream};
+use crate::shown::ShownCall;
 
 pub use circumstances::{RegistrationEnd, banned, offline};
 pub use finding::{Finding, finding};
@@ -25,7 +25,7 @@ const ONE_WAY_AFTER_MS: u64 = 1_000;
 pub const NO_MEDIA_AFTER_MS: u64 = 3_000;
 
 /// The finding, if there is one, and the story of the call, line by line.
-pub fn describe(record: &CallRecord, finding: Option<&Finding>) -> String {
+pub fn describe(record: &ShownCall, finding: Option<&Finding>) -> String {
     let (date, _) = date_and_time(record.started);
     let title = format!("Call {}, {date} (UTC), node {}", record.call, record.node);
     let mut lines = format!("{}\n\n", printable::line(&title));
@@ -56,14 +56,16 @@ pub struct Step {
 }
 
 /// The story of a call, from the number that was dialled to its end.
-pub fn steps(record: &CallRecord) -> Vec<Step> {
+pub fn steps(record: &ShownCall) -> Vec<Step> {
     let mut story = Story(Vec::new());
     let source = side_place(record, Side::Caller);
     story.at(
         record.started,
         format!("{} called {}, from {source}.", caller(record), called(record)),
     );
-    if let Some(user) = &record.user {
+    if let Some(offer) = queue::offer(record) {
+        story.more(offer);
+    } else if let Some(user) = &record.user {
         story.more(format!("The caller was the registered user {user}."));
     }
     if let Some(route) = &record.route {
@@ -83,24 +85,34 @@ pub fn steps(record: &CallRecord) -> Vec<Step> {
         ));
     }
     for attempt in &record.attempts {
+        if let Some(refusal) = queue::refusal(record, attempt) {
+            story.more(refusal);
+            continue;
+        }
+        // The wait has lines of its own.
+        if record.wait_ms().is_some() && attempt.failure.is_none() {
+            continue;
+        }
         let outcome = match &attempt.failure {
             Some(failure) => failure.clone(),
             None if attempt.status >= 300 => format!("it refused the call with {}", attempt.status),
             None => "it took the call".to_owned(),
         };
-        story.more(format!("Tried {}: {outcome}.", place(&attempt.trunk, attempt.peer)));
+        story.more(format!("Tried {}: {outcome}.", record.place(&attempt.trunk, attempt.peer)));
     }
     if record.ringing.is_some() {
         story.at(record.ringing, "It rang.".to_owned());
     }
-    if record.is_answered() {
+    if let (Some(room), Some(_)) = (record.room(), record.wait_ms()) {
+        story.at(record.answered, format!("The caller began to wait in {}.", room.title()));
+    } else if record.is_answered() {
         let after = record.setup_ms.map_or(String::new(), |ms| format!(" after {}", span(ms)));
         story.at(record.answered, format!("It was answered{after}."));
     }
     for takeover in &record.takeovers {
         story.at(Some(*takeover), "Another node took the call over.".to_owned());
     }
-    story.at(record.ended, end(record));
+    story.at(record.ended, queue::end(record).unwrap_or_else(|| end(record)));
     if record.is_answered() {
         media(record, &mut story);
     }
@@ -120,27 +132,12 @@ impl Story {
     }
 }
 
-/// `trunk carrier (192.0.2.1:5060)`.
-fn place(trunk: &str, peer: Option<SocketAddr>) -> String {
-    let name = match trunk {
-        "" => "an unknown source".to_owned(),
-        trunk => format!("trunk {trunk}"),
-    };
-    match peer {
-        Some(peer) => format!("{name} ({peer})"),
-        None => name,
-    }
-}
-
-fn side_place(record: &CallRecord, side: Side) -> String {
-    match record.leg(side) {
-        Some(leg) => place(&leg.trunk, leg.peer),
-        None => "an unknown target".to_owned(),
-    }
+fn side_place(record: &ShownCall, side: Side) -> String {
+    record.place_of(side).map_or_else(|| "an unknown target".to_owned(), |place| place.to_string())
 }
 
 /// The caller's number or user name.
-fn caller_number(record: &CallRecord) -> String {
+fn caller_number(record: &ShownCall) -> String {
     match record.caller() {
         "" => "Somebody".to_owned(),
         number => names::readable(number),
@@ -148,7 +145,7 @@ fn caller_number(record: &CallRecord) -> String {
 }
 
 /// The caller, with its display name if that says more.
-fn caller(record: &CallRecord) -> String {
+fn caller(record: &ShownCall) -> String {
     let number = caller_number(record);
     match &record.from_name {
         Some(name) if *name != number => format!("{number} ({name})"),
@@ -157,11 +154,11 @@ fn caller(record: &CallRecord) -> String {
 }
 
 /// The number that the caller dialled.
-fn called(record: &CallRecord) -> String {
+fn called(record: &ShownCall) -> String {
     names::readable(record.dialled_number())
 }
 
-fn end(record: &CallRecord) -> String {
+fn end(record: &ShownCall) -> String {
     let hangup = match (&record.hangup, &record.ended_by) {
         (Some(hangup), _) => hangup.clone(),
         // Records of earlier releases.
@@ -171,7 +168,9 @@ fn end(record: &CallRecord) -> String {
     let mut letters = hangup.chars();
     let first = letters.next().map(|c| c.to_uppercase().to_string()).unwrap_or_default();
     let mut text = format!("{first}{}.", letters.as_str());
-    if record.is_answered() {
+    if let Some(wait_ms) = record.wait_ms() {
+        text.push_str(&format!(" The caller had waited {}.", span(wait_ms)));
+    } else if record.is_answered() {
         text.push_str(&format!(" The call had lasted {}.", span(record.duration_ms)));
     } else if record.status != 0 {
         text.push_str(&format!(" The caller got {} {}.", record.status, record.reason));
@@ -183,12 +182,12 @@ fn end(record: &CallRecord) -> String {
 }
 
 /// The sides of which nothing was relayed, although the call lasted long enough to expect it.
-pub fn unheard_sides(record: &CallRecord, stream: &Stream) -> Vec<Side> {
+pub fn unheard_sides(record: &ShownCall, stream: &Stream) -> Vec<Side> {
     let unheard: Vec<Side> =
         Side::BOTH.into_iter().filter(|side| stream.sent_by(*side).packets == 0).collect();
     let expected_after_ms = if unheard.len() > 1 { NO_MEDIA_AFTER_MS } else { ONE_WAY_AFTER_MS };
     // A caller that waits in a queue has nobody to talk to.
-    let has_waited = record.queue.as_ref().is_some_and(|queue| queue.wait_ms > 0);
+    let has_waited = record.wait_ms().is_some();
     if !record.is_answered() || record.duration_ms < expected_after_ms || has_waited {
         return Vec::new();
     }
@@ -196,7 +195,7 @@ pub fn unheard_sides(record: &CallRecord, stream: &Stream) -> Vec<Side> {
 }
 
 /// The codecs, and the problems of the media.
-fn media(record: &CallRecord, story: &mut Story) {
+fn media(record: &ShownCall, story: &mut Story) {
     if !record.codecs.is_empty() {
         story.more(format!("Media: {}.", record.codecs.join(", ")));
     }
@@ -241,7 +240,7 @@ mod tests {
     use crate::record::tests::read;
 
     fn describe(record: &Value) -> String {
-        let record = read(record);
+        let record = read(record).into();
         super::describe(&record, finding(&record).as_ref())
     }
 

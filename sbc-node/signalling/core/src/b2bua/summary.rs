@@ -11,6 +11,7 @@ use super::view::CallView;
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
+use crate::queues::{QueueOutcome, QueueVisit};
 use crate::redact;
 use crate::user_id::UserId;
 
@@ -72,6 +73,8 @@ pub struct CallSummary {
     pub encryptions: Vec<[Encryption; 2]>,
     /// The transcoding of the audio from each side of each stream.
     pub transcodings: Vec<[Option<Transcoding>; 2]>,
+    /// The queue or slot in which the caller waits, or that has made this call to an agent.
+    pub queue: Option<QueueVisit>,
 }
 
 impl CallSummary {
@@ -110,6 +113,7 @@ impl CallSummary {
             recording: call.recordings.state(),
             encryptions: call.encryptions(),
             transcodings: call.media.transcodings().collect(),
+            queue: queue(call),
         }
     }
 
@@ -118,6 +122,17 @@ impl CallSummary {
         note_encryptions(&self.encryptions, streams);
         note_transcodings(self.transcodings.iter().copied(), streams);
     }
+}
+
+fn queue(call: CallView<'_>) -> Option<QueueVisit> {
+    let visit = call.facts.billing().queue.as_deref();
+    let Some(room) = call.waiting_room() else {
+        return visit.filter(|_| call.is_offer()).cloned();
+    };
+    // The visit still names an agent that has not answered.
+    let is_calling = call.phase.transfer().is_some();
+    let agent = visit.filter(|_| is_calling).and_then(|visit| visit.agent.clone());
+    Some(QueueVisit { queue: room.user.as_ref()?.into(), agent, outcome: QueueOutcome::Other })
 }
 
 fn leg(leg: &Leg, answered: &[String]) -> LegSummary {

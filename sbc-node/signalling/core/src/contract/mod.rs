@@ -21,6 +21,7 @@ mod census;
 mod clock;
 mod config;
 mod dialog_name;
+mod figures;
 mod io;
 mod media_report;
 mod moved_dialogs;

@@ -103,8 +103,9 @@ impl CallMetrics {
             EndedBy::Sbc(cause) => ("sbc", cause.as_str()),
         };
         let outcome = CallLabels {
-            trunk_a: cdr.a.trunk.to_string(),
-            trunk_b: cdr.b.as_ref().map(|b| b.trunk.to_string()).unwrap_or_default(),
+            // The caller's trunk has delivered one call, however many agents are tried for it.
+            trunk_a: if cdr.is_offer() { String::new() } else { cdr.a.trunk.to_string() },
+            trunk_b: cdr.leg_to_trunk().map(|b| b.trunk.to_string()).unwrap_or_default(),
             class: class(cdr.status),
             ended_by,
             cause,

@@ -59,14 +59,14 @@ impl TrunkMetrics {
     }
 
     pub(super) fn ended(&self, cdr: &Cdr) {
-        for attempt in &cdr.attempts {
+        for attempt in cdr.attempts.iter().filter(|attempt| cdr.counts(attempt)) {
             let trunk = Trunk { trunk: Arc::clone(&attempt.trunk) };
             self.attempts.get_or_create(&trunk).inc();
             // Adding 0 makes the series, so that a trunk without an answer has a ratio too.
             self.answered.get_or_create(&trunk).inc_by(is_answered(attempt).into());
             self.effective.get_or_create(&trunk).inc_by(is_effective(attempt).into());
         }
-        let Some(leg) = &cdr.b else { return };
+        let Some(leg) = cdr.leg_to_trunk() else { return };
         let trunk = Trunk { trunk: Arc::clone(&leg.trunk) };
         let seconds =
             |from: u64, to: u64| Duration::from_millis(to.saturating_sub(from)).as_secs_f64();

@@ -288,7 +288,8 @@ impl Table {
         }
         if let Some(previous) = previous {
             let is_configured = |name: &str| table.trunk_names.contains_key(name);
-            table.removed = previous.removed.next(previous.trunks(), is_configured, now);
+            table.removed =
+                previous.removed.next(previous.trunks.iter().flatten(), is_configured, now);
         }
         let old_groups = previous.iter().flat_map(|previous| &previous.groups);
         // The gate of a trunk that was called directly cannot be shared.
@@ -349,7 +350,7 @@ impl Table {
         if self.trunk_names.contains_key(&config.name) {
             return errors.push(item, BuildErrorKind::DuplicateName(config.name));
         }
-        let old = previous.and_then(|p| p.trunk_by_name(&config.name));
+        let old = previous.and_then(|p| p.trunk_of_leg(&config.name));
         let id = match old {
             Some(old) => old.id,
             None => {
@@ -539,9 +540,9 @@ impl Table {
         Ok(id)
     }
 
-    /// All trunks, in no particular order.
+    /// The trunks of the configuration, in no particular order. The waiting room is not one of them.
     pub fn trunks(&self) -> impl Iterator<Item = &Arc<Trunk>> {
-        self.trunks.iter().flatten()
+        self.trunks.iter().flatten().filter(|trunk| !trunk.config.is_waiting_room())
     }
 
     /// The trunks that are also recognised by the Contact that we register there.
@@ -553,13 +554,19 @@ impl Table {
         self.trunks.get(id.0 as usize)?.as_ref()
     }
 
+    /// One of [`Table::trunks`]. So nobody can switch the waiting room, or send a call there.
     pub fn trunk_by_name(&self, name: &str) -> Option<&Arc<Trunk>> {
+        self.trunk_of_leg(name).filter(|trunk| !trunk.config.is_waiting_room())
+    }
+
+    /// A trunk of the configuration, or the waiting room.
+    pub fn trunk_of_leg(&self, name: &str) -> Option<&Arc<Trunk>> {
         self.trunk(*self.trunk_names.get(name)?)
     }
 
     /// The trunk of a call that began earlier. New calls never use a removed trunk.
     pub fn trunk_of_call(&self, name: &str) -> Option<&Arc<Trunk>> {
-        self.trunk_by_name(name).or_else(|| self.removed.get(name))
+        self.trunk_of_leg(name).or_else(|| self.removed.get(name))
     }
 
     /// Whether a name is that of a group, or of a trunk that can be called.

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use sbc_base::cidr::is_private;
 
 use super::Finding;
-use crate::record::{CallRecord, Media, Side, Stream};
+use crate::record::{Media, Side, Stream};
+use crate::shown::ShownCall;
 use crate::story::{side_place, span, unheard_sides};
 
 /// Above these, people complain about the audio.
@@ -20,7 +21,7 @@ const BAD_INTERVAL_MOS: f64 = 3.0;
 const PACKETS_MIN: u64 = 25;
 
 /// One-way audio, or no audio at all.
-pub(super) fn side_is_silent(record: &CallRecord) -> Option<Finding> {
+pub(super) fn side_is_silent(record: &ShownCall) -> Option<Finding> {
     let stream = record.media.first()?;
     let unheard = unheard_sides(record, stream);
     let kind = if unheard.len() > 1 { "no-audio" } else { "one-way-audio" };
@@ -54,7 +55,7 @@ pub(super) fn side_is_silent(record: &CallRecord) -> Option<Finding> {
 }
 
 /// Sentences about the sides from which no audio came.
-fn silence(record: &CallRecord, stream: &Stream, silent: &[Side]) -> Vec<String> {
+fn silence(record: &ShownCall, stream: &Stream, silent: &[Side]) -> Vec<String> {
     let mut facts = Vec::new();
     for side in silent {
         if facts.is_empty() {
@@ -73,7 +74,7 @@ fn silence(record: &CallRecord, stream: &Stream, silent: &[Side]) -> Vec<String>
 }
 
 /// The remedy for audio that came, and was not sent on to `receiver`.
-fn unrelayed_advice(record: &CallRecord, receiver: Side) -> String {
+fn unrelayed_advice(record: &ShownCall, receiver: Side) -> String {
     let reasons = "`sbcctl stats dropped` has the reasons.";
     match record.leg(receiver).and_then(|leg| leg.media_address) {
         Some(address) => format!(
@@ -85,13 +86,13 @@ fn unrelayed_advice(record: &CallRecord, receiver: Side) -> String {
     }
 }
 
-fn no_audio(record: &CallRecord, side: Side) -> String {
+fn no_audio(record: &ShownCall, side: Side) -> String {
     let place = side_place(record, side);
     format!("No audio came from {} in {}, at {place}", side.words(), span(record.duration_ms))
 }
 
 /// A private address in the SDP of or to a side that is reached at a public one.
-fn wrong_address(record: &CallRecord, side: Side) -> Option<(String, &'static str)> {
+fn wrong_address(record: &ShownCall, side: Side) -> Option<(String, &'static str)> {
     let leg = record.leg(side)?;
     let peer = leg.peer?.ip();
     if is_private(peer) || peer.is_loopback() {
@@ -111,14 +112,14 @@ fn wrong_address(record: &CallRecord, side: Side) -> Option<(String, &'static st
 }
 
 /// The audio of each side that has sent enough to be judged.
-fn judged(record: &CallRecord) -> impl Iterator<Item = (Side, &Media)> {
+fn judged(record: &ShownCall) -> impl Iterator<Item = (Side, &Media)> {
     let streams = record.media.iter().take(1);
     let sent = streams.flat_map(|stream| Side::BOTH.map(|side| (side, stream.sent_by(side))));
     sent.filter(|(_, audio)| audio.expected() >= PACKETS_MIN)
 }
 
 /// Packet loss or jitter.
-pub(super) fn media_was_lost(record: &CallRecord) -> Option<Finding> {
+pub(super) fn media_was_lost(record: &ShownCall) -> Option<Finding> {
     for (side, audio) in judged(record) {
         let who = side.words();
         let at = side_place(record, side);
@@ -147,7 +148,7 @@ pub(super) fn media_was_lost(record: &CallRecord) -> Option<Finding> {
 }
 
 /// The audio was bad, all the time or for a while, although little was lost on the whole.
-pub(super) fn audio_was_bad(record: &CallRecord) -> Option<Finding> {
+pub(super) fn audio_was_bad(record: &ShownCall) -> Option<Finding> {
     for (side, audio) in judged(record) {
         let who = side.words();
         let at = side_place(record, side);

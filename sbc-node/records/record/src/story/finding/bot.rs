@@ -1,11 +1,47 @@
-//! Findings for calls with a voice bot.
+//! Findings for calls with a voice bot, and for calls to a message centre.
 
 use super::Finding;
-use crate::record::{CallRecord, Side};
+use super::target::last_failure;
+use crate::peers::PeerKind;
+use crate::record::Side;
+use crate::shown::{Place, ShownCall};
 use crate::story::span;
 
+/// The gateway has refused the call. Its status is the SBC's own, and says nothing about the bot.
+pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
+    let attempt = last_failure(record).filter(|attempt| attempt.cause.is_none())?;
+    let place = record.place(&attempt.trunk, attempt.peer);
+    let Place::Internal(peer) = place else { return None };
+    let name = place.to_string().replacen("the", "The", 1);
+    match peer.kind {
+        PeerKind::Bot => {
+            let why = attempt.said.as_ref().or(attempt.failure.as_ref())?;
+            let mut what = format!("{name} did not take the call: {why}.");
+            if !peer.problem.is_empty() {
+                what.push_str(&format!(" Its alarm said: {}.", peer.problem));
+            }
+            Finding::new(
+                "bot-unreachable",
+                what,
+                "Check that the bot runs, and `url`, `ca` and `token` of its trunk. `sbcctl alarms` has the \
+                 cause of a failed connection. A second trunk in the route takes over such calls.",
+            )
+        }
+        PeerKind::Centre => Finding::new(
+            "not-for-calls",
+            format!("{name} takes only messages."),
+            "Give its route `methods = \"MESSAGE\"`.",
+        ),
+        PeerKind::Queue | PeerKind::Slot => Finding::new(
+            "codec",
+            format!("The caller offered no audio in which {place} can play its music."),
+            "Allow G.711, G.722 or Opus in `[trunk.codecs]` of the caller's trunk, or on the phone.",
+        ),
+    }
+}
+
 /// The bot was lost, sent a bad message, or did not keep up.
-pub(super) fn misbehaved(record: &CallRecord) -> Option<Finding> {
+pub(super) fn misbehaved(record: &ShownCall) -> Option<Finding> {
     let bot = record.bot.as_ref()?;
     let side = if bot.side == "a" { Side::Caller } else { Side::Callee };
     let trunk = &record.leg(side)?.trunk;

@@ -1,7 +1,8 @@
 //! Findings for calls that the SBC ended, or whose caller lost patience.
 
 use super::Finding;
-use crate::record::{CallRecord, Side};
+use crate::record::Side;
+use crate::shown::ShownCall;
 use crate::story::{side_place, span};
 use crate::words::{EndCause, EndedBy};
 
@@ -9,7 +10,7 @@ use crate::words::{EndCause, EndedBy};
 const RING_WITHIN_MS: u64 = 8_000;
 
 /// The SBC ended a call that was up.
-pub(super) fn ended_here(record: &CallRecord) -> Option<Finding> {
+pub(super) fn ended_here(record: &ShownCall) -> Option<Finding> {
     if record.silent_after_outage {
         let lasted = span(record.duration_ms);
         return Finding::new(
@@ -26,7 +27,7 @@ pub(super) fn ended_here(record: &CallRecord) -> Option<Finding> {
 }
 
 /// The fault and the remedy; `None` for an end that is not a fault, or that an attempt explains.
-fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static str)> {
+fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str)> {
     let node = &record.node;
     let lasted = span(record.duration_ms);
     let recording = record.recordings.iter().rev().find_map(|part| part.failure.as_deref());
@@ -115,7 +116,7 @@ fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static st
 }
 
 /// The caller gave up because nothing could be heard for long.
-pub(super) fn took_too_long(record: &CallRecord) -> Option<Finding> {
+pub(super) fn took_too_long(record: &ShownCall) -> Option<Finding> {
     if record.is_answered() || record.ended_by != Some(EndedBy::Caller) {
         return None;
     }

@@ -9,10 +9,12 @@
 mod audio;
 mod bot;
 mod ending;
+mod queue;
 mod refusal;
 mod target;
 
-use crate::record::{CallRecord, Limit};
+use crate::record::Limit;
+use crate::shown::ShownCall;
 
 /// The cause of a failed or bad call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,11 +33,13 @@ impl Finding {
     }
 }
 
-type Rule = fn(&CallRecord) -> Option<Finding>;
+type Rule = fn(&ShownCall) -> Option<Finding>;
 
 /// From the most certain cause to the least.
-const RULES: [Rule; 9] = [
+const RULES: [Rule; 11] = [
     refusal::refused_here,
+    queue::not_served,
+    bot::not_reached,
     target::not_reached,
     target::refused,
     ending::ended_here,
@@ -47,7 +51,7 @@ const RULES: [Rule; 9] = [
 ];
 
 /// The cause of a call's failure by its record; `None` if nothing went wrong, or no rule knows it.
-pub fn finding(record: &CallRecord) -> Option<Finding> {
+pub fn finding(record: &ShownCall) -> Option<Finding> {
     RULES.iter().find_map(|rule| rule(record))
 }
 
@@ -73,7 +77,7 @@ mod tests {
     use crate::record::tests::read;
 
     fn finding(record: &Value) -> Option<Finding> {
-        super::finding(&read(record))
+        super::finding(&read(record).into())
     }
 
     /// An answered call with audio both ways; `changes` are written over it.
@@ -132,10 +136,19 @@ mod tests {
         let dip =
             json!({ "mos": 4.1, "mos_worst": 2.2, "mos_worst_at": "2026-12-21T10:00:25.000Z" });
         let bot = |bot: Value| record(json!({ "bot": bot }));
+        let gateway = |status: u16| {
+            failed(json!({ "peer": "127.130.31.42:5060", "status": status, "said": "no way" }))
+        };
         let faults = [
             (bot(json!({ "lost": true, "close_code": 1_011 })), "bot-lost", "with code 1011"),
             (bot(json!({ "mistake": "it is not JSON" })), "bot-message", "alpha sent a bad"),
             (bot(json!({ "dropped_ms": 1_500 })), "bot-audio", "1.5 s of the audio"),
+            (
+                gateway(503),
+                "bot-unreachable",
+                "The bot of trunk alpha did not take the call: no way.",
+            ),
+            (gateway(405), "not-for-calls", "message centre of trunk alpha"),
             (audio(json!({ "mos": 3.1 })), "quality", "called side was bad, from trunk alpha"),
             (audio(json!({ "mos": 3.1 })), "quality", "3.1 of 5, with G729"),
             (record(json!({ "media": dropped })), "one-way-audio", "dropped 88 packets"),

@@ -1,11 +1,11 @@
 //! Findings for calls that the SBC refused before it tried any target.
 
 use super::{Finding, limit_advice, limit_fact};
-use crate::record::CallRecord;
+use crate::shown::ShownCall;
 use crate::story::{called, caller_number, legacy};
 use crate::words::{Barred, Refusal};
 
-pub(super) fn refused_here(record: &CallRecord) -> Option<Finding> {
+pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
     let refusal = record.refusal.as_ref()?;
     let (mut what, mut advice) = explain(record, refusal)?;
     if let Some(limit) = &record.limit {
@@ -19,7 +19,7 @@ pub(super) fn refused_here(record: &CallRecord) -> Option<Finding> {
 }
 
 /// The fault and the remedy.
-fn explain(record: &CallRecord, refusal: &Refusal) -> Option<(String, String)> {
+fn explain(record: &ShownCall, refusal: &Refusal) -> Option<(String, String)> {
     let trunk = &record.a.trunk;
     let caller = caller_number(record);
     let number = called(record);
@@ -102,7 +102,7 @@ fn explain(record: &CallRecord, refusal: &Refusal) -> Option<(String, String)> {
 }
 
 /// The fault and the remedy for a call that a route has blocked.
-fn blocked(record: &CallRecord, detail: &str) -> (String, String) {
+fn blocked(record: &ShownCall, detail: &str) -> (String, String) {
     let caller = caller_number(record);
     let number = called(record);
     let (what, allowed) = match record.barred {

@@ -3,12 +3,13 @@
 use sbc_files::names;
 
 use super::{Finding, limit_advice, limit_fact};
-use crate::record::{Attempt, CallRecord};
-use crate::story::{called, date_and_time, legacy, place};
+use crate::record::Attempt;
+use crate::shown::ShownCall;
+use crate::story::{called, date_and_time, legacy};
 use crate::words::{AttemptCause, TlsFault};
 
 /// The last target that was tried and failed for a reason of its own.
-fn last_failure(record: &CallRecord) -> Option<&Attempt> {
+pub(super) fn last_failure(record: &ShownCall) -> Option<&Attempt> {
     if record.is_answered() {
         return None;
     }
@@ -16,10 +17,10 @@ fn last_failure(record: &CallRecord) -> Option<&Attempt> {
 }
 
 /// The SBC could not bring the call to its target.
-pub(super) fn not_reached(record: &CallRecord) -> Option<Finding> {
+pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
     let attempt = last_failure(record)?;
     let cause = attempt.cause.as_ref()?;
-    let target = place(&attempt.trunk, attempt.peer);
+    let target = record.place(&attempt.trunk, attempt.peer);
     let trunk = &attempt.trunk;
     let why = attempt.failure.as_deref().unwrap_or_default();
     let (kind, what, advice) = match cause {
@@ -151,14 +152,14 @@ fn tls_advice(fault: Option<TlsFault>) -> &'static str {
 }
 
 /// The target answered, and refused the call.
-pub(super) fn refused(record: &CallRecord) -> Option<Finding> {
+pub(super) fn refused(record: &ShownCall) -> Option<Finding> {
     let attempt = last_failure(record)?;
     // With a cause, the status is the SBC's own.
     if attempt.cause.is_some() {
         return None;
     }
     let status = attempt.status;
-    let target = place(&attempt.trunk, attempt.peer);
+    let target = record.place(&attempt.trunk, attempt.peer);
     let said = attempt.said.as_ref().map(|said| format!(" It said: {said}.")).unwrap_or_default();
     let number = record.called_number.as_deref().map_or_else(|| called(record), names::readable);
     let (kind, what, advice) = match status {

@@ -100,7 +100,7 @@ impl Dialer<'_> {
 
     /// Gives an attempt the waiting room as its target, in place of the phones.
     fn call_waiting_room(&mut self, cx: &mut Cx<'_>, number: u16, name: &UserId) {
-        let room = cx.env.routing.table().trunk_by_name(TrunkConfig::WAITING_ROOM).cloned();
+        let room = cx.env.routing.table().trunk_of_leg(TrunkConfig::WAITING_ROOM).cloned();
         let at = self.setup.attempt(number).map(|attempt| attempt.hop);
         let hop = at.and_then(|at| self.setup.search.plan.targets.get_mut(at));
         let (Some(room), Some(hop)) = (room, hop) else {

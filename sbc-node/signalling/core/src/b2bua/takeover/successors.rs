@@ -71,7 +71,7 @@ fn stream_sides_mut(
 }
 
 fn has_trunk(cx: &Cx<'_>, leg: &ReplicatedLeg) -> bool {
-    cx.env.routing.table().trunk_by_name(&leg.trunk).is_some()
+    cx.env.routing.table().trunk_of_leg(&leg.trunk).is_some()
 }
 
 fn interface_named<'a>(cx: &'a Cx<'_>, leg: &ReplicatedLeg) -> Option<&'a Interface> {
@@ -87,7 +87,7 @@ fn interface_for<'a>(cx: &'a Cx<'_>, leg: &ReplicatedLeg) -> Option<&'a Interfac
     if let Some(known) = interface_named(cx, leg).or_else(|| interfaces.iter().find(listens)) {
         return Some(known);
     }
-    let trunk = cx.env.routing.table().trunk_by_name(&leg.trunk)?;
+    let trunk = cx.env.routing.table().trunk_of_leg(&leg.trunk)?;
     interfaces.get(usize::from(trunk.config.interface.0))
 }
 

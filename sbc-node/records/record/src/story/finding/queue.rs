@@ -1,0 +1,51 @@
+//! Findings for callers that a queue or a park slot has not brought to anybody.
+
+use super::Finding;
+use crate::peers::PeerKind;
+use crate::shown::ShownCall;
+use crate::story::span;
+use crate::words::EndCause;
+
+pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
+    let room = record.room()?;
+    let title = room.title();
+    let is_slot = room.kind == PeerKind::Slot;
+    let outcome = record.queue.as_ref()?.outcome.as_str();
+    let Some(waited) = record.wait_ms().map(span) else {
+        // Once the fallback has been tried, its fate is that of the call.
+        let last = record.attempts.last()?;
+        crate::story::queue::refusal(record, last)?;
+        let (kind, advice) = match outcome {
+            "closed" => (
+                "queue-closed",
+                "`open` of the queue sets its hours, and `fallback` takes the calls outside them.",
+            ),
+            _ if is_slot => ("queue-full", "A slot holds one call. Park the next in another."),
+            _ => (
+                "queue-full",
+                "`size` of the queue sets how many may wait, and `fallback` takes the others.",
+            ),
+        };
+        return Finding::new(kind, format!("The {title} was {outcome}."), advice);
+    };
+    let advice = match is_slot {
+        true => "`ring-back-after` of the slot sets when it calls the parker back.".to_owned(),
+        false => format!(
+            "`sbcctl queues show {}` says which agents are present. `max-wait` limits the wait.",
+            room.name
+        ),
+    };
+    match outcome {
+        "abandoned" => {
+            let what = format!("The caller gave up after it had waited {waited} in {title}.");
+            Finding::new("abandoned", what, advice)
+        }
+        "timeout" if record.cause == Some(EndCause::Transferred) => {
+            let what = format!(
+                "Nobody took the caller in {waited}, so it went to the `fallback` of {title}."
+            );
+            Finding::new("no-agent", what, advice)
+        }
+        _ => None,
+    }
+}
