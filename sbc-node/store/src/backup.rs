@@ -11,9 +11,11 @@ use bytes::Bytes;
 use sbc_cluster::{Command, Handle, Item, ItemRows, ROWS_MAX, RowWrite, Version, Versions};
 use sbc_versions::{Backup, BackupError};
 
-use crate::item_kinds::{self, KINDS, RESTORE};
+use crate::item_kinds::{self, Content, KINDS};
+use crate::users;
 use crate::versions::{ClusterVersions, VersionError};
 
+const RESTORE: &[u8] = item_kinds::RESTORE.prefix.as_bytes();
 /// The time within which the repetition of a complete restore succeeds, and changes nothing.
 const REPEAT_WITHIN: Duration = Duration::from_secs(24 * 3_600);
 /// The bytes of items in one entry of the log, unless a single item is larger.
@@ -65,13 +67,13 @@ impl State {
             restored.iter().map(|(name, value)| (&**name, &**value)).collect();
         let mut found = Vec::new();
         for kind in KINDS {
-            let Some(saved) = kind.saved.as_ref().filter(|saved| saved.is_customer) else {
+            let Some(saved) = kind.saved.as_ref().filter(|saved| saved.content != Content::Setting) else {
                 continue;
             };
             let is_customer = |(name, item): (&[u8], &Item)| {
-                restored.get(name).copied() != Some(&*item.value) && (saved.count)(&item.value) > 0
+                restored.get(name).copied() != Some(&*item.value) && count(saved.content, &item.value) > 0
             };
-            if self.items.items(kind.prefix).any(is_customer) {
+            if self.items.items(kind.prefix.as_bytes()).any(is_customer) {
                 found.push(saved.plural);
             }
         }
@@ -83,10 +85,18 @@ impl State {
 pub fn counts(backup: &Backup) -> Vec<(&'static str, usize)> {
     let named = KINDS.iter().filter_map(|kind| Some((kind.prefix, kind.saved.as_ref()?)));
     let counts = named.filter(|(_, saved)| !saved.plural.is_empty()).map(|(prefix, saved)| {
-        let items = backup.items.iter().filter(|(name, _)| name.starts_with(prefix));
-        (saved.plural, items.map(|(_, value)| (saved.count)(value)).sum())
+        let items = backup.items.iter().filter(|(name, _)| name.starts_with(prefix.as_bytes()));
+        (saved.plural, items.map(|(_, value)| count(saved.content, value)).sum())
     });
     counts.collect()
+}
+
+fn count(content: Content, value: &[u8]) -> usize {
+    match content {
+        Content::Setting => 1,
+        Content::Lines => value.iter().filter(|byte| **byte == b'\n').count(),
+        Content::User => usize::from(users::user_in(value).is_some_and(|user| user.row.is_some())),
+    }
 }
 
 /// The reason why a restore does not begin.

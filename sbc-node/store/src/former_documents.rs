@@ -15,9 +15,9 @@ use sbc_versions::{Bundle, BundleError, assemble, fingerprint, stored};
 use crate::versions::{ClusterVersions, VersionError};
 
 /// An item for each document, named by its first version.
-const DOCUMENTS: &str = "document/versions/";
+const DOCUMENTS: &str = sbc_table::item_kinds::DOCUMENTS.prefix;
 /// The parts of manifests and of compressed contents.
-const BLOBS: &str = "document/blob/";
+const BLOBS: &str = sbc_table::item_kinds::DOCUMENT_BLOBS.prefix;
 const DOCUMENTS_MAX: usize = 20;
 /// The most compressed bytes of all documents. The latest is kept whatever it has.
 const BYTES_MAX: u64 = 64 * 1024 * 1024;

@@ -11,9 +11,9 @@ pub mod cloud;
 pub mod cluster;
 pub mod commit;
 pub mod events;
+pub mod feed;
 pub mod former_documents;
 pub mod holders;
-pub mod item_kinds;
 pub mod items;
 pub mod journal;
 pub mod link;
@@ -36,3 +36,4 @@ pub mod users;
 pub mod versions;
 
 pub use sbc_edge::cluster::members;
+pub use sbc_table::{self as table, item_kinds};

@@ -20,7 +20,7 @@ use crate::stats::StoreStats;
 const WITHIN: Duration = Duration::from_secs(5);
 
 fn key(name: &str) -> Vec<u8> {
-    [b"sub/", name.as_bytes()].concat()
+    sbc_table::item_kinds::SUBSCRIPTIONS.name(name).into_bytes()
 }
 
 /// Writes a new or changed subscription, and calls `unstored` if that fails.

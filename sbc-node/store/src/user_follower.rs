@@ -14,6 +14,7 @@ use sbc_core::presence::{PresenceUpdate, Value, Written};
 use sbc_edge::shard::delivery::Delivery;
 use tokio::sync::Notify;
 
+use crate::item_kinds::{MESSAGES, PUBLICATIONS, WATCHERS};
 use crate::binding::{Names, aor_key};
 use crate::items::{ClusterItems, ItemChange};
 use crate::row_clock::RowClock;
@@ -21,9 +22,9 @@ use crate::table_follower::FollowerStats;
 use crate::user_rows;
 
 /// Rows about subscriptions and calls, which end with their node.
-const WATCHED: &[u8] = b"watch/";
+const WATCHED: &[u8] = WATCHERS.prefix.as_bytes();
 /// Rows that outlive their node.
-const KEPT: [&[u8]; 2] = [b"pub/", b"msg/"];
+const KEPT: [&[u8]; 2] = [PUBLICATIONS.prefix.as_bytes(), MESSAGES.prefix.as_bytes()];
 /// When all rows are read again, the follower gives way to other tasks after this many, and waits
 /// while more inputs than this wait for full shard queues.
 const BATCH: usize = 256;

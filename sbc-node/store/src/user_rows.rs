@@ -13,6 +13,7 @@ use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
 use crate::binding::{Names, aor_key};
+use crate::item_kinds::{MESSAGES, PUBLICATIONS, WATCHERS};
 use crate::replicated_call::{
     RecordError, address_in, address_out, dialog_in, dialog_out, transport_in, transport_out,
 };
@@ -49,28 +50,28 @@ pub fn encode(row: &Row, (node, boot): (u64, u64), names: &Names, clock: RowCloc
             is_over = held.is_none();
             let state = held.as_deref().map(|held| watcher_out(held, names));
             out.watcher = Some(wire::Watcher { tag: tag.to_string(), state });
-            format!("watch/s/{tag}")
+            WATCHERS.name(&format!("s/{tag}"))
         }
         Value::Calls(calls) => {
             is_over = calls.is_empty();
             out.calls = Some(wire::UserCalls { calls: calls.iter().map(call_out).collect() });
-            format!("watch/c/{:?}/{node}", aor_key(&row.aor))
+            WATCHERS.name(&format!("c/{:?}/{node}", aor_key(&row.aor)))
         }
         Value::Publication { id, held } => {
             is_over = held.is_none();
             let document = held.as_deref().map(document_out);
             out.publication = Some(wire::Publication { id: id.to_string(), document });
-            format!("pub/d/{id}")
+            PUBLICATIONS.name(&format!("d/{id}"))
         }
         Value::Mwi(Mwi { new, old }) => {
             out.waiting = Some(wire::MailWaiting { new: *new, old: *old });
-            format!("msg/w/{:?}", aor_key(&row.aor))
+            MESSAGES.name(&format!("w/{:?}", aor_key(&row.aor)))
         }
         Value::Message { id, held } => {
             is_over = held.is_none();
             let message = held.as_deref().map_or_else(wire::KeptMessage::default, message_out);
             out.message = Some(wire::KeptMessage { id: *id, ..message });
-            format!("msg/m/{:?}/{id:016x}", aor_key(&row.aor))
+            MESSAGES.name(&format!("m/{:?}/{id:016x}", aor_key(&row.aor)))
         }
     };
     let ttl = if is_over { Some(OVER) } else { row.ttl };

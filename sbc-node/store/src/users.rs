@@ -12,15 +12,16 @@ use sbc_core::registrar::UserSettings;
 use sbc_lists::users::Row;
 use sbc_policy::users::SharedUser;
 use sbc_proto::record::v1 as wire;
+use sbc_table::item_kinds;
 
 /// The names of users begin with this.
-pub const USERS: &[u8] = b"user/all/";
+pub const USERS: &[u8] = item_kinds::USERS.prefix.as_bytes();
 /// The names of settings begin with this, and go on with the address of record.
-pub const SETTINGS: &[u8] = b"set/all/";
+pub const SETTINGS: &[u8] = item_kinds::SETTINGS.prefix.as_bytes();
 /// The names of the records of owners begin with this, and go on with the address of record.
-pub const OWNERS: &[u8] = b"own/all/";
+pub const OWNERS: &[u8] = item_kinds::OWNERS.prefix.as_bytes();
 /// The names of stored messages and of MWI begin with this (`user_rows.rs`).
-pub const MESSAGES: &[u8] = b"msg/";
+pub const MESSAGES: &[u8] = item_kinds::MESSAGES.prefix.as_bytes();
 
 /// The user to whom the settings and stored messages of an address belong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

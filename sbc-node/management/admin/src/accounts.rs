@@ -9,7 +9,6 @@ use sbc_console::{Rights, UnknownRole};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::accounts_server::Accounts;
 use sbc_runtime::Context;
-use sbc_store::item_kinds::ACCOUNTS;
 use sbc_store::items::{ClusterItems, ItemError};
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
@@ -18,7 +17,8 @@ use crate::access;
 use crate::blocking::off_thread;
 use crate::service::service;
 
-const ACCOUNTS_MAX: usize = 1_000;
+const ACCOUNTS: &[u8] = sbc_store::item_kinds::ACCOUNTS.prefix.as_bytes();
+const ACCOUNTS_MAX: usize = sbc_store::item_kinds::ACCOUNTS.rows_max;
 
 service! {
     Accounts {

@@ -17,12 +17,12 @@ use crate::record::Record;
 
 /// The names of all items begin with this.
 pub const PREFIX: &str = "acme/";
-const CERTIFICATES: &str = "acme/certificate/";
-const ACCOUNTS: &str = "acme/account/";
+const CERTIFICATES: &str = sbc_table::item_kinds::CERTIFICATES.prefix;
+const ACCOUNTS: &str = sbc_table::item_kinds::ACME_ACCOUNTS.prefix;
 /// Follows the id of an account in the name of the key with which it is being registered.
 const NEXT_KEY: &str = "-next-key";
 /// The requests of operators. Any node writes them, and the last one counts.
-const REQUESTS: &str = "acme/request/";
+const REQUESTS: &str = sbc_table::item_kinds::ACME_REQUESTS.prefix;
 const REQUEST_LASTS: Duration = Duration::from_secs(86_400);
 
 /// The items that all nodes share, and the nodes that share them.

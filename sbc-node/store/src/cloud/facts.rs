@@ -7,7 +7,7 @@ use sbc_cloud::steward::{Facts, Member, Placement, PlannedMove, Report};
 use sbc_cluster::{Handle, Next, NodeId, NodeState, Tables};
 
 pub(super) fn item_name(node: NodeId) -> String {
-    format!("cloud/node/{}", node.0)
+    sbc_table::item_kinds::CLOUD_REPORTS.name(&node.0.to_string())
 }
 
 /// The report of a node; `None` if it has no provider, or has been gone for a minute.

@@ -29,8 +29,8 @@ pub enum RowTable {
 impl RowTable {
     pub fn prefix(self) -> &'static [u8] {
         match self {
-            RowTable::Numbers => b"numbers/b/",
-            RowTable::BlockedCallers => b"blocked/b/",
+            RowTable::Numbers => sbc_table::item_kinds::NUMBERS.prefix.as_bytes(),
+            RowTable::BlockedCallers => sbc_table::item_kinds::BLOCKED_CALLERS.prefix.as_bytes(),
         }
     }
 

@@ -16,8 +16,8 @@ use sbc_core::call_id::CallId;
 
 use super::bundle::{self, Bundle, Head};
 
-const SINGLES: &str = "cdr/held/";
-const BUNDLES: &str = "cdr/bundle/";
+const SINGLES: &str = sbc_table::item_kinds::HELD_CDRS.prefix;
+const BUNDLES: &str = sbc_table::item_kinds::CDR_BUNDLES.prefix;
 const FINAL: u8 = b'!';
 const TENTATIVE: u8 = b'?';
 
