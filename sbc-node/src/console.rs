@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use sbc_admin as admin;
-use sbc_cluster::Command;
 use sbc_config::{ConsoleConfig, OidcConfig};
 use sbc_console::{Role, Settings, Shortfall, SingleSignOn, UnauditedChange, oidc};
 use sbc_files::time::unix_ms;
@@ -16,13 +15,9 @@ use sbc_runtime::Context;
 use sbc_runtime::audit::{Actor, Change, ChangeOutcome, Via};
 use sbc_store::items::ClusterItems;
 use sbc_store::members;
+use sbc_store::table::text_row;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
-
-/// The names of the items that are sessions begin with this. The hash of the cookie follows.
-const SESSIONS: &str = "console/session/";
-/// The most sessions in the cluster's table. Further ones live on the node that began them.
-const SESSIONS_MAX: usize = 1_000;
 
 /// Starts the console.
 ///
@@ -90,8 +85,9 @@ impl Host {
     }
 }
 
-fn item_name(key: &str) -> Vec<u8> {
-    format!("{SESSIONS}{key}").into_bytes()
+text_row! {
+    /// A session as the console writes it. Its key is the hash of the cookie.
+    Session, SESSIONS
 }
 
 impl sbc_console::Cluster for Host {
@@ -129,17 +125,12 @@ impl sbc_console::Cluster for Host {
     }
 
     fn session(&self, key: &str) -> Option<String> {
-        let value = self.items()?.get(&item_name(key))?;
-        String::from_utf8(value.to_vec()).ok()
+        self.items()?.row(key).map(|Session(value)| value)
     }
 
     fn sessions(&self) -> Vec<(String, String)> {
-        let items = self.items().map(|items| items.list(SESSIONS.as_bytes())).unwrap_or_default();
-        let sessions = items.iter().filter_map(|(name, value)| {
-            let key = str::from_utf8(&name.0).ok()?.strip_prefix(SESSIONS)?;
-            Some((key.to_owned(), str::from_utf8(value).ok()?.to_owned()))
-        });
-        sessions.collect()
+        let rows = self.items().map(ClusterItems::rows).unwrap_or_default();
+        rows.into_iter().map(|(key, Session(value))| (key, value)).collect()
     }
 
     fn put_session(
@@ -151,13 +142,8 @@ impl sbc_console::Cluster for Host {
         let items = self.items().cloned();
         Box::pin(async move {
             let items = items.ok_or("this node has no cluster")?;
-            let name = item_name(&key);
-            if items.get(&name).is_none() && items.list(SESSIONS.as_bytes()).len() >= SESSIONS_MAX {
-                return Err(format!("the cluster has {SESSIONS_MAX} sessions already"));
-            }
             let ttl = Duration::from_millis(until_ms.saturating_sub(unix_ms()));
-            let written = items.write(Command::put_item(&name, Some(ttl), value.into())).await;
-            written.map_err(|error| error.to_string())
+            items.put_row(&key, &Session(value), Some(ttl)).await.map_err(|error| error.to_string())
         })
     }
 
@@ -165,8 +151,7 @@ impl sbc_console::Cluster for Host {
         let items = self.items().cloned();
         Box::pin(async move {
             let Some(items) = items else { return Ok(()) };
-            let written = items.write(Command::delete_item(&item_name(&key))).await;
-            written.map_err(|error| error.to_string())
+            items.delete_row::<Session>(&key).await.map_err(|error| error.to_string())
         })
     }
 }

@@ -67,11 +67,13 @@ impl State {
             restored.iter().map(|(name, value)| (&**name, &**value)).collect();
         let mut found = Vec::new();
         for kind in KINDS {
-            let Some(saved) = kind.saved.as_ref().filter(|saved| saved.content != Content::Setting) else {
+            let Some(saved) = kind.saved.as_ref().filter(|saved| saved.content != Content::Setting)
+            else {
                 continue;
             };
             let is_customer = |(name, item): (&[u8], &Item)| {
-                restored.get(name).copied() != Some(&*item.value) && count(saved.content, &item.value) > 0
+                restored.get(name).copied() != Some(&*item.value)
+                    && count(saved.content, &item.value) > 0
             };
             if self.items.items(kind.prefix.as_bytes()).any(is_customer) {
                 found.push(saved.plural);

@@ -1,7 +1,7 @@
 //! Items of the cluster: small records about phones that outlive the node that wrote them.
 //!
-//! The owner of a kind of item chooses the prefix of its names (`sub/`, `user/`, …), lists it in
-//! `item_kinds.rs`, writes by [`ClusterItems::put`], and may follow what all nodes write.
+//! The owner of a kind of item lists it in `item_kinds.rs`, writes by [`ClusterItems::put`] or, with a type for
+//! its rows, by [`ClusterItems::put_row`], and may follow what all nodes write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sbc_cluster::{
-    ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, RowWrite, Tables,
-    VERSIONS,
+    ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, Tables, VERSIONS,
 };
+use sbc_table::{Row, Terms, Write, item_kinds};
 
-use crate::item_kinds;
+use crate::feed::command;
 
 /// The timeout of a write that nobody waits for.
 const BACKGROUND: Duration = Duration::from_secs(5);
@@ -46,6 +46,8 @@ pub enum ItemError {
     NotYet,
     #[error("the cluster refused the write: {0}")]
     Refused(Rejection),
+    #[error("the cluster has {0} of these already")]
+    Full(usize),
     #[error("not written: {0}")]
     Unanswered(ProposeError),
 }
@@ -108,15 +110,15 @@ impl ClusterItems {
         self.submit(Command::delete_item(name), || {});
     }
 
-    /// Deletes an item in the background, unless another value has replaced `value` by then. Does
+    /// Deletes a row in the background, unless another has replaced `row` by then. Does
     /// nothing while a member reads only formats before [`VERSIONS`].
-    pub fn delete_if(&self, name: &[u8], value: &[u8]) {
+    pub fn delete_if<R: Row>(&self, key: &str, row: &R) {
         if self.handle.read(Tables::format) < VERSIONS {
             return;
         }
-        let row = RowWrite::new(Bytes::copy_from_slice(name), None).in_place_of(value);
+        let write = Write { terms: Terms::InPlaceOf(row.encode()), ..Write::delete::<R>(key) };
         // A lost race is not counted as a failed write.
-        self.handle.submit(Command::write_rows(None, vec![row]), BACKGROUND, |_| {});
+        self.handle.submit(command(write), BACKGROUND, |_| {});
     }
 
     fn submit(&self, command: Command, failed: impl FnOnce() + Send + 'static) {
@@ -147,6 +149,42 @@ impl ClusterItems {
         };
         self.shared.stats.count(result.is_ok());
         result
+    }
+
+    /// Writes a row and waits for the result; without `ttl` it stays until it is deleted.
+    ///
+    /// # Errors
+    /// Those of [`ClusterItems::write`], and [`ItemError::Full`] for a new row beyond the bound of its kind.
+    pub async fn put_row<R: Row>(
+        &self,
+        key: &str,
+        row: &R,
+        ttl: Option<Duration>,
+    ) -> Result<(), ItemError> {
+        let write = Write::put(key, row, ttl);
+        let is_new = self.get(write.name.as_bytes()).is_none();
+        if is_new && self.list(R::KIND.prefix.as_bytes()).len() >= R::KIND.rows_max {
+            return Err(ItemError::Full(R::KIND.rows_max));
+        }
+        self.write(command(write)).await
+    }
+
+    /// # Errors
+    /// Those of [`ClusterItems::write`].
+    pub async fn delete_row<R: Row>(&self, key: &str) -> Result<(), ItemError> {
+        self.write(command(Write::delete::<R>(key))).await
+    }
+
+    pub fn row<R: Row>(&self, key: &str) -> Option<R> {
+        R::decode(&self.get(R::KIND.name(key).as_bytes())?)
+    }
+
+    /// All rows of a kind, with their keys.
+    pub fn rows<R: Row>(&self) -> Vec<(String, R)> {
+        let read = |(name, value): (ItemKey, Arc<[u8]>)| {
+            Some((R::KIND.key(&name.0)?.to_owned(), R::decode(&value)?))
+        };
+        self.list(R::KIND.prefix.as_bytes()).into_iter().filter_map(read).collect()
     }
 
     /// The value of an item.
@@ -245,8 +283,24 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use sbc_cluster::{Cluster, Config};
+    use sbc_table::Kind;
 
     use super::*;
+
+    #[derive(Debug, PartialEq)]
+    struct Byte(u8);
+
+    impl Row for Byte {
+        const KIND: &'static Kind = &Kind { rows_max: 1, ..item_kinds::USERS };
+
+        fn encode(&self) -> Bytes {
+            vec![self.0].into()
+        }
+
+        fn decode(value: &[u8]) -> Option<Byte> {
+            value.first().copied().map(Byte)
+        }
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn followers_of_a_prefix_see_all_items_then_each_change() {
@@ -275,12 +329,15 @@ mod tests {
         assert_eq!(next(), ItemChange::Removed { name: name(b"user/all/alice") });
         assert_eq!(items.get(b"user/all/alice"), None);
         assert_eq!(items.list(b"user/").len(), 1);
-        items.delete_if(b"user/all/bob", b"1");
+        items.delete_if("bob", &Byte(b'1'));
         items.write(user).await.expect("written");
         assert_eq!(next(), ItemChange::Put { name: name(b"user/all/alice"), value: value(b"1") });
         assert_eq!(items.get(b"user/all/bob"), Some(value(b"2")), "it has another value");
-        items.delete_if(b"user/all/bob", b"2");
+        items.delete_if("bob", &Byte(b'2'));
         assert_eq!(next(), ItemChange::Removed { name: name(b"user/all/bob") });
+        assert_eq!(items.put_row("bob", &Byte(3), None).await, Err(ItemError::Full(1)));
+        items.put_row("alice", &Byte(3), None).await.expect("a known row needs no room");
+        assert_eq!(items.rows(), [("alice".to_owned(), Byte(3))]);
         task.abort();
         handle.stop();
     }

@@ -20,7 +20,6 @@ pub mod link;
 #[cfg(test)]
 mod lone_member;
 mod moved_call;
-pub mod queues;
 pub mod registrants;
 pub mod replicated_call;
 pub mod row_clock;

@@ -14,8 +14,8 @@ use sbc_core::presence::{PresenceUpdate, Value, Written};
 use sbc_edge::shard::delivery::Delivery;
 use tokio::sync::Notify;
 
-use crate::item_kinds::{MESSAGES, PUBLICATIONS, WATCHERS};
 use crate::binding::{Names, aor_key};
+use crate::item_kinds::{MESSAGES, PUBLICATIONS, WATCHERS};
 use crate::items::{ClusterItems, ItemChange};
 use crate::row_clock::RowClock;
 use crate::table_follower::FollowerStats;

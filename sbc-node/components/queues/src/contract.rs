@@ -2,32 +2,19 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use sbc_queue_types::{
     Address, AgentChange, CallRef, CallReport, QueueOrder, QueuePlan, QueueSign,
 };
+use sbc_table::{News, Write};
 
 use crate::rows::AgentState;
-
-/// The name of a row, and its value; `None` if it is deleted.
-pub type RowChange = (Bytes, Option<Bytes>);
 
 #[derive(Clone, Debug)]
 pub enum Input {
     Configure(Arc<QueuePlan>),
     /// The latest reports of this node's calls.
     Calls(Vec<(CallRef, CallReport)>),
-    /// The rows that have changed up to one entry of the log. With `are_all`, all others are deleted.
-    Rows {
-        changes: Vec<RowChange>,
-        are_all: bool,
-    },
-    /// The end of a [`Write`], after the rows that it has changed. One that has timed out counts as
-    /// not applied.
-    Written {
-        name: Bytes,
-        is_applied: bool,
-    },
+    Rows(News),
     Agent(Address, AgentChange),
     /// A phone of this user has registered.
     Registered(Address),
@@ -43,14 +30,6 @@ pub enum Output {
     /// For all shards.
     Sign(QueueSign),
     Event(QueueEvent),
-}
-
-/// A write that takes effect only if the row has the value `expected`, which is empty for no row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
-    pub name: Bytes,
-    pub expected: Bytes,
-    pub value: Option<Bytes>,
 }
 
 /// An event for supervisors. Only the node that has caused it reports it.

@@ -24,7 +24,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use contract::{Input, Output, QueueEvent, RowChange, Write};
+pub use contract::{Input, Output, QueueEvent};
 pub use dispatcher::Dispatcher;
-pub use rows::{AGENT_ROWS, AgentState, CALLER_ROWS, Pause};
+pub use rows::{AgentState, KINDS, Pause};
 pub use status::{AgentStatus, CallerStatus, QueueStatus};

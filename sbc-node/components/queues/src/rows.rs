@@ -1,15 +1,12 @@
-//! The replicated rows of callers and agents: their names, and their values in JSON.
-//!
-//! Fields are only added. A value that cannot be read counts as no row, and is overwritten.
+//! The replicated rows of callers and agents.
 
-use bytes::Bytes;
 use sbc_queue_types::{Address, CallRef};
+use sbc_table::item_kinds::{QUEUE_AGENTS, QUEUE_CALLERS};
+use sbc_table::{JsonRow, Kind};
 use serde::{Deserialize, Serialize};
 
-/// The beginning of the names of callers' rows.
-pub const CALLER_ROWS: &str = "queue/caller/";
-/// The beginning of the names of agents' rows.
-pub const AGENT_ROWS: &str = "queue/agent/";
+/// The rows that a dispatcher follows.
+pub const KINDS: &[&Kind] = &[&QUEUE_CALLERS, &QUEUE_AGENTS];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RowKey {
@@ -18,25 +15,28 @@ pub(crate) enum RowKey {
 }
 
 impl RowKey {
-    pub(crate) fn of(name: &[u8]) -> Option<RowKey> {
-        let name = std::str::from_utf8(name).ok()?;
-        if let Some(agent) = name.strip_prefix(AGENT_ROWS) {
-            return Some(RowKey::Agent(agent.into()));
-        }
-        let call = u64::from_str_radix(name.strip_prefix(CALLER_ROWS)?, 16).ok()?;
-        Some(RowKey::Caller(CallRef(call)))
-    }
-
-    pub(crate) fn name(&self) -> Bytes {
-        match self {
-            RowKey::Caller(call) => format!("{CALLER_ROWS}{:016x}", call.0).into(),
-            RowKey::Agent(agent) => format!("{AGENT_ROWS}{agent}").into(),
+    pub(crate) fn of(name: &str) -> Option<RowKey> {
+        match QUEUE_AGENTS.key(name.as_bytes()) {
+            Some(agent) => Some(RowKey::Agent(agent.into())),
+            None => call_of(QUEUE_CALLERS.key(name.as_bytes())?).map(RowKey::Caller),
         }
     }
 }
 
-pub(crate) fn encode(row: &impl Serialize) -> Bytes {
-    serde_json::to_vec(row).unwrap_or_default().into()
+pub(crate) fn key_of(call: CallRef) -> String {
+    format!("{:016x}", call.0)
+}
+
+pub(crate) fn call_of(key: &str) -> Option<CallRef> {
+    u64::from_str_radix(key, 16).ok().map(CallRef)
+}
+
+impl JsonRow for CallerRow {
+    const KIND: &'static Kind = &QUEUE_CALLERS;
+}
+
+impl JsonRow for AgentRow {
+    const KIND: &'static Kind = &QUEUE_AGENTS;
 }
 
 /// The place of a caller. It is written once, and stays as it is when the call moves.

@@ -1,12 +1,13 @@
-//! This node's copy of the rows, with the order of each queue.
+//! This node's copy of the rows, with the order of each queue and the agents of each call.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sbc_queue_types::{Address, CallRef};
+use sbc_table::News;
 
-use crate::rows::{AgentRow, CallerRow, Role, RowKey};
+use crate::rows::{AgentRow, CallerRow, Role, RowKey, call_of, key_of};
 
 /// A caller's place. The smallest is served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,8 @@ impl Place {
 
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    values: BTreeMap<RowKey, Bytes>,
+    pub(crate) caller_rows: sbc_table::Table<CallerRow>,
+    pub(crate) agent_rows: sbc_table::Table<AgentRow>,
     callers: BTreeMap<CallRef, CallerRow>,
     agents: BTreeMap<Address, AgentRow>,
     lines: BTreeMap<Address, BTreeSet<Place>>,
@@ -33,21 +35,20 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Takes the value of a row. Returns whether it is new.
-    pub(crate) fn set(&mut self, key: &RowKey, value: Option<Bytes>) -> bool {
-        if self.values.get(key) == value.as_ref() {
-            return false;
+    /// Returns the rows that have changed.
+    pub(crate) fn take(&mut self, news: &News) -> Vec<RowKey> {
+        let mut changed = Vec::new();
+        for key in self.caller_rows.take(news).into_keys() {
+            let Some(call) = call_of(&key) else { continue };
+            self.set_caller(call, self.caller_rows.get(&key));
+            changed.push(RowKey::Caller(call));
         }
-        let text = value.as_deref().unwrap_or_default();
-        match key {
-            RowKey::Caller(call) => self.set_caller(*call, serde_json::from_slice(text).ok()),
-            RowKey::Agent(agent) => self.set_agent(agent, serde_json::from_slice(text).ok()),
+        for key in self.agent_rows.take(news).into_keys() {
+            let agent = Address::from(key);
+            self.set_agent(&agent, self.agent_rows.get(&agent));
+            changed.push(RowKey::Agent(agent));
         }
-        match value {
-            Some(value) => self.values.insert(key.clone(), value),
-            None => self.values.remove(key),
-        };
-        true
+        changed
     }
 
     fn set_caller(&mut self, call: CallRef, row: Option<CallerRow>) {
@@ -81,13 +82,11 @@ impl Table {
         }
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &RowKey> {
-        self.values.keys()
-    }
-
-    /// Empty if there is no such row.
-    pub(crate) fn value(&self, key: &RowKey) -> Bytes {
-        self.values.get(key).cloned().unwrap_or_default()
+    pub(crate) fn value(&self, key: &RowKey) -> Option<&Bytes> {
+        match key {
+            RowKey::Caller(call) => self.caller_rows.value(&key_of(*call)),
+            RowKey::Agent(agent) => self.agent_rows.value(agent),
+        }
     }
 
     pub(crate) fn caller(&self, call: CallRef) -> Option<&CallerRow> {

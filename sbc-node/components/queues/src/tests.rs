@@ -6,21 +6,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use proptest::prelude::*;
 use sbc_queue_types::{
     AgentChange, CallRef, CallReport, CallState, Queue, QueueOrder, QueueOutcome, QueuePlan,
     WaitingCaller,
 };
+use sbc_table::{Memory, News, Terms, Write};
 
-use crate::{AGENT_ROWS, AgentState, CALLER_ROWS, Dispatcher, Input, Output, Write};
+use crate::{AgentState, Dispatcher, Input, Output};
 
 struct Two {
     now_ms: u64,
     nodes: [Dispatcher; 2],
-    rows: BTreeMap<Bytes, Bytes>,
+    rows: Memory,
     writes: Vec<(usize, Write)>,
     orders: Vec<(u64, QueueOrder)>,
+}
+
+fn written(name: String, is_applied: bool) -> Input {
+    Input::Rows(News { written: vec![(name, is_applied)], ..News::default() })
 }
 
 impl Two {
@@ -75,23 +79,21 @@ impl Two {
     }
 
     /// Enters a write in the log. Returns whether it has taken effect.
-    fn apply(&mut self, Write { name, expected, value }: Write) -> bool {
-        if self.rows.get(&name).cloned().unwrap_or_default() != expected {
-            return false;
+    fn apply(&mut self, write: Write) -> bool {
+        self.rows.write(0, write);
+        let mut news = self.rows.news(0);
+        let (_, is_applied) = news.written.remove(0);
+        if is_applied {
+            self.tell_all(&Input::Rows(news));
         }
-        match &value {
-            Some(value) => self.rows.insert(name.clone(), value.clone()),
-            None => self.rows.remove(&name),
-        };
-        self.tell_all(&Input::Rows { changes: vec![(name, value)], are_all: false });
-        true
+        is_applied
     }
 
     fn commit(&mut self, index: usize) {
         let (node, write) = self.writes.remove(index);
         let name = write.name.clone();
         let is_applied = self.apply(write);
-        self.tell(node, Input::Written { name, is_applied });
+        self.tell(node, written(name, is_applied));
     }
 
     /// Commits all writes, also those of the next seconds.
@@ -212,7 +214,29 @@ fn the_callers_of_a_removed_queue_are_hung_up_unless_it_soon_comes_back() {
     assert_eq!(two.orders, [(1, QueueOrder::HangUp(QueueOutcome::Closed))]);
     two.report(0, 1, CallReport::Over);
     two.pass_s(3);
-    assert!(two.rows.is_empty() && two.nodes.iter().all(Dispatcher::is_idle));
+    assert!(two.rows.rows().next().is_none() && two.nodes.iter().all(Dispatcher::is_idle));
+}
+
+#[test]
+fn the_rows_have_the_bytes_that_releases_have_stored() {
+    let mut two = Two::new(&["a"], 10);
+    two.waits(1, 0xab, 0);
+    two.pass_s(0);
+    let rows =
+        two.rows.rows().map(|(name, value)| format!("{name} {}", String::from_utf8_lossy(value)));
+    assert_eq!(
+        rows.collect::<Vec<_>>(),
+        [
+            concat!(
+                r#"queue/agent/a {"version":1,"is_logged_out":false,"pause":null,"misses":0,"#,
+                r#""idle_since_ms":0,"rests_until_ms":0,"calls":[{"call":171,"node":1,"role":"claimed"}]}"#
+            ),
+            concat!(
+                r#"queue/caller/00000000000000ab {"queue":"q","priority":0,"since_ms":1001,"#,
+                r#""caller":"1","node":1}"#
+            ),
+        ]
+    );
 }
 
 #[test]
@@ -221,7 +245,7 @@ fn a_write_that_comes_after_its_timeout_undoes_nothing() {
     two.switch("a", true);
     two.tell(0, Input::Agent("a".into(), AgentChange { logged_in: Some(false), paused: None }));
     let (node, late) = two.writes.remove(0);
-    two.tell(node, Input::Written { name: late.name.clone(), is_applied: false });
+    two.tell(node, written(late.name.clone(), false));
     two.pass_s(1);
     two.switch("a", true);
     assert!(!two.apply(late));
@@ -253,9 +277,9 @@ proptest! {
         value in prop_oneof![".{1,40}", r#"\{"(calls|pause|version|queue)":(\[\{\}\]|"x"|-1|1e99)\}"#],
     ) {
         let mut two = Two::new(&["a"], 10);
-        for name in [format!("{AGENT_ROWS}a"), format!("{CALLER_ROWS}{:016x}", 1), format!("{CALLER_ROWS}x")] {
+        for name in ["queue/agent/a", "queue/caller/0000000000000001", "queue/caller/x"] {
             let value = Some(value.clone().into());
-            two.apply(Write { name: name.into(), expected: Bytes::new(), value });
+            two.apply(Write { name: name.into(), value, terms: Terms::Always { lifetime: None } });
         }
         two.waits(0, 1, 0);
         two.pass_s(1);

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use sbc_cluster::Command;
 use sbc_console::accounts::{self, Account};
 use sbc_console::{Rights, UnknownRole};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::accounts_server::Accounts;
 use sbc_runtime::Context;
 use sbc_store::items::{ClusterItems, ItemError};
+use sbc_store::table::text_row;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
@@ -17,8 +17,10 @@ use crate::access;
 use crate::blocking::off_thread;
 use crate::service::service;
 
-const ACCOUNTS: &[u8] = sbc_store::item_kinds::ACCOUNTS.prefix.as_bytes();
-const ACCOUNTS_MAX: usize = sbc_store::item_kinds::ACCOUNTS.rows_max;
+text_row! {
+    /// An account, as its line in a file of accounts.
+    Line, ACCOUNTS
+}
 
 service! {
     Accounts {
@@ -30,10 +32,10 @@ service! {
     }
 }
 
-/// The cluster's accounts as this node has applied them. An item has the line of a file of accounts.
+/// The cluster's accounts as this node has applied them.
 pub fn of_cluster(context: &Context) -> Vec<Account> {
-    let all = items(context).map(|items| items.list(ACCOUNTS)).unwrap_or_default();
-    all.iter().filter_map(|(_, line)| Account::parse(str::from_utf8(line).ok()?).ok()).collect()
+    let all = items(context).map(ClusterItems::rows).unwrap_or_default();
+    all.iter().filter_map(|(_, Line(line))| Account::parse(line).ok()).collect()
 }
 
 fn items(context: &Context) -> Result<&ClusterItems, Status> {
@@ -43,13 +45,16 @@ fn items(context: &Context) -> Result<&ClusterItems, Status> {
 }
 
 /// A name may be longer than that of an item.
-fn item_name(name: &str) -> Vec<u8> {
-    [ACCOUNTS, HEXLOWER.encode(&Sha256::digest(name)).as_bytes()].concat()
+fn key_of(name: &str) -> String {
+    HEXLOWER.encode(&Sha256::digest(name))
 }
 
 fn unwritten(error: ItemError) -> Status {
     match error {
         ItemError::NotYet | ItemError::Refused(_) => Status::failed_precondition(error.to_string()),
+        ItemError::Full(max) => {
+            Status::resource_exhausted(format!("the cluster has {max} accounts"))
+        }
         ItemError::Unanswered(_) => Status::unavailable(error.to_string()),
     }
 }
@@ -76,16 +81,13 @@ async fn put(
     if let Some(tenant) = rights.tenant.as_ref().filter(|it| !access::is_tenant(&context, it)) {
         return Err(Status::invalid_argument(format!("\"{tenant}\" is not a tenant")));
     }
-    let item = item_name(&name);
-    let replaced = items.get(&item).is_some();
-    if !replaced && items.list(ACCOUNTS).len() >= ACCOUNTS_MAX {
-        return Err(Status::resource_exhausted(format!("the cluster has {ACCOUNTS_MAX} accounts")));
-    }
+    let key = key_of(&name);
+    let replaced = items.row::<Line>(&key).is_some();
     let line = off_thread(move || {
         accounts::line(&name, &rights, &password)
             .map_err(|e| Status::invalid_argument(e.to_string()))
     });
-    items.write(Command::put_item(&item, None, line.await?.into())).await.map_err(unwritten)?;
+    items.put_row(&key, &Line(line.await?), None).await.map_err(unwritten)?;
     Ok(pb::PutAccountReply { replaced })
 }
 
@@ -93,10 +95,11 @@ async fn remove(
     context: Arc<Context>,
     request: pb::RemoveAccountRequest,
 ) -> Result<pb::RemoveAccountReply, Status> {
-    let (items, item) = (items(&context)?, item_name(&request.name));
-    if items.get(&item).is_none() {
+    let items = items(&context)?;
+    let key = key_of(&request.name);
+    if items.row::<Line>(&key).is_none() {
         return Err(Status::not_found(format!("the cluster has no account {:?}", request.name)));
     }
-    items.write(Command::delete_item(&item)).await.map_err(unwritten)?;
+    items.delete_row::<Line>(&key).await.map_err(unwritten)?;
     Ok(pb::RemoveAccountReply {})
 }

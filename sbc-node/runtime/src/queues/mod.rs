@@ -1,5 +1,5 @@
 //! Runs the dispatcher of queues (`sbc-queues`): brings it the reports of the shards and the rows of the
-//! cluster, and carries out its outputs. A node without a cluster keeps the rows in the dispatcher alone.
+//! cluster, and carries out its outputs.
 
 mod telemetry;
 
@@ -18,8 +18,8 @@ use sbc_core::registrar::{Change, Changed};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
-use sbc_queues::{Dispatcher, Input, Output, Write};
-use sbc_store::queues::{self as rows, QueueRows};
+use sbc_queues::{Dispatcher, Input, Output};
+use sbc_store::feed::{Feed, WRITE_WITHIN};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +32,6 @@ const TURN: Duration = Duration::from_millis(4);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The pause of a node that waits for the cluster's clock.
 const CLOCK_AGAIN_MS: u64 = 50;
-const WRITE_WITHIN: Duration = Duration::from_secs(5);
 /// The wishes of agents that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
 
@@ -60,7 +59,7 @@ pub struct Queues {
 /// The state of the task.
 struct Driver {
     queues: Arc<Queues>,
-    rows: QueueRows,
+    feed: Feed,
     next_sweep: Instant,
 }
 
@@ -187,25 +186,11 @@ impl Queues {
     pub fn read<R>(&self, look: impl FnOnce(&Dispatcher) -> R) -> R {
         look(&self.dispatcher.lock())
     }
-
-    fn write(self: &Arc<Self>, write: Write) {
-        let name = write.name.clone();
-        let Some(cluster) = &self.cluster else {
-            self.push(Input::Rows { changes: vec![(write.name, write.value)], are_all: false });
-            return self.push(Input::Written { name, is_applied: true });
-        };
-        let queues = Arc::clone(self);
-        cluster.submit(rows::command(write), WRITE_WITHIN, move |result| {
-            let is_applied = result.is_ok_and(|committed| committed.outcome.is_applied());
-            queues.push(Input::Written { name, is_applied });
-        });
-    }
 }
 
 impl Driver {
     async fn run(mut self) {
         let queues = Arc::clone(&self.queues);
-        let mut writes = queues.cluster.as_ref().map(Handle::writes);
         loop {
             let (outputs, deadline_ms) = self.turn();
             for output in outputs {
@@ -216,18 +201,12 @@ impl Driver {
                 queues.wake.notified().await;
                 continue;
             };
-            let written = async {
-                match &mut writes {
-                    Some(writes) => writes.next().await,
-                    None => std::future::pending().await,
-                }
-            };
             let wait =
                 Duration::from_millis(deadline_ms.saturating_sub(queues.now_ms())).min(SWEEP_EVERY);
             tokio::select! {
                 biased;
                 () = queues.wake.notified() => {}
-                () = written => {}
+                () = self.feed.changed() => {}
                 () = sleep(wait) => {}
             }
         }
@@ -239,25 +218,18 @@ impl Driver {
         if self.queues.shared_ms().is_none() {
             return (Vec::new(), Some(self.queues.own_ms() + CLOCK_AGAIN_MS));
         }
-        // The rows are read after the results of writes, so that they have what those have written.
         let others = take(&mut *self.queues.inbox.lock());
         let calls = self.queues.calls.take();
         let mut dispatcher = self.queues.dispatcher.lock();
         let (now_ms, own_ms) = (self.queues.now_ms(), self.queues.own_ms());
         let mut inputs = Vec::new();
-        let sweeps = Instant::now() >= self.next_sweep;
-        if sweeps {
-            self.next_sweep = Instant::now() + SWEEP_EVERY;
+        let news = self.feed.news();
+        if !news.is_empty() {
+            inputs.push(Input::Rows(news));
         }
-        match &self.queues.cluster {
-            Some(cluster) => cluster.read(|tables| {
-                inputs.extend(self.rows.changes(tables));
-                // Without a lease, the tables may be old.
-                let sweeps = sweeps && cluster.lease_valid();
-                inputs.extend(sweeps.then(|| rows::vanished(tables, &dispatcher)).flatten());
-            }),
-            None if sweeps => inputs.push(Input::Vanished(dispatcher.suspects(|_| false))),
-            None => {}
+        if Instant::now() >= self.next_sweep {
+            self.next_sweep = Instant::now() + SWEEP_EVERY;
+            inputs.extend(self.vanished(&dispatcher));
         }
         inputs.extend(others);
         let mut reports = Vec::new();
@@ -275,9 +247,21 @@ impl Driver {
         (outputs, dispatcher.deadline())
     }
 
-    async fn carry_out(&self, output: Output) {
+    /// The calls in the rows that have ended with their node, or after they had left it.
+    fn vanished(&self, dispatcher: &Dispatcher) -> Option<Input> {
+        // Without a lease, the tables may be old.
+        if !self.feed.has_lease() {
+            return None;
+        }
+        let live = self.feed.live_nodes();
+        let mut calls = dispatcher.suspects(|node| live.contains(&node));
+        calls.retain(|call| !self.feed.has_call(CallId(call.0)));
+        (!calls.is_empty()).then_some(Input::Vanished(calls))
+    }
+
+    async fn carry_out(&mut self, output: Output) {
         match output {
-            Output::Write(write) => self.queues.write(write),
+            Output::Write(write) => self.feed.write(write),
             Output::Order(call, order) => {
                 let call = CallId(call.0);
                 self.queues.calls.order(call, ComponentOrder::Queue(call, order)).await;
@@ -309,8 +293,11 @@ impl Port for Queues {
 
 impl Component for Queues {
     fn start(self: Arc<Self>) {
-        let driver =
-            Driver { queues: self, rows: QueueRows::default(), next_sweep: Instant::now() };
+        let driver = Driver {
+            feed: Feed::new(self.cluster.clone(), sbc_queues::KINDS),
+            queues: self,
+            next_sweep: Instant::now(),
+        };
         tokio::spawn(supervised("queues", driver.run()));
     }
 

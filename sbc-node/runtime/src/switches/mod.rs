@@ -16,14 +16,15 @@ use file::SwitchFile;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use sbc_base::supervisor::supervised;
-use sbc_cluster::Command;
 use sbc_config::portal::Portal;
 use sbc_core::routing::{Table, Trunk};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::member_client::MemberClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
+use sbc_store::item_kinds::SWITCHES;
 use sbc_store::items::{ClusterItems, ItemChange, ItemError};
 use sbc_store::members::{self, Member};
+use sbc_store::table::{Kind, Row};
 use tokio::sync::Notify;
 use tonic::Code;
 use tonic::transport::Channel;
@@ -34,12 +35,6 @@ use crate::in_force::{InForce, Running};
 use crate::member_requests::{as_administrator, ask};
 use crate::replication::Replication;
 
-/// The names of the items begin with this, and go on with the name of the trunk.
-const TRUNKS: &[u8] = b"switch/trunk/";
-const ENABLED: &[u8] = b"enabled";
-const DISABLED: &[u8] = b"disabled";
-/// Ends a switch. Unlike a deletion, it also reaches a node that has a switch of its own.
-const AS_CONFIGURED: &[u8] = b"as configured";
 /// The time that another node has to apply a switch.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(3);
 /// The pause of a starting node between two attempts to read the whole log.
@@ -57,28 +52,24 @@ pub struct Switches {
     unsaved: Notify,
 }
 
-fn item_name(trunk: &str) -> Vec<u8> {
-    [TRUNKS, trunk.as_bytes()].concat()
-}
+/// The row of a trunk: whether it is enabled. `None` ends a switch. Unlike a deletion, that also reaches a
+/// node that has a switch of its own.
+struct Position(Option<bool>);
 
-fn trunk_of(item: &[u8]) -> Option<&str> {
-    str::from_utf8(item.strip_prefix(TRUNKS)?).ok()
-}
+impl Row for Position {
+    const KIND: &'static Kind = &SWITCHES;
 
-fn position_of(value: &[u8]) -> Option<bool> {
-    match value {
-        ENABLED => Some(true),
-        DISABLED => Some(false),
-        _ => None,
+    fn encode(&self) -> Bytes {
+        Bytes::from_static(match self.0 {
+            Some(true) => b"enabled",
+            Some(false) => b"disabled",
+            None => b"as configured",
+        })
     }
-}
 
-fn value_of(position: Option<bool>) -> Bytes {
-    Bytes::from_static(match position {
-        Some(true) => ENABLED,
-        Some(false) => DISABLED,
-        None => AS_CONFIGURED,
-    })
+    fn decode(value: &[u8]) -> Option<Position> {
+        Some(Position([true, false].into_iter().find(|it| Position(Some(*it)).encode() == value)))
+    }
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
@@ -113,7 +104,7 @@ impl Switches {
         let ended = self.change(|board| board.configure(Arc::clone(routing)));
         let Some(items) = self.items() else { return };
         for trunk in ended {
-            items.put(&item_name(&trunk), None, value_of(None));
+            items.put(SWITCHES.name(&trunk).as_bytes(), None, Position(None).encode());
         }
     }
 
@@ -134,11 +125,8 @@ impl Switches {
     }
 
     fn shared(&self) -> Vec<(String, Option<bool>)> {
-        let items = self.items().map(|items| items.list(TRUNKS)).unwrap_or_default();
-        let read = items
-            .iter()
-            .filter_map(|(name, value)| Some((trunk_of(&name.0)?.to_owned(), position_of(value))));
-        read.collect()
+        let rows = self.items().map(ClusterItems::rows).unwrap_or_default();
+        rows.into_iter().map(|(trunk, Position(position))| (trunk, position)).collect()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Board) -> T) -> T {
@@ -156,7 +144,7 @@ impl Switches {
     fn take(&self, trunk: &str) {
         let Some(items) = self.items() else { return };
         self.change(|board| {
-            let position = items.get(&item_name(trunk)).and_then(|value| position_of(&value));
+            let position = items.row(trunk).and_then(|Position(position)| position);
             // The tables of a starting node pass through old states, which must enable no trunk.
             if position == Some(false) || self.is_caught_up.load(Ordering::Relaxed) {
                 board.set(trunk, position);
@@ -205,7 +193,7 @@ impl Switches {
             let note = unsaved.map(|why| format!("This lasts only until the node stops: {why}."));
             return Ok(note.into_iter().collect());
         };
-        cluster.items.write(Command::put_item(&item_name(name), None, value_of(position))).await?;
+        cluster.items.put_row(name, &Position(position), None).await?;
         self.note_caught_up();
         self.take(name);
         let others = members::others(&cluster.handle);
@@ -232,11 +220,10 @@ impl Switches {
             return;
         }
         for trunk in trunks {
-            let name = item_name(trunk);
-            let Some(value) = cluster.items.get(&name) else { continue };
-            let is_needless = self.board.lock().is_needless(trunk, position_of(&value));
+            let Some(position) = cluster.items.row::<Position>(trunk) else { continue };
+            let is_needless = self.board.lock().is_needless(trunk, position.0);
             if is_needless {
-                cluster.items.delete_if(&name, &value);
+                cluster.items.delete_if(trunk, &position);
             }
         }
     }
@@ -265,11 +252,11 @@ impl Component for Switches {
         }
         let Some(cluster) = self.cluster.clone() else { return };
         let switches = Arc::downgrade(&self);
-        cluster.items.on_change(TRUNKS, move |change| {
+        cluster.items.on_change(SWITCHES.prefix.as_bytes(), move |change| {
             let Some(switches) = switches.upgrade() else { return };
             match change {
                 ItemChange::Put { name, .. } | ItemChange::Removed { name } => {
-                    trunk_of(&name.0).into_iter().for_each(|trunk| switches.take(trunk));
+                    SWITCHES.key(&name.0).into_iter().for_each(|trunk| switches.take(trunk));
                 }
                 ItemChange::All(_) => switches.take_all(),
             }
@@ -306,4 +293,19 @@ async fn pass_on(member: &Member, asker: &str, trunk: &str, enabled: bool) -> Op
             format!("Node {node} runs an earlier release, and has not followed: {why}.")
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_switch_has_the_bytes_that_releases_have_stored() {
+        for (position, word) in
+            [(Some(true), "enabled"), (Some(false), "disabled"), (None, "as configured")]
+        {
+            assert_eq!(Position(position).encode(), word);
+            assert_eq!(Position::decode(word.as_bytes()).map(|it| it.0), Some(position));
+        }
+    }
 }

@@ -16,6 +16,27 @@ pub trait Row: Sized {
     fn decode(value: &[u8]) -> Option<Self>;
 }
 
+/// Declares a row that is a text: `text_row!(Line, ACCOUNTS)`.
+#[macro_export]
+macro_rules! text_row {
+    ($(#[$doc:meta])* $row:ident, $kind:ident) => {
+        $(#[$doc])*
+        struct $row(String);
+
+        impl $crate::Row for $row {
+            const KIND: &'static $crate::Kind = &$crate::item_kinds::$kind;
+
+            fn encode(&self) -> bytes::Bytes {
+                self.0.clone().into()
+            }
+
+            fn decode(value: &[u8]) -> Option<$row> {
+                String::from_utf8(value.to_vec()).ok().map($row)
+            }
+        }
+    };
+}
+
 /// A row in JSON. Its fields are only added, because nodes of two releases share it.
 pub trait JsonRow: Serialize + DeserializeOwned {
     const KIND: &'static Kind;

@@ -139,6 +139,10 @@ impl<R: Row> Table<R> {
         R::KIND.rows_max.saturating_sub(self.len())
     }
 
+    pub fn has_room_for(&self, key: &str) -> bool {
+        self.room() > 0 || self.values.contains_key(key)
+    }
+
     pub fn put(&self, key: &str, row: &R, lifetime: Option<Duration>) -> Write {
         Write::put(&[&self.folder, key].concat(), row, lifetime)
     }

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use sbc_queue_types::{Address, AgentSign, CallRef, QueuePlan, QueueSign};
+use sbc_table::News;
 
 use self::calls::LocalCall;
 use self::writes::OpenWrite;
 use crate::agent::Edit;
-use crate::contract::{Input, Output, RowChange};
+use crate::contract::{Input, Output};
 use crate::rows::{Pause, RowKey};
 use crate::status::{self, AgentStatus, QueueStatus};
 use crate::table::Table;
@@ -86,7 +87,8 @@ impl Dispatcher {
 
     /// `None` while there are no queues; the rows need not be followed then.
     pub fn deadline(&self) -> Option<u64> {
-        let is_needed = self.plan.needs_dispatcher() || !self.calls.is_empty();
+        let is_needed =
+            self.plan.needs_dispatcher() || !self.calls.is_empty() || !self.open.is_empty();
         is_needed.then(|| self.next_tick_ms.min(self.next_free_ms.unwrap_or(u64::MAX)))
     }
 
@@ -132,8 +134,7 @@ impl Dispatcher {
                 agents.iter().for_each(|agent| self.show_agent(agent));
             }
             Input::Calls(reports) => self.take_reports(now_ms, reports),
-            Input::Rows { changes, are_all } => self.take_rows(changes, are_all),
-            Input::Written { name, is_applied } => self.written(&name, is_applied),
+            Input::Rows(news) => self.take_rows(&news),
             Input::Agent(agent, change) => self.add_edit(now_ms, agent, Edit::Wish(change)),
             Input::Registered(agent) => {
                 let pause = self.table.agent(&agent).and_then(|row| row.pause);
@@ -153,18 +154,8 @@ impl Dispatcher {
         }
     }
 
-    fn take_rows(&mut self, changes: Vec<RowChange>, are_all: bool) {
-        let mut values = BTreeMap::new();
-        if are_all {
-            values.extend(self.table.keys().map(|key| (key.clone(), None)));
-        }
-        values.extend(
-            changes.into_iter().filter_map(|(name, value)| Some((RowKey::of(&name)?, value))),
-        );
-        for (key, value) in values {
-            if !self.table.set(&key, value) {
-                continue;
-            }
+    fn take_rows(&mut self, news: &News) {
+        for key in self.table.take(news) {
             match &key {
                 RowKey::Caller(call) => {
                     let since_ms = self.table.caller(*call).map_or(0, |row| row.since_ms);
@@ -173,6 +164,9 @@ impl Dispatcher {
                 RowKey::Agent(agent) => self.show_agent(agent),
             }
             self.dirty.insert(key);
+        }
+        for (name, is_applied) in &news.written {
+            self.written(name, *is_applied);
         }
     }
 

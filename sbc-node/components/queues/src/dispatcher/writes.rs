@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 use sbc_queue_types::{Address, CallRef};
+use sbc_table::Write;
 
 use super::Dispatcher;
 use crate::caller::Caller;
-use crate::contract::{Output, QueueEvent, Write};
-use crate::rows::{AgentRow, Engagement, Role, RowKey, encode};
+use crate::contract::{Output, QueueEvent};
+use crate::rows::{AgentRow, Engagement, Role, RowKey, key_of};
 
 #[derive(Debug, Default)]
 pub(super) struct OpenWrite {
-    expected: Bytes,
+    expected: Option<Bytes>,
     /// The number of the agent's edits that it has.
     edits: usize,
     event: Option<QueueEvent>,
@@ -30,7 +31,7 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn written(&mut self, name: &[u8], is_applied: bool) {
+    pub(super) fn written(&mut self, name: &str, is_applied: bool) {
         let Some((key, write)) = RowKey::of(name).and_then(|key| self.open.remove_entry(&key))
         else {
             return;
@@ -41,16 +42,15 @@ impl Dispatcher {
             }
             self.out.extend(write.event.map(Output::Event));
         }
-        if is_applied || self.table.value(&key) != write.expected {
+        if is_applied || self.table.value(&key) != write.expected.as_ref() {
             self.dirty.insert(key);
         } else {
             self.failed.insert(key);
         }
     }
 
-    fn write(&mut self, key: RowKey, value: Option<Bytes>, open: OpenWrite) {
-        let expected = self.table.value(&key);
-        let write = Write { name: key.name(), expected: expected.clone(), value };
+    fn write(&mut self, key: RowKey, write: Write, open: OpenWrite) {
+        let expected = self.table.value(&key).cloned();
         self.out.push_back(Output::Write(write));
         self.open.insert(key, OpenWrite { expected, ..open });
     }
@@ -64,7 +64,8 @@ impl Dispatcher {
         let caller = self.caller(call);
         let wanted = caller.and_then(|caller| caller.row(self.plan.queue(caller.queue())));
         if self.answers_for(call) && wanted.is_some() != self.table.caller(call).is_some() {
-            self.write(RowKey::Caller(call), wanted.map(encode), OpenWrite::default());
+            let write = self.table.caller_rows.swap(&key_of(call), wanted);
+            self.write(RowKey::Caller(call), write, OpenWrite::default());
         }
     }
 
@@ -91,7 +92,8 @@ impl Dispatcher {
         let event = is_news.then(|| QueueEvent::Agent { agent: agent.clone(), state });
         next.version = next.version.wrapping_add(1);
         let open = OpenWrite { edits, event, ..OpenWrite::default() };
-        self.write(RowKey::Agent(agent.clone()), Some(encode(&next)), open);
+        let write = self.table.agent_rows.swap(agent, Some(&next));
+        self.write(RowKey::Agent(agent.clone()), write, open);
     }
 
     /// Gives a row the calls of this node. Returns those whose claim is not confirmed yet.

@@ -10,13 +10,12 @@ use sbc_history::{Erasure, NotANumber, PersonalCalls, PersonalNumber};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::record::v1 as wire;
 use sbc_runtime::Context;
+use sbc_store::item_kinds::MESSAGES;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 /// The time that a node may search its files.
 pub(super) const STEP_TIME: Duration = Duration::from_secs(3_600);
-/// The names of the stored messages in the cluster's table begin with this.
-const MESSAGE_ITEMS: &[u8] = b"msg/m/";
 
 /// Limits the threads that search. Several nodes may lead an erasure at once.
 static SEARCHES: Semaphore = Semaphore::const_new(4);
@@ -148,7 +147,7 @@ async fn erase_messages(context: &Context, number: PersonalNumber, dry_run: bool
 /// messages that the table still has, and waits for the result.
 async fn erase_message_items(context: &Context, number: &PersonalNumber) -> Result<(), String> {
     let Some(cluster) = &context.cluster else { return Ok(()) };
-    for (name, value) in cluster.items.list(MESSAGE_ITEMS) {
+    for (name, value) in cluster.items.list(MESSAGES.name("m/").as_bytes()) {
         let Ok(wire::UserRow { aor, message: Some(message), .. }) = wire::UserRow::decode(&*value)
         else {
             continue;

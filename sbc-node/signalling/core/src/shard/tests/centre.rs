@@ -19,6 +19,7 @@ use crate::sip::{HeaderName, Message, Method};
 pub(super) struct Centre {
     pub(super) h: Hoster,
     dispatcher: Dispatcher,
+    rows: sbc_table::Memory,
 }
 
 /// The groups, queues and slots of `a.example`, by their names.
@@ -62,7 +63,11 @@ impl Centre {
         }
         let plan = Arc::new(QueuePlan::new(by_address(groups), by_address(queues), &pickup_groups));
         registrar.queues = Arc::clone(&plan);
-        let mut centre = Centre { h: Hoster::begin(settings), dispatcher: Dispatcher::new(1) };
+        let mut centre = Centre {
+            h: Hoster::begin(settings),
+            dispatcher: Dispatcher::new(1),
+            rows: Default::default(),
+        };
         centre.h.w.for_queues.push(QueueInput::Configure(plan));
         centre.settle();
         centre
@@ -92,9 +97,8 @@ impl Centre {
         let w = &mut self.h.w;
         match output {
             Output::Write(write) => {
-                let changes = vec![(write.name.clone(), write.value)];
-                w.for_queues.push(QueueInput::Rows { changes, are_all: false });
-                w.for_queues.push(QueueInput::Written { name: write.name, is_applied: true });
+                self.rows.write(0, write);
+                w.for_queues.push(QueueInput::Rows(self.rows.news(0)));
             }
             Output::Order(call, order) => {
                 w.order(ComponentOrder::Queue(CallId(call.0), order));
