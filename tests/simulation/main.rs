@@ -20,7 +20,8 @@
 //! `connections` are the load. They and `checks` find violations, which `report` keeps and `story`
 //! explains. `changes` changes the configuration meanwhile, and has the checks of its versions. `queue` has
 //! the callers and agents of a call queue, and their checks. `membership` is the operator who replaces members,
-//! `outage` a loss of power for hours, and `witness` has the checks of witnesses.
+//! `outage` a loss of power for hours, and `witness` has the checks of witnesses. `texts` is a simulation of its
+//! own, of SMS.
 
 mod call;
 mod cdr_files;
@@ -48,6 +49,7 @@ mod shards;
 mod sockets;
 mod story;
 mod system_calls;
+mod texts;
 mod transactions;
 mod wire;
 mod witness;

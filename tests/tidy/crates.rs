@@ -22,6 +22,7 @@ const ABOVE_THE_CORE: &[&str] = &[
     "sbc-policy",
     "sbc-rehearsal",
     "sbc-runtime",
+    "sbc-sms",
     "sbc-store",
 ];
 

@@ -1,0 +1,129 @@
+//! The inputs and outputs of a gateway.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Instant;
+
+use bytes::Bytes;
+use sbc_core::contract::{ClockStep, RETURN_PATH_HEADER};
+use sbc_core::net::{Flow, INTERNAL};
+use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
+use sbc_table::{News, Write};
+
+use crate::letter::Incoming;
+
+/// One reading of the clocks.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    pub at: Instant,
+    pub unix_ms: u64,
+    /// The time of day minus a clock that never steps. Rows keep it with their times.
+    pub offset_ms: Option<i64>,
+}
+
+impl Now {
+    /// The time that has passed since one in a row, whose clock had this offset.
+    pub(crate) fn since_ms(&self, mut time_ms: u64, offset_ms: Option<i64>) -> u64 {
+        if let Some(step) = ClockStep::between(offset_ms, self.offset_ms) {
+            step.apply(&mut time_ms);
+        }
+        self.unix_ms.saturating_sub(time_ms)
+    }
+}
+
+/// The place of this node in its cluster, at the time of a turn.
+#[derive(Clone, Debug)]
+pub struct Standing {
+    /// The lease ends before the cluster declares a node down, so two nodes never submit at once.
+    pub has_lease: bool,
+    /// The members that have not been declared down.
+    pub live_nodes: Vec<u64>,
+}
+
+/// The way back for a response.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    pub shard: usize,
+    pub flow: Flow,
+}
+
+#[derive(Debug)]
+pub enum Input {
+    Rows(News),
+    /// A request or a response of the core.
+    Sip(Origin, Bytes),
+    /// These three belong to the last [`Output::Connect`]. None comes after [`Output::Close`].
+    Connected,
+    Received(Bytes),
+    /// The connection has failed or ended, for this reason.
+    Closed(String),
+    /// Gives up the bind for good, so that other nodes need not wait until this one is declared down.
+    Stop,
+}
+
+#[derive(Debug)]
+pub enum Output {
+    Write(Write),
+    /// It may be lost, like a datagram.
+    Response(Origin, Bytes),
+    /// It may be lost too.
+    Request(Request),
+    Connect,
+    Send(Bytes),
+    /// Ends the connection after the bytes that were sent.
+    Close,
+}
+
+/// A MESSAGE for the routes of the trunk, or a receipt for its sender.
+#[derive(Debug)]
+pub struct Request {
+    pub(crate) peer: SocketAddr,
+    /// The tag of From, by which the response is recognised.
+    pub(crate) tag: String,
+    pub(crate) message: Incoming,
+}
+
+impl Request {
+    /// The core chooses the Call-ID, because that decides on the shard.
+    pub fn encode(&self, call_id: &str) -> Bytes {
+        let Request { peer, tag, message } = self;
+        let uri = |user: &str, host: IpAddr| {
+            let mut uri = "sip:".to_owned();
+            push_escaped(&mut uri, if user.is_empty() { "anonymous" } else { user });
+            format!("{uri}@{host}")
+        };
+        let to = uri(&message.to, INTERNAL.ip());
+        let mut out = Builder::request(&Method::Message, &*to);
+        out.header(HeaderName::Via, &*format!("SIP/2.0/UDP {peer};branch=z9hG4bK{tag}"))
+            .header(HeaderName::MaxForwards, MAX_FORWARDS)
+            .header(HeaderName::From, &*format!("<{}>;tag={tag}", uri(&message.from, peer.ip())))
+            .header(HeaderName::To, &*format!("<{to}>"))
+            .header(HeaderName::CallId, call_id)
+            .header(HeaderName::CSeq, "1 MESSAGE");
+        if let Some(path) = &message.return_path {
+            out.other(RETURN_PATH_HEADER, path.as_str());
+        }
+        out.finish_with(&message.content_type, message.body.as_bytes())
+    }
+}
+
+/// The number of messages that have met each fate on this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fates {
+    pub submitted: u64,
+    pub delivered: u64,
+    pub failed: u64,
+    pub received: u64,
+    pub dropped: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    pub fates: Fates,
+    /// The messages of the whole cluster that wait for the centre.
+    pub waiting_out: usize,
+    /// Those that wait for their user, with receipts.
+    pub waiting_in: usize,
+    pub is_bound: bool,
+    /// The reason why this node has lost the bind or has not got it.
+    pub fault: Option<String>,
+}

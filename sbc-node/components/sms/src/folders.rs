@@ -1,0 +1,224 @@
+//! The rows of one message centre, and all else that the parts of its gateway share.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use sbc_config::interconnect::CentreConfig;
+use sbc_table::item_kinds::*;
+use sbc_table::{JsonRow, Kind, News, Row, Table, Write};
+use serde::{Deserialize, Serialize};
+
+use crate::contract::{Fates, Now, Output};
+use crate::letter::{Incoming, Outgoing, Submitted};
+use crate::matching::Base;
+use crate::receipt::{Receipt, Tally};
+use crate::turns::Turns;
+use crate::writes::{Batch, Writes};
+
+/// The time for which a row waits for the centre, its user or a receipt.
+pub(crate) const ROW_TTL: Option<Duration> = Some(Duration::from_secs(3 * 24 * 3_600));
+
+macro_rules! rows {
+    ($($row:ty => $kind:ident,)*) => {
+        $(impl JsonRow for $row { const KIND: &'static Kind = &$kind; })*
+        pub(crate) const ALL_KINDS: &[&Kind] = &[$(&$kind),*];
+    };
+}
+
+rows! {
+    Holder => SMS_BINDS,
+    Bases => SMS_BASES,
+    Outgoing => SMS_OUTGOING,
+    Incoming => SMS_INCOMING,
+    Report => SMS_REPORTS,
+    Parts => SMS_PARTS,
+    Submitted => SMS_SUBMITTED,
+    Closed => SMS_CLOSED,
+    Tally => SMS_TALLIES,
+    Receipt => SMS_UNMATCHED,
+}
+
+/// The node that holds the bind.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Holder {
+    pub(crate) node: u64,
+    pub(crate) is_bound: bool,
+}
+
+/// The base that the centre has proved last, for each of [`Receipt::ids`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Bases(pub(crate) [Option<Base>; 2]);
+
+/// A receipt on its way to the sender. It is apart from the texts, which a holder of an earlier release
+/// routes by number.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Report(pub(crate) Incoming);
+
+/// A message that has had its receipt lately.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Closed(pub(crate) Submitted);
+
+/// A long message that lacks parts.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Parts {
+    pub(crate) from: String,
+    pub(crate) to: String,
+    pub(crate) since_ms: u64,
+    /// The offset of the clock of that time. Earlier releases wrote none.
+    pub(crate) clock_offset_ms: Option<i64>,
+    pub(crate) coding: u8,
+    pub(crate) total: u8,
+    pub(crate) by_number: BTreeMap<u8, Vec<u8>>,
+}
+
+/// A folder of messages that wait for their turn.
+#[derive(Debug)]
+pub(crate) struct Queue<R> {
+    pub(crate) rows: Table<R>,
+    pub(crate) turns: Turns,
+}
+
+impl<R: Row> Queue<R> {
+    fn within(folder: &str) -> Queue<R> {
+        Queue { rows: Table::within(folder), turns: Turns::default() }
+    }
+
+    fn take(&mut self, news: &News) {
+        for key in self.rows.take(news).keys() {
+            self.turns.note(key, self.rows.value(key).is_some());
+        }
+    }
+}
+
+/// The two folders of messages for users.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ForUsers {
+    Texts,
+    Reports,
+}
+
+/// The purpose of a batch of writes.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// A write of the row of the holder.
+    Holder,
+    /// The row of the MESSAGE with this branch.
+    Accept(String),
+    /// The deletion of a message that a user has got, or never will.
+    Finish(ForUsers, String),
+    /// The result of a `submit_sm` for the message with this key.
+    Submit(String),
+    /// The task at the desk of the session.
+    Desk,
+}
+
+/// The result of storing a message of the centre.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Stored,
+    /// The centre is to repeat it.
+    Later,
+    Never,
+}
+
+pub(crate) struct Folders {
+    pub(crate) config: CentreConfig,
+    pub(crate) node: u64,
+    pub(crate) now: Now,
+    pub(crate) rng: StdRng,
+    pub(crate) fates: Fates,
+    pub(crate) writes: Writes<Step>,
+    pub(crate) out: VecDeque<Output>,
+    /// The gateway's address, which stands for its trunk. It is the key in the next two tables, and the
+    /// folder in all others.
+    pub(crate) centre: String,
+    pub(crate) holders: Table<Holder>,
+    pub(crate) bases: Table<Bases>,
+    pub(crate) outgoing: Queue<Outgoing>,
+    pub(crate) incoming: Queue<Incoming>,
+    pub(crate) reports: Queue<Report>,
+    pub(crate) parts: Table<Parts>,
+    /// Messages that wait for their receipt, by the centre's id.
+    pub(crate) submitted: Table<Submitted>,
+    pub(crate) closed: Table<Closed>,
+    /// Long messages of which only some parts have had their receipt.
+    pub(crate) tallies: Table<Tally>,
+    /// Receipts of the centre that fit several messages.
+    pub(crate) unmatched: Table<Receipt>,
+    serial: u32,
+}
+
+impl Folders {
+    pub(crate) fn new(config: CentreConfig, node: u64, now: Now, seed: u64) -> Folders {
+        let centre = config.peer.ip().to_string();
+        let folder = &format!("{centre}/");
+        Folders {
+            config,
+            node,
+            now,
+            rng: StdRng::seed_from_u64(seed),
+            fates: Fates::default(),
+            writes: Writes::new(),
+            out: VecDeque::new(),
+            centre,
+            holders: Table::default(),
+            bases: Table::default(),
+            outgoing: Queue::within(folder),
+            incoming: Queue::within(folder),
+            reports: Queue::within(folder),
+            parts: Table::within(folder),
+            submitted: Table::within(folder),
+            closed: Table::within(folder),
+            tallies: Table::within(folder),
+            unmatched: Table::within(folder),
+            serial: 0,
+        }
+    }
+
+    pub(crate) fn take(&mut self, news: &News) {
+        self.holders.take(news);
+        self.bases.take(news);
+        self.outgoing.take(news);
+        self.incoming.take(news);
+        self.reports.take(news);
+        self.parts.take(news);
+        self.submitted.take(news);
+        self.closed.take(news);
+        self.tallies.take(news);
+        self.unmatched.take(news);
+        for (name, is_applied) in &news.written {
+            self.writes.written(name, *is_applied);
+        }
+    }
+
+    pub(crate) fn begin(&mut self, step: Step, write: Write) {
+        self.writes.begin(step, Batch::of(write));
+    }
+
+    /// The key for a new message. Keys sort by time, and end with the recipient, whose messages keep
+    /// their order. If the clock's offset is known, it follows the node's id, after an `@`.
+    pub(crate) fn next_key(&mut self, to: &str) -> String {
+        let Folders { node, serial, now, .. } = *self;
+        self.serial = (serial + 1) % 1_000_000;
+        let clock = now.offset_ms.map(|offset_ms| format!("@{offset_ms}")).unwrap_or_default();
+        format!("{:013}-{serial:06}-{node}{clock} {to}", now.unix_ms)
+    }
+
+    /// The time for which the message of this key has waited.
+    pub(crate) fn age_ms(&self, key: &str) -> Option<u64> {
+        let stem = key.split(' ').next()?;
+        let offset_ms = stem.split_once('@').and_then(|(_, offset)| offset.parse().ok());
+        Some(self.now.since_ms(stem.split('-').next()?.parse().ok()?, offset_ms))
+    }
+}
+
+/// Adds a row that expires to a batch, if its folder has room.
+pub(crate) fn add<R: Row>(batch: &mut Batch, table: &Table<R>, key: &str, row: &R) -> Verdict {
+    if !table.has_room_for(key) {
+        return Verdict::Later;
+    }
+    batch.push(table.put(key, row, ROW_TTL));
+    Verdict::Stored
+}

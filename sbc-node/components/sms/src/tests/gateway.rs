@@ -1,0 +1,261 @@
+//! One gateway between a scripted centre and the rows in memory.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rusmpp::pdus::{BindTransceiverResp, DeliverSm, SubmitSmResp};
+use rusmpp::types::OctetString;
+use rusmpp::{Command, CommandStatus, Pdu};
+use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
+use sbc_core::sip::{self, Limits, parse};
+use sbc_table::Memory;
+
+use super::{MOBILE, config, start};
+use crate::{Gateway, Input, Now, Origin, Output, Standing, pdu};
+
+struct Alone {
+    gateway: Gateway,
+    now: Now,
+    memory: Memory,
+    /// Each row that was written, as its name and its value.
+    stored: Vec<String>,
+    is_connected: bool,
+    sent: Vec<Command>,
+    responses: Vec<u16>,
+    requests: Vec<Bytes>,
+}
+
+impl Alone {
+    fn new() -> Alone {
+        let now = start();
+        let (memory, stored, sent, responses, requests) = Default::default();
+        let gateway = Gateway::new(config(), 2, now, 1);
+        let mut alone =
+            Alone { gateway, now, memory, stored, is_connected: false, sent, responses, requests };
+        alone.run(None);
+        alone
+    }
+
+    fn bound() -> Alone {
+        let mut alone = Alone::new();
+        alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
+        alone
+    }
+
+    fn run(&mut self, input: Option<Input>) {
+        let standing = Standing { has_lease: true, live_nodes: Vec::new() };
+        let mut inputs = Vec::from_iter(input);
+        loop {
+            self.gateway.handle(self.now, &standing, inputs.drain(..));
+            while let Some(output) = self.gateway.poll() {
+                inputs.extend(self.carry_out(output));
+            }
+            let news = self.memory.news(0);
+            inputs.extend((!news.is_empty()).then_some(Input::Rows(news)));
+            if inputs.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn carry_out(&mut self, output: Output) -> Option<Input> {
+        match output {
+            Output::Write(write) => {
+                let value = write.value.as_deref().map(String::from_utf8_lossy);
+                self.stored.extend(value.map(|value| format!("{} = {value}", write.name)));
+                self.memory.write(0, write);
+            }
+            Output::Response(_, data) => {
+                self.responses.extend(parse(data, &Limits::NONE).unwrap().status())
+            }
+            Output::Request(request) => self.requests.push(request.encode("c")),
+            Output::Connect => {
+                self.is_connected = true;
+                return Some(Input::Connected);
+            }
+            Output::Send(mut data) => {
+                while let Some(head) = data.first_chunk() {
+                    let frame = data.split_to(u32::from_be_bytes(*head) as usize);
+                    self.sent.push(pdu::decode(&frame[4..]).unwrap());
+                }
+            }
+            Output::Close => self.is_connected = false,
+        }
+        None
+    }
+
+    fn pass_s(&mut self, seconds: u64) {
+        self.now.at += Duration::from_secs(seconds);
+        self.now.unix_ms += seconds * 1_000;
+        self.run(None);
+    }
+
+    fn sip(&mut self, data: Bytes) {
+        let flow = Flow {
+            interface: InterfaceId(0),
+            transport: Transport::Udp,
+            local: INTERNAL,
+            remote: config().peer,
+            conn: None,
+        };
+        self.run(Some(Input::Sip(Origin { shard: 0, flow }, data)));
+    }
+
+    fn write(&mut self, branch: usize, to: &str, text: &str) {
+        let request = format!(
+            "MESSAGE sip:{to}@h SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK{branch}\r\n\
+             From: <sip:+4930@h>;tag=1\r\nTo: <sip:{to}@h>\r\nCall-ID: c\r\nCSeq: 1 MESSAGE\r\n\
+             Content-Type: text/plain\r\n\r\n{text}"
+        );
+        self.sip(request.into());
+    }
+
+    /// Answers the oldest PDU of the gateway.
+    fn answer(&mut self, status: CommandStatus, pdu: Pdu) {
+        let sequence = self.sent.remove(0).sequence_number();
+        self.run(Some(Input::Received(pdu::encode(&Command::new(status, sequence, pdu)).into())));
+    }
+
+    fn take(&mut self, id: &str) {
+        let response = SubmitSmResp::builder().message_id(id.parse().unwrap()).build();
+        self.answer(CommandStatus::EsmeRok, response.into());
+    }
+
+    /// Sends a `deliver_sm`, one byte at a time.
+    fn deliver(&mut self, class: u8, data: &[u8]) {
+        let message = DeliverSm::builder()
+            .source_addr(MOBILE.parse().unwrap())
+            .destination_addr("+4930".parse().unwrap())
+            .esm_class(class.into())
+            .short_message(OctetString::from_vec(data.into()).unwrap());
+        for byte in
+            pdu::encode(&Command::new(CommandStatus::EsmeRok, 7, Pdu::from(message.build())))
+        {
+            self.run(Some(Input::Received(vec![byte].into())));
+        }
+    }
+
+    /// Answers the gateway's requests, and returns their bodies.
+    fn read(&mut self, status: u16) -> Vec<String> {
+        let mut bodies = Vec::new();
+        while !self.requests.is_empty() {
+            let request = parse(self.requests.remove(0), &Limits::NONE).unwrap();
+            bodies.push(String::from_utf8_lossy(request.body()).into_owned());
+            self.sip(sip::response(&request, status, "", Some("t"), None).finish());
+        }
+        bodies
+    }
+}
+
+#[test]
+fn the_rows_have_the_bytes_that_releases_have_stored() {
+    let mut alone = Alone::bound();
+    alone.write(1, MOBILE, &"a".repeat(161));
+    alone.take("00A");
+    alone.take("B");
+    alone.sent.clear();
+    alone.deliver(4, b"id:10 stat:UNDELIV");
+    alone.deliver(0x40, b"\x05\0\x03\x07\x02\x01a");
+    alone.deliver(0, b"hi");
+    let (_, rest) = alone.stored[2].split_once(r#""reference":"#).unwrap();
+    let reference = rest.split(',').next().unwrap();
+    let stored = alone.stored.join("\n").replace(&format!(r#"e":{reference},"p"#), r#"e":R,"p"#);
+    let stored = stored.replace(&"a".repeat(161), "LONG").replace(&"a".repeat(40), "SHORT");
+    assert_eq!(stored, include_str!("rows.txt").trim_end());
+}
+
+#[test]
+fn a_retransmitted_message_is_stored_once_and_a_full_folder_refuses_more() {
+    let mut alone = Alone::new();
+    alone.write(1, MOBILE, "hi");
+    alone.write(1, MOBILE, "hi");
+    assert_eq!((alone.gateway.status().waiting_out, &alone.responses[..]), (1, &[202, 202][..]));
+    let changes = (1..10_000).map(|n| (format!("sms/out/127.128.0.1/{n}"), Some("?".into())));
+    alone.run(Some(Input::Rows(sbc_table::News {
+        changes: changes.collect(),
+        ..Default::default()
+    })));
+    alone.write(2, MOBILE, "hi");
+    assert_eq!(alone.responses, [202, 202, 503]);
+}
+
+#[test]
+fn a_throttled_message_keeps_its_place_in_the_window() {
+    let mut alone = Alone::bound();
+    (0..9).for_each(|n| alone.write(n, &format!("+491510000{n}"), "hi"));
+    assert_eq!(alone.sent.len(), 8);
+    alone.answer(CommandStatus::EsmeRthrottled, Pdu::GenericNack);
+    assert_eq!(alone.sent.len(), 7);
+    assert_eq!(alone.gateway.deadline(), Some(alone.now.at + Duration::from_secs(1)));
+    alone.pass_s(1);
+    alone.take("1");
+    assert_eq!(alone.sent.len(), 8);
+}
+
+#[test]
+fn a_receipt_that_overtakes_the_response_waits_for_it() {
+    let mut alone = Alone::bound();
+    alone.write(1, MOBILE, "hi");
+    alone.deliver(4, b"id:x stat:DELIVRD");
+    assert_eq!(alone.sent.len(), 1, "it is not acknowledged yet");
+    alone.take("x");
+    assert_eq!(alone.read(200), ["Delivered"]);
+    assert_eq!(
+        alone.sent.iter().map(Command::status).collect::<Vec<_>>(),
+        [CommandStatus::EsmeRok]
+    );
+}
+
+#[test]
+fn a_text_that_has_waited_a_day_fails_and_a_long_one_gets_gaps_after_ten_minutes() {
+    let mut alone = Alone::new();
+    alone.write(1, MOBILE, "hi");
+    alone.deliver(0x40, b"\x05\0\x03\x07\x02\x01a");
+    alone.now.unix_ms += 24 * 3_600_000;
+    alone.pass_s(10);
+    alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
+    assert_eq!(alone.read(200), ["Not delivered", "a…"]);
+    assert_eq!(alone.memory.rows().count(), 1, "only the holder");
+}
+
+#[test]
+fn a_step_of_the_clock_makes_no_text_overdue() {
+    let mut alone = Alone::new();
+    alone.write(1, MOBILE, "hi");
+    alone.now.unix_ms += 100_000_000;
+    alone.now.offset_ms = Some(100_000_000 - 70);
+    alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
+    assert!(matches!(alone.sent[0].pdu(), Some(Pdu::SubmitSm(_))));
+}
+
+#[test]
+fn a_text_for_a_busy_or_silent_user_is_sent_again_and_keeps_its_order() {
+    let mut alone = Alone::bound();
+    alone.deliver(0, b"one");
+    alone.deliver(0, b"two");
+    alone.sent.clear();
+    assert_eq!(alone.read(486), ["one"]);
+    for seconds in [30, 40] {
+        alone.requests.clear();
+        alone.pass_s(seconds);
+        alone.answer(CommandStatus::EsmeRok, Pdu::EnquireLinkResp);
+    }
+    assert_eq!(alone.read(200), [""; 0]);
+    alone.pass_s(30);
+    assert_eq!(alone.read(200), ["one", "two"]);
+}
+
+#[test]
+fn a_silent_centre_loses_the_bind_with_growing_pauses_and_a_stop_releases_it() {
+    let mut alone = Alone::new();
+    for pause_s in [1, 2, 4] {
+        alone.pass_s(20);
+        assert_eq!((alone.is_connected, alone.memory.rows().count()), (false, 0));
+        assert_eq!(alone.gateway.deadline(), Some(alone.now.at + Duration::from_secs(pause_s)));
+        alone.pass_s(pause_s);
+    }
+    assert_eq!(alone.gateway.status().fault.unwrap(), "smsc:2775: no response within 20s");
+    alone.run(Some(Input::Stop));
+    assert!(alone.gateway.is_stopped() && !alone.is_connected);
+    assert_eq!(alone.memory.rows().count(), 0);
+}

@@ -1,0 +1,31 @@
+//! A gateway on a node alone, and the rows of receipts. The simulation has several gateways under faults.
+
+mod gateway;
+mod receipts;
+
+use std::time::Instant;
+
+use sbc_base::secret::Secret;
+use sbc_config::interconnect::{CentreConfig, Receipts};
+
+use crate::Now;
+
+const MOBILE: &str = "+4915100001";
+
+fn config() -> CentreConfig {
+    CentreConfig {
+        trunk: "sms".into(),
+        peer: "127.128.0.1:5060".parse().unwrap(),
+        server: ("smsc".to_owned(), 2775),
+        has_tls: false,
+        ca: None,
+        system_id: String::new(),
+        password: Secret::new(""),
+        system_type: String::new(),
+        receipts: Receipts::All,
+    }
+}
+
+fn start() -> Now {
+    Now { at: Instant::now(), unix_ms: 9_000, offset_ms: Some(-70) }
+}

@@ -1,0 +1,168 @@
+//! The reports that the receipts of a centre cause.
+
+use sbc_table::{Memory, Write};
+
+use super::{MOBILE, config, start};
+use crate::folders::{Folders, Step, Verdict};
+use crate::letter::Outgoing;
+use crate::receipt::{Receipt, Share};
+use crate::writes::Batch;
+
+struct Centre {
+    folders: Folders,
+    memory: Memory,
+}
+
+impl Centre {
+    fn new() -> Centre {
+        Centre { folders: Folders::new(config(), 1, start(), 1), memory: Memory::default() }
+    }
+
+    /// Takes one step, with all its writes.
+    fn step<T>(&mut self, step: impl FnOnce(&mut Folders, &mut Batch) -> T) -> T {
+        let mut batch = Batch::default();
+        let result = step(&mut self.folders, &mut batch);
+        self.folders.writes.begin(Step::Desk, batch);
+        while let Some(write) = self.folders.writes.poll() {
+            self.memory.write(0, write);
+            self.folders.take(&self.memory.news(0));
+        }
+        result
+    }
+
+    fn await_receipt(&mut self, message: &Outgoing, id: &str, share: Share) {
+        self.step(|folders, batch| folders.await_receipt(batch, message, id, share));
+    }
+}
+
+fn message(text: &str, to: &str) -> Outgoing {
+    let (from, to, text) = ("+493055510".to_owned(), to.to_owned(), text.to_owned());
+    Outgoing { from, to, text, return_path: Some("phones:11".to_owned()), ..Outgoing::default() }
+}
+
+fn share(text: &str, numbers: &[usize], total: usize) -> Share {
+    Share { text: text.to_owned(), numbers: numbers.iter().copied().collect(), total }
+}
+
+/// Submits a text of one part for each id. The text is the id.
+fn submit(centre: &mut Centre, ids: &str, to: &str) {
+    for id in ids.split(' ') {
+        centre.await_receipt(&message(id, to), id, share(id, &[1], 1));
+    }
+}
+
+/// The reports that a receipt from [`MOBILE`] causes.
+fn reports(centre: &mut Centre, id: &str, is_delivered: bool) -> Vec<String> {
+    let ids = [None, Some(id.to_owned())];
+    let addresses = ["015100001".to_owned(), String::new()];
+    let receipt = Receipt { ids, is_delivered, addresses, is_unmarked: false };
+    assert_eq!(
+        centre.step(|folders, batch| folders.take_receipt(batch, &receipt)),
+        Verdict::Stored
+    );
+    for key in Vec::from_iter(centre.folders.unmatched.keys_from("").map(str::to_owned)) {
+        centre.step(|folders, batch| folders.retry_receipt(batch, &key));
+    }
+    take_reports(centre)
+}
+
+fn take_reports(centre: &mut Centre) -> Vec<String> {
+    centre.step(|folders, batch| {
+        let reports = &folders.reports.rows;
+        reports.keys_from("").for_each(|key| batch.push(reports.delete(key)));
+        reports.rows().map(|(_, report)| report.0.body).collect()
+    })
+}
+
+const NONE: [&str; 0] = [];
+
+#[test]
+fn an_id_is_found_in_any_base_case_and_width() {
+    let centre = &mut Centre::new();
+    for (given, named) in [
+        ("39f99dd5", "0972660181"),
+        ("00B8BE19", "b8be19"),
+        ("1101C1-C9D03D", "1101c1-c9d03d"),
+        ("870928761", "33E95179"),
+        ("1ffffffffffffffff", "36893488147419103231"),
+        ("0", "000"),
+    ] {
+        submit(centre, given, MOBILE);
+        assert_eq!(reports(centre, named, true), [format!("Delivered: {given}")]);
+    }
+}
+
+#[test]
+fn an_id_that_fits_two_messages_waits_until_the_centre_has_shown_its_base() {
+    for (proof, wanted) in
+        [("11", ["Delivered: b", "Not delivered: a"]), ("b", ["Delivered: b", "Not delivered: 10"])]
+    {
+        let centre = &mut Centre::new();
+        submit(centre, "a b 10", MOBILE);
+        assert_eq!(reports(centre, "10", false), NONE);
+        assert_eq!(reports(centre, proof, true), wanted);
+        assert_eq!(reports(centre, "10", false), NONE, "a repetition");
+    }
+}
+
+#[test]
+fn the_recipient_and_the_form_of_an_id_decide_between_messages() {
+    for (ours, others, named, wanted) in [
+        ("a", "10", "10", "a"),
+        ("10", "a", "10", "10"),
+        ("a 10", "b", "0000000010", "a"),
+        ("000a 0010", "b", "0010", "0010"),
+        ("10 16 22", "17", "16", "16"),
+    ] {
+        let centre = &mut Centre::new();
+        submit(centre, ours, MOBILE);
+        submit(centre, others, "+4915100002");
+        assert_eq!(reports(centre, named, true), [format!("Delivered: {wanted}")]);
+    }
+}
+
+#[test]
+fn a_long_text_is_delivered_with_its_last_part_and_fails_with_its_first() {
+    for (states, wanted) in [
+        ([true, true, true], ["", "", "Delivered: long"]),
+        ([true, false, true], ["", "Not delivered: long", ""]),
+        ([false, true, false], ["Not delivered: long", "", ""]),
+    ] {
+        let centre = &mut Centre::new();
+        for (number, id) in [(1, "x"), (2, "y"), (3, "z"), (4, "z")] {
+            centre.await_receipt(&message("long", MOBILE), id, share("t", &[number], 4));
+        }
+        for ((id, is_delivered), wanted) in ["z", "x", "y"].into_iter().zip(states).zip(wanted) {
+            assert_eq!(reports(centre, id, is_delivered).concat(), wanted);
+        }
+        assert_eq!(centre.folders.tallies.len(), 0);
+    }
+}
+
+#[test]
+fn a_text_whose_second_part_is_refused_fails_once() {
+    let centre = &mut Centre::new();
+    let long = message("long", MOBILE);
+    centre.await_receipt(&long, "x", share("t", &[1], 3));
+    centre
+        .step(|folders, batch| folders.settle(batch, &long, Some(&share("t", &[2, 3], 3)), false));
+    assert_eq!(take_reports(centre), ["Not delivered: long"]);
+    assert_eq!(reports(centre, "x", false), NONE);
+}
+
+#[test]
+fn a_row_that_names_no_sender_gets_a_receipt_without_its_text() {
+    let centre = &mut Centre::new();
+    let row = r#"{"from":"+493055510","to":"+4915100001","text":"secret","imdn":null,"reference":7,"parts_sent":1}"#;
+    centre.step(|folders, batch| {
+        batch.push(Write { value: Some(row.into()), ..folders.submitted.delete("ff") })
+    });
+    assert_eq!(reports(centre, "0255", false), ["Not delivered"]);
+}
+
+#[test]
+fn a_key_of_an_earlier_release_has_a_time_without_an_offset() {
+    let folders = Centre::new().folders;
+    assert_eq!(folders.age_ms("0000000008000-000001-2 +49301"), Some(1_000));
+    assert_eq!(folders.age_ms("0000000008000-000001-2@-570 +49301"), Some(500));
+}

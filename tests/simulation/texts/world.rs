@@ -1,0 +1,632 @@
+//! The nodes with their gateways, and all between them.
+//!
+//! The log keeps to what the cluster promises. A node learns of entries late, and its own writes stay in their
+//! order. A write without an answer may be applied or not. A lease ends before its node is declared down.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sbc_base::secret::Secret;
+use sbc_config::interconnect::{CentreConfig, Receipts};
+use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
+use sbc_core::sip::{self, Limits, parse};
+use sbc_sms::{Gateway, Input, Now, Origin, Output, Standing};
+use sbc_store::feed::WRITE_WITHIN;
+use sbc_store::table::{Memory, News, Write};
+
+use super::centre::{self, Centre};
+use super::ledger::{Came, Fate, Ledger, Mark, Sent, body_of, recipient_of};
+use crate::clock::{Dice, ms};
+
+const LEASE: Duration = ms(600);
+const DOWN_AFTER: Duration = ms(1_000);
+/// The time in which texts are written and faults begin.
+const LOAD_MS: u64 = 3_000;
+/// A run that has not come to rest by then is stuck. It is longer than the wait for missing parts.
+const END: Duration = ms(1_500_000);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bug {
+    ConfirmsLostWrites,
+    EndlessLease,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Kill,
+    KillAll,
+    Stop,
+    /// From the other nodes, but not from the centre.
+    Cut,
+    Stall,
+    LostConnection,
+    /// The connection takes bytes, and passes none.
+    DeadConnection,
+    CentreDown,
+}
+
+#[derive(Debug)]
+enum Event {
+    Text(usize),
+    TextOfMobile(usize),
+    Fault(Fault),
+    Start(usize),
+    Heal(usize),
+    /// The lease or the timer of a node may have ended, or the log has grown.
+    Turn(usize),
+    DeclareDown(usize),
+    /// The oldest write of a node reaches the leader.
+    Commit(usize),
+    /// For one run of a node.
+    Written(usize, u64, String, bool),
+    Response(usize, u64, Bytes),
+    ToNode(u64, Input),
+    ToCentre(u64, Option<Bytes>),
+    CentreSends,
+}
+
+#[derive(Default)]
+struct Node {
+    gateway: Option<Gateway>,
+    run: u64,
+    inputs: Vec<Input>,
+    /// The entries that its gateway has; `None` if that needs all rows.
+    applied: Option<usize>,
+    /// Its writes on their way to the log, each with its run and the time of its timeout.
+    writes: VecDeque<(Write, u64, Duration)>,
+    /// Those that reach the log only when the node is back, also after their timeout.
+    late: Vec<Write>,
+    written: Vec<(String, bool)>,
+    /// The time since which the others have heard nothing of it.
+    absent_since: Option<Duration>,
+    is_down: bool,
+    is_cut: bool,
+    stalled_until: Duration,
+    /// The members that are up, as it has last heard.
+    live_nodes: Vec<u64>,
+    turn_at: Option<Duration>,
+    connection: Option<u64>,
+    clock_error_ms: u64,
+}
+
+/// A connection, until the centre has noticed its end.
+struct Connection {
+    is_dead: bool,
+    /// The last arrivals at the node and at the centre. Later bytes do not overtake them.
+    arrivals: [Duration; 2],
+}
+
+pub(super) struct World {
+    dice: Dice,
+    bug: Option<Bug>,
+    tells_story: bool,
+    has_faults: bool,
+    origin: Instant,
+    now: Duration,
+    events: BTreeMap<(Duration, u64), Event>,
+    serial: u64,
+    nodes: Vec<Node>,
+    rows: Memory,
+    log: Vec<(String, Option<Bytes>)>,
+    connections: BTreeMap<u64, Connection>,
+    centre: Centre,
+    centre_down_until: Duration,
+    last_holder: Option<usize>,
+    ledger: Ledger,
+}
+
+fn config() -> CentreConfig {
+    CentreConfig {
+        trunk: "sms".into(),
+        peer: ([127, 128, 0, 1], 5060).into(),
+        server: ("centre".to_owned(), 2775),
+        has_tls: false,
+        ca: None,
+        system_id: "sbc".to_owned(),
+        password: Secret::new("secret"),
+        system_type: String::new(),
+        receipts: Receipts::All,
+    }
+}
+
+fn of_core(data: Bytes) -> Input {
+    let (interface, transport) = (InterfaceId(0), Transport::Udp);
+    let flow = Flow { interface, transport, local: INTERNAL, remote: config().peer, conn: None };
+    Input::Sip(Origin { shard: 0, flow }, data)
+}
+
+impl World {
+    pub(super) fn new(seed: u64, bug: Option<Bug>, tells_story: bool) -> World {
+        let mut dice = Dice(seed);
+        let faults = dice.pick(&[0, 1, 2, 2, 3, 3, 4, 4]);
+        let nodes = (0..dice.pick(&[2, 3, 3, 4])).map(|_| Node::default()).collect();
+        let mut world = World {
+            dice,
+            bug,
+            tells_story,
+            has_faults: faults > 0,
+            origin: Instant::now(),
+            now: Duration::ZERO,
+            events: BTreeMap::new(),
+            serial: 0,
+            nodes,
+            rows: Memory::default(),
+            log: Vec::new(),
+            connections: BTreeMap::new(),
+            centre: Centre::default(),
+            centre_down_until: Duration::ZERO,
+            last_holder: None,
+            ledger: Ledger::default(),
+        };
+        world.plan(faults);
+        world
+    }
+
+    /// Most faults strike just after a text, while its steps are under way.
+    fn plan(&mut self, faults: usize) {
+        use Fault::*;
+        (0..self.nodes.len()).for_each(|node| self.at(Duration::ZERO, Event::Start(node)));
+        let mut times = Vec::new();
+        for text in 0..4 {
+            let fate = self.dice.pick(&[
+                Fate::Delivered,
+                Fate::Delivered,
+                Fate::Undeliverable,
+                Fate::Refused,
+            ]);
+            self.ledger.sent.push(Sent {
+                parts: self.dice.pick(&[1, 1, 2, 3]),
+                fate,
+                ..Sent::default()
+            });
+            // The clocks of the nodes differ by less than the time between two texts for one recipient.
+            times.push(times.last().copied().unwrap_or(ms(100)) + self.dice.ms(20..LOAD_MS / 8));
+            self.at(times[text], Event::Text(text));
+        }
+        for text in 0..2 {
+            self.ledger.came.push(Came { parts: self.dice.pick(&[1, 2, 3]), ..Came::default() });
+            let at = self.dice.ms(0..LOAD_MS);
+            times.push(at);
+            self.at(at, Event::TextOfMobile(text));
+        }
+        for _ in 0..faults {
+            let kinds = [
+                Kill,
+                Kill,
+                KillAll,
+                Stop,
+                Cut,
+                Cut,
+                Stall,
+                LostConnection,
+                DeadConnection,
+                CentreDown,
+            ];
+            let fault = self.dice.pick(&kinds);
+            let within_ms = self.dice.pick(&[40, 40, 150, 3_000]);
+            let at = self.dice.pick(&times) + self.dice.ms(0..within_ms);
+            self.at(at, Event::Fault(fault));
+        }
+    }
+
+    pub(super) fn run(mut self) -> Ledger {
+        while let Some(((at, _), event)) = self.events.pop_first() {
+            if matches!(event, Event::Turn(_)) && at > self.now + ms(2_000) && self.is_at_rest() {
+                break;
+            }
+            self.now = at;
+            if at > END {
+                break;
+            }
+            self.tell(format_args!("{event:?}"));
+            self.handle(event);
+        }
+        if !self.is_at_rest() {
+            let rows: Vec<_> = self.rows.rows().map(|(name, _)| name).collect();
+            self.ledger.violation(format!("it never comes to rest: {rows:?}"));
+        }
+        self.ledger.judge(self.has_faults);
+        self.ledger
+    }
+
+    /// Rows that wait for a receipt may stay, as may the parts that the centre has repeated.
+    fn is_at_rest(&self) -> bool {
+        let waits = |name: &str| {
+            ["sms/out/", "sms/in/", "sms/receipts/"].iter().any(|it| name.starts_with(it))
+        };
+        self.centre.is_idle()
+            && !self.centre.bound.is_empty()
+            && self.events.values().all(|event| matches!(event, Event::Turn(_)))
+            && !self.rows.rows().any(|(name, _)| waits(name))
+    }
+
+    fn tell(&self, text: std::fmt::Arguments) {
+        if self.tells_story {
+            println!("{:9.4} {text}", self.now.as_secs_f64());
+        }
+    }
+
+    fn at(&mut self, at: Duration, event: Event) {
+        self.serial += 1;
+        self.events.insert((at, self.serial), event);
+    }
+
+    fn within(&mut self, range_ms: std::ops::Range<u64>, event: Event) {
+        let at = self.now + self.dice.ms(range_ms);
+        self.at(at, event);
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Text(text) => self.write(text),
+            Event::TextOfMobile(text) => {
+                self.centre.write(text, self.ledger.came[text].parts, &mut self.dice);
+                self.handle(Event::CentreSends);
+            }
+            Event::Fault(fault) => self.strike(fault),
+            Event::Start(node) => self.start(node),
+            Event::Heal(node) => {
+                self.nodes[node].is_cut = false;
+                self.come_back(node);
+            }
+            Event::Turn(node) => {
+                if self.nodes[node].turn_at.take_if(|at| *at <= self.now).is_some() {
+                    self.turn(node);
+                }
+            }
+            Event::DeclareDown(node) => {
+                if self.nodes[node].absent_since.is_some_and(|since| since + DOWN_AFTER <= self.now)
+                {
+                    self.nodes[node].is_down = true;
+                    self.wake_all();
+                }
+            }
+            Event::Commit(node) => self.commit(node),
+            Event::Written(node, run, name, is_applied) if self.nodes[node].run == run => {
+                self.nodes[node].written.push((name, is_applied));
+                self.turn(node);
+            }
+            Event::Response(node, run, data) if self.nodes[node].run == run => {
+                self.give(node, of_core(data))
+            }
+            Event::Written(..) | Event::Response(..) => {}
+            Event::ToNode(connection, input) => {
+                if let Some(node) =
+                    self.nodes.iter().position(|it| it.connection == Some(connection))
+                {
+                    self.give(node, input);
+                }
+            }
+            Event::ToCentre(connection, Some(data)) => self.at_centre(connection, &data),
+            Event::ToCentre(connection, None) => self.end_connection(connection),
+            Event::CentreSends => {
+                let data = self.centre.due();
+                if let Some(connection) =
+                    self.centre.bound.last().copied().filter(|_| !data.is_empty())
+                {
+                    self.send_to_node(connection, Input::Received(data.into()));
+                }
+            }
+        }
+    }
+
+    fn write(&mut self, text: usize) {
+        let to = format!("+491510{}", recipient_of(text));
+        let request = format!(
+            "MESSAGE sip:{to}@h SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK{text}\r\nFrom: <sip:+4930100@h>;tag=1\r\n\
+             To: <sip:{to}@h>\r\nCall-ID: {text}\r\nCSeq: 1 MESSAGE\r\n{}: phones:100\r\n\
+             Content-Type: text/plain\r\n\r\n{}",
+            sbc_core::contract::RETURN_PATH_HEADER,
+            body_of(text, self.ledger.sent[text].parts)
+        );
+        let node = self.dice.index(self.nodes.len());
+        self.give(node, of_core(request.into()));
+    }
+
+    fn strike(&mut self, fault: Fault) {
+        let holder = self.nodes.iter().position(|node| node.connection.is_some());
+        let any = self.dice.index(self.nodes.len());
+        let node = holder.filter(|_| self.dice.percent(80)).unwrap_or(any);
+        let longest_ms = self.dice.pick(&[500, 3_000, 12_000]);
+        let end = self.now + self.dice.ms(50..longest_ms);
+        let connection = self.nodes[node].connection;
+        self.tell(format_args!("strikes node {node} until {end:?}"));
+        match fault {
+            Fault::Kill => self.kill(node, end),
+            Fault::KillAll => (0..self.nodes.len()).for_each(|node| self.kill(node, end)),
+            Fault::Stop => self.give(node, Input::Stop),
+            Fault::Cut => {
+                self.nodes[node].is_cut = true;
+                self.go_away(node);
+                self.at(end, Event::Heal(node));
+            }
+            Fault::Stall => {
+                self.nodes[node].stalled_until = end;
+                self.go_away(node);
+                self.at(end, Event::Heal(node));
+            }
+            Fault::LostConnection => connection.into_iter().for_each(|it| self.reset(it)),
+            Fault::DeadConnection => {
+                if let Some(connection) = connection.and_then(|it| self.connections.get_mut(&it)) {
+                    connection.is_dead = true;
+                }
+            }
+            Fault::CentreDown => {
+                self.centre_down_until = end;
+                Vec::from_iter(self.connections.keys().copied())
+                    .into_iter()
+                    .for_each(|it| self.reset(it));
+            }
+        }
+    }
+
+    fn start(&mut self, index: usize) {
+        self.nodes[index].clock_error_ms = self.dice.next() % 20;
+        let gateway = Gateway::new(config(), index as u64, self.clock(index), self.dice.next());
+        self.nodes[index].gateway = Some(gateway);
+        self.come_back(index);
+    }
+
+    fn kill(&mut self, index: usize, until: Duration) {
+        let node = &mut self.nodes[index];
+        if node.gateway.take().is_none() {
+            return;
+        }
+        node.run += 1;
+        node.applied = None;
+        node.inputs.clear();
+        node.written.clear();
+        if let Some(connection) = node.connection.take() {
+            if self.rows.rows().any(|(name, _)| name.starts_with("sms/out/")) {
+                self.ledger.mark(Mark::KilledWithSubmits);
+            }
+            self.send_to_centre(connection, None);
+        }
+        self.go_away(index);
+        self.at(until, Event::Start(index));
+    }
+
+    fn go_away(&mut self, index: usize) {
+        if self.nodes[index].absent_since.is_none() {
+            self.nodes[index].absent_since = Some(self.now);
+            self.wake(index, self.now + LEASE);
+            self.at(self.now + DOWN_AFTER, Event::DeclareDown(index));
+        }
+    }
+
+    fn come_back(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        if node.is_cut || node.gateway.is_none() || node.stalled_until > self.now {
+            return;
+        }
+        node.absent_since = None;
+        // It may have got a snapshot.
+        if std::mem::take(&mut node.is_down)
+            && self.dice.percent(50)
+            && node.applied.take().is_some()
+        {
+            self.ledger.mark(Mark::AllRowsAgain);
+        }
+        for write in std::mem::take(&mut self.nodes[index].late) {
+            self.ledger.mark(Mark::LateWrite);
+            self.apply(write);
+        }
+        self.wake_all();
+    }
+
+    fn clock(&self, index: usize) -> Now {
+        let error_ms = self.nodes[index].clock_error_ms;
+        let unix_ms = 1_800_000_000_000 + self.now_ms() + error_ms;
+        Now { at: self.origin + self.now, unix_ms, offset_ms: Some(error_ms.cast_signed()) }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.now.as_millis()).expect("a short run")
+    }
+
+    fn wake(&mut self, index: usize, at: Duration) {
+        if self.nodes[index].turn_at.is_none_or(|known| at < known) {
+            self.nodes[index].turn_at = Some(at);
+            self.at(at, Event::Turn(index));
+        }
+    }
+
+    /// A node that does not hold the bind may lag further, which also makes a seed cheaper.
+    fn wake_all(&mut self) {
+        for index in 0..self.nodes.len() {
+            let lag_ms = if self.nodes[index].connection.is_some() { 8 } else { 200 };
+            let at = self.now + self.dice.ms(0..lag_ms);
+            self.wake(index, at);
+        }
+    }
+
+    fn give(&mut self, index: usize, input: Input) {
+        if self.nodes[index].gateway.is_some() {
+            self.nodes[index].inputs.push(input);
+            self.turn(index);
+        }
+    }
+
+    fn commit(&mut self, index: usize) {
+        let Some((write, run, timeout)) = self.nodes[index].writes.pop_front() else { return };
+        let name = write.name.clone();
+        if self.nodes[index].absent_since.is_none() {
+            let is_applied = self.apply(write);
+            return self.within(0..4, Event::Written(index, run, name, is_applied));
+        }
+        if let Some((_, id)) = name.strip_prefix("sms/submitted/").and_then(|it| it.split_once('/'))
+        {
+            self.ledger.sent[self.centre.text_of(id)].has_lost_id |= write.value.is_some();
+        }
+        match self.dice.index(3) {
+            0 if self.nodes[index].late.is_empty() => _ = self.apply(write),
+            1 => self.nodes[index].late.push(write),
+            _ => {}
+        }
+        self.at(
+            timeout,
+            Event::Written(index, run, name, self.bug == Some(Bug::ConfirmsLostWrites)),
+        );
+    }
+
+    fn apply(&mut self, write: Write) -> bool {
+        self.rows.write(self.now_ms(), write);
+        let news = self.rows.news(self.now_ms());
+        self.log.extend(news.changes);
+        self.wake_all();
+        news.written.iter().all(|(_, is_applied)| *is_applied)
+    }
+
+    /// The news of a node. One that is cut off learns only of the ends of its writes.
+    fn news(&mut self, index: usize) -> News {
+        let node = &mut self.nodes[index];
+        let mut news = News { written: std::mem::take(&mut node.written), ..News::default() };
+        let is_confirmed = news.written.iter().any(|(_, is_applied)| *is_applied);
+        match node.applied {
+            Some(_) if node.is_cut && !is_confirmed => return news,
+            Some(applied) => news.changes = self.log[applied..].to_vec(),
+            None => {
+                let rows =
+                    self.rows.rows().map(|(name, value)| (name.to_owned(), Some(value.clone())));
+                news.changes = rows.collect();
+                news.are_all = true;
+            }
+        }
+        node.applied = Some(self.log.len());
+        let live = (0..).zip(&self.nodes).filter(|(_, node)| !node.is_down).map(|(id, _)| id);
+        self.nodes[index].live_nodes = live.collect();
+        news
+    }
+
+    fn turn(&mut self, index: usize) {
+        let Node { stalled_until, absent_since, .. } = self.nodes[index];
+        if stalled_until > self.now {
+            return self.wake(index, stalled_until);
+        }
+        let Some(mut gateway) = self.nodes[index].gateway.take() else { return };
+        let lease_end = absent_since.map(|since| since + LEASE);
+        let has_lease =
+            lease_end.is_none_or(|end| end > self.now) || self.bug == Some(Bug::EndlessLease);
+        let mut inputs = vec![Input::Rows(self.news(index))];
+        inputs.append(&mut self.nodes[index].inputs);
+        let standing = Standing { has_lease, live_nodes: self.nodes[index].live_nodes.clone() };
+        gateway.handle(self.clock(index), &standing, inputs);
+        while let Some(output) = gateway.poll() {
+            self.tell(format_args!("    node {index}: {output:?}"));
+            self.carry_out(index, output);
+        }
+        let deadline = gateway.deadline().map(|at| at - self.origin);
+        let next = deadline.into_iter().chain(lease_end.filter(|end| *end > self.now)).min();
+        next.into_iter().for_each(|at| self.wake(index, at));
+        let is_stopped = gateway.is_stopped();
+        self.nodes[index].gateway = Some(gateway);
+        if is_stopped {
+            self.kill(index, self.now + ms(2_000));
+        }
+    }
+
+    fn carry_out(&mut self, index: usize, output: Output) {
+        let run = self.nodes[index].run;
+        match output {
+            Output::Write(write) => {
+                self.nodes[index].writes.push_back((write, run, self.now + WRITE_WITHIN));
+                self.within(1..10, Event::Commit(index));
+            }
+            Output::Response(_, data) => {
+                let response = parse(data, &Limits::NONE).expect("a response");
+                let text: usize = response.call_id().expect("a Call-ID").parse().expect("a number");
+                let is_accepted = response.status() == Some(202);
+                self.ledger.sent[text].is_accepted = is_accepted;
+                self.ledger.mark(if is_accepted { Mark::Accepted } else { Mark::Unavailable });
+            }
+            Output::Request(request) => {
+                let request = parse(request.encode("c"), &Limits::NONE).expect("a request");
+                let status = if self.dice.percent(3) { 486 } else { 200 };
+                if status == 200 {
+                    self.ledger.read(str::from_utf8(request.body()).expect("a text"));
+                }
+                let response = sip::response(&request, status, "", Some("phone"), None).finish();
+                self.within(1..40, Event::Response(index, run, response));
+            }
+            Output::Connect => self.connect(index),
+            Output::Send(data) => {
+                if self.nodes[index].is_down && centre::frames(&data).any(centre::is_submit) {
+                    self.ledger
+                        .violation(format!("node {index} submits after it was declared down"));
+                }
+                let connection = self.nodes[index].connection.expect("a connection");
+                self.send_to_centre(connection, Some(data));
+            }
+            Output::Close => {
+                let connection = self.nodes[index].connection.take().expect("a connection");
+                self.send_to_centre(connection, None);
+            }
+        }
+    }
+
+    fn connect(&mut self, node: usize) {
+        self.serial += 1;
+        let id = self.serial;
+        assert_eq!(self.nodes[node].connection.replace(id), None, "two connections");
+        if self.now < self.centre_down_until {
+            return self.within(1..5, Event::ToNode(id, Input::Closed("refused".to_owned())));
+        }
+        if self.last_holder.replace(node).is_some_and(|last| last != node) {
+            self.ledger.mark(Mark::NewHolder);
+        }
+        self.connections.insert(id, Connection { is_dead: false, arrivals: [self.now; 2] });
+        self.send_to_node(id, Input::Connected);
+    }
+
+    fn send_to_node(&mut self, id: u64, input: Input) {
+        if self.connections.get(&id).is_some_and(|connection| !connection.is_dead) {
+            self.send(id, 0, Event::ToNode(id, input));
+        }
+    }
+
+    /// The centre notices the end of a dead connection too.
+    fn send_to_centre(&mut self, id: u64, data: Option<Bytes>) {
+        if self.connections.get(&id).is_some_and(|connection| !connection.is_dead || data.is_none())
+        {
+            self.send(id, 1, Event::ToCentre(id, data));
+        }
+    }
+
+    fn send(&mut self, id: u64, direction: usize, event: Event) {
+        let arrival = &mut self.connections.get_mut(&id).expect("a connection").arrivals[direction];
+        *arrival = (*arrival).max(self.now + self.dice.ms(1..10));
+        let at = *arrival;
+        self.at(at, event);
+    }
+
+    fn at_centre(&mut self, connection: u64, data: &[u8]) {
+        if !self.connections.contains_key(&connection) {
+            return;
+        }
+        let mut responses = Vec::new();
+        for request in centre::frames(data) {
+            let ledger = (&mut self.ledger, self.has_faults);
+            responses.extend(self.centre.receive(connection, request, ledger, &mut self.dice));
+        }
+        // A receipt may overtake the response.
+        match self.dice.percent(20) {
+            true => self.handle(Event::CentreSends),
+            false => self.within(0..100, Event::CentreSends),
+        }
+        if !responses.is_empty() {
+            self.send_to_node(connection, Input::Received(responses.concat().into()));
+        }
+    }
+
+    fn reset(&mut self, connection: u64) {
+        self.end_connection(connection);
+        self.within(0..5, Event::ToNode(connection, Input::Closed("reset".to_owned())));
+    }
+
+    fn end_connection(&mut self, connection: u64) {
+        self.connections.remove(&connection);
+        self.centre.bound.remove(&connection);
+        self.within(0..100, Event::CentreSends);
+    }
+}
