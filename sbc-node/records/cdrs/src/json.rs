@@ -613,6 +613,8 @@ impl Json<'_> {
 
 #[cfg(test)]
 mod read_back;
+#[cfg(test)]
+mod stable;
 
 #[cfg(test)]
 mod tests {
