@@ -32,6 +32,7 @@ const WITHOUT_IO: &[&str] = &[
     "media-types",
     "sbc-base",
     "sbc-bot-types",
+    "sbc-cdr-words",
     "sbc-core",
     "sbc-queue-types",
     "sbc-routing",

@@ -1,5 +1,6 @@
 //! Checks rules about the source tree that no compiler checks.
 
+mod call_records;
 mod crates;
 mod dependencies;
 mod layers;

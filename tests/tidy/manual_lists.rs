@@ -115,7 +115,7 @@ fn named_fields(page: &str) -> Vec<&str> {
 
 #[test]
 fn every_cdr_field_that_a_page_names_exists() {
-    // `make docs` writes the fields and their values from the writer of CDRs.
+    // `make docs` writes the fields and their values from their declarations.
     let records = read(&manual::page("call-records.md"));
     let (_, fields) = records.split_once("<!--").expect("the generated part");
     let keys = read(&manual::page("configuration.md"));

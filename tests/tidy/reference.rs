@@ -18,7 +18,7 @@ const REASON_PHRASES: &str = "sbc-node/signalling/sip/src/sip/method.rs";
 fn reference_pages_are_up_to_date() {
     let pages = [
         ("configuration.md", vec![configuration()]),
-        ("call-records.md", vec![call_records()]),
+        ("call-records.md", vec![super::call_records::generated()]),
         ("crates.md", vec![super::crates::table()]),
         ("metrics.md", vec![alarms(), metrics()]),
         ("response-codes.md", vec![response_codes()]),
@@ -171,7 +171,7 @@ fn doc_line(line: &str) -> Option<String> {
 }
 
 /// Text for a cell of a table.
-fn cell(text: &str) -> String {
+pub(super) fn cell(text: &str) -> String {
     text.replace('|', "\\|")
 }
 
@@ -209,45 +209,6 @@ fn kebab(name: &str) -> String {
         out.push(if c == '_' { '-' } else { c.to_ascii_lowercase() });
     }
     out
-}
-
-/// A table of an enum's variants with their doc comments.
-fn variants(text: &str, name: &str) -> String {
-    let (_, body) = text.split_once(&format!("pub enum {name} {{\n")).expect(name);
-    let body = body.split("\n}").next().unwrap_or_default();
-    let (mut out, mut doc) = ("| word | meaning |\n|---|---|\n".to_owned(), Vec::new());
-    for line in body.lines() {
-        match doc_line(line) {
-            Some(text) => doc.push(text),
-            None => {
-                let variant: String =
-                    line.trim().chars().take_while(|c| c.is_alphabetic()).collect();
-                let word = kebab(&variant);
-                assert!(text.contains(&format!("\"{word}\"")), "{name}::{variant} is not {word}");
-                out += &format!("| `{word}` | {} |\n", cell(&doc.join(" ")));
-                doc.clear();
-            }
-        }
-    }
-    out
-}
-
-fn call_records() -> String {
-    let writer = source("sbc-node/records/cdrs/src/json.rs");
-    let doc = doc_of(&writer, "pub fn write(");
-    let page = tables(&doc[2..], "| key | meaning |");
-    let written = shipped(&writer).split("\\\":").filter_map(|text| text.rsplit("\\\"").next());
-    for key in written.filter(|key| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_')) {
-        assert!(key.is_empty() || page.contains(&format!("`{key}`")), "no text for the key {key}");
-    }
-    let causes = source("sbc-node/signalling/core/src/contract/cdr.rs");
-    let refusals = source("sbc-node/signalling/routing/src/routing/mod.rs");
-    format!(
-        "{page}\n### Values of `cause`\n\n{}\n### Values of `cause` in `attempts`\n\n{}\n### Values of `refusal`\n\n{}",
-        variants(&causes, "EndCause"),
-        variants(&causes, "AttemptCause"),
-        variants(&refusals, "RejectCause")
-    )
 }
 
 fn response_codes() -> String {

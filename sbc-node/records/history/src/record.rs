@@ -8,7 +8,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_record::peers::PeerKind;
 use sbc_record::story::{self, Finding};
 use sbc_record::{
-    Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media, Refusal, ShownCall, Side,
+    Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media, RejectCause, ShownCall, Side,
     Unusable,
 };
 
@@ -108,7 +108,7 @@ impl<'a> Record<'a> {
         let causes = causes
             .map(AttemptCause::as_str)
             .chain(cdr.cause.as_ref().map(EndCause::as_str))
-            .chain(cdr.refusal.as_ref().map(Refusal::as_str))
+            .chain(cdr.refusal.as_ref().map(RejectCause::as_str))
             .chain(self.finding.as_ref().map(|finding| finding.kind.as_str()));
         Shape {
             outcome: self.outcome.as_str(),
@@ -245,7 +245,7 @@ impl<'a> Record<'a> {
 
     /// Whether a limit has refused the call as it came in.
     fn is_over_own_limit(&self) -> bool {
-        matches!(self.cdr.refusal, Some(Refusal::MaxCalls | Refusal::MaxCps))
+        matches!(self.cdr.refusal, Some(RejectCause::MaxCalls | RejectCause::MaxCps))
     }
 
     /// Whether the call has failed because its last target was at its limit.

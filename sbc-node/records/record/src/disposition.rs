@@ -1,7 +1,8 @@
 //! Whether a call was answered, missed or failed.
 
+use sbc_cdr_words::read::{AttemptCause, EndCause, EndedBy};
+
 use crate::record::{Attempt, CallRecord};
-use crate::words::{AttemptCause, EndCause, EndedBy};
 
 /// The outcome of a call. ASR counts the answered calls; NER also the missed ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,20 +1,17 @@
 //! The CDR for its readers: a type for the records of every release, their search in files, and the
 //! story of a call.
 //!
-//! `sbc-edge` writes the records, and `docs/reference/call-records.md` describes their fields.
+//! `fields.rs` declares the fields for these readers, for the writer in `sbc-cdrs` and for the manual.
 
 mod disposition;
+mod fields;
 pub mod peers;
 mod record;
 pub mod search;
 mod shown;
 pub mod story;
-mod words;
 
 pub use disposition::Disposition;
-pub use record::{
-    Attempt, CallRecord, Contact, Fax, Gap, Leg, Limit, Media, Recording, Side, Stream, Unknown,
-    UnusableTrunk,
-};
+pub use record::*;
+pub use sbc_cdr_words::read::*;
 pub use shown::{Place, ShownCall};
-pub use words::{AttemptCause, Barred, EndCause, EndedBy, Refusal, TlsFault, Unusable};

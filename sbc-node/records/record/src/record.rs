@@ -1,4 +1,4 @@
-//! A CDR as it is read. The fields have the names of `docs/reference/call-records.md`.
+//! A CDR as it is read: a struct for each object in `fields.rs`.
 //!
 //! A record may come from an earlier release, so every field has a default. It may come from a later
 //! one, so every object keeps the fields that this release does not know.
@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use sbc_cdr_words::read::*;
 use sbc_files::names;
 use sbc_files::time::Utc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::story::legacy;
-use crate::words::{AttemptCause, Barred, EndCause, EndedBy, Refusal, TlsFault, Unusable};
 
 /// Fields of a later release, as they were written.
 pub type Unknown = Map<String, Value>;
@@ -56,65 +56,22 @@ impl Side {
     }
 }
 
-/// One call attempt, from its INVITE to its end.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct CallRecord {
-    pub call: String,
-    pub node: String,
-    pub started: Option<Utc>,
-    pub ringing: Option<Utc>,
-    pub answered: Option<Utc>,
-    pub ended: Option<Utc>,
-    pub setup_ms: Option<u64>,
-    pub duration_ms: u64,
-    pub billable_s: Option<u64>,
-    pub dialled: String,
-    pub from: String,
-    pub from_name: Option<String>,
-    pub to: String,
-    pub dialled_number: Option<String>,
-    pub called_number: Option<String>,
-    pub route: Option<String>,
-    pub trunk: Option<String>,
-    pub user: Option<String>,
-    pub called_user: Option<String>,
-    pub source: Option<SocketAddr>,
-    pub transport: Option<String>,
-    pub a: Leg,
-    pub b: Option<Leg>,
-    pub attempts: Vec<Attempt>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub contacts: Vec<Contact>,
-    pub status: u16,
-    pub reason: String,
-    pub ended_by: Option<EndedBy>,
-    pub cause: Option<EndCause>,
-    pub refusal: Option<Refusal>,
-    pub refusal_detail: Option<String>,
-    pub limit: Option<Limit>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unusable_trunks: Vec<UnusableTrunk>,
-    pub barred: Option<Barred>,
-    pub hangup: Option<String>,
-    pub end_reason: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub silent_after_outage: bool,
-    pub codecs: Vec<String>,
-    pub media: Vec<Stream>,
-    pub recordings: Vec<Recording>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bot: Option<Bot>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub queue: Option<Queue>,
-    pub protected: bool,
-    pub transfer_of: Option<String>,
-    pub takeovers: Vec<Utc>,
-    pub nas: Option<IpAddr>,
-    pub fields: BTreeMap<String, String>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
+macro_rules! readers {
+    ($($(#[$about:meta])+ $name:ident $source:tt {
+        $($(#[$meaning:meta])+ $([$section:ident])? $key:ident: $read:ty = $value:expr,)+
+    })+) => {$(
+        $(#[$about])+
+        #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+        #[serde(default)]
+        pub struct $name {
+            $($(#[$meaning])+ pub $key: $read,)+
+            #[serde(flatten)]
+            pub unknown: Unknown,
+        }
+    )+};
 }
+
+crate::cdr_fields!(readers);
 
 impl CallRecord {
     /// Reads one line of a CDR file; `None` if it is not a JSON object.
@@ -132,37 +89,6 @@ impl CallRecord {
         let mut record = CallRecord::deserialize(readable).ok()?;
         record.unknown.extend(unreadable);
         Some(record)
-    }
-
-    /// Whether this release knows every field and every word of the record.
-    pub fn is_understood(&self) -> bool {
-        let sent = || self.media.iter().flat_map(|stream| [&stream.a, &stream.b]);
-        let limits = self.attempts.iter().flat_map(|attempt| &attempt.limit).chain(&self.limit);
-        let gaps = self.recordings.iter().flat_map(|part| &part.gaps);
-        let mut unknown = [&self.unknown]
-            .into_iter()
-            .chain(self.legs().map(|leg| &leg.unknown))
-            .chain(self.attempts.iter().map(|attempt| &attempt.unknown))
-            .chain(self.contacts.iter().map(|contact| &contact.unknown))
-            .chain(self.unusable_trunks.iter().map(|trunk| &trunk.unknown))
-            .chain(limits.map(|limit| &limit.unknown))
-            .chain(self.media.iter().map(|stream| &stream.unknown))
-            .chain(sent().map(|sent| &sent.unknown))
-            .chain(sent().flat_map(|sent| &sent.fax).map(|fax| &fax.unknown))
-            .chain(self.recordings.iter().map(|part| &part.unknown))
-            .chain(self.bot.iter().map(|bot| &bot.unknown))
-            .chain(self.queue.iter().map(|queue| &queue.unknown))
-            .chain(gaps.map(|gap| &gap.unknown));
-        unknown.all(Unknown::is_empty)
-            && self.ended_by.iter().all(EndedBy::is_known)
-            && self.cause.iter().all(EndCause::is_known)
-            && self.refusal.iter().all(Refusal::is_known)
-            && self.barred.iter().all(Barred::is_known)
-            && self.unusable_trunks.iter().flat_map(|trunk| &trunk.state).all(Unusable::is_known)
-            && self.attempts.iter().all(|attempt| {
-                attempt.cause.iter().all(AttemptCause::is_known)
-                    && attempt.tls_fault.iter().all(TlsFault::is_known)
-            })
     }
 
     pub fn is_answered(&self) -> bool {
@@ -225,117 +151,6 @@ impl CallRecord {
     }
 }
 
-/// One of the two dialogs of a call.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Leg {
-    /// Empty for an unknown source.
-    pub trunk: String,
-    pub call_id: String,
-    pub local_tag: String,
-    pub remote_tag: String,
-    pub peer: Option<SocketAddr>,
-    pub media_address: Option<IpAddr>,
-    pub our_media_address: Option<IpAddr>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// The course of a call with a voice bot.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Bot {
-    /// `a` or `b`.
-    pub side: String,
-    pub connect_ms: Option<u64>,
-    pub first_audio_ms: Option<u64>,
-    pub reconnections: u64,
-    pub dropped_ms: u64,
-    pub close_code: Option<u16>,
-    pub lost: bool,
-    pub mistake: Option<String>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// The part of a queue or a park slot in a call.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Queue {
-    pub name: String,
-    pub wait_ms: u64,
-    pub agent: Option<String>,
-    pub outcome: String,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// One target that was tried.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Attempt {
-    pub trunk: String,
-    pub peer: Option<SocketAddr>,
-    pub status: u16,
-    pub cause: Option<AttemptCause>,
-    /// `None` if the target took the call.
-    pub failure: Option<String>,
-    pub said: Option<String>,
-    pub limit: Option<Limit>,
-    pub tls_fault: Option<TlsFault>,
-    pub certificate_time: Option<Utc>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// A trunk of the route that could not take a refused call.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct UnusableTrunk {
-    pub trunk: String,
-    pub state: Option<Unusable>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// A target in the 302 of a redirected call.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Contact {
-    /// `None` for the call's own URI.
-    pub trunk: Option<String>,
-    pub uri: String,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// A limit of the configuration that a call has met.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Limit {
-    /// The key in the configuration, such as `max-calls`.
-    pub setting: String,
-    /// The value of the key, as the configuration spells it.
-    pub value: String,
-    /// The part of the value that the node could use, if the cluster had given it less than all.
-    pub share: Option<String>,
-    /// The owner of the key, such as `trunk carrier`.
-    pub of: String,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// The media of one `m=` line.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Stream {
-    pub a: Media,
-    pub b: Media,
-    pub kernel: bool,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
 impl Stream {
     pub fn sent_by(&self, side: Side) -> &Media {
         match side {
@@ -343,28 +158,6 @@ impl Stream {
             Side::Callee => &self.b,
         }
     }
-}
-
-/// The media that one side sent in a stream.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Media {
-    pub packets: u64,
-    pub bytes: u64,
-    pub dropped: u64,
-    pub lost: u64,
-    pub jitter_us: u64,
-    pub ssrc: u32,
-    pub latched: Option<SocketAddr>,
-    pub encryption: Option<String>,
-    pub mos: Option<f64>,
-    pub mos_worst: Option<f64>,
-    pub mos_worst_at: Option<Utc>,
-    pub round_trip_ms: Option<u64>,
-    pub converted: Option<String>,
-    pub fax: Option<Fax>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
 }
 
 impl Media {
@@ -385,50 +178,6 @@ impl Media {
     }
 }
 
-/// The result of a fax through the T.38 gateway.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Fax {
-    pub result: String,
-    pub pages: u32,
-    pub bit_rate: Option<u32>,
-    pub ecm: bool,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// One part of the recording of a call: a file, or a dialog with a recorder.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Recording {
-    pub file: Option<String>,
-    pub recorder: Option<String>,
-    pub trunk: Option<String>,
-    pub call_id: Option<String>,
-    pub node: Option<String>,
-    pub from: Option<Utc>,
-    pub to: Option<Utc>,
-    pub gaps: Vec<Gap>,
-    pub digest: Option<String>,
-    pub cause: Option<String>,
-    pub failure: Option<String>,
-    pub status: Option<u16>,
-    pub object: Option<String>,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
-/// An interval of a recording without audio.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default)]
-pub struct Gap {
-    pub at_ms: u64,
-    pub duration_ms: u64,
-    pub cause: String,
-    #[serde(flatten)]
-    pub unknown: Unknown,
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use proptest::prelude::*;
@@ -446,9 +195,8 @@ pub(crate) mod tests {
         let record = read(&json!({
             "call": "c1", "price": 7, "cause": "eclipse", "a": { "trunk": "pbx", "planet": "Mars" },
         }));
-        assert_eq!(record.cause, Some(EndCause::Other("eclipse".to_owned())));
+        assert_eq!(record.cause, Some(EndCause::Later("eclipse".to_owned())));
         assert_eq!((&record.unknown["price"], record.a.trunk.as_str()), (&json!(7), "pbx"));
-        assert!(!record.is_understood());
         let written = serde_json::to_value(&record).unwrap();
         assert_eq!([&written["cause"], &written["a"]["planet"]], ["eclipse", "Mars"]);
     }

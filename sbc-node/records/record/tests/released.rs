@@ -24,7 +24,8 @@ fn contains(whole: &Value, part: &Value) -> bool {
 fn a_record_of_each_release_is_read_without_loss() {
     for line in RECORDS.lines() {
         let record = CallRecord::parse(line).unwrap();
-        assert!(record.is_understood(), "{record:?}");
+        let shown = format!("{record:?}");
+        assert!(!shown.contains("Later(") && !shown.contains("unknown: {\""), "{shown}");
         let read = serde_json::to_value(&record).unwrap();
         assert!(contains(&read, &serde_json::from_str(line).unwrap()), "{line}\n{read}");
     }

@@ -3,66 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// A limit of the configuration that a call has met.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct LimitReached {
-    /// The key in the configuration, such as `max-calls`.
-    pub setting: &'static str,
-    pub value: String,
-    /// The part of the value that this node could use, if the cluster had given it less than all.
-    pub share: Option<String>,
-    /// The owner of the key, such as `trunk carrier`.
-    pub of: String,
-}
-
-impl LimitReached {
-    pub fn new(setting: &'static str, value: impl ToString, of: String) -> LimitReached {
-        LimitReached { setting, value: value.to_string(), share: None, of }
-    }
-}
-
-/// The reason why a trunk of a route cannot take a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unusable {
-    Disabled,
-    /// The trunk or its group is at its limit.
-    Full,
-    Down,
-}
-
-impl Unusable {
-    pub const ALL: [Unusable; 3] = [Unusable::Disabled, Unusable::Full, Unusable::Down];
-
-    /// The reason as a stable word for CDRs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Unusable::Disabled => "disabled",
-            Unusable::Full => "full",
-            Unusable::Down => "down",
-        }
-    }
-}
-
-/// The calls that a route blocks, if it takes only those of some callers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Barred {
-    /// Their calls to any number.
-    Caller,
-    /// Their calls to some numbers.
-    CallerAndNumber,
-}
-
-impl Barred {
-    pub const ALL: [Barred; 2] = [Barred::Caller, Barred::CallerAndNumber];
-
-    /// The kind as a stable word for CDRs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Barred::Caller => "caller",
-            Barred::CallerAndNumber => "caller-and-number",
-        }
-    }
-}
+pub use sbc_cdr_words::{Barred, LimitReached, Unusable};
 
 /// The facts behind a refusal. `Display` lists the route and the notes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

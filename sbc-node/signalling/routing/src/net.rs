@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub use media_types::InterfaceId;
+pub use sbc_cdr_words::TlsFault;
 
 use crate::elsewhere::Elsewhere;
 use crate::sip::{Out, WriteValue};
@@ -198,72 +199,6 @@ impl SendError {
             SendError::Full => "a queue of this node is full",
             SendError::TooLarge => "the request is too large for UDP",
             SendError::Tls(fault) => fault.words(),
-        }
-    }
-}
-
-/// The reason why a connection that we opened could not be secured. The log of the edge has the
-/// details, such as names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum TlsFault {
-    /// With the end of the certificate's validity in Unix milliseconds, if it is known.
-    Expired(Option<u64>),
-    /// With its beginning.
-    NotYetValid(Option<u64>),
-    OtherName,
-    UnknownAuthority,
-    /// Any other fault of the peer's certificate.
-    Certificate,
-    /// The peer refuses our certificate, or wants one.
-    OurCertificate,
-    /// No version or cipher in common.
-    Incompatible,
-    /// The peer does not answer with TLS.
-    NoTls,
-    /// The peer ended the connection during the handshake.
-    Closed,
-    /// The interface has no `tls`.
-    NotConfigured,
-}
-
-impl TlsFault {
-    /// The fault as a stable word for CDRs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            TlsFault::Expired(_) => "expired",
-            TlsFault::NotYetValid(_) => "not-yet-valid",
-            TlsFault::OtherName => "other-name",
-            TlsFault::UnknownAuthority => "unknown-authority",
-            TlsFault::Certificate => "certificate",
-            TlsFault::OurCertificate => "our-certificate",
-            TlsFault::Incompatible => "incompatible",
-            TlsFault::NoTls => "no-tls",
-            TlsFault::Closed => "closed",
-            TlsFault::NotConfigured => "not-configured",
-        }
-    }
-
-    /// The fault as a phrase for operators.
-    pub fn words(self) -> &'static str {
-        match self {
-            TlsFault::Expired(_) => {
-                "TLS failed: the peer's certificate has expired, or the clock of this machine is wrong"
-            }
-            TlsFault::NotYetValid(_) => {
-                "TLS failed: the peer's certificate is not valid yet, or the clock of this machine is wrong"
-            }
-            TlsFault::OtherName => "TLS failed: the peer's certificate is for another name",
-            TlsFault::UnknownAuthority => {
-                "TLS failed: the peer's certificate is of an authority that is not trusted here (`tls.ca`)"
-            }
-            TlsFault::Certificate => "TLS failed: the peer's certificate is not valid",
-            TlsFault::OurCertificate => "TLS failed: the peer refuses our certificate",
-            TlsFault::Incompatible => "TLS failed: no version or cipher in common",
-            TlsFault::NoTls => "TLS failed: the peer does not speak TLS at this port",
-            TlsFault::Closed => {
-                "TLS failed: the peer closed the connection; it may want another certificate from us"
-            }
-            TlsFault::NotConfigured => "TLS failed: the interface has no `tls` listener",
         }
     }
 }

@@ -15,7 +15,8 @@ pub(super) fn from_wire(
     wire::QueueVisit { queue, agent, outcome }: wire::QueueVisit,
 ) -> Box<QueueVisit> {
     let agent = (!agent.is_empty()).then(|| agent.into());
-    Box::new(QueueVisit { queue: queue.into(), agent, outcome: QueueOutcome::named(&outcome) })
+    let outcome = QueueOutcome::named(&outcome).unwrap_or(QueueOutcome::Other);
+    Box::new(QueueVisit { queue: queue.into(), agent, outcome })
 }
 
 #[cfg(test)]

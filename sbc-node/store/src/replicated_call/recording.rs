@@ -81,7 +81,7 @@ fn participant_in(person: wire::Participant) -> Participant {
 
 fn part_out(part: &RecordingPart) -> wire::RecordingPart {
     let word =
-        |failure: Option<RecordingFailure>| failure.map_or("", RecordingFailure::as_str).to_owned();
+        |failure: Option<RecordingFailure>| failure.map_or("", |own| own.as_str()).to_owned();
     let gap = |gap: &Gap| wire::RecordingGap {
         at_ms: gap.at_ms,
         duration_ms: gap.duration_ms,
@@ -133,7 +133,7 @@ fn part_in(part: wire::RecordingPart) -> RecordingPart {
         to_ms: part.to_ms,
         gaps: part.gaps.into_iter().map(gap).collect(),
         digest: <[u8; 32]>::try_from(&*part.digest).ok(),
-        failure: RecordingFailure::ALL.into_iter().find(|failure| failure.as_str() == part.failure),
+        failure: RecordingFailure::named(&part.failure),
         status: u16::try_from(part.status).ok().filter(|status| *status != 0),
     }
 }

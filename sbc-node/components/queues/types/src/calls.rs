@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use sbc_cdr_words::QueueOutcome;
 use serde::{Deserialize, Serialize};
 
 use crate::Address;
@@ -129,54 +130,4 @@ pub struct QueueVisit {
     pub agent: Option<Address>,
     /// While a party is called for the caller: the outcome if it answers.
     pub outcome: QueueOutcome,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum QueueOutcome {
-    Answered,
-    Abandoned,
-    Timeout,
-    Full,
-    Closed,
-    Retrieved,
-    Returned,
-    /// The wait has ended in another way, such as a transfer or an operator's hang-up.
-    Other,
-    /// This is not the caller's wait, but the call to an agent or a parker.
-    Offer,
-}
-
-impl QueueOutcome {
-    pub const ALL: [QueueOutcome; 9] = [
-        QueueOutcome::Answered,
-        QueueOutcome::Abandoned,
-        QueueOutcome::Timeout,
-        QueueOutcome::Full,
-        QueueOutcome::Closed,
-        QueueOutcome::Retrieved,
-        QueueOutcome::Returned,
-        QueueOutcome::Other,
-        QueueOutcome::Offer,
-    ];
-
-    /// A stable word for CDRs, records, events and metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            QueueOutcome::Answered => "answered",
-            QueueOutcome::Abandoned => "abandoned",
-            QueueOutcome::Timeout => "timeout",
-            QueueOutcome::Full => "full",
-            QueueOutcome::Closed => "closed",
-            QueueOutcome::Retrieved => "retrieved",
-            QueueOutcome::Returned => "returned",
-            QueueOutcome::Other => "other",
-            QueueOutcome::Offer => "offer",
-        }
-    }
-
-    /// A word of a later release is [`QueueOutcome::Other`].
-    pub fn named(word: &str) -> QueueOutcome {
-        let mut all = QueueOutcome::ALL.into_iter();
-        all.find(|outcome| outcome.as_str() == word).unwrap_or(QueueOutcome::Other)
-    }
 }

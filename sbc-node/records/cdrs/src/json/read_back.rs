@@ -1,47 +1,22 @@
-//! `sbc-record` reads generated CDRs back: every field and word is known to it, with its value.
+//! `sbc-record` reads generated CDRs back: the types of the table of fields fit its values.
 
 use std::net::SocketAddr;
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use sbc_core::contract::{EndCause, Refused};
+use sbc_core::contract::{EndCause, EndedBy, RecordingTarget, Refused};
 use sbc_core::grounds::{Barred, Grounds, Unusable};
 use sbc_core::media::{Encryption, Interval, Quality, Suite};
+use sbc_core::net::TlsFault;
 use sbc_core::routing::RejectCause;
 use sbc_record::CallRecord;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 
 const TEXT: &str = "(?s).{0,6}";
 /// The times of the years 1970 to 2109.
 const TIME_MS: std::ops::Range<u64> = 0..1 << 42;
-
-/// The words that the manual, which is generated from the writer's enums, lists under a heading.
-fn documented(heading: &str) -> Vec<&'static str> {
-    let page = include_str!("../../../../../docs/reference/call-records.md");
-    let (_, section) = page.split_once(&format!("### Values of {heading}\n")).unwrap();
-    let rows = section.lines().take_while(|line| !line.starts_with('#'));
-    rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect()
-}
-
-#[test]
-fn the_reader_knows_every_word_of_the_writer() {
-    for (heading, pattern) in [
-        ("`cause`", r#"{"cause":"$"}"#),
-        ("`cause` in `attempts`", r#"{"attempts":[{"cause":"$"}]}"#),
-        ("`refusal`", r#"{"refusal":"$"}"#),
-    ] {
-        let words = documented(heading);
-        assert!(words.len() >= 15, "{heading}");
-        for word in words {
-            assert!(
-                CallRecord::parse(&pattern.replace('$', word)).unwrap().is_understood(),
-                "{word}"
-            );
-        }
-    }
-}
 
 fn address() -> impl Strategy<Value = Option<SocketAddr>> {
     any::<Option<(std::net::IpAddr, u16)>>().prop_map(|address| address.map(SocketAddr::from))
@@ -181,14 +156,14 @@ prop_compose! {
     }
 }
 
-/// The writer leaves out some fields without a value, which the reader has as `null`.
-fn without_nulls(value: &mut Value) {
+/// The writer leaves out some fields without a value, which the reader has as `null`, `false` or `[]`.
+fn without_blanks(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(without_nulls);
+            fields.retain(|_, field| !field.is_null() && *field != false && *field != json!([]));
+            fields.values_mut().for_each(without_blanks);
         }
-        Value::Array(items) => items.iter_mut().for_each(without_nulls),
+        Value::Array(items) => items.iter_mut().for_each(without_blanks),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -200,11 +175,11 @@ proptest! {
         write(&mut line, &cdr, "n1", Some("s3://calls/"));
         let line = String::from_utf8(line).unwrap();
         let record = CallRecord::parse(&line).unwrap();
-        prop_assert!(record.is_understood(), "{record:?}");
+        prop_assert!(record.unknown.is_empty(), "{record:?}");
         let mut read = serde_json::to_value(&record).unwrap();
         let mut written: Value = serde_json::from_str(&line).unwrap();
-        without_nulls(&mut read);
-        without_nulls(&mut written);
+        without_blanks(&mut read);
+        without_blanks(&mut written);
         prop_assert_eq!(read, written);
     }
 }

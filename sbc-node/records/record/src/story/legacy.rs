@@ -1,8 +1,9 @@
 //! Facts that the records of earlier releases have only inside their sentences. No other code reads
 //! a sentence of a CDR.
 
+use sbc_cdr_words::read::{RejectCause, TlsFault};
+
 use crate::record::{Attempt, CallRecord};
-use crate::words::{Refusal, TlsFault};
 
 /// The route, trunks or rule behind a refusal. Earlier releases have them in parentheses at the end of
 /// `hangup`.
@@ -16,7 +17,7 @@ pub(super) fn refusal_detail(record: &CallRecord) -> Option<&str> {
 
 /// The trunk whose limit has refused a call to it. Earlier releases name it only as the limit's owner.
 pub(crate) fn full_target(record: &CallRecord) -> Option<&str> {
-    if record.refusal != Some(Refusal::NoTrunk) {
+    if record.refusal != Some(RejectCause::NoTrunk) {
         return None;
     }
     record.limit.as_ref()?.of.strip_prefix("trunk ")

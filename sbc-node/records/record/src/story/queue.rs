@@ -1,9 +1,10 @@
 //! The lines of a story about a queue or a park slot.
 
+use sbc_cdr_words::read::AttemptCause;
+
 use super::span;
 use crate::record::Attempt;
 use crate::shown::ShownCall;
-use crate::words::AttemptCause;
 
 /// The origin of a call to an agent or a parker.
 pub(super) fn offer(record: &ShownCall) -> Option<String> {

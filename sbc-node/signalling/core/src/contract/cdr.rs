@@ -1,157 +1,21 @@
 //! Call detail records: what is written about a call attempt when it is over.
 //!
-//! This is only the content. The edge writes it (JSON lines, rotation).
+//! This is only the content. `sbc-record` declares the fields that are written of it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sbc_bot_types::BotReport;
+pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy};
 use sbc_queue_types::{QueueOutcome, QueueVisit};
 
 use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
-use crate::grounds::{Grounds, LimitReached};
+use crate::grounds::Grounds;
 use crate::media::{Side, StreamStats};
-use crate::net::{SendError, TlsFault, Transport};
+use crate::net::Transport;
 use crate::routing::{RejectCause, TrunkConfig};
 use crate::script::Vars;
-
-/// The party that ended the call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EndedBy {
-    /// The side that sent the INVITE (BYE or CANCEL).
-    Caller,
-    /// The side that was called (BYE or a final failure).
-    Callee,
-    /// The SBC, for the reason given.
-    Sbc(EndCause),
-}
-
-impl EndedBy {
-    /// A side hung up.
-    pub(crate) fn side(side: Side) -> EndedBy {
-        match side {
-            Side::A => EndedBy::Caller,
-            Side::B => EndedBy::Callee,
-        }
-    }
-}
-
-/// The reason why the SBC ended or refused a call by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum EndCause {
-    /// Refused before any target was tried: `hangup` says why (unknown source, no route, a limit,
-    /// wrong password, a bad request).
-    Refused,
-    /// The answer was never acknowledged: no ACK within 64·T1.
-    NoAck,
-    /// A side stopped refreshing the session timer (RFC 4028 §10).
-    SessionExpired,
-    /// Neither side sent media for `calls.media-timeout`.
-    MediaTimeout,
-    /// The call reached `max-duration`.
-    DurationLimit,
-    /// A side no longer knows the call, or does not answer: a request inside the dialog got 481, 408
-    /// or nothing.
-    PeerGone,
-    /// `sbcctl calls hangup`, or the same by gRPC.
-    Operator,
-    /// The node was stopped and its drain time was over.
-    Shutdown,
-    /// The floating address of the call left its node, and the call could not follow.
-    AddressMoved,
-    /// Nobody answered in time.
-    SetupTimeout,
-    /// No target could be reached: names that do not resolve, refused connections.
-    Unreachable,
-    /// The two sides have no media in common, or no port was left.
-    Media,
-    /// The media of a side could not be encrypted as agreed: it showed another certificate than its
-    /// SDP, or its SRTP keys were lost when all nodes of the cluster were down.
-    MediaSecurity,
-    /// A side transferred the call. The CDR whose `transfer_of` is this `call` shows how it went
-    /// on.
-    Transferred,
-    /// The process died, and the next one wrote the record. `ended` is the time of the last note
-    /// before that.
-    Crash,
-    /// The caller dialled a feature code, and the SBC has carried it out.
-    FeatureCode,
-    /// The caller got its targets in a 302, see `contacts`.
-    Redirected,
-    /// The call must be recorded, and its recording could not begin: the caller got 503.
-    NotRecorded,
-    /// The call must be recorded, and its recording broke off.
-    RecordingLost,
-    /// The connection to a [voice bot](bots.md) was lost, and `on-loss` is not set or has failed.
-    BotLost,
-    /// The caller had to leave a [queue](queues.md), and its `fallback` is not set or has failed.
-    NoAgent,
-    /// A [prepaid call](charging.md#prepaid-calls-ro) got no credit, or has used it up.
-    NoCredit,
-    /// An error in the SBC itself: the log names its place.
-    InternalError,
-}
-
-impl EndCause {
-    /// The cause as a phrase for operators.
-    pub fn words(self) -> &'static str {
-        match self {
-            EndCause::Refused => "refused here",
-            EndCause::NoAck => "the caller never acknowledged the answer (no ACK)",
-            EndCause::SessionExpired => "a side stopped refreshing the session timer",
-            EndCause::MediaTimeout => "no media from either side",
-            EndCause::DurationLimit => "the longest allowed duration was reached",
-            EndCause::PeerGone => "a side no longer knows the call or does not answer",
-            EndCause::Operator => "ended by an operator",
-            EndCause::Shutdown => "the node was stopped",
-            EndCause::AddressMoved => "its address moved to another node, and it could not follow",
-            EndCause::SetupTimeout => "nobody answered in time",
-            EndCause::Unreachable => "no target could be reached",
-            EndCause::Media => "the two sides have no media in common",
-            EndCause::MediaSecurity => "a side's media could not be encrypted as agreed",
-            EndCause::Transferred => "the call was transferred",
-            EndCause::Crash => "the node died during the call",
-            EndCause::FeatureCode => "a feature code was carried out",
-            EndCause::Redirected => "redirected",
-            EndCause::NotRecorded => "the required recording could not begin",
-            EndCause::RecordingLost => "the required recording broke off",
-            EndCause::BotLost => "the bot was lost",
-            EndCause::NoCredit => "the prepaid call had no credit",
-            EndCause::NoAgent => "no agent of the queue took the call",
-            EndCause::InternalError => "an error in the SBC itself ended the call",
-        }
-    }
-
-    /// The cause as a stable word for logs, CDRs and metric labels.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            EndCause::Refused => "refused",
-            EndCause::NoAck => "no-ack",
-            EndCause::SessionExpired => "session-expired",
-            EndCause::MediaTimeout => "media-timeout",
-            EndCause::DurationLimit => "duration-limit",
-            EndCause::PeerGone => "peer-gone",
-            EndCause::Operator => "operator",
-            EndCause::Shutdown => "shutdown",
-            EndCause::AddressMoved => "address-moved",
-            EndCause::SetupTimeout => "setup-timeout",
-            EndCause::Unreachable => "unreachable",
-            EndCause::Media => "media",
-            EndCause::MediaSecurity => "media-security",
-            EndCause::Transferred => "transferred",
-            EndCause::Crash => "crash",
-            EndCause::FeatureCode => "feature-code",
-            EndCause::Redirected => "redirected",
-            EndCause::NotRecorded => "not-recorded",
-            EndCause::RecordingLost => "recording-lost",
-            EndCause::BotLost => "bot-lost",
-            EndCause::NoAgent => "no-agent",
-            EndCause::NoCredit => "no-credit",
-            EndCause::InternalError => "internal-error",
-        }
-    }
-}
 
 impl Cdr {
     /// The outcome of the call in its queue or park slot, and the time that it has waited there.
@@ -254,9 +118,27 @@ impl Cdr {
         self.attempts.last()?.cause.as_ref()
     }
 
+    /// The trunk by which the call left, or was last tried.
+    pub fn last_trunk(&self) -> Option<&str> {
+        match &self.b {
+            Some(b) => Some(&b.trunk),
+            None => Some(&self.attempts.last()?.trunk),
+        }
+    }
+
+    /// The facts behind a refusal, if there is more to say than its cause.
+    pub fn grounds(&self) -> Option<&Grounds> {
+        Some(&*self.refused.as_ref()?.about).filter(|about| !about.is_empty())
+    }
+
+    /// From the answer to the end.
+    pub fn duration_ms(&self) -> u64 {
+        self.answered_ms.map_or(0, |at| self.ended_ms.saturating_sub(at))
+    }
+
     /// Seconds to bill.
     pub fn billable_s(&self) -> u64 {
-        self.answered_ms.map_or(0, |at| billable_s(self.ended_ms.saturating_sub(at)))
+        billable_s(self.duration_ms())
     }
 }
 
@@ -286,47 +168,6 @@ pub struct CdrLeg {
     pub our_media: Option<IpAddr>,
 }
 
-/// The reason why a target gave no final response, or was not tried.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum AttemptCause {
-    /// The host name did not resolve.
-    Unresolved(Box<str>),
-    /// The request could not be sent: connection refused or lost, no route, or a full
-    /// table on this node.
-    Unreachable,
-    /// The peer was reached, but the connection could not be secured: `failure` says why, such as an
-    /// expired certificate.
-    Tls(TlsFault),
-    /// The target wants a password that the trunk does not have, or refuses the one that it has:
-    /// `failure` names the realm.
-    Password(Box<str>),
-    /// No response at all in time.
-    Silent,
-    /// It rang too long.
-    NoAnswer,
-    /// Another target answered, or the caller gave up.
-    Cancelled,
-    /// The trunk or its group is at its limit.
-    Full(Option<Box<LimitReached>>),
-    /// All servers of the target have asked for no calls for a while (503 with Retry-After).
-    Closed,
-    /// The call is for a `sips:` URI, and the target is not reached over TLS.
-    Insecure,
-    /// The offer cannot be passed on to the trunk: usually, `failure` has the codecs offered and
-    /// allowed.
-    Codec(Box<str>),
-    /// There is no port or address for the media on the trunk's side.
-    Media,
-    /// The registered user has no contact that takes the call.
-    Offline,
-    /// The registered user does not want to be disturbed.
-    DoNotDisturb,
-    /// The registered user forwards its calls.
-    Forwarded,
-    /// The call must be recorded, and no file or recorder can take it.
-    NotRecorded(RecordingFailure),
-}
-
 impl CdrAttempt {
     /// The reason why the target did not take the call, as a phrase for operators; `None` if it
     /// did.
@@ -336,56 +177,6 @@ impl CdrAttempt {
         match &self.cause {
             Some(cause) => Some(cause.words()),
             None => (self.status >= 300).then(answer),
-        }
-    }
-}
-
-impl AttemptCause {
-    pub(crate) fn full(grounds: Grounds) -> AttemptCause {
-        AttemptCause::Full(grounds.limit.map(Box::new))
-    }
-
-    fn words(&self) -> String {
-        let words = match self {
-            AttemptCause::Unresolved(host) => return format!("the name {host} does not resolve"),
-            AttemptCause::Unreachable => SendError::Unreachable.words(),
-            AttemptCause::Tls(fault) => fault.words(),
-            AttemptCause::Password(why) => why,
-            AttemptCause::Silent => "the peer did not answer",
-            AttemptCause::NoAnswer => "it rang for too long",
-            AttemptCause::Cancelled => "cancelled: the caller gave up or another target answered",
-            AttemptCause::Closed => "its servers have asked for a pause (503 with Retry-After)",
-            AttemptCause::Full(_) => "a limit of the trunk or group is reached",
-            AttemptCause::Insecure => "the trunk has no TLS for a sips call",
-            AttemptCause::Codec(why) => why,
-            AttemptCause::Media => "no media port or address for the trunk",
-            AttemptCause::Offline => "the user has no registered contact",
-            AttemptCause::DoNotDisturb => "the user does not want to be disturbed",
-            AttemptCause::Forwarded => "the user forwards its calls",
-            AttemptCause::NotRecorded(why) => return format!("it cannot be recorded: {why}"),
-        };
-        words.to_owned()
-    }
-
-    /// The cause as a stable word for logs, CDRs and events.
-    pub fn as_str(&self) -> &'static str {
-        match self {
-            AttemptCause::Unresolved(_) => "unresolved",
-            AttemptCause::Unreachable => "unreachable",
-            AttemptCause::Tls(_) => "tls",
-            AttemptCause::Password(_) => "password",
-            AttemptCause::Silent => "silent",
-            AttemptCause::NoAnswer => "no-answer",
-            AttemptCause::Cancelled => "cancelled",
-            AttemptCause::Full(_) => "full",
-            AttemptCause::Closed => "closed",
-            AttemptCause::Insecure => "insecure",
-            AttemptCause::Codec(_) => "codec",
-            AttemptCause::Media => "media",
-            AttemptCause::Offline => "offline",
-            AttemptCause::DoNotDisturb => "do-not-disturb",
-            AttemptCause::Forwarded => "forwarded",
-            AttemptCause::NotRecorded(_) => "not-recorded",
         }
     }
 }

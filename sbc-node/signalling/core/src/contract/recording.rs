@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 pub use media_types::{Gap, RecordedFile, RecordingFault};
+pub use sbc_cdr_words::RecordingFailure;
 
 use crate::call_id::CallId;
 
@@ -38,109 +39,6 @@ pub enum RecordingAction {
     Stop,
 }
 
-/// The reason why a call is not recorded, or why a part of its recording ended early.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum RecordingFailure {
-    /// `anchor-media` is off.
-    #[error("the media of the call does not pass the SBC")]
-    Unanchored,
-    /// The two sides share their SRTP keys, and the SBC cannot read the media.
-    #[error("the media is encrypted from end to end")]
-    Encrypted,
-    /// The call has no audio stream, as during a fax by T.38.
-    #[error("the call has no audio")]
-    NoAudio,
-    /// `[recording]` names no directory and no recorder.
-    #[error("there is neither a directory nor a recorder for recordings")]
-    NoDestination,
-    /// The disk of the directory is full.
-    #[error("the disk is full")]
-    DiskFull,
-    /// The disk or the writer does not keep up.
-    #[error("the disk or the writer is too slow")]
-    TooSlow,
-    /// The directory or the file cannot be written.
-    #[error("the file cannot be written")]
-    Unwritable,
-    /// A file needs a codec that the SBC can decode.
-    #[error("the SBC cannot decode the call's codec")]
-    Codec,
-    /// Every trunk of the recorder is down, disabled, full or unreachable.
-    #[error("the recorder cannot be reached")]
-    RecorderUnreachable,
-    /// The recorder did not answer within `recording.timeout`.
-    #[error("the recorder does not answer")]
-    RecorderSilent,
-    /// The recorder refused a request: `status` has its response.
-    #[error("the recorder refuses the recording")]
-    RecorderRefused,
-    /// The recorder sent a BYE, or no longer knows the dialog.
-    #[error("the recorder has ended the recording")]
-    RecorderLeft,
-    /// The recorder's SDP has no usable address, codec or SRTP key.
-    #[error("the recorder does not accept the media")]
-    RecorderMedia,
-    /// There is no media port or address on the recorder's interface.
-    #[error("there is no media port for the recorder")]
-    NoPorts,
-    /// Another node took the call over, and began the next part.
-    #[error("another node took the call over")]
-    Takeover,
-}
-
-impl RecordingFailure {
-    pub const ALL: [RecordingFailure; 15] = [
-        RecordingFailure::Unanchored,
-        RecordingFailure::Encrypted,
-        RecordingFailure::NoAudio,
-        RecordingFailure::NoDestination,
-        RecordingFailure::DiskFull,
-        RecordingFailure::TooSlow,
-        RecordingFailure::Unwritable,
-        RecordingFailure::Codec,
-        RecordingFailure::RecorderUnreachable,
-        RecordingFailure::RecorderSilent,
-        RecordingFailure::RecorderRefused,
-        RecordingFailure::RecorderLeft,
-        RecordingFailure::RecorderMedia,
-        RecordingFailure::NoPorts,
-        RecordingFailure::Takeover,
-    ];
-
-    /// The failure as a stable word for CDRs, events and metrics.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            RecordingFailure::Unanchored => "unanchored",
-            RecordingFailure::Encrypted => "encrypted",
-            RecordingFailure::NoAudio => "no-audio",
-            RecordingFailure::NoDestination => "no-destination",
-            RecordingFailure::DiskFull => "disk-full",
-            RecordingFailure::TooSlow => "too-slow",
-            RecordingFailure::Unwritable => "unwritable",
-            RecordingFailure::Codec => "codec",
-            RecordingFailure::RecorderUnreachable => "recorder-unreachable",
-            RecordingFailure::RecorderSilent => "recorder-silent",
-            RecordingFailure::RecorderRefused => "recorder-refused",
-            RecordingFailure::RecorderLeft => "recorder-left",
-            RecordingFailure::RecorderMedia => "recorder-media",
-            RecordingFailure::NoPorts => "no-ports",
-            RecordingFailure::Takeover => "takeover",
-        }
-    }
-}
-
-impl From<RecordingFault> for RecordingFailure {
-    fn from(fault: RecordingFault) -> Self {
-        match fault {
-            RecordingFault::DiskFull => RecordingFailure::DiskFull,
-            RecordingFault::TooSlow => RecordingFailure::TooSlow,
-            RecordingFault::Unwritable => RecordingFailure::Unwritable,
-            RecordingFault::Codec => RecordingFailure::Codec,
-            RecordingFault::Takeover => RecordingFailure::Takeover,
-        }
-    }
-}
-
 /// The destination of a part of a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordingTarget {
@@ -151,6 +49,19 @@ pub enum RecordingTarget {
     Recorder { name: Arc<str>, trunk: Arc<str>, call_id: Arc<str> },
     /// Nothing could be recorded.
     Nowhere,
+}
+
+impl RecordingTarget {
+    pub fn file(&self) -> Option<&str> {
+        let RecordingTarget::File(path) = self else { return None };
+        Some(path)
+    }
+
+    /// The name, the trunk and the Call-ID of a recorder.
+    pub fn recorder(&self) -> Option<[&str; 3]> {
+        let RecordingTarget::Recorder { name, trunk, call_id } = self else { return None };
+        Some([name, trunk, call_id])
+    }
 }
 
 /// The part of a call that one node recorded to one file or recorder, or failed to. Times are Unix
@@ -239,16 +150,4 @@ pub struct RecordingStats {
     /// Calls that were refused, and calls that were ended, because their recording is required.
     pub calls_refused: u64,
     pub calls_ended: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn failures_are_listed_in_the_order_of_their_counters() {
-        for (index, failure) in RecordingFailure::ALL.into_iter().enumerate() {
-            assert_eq!(failure as usize, index);
-        }
-    }
 }

@@ -49,6 +49,7 @@ use std::time::Instant;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+pub use sbc_cdr_words::RejectCause;
 use smallvec::SmallVec;
 
 use crate::grounds::Grounds;
@@ -355,113 +356,6 @@ pub struct Reject {
     pub cause: RejectCause,
     /// The trunks, route or limit concerned, for operators; may be empty.
     pub about: Box<Grounds>,
-}
-
-/// The reason why a call was refused before any target was tried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RejectCause {
-    /// The call came from an address that belongs to no trunk.
-    UnknownSource,
-    /// An operator has disabled the caller's trunk.
-    TrunkDisabled,
-    /// No route fits the call.
-    NoRoute,
-    /// A route refuses the number or the caller on purpose.
-    Blocked,
-    /// The caller's number is among the blocked callers.
-    BlockedCaller,
-    /// Every trunk of the target is down, disabled or full.
-    NoTrunk,
-    /// A limit of calls at the same time is reached.
-    MaxCalls,
-    /// A limit of new calls per second is reached.
-    MaxCps,
-    /// A phone gave a wrong user name or password.
-    WrongPassword,
-    /// The external system for users gives no answer.
-    NoUserDirectory,
-    /// By an access list.
-    Access,
-    /// By a rate limit of the guard.
-    RateLimit,
-    /// The node had too much to do.
-    Overload,
-    /// By a fraud profile.
-    Fraud,
-    /// By the script or an application.
-    Script,
-    /// The caller does not prove that it may use its number (RFC 8224).
-    Identity,
-}
-
-impl RejectCause {
-    pub const ALL: [RejectCause; 16] = [
-        RejectCause::UnknownSource,
-        RejectCause::TrunkDisabled,
-        RejectCause::NoRoute,
-        RejectCause::Blocked,
-        RejectCause::BlockedCaller,
-        RejectCause::NoTrunk,
-        RejectCause::MaxCalls,
-        RejectCause::MaxCps,
-        RejectCause::WrongPassword,
-        RejectCause::NoUserDirectory,
-        RejectCause::Access,
-        RejectCause::RateLimit,
-        RejectCause::Overload,
-        RejectCause::Fraud,
-        RejectCause::Script,
-        RejectCause::Identity,
-    ];
-
-    /// The cause as a stable word for CDRs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            RejectCause::UnknownSource => "unknown-source",
-            RejectCause::TrunkDisabled => "trunk-disabled",
-            RejectCause::NoRoute => "no-route",
-            RejectCause::Blocked => "blocked",
-            RejectCause::BlockedCaller => "blocked-caller",
-            RejectCause::NoTrunk => "no-trunk",
-            RejectCause::MaxCalls => "max-calls",
-            RejectCause::MaxCps => "max-cps",
-            RejectCause::WrongPassword => "wrong-password",
-            RejectCause::NoUserDirectory => "no-user-directory",
-            RejectCause::Access => "access",
-            RejectCause::RateLimit => "rate-limit",
-            RejectCause::Overload => "overload",
-            RejectCause::Fraud => "fraud",
-            RejectCause::Script => "script",
-            RejectCause::Identity => "identity",
-        }
-    }
-
-    /// Whether the guard refused the call to protect the node from too many calls.
-    pub fn is_of_guard(self) -> bool {
-        matches!(self, RejectCause::Access | RejectCause::RateLimit | RejectCause::Overload)
-    }
-
-    /// The cause as a phrase for operators.
-    pub fn words(self) -> &'static str {
-        match self {
-            RejectCause::UnknownSource => "no trunk has this source",
-            RejectCause::TrunkDisabled => "the caller's trunk is disabled",
-            RejectCause::NoRoute => "no route fits the call",
-            RejectCause::Blocked => "a route blocks it",
-            RejectCause::BlockedCaller => "the caller is blocked",
-            RejectCause::NoTrunk => "every trunk of the route is down, disabled or full",
-            RejectCause::MaxCalls => "the limit of calls is reached",
-            RejectCause::MaxCps => "the limit of new calls per second is reached",
-            RejectCause::WrongPassword => "wrong user name or password",
-            RejectCause::NoUserDirectory => "the user database or RADIUS server does not answer",
-            RejectCause::Access => "an access list blocks the source",
-            RejectCause::RateLimit => "a rate limit of the guard is reached",
-            RejectCause::Overload => "the node is overloaded",
-            RejectCause::Fraud => "the caller is beyond a limit against toll fraud",
-            RejectCause::Script => "the script or an application refuses it",
-            RejectCause::Identity => "the caller does not prove that it may use its number",
-        }
-    }
 }
 
 /// One shard's view of the routing table.

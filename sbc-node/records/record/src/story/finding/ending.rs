@@ -1,10 +1,11 @@
 //! Findings for calls that the SBC ended, or whose caller lost patience.
 
+use sbc_cdr_words::read::{EndCause, EndedBy};
+
 use super::Finding;
 use crate::record::Side;
 use crate::shown::ShownCall;
 use crate::story::{side_place, span};
-use crate::words::{EndCause, EndedBy};
 
 /// Callers who wait longer than this before it rings give up.
 const RING_WITHIN_MS: u64 = 8_000;
@@ -111,7 +112,7 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
         | EndCause::FeatureCode
         | EndCause::Redirected
         | EndCause::BotLost
-        | EndCause::Other(_) => return None,
+        | EndCause::Later(_) => return None,
     })
 }
 

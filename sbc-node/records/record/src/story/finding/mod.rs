@@ -70,7 +70,7 @@ fn limit_advice(limit: &Limit) -> String {
 
 #[cfg(test)]
 mod tests {
-    use sbc_routing::routing::RejectCause;
+    use sbc_cdr_words::RejectCause;
     use serde_json::{Value, json};
 
     use super::Finding;

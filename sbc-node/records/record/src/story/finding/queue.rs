@@ -1,10 +1,11 @@
 //! Findings for callers that a queue or a park slot has not brought to anybody.
 
+use sbc_cdr_words::read::EndCause;
+
 use super::Finding;
 use crate::peers::PeerKind;
 use crate::shown::ShownCall;
 use crate::story::span;
-use crate::words::EndCause;
 
 pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
     let room = record.room()?;

@@ -1,9 +1,10 @@
 //! Findings for calls that the SBC refused before it tried any target.
 
+use sbc_cdr_words::read::{Barred, RejectCause};
+
 use super::{Finding, limit_advice, limit_fact};
 use crate::shown::ShownCall;
 use crate::story::{called, caller_number, legacy};
-use crate::words::{Barred, Refusal};
 
 pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
     let refusal = record.refusal.as_ref()?;
@@ -11,7 +12,7 @@ pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
     if let Some(limit) = &record.limit {
         what = format!("{what} {}", limit_fact(limit));
         // A limit against fraud or floods may have done what it is for.
-        if matches!(refusal, Refusal::NoTrunk | Refusal::MaxCalls | Refusal::MaxCps) {
+        if matches!(refusal, RejectCause::NoTrunk | RejectCause::MaxCalls | RejectCause::MaxCps) {
             advice = limit_advice(limit);
         }
     }
@@ -19,7 +20,7 @@ pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
 }
 
 /// The fault and the remedy.
-fn explain(record: &ShownCall, refusal: &Refusal) -> Option<(String, String)> {
+fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)> {
     let trunk = &record.a.trunk;
     let caller = caller_number(record);
     let number = called(record);
@@ -29,67 +30,67 @@ fn explain(record: &ShownCall, refusal: &Refusal) -> Option<(String, String)> {
     let too_many =
         "Raise the limit if this is normal traffic, or look for a caller that keeps redialling.";
     Some(match refusal {
-        Refusal::UnknownSource => (
+        RejectCause::UnknownSource => (
             format!("The call came from {address}, which belongs to no trunk."),
             format!("If this is one of your systems, add {address} to `sources` of its trunk."),
         ),
-        Refusal::TrunkDisabled => (
+        RejectCause::TrunkDisabled => (
             format!("An operator has disabled the caller's trunk {trunk}."),
             format!("`sbcctl trunks enable {trunk}` lets its calls in again."),
         ),
-        Refusal::NoRoute => (
+        RejectCause::NoRoute => (
             format!("No route leads from trunk {trunk} to the number {number}."),
             format!("`sbcctl route explain` shows why each route does not fit {number}."),
         ),
-        Refusal::Blocked => blocked(record, &detail),
-        Refusal::BlockedCaller => (
+        RejectCause::Blocked => blocked(record, &detail),
+        RejectCause::BlockedCaller => (
             format!("The caller {caller} is blocked{detail}."),
             "This is on purpose. To allow its calls, remove it from the blocked callers.".to_owned(),
         ),
-        Refusal::NoTrunk => (
+        RejectCause::NoTrunk => (
             format!("No trunk of the route could take the call{detail}."),
             "`sbcctl trunks list` shows whether they are still down or disabled, and why.".to_owned(),
         ),
-        Refusal::MaxCalls => {
+        RejectCause::MaxCalls => {
             (format!("There were too many calls at the same time{detail}."), too_many.to_owned())
         }
-        Refusal::MaxCps => {
+        RejectCause::MaxCps => {
             (format!("There were too many new calls per second{detail}."), too_many.to_owned())
         }
-        Refusal::WrongPassword => (
+        RejectCause::WrongPassword => (
             format!("The phone of {caller} at {address} gave a wrong user name or password{detail}."),
             "If this is your phone, set the password again, on the phone and by `sbcctl users passwd`."
                 .to_owned(),
         ),
-        Refusal::NoUserDirectory => (
+        RejectCause::NoUserDirectory => (
             "The database or RADIUS server with the users did not answer.".to_owned(),
             "Look at that server, and at the network between it and this node.".to_owned(),
         ),
-        Refusal::Access => (
+        RejectCause::Access => (
             format!("An access rule blocked the call from {address}{detail}."),
             "See `[[guard.access]]` in the configuration.".to_owned(),
         ),
-        Refusal::RateLimit => (
+        RejectCause::RateLimit => (
             format!("More requests came from {address} than a limit allows{detail}."),
             "Raise the limit in `[[guard.limit]]` if this is normal traffic.".to_owned(),
         ),
-        Refusal::Overload => (
+        RejectCause::Overload => (
             format!("Node {} had more to do than it could, and refused new calls.", record.node),
             "`sbcctl top` shows what keeps it busy. Spread the calls, or give it more processors."
                 .to_owned(),
         ),
-        Refusal::Fraud => (
+        RejectCause::Fraud => (
             format!("The caller {caller} was beyond a limit against toll fraud{detail}."),
             "Make sure that nobody misuses the caller's system before you raise the limit.".to_owned(),
         ),
-        Refusal::Script => (
+        RejectCause::Script => (
             format!(
                 "Your script or an application refused the call with {} {}{detail}.",
                 record.status, record.reason
             ),
             "Look there for the reason.".to_owned(),
         ),
-        Refusal::Identity => (
+        RejectCause::Identity => (
             format!(
                 "The caller did not prove that the number {caller} is its own, and got {} {}.",
                 record.status, record.reason
@@ -97,7 +98,7 @@ fn explain(record: &ShownCall, refusal: &Refusal) -> Option<(String, String)> {
             "Ask the caller's carrier to sign its calls, or relax `missing`, `invalid` or `verify` in `[stir]`."
                 .to_owned(),
         ),
-        Refusal::Other(_) => return None,
+        RejectCause::Later(_) => return None,
     })
 }
 
@@ -110,7 +111,7 @@ fn blocked(record: &ShownCall, detail: &str) -> (String, String) {
         Some(Barred::CallerAndNumber) => {
             (format!("A route forbids calls to {number} from the caller {caller}"), "this call")
         }
-        Some(Barred::Other(_)) | None => {
+        Some(Barred::Later(_)) | None => {
             (format!("A route or prefix forbids calls to {number}"), "the number")
         }
     };

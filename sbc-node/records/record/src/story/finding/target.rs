@@ -1,12 +1,12 @@
 //! Findings for calls that their target did not take.
 
+use sbc_cdr_words::read::{AttemptCause, TlsFault};
 use sbc_files::names;
 
 use super::{Finding, limit_advice, limit_fact};
 use crate::record::Attempt;
 use crate::shown::ShownCall;
 use crate::story::{called, date_and_time, legacy};
-use crate::words::{AttemptCause, TlsFault};
 
 /// The last target that was tried and failed for a reason of its own.
 pub(super) fn last_failure(record: &ShownCall) -> Option<&Attempt> {
@@ -105,7 +105,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
         AttemptCause::Cancelled
         | AttemptCause::Forwarded
         | AttemptCause::NotRecorded
-        | AttemptCause::Other(_) => return None,
+        | AttemptCause::Later(_) => return None,
     };
     Finding::new(kind, what, advice)
 }
@@ -145,7 +145,7 @@ fn tls_advice(fault: Option<TlsFault>) -> &'static str {
         Some(TlsFault::OurCertificate | TlsFault::Closed) => {
             "Ask the other side which certificate it expects, and check `tls` of the interface."
         }
-        Some(TlsFault::Certificate | TlsFault::Incompatible | TlsFault::Other(_)) | None => {
+        Some(TlsFault::Certificate | TlsFault::Incompatible | TlsFault::Later(_)) | None => {
             "Ask the other side for its certificate and its TLS versions."
         }
     }

@@ -25,7 +25,7 @@ impl Search {
         // No target was tried, and the CDR still has to name the trunk whose number was called.
         if let Some(reject) = unusable {
             let cause = match reject.about.limit {
-                Some(_) => AttemptCause::full(*reject.about),
+                Some(_) => AttemptCause::full(reject.about.limit),
                 None => AttemptCause::Unreachable,
             };
             let status = reject.status;

@@ -337,7 +337,7 @@ impl Search {
             };
             refused = true;
             self.claims = Claims::default();
-            let cause = AttemptCause::full(*refuse.about);
+            let cause = AttemptCause::full(refuse.about.limit);
             keep_best(&mut self.failure, Failure::own(refuse.status, cause));
         }
         Next::Taken

@@ -186,7 +186,7 @@ impl Search {
             let admitted = cx.env.routing.admit_hop(cx.now, &self.plan, hop, &mut self.claims);
             // Routing cannot see that other nodes fill a target, so a full one costs no attempt.
             self.targets -= usize::from(admitted.is_err());
-            admitted.map_err(|reject| (reject.status, AttemptCause::full(*reject.about)))
+            admitted.map_err(|reject| (reject.status, AttemptCause::full(reject.about.limit)))
         };
         let permit = match admitted {
             Ok(permit) => permit,

@@ -1,0 +1,340 @@
+//! Every field of a CDR, in the order in which it is written.
+//!
+//! Three macros read this table: `record.rs` makes the reader's structs of it, `json.rs` of `sbc-cdrs` the
+//! writer, and `tests/tidy/call_records.rs` the page `docs/reference/call-records.md`.
+//!
+//! A released field keeps its name, its place and its meaning. After adding one, run `make docs`.
+
+/// Passes the table of fields to the macro `$then`.
+///
+/// ```text
+/// /// HEADING IN THE MANUAL
+/// STRUCT(PATTERN in THE CORE'S TYPE) {
+///     /// MEANING
+///     [SECTION OF THE MANUAL] KEY: THE READER'S TYPE = THE WRITER'S VALUE,
+/// }
+/// ```
+///
+/// Only the writer compiles the core's types and the values, so a change to a call rebuilds no reader.
+/// A value in `IfAny` leaves its key out if it is `None`.
+#[macro_export]
+macro_rules! cdr_fields {
+    ($then:ident) => {
+        $then! {
+            /// One call attempt, from its INVITE to its end.
+            CallRecord(&(cdr, node, objects) in (&Cdr, &str, Option<&str>)) {
+                /// Id of the call in the whole cluster: in logs, in `sbcctl calls show` and in traces.
+                [routing] call: String = cdr.call,
+                /// The node that wrote the record.
+                [routing] node: String = node,
+                /// The time of the INVITE.
+                [times] started: Option<Utc> = Utc(cdr.started_ms),
+                /// The time at which the caller got the first 18x.
+                [times] ringing: Option<Utc> = cdr.ringing_ms.map(Utc),
+                /// The time of the answer.
+                [billing] answered: Option<Utc> = cdr.answered_ms.map(Utc),
+                /// The time of the end.
+                [times] ended: Option<Utc> = Utc(cdr.ended_ms),
+                /// From the INVITE to the answer.
+                [times] setup_ms: Option<u64> = cdr.answered_ms.map(|at| at.saturating_sub(cdr.started_ms)),
+                /// From the answer to the end; 0 for a call that nobody answered.
+                [billing] duration_ms: u64 = cdr.duration_ms(),
+                /// The Request-URI as the caller sent it. A password or push token (`pn-prid`) is replaced by `x`.
+                [routing] dialled: String = cdr.dialled,
+                /// The URI of From, treated like `dialled`.
+                [routing] from: String = cdr.from,
+                /// The URI of To, treated like `dialled`.
+                [routing] to: String = cdr.to,
+                /// The leg of the caller.
+                [routing] a: Leg = cdr.a,
+                /// The leg of the target that answered or was tried last; `null` if no target was tried.
+                [routing] b: Option<Leg> = cdr.b,
+                /// The targets in the order in which they were tried.
+                [routing] attempts: Vec<Attempt> = cdr.attempts,
+                /// The status of the final response that the caller got; 200 for an answered call.
+                [end] status: u16 = cdr.status,
+                /// The phrase of that response. `(not sent)` in it means that the SBC kept silent.
+                [end] reason: String = cdr.reason,
+                /// The party that ended the call.
+                [end] ended_by: Option<EndedBy> = cdr.ended_by.as_str(),
+                /// The reason, if the SBC ended the call.
+                [end] cause: Option<EndCause> = cdr.ended_by.cause().map(|cause| cause.as_str()),
+                /// The `Reason` header of the BYE or CANCEL.
+                [end] end_reason: Option<String> = cdr.end_reason,
+                /// The codecs of the last answer, one for each `m=` line.
+                [media] codecs: Vec<String> = cdr.codecs,
+                /// An entry for each stream.
+                [media] media: Vec<Stream> = cdr.media,
+                /// Whether the cluster held the call before its answer went to the caller.
+                [routing] protected: bool = cdr.replicated,
+                /// The number as the caller dialled it: user part of the Request-URI.
+                [billing] dialled_number: Option<String> = names::number(&cdr.dialled).unwrap_or(""),
+                /// The number that the last target got, after `translate-in`, `strip`, `prepend` and
+                /// `translate-out`.
+                [billing] called_number: Option<String> = known(&cdr.billing.number),
+                /// Name of the route that took the call; `route-N` if it has no name.
+                [billing] route: Option<String> = known(&cdr.billing.route),
+                /// The trunk by which the call left, or was last tried.
+                [billing] trunk: Option<String> = cdr.last_trunk(),
+                /// Address of record of the registered user who called. If a phone forwarded the call to the last
+                /// target, its user instead. `null` for other calls from trunks.
+                [billing] user: Option<String> = cdr.billing.user,
+                /// Address of record of the registered user who was called first. `null` for other calls.
+                [billing] called_user: Option<String> = cdr.billing.called_user,
+                /// `duration_ms` in seconds, rounded up.
+                [billing] billable_s: Option<u64> = cdr.billable_s(),
+                /// The reason for the end, as a sentence: `the caller hung up`, `refused here: every trunk of the
+                /// route is down, disabled or full (route out, trunk alpha is disabled)`.
+                [end] hangup: Option<String> = cdr.hangup(),
+                /// With the cause `refused`, the reason why no target was tried.
+                [end] refusal: Option<RejectCause> = cdr.refused.as_ref().map(|refused| refused.cause.as_str()),
+                /// `call` of the call that this one continues after a transfer (`transfers = "carry-out"`).
+                [routing] transfer_of: Option<String> = cdr.billing.transfer_of,
+                /// The times at which other nodes took the call over.
+                [routing] takeovers: Vec<Utc> = List(cdr.billing.takeovers.iter().copied().map(Utc)),
+                /// Address of the node that answered the call, if the node that wrote the record had taken it over.
+                /// It is NAS-IP-Address in RADIUS.
+                [routing] nas: Option<IpAddr> = cdr.billing.nas,
+                /// An entry for each file and each dialog with a recorder, and for each that could not begin
+                /// ([recording.md](recording.md)). A takeover, or a start after a stop, begins further ones.
+                [recordings] recordings: Vec<Recording> = List(cdr.recordings.iter().map(|part| (part, objects))),
+                /// The display name in From; `null` if there is none.
+                [routing] from_name: Option<String> = known(&cdr.from_name),
+                /// The values that the script has written by `req.record` ([script.md](script.md)), such as
+                /// `{"account":"7"}`.
+                [billing] fields: BTreeMap<String, String> = cdr.billing.fields,
+                /// The address and port that the INVITE came from. Absent after a takeover or a transfer, and for a
+                /// call that the SBC began.
+                [routing] source: Option<SocketAddr> = IfAny(cdr.billing.source.map(|(_, address)| address)),
+                /// With `source`: `udp`, `tcp`, `tls`, `ws`, `wss` or `sctp`.
+                [routing] transport: Option<String> = IfAny(cdr.billing.source.map(|(by, _)| by.as_str())),
+                /// `true` if the call [ends where an outage began](#after-an-outage). `cause` then says how the SBC
+                /// cleared it later. Absent for other calls.
+                [end] silent_after_outage: bool = IfAny(cdr.billing.silent_since_ms.map(|_| true)),
+                /// The targets in the 302 of a [redirected](redirect-server.md) call, best first. Absent for other
+                /// calls.
+                [routing] contacts: Vec<Contact> = IfAny(filled(&cdr.billing.contacts)),
+                /// For an answered call with a [voice bot](bots.md), the time since the last takeover. Absent for
+                /// other calls.
+                [bots] bot: Option<Bot> = IfAny(cdr.bot.as_ref()),
+                /// For a call that has come to a [queue or park slot](queues.md). Once a party takes the caller,
+                /// they talk in a second call, whose `transfer_of` is the first. Absent for other calls.
+                [queues] queue: Option<Queue> = IfAny(cdr.queue()),
+                /// The route, trunks or rule behind `refusal`, as a phrase: `route out, trunk alpha is full`.
+                /// Absent if there is no more to say.
+                [end] refusal_detail: Option<String> = IfAny(cdr.grounds().map(ToString::to_string)),
+                /// The limit behind `refusal`. Absent if no limit was reached.
+                [end] limit: Option<Limit> = IfAny(cdr.grounds().and_then(|about| about.limit.as_ref())),
+                /// With the refusal `no-trunk`, each trunk of the route. Otherwise absent.
+                [end] unusable_trunks: Vec<UnusableTrunk>
+                    = IfAny(cdr.grounds().and_then(|about| filled(&about.unusable_trunks))),
+                /// With the refusal `blocked`, the calls that the route blocks. Absent if it takes any caller.
+                [end] barred: Option<Barred> = IfAny(cdr.grounds().and_then(|about| Some(about.barred?.as_str()))),
+            }
+
+            /// A leg
+            Leg(leg in CdrLeg) {
+                /// Empty in `a` for an unknown source.
+                trunk: String = leg.trunk,
+                /// The Call-ID of the dialog.
+                call_id: String = leg.call_id,
+                /// The SBC's tag.
+                local_tag: String = leg.local_tag,
+                /// The peer's tag.
+                remote_tag: String = leg.remote_tag,
+                /// The peer's address and port.
+                peer: Option<SocketAddr> = leg.peer,
+                /// The address in the peer's SDP.
+                media_address: Option<IpAddr> = leg.media,
+                /// The address in the SBC's SDP to the peer.
+                our_media_address: Option<IpAddr> = leg.our_media,
+            }
+
+            /// An attempt
+            Attempt(attempt @ CdrAttempt { cause, .. } in CdrAttempt) {
+                /// The trunk of the target.
+                trunk: String = attempt.trunk,
+                /// The target's address and port; `null` if no address was found.
+                peer: Option<SocketAddr> = attempt.peer,
+                /// The target's final status; 408 if it was silent, 503 if it could not be reached.
+                status: u16 = attempt.status,
+                /// The failure, if it is not the target's own response.
+                cause: Option<AttemptCause> = cause.as_ref().map(AttemptCause::as_str),
+                /// The reason why the target did not take the call, as a sentence: `the name sip.example.net does
+                /// not resolve`, `answered 486 Busy Here`. `null` if it took the call.
+                failure: Option<String> = attempt.failure(),
+                /// The target's explanation of its refusal: its own phrase, and its `Reason` and `Warning` headers.
+                /// `null` if it said no more than the status.
+                said: Option<String> = attempt.said,
+                /// With the cause `full`, the limit that was reached. Otherwise absent.
+                limit: Option<Limit> = IfAny(cause.as_ref().and_then(AttemptCause::limit)),
+                /// With the cause `tls`, the fault. Otherwise absent.
+                tls_fault: Option<TlsFault> = IfAny(cause.as_ref().and_then(|own| Some(own.tls_fault()?.as_str()))),
+                /// The time at which the target's certificate expired, or becomes valid. Otherwise absent.
+                certificate_time: Option<Utc>
+                    = IfAny(cause.as_ref().and_then(|own| own.tls_fault()?.certificate_time_ms()).map(Utc)),
+            }
+
+            /// A limit
+            Limit(limit in LimitReached) {
+                /// The key in the configuration, such as `max-calls`.
+                setting: String = limit.setting,
+                /// The value of the key at that time, as the configuration spells it.
+                value: String = limit.value,
+                /// The part of the value that the node could use, if the cluster had given it less than all.
+                share: Option<String> = limit.share,
+                /// The owner of the key, such as `trunk carrier`.
+                of: String = limit.of,
+            }
+
+            /// A target of a 302
+            Contact(contact in CdrContact) {
+                /// `null` for the call's own URI.
+                trunk: Option<String> = contact.trunk,
+                /// The URI, without its headers.
+                uri: String = contact.uri,
+            }
+
+            /// An unusable trunk
+            UnusableTrunk((trunk, state) in (Arc<str>, Unusable)) {
+                /// The name of the trunk.
+                trunk: String = trunk,
+                /// The reason why it could not take the call.
+                state: Option<Unusable> = state.as_str(),
+            }
+
+            /// A stream
+            Stream(stream in StreamStats) {
+                /// The media that the caller sent.
+                a: Media = stream.a,
+                /// The media that the called side sent.
+                b: Media = stream.b,
+                /// Whether the kernel relayed the stream.
+                kernel: bool = stream.kernel,
+            }
+
+            /// The media of a side
+            Media(sent @ SideStats { quality, .. } in SideStats) {
+                /// The packets received from this side.
+                packets: u64 = sent.packets,
+                /// Their size.
+                bytes: u64 = sent.bytes,
+                /// Packets that the SBC dropped.
+                dropped: u64 = sent.dropped,
+                /// Packets that were lost on the way to the SBC.
+                lost: u64 = sent.lost,
+                /// Jitter in microseconds.
+                jitter_us: u64 = sent.jitter_us,
+                /// SSRC of the stream.
+                ssrc: u32 = sent.ssrc,
+                /// The address that the media came from, if it is not the one in the SDP.
+                latched: Option<SocketAddr> = sent.latched,
+                /// The encryption between this side and the SBC: `none`, or the scheme and the suite, as in `dtls
+                /// AEAD_AES_128_GCM`. The schemes are `sdes`, `dtls` and `end-to-end` (the SBC relayed the packets
+                /// unchanged). `null` if the call was not answered.
+                encryption: Option<String> = sent.encryption.map(|encryption| encryption.to_string()),
+                /// The mean [MOS](audio.md#voice-quality-mos) of the audio from this side; `null` without audio.
+                mos: Option<f64> = quality.map(|quality| quality.mean),
+                /// The MOS of the worst 10 s.
+                mos_worst: Option<f64> = quality.map(|quality| quality.worst.mos),
+                /// The end of those 10 s.
+                mos_worst_at: Option<Utc> = quality.map(|quality| Utc(quality.worst.at_ms)),
+                /// Between the SBC and this side; `null` without RTCP.
+                round_trip_ms: Option<u64> = quality.and_then(|quality| quality.round_trip_ms),
+                /// The transcoding of this side's audio, as in `opus to PCMA`; `null` without transcoding.
+                converted: Option<String> = sent.converted.map(|transcoding| transcoding.to_string()),
+                /// For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway). Otherwise `null`.
+                fax: Option<Fax> = sent.fax,
+            }
+
+            /// A fax
+            Fax(fax in FaxReport) {
+                /// `complete` if the last page was confirmed, else `failed`.
+                result: String = if fax.is_complete { "complete" } else { "failed" },
+                /// The confirmed pages.
+                pages: u32 = fax.pages,
+                /// The speed of the modem, in bit/s.
+                bit_rate: Option<u32> = fax.bit_rate,
+                /// Whether error correction was used.
+                ecm: bool = fax.ecm,
+            }
+
+            /// A bot
+            Bot(CdrBot { side, report } in CdrBot) {
+                /// `a` if the bot has called, and `b` if it was called.
+                side: String = if *side == Side::A { "a" } else { "b" },
+                /// The time that the first WebSocket took to open; `null` if none has opened.
+                connect_ms: Option<u64> = report.connect_ms,
+                /// From `start` to the bot's first audio; `null` if it sent none.
+                first_audio_ms: Option<u64> = report.first_audio_ms,
+                /// The WebSockets that were opened after a loss.
+                reconnections: u64 = report.reconnections,
+                /// The audio that found the bot's queue full, or that the bot did not read in time.
+                dropped_ms: u64 = report.dropped_ms,
+                /// The code of the last WebSocket that ended before the call did: the bot's own, 1006 if the
+                /// connection broke or fell silent, 1002 for an invalid frame, 1009 for a message that is too
+                /// large. Otherwise `null`.
+                close_code: Option<u16> = report.close_code,
+                /// Whether the SBC gave the bot up.
+                lost: bool = report.is_lost,
+                /// The fault of the bot's first bad message, as a phrase; `null` if it sent none.
+                mistake: Option<String> = report.mistake,
+            }
+
+            /// A wait
+            Queue((visit, wait_ms) in (QueueVisit, u64)) {
+                /// Address of the queue or slot. If its `fallback` is another queue, that of the last one.
+                name: String = visit.queue,
+                /// The time that the caller has waited there, with the greeting; 0 in an `offer`.
+                wait_ms: u64 = wait_ms,
+                /// Address of the agent or user who has taken the caller, or whom an `offer` has called. Otherwise
+                /// `null`.
+                agent: Option<String> = visit.agent,
+                /// The end of the wait.
+                outcome: QueueOutcome = visit.outcome.as_str(),
+            }
+
+            /// A part of a recording
+            Recording(&(part, objects) in (&RecordingPart, Option<&str>)) {
+                /// The path below `recording.directory`; `null` for a recorder.
+                file: Option<String> = part.target.file().and_then(known),
+                /// The name of the recorder; `null` for a file.
+                recorder: Option<String> = part.target.recorder().and_then(|[name, _, _]| known(name)),
+                /// The trunk that was used for the recorder.
+                trunk: Option<String> = part.target.recorder().and_then(|[_, trunk, _]| known(trunk)),
+                /// The Call-ID of the dialog with the recorder.
+                call_id: Option<String> = part.target.recorder().and_then(|[_, _, call_id]| known(call_id)),
+                /// The node that recorded this part, and that has the file.
+                node: Option<String> = known(&part.node),
+                /// The start of the part.
+                from: Option<Utc> = Utc(part.from_ms),
+                /// The end of the part; `null` if another node took the call over.
+                to: Option<Utc> = part.to_ms.map(Utc),
+                /// The intervals without audio.
+                gaps: Vec<Gap> = part.gaps,
+                /// The SHA-256 of the file in hexadecimal digits; `null` if the file was not finished in time.
+                digest: Option<String> = part.digest.map(|digest| HEXLOWER.encode(&digest)),
+                /// The reason why the part did not begin or ended early.
+                cause: Option<RecordingFailure> = part.failure.map(|failure| failure.as_str()),
+                /// That reason as a sentence.
+                failure: Option<String> = part.failure.map(|failure| failure.words()),
+                /// The response with which a recorder refused.
+                status: Option<u16> = part.status,
+                /// The object that the file is [moved](recording-storage.md#s3-compatible-storage) to, as
+                /// `s3://BUCKET/KEY`; `null` for a recorder, and without `[recording.s3]`.
+                object: Option<String>
+                    = objects.zip(part.target.file().and_then(known)).map(|(at, file)| format!("{at}{file}")),
+            }
+
+            /// A gap
+            Gap(gap in Gap) {
+                /// From the beginning of the part.
+                at_ms: u64 = gap.at_ms,
+                /// The length of the gap.
+                duration_ms: u64 = gap.duration_ms,
+                /// `pause`, or one of the words of a part's `cause`.
+                cause: String = gap.fault.map_or("pause", |fault| RecordingFailure::from(fault).as_str()),
+            }
+        }
+    };
+}
