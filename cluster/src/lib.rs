@@ -45,6 +45,7 @@ mod state;
 mod store;
 mod time_of_day;
 mod types;
+pub mod waiting;
 
 pub use backlog::{Backlog, BacklogMeter};
 pub use channel::{Caller, Connection, PeerStatus, RelayError};

@@ -13,6 +13,8 @@
 //! cluster beside the first, because the others do not report that they have no data. A new cluster
 //! begins only when `begin` nodes have lost their data and no member has answered them.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,34 +78,34 @@ impl Search<'_> {
         let addresses = discovery::find(self.seeds).await.map_err(Refusal::Later)?;
         let before = self.voter.pledge();
         let mut round = Round::default();
-        let mut last = "no member answers".to_owned();
+        let mut faults = Faults::default();
         for address in &addresses {
             match query(self.proof, address, None, &mut round).await {
                 Ok(NodeKind::Empty) => {}
                 Ok(NodeKind::Member) => match self.join(address, &before, &round).await {
-                    Err(Refusal::Later(reason)) => last = format!("{address}: {reason}"),
+                    Err(Refusal::Later(reason)) => faults.add(format!("{address}: {reason}")),
                     result => return result,
                 },
-                Err(reason) => last = format!("{address}: {reason}"),
+                Err(reason) => faults.add(format!("{address}: {reason}")),
             }
         }
         self.voter.change(|ballot| ballot.review(&before, &round))?;
         if let Some(name) =
             self.voter.change(|ballot| ballot.shared_name(&round).map(str::to_owned))?
         {
-            last = format!("two nodes are called {name}: give each its own [node] name");
+            faults.add(format!("two nodes are called {name}: give each its own [node] name"));
         }
-        let Some(begin) = self.begin else { return Err(Refusal::Later(last)) };
+        let Some(begin) = self.begin else { return Err(Refusal::Later(faults.to_string())) };
         let candidacy = self.voter.change(|ballot| ballot.stand(&round, begin))?;
-        let candidacy = candidacy.map_err(|obstacle| self.refusal(&obstacle, &last))?;
+        let candidacy = candidacy.map_err(|obstacle| self.refusal(&obstacle, &faults))?;
         let mut votes = Round::default();
         for address in &addresses {
             if let Err(reason) = query(self.proof, address, Some(&candidacy), &mut votes).await {
-                last = format!("{address}: {reason}");
+                faults.add(format!("{address}: {reason}"));
             }
         }
         let result = self.voter.change(|ballot| ballot.count(&votes, begin))?;
-        result.map(|()| BootstrapResult::Begin).map_err(|obstacle| self.refusal(&obstacle, &last))
+        result.map(|()| BootstrapResult::Begin).map_err(|obstacle| self.refusal(&obstacle, &faults))
     }
 
     async fn join(
@@ -119,14 +121,33 @@ impl Search<'_> {
         seeds.map(BootstrapResult::Joined).map_err(|e| Refusal::Final(e.to_string()))
     }
 
-    fn refusal(&self, obstacle: &Obstacle, last: &str) -> Refusal {
+    fn refusal(&self, obstacle: &Obstacle, faults: &Faults) -> Refusal {
         let vote = self.config.dir.join(FOUNDING_VOTE);
         Refusal::Later(match obstacle {
             Obstacle::Member | Obstacle::Pledged(_) => {
-                format!("{obstacle} (noted in {}); {last}", vote.display())
+                format!("{obstacle} (noted in {}); {faults}", vote.display())
             }
-            Obstacle::Waiting { .. } | Obstacle::Outvoted => format!("{obstacle}; {last}"),
+            Obstacle::Waiting { .. } | Obstacle::Outvoted => format!("{obstacle}; {faults}"),
         })
+    }
+}
+
+/// The faults that one attempt has met, sorted so that equal attempts give equal texts.
+#[derive(Default)]
+struct Faults(BTreeSet<String>);
+
+impl Faults {
+    fn add(&mut self, fault: String) {
+        self.0.insert(fault);
+    }
+}
+
+impl fmt::Display for Faults {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() {
+            return f.write_str("no member answers");
+        }
+        f.write_str(&Vec::from_iter(self.0.iter().map(String::as_str)).join("; "))
     }
 }
 

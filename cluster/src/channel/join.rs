@@ -20,6 +20,7 @@ use crate::config::{Config, Discovery};
 use crate::error::StartError;
 use crate::store::{self, Identity};
 use crate::types::NodeId;
+use crate::waiting::Wait;
 
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 pub(super) const WITNESS_TOO_EARLY: &str =
@@ -65,6 +66,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Refusal>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, StartError> {
     let deadline = clock::now() + config.join_within;
+    let mut wait = Wait::new(clock::now());
     loop {
         let reason = match attempt().await {
             Ok(answer) => return Ok(answer),
@@ -74,7 +76,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Refusal>>>(
         if clock::now() >= deadline {
             return Err(StartError::Join(reason));
         }
-        tracing::info!(%reason, "{meanwhile}");
+        wait.note(clock::now(), meanwhile, &reason);
         tokio::time::sleep(RETRY_EVERY).await;
     }
 }

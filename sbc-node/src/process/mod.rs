@@ -9,6 +9,7 @@ mod shards;
 mod start;
 pub mod subsystems;
 mod systemd;
+mod waiting;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -30,6 +31,7 @@ use start::Started;
 use systemd::Systemd;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+use waiting::WaitingSocket;
 
 /// Exit code of a node whose configuration is bad.
 const EXIT_CONFIG: u8 = 2;
@@ -124,7 +126,10 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     };
     let (up, is_up) = oneshot::channel();
     let early = runtime.spawn(signals.leave_early(is_up));
+    let cluster = loaded.config.cluster.as_ref();
+    let waiting = cluster.and_then(|_| WaitingSocket::open(&loaded.config.admin.socket, &runtime));
     let Started { context, threads, ends } = start::start(path, loaded, log, &runtime)?;
+    drop(waiting);
     drop(up);
     let signals = runtime.block_on(early)?;
     let systemd = Systemd::of_environment();

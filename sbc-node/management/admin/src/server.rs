@@ -207,7 +207,7 @@ pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Resu
 }
 
 /// Binds a socket with mode 0600. Replaces a socket file that nobody listens on any more.
-fn private_socket(path: &Path) -> io::Result<UnixListener> {
+pub fn private_socket(path: &Path) -> io::Result<UnixListener> {
     if let Some(dir) = path.parent().filter(|d| !d.as_os_str().is_empty()) {
         std::fs::create_dir_all(dir)?;
     }

@@ -10,6 +10,7 @@ use rustls::pki_types::ServerName;
 use sbc_files::tls;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::config_client::ConfigClient;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -61,11 +62,24 @@ pub(super) async fn local(socket: &Path) -> Result<Channel, Failure> {
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
     });
     // The name is for the :authority header only.
-    Endpoint::from_static("http://node")
-        .connect_timeout(CONNECT_TIME)
-        .connect_with_connector(connector)
-        .await
-        .map_err(|error| unreachable(&socket.display().to_string(), &error))
+    let endpoint = Endpoint::from_static("http://node").connect_timeout(CONNECT_TIME);
+    let error = match endpoint.connect_with_connector(connector).await {
+        Ok(channel) => return Ok(channel),
+        Err(error) => error,
+    };
+    Err(match tokio::time::timeout(CONNECT_TIME, awaited(socket)).await {
+        Ok(Some(reason)) => Failure::Unavailable(reason),
+        Ok(None) | Err(_) => unreachable(&socket.display().to_string(), &error),
+    })
+}
+
+/// The sentence in which a starting node says what it waits for.
+async fn awaited(socket: &Path) -> Option<String> {
+    const BYTES_MAX: u64 = 16 * 1024;
+    let stream = UnixStream::connect(sbc_cluster::waiting::socket_beside(socket)).await.ok()?;
+    let mut line = String::new();
+    stream.take(BYTES_MAX).read_to_string(&mut line).await.ok()?;
+    (!line.is_empty()).then(|| sbc_base::printable::line(&line).into_owned())
 }
 
 pub(super) async fn remote(
