@@ -5,6 +5,7 @@ mod amr;
 mod error;
 mod pattern;
 mod raw;
+mod signature;
 #[cfg(test)]
 mod tests;
 mod wav;
@@ -64,6 +65,11 @@ impl Sound {
             }
             Some(_) | None => Sound::from_wav(bytes),
         }
+    }
+
+    /// The reason why a file that [`Sound::from_file`] has read as raw audio plays as noise.
+    pub fn misnamed(bytes: &[u8]) -> Option<SoundError> {
+        signature::certain(bytes).map(SoundError::OtherFormat)
     }
 
     /// The prompt in a WAV file: PCM of 8 to 32 bits, floating point, A-law or µ-law, at any usual

@@ -30,7 +30,9 @@ pub(super) fn is_wav(bytes: &[u8]) -> bool {
 /// The rate and the samples of a file, with its channels mixed.
 pub(super) fn read(bytes: &[u8]) -> Result<(u32, Vec<i16>), SoundError> {
     let [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'A', b'V', b'E', chunks @ ..] = bytes else {
-        return Err(other_format(bytes).map_or(SoundError::NotWav, SoundError::OtherFormat));
+        return Err(
+            super::signature::likely(bytes).map_or(SoundError::NotWav, SoundError::OtherFormat)
+        );
     };
     let format = chunk(chunks, b"fmt ").ok_or(SoundError::Damaged("it has no `fmt ` chunk"))?;
     let format = Format::parse(format)?;
@@ -80,25 +82,6 @@ fn is_chunks(mut bytes: &[u8]) -> bool {
         bytes = rest.get(len.next_multiple_of(2)..).unwrap_or_default();
     }
     bytes.is_empty()
-}
-
-/// Recognises other audio formats that are often saved with the extension `.wav`.
-fn other_format(bytes: &[u8]) -> Option<&'static str> {
-    Some(match bytes {
-        [0xff, 0xf1 | 0xf9, ..] => "AAC",
-        [b'I', b'D', b'3', ..] | [0xff, 0xe0..=0xfb, ..] => "MP3",
-        [b'O', b'g', b'g', b'S', ..] => "Ogg",
-        [b'f', b'L', b'a', b'C', ..] => "FLAC",
-        [b'F', b'O', b'R', b'M', ..] => "AIFF",
-        [b'.', b's', b'n', b'd', ..] => "Sun AU",
-        [b'R', b'F', b'6', b'4', ..] => "RF64",
-        [b'R', b'I', b'F', b'X', ..] => "RIFX",
-        [b'#', b'!', b'A', b'M', b'R', ..] => "AMR",
-        [0x1a, 0x45, 0xdf, 0xa3, ..] => "WebM",
-        [0x30, 0x26, 0xb2, 0x75, ..] => "WMA",
-        [_, _, _, _, b'f', b't', b'y', b'p', ..] => "MP4 (M4A)",
-        _ => return None,
-    })
 }
 
 impl Format {

@@ -73,8 +73,13 @@ pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
 fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
     let (read, span) = match (&raw.get_ref().file, &raw.get_ref().tones) {
         (Some(path), None) => {
-            let read = Sound::from_file(path.get_ref(), &cx.bytes(path, FILE_BYTES_MAX)?);
-            (read.map_err(|error| format!("{}: {error}", path.get_ref().display())), path.span())
+            let bytes = cx.bytes(path, FILE_BYTES_MAX)?;
+            let named = |error| format!("{}: {error}", path.get_ref().display());
+            let read = Sound::from_file(path.get_ref(), &bytes);
+            if let (Ok(_), Some(error)) = (&read, Sound::misnamed(&bytes)) {
+                cx.mistake(path.span(), named(error));
+            }
+            (read.map_err(named), path.span())
         }
         (None, Some(tones)) => {
             (Sound::from_tones(tones.get_ref()).map_err(|error| error.to_string()), tones.span())

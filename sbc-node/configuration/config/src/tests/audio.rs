@@ -56,3 +56,17 @@ fn what_cannot_work_is_named() {
         assert!(problems.len() == 1 && problems[0].contains(expected), "{keys}: {problems:?}");
     }
 }
+
+#[test]
+fn a_compressed_file_with_the_name_of_a_raw_one_is_a_mistake() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sbc.toml");
+    for (bytes, mistakes) in [(b"ID3\x04\0\0\0\0", 1), (&[0xff; 8], 0)] {
+        std::fs::write(dir.path().join("music.ulaw"), bytes).unwrap();
+        let text = with_pbx("[[sound]]\nname = \"music\"\nfile = \"music.ulaw\"");
+        std::fs::write(&file, text).unwrap();
+        let found = crate::load(&file).unwrap().mistakes;
+        assert_eq!(found.len(), mistakes, "{found:?}");
+        assert!(found.iter().all(|it| it.message.contains("the file is MP3")), "{found:?}");
+    }
+}
