@@ -1,11 +1,13 @@
 //! `sbc-node init`: writes a first configuration, from a template and a few answers.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
-use sbc_config::combine;
-use sbc_config::template::{File, Own, Question, TEMPLATES, Template, WITNESS};
+use sbc_config::combine::{self, Choices, Part};
+use sbc_config::template::{File, Kind, Own, Question, TEMPLATES, Template, WITNESS};
 use sbc_core::digest::Algorithm;
 use sbc_files::replace::{Access, replace_file};
 
@@ -31,9 +33,12 @@ pub struct Init {
     /// Ask nothing: take this template, with the address of this machine and examples for the rest.
     #[arg(long, value_parser = names())]
     template: Option<String>,
-    /// Add this cloud platform to the file, or to the template. Asks nothing.
-    #[arg(long, value_parser = platforms())]
+    /// Add this to the file, or to the template. It may be repeated, and asks nothing.
+    #[arg(long, value_parser = additions(), value_delimiter = ',')]
     add: Vec<String>,
+    /// The domain of the tenant that --add adds; without a tenant, that of the phones.
+    #[arg(long, requires = "add", value_parser = domain)]
+    domain: Option<String>,
     /// Replace the file if it is there already.
     #[arg(long)]
     force: bool,
@@ -43,8 +48,14 @@ fn names() -> PossibleValuesParser {
     PossibleValuesParser::new(TEMPLATES.iter().map(value))
 }
 
-fn platforms() -> PossibleValuesParser {
-    PossibleValuesParser::new(TEMPLATES.iter().filter(|t| t.is_platform()).map(value))
+fn additions() -> PossibleValuesParser {
+    let parts = Part::ALL.map(|part| PossibleValue::new(part.name()).help(part.about()));
+    let platforms = TEMPLATES.iter().filter(|template| template.is_platform()).map(value);
+    PossibleValuesParser::new(parts.into_iter().chain(platforms))
+}
+
+fn domain(text: &str) -> Result<String, String> {
+    Kind::Host.check(text).map(|()| text.to_ascii_lowercase())
 }
 
 fn value(template: &Template) -> PossibleValue {
@@ -56,22 +67,22 @@ fn value(template: &Template) -> PossibleValue {
 /// # Errors
 /// A message for the user.
 pub fn run(init: &Init) -> Result<(), String> {
-    let Init { file, template, add, force } = init;
+    let Init { file, template, add, force, .. } = init;
     let own = Own::find();
     if template.is_none() && !add.is_empty() {
-        return extend(file, add, &own);
+        return extend(init, &own);
     }
     let force = *force || std::fs::read_to_string(file).is_ok_and(|text| is_packaged(&text));
     if file.exists() && !force {
         let path = file.display();
         return Err(format!("{path} is there already: name another file, or add --force"));
     }
-    let (template, answers) = match template.as_deref().and_then(Template::named) {
+    let (template, (answers, examples)) = match template.as_deref().and_then(Template::named) {
         Some(template) => (template, suggested(template, &own)),
         None => {
             let mut input = io::stdin().lock();
             let template = choose(&mut input)?;
-            (template, ask(template, &own, &mut input)?)
+            (template, (ask(template, &own, &mut input)?, Vec::new()))
         }
     };
     let of_witness = witness_file(file);
@@ -81,62 +92,37 @@ pub fn run(init: &Init) -> Result<(), String> {
         let path = of_witness.display();
         return Err(format!("{path} would be replaced by the witness's file: name another folder"));
     }
-    let made = fill(file, template, &answers)?;
-    let text = match Path::new(SCHEMA).exists() {
-        true => format!("#:schema file://{SCHEMA}\n{}", made.text),
-        false => made.text.clone(),
-    };
-    let (text, mut examples) = with_platforms(file, text, add, &own)?;
-    create(file, &text)?;
-    say!("{}: written", file.display());
-    for (name, password) in &made.logins {
-        say!("  phone {name}: password {password}");
+    let mut draft = Draft { examples, ..Draft::default() };
+    draft.text = draft.fill(template, &answers);
+    if Path::new(SCHEMA).exists() {
+        draft.text.insert_str(0, &format!("#:schema file://{SCHEMA}\n"));
     }
-    examples.splice(0..0, made.examples);
-    next_steps(file, &text, examples);
-    Ok(())
+    draft.add_all(init, &own)?;
+    draft.write(file, "written")
 }
 
-/// Adds platforms to a configuration that exists.
-fn extend(file: &Path, add: &[String], own: &Own) -> Result<(), String> {
-    let shown = file.display();
-    let bytes = std::fs::read(file)
+/// Adds to a configuration that exists.
+fn extend(init: &Init, own: &Own) -> Result<(), String> {
+    let shown = init.file.display();
+    let bytes = std::fs::read(&init.file)
         .map_err(|e| format!("{shown}: {e}; --template NAME makes a new configuration"))?;
     let text = sbc_files::tables::Text::certain(bytes).map_err(|e| format!("{shown}: {e}"))?;
-    let (text, examples) = with_platforms(file, text, add, own)?;
-    create(file, &text)?;
-    say!("{shown}: {} added", add.join(", "));
-    next_steps(file, &text, examples);
-    Ok(())
+    let mut draft = Draft { text, was_there: true, ..Draft::default() };
+    draft.add_all(init, own)?;
+    draft.write(&init.file, &format!("{} added", init.add.join(", ")))
 }
 
-/// The configuration with these platforms, and the examples in them.
-fn with_platforms(
-    file: &Path,
-    mut text: String,
-    add: &[String],
-    own: &Own,
-) -> Result<(String, Vec<Example>), String> {
-    let mut examples = Vec::new();
-    for platform in add.iter().filter_map(|name| Template::named(name)) {
-        let made = fill(file, platform, &suggested(platform, own))?;
-        let numbers = combine::numbers(&text);
-        text = combine::with_platform(&text, platform.name, &made.text, &numbers)
-            .map_err(|why| format!("{}: {why}", file.display()))?;
-        examples.extend(made.examples);
-        examples.push((numbers, format!("Beginning of the numbers that are at {}", platform.name)));
-    }
-    Ok((text, examples))
-}
-
-/// The answers for a template without questions: examples where nothing is known.
-fn suggested(template: &Template, own: &Own) -> Vec<String> {
-    let mut answers = Vec::new();
+/// The answers for a template without questions, and the examples among them where nothing is known.
+fn suggested(template: &Template, own: &Own) -> (Vec<String>, Vec<Example>) {
+    let (mut answers, mut examples) = (Vec::new(), Vec::new());
     for (index, question) in template.questions.iter().enumerate() {
         let answer = template.fallback(index, &answers, own);
+        if answer.is_none() {
+            examples.push((question.example.to_owned(), question.text.to_owned()));
+        }
         answers.push(answer.unwrap_or_else(|| question.example.to_owned()));
     }
-    answers
+    (answers, examples)
 }
 
 fn choose(input: &mut impl BufRead) -> Result<&'static Template, String> {
@@ -199,66 +185,147 @@ fn line(input: &mut impl BufRead, prompt: &str) -> Result<String, String> {
 /// An example value that is left in a configuration, and its meaning.
 type Example = (String, String);
 
-/// A template with the answers.
-struct Made {
+/// A configuration in the making. Nothing is written until it is whole.
+#[derive(Default)]
+struct Draft {
     text: String,
+    /// It extends a file.
+    was_there: bool,
+    has_added_phones: bool,
+    /// The files that it names, each with the examples of its template and their values.
+    files: Vec<(File, Vec<(&'static str, String)>)>,
     /// Users with their passwords.
-    logins: Vec<(&'static str, String)>,
+    logins: Vec<(String, String)>,
     examples: Vec<Example>,
 }
 
-/// Makes the configuration and the files that it names.
-fn fill(file: &Path, template: &Template, answers: &[String]) -> Result<Made, String> {
-    let mut values: Vec<(&str, &str)> = template
-        .questions
-        .iter()
-        .map(|q| q.example)
-        .zip(answers.iter().map(String::as_str))
-        .collect();
-    let value = |example: &'static str| {
-        values.iter().find(|(from, _)| *from == example).map_or(example, |(_, to)| *to).to_owned()
-    };
-    let mut logins = Vec::new();
-    for user in template.users {
-        let password = password();
-        let ha1 = Algorithm::Md5.ha1(user.name, &value(user.realm), &password);
-        logins.push((user, password, ha1));
+impl Draft {
+    /// The text of a template with the answers.
+    fn fill(&mut self, template: &Template, answers: &[String]) -> String {
+        let examples = template.questions.iter().map(|question| question.example);
+        let mut values: Vec<(&str, String)> = examples.zip(answers.iter().cloned()).collect();
+        self.files.extend(template.files.iter().map(|file| (*file, values.clone())));
+        for user in template.users {
+            let password = password();
+            let ha1 = Algorithm::Md5.ha1(user.name, value_of(&values, user.realm), &password);
+            values.push((user.example, ha1));
+            self.logins.push((user.name.to_owned(), password));
+        }
+        template.fill(&values)
     }
-    for made in template.files {
-        match made {
-            File::Certificate(example) => certificate(file, &value(example))?,
-            File::JoinKey => join_key(file)?,
-            File::EchoBot => echo_bot(file)?,
-            File::Witness => witness(file, &values)?,
+
+    fn add_all(&mut self, init: &Init, own: &Own) -> Result<(), String> {
+        let has_tenant = init.add.iter().any(|name| name == Part::Tenant.name());
+        let phones_domain = init.domain.as_deref().filter(|_| !has_tenant);
+        for name in &init.add {
+            let added = match Part::ALL.into_iter().find(|part| part.name() == name) {
+                Some(part) => self.add_part(part, [phones_domain, init.domain.as_deref()], own),
+                None => self.add_platform(name, own),
+            };
+            added.map_err(|why| format!("{}: {why}", init.file.display()))?;
+        }
+        Ok(())
+    }
+
+    fn add_part(
+        &mut self,
+        part: Part,
+        domains @ [of_phones, of_tenant]: [Option<&str>; 2],
+        own: &Own,
+    ) -> Result<(), String> {
+        // Phones that a tenant or a queue has brought need not be added again.
+        if part == Part::Phones && self.has_added_phones {
+            return Ok(());
+        }
+        if part.lacks_phones(&self.text) {
+            self.add_part(Part::Phones, domains, own)?;
+        }
+        let is_tenant = part == Part::Tenant;
+        let numbers = combine::numbers(&self.text);
+        let mut ha1 = |name: &str, realm: &str| {
+            let password = password();
+            let ha1 = Algorithm::Md5.ha1(name, realm, &password);
+            self.logins.push((format!("{name}@{realm}"), password));
+            ha1
+        };
+        let address = own.address.unwrap_or(Ipv4Addr::LOCALHOST).to_string();
+        let domain = if is_tenant { of_tenant } else { of_phones };
+        self.text =
+            part.add_to(&self.text, Choices { domain, address: &address, ha1: &mut ha1 })?;
+        if self.text.contains(&numbers) {
+            let meaning = format!("Beginning of the public numbers of the {}", part.name());
+            self.examples.push((numbers, meaning));
+        }
+        self.has_added_phones |= part == Part::Phones;
+        if part == Part::Bot {
+            self.files.push((File::EchoBot, Vec::new()));
+        }
+        Ok(())
+    }
+
+    fn add_platform(&mut self, name: &str, own: &Own) -> Result<(), String> {
+        let platform = Template::named(name).ok_or("there is no such platform")?;
+        let (answers, mut examples) = suggested(platform, own);
+        let template = self.fill(platform, &answers);
+        let numbers = combine::numbers(&self.text);
+        let text = combine::with_platform(&self.text, name, &template, &numbers)?;
+        examples.push((numbers, format!("Beginning of the numbers that are at {name}")));
+        // Only a part of the template is added, and the file may have the same values on purpose.
+        examples.retain(|(it, _)| text.matches(it).count() > self.text.matches(it).count());
+        self.examples.extend(examples);
+        self.text = text;
+        Ok(())
+    }
+
+    /// Writes the configuration and the files that it names, and prints the remaining steps.
+    fn write(&self, file: &Path, done: &str) -> Result<(), String> {
+        let shown = file.display();
+        let folder = file.parent().unwrap_or(Path::new(""));
+        std::fs::create_dir_all(folder)
+            .map_err(|error| format!("cannot make the folder {}: {error}", folder.display()))?;
+        for (named, values) in &self.files {
+            match named {
+                File::Certificate(example) => certificate(file, value_of(values, example))?,
+                File::JoinKey => join_key(file)?,
+                File::EchoBot => echo_bot(file)?,
+                File::Witness => witness(file, values)?,
+            }
+        }
+        create(file, &self.text)?;
+        say!("{shown}: {done}");
+        for (name, password) in &self.logins {
+            say!("  phone {name}: password {password}");
+        }
+        let mut said = BTreeSet::new();
+        for (example, meaning) in self.examples.iter().filter(|(example, _)| said.insert(example)) {
+            say!("  replace {example}: {meaning}");
+        }
+        self.next_steps(file);
+        Ok(())
+    }
+
+    fn next_steps(&self, file: &Path) {
+        let shown = file.display();
+        say!("Next:");
+        say!("  sbc-node check {shown}");
+        match file == Path::new("/etc/sbc/sbc.toml") {
+            true => say!("  systemctl enable --now sbc"),
+            false => say!("  sbc-node run --config {shown}"),
+        }
+        say!("  sbcctl status");
+        if !self.was_there {
+            return;
+        }
+        match self.text.lines().any(|line| line.starts_with("configuration = \"cluster\"")) {
+            true => say!("If the cluster runs already:\n  sbcctl config apply {shown}"),
+            false => say!("If the node runs already:\n  sbcctl config reload"),
         }
     }
-    values.extend(logins.iter().map(|(user, _, ha1)| (user.example, ha1.as_str())));
-    let text = template.fill(&values);
-    let examples =
-        template.questions.iter().zip(answers).filter(|(q, answer)| q.example == *answer);
-    Ok(Made {
-        text,
-        examples: examples.map(|(q, _)| (q.example.to_owned(), q.text.to_owned())).collect(),
-        logins: logins.into_iter().map(|(user, password, _)| (user.name, password)).collect(),
-    })
 }
 
-/// Prints the remaining steps for the configuration `text`.
-fn next_steps(file: &Path, text: &str, examples: Vec<Example>) {
-    let mut said = Vec::new();
-    for (example, meaning) in examples {
-        if text.contains(&*example) && !said.contains(&example) {
-            say!("  replace {example}: {meaning}");
-            said.push(example);
-        }
-    }
-    say!("Next:");
-    say!("  sbc-node check {}", file.display());
-    match file == Path::new("/etc/sbc/sbc.toml") {
-        true => say!("  systemctl enable --now sbc"),
-        false => say!("  sbc-node run --config {}", file.display()),
-    }
-    say!("  sbcctl status");
+/// The value that replaces an example.
+fn value_of<'v>(values: &'v [(&str, String)], example: &'v str) -> &'v str {
+    values.iter().find(|(from, _)| *from == example).map_or(example, |(_, to)| to)
 }
 
 fn password() -> String {
@@ -298,7 +365,7 @@ fn witness_file(config: &Path) -> PathBuf {
 }
 
 /// Writes the configuration of the witness beside that of the nodes.
-fn witness(config: &Path, values: &[(&str, &str)]) -> Result<(), String> {
+fn witness(config: &Path, values: &[(&str, String)]) -> Result<(), String> {
     let path = witness_file(config);
     create(&path, &WITNESS.fill(values))?;
     say!("{}: written; on the witness, it takes the place of sbc.toml", path.display());

@@ -365,12 +365,12 @@ impl Template {
 
     /// The configuration with these values instead of the examples. Each pair is an example and
     /// its value.
-    pub fn fill(&self, values: &[(&str, &str)]) -> String {
+    pub fn fill(&self, values: &[(&str, impl AsRef<str>)]) -> String {
         let mut out = String::with_capacity(self.text.len());
         let mut rest = self.text;
         let first = |rest: &str| {
             let places =
-                values.iter().filter_map(|(from, to)| Some((rest.find(from)?, *from, *to)));
+                values.iter().filter_map(|(from, to)| Some((rest.find(from)?, *from, to.as_ref())));
             places.min_by_key(|(at, ..)| *at)
         };
         while let Some((at, from, to)) = first(rest) {

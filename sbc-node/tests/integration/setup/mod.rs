@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use sbc_config::template::TEMPLATES;
-use sbc_kit::command::{binary, run, with_input};
+use sbc_kit::command::{binary, outcome, run, with_input};
+use sbc_kit::eventually;
 use sbc_kit::node;
 use sbc_kit::ports::free_local;
 
@@ -116,6 +117,82 @@ fn a_platform_is_added_to_a_template_and_to_a_file() {
     assert!(code == 1 && errors.contains("already"), "{code} {errors}");
 }
 
+/// Runs `sbc-node init` with these arguments; returns its output.
+fn init_with(arguments: &str, file: &Path) -> String {
+    let arguments = ["init"].into_iter().chain(arguments.split(' '));
+    let (code, out, errors) = sbc_node(&Vec::from_iter(arguments.chain(file.to_str())));
+    assert_eq!(code, 0, "{out}{errors}");
+    out
+}
+
+#[test]
+fn additions_give_the_same_calls_in_any_order() {
+    let orders =
+        [["phones,tenant", "queue,bot"], ["bot,queue", "tenant"], ["tenant,phones", "bot,queue"]];
+    for [first, later] in orders {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("new/sbc.toml");
+        let mut out = init_with(&format!("--template carriers --add {first}"), &file);
+        out += &init_with(&format!("--add {later}"), &file);
+        let public = |part: &str| {
+            let line = out.lines().find(|line| line.ends_with(&format!("numbers of the {part}")));
+            line.and_then(|line| line.split([' ', ':']).find(|word| word.starts_with('+'))).unwrap()
+        };
+        let ours = out.split("phone 101@").nth(1).and_then(|rest| rest.split(':').next()).unwrap();
+        let (phone, tenant) = (format!("101@{ours}"), "201@customer-1.example");
+        let mut calls = "config = \"sbc.toml\"\n".to_owned();
+        for (from, caller, called, target) in [
+            ("pbx", "20", "102", "phones"),
+            ("pbx", "20", "700", "assistant"),
+            ("pbx", "20", "030123", "carrier-1"),
+            ("phones", &phone, "102", "phones"),
+            ("phones", &phone, "700", "assistant"),
+            ("phones", &phone, "20", "pbx"),
+            ("phones", &phone, "030123", "carrier-1"),
+            ("phones", tenant, "202", "phones"),
+            ("phones", tenant, "700", "carrier-1"),
+            ("phones", tenant, "112", "carrier-1"),
+            ("phones", tenant, "030123", "carrier-1"),
+            ("carrier-2", "+4940123", &format!("{}202", public("tenant")), "phones"),
+            ("carrier-2", "+4940123", &format!("{}700", public("bot")), "assistant"),
+            ("carrier-2", "+4940123", "+4930123", "pbx"),
+        ] {
+            calls += &format!(
+                "[[call]]\nname = \"{caller} to {called}\"\nfrom = \"{from}\"\ncaller = \"{caller}\"\n\
+                 called = \"{called}\"\nregistered = [\"102@{ours}\", \"202@customer-1.example\"]\n\
+                 expect = {{ status = 200, targets = [\"{target}\"] }}\n"
+            );
+        }
+        let played = file.with_file_name("sbc.calls");
+        std::fs::write(&played, calls).unwrap();
+        for arguments in [["check", file.to_str().unwrap()], ["test", played.to_str().unwrap()]] {
+            let (code, out, errors) = sbc_node(&arguments);
+            assert_eq!(code, 0, "{first}, then {later}: {out}{errors}");
+            assert!(!errors.contains("tenant"), "{errors}");
+        }
+    }
+}
+
+#[test]
+fn an_addition_that_does_not_fit_writes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sbc.toml");
+    let arguments = ["init", "--template", "bot", "--add", "bot", file.to_str().unwrap()];
+    let (code, _, errors) = sbc_node(&arguments);
+    assert!(code == 1 && errors.contains("trunk \"assistant\" already"), "{code} {errors}");
+    assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn a_value_that_was_typed_is_not_called_an_example() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("sbc.toml");
+    let (code, out) = init(&file, &["asterisk", "192.0.2.10", "", "", "10.0.0.20", "198.51.100.1"]);
+    assert!(code == 0 && !out.contains("replace"), "{out}");
+    let out = init_with("--add teams", &file);
+    assert!(out.contains("replace sbc.example.com") && !out.contains("replace 10.0.0.20"), "{out}");
+}
+
 #[test]
 fn init_asks_again_until_an_answer_can_be_used() {
     let dir = tempfile::tempdir().unwrap();
@@ -164,6 +241,7 @@ fn node_from(answers: &dyn Fn(&Node) -> Vec<String>) -> (Node, String) {
     let text = text
         .replace(":5070\"", &format!(":{}\"", node.inside.port()))
         .replace(":5060\"", &format!(":{}\"", node.outside.port()))
+        .replace(":8080\"", &format!(":{}\"", free_local().port()))
         .replace(":7000\"", &format!(":{}\"", free_local().port()))
         .replace("/var/lib/sbc/", &at)
         .replace("begin = 3", "begin = 1");
@@ -194,7 +272,34 @@ fn calls_of_the_pbx_reach_the_other_side_of_each_template() {
         pbx.call(&carrier, node.inside);
         let calls = node.ctl("calls list");
         assert_eq!(calls["total"], 1, "{name}: {calls}");
+        if name == "cluster" {
+            node.ctl("config versions");
+            node.ctl("calls search 4567");
+            let added = node.ctl("accounts add ada --role administer --random");
+            assert_eq!(added["password"].as_str().map(str::len), Some(24), "{added}");
+        }
     }
+}
+
+#[test]
+fn the_first_node_of_a_cluster_says_that_it_waits_for_the_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let [own, second, third] = [(); 3].map(|()| free_local().to_string());
+    let file = dir.path().join("sbc.toml");
+    let (code, out) =
+        init(&file, &["cluster", "lo", &own, &second, &third, "127.0.0.2", "127.0.0.3"]);
+    assert_eq!(code, 0, "{out}");
+    let text = std::fs::read_to_string(&file).unwrap();
+    let text = text.replace("${device:lo}:7000", &own).replace("/var/lib/sbc", "@DIR@");
+    node::write_config(dir.path(), &format!("{text}[admin]\nsocket = \"@DIR@/sbc.sock\"\n"));
+    let node = node::Node::spawn(dir.path());
+    let (code, errors) = eventually("the reason", || {
+        let (code, _, errors) = outcome(&mut node.sbcctl("status"));
+        errors.contains("waits for its cluster").then_some((code, errors))
+    });
+    assert_eq!(code, 3, "the node takes no calls yet");
+    assert!(errors.contains("1 of 3") && errors.contains(&second) && errors.contains(&third));
+    assert_eq!(errors.matches("Connection refused").count(), 2, "{errors}");
 }
 
 #[test]

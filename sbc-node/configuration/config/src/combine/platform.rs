@@ -1,23 +1,17 @@
-//! Adds a cloud platform to a configuration, for `sbc-node init --add`.
+//! Adds a cloud platform.
 //!
 //! The configuration keeps everything that it has. Of the platform's template it gets the trunk, an
 //! interface with TLS if it has none, and the routes between the platform and its PBX.
 
-use toml::{Table, Value};
+use toml::Table;
 
-/// Names that the trunk of a PBX has in the templates.
-const PBXS: [&str; 2] = ["pbx", "asterisk"];
+use super::{entries, joined, listens, named, parse, pbx};
+
 /// The interface that a platform gets.
 const INTERFACE: &str = "outside-tls";
 /// Ranges of media ports, the one of the templates first.
 const PORTS: [(u16, u16); 5] =
     [(30_000, 39_999), (40_000, 49_999), (50_000, 59_999), (20_000, 29_999), (10_000, 19_999)];
-
-/// An example prefix for a platform's numbers. The prefix does not occur in `text` yet.
-pub fn numbers(text: &str) -> String {
-    let examples = (555..).map(|block| format!("+4930{block}"));
-    examples.take(100).find(|example| !text.contains(example)).unwrap_or_default()
-}
 
 /// Adds the platform `name` to the configuration `text`. `template` is the platform's template with
 /// all values filled in, and `numbers` is the prefix of its numbers.
@@ -30,13 +24,11 @@ pub fn with_platform(
     template: &str,
     numbers: &str,
 ) -> Result<String, String> {
-    let table: Table = text.parse().map_err(|error: toml::de::Error| error.message().to_owned())?;
-    let trunks: Vec<&str> =
-        entries(&table, "trunk").filter_map(|t| t.get("name")?.as_str()).collect();
-    if trunks.contains(&name) {
+    let table = parse(text)?;
+    if named(&table, "trunk", name).is_some() {
         return Err(format!("there is a trunk \"{name}\" already"));
     }
-    let pbx = PBXS.into_iter().find(|pbx| trunks.contains(pbx));
+    let pbx = pbx(&table);
     let pbx = pbx.ok_or("there is no trunk \"pbx\" that the platform could be connected with")?;
     let secure = entries(&table, "interface").find(|one| listens(one, "tls://"));
     let secure = secure.and_then(|one| one.get("name")?.as_str());
@@ -69,23 +61,7 @@ pub fn with_platform(
             }
         }
     }
-    let at = first_route(text);
-    let (head, routes) = text.split_at(at);
-    Ok(format!("{head}{before}{}\n\n{}", routes.trim_end(), after.trim_end()) + "\n")
-}
-
-/// The tables of an array such as `[[trunk]]`.
-fn entries<'t>(table: &'t Table, kind: &str) -> impl Iterator<Item = &'t Table> {
-    table.get(kind).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_table)
-}
-
-fn listens(interface: &Table, scheme: &str) -> bool {
-    let begins = |value: &Value| value.as_str().is_some_and(|text| text.starts_with(scheme));
-    match interface.get("listen") {
-        Some(Value::Array(all)) => all.iter().any(begins),
-        Some(one) => begins(one),
-        None => false,
-    }
+    joined(text, &before, &after)
 }
 
 /// A range of ports that no interface uses.
@@ -104,21 +80,10 @@ fn parts(template: &str) -> impl Iterator<Item = String> {
     template.split("\n\n").map(|part| format!("{}\n\n", part.trim_end()))
 }
 
-/// The offset of the first route, with the comment above it; the end if there is none.
-fn first_route(text: &str) -> usize {
-    let Some(mut at) = text.find("\n[[route]]").map(|at| at + 1) else { return text.len() };
-    while let Some(line) = text[..at].trim_end_matches('\n').rsplit('\n').next()
-        && line.starts_with('#')
-        && text[..at].ends_with(&format!("{line}\n"))
-    {
-        at -= line.len() + 1;
-    }
-    at
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::combine::numbers;
 
     const OWN: &str = "[[interface]]\nname = \"in\"\nlisten = \"udp://10.0.0.1\"\n\
         media = { ports = \"30000-39999\" }\n\n[[trunk]]\nname = \"asterisk\"\ninterface = \"in\"\n\n\

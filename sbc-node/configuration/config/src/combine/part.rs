@@ -1,0 +1,325 @@
+//! Adds phones, a tenant, a queue or a bot.
+//!
+//! Each brings its routes from and to all that the configuration has already, so any order gives the
+//! same calls. Routes for its own numbers stand first, and its outgoing ones last, behind any barring.
+
+use toml::{Table, Value};
+use toml_edit::{Array, DocumentMut, Item, value};
+
+use super::{entries, joined, listens, named, numbers, parse, pbx, texts};
+use crate::template::Kind;
+
+/// The trunk of the bot, as in the template `bot`.
+const BOT: &str = "assistant";
+const QUEUE_NUMBER: &str = "600";
+const BOT_NUMBER: &str = "700";
+/// The extensions of the first domain, and those of each further tenant.
+const USERS: [&str; 2] = ["101", "102"];
+const TENANT_USERS: [&str; 2] = ["201", "202"];
+/// The entries that must name their domain among several tenants.
+const WITH_DOMAIN: [&str; 5] = ["user", "ring-group", "pickup-group", "queue", "park"];
+
+/// An addition that is not a platform.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Phones,
+    Tenant,
+    Queue,
+    Bot,
+}
+
+/// The values of an addition that the configuration does not have.
+pub struct Choices<'a> {
+    /// The domain of the phones, or of the tenant.
+    pub domain: Option<&'a str>,
+    /// The address of this machine.
+    pub address: &'a str,
+    /// Gives a user of a realm a new password, and returns its HA1.
+    pub ha1: &'a mut dyn FnMut(&str, &str) -> String,
+}
+
+impl Part {
+    pub const ALL: [Part; 4] = [Part::Phones, Part::Tenant, Part::Queue, Part::Bot];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Part::Phones => "phones",
+            Part::Tenant => "tenant",
+            Part::Queue => "queue",
+            Part::Bot => "bot",
+        }
+    }
+
+    pub fn about(self) -> &'static str {
+        match self {
+            Part::Phones => "a registrar with the phones 101 and 102",
+            Part::Tenant => "a further customer with a domain and phones of its own",
+            Part::Queue => "the queue 600, with the phones as its agents",
+            Part::Bot => "a voice bot with the number 700",
+        }
+    }
+
+    /// Whether [`Part::Phones`] must be added to `text` first.
+    pub fn lacks_phones(self, text: &str) -> bool {
+        matches!(self, Part::Tenant | Part::Queue)
+            && parse(text).is_ok_and(|table| !table.contains_key("registrar"))
+    }
+
+    /// The configuration `text` with this part. Its public numbers begin with [`numbers`].
+    ///
+    /// # Errors
+    /// The reason why it cannot be added.
+    pub fn add_to(self, text: &str, choices: Choices<'_>) -> Result<String, String> {
+        let table = parse(text)?;
+        let site = Site::of(&table);
+        let mut new = Addition { table: &table, first: String::new(), last: String::new() };
+        let mut text = text.to_owned();
+        let numbers = numbers(&text);
+        match self {
+            Part::Phones => site.add_phones(&mut new, choices)?,
+            Part::Tenant => {
+                let domain = site.add_tenant(&mut new, &numbers, choices)?;
+                text = with_tenant(&text, &site.domains, &domain)?;
+            }
+            Part::Queue => site.add_queue(&mut new, &numbers)?,
+            Part::Bot => site.add_bot(&mut new, &numbers)?,
+        }
+        joined(&text, &new.first, &new.last)
+    }
+}
+
+/// The parties of a configuration. A list is empty if it lacks that party.
+struct Site<'t> {
+    table: &'t Table,
+    pbx: Vec<&'t str>,
+    phones: Vec<&'t str>,
+    domains: Vec<&'t str>,
+    bot: Vec<&'t str>,
+    /// The trunk or group for outside numbers, and its trunks.
+    outward: Vec<&'t str>,
+    carriers: Vec<&'t str>,
+}
+
+impl<'t> Site<'t> {
+    fn of(table: &'t Table) -> Site<'t> {
+        let registrar = table.get("registrar").and_then(Value::as_table);
+        let of_registrar = |key| registrar.map(|own| texts(own, key)).unwrap_or_default();
+        let outward = outward(table);
+        let group = outward.and_then(|name| named(table, "group", name));
+        Site {
+            table,
+            pbx: Vec::from_iter(pbx(table)),
+            phones: of_registrar("trunk"),
+            domains: of_registrar("domains"),
+            bot: Vec::from_iter(named(table, "trunk", BOT).map(|_| BOT)),
+            outward: Vec::from_iter(outward),
+            carriers: group.map_or(Vec::from_iter(outward), |group| texts(group, "trunks")),
+        }
+    }
+
+    fn add_phones(&self, new: &mut Addition<'_>, choices: Choices<'_>) -> Result<(), String> {
+        if self.table.contains_key("registrar") {
+            return Err("there is a [registrar] already".to_owned());
+        }
+        self.check_free("trunk", "phones")?;
+        let interfaces = || entries(self.table, "interface");
+        let outside = named(self.table, "interface", "outside").into_iter();
+        let plain = outside.chain(interfaces()).find(|interface| listens(interface, "udp://"));
+        let interface = plain.or(interfaces().next()).ok_or("there is no interface for phones")?;
+        let advertised = texts(interface, "advertise").pop();
+        let advertised = advertised.filter(|host| Kind::Host.check(host).is_ok());
+        let domain = choices.domain.or(advertised).unwrap_or(choices.address);
+        let interface = quoted(&texts(interface, "name"));
+        new.first += &format!(
+            "# The settings for all phones. They may be behind NAT.\n\
+             [[trunk]]\nname = \"phones\"\ninterface = {interface}\n\n\
+             # In each phone, enter {domain} as server (or domain), its user name and its password.\n\
+             [registrar]\ntrunk = \"phones\"\ndomains = [\"{domain}\"]\n\n\
+             # A password is stored as HA1, the MD5 sum of name:domain:password.\n"
+        );
+        for name in USERS {
+            let ha1 = (choices.ha1)(name, domain);
+            new.first += &format!("[[user]]\nname = \"{name}\"\nha1-md5 = \"{ha1}\"\n\n");
+        }
+        let phones = ["phones"];
+        let callers = [&self.pbx[..], &phones, &self.bot].concat();
+        new.first += &new.route("to-phones", &callers, &dialling("10\\d"), &phones);
+        new.first += &new.route("phones-to-bot", &phones, &dialling(BOT_NUMBER), &self.bot);
+        self.add_outgoing(new, "phones");
+        Ok(())
+    }
+
+    /// Returns the tenant's domain.
+    fn add_tenant(
+        &self,
+        new: &mut Addition<'_>,
+        numbers: &str,
+        choices: Choices<'_>,
+    ) -> Result<String, String> {
+        let is_served =
+            |domain: &str| self.domains.iter().any(|own| own.eq_ignore_ascii_case(domain));
+        let mut examples = (1..).map(|number| format!("customer-{number}.example"));
+        let example = examples.find(|example| !is_served(example)).unwrap_or_default();
+        let domain = choices.domain.map_or(example, str::to_owned);
+        if is_served(&domain) {
+            return Err(format!("the domain \"{domain}\" is served already"));
+        }
+        new.first += &format!(
+            "# The tenant {domain}. Its phones have that as their domain, and the SBC as their outbound proxy.\n"
+        );
+        for name in TENANT_USERS {
+            let ha1 = (choices.ha1)(name, &domain);
+            new.first += &format!(
+                "[[user]]\nname = \"{name}\"\ndomain = \"{domain}\"\nha1-md5 = \"{ha1}\"\n\
+                 aliases = \"{numbers}{name}\"\ncaller-id = \"{numbers}{name}\"\n\n"
+            );
+        }
+        let (name, phones) = (domain.replace('.', "-"), &self.phones);
+        let of_tenant = |ruri: &str| format!("tenant = \"{domain}\"\n{}", dialling(ruri));
+        new.first += &new.route(&format!("{name}-inside"), phones, &of_tenant("20\\d"), phones);
+        new.first += "# Its other short numbers, such as emergency numbers, are not the extensions of anybody else.\n";
+        let (short, others) = (format!("{name}-short"), of_tenant("[^0+].*"));
+        new.first += &match self.outward.is_empty() {
+            true => new.entry(&short, phones, &format!("{others}reject = 404\n")),
+            false => new.route(&short, phones, &others, &self.outward),
+        };
+        let callers = [&self.carriers[..], phones].concat();
+        new.first += &new.route(&format!("to-{name}"), &callers, &beginning(numbers), phones);
+        Ok(domain)
+    }
+
+    fn add_queue(&self, new: &mut Addition<'_>, numbers: &str) -> Result<(), String> {
+        for kind in ["queue", "ring-group", "user"] {
+            self.check_free(kind, QUEUE_NUMBER)?;
+        }
+        let domain = *self.domains.first().ok_or("the [registrar] has no domain")?;
+        let users = entries(self.table, "user");
+        let own = users.filter(|user| texts(user, "domain").iter().all(|other| *other == domain));
+        let mut agents: Vec<&str> = own.flat_map(|user| texts(user, "name")).take(2).collect();
+        if agents.is_empty() {
+            agents = USERS.to_vec();
+        }
+        if named(self.table, "sound", "music").is_none() {
+            new.first += "[[sound]]\nname = \"music\"\n\
+                          tones = \"425/200,0/3800\"           # or: file = \"music.wav\"\n\n";
+        }
+        new.first += &format!(
+            "# Its callers wait until an agent is free: `sbcctl queues list` shows them.\n\
+             [[queue]]\nname = \"{QUEUE_NUMBER}\"\ndomain = \"{domain}\"\n\
+             aliases = \"{numbers}{QUEUE_NUMBER}\"\nagents = {}\nmusic = \"music\"\n\n",
+            quoted(&agents)
+        );
+        let callers = [&self.pbx[..], &self.phones, &self.bot].concat();
+        new.first += &new.route("to-queue", &callers, &dialling(QUEUE_NUMBER), &self.phones);
+        new.first += &new.route("queue-in", &self.carriers, &beginning(numbers), &self.phones);
+        Ok(())
+    }
+
+    fn add_bot(&self, new: &mut Addition<'_>, numbers: &str) -> Result<(), String> {
+        self.check_free("trunk", BOT)?;
+        new.first += &format!(
+            "# A voice bot. `python3 echo_bot.py` runs one that repeats what it hears.\n\
+             [[trunk]]\nname = \"{BOT}\"\n\
+             max-calls = 20                     # a limit protects from surprises on the bill\n\n\
+             [trunk.bot]\nurl = \"ws://127.0.0.1:8765/\"       # wss:// for a bot on another machine\n\n"
+        );
+        let callers = [&self.pbx[..], &self.phones].concat();
+        new.first += &new.route("to-bot", &callers, &dialling(BOT_NUMBER), &[BOT]);
+        new.first += &new.route("bot-in", &self.carriers, &beginning(numbers), &[BOT]);
+        let extensions = dialling(&format!("(10\\d|{QUEUE_NUMBER})"));
+        new.first += &new.route("bot-to-phones", &[BOT], &extensions, &self.phones);
+        self.add_outgoing(new, BOT);
+        Ok(())
+    }
+
+    /// Numbers with 0 or + in front go to the outside, and all others to the PBX.
+    fn add_outgoing(&self, new: &mut Addition<'_>, trunk: &str) {
+        let outside = "ruri = [\"0\", \"+\"]\n";
+        new.last += &new.route(&format!("{trunk}-out"), &[trunk], outside, &self.outward);
+        new.last += &new.route(&format!("{trunk}-to-pbx"), &[trunk], "", &self.pbx);
+    }
+
+    fn check_free(&self, kind: &str, name: &str) -> Result<(), String> {
+        match named(self.table, kind, name) {
+            Some(_) => Err(format!("there is a {kind} \"{name}\" already")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The target of the PBX's last route, or else the trunk `carrier`.
+fn outward(table: &Table) -> Option<&str> {
+    let Some(pbx) = pbx(table) else { return named(table, "trunk", "carrier").map(|_| "carrier") };
+    let routes = entries(table, "route").filter(|route| texts(route, "source").contains(&pbx));
+    routes.filter_map(|route| texts(route, "target").pop()).last()
+}
+
+/// The text that is added.
+struct Addition<'t> {
+    table: &'t Table,
+    /// Stands in front of the routes.
+    first: String,
+    /// Stands at the end.
+    last: String,
+}
+
+impl Addition<'_> {
+    /// A route with the lines `keys` to the first of `targets`; empty without a source or a target.
+    fn route(&self, name: &str, sources: &[&str], keys: &str, targets: &[&str]) -> String {
+        let Some(target) = targets.first() else { return String::new() };
+        self.entry(name, sources, &format!("{keys}target = {}\n", quoted(&[target])))
+    }
+
+    fn entry(&self, name: &str, sources: &[&str], keys: &str) -> String {
+        if sources.is_empty() {
+            return String::new();
+        }
+        let numbered = (2..).map(|number| format!("{name}-{number}"));
+        let mut names = [name.to_owned()].into_iter().chain(numbered);
+        let name =
+            names.find(|name| named(self.table, "route", name).is_none()).unwrap_or_default();
+        format!("[[route]]\nname = \"{name}\"\nsource = {}\n{keys}\n", quoted(sources))
+    }
+}
+
+/// The line of a route for the numbers that match a pattern as a whole.
+fn dialling(pattern: &str) -> String {
+    format!("ruri-regex = '^{pattern}$'\n")
+}
+
+fn beginning(prefix: &str) -> String {
+    format!("ruri = \"{prefix}\"\n")
+}
+
+/// One text, or a list of several.
+fn quoted(texts: &[&str]) -> String {
+    match texts {
+        [one] => Value::from(*one).to_string(),
+        several => Value::from(several.to_vec()).to_string(),
+    }
+}
+
+/// `text` with `domain` as a tenant beside its `domains`.
+fn with_tenant(text: &str, domains: &[&str], domain: &str) -> Result<String, String> {
+    let mut document = text.parse::<DocumentMut>().map_err(|error| error.message().to_owned())?;
+    let first = *domains.first().ok_or("the [registrar] has no domain")?;
+    let registrar = &mut document["registrar"];
+    let has_tenants = registrar.get("tenants").and_then(Item::as_bool) == Some(true);
+    let realm = registrar.get("realm").and_then(Item::as_str).unwrap_or(first);
+    if !has_tenants && (domains.len() > 1 || realm != first) {
+        let why = "the [registrar] has several domains or a realm of its own, whose users would need \
+                   new passwords: set `tenants` yourself";
+        return Err(why.to_owned());
+    }
+    registrar["domains"] = value(Array::from_iter(domains.iter().copied().chain([domain])));
+    if !has_tenants {
+        registrar["tenants"] = value(true);
+    }
+    for kind in WITH_DOMAIN {
+        let entries = document.get_mut(kind).and_then(Item::as_array_of_tables_mut);
+        for entry in entries.into_iter().flat_map(|entries| entries.iter_mut()) {
+            entry.entry("domain").or_insert(value(first));
+        }
+    }
+    Ok(document.to_string())
+}
