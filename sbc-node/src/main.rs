@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use sbc_base::printable;
 use sbc_config::{Problem, RootOid};
 #[cfg(feature = "full")]
 use sbc_import as import;
@@ -132,7 +133,7 @@ fn done(outcome: Result<(), String>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => {
-            eprintln!("sbc-node: {message}");
+            eprintln!("sbc-node: {}", printable::document(&message));
             ExitCode::FAILURE
         }
     }
@@ -161,11 +162,11 @@ fn test(file: &std::path::Path) -> ExitCode {
     match sbc_rehearsal::run(file) {
         Ok(report) => {
             // The reader may have closed the pipe.
-            let _ = write!(std::io::stdout(), "{}", report.text);
+            let _ = write!(std::io::stdout(), "{}", printable::document(&report.text));
             if report.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(problem) => {
-            eprintln!("{problem}");
+            eprintln!("{}", printable::document(&problem.to_string()));
             ExitCode::from(2)
         }
     }

@@ -3,6 +3,7 @@
 //! To the core a bot is a SIP peer at an address that stands for its trunk's name. Each node derives the
 //! same address, so the dialog of a call finds its bot after a takeover.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -49,6 +50,12 @@ pub(super) fn complete(config: &mut TrunkConfig, bot: &Bot) {
 
 pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<BotSettings> {
     let trunks = file.trunk.iter().map(Spanned::get_ref);
+    // Otherwise only the first trunk of a class would show its faults, perhaps to a portal.
+    for bot in file.class.iter().filter_map(|class| class.get_ref().bot.as_ref()) {
+        for (span, fault) in faults(bot.get_ref()) {
+            cx.mistake(span, fault);
+        }
+    }
     let with_bot = trunks.filter_map(|trunk| Some((trunk, trunk.bot.as_ref()?)));
     with_bot.map(|(trunk, bot)| one(cx, file, trunk, bot)).collect()
 }
@@ -70,16 +77,13 @@ fn one(
         cx.problem(bot.span(), format!("a trunk with a bot takes no {key}"));
     }
     let raw = bot.get_ref();
-    if let Err(problem) = check_url(raw.url.get_ref().expose()) {
-        cx.problem(raw.url.span(), problem);
+    for (span, fault) in faults(raw) {
+        cx.problem(span, fault);
     }
-    if let Some(number) = &raw.on_loss {
-        if !(1..=64).contains(&number.get_ref().len()) {
-            cx.problem(number.span(), "on-loss is a number of 1 to 64 characters");
-        }
-        if !trunk.refer || trunk.transfers == Transfers::Refuse {
-            cx.problem(number.span(), "on-loss is a transfer, which this trunk refuses");
-        }
+    if let Some(number) = &raw.on_loss
+        && (!trunk.refer || trunk.transfers == Transfers::Refuse)
+    {
+        cx.problem(number.span(), "on-loss is a transfer, which this trunk refuses");
     }
     let name = trunk.name.get_ref().as_str();
     if raw.protocol == BotProtocol::Vonage && file.recording.has_recorder_at(name) {
@@ -98,6 +102,20 @@ fn one(
         timeout: cx.span(raw.timeout.as_ref(), Duration::from_secs(3)),
         on_loss: raw.on_loss.as_ref().map(|number| number.get_ref().as_str().into()),
     }
+}
+
+/// The faults of a bot that do not depend on its trunk.
+fn faults(raw: &Bot) -> Vec<(Range<usize>, String)> {
+    let mut faults = Vec::new();
+    if let Err(fault) = check_url(raw.url.get_ref().expose()) {
+        faults.push((raw.url.span(), fault));
+    }
+    if let Some(number) = &raw.on_loss
+        && !(1..=64).contains(&number.get_ref().len())
+    {
+        faults.push((number.span(), "on-loss is a number of 1 to 64 characters".to_owned()));
+    }
+    faults
 }
 
 /// The error does not quote the URL, which may hold credentials.

@@ -108,6 +108,7 @@ fn convert_with(
         _ => {
             cx.problems.extend(cx.mistakes);
             cx.problems.sort();
+            cx.problems.dedup();
             Err(cx.problems)
         }
     }

@@ -10,6 +10,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+use sbc_base::printable;
 use sbc_base::redact;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
@@ -48,7 +49,7 @@ impl fmt::Display for Document {
 
 /// One problem of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[error("line {line}: {message}")]
+#[error("line {line}: {}", printable::line(message))]
 pub struct Problem {
     pub document: Document,
     /// From 1; 0 where the problem has no line (the file itself).
@@ -63,16 +64,17 @@ impl Problem {
     }
 
     /// `document:line: message`, or `document: message` for a problem without a line. `path` names
-    /// the node's own file.
+    /// the node's own file. The text is printable, although a message may quote any value.
     pub fn located(&self, path: &Path) -> String {
         let document = match self.document {
             Document::File => path.display().to_string(),
             other => other.to_string(),
         };
-        match self.line {
+        let text = match self.line {
             0 => format!("{document}: {}", self.message),
             line => format!("{document}:{line}: {}", self.message),
-        }
+        };
+        printable::line(&text).into_owned()
     }
 }
 

@@ -781,3 +781,11 @@ fn a_stun_server_has_whole_addresses_of_its_own() {
     let stun = of("keepalive = \"stun\"\nkeepalive-longest = \"5m\"\n").policy.keepalive.unwrap();
     assert_eq!(stun.kind, sbc_core::registrar::KeepaliveKind::Stun);
 }
+
+#[test]
+fn a_problem_that_quotes_a_value_cannot_steer_a_terminal() {
+    let problem =
+        crate::Problem { line: 3, ..crate::Problem::general("\"x\u{1b}[2J\n\" is wrong") };
+    assert_eq!(problem.located(std::path::Path::new("a.toml")), "a.toml:3: \"x.[2J \" is wrong");
+    assert_eq!(problem.to_string(), "line 3: \"x.[2J \" is wrong");
+}

@@ -113,6 +113,9 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
         }
         match own {
             Ok(reply) => replies.push(reply),
+            Err(status) if replies.is_empty() && context.history.is_none() => {
+                return Err(Status::new(status.code(), format!("this node {}", status.message())));
+            }
             Err(status) if replies.is_empty() => return Err(status),
             Err(status) => {
                 let reason = status.message().to_owned();

@@ -14,7 +14,7 @@ use crate::value::Span;
 pub(crate) struct RingGroupText {
     /// Its extension.
     pub(super) name: Spanned<String>,
-    /// The domain of the group and of its members. Default: the first.
+    /// The domain of the group and of its members. Default: the first; needed with several tenants.
     pub(super) domain: Option<Spanned<String>>,
     /// Further numbers that reach it, such as its DID number.
     #[serde(default)]
@@ -38,7 +38,7 @@ pub(crate) struct RingGroupText {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct PickupGroupText {
-    /// The domain of its members. Default: the first.
+    /// The domain of its members. Default: the first; needed with several tenants.
     pub(super) domain: Option<Spanned<String>>,
     /// Its users.
     pub(super) members: Vec<Spanned<String>>,
@@ -52,7 +52,7 @@ pub(crate) struct PickupGroupText {
 pub(crate) struct QueueText {
     /// Its extension.
     pub(super) name: Spanned<String>,
-    /// The domain of the queue and of its agents. Default: the first.
+    /// The domain of the queue and of its agents. Default: the first; needed with several tenants.
     pub(super) domain: Option<Spanned<String>>,
     /// Further numbers that reach it, such as its DID number.
     #[serde(default)]
@@ -133,7 +133,7 @@ pub(super) struct PriorityText {
 pub(crate) struct ParkText {
     /// Their extensions: `"701"`, or up to 100 as `"701-709"`.
     pub(super) slots: Vec<Spanned<String>>,
-    /// The domain of the slots. Default: the first.
+    /// The domain of the slots. Default: the first; needed with several tenants.
     pub(super) domain: Option<Spanned<String>>,
     /// The `[[sound]]` that a parked caller hears.
     pub(super) music: Spanned<String>,

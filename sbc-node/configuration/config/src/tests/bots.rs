@@ -53,3 +53,16 @@ fn keys_that_a_bot_cannot_have_are_named() {
         assert!(problems.len() == 1 && problems[0].contains(problem), "{trunk}: {problems:?}");
     }
 }
+
+#[test]
+fn the_bot_of_a_class_is_checked_before_a_trunk_uses_it() {
+    for (url, fault) in
+        [("http://bot.example/", "begins with wss://"), ("ws://u:p@b/", "use token")]
+    {
+        let class = format!("[[class]]\nname = \"bots\"\nbot = {{ url = \"{url}\" }}\n");
+        let mistakes = checked("n1", &class).expect("a node can run with it").mistakes;
+        assert!(mistakes.len() == 1 && mistakes[0].message.contains(fault), "{mistakes:?}");
+        let problems = checked("n1", &format!("{class}[[trunk]]\nname = \"a\"\nclass = \"bots\""));
+        assert_eq!(problems.err().unwrap_or_default(), [mistakes[0].message.clone()]);
+    }
+}

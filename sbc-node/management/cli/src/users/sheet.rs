@@ -86,21 +86,13 @@ fn row(
     ha1: Ha1<'_>,
 ) -> Result<Row, String> {
     let text = |column| Some(cells.get(column).to_owned()).filter(|text| !text.is_empty());
-    // Commands name the user of a tenant as `100@b.example`.
-    let (name, other) = match cells.get(0).rsplit_once('@').filter(|_| !realms.tenants.is_empty()) {
-        Some((name, domain)) if text(1).is_none_or(|realm| realm.eq_ignore_ascii_case(domain)) => {
-            (name.to_owned(), Some(domain.to_owned()))
-        }
-        Some(_) | None => (cells.get(0).to_owned(), text(1)),
-    };
+    let (mut name, other) = (cells.get(0).to_owned(), text(1));
     unspoiled(&name)?;
-    let named = other
-        .as_deref()
-        .and_then(|other| realms.tenants.iter().find(|realm| realm.eq_ignore_ascii_case(other)));
-    if named.is_none() && !realms.tenants.is_empty() {
-        return Err(format!(
-            "the domain of \"{name}\" is missing or not served: write NAME@DOMAIN, or give it in a column realm"
-        ));
+    let mut named = None;
+    if !realms.tenants.is_empty() {
+        let (own, tenant) = in_tenant(&name, other.as_deref(), realms)?;
+        name = own;
+        named = Some(tenant);
     }
     let realm = named.unwrap_or(&realms.own);
     unspoiled(cells.get(PASSWORD)).map_err(|_| {
@@ -142,6 +134,31 @@ fn row(
     row.take_details(cells)?;
     row.check()?;
     Ok(row)
+}
+
+/// The name of a user without its tenant, and the tenant: that in the column `realm`, or else the one
+/// in its name.
+fn in_tenant<'r>(
+    name: &str,
+    realm: Option<&str>,
+    realms: &'r Realms,
+) -> Result<(String, &'r String), String> {
+    let served = |domain: &str| realms.tenants.iter().find(|own| own.eq_ignore_ascii_case(domain));
+    let (own, domain) = match (realm, name.rsplit_once('@')) {
+        (Some(realm), Some((own, domain))) if domain.eq_ignore_ascii_case(realm) => (own, realm),
+        (Some(realm), Some((_, domain))) if served(domain).is_some() => {
+            return Err(format!("\"{name}\" has the tenant \"{realm}\" in the column realm"));
+        }
+        (Some(realm), _) => (name, realm),
+        (None, Some(parts)) => parts,
+        (None, None) => {
+            return Err(format!(
+                "\"{name}\" needs its tenant: as NAME@DOMAIN, or in a column realm"
+            ));
+        }
+    };
+    let tenant = served(domain).ok_or_else(|| format!("the domain \"{domain}\" is not served"))?;
+    Ok((own.to_owned(), tenant))
 }
 
 /// The addresses or aliases in a cell. Numbers may have spaces and dashes in them.
@@ -229,12 +246,25 @@ mod tests {
     }
 
     #[test]
-    fn the_user_of_a_tenant_may_have_its_domain_in_its_name() {
-        let text = Text::of(b"name,password\n201@B.example,secret\n".to_vec()).unwrap();
-        let ha1 = |_: &str, _: &str, _: &str| (Some("a".repeat(32)), None);
-        let realms = Realms { own: "a.example".to_owned(), tenants: vec!["b.example".to_owned()] };
-        let sheet = rows(&text, &realms, &ha1).ok().unwrap();
-        assert_eq!([&*sheet.rows[0].name, &*sheet.rows[0].realm], ["201", "b.example"]);
+    fn the_tenant_of_a_user_stands_in_its_name_or_in_a_column() {
+        let tenants = vec!["a.example".to_owned(), "b.example".to_owned()];
+        let realms = Realms { own: "a.example".to_owned(), tenants };
+        for (name, realm, expected) in [
+            ("201@B.example", "", "201 of b.example"),
+            ("201", "b.example", "201 of b.example"),
+            ("201@b.example", "b.example", "201 of b.example"),
+            ("201@a.example", "b.example", "in the column realm"),
+            ("201@c.example", "", "\"c.example\" is not served"),
+            ("201", "", "as NAME@DOMAIN, or in a column realm"),
+        ] {
+            let text =
+                Text::of(format!("name,realm,password\n{name},{realm},pw\n").into()).unwrap();
+            let read = match rows(&text, &realms, &|_, _, _| (Some("0".repeat(32)), None)) {
+                Ok(sheet) => format!("{} of {}", sheet.rows[0].name, sheet.rows[0].realm),
+                Err(faults) => faults.lines().collect(),
+            };
+            assert!(read.contains(expected), "{name}, {realm}: {read}");
+        }
     }
 
     #[test]
