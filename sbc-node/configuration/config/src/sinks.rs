@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -12,7 +13,9 @@ use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{lookup, services};
 use sbc_amqp::BrokerConfig;
-use sbc_cdrs::sinks::{AccountingConfig, RfConfig, SinkConfig, Statement, TargetConfig};
+use sbc_cdrs::sinks::{
+    AccountingConfig, AmqpConfig, RfConfig, SinkConfig, SqlConfig, Statement, TargetConfig,
+};
 use sbc_edge::telemetry::events::{KINDS, WITH_DTMF};
 
 /// `[[cdr.sink]]`
@@ -96,7 +99,7 @@ pub(super) fn convert(
     sinks
 }
 
-fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
+fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<Arc<dyn TargetConfig>> {
     let given = [
         raw.url.is_some(),
         raw.database.is_some(),
@@ -112,10 +115,10 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
         return None;
     }
     if !raw.amqp.is_empty() {
-        return Some(TargetConfig::Amqp {
+        return Some(Arc::new(AmqpConfig {
             broker: broker(cx, raw),
             events: events(cx, &raw.events),
-        });
+        }));
     }
     if let Some(stray) = raw.exchange.as_ref().or(raw.events.first()) {
         cx.problem(stray.span(), "exchange and events are for a sink with amqp");
@@ -123,7 +126,7 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
     let ca = raw.ca.as_ref();
     if let Some(url) = &raw.url {
         let endpoint = services::endpoint(cx, url, ca, raw.secret.as_ref(), raw.token.as_ref());
-        return Some(TargetConfig::Http(endpoint));
+        return Some(Arc::new(endpoint));
     }
     if let Some(database) = &raw.database {
         let statement = match (&raw.table, &raw.sql) {
@@ -148,16 +151,12 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
             }
         };
         let database = lookup::database(cx, database, ca, 1, Duration::from_secs(5));
-        return Some(TargetConfig::Sql { database, statement });
+        return Some(Arc::new(SqlConfig { database, statement }));
     }
     let interim = raw.interim.as_ref().map(|every| cx.span(Some(every), Duration::ZERO));
     if let Some(diameter) = &raw.diameter {
         let peers = super::interconnect::diameter(cx, diameter, "rf");
-        return Some(TargetConfig::Diameter(RfConfig {
-            peers,
-            interim,
-            unanswered: raw.unanswered,
-        }));
+        return Some(Arc::new(RfConfig { peers, interim, unanswered: raw.unanswered }));
     }
     let Some(secret) = raw.secret.as_ref().filter(|secret| !secret.get_ref().expose().is_empty())
     else {
@@ -168,7 +167,7 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
     if let Some(name) = nas_identifier.filter(|n| !(1..=253).contains(&n.get_ref().len())) {
         cx.problem(name.span(), "nas-identifier has 1 to 253 bytes");
     }
-    Some(TargetConfig::Radius(AccountingConfig {
+    Some(Arc::new(AccountingConfig {
         servers: raw.radius.clone(),
         secret: secret.get_ref().secret(),
         nas_identifier: nas_identifier.map_or_else(|| "sbc".to_owned(), |n| n.get_ref().clone()),

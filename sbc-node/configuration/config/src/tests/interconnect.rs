@@ -1,6 +1,8 @@
 //! RabbitMQ, TURN servers, Diameter peers, message centres and MSRP.
 
-use sbc_cdrs::sinks::TargetConfig;
+use std::any::Any;
+
+use sbc_cdrs::sinks::{AmqpConfig, RfConfig};
 
 use super::*;
 
@@ -22,13 +24,24 @@ fn with_registrar(keys: &str) -> String {
     )
 }
 
+fn target<T: Any>(config: &crate::Config) -> &T {
+    let target: &dyn Any = &*config.cdr.as_ref().unwrap().sinks[0].target;
+    target.downcast_ref().unwrap()
+}
+
+#[test]
+fn sinks_are_equal_only_with_the_same_kind_of_system_and_the_same_settings() {
+    let keys = [BROKER, DIAMETER, "url = \"https://a.example\"", "url = \"https://b.example\""];
+    let sinks = |keys| good(&with_sink(keys)).cdr.unwrap().sinks;
+    for (one, other) in keys.into_iter().flat_map(|one| keys.map(|other| (one, other))) {
+        assert_eq!(sinks(one) == sinks(other), one == other, "{one} and {other}");
+    }
+}
+
 #[test]
 fn a_broker_gets_the_named_events_at_the_topic_exchange_of_every_rabbitmq() {
     let config = good(&with_sink(&format!("{BROKER}\nevents = [\"call\", \"peer.down\"]")));
-    let TargetConfig::Amqp { broker, events } = &config.cdr.as_ref().unwrap().sinks[0].target
-    else {
-        panic!("{:?}", config.cdr);
-    };
+    let AmqpConfig { broker, events } = target(&config);
     assert_eq!(
         (broker.exchange.as_str(), events.join(" ").as_str()),
         ("amq.topic", "call peer.down")
@@ -63,9 +76,7 @@ fn what_cannot_work_is_named_without_a_password() {
 #[test]
 fn each_client_of_diameter_has_its_own_name() {
     let config = good(&format!("{}[prepaid]\n{DIAMETER}\n", with_sink(DIAMETER)));
-    let TargetConfig::Diameter(rf) = &config.cdr.as_ref().unwrap().sinks[0].target else {
-        panic!("{:?}", config.cdr);
-    };
+    let rf: &RfConfig = target(&config);
     let ro = &config.interconnect.prepaid.as_ref().unwrap().peers;
     assert_eq!(
         [&rf.peers.origin_host, &ro.origin_host, &ro.destination_realm],

@@ -1,20 +1,51 @@
 //! Delivers CDRs or events to RabbitMQ, as one message each.
 
-use sbc_amqp::{Confirmation, Message, Publisher};
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use sbc_amqp::{BrokerConfig, Confirmation, Message, Publisher};
 use sbc_record::CallRecord;
 
 use super::spool::StoredEvent;
-use super::target::Fault;
+use super::target::{Fault, Opening, Target, TargetConfig};
 
-pub(super) struct Broker {
-    pub(super) publisher: Publisher,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AmqpConfig {
+    pub broker: BrokerConfig,
+    /// If there are any, it gets the events whose kinds begin like one of these, and no CDRs.
+    pub events: Vec<String>,
+}
+
+impl TargetConfig for AmqpConfig {
+    fn open(&self, _: Opening<'_>) -> anyhow::Result<Arc<dyn Target>> {
+        let publisher = Publisher::new(&self.broker)?;
+        Ok(Arc::new(Broker { publisher, has_events: !self.events.is_empty() }))
+    }
+
+    fn events(&self) -> &[String] {
+        &self.events
+    }
+}
+
+struct Broker {
+    publisher: Publisher,
     /// The records are events, and not CDRs.
-    pub(super) has_events: bool,
+    has_events: bool,
+}
+
+impl Target for Broker {
+    fn deliver<'a>(&'a self, records: &'a mut Vec<String>) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(self.publish(records))
+    }
+
+    fn judges_each_record(&self) -> bool {
+        true
+    }
 }
 
 impl Broker {
     /// Publishes the records, and removes those that are confirmed.
-    pub(super) async fn deliver(&self, records: &mut Vec<String>) -> Result<(), Fault> {
+    async fn publish(&self, records: &mut Vec<String>) -> Result<(), Fault> {
         let messages: Vec<Message<'_>> =
             records.iter().map(|record| self.message(record)).collect();
         let confirmations = self.publisher.publish(&messages).await;

@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt as _;
 use sbc_base::backoff::Backoff;
 
 use super::follow::{BATCH_BYTES, Batch};
@@ -41,8 +40,8 @@ struct Part {
 }
 
 pub(super) struct Delivery {
-    pub(super) sink: Arc<Sink>,
-    pub(super) target: Target,
+    sink: Arc<Sink>,
+    target: Arc<dyn Target>,
     time: Duration,
     /// The time of the next attempt for refused records, and the pause after that.
     refused_at: Instant,
@@ -50,7 +49,7 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn new(sink: Arc<Sink>, target: Target) -> Delivery {
+    pub(super) fn new(sink: Arc<Sink>, target: Arc<dyn Target>) -> Delivery {
         let refused_at = Instant::now();
         Delivery {
             sink,
@@ -212,9 +211,8 @@ impl Delivery {
 
     async fn attempt(&mut self, records: &mut Vec<String>) -> Result<(), Fault> {
         let begun = Instant::now();
-        let delivery = self.target.deliver(&self.sink.name, records).boxed();
-        if let Target::Accounting(_) = self.target {
-            // Each packet has its own timeout, and confirmed records stay confirmed.
+        let delivery = self.target.deliver(records);
+        if self.target.has_timeouts() {
             return delivery.await;
         }
         let Ok(result) = tokio::time::timeout(self.time, delivery).await else {

@@ -17,8 +17,10 @@ mod accounting;
 mod broker;
 mod deliver;
 mod follow;
+mod http;
 mod refused;
 mod spool;
+mod sql;
 mod target;
 
 use std::io;
@@ -32,72 +34,40 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use deliver::Delivery;
 use parking_lot::{Mutex, MutexGuard};
-use sbc_amqp::BrokerConfig;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::supervisor::supervised;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use accounting::{Accountant, Starts};
+use accounting::Starts;
 pub use accounting::{AccountingConfig, RfConfig};
+pub use broker::AmqpConfig;
 pub use follow::{Batch, Follower};
 use refused::Refused;
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
-use sbc_http::Endpoint;
-use sbc_sql::DatabaseConfig;
 use spool::Spool;
-use target::Target;
+pub use sql::{SqlConfig, Statement};
+pub use target::{Fault, Opening, SameValue, Target, TargetConfig};
 
 /// The time that the disk may take for the last events at a stop.
 const LAST_EVENTS_WITHIN: Duration = Duration::from_secs(1);
 
 /// `[[cdr.sink]]`; values only.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct SinkConfig {
     pub name: Arc<str>,
-    pub target: TargetConfig,
+    pub target: Arc<dyn TargetConfig>,
 }
 
-/// The system that gets the records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TargetConfig {
-    Http(Endpoint),
-    Sql {
-        database: DatabaseConfig,
-        statement: Statement,
-    },
-    Radius(AccountingConfig),
-    Diameter(RfConfig),
-    /// With `events`, it gets the events whose kinds begin like one of these, and no CDRs.
-    Amqp {
-        broker: BrokerConfig,
-        events: Vec<String>,
-    },
-}
-
-impl TargetConfig {
-    /// The beginnings of the kinds of events that it gets; empty if it gets CDRs.
-    fn events(&self) -> &[String] {
-        match self {
-            TargetConfig::Amqp { events, .. } => events,
-            TargetConfig::Http(_)
-            | TargetConfig::Sql { .. }
-            | TargetConfig::Radius(_)
-            | TargetConfig::Diameter(_) => &[],
-        }
+impl PartialEq for SinkConfig {
+    fn eq(&self, other: &SinkConfig) -> bool {
+        self.name == other.name && SameValue::is_same(&*self.target, &*other.target)
     }
 }
 
-/// The statement by which records get into a database.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Statement {
-    /// Into the table with this name.
-    Table(String),
-    /// By the operator's own statement, with `$1` for a JSON array of records.
-    Own(String),
-}
+impl Eq for SinkConfig {}
 
 /// The address by which this node is known in RADIUS, once a sink uses it.
 pub type NasAddress = Arc<ArcSwapOption<IpAddr>>;
@@ -221,7 +191,7 @@ impl Sink {
 struct Running {
     sink: Arc<Sink>,
     config: SinkConfig,
-    accountant: Option<Arc<Accountant>>,
+    target: Arc<dyn Target>,
     _tasks: JoinSet<()>,
     /// The task that fills its spool. It outlasts a change of the system, so that no event is missed.
     spooling: JoinSet<()>,
@@ -251,7 +221,7 @@ pub struct Sinks {
 #[derive(Default)]
 pub struct Ready {
     /// The sinks that are new or have changed.
-    opened: Vec<(Arc<Sink>, SinkConfig, Target)>,
+    opened: Vec<(Arc<Sink>, SinkConfig, Arc<dyn Target>)>,
     /// The names of all configured sinks.
     names: Vec<Arc<str>>,
     nas: Option<IpAddr>,
@@ -285,14 +255,7 @@ impl Sinks {
     pub fn prepare(&self, configs: &[SinkConfig]) -> anyhow::Result<Ready> {
         let mut opened = Vec::new();
         let Some(file) = &self.file else { return Ok(Ready::default()) };
-        let servers = configs.iter().filter_map(|config| match &config.target {
-            TargetConfig::Radius(radius) => radius.servers.first().copied(),
-            TargetConfig::Http(_)
-            | TargetConfig::Sql { .. }
-            | TargetConfig::Diameter(_)
-            | TargetConfig::Amqp { .. } => None,
-        });
-        let nas = servers.into_iter().find_map(accounting::own_address);
+        let nas = configs.iter().find_map(|config| config.target.nas_address());
         let running = self.running.lock();
         for config in configs {
             let known = running.iter().find(|known| known.sink.name == config.name);
@@ -304,7 +267,9 @@ impl Sinks {
                 Some(known) if known.sink.spool.is_some() == has_events => Arc::clone(&known.sink),
                 Some(_) | None => Arc::new(Sink::open(file, config)?),
             };
-            let target = Target::new(&config.target, &sink.starts, (&self.node_name, nas))?;
+            let opening =
+                Opening { sink: &sink.name, node: &self.node_name, nas, starts: &sink.starts };
+            let target = config.target.open(opening)?;
             opened.push((sink, config.clone(), target));
         }
         let names = configs.iter().map(|config| Arc::clone(&config.name)).collect();
@@ -317,7 +282,6 @@ impl Sinks {
     }
 
     fn run(&self, ready: Ready, node: &NodeParts) {
-        let NodeParts { events, shards, .. } = node;
         let mut running = self.running.lock();
         for (sink, config, target) in ready.opened {
             if let Some(spool) = &sink.spool {
@@ -330,16 +294,12 @@ impl Sinks {
                 Some(_) | None => self.begin_spooling(&sink, node),
             };
             let mut tasks = JoinSet::new();
-            let accountant = target.accountant();
-            if let Some(accountant) = accountant.clone() {
-                accountant.attach(shards);
-                let (events, shards) = (events.clone(), Arc::clone(shards));
-                tasks.spawn(supervised("accounting", async move {
-                    accountant.follow_calls(&events, &shards).await
-                }));
+            if let Some(following) = Arc::clone(&target).follow_calls(node) {
+                tasks.spawn(supervised("accounting", following));
             }
-            tasks.spawn(supervised("CDR sink", Delivery::new(Arc::clone(&sink), target).run()));
-            running.push(Running { sink, config, accountant, _tasks: tasks, spooling });
+            let delivery = Delivery::new(Arc::clone(&sink), Arc::clone(&target));
+            tasks.spawn(supervised("CDR sink", delivery.run()));
+            running.push(Running { sink, config, target, _tasks: tasks, spooling });
         }
     }
 
@@ -375,10 +335,7 @@ impl Sinks {
 
     /// Problems that an operator should know about.
     pub fn alarms(&self) -> Vec<Alarm> {
-        let alarms = |Running { sink, accountant, .. }: &Running| {
-            sink.alarms(accountant.as_ref().map(|own| own.faults()).unwrap_or_default())
-        };
-        self.running.lock().iter().flat_map(alarms).collect()
+        self.running.lock().iter().flat_map(|own| own.sink.alarms(own.target.faults())).collect()
     }
 }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use packet::Report;
 use radius::{Exchange, PACKETS_MAX, Unconfirmed};
@@ -25,7 +26,8 @@ use sbc_files::time::unix_ms;
 use sbc_record::CallRecord;
 use tokio::time::{Instant, interval, sleep};
 
-use super::target::Fault;
+use super::NodeParts;
+use super::target::{Fault, Opening, Target, TargetConfig};
 use diameter::Rf;
 pub use diameter::RfConfig;
 
@@ -58,7 +60,7 @@ enum Protocol {
 }
 
 /// A client of the accounting servers.
-pub(super) struct Accountant {
+struct Accountant {
     protocol: Protocol,
     /// Time between two Interim-Updates of a call; `None` sends none.
     interim: Option<Duration>,
@@ -72,7 +74,7 @@ pub(super) struct Accountant {
 }
 
 /// The address of this node as a server sees it, unless there is a translation between them.
-pub(super) fn own_address(server: SocketAddr) -> Option<IpAddr> {
+fn own_address(server: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match server {
         SocketAddr::V4(_) => std::net::Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
@@ -83,12 +85,60 @@ pub(super) fn own_address(server: SocketAddr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|address| address.ip())
 }
 
+impl TargetConfig for AccountingConfig {
+    fn open(&self, opening: Opening<'_>) -> anyhow::Result<Arc<dyn Target>> {
+        Ok(Arc::new(Accountant::radius(self, Arc::clone(opening.starts), opening.nas)))
+    }
+
+    fn nas_address(&self) -> Option<IpAddr> {
+        own_address(*self.servers.first()?)
+    }
+}
+
+impl TargetConfig for RfConfig {
+    fn open(&self, opening: Opening<'_>) -> anyhow::Result<Arc<dyn Target>> {
+        Ok(Arc::new(Accountant {
+            protocol: Protocol::Diameter(Rf::new(self, opening.node)?),
+            interim: self.interim,
+            unanswered: self.unanswered,
+            starts: Arc::clone(opening.starts),
+            nas: None,
+            confirmed_before: AtomicU64::new(0),
+        }))
+    }
+}
+
+impl Target for Accountant {
+    fn deliver<'a>(&'a self, records: &'a mut Vec<String>) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(self.stop_all(records))
+    }
+
+    fn judges_each_record(&self) -> bool {
+        true
+    }
+
+    fn has_timeouts(&self) -> bool {
+        true
+    }
+
+    fn follow_calls(self: Arc<Self>, node: &NodeParts) -> Option<BoxFuture<'static, ()>> {
+        let (events, shards) = (node.events.clone(), Arc::clone(&node.shards));
+        if let Protocol::Diameter(rf) = &self.protocol {
+            rf.shards.get_or_init(|| Arc::clone(&shards));
+        }
+        Some(Box::pin(async move { self.report_calls(&events, &shards).await }))
+    }
+
+    fn faults(&self) -> Vec<String> {
+        match &self.protocol {
+            Protocol::Radius(_) => Vec::new(),
+            Protocol::Diameter(rf) => rf.client.faults(),
+        }
+    }
+}
+
 impl Accountant {
-    pub(super) fn radius(
-        config: &AccountingConfig,
-        starts: Arc<Starts>,
-        nas: Option<IpAddr>,
-    ) -> Accountant {
+    fn radius(config: &AccountingConfig, starts: Arc<Starts>, nas: Option<IpAddr>) -> Accountant {
         Accountant {
             protocol: Protocol::Radius(Exchange::new(config)),
             interim: config.interim,
@@ -99,38 +149,8 @@ impl Accountant {
         }
     }
 
-    pub(super) fn diameter(
-        config: &RfConfig,
-        node: &str,
-        starts: Arc<Starts>,
-    ) -> anyhow::Result<Accountant> {
-        Ok(Accountant {
-            protocol: Protocol::Diameter(Rf::new(config, node)?),
-            interim: config.interim,
-            unanswered: config.unanswered,
-            starts,
-            nas: None,
-            confirmed_before: AtomicU64::new(0),
-        })
-    }
-
-    /// Call it before the first report.
-    pub(super) fn attach(&self, shards: &Arc<Shards>) {
-        if let Protocol::Diameter(rf) = &self.protocol {
-            rf.shards.get_or_init(|| Arc::clone(shards));
-        }
-    }
-
-    /// The peers without a connection, each with the reason.
-    pub(super) fn faults(&self) -> Vec<String> {
-        match &self.protocol {
-            Protocol::Radius(_) => Vec::new(),
-            Protocol::Diameter(rf) => rf.client.faults(),
-        }
-    }
-
     /// Reports the ends of calls, and removes the records that a server has confirmed.
-    pub(super) async fn stop_all(&self, records: &mut Vec<String>) -> Result<(), Fault> {
+    async fn stop_all(&self, records: &mut Vec<String>) -> Result<(), Fault> {
         let stops: Vec<_> = records.iter().map(|record| self.stop(record)).collect();
         let results: Vec<_> = stream::iter(stops).buffered(PACKETS_MAX).collect().await;
         let mut left = results.iter().map(Result::is_err);
@@ -181,7 +201,7 @@ impl Accountant {
     }
 
     /// Reports new and ongoing calls, as long as it is polled.
-    pub(super) async fn follow_calls(&self, events: &EventHub, shards: &Shards) {
+    async fn report_calls(&self, events: &EventHub, shards: &Shards) {
         self.starts.recover();
         let interims = async {
             if let Some(every) = self.interim {
