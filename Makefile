@@ -13,7 +13,7 @@ selection = "$(call given,PART)" "$(call given,NAME)"
 # Runs cargo with the compiled dependencies of the user's other clones.
 CACHED = tests/scripts/cached.sh
 # Both simulations come from one build. The name of the tests follows.
-SIM = SEED=$(SEED) FIRST_SEED=$(FIRST_SEED) $(CACHED) sim cargo test --profile sim -p sbc-simulation -p sbc-cluster --lib --test simulation -- --nocapture
+SIM = SEED=$(SEED) FIRST_SEED=$(FIRST_SEED) $(CACHED) sim cargo test --profile sim -p sbc-simulation -p sbc-prepaid -p sbc-cluster --lib --test simulation -- --nocapture
 # rustc's allocator takes large pages where the kernel offers them: a build ends a fifth sooner.
 export MALLOC_CONF ?= thp:always
 

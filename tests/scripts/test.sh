@@ -30,7 +30,7 @@ mkdir -p target
 
 # These tests run on virtual time or read files. They keep a core busy, and no delay can fail them.
 computing='package(sbc-core) | package(sbc-routing) | package(sbc-sip) | package(sbc-simulation)
-    | (package(sbc-cluster) & test(sim::)) | binary_id(sbc-tests::tidy)'
+    | package(sbc-prepaid) | (package(sbc-cluster) & test(sim::)) | binary_id(sbc-tests::tidy)'
 # No other test in real time may run beside one of these, or both miss their time limits.
 alone='package(sbc-tests) & binary(e2e) & (test(browser) | test(soak) | (test(/^interconnect::/) - test(::one_node::)))'
 
@@ -39,7 +39,7 @@ alone='package(sbc-tests) & binary(e2e) & (test(browser) | test(soak) | (test(/^
 build() {
     local tests programs=(--workspace --bins)
     case $profile:$part in
-    check:*) tests=(--tests --package=sbc-{core,routing,sip,config,queues,cluster,simulation,tests,features}) ;;
+    check:*) tests=(--tests --package=sbc-{core,routing,sip,config,prepaid,queues,cluster,simulation,tests,features}) ;;
     *:) tests=(--workspace --tests) programs+=(--lib --tests) ;;
     *:e2e | *:deploy) tests=(--workspace --test "$part") programs+=(--test "$part") ;;
     *:tidy) tests=(--workspace --test tidy) programs=() ;;

@@ -221,6 +221,9 @@ impl World {
             if process.queues.iter().any(|queues| !queues.read(|dispatcher| dispatcher.is_idle())) {
                 return found(Kind::Leftover, "has rows or calls of the queue");
             }
+            if process.prepaid.iter().any(|prepaid| !prepaid.is_idle()) {
+                return found(Kind::Leftover, "has credit sessions");
+            }
             digests.insert(handle.read(|tables| tables.digest()));
         }
         if self.plan.floats()
@@ -249,6 +252,7 @@ impl World {
         self.check_time_of_day();
         self.check_certificates();
         let cdrs = self.all_cdrs();
+        self.check_charges(&cdrs);
         for call in &self.calls {
             check_cdrs(call, &cdrs, self.darkness, &self.ailments, &mut self.report);
         }

@@ -20,8 +20,8 @@
 //! `connections` are the load. They and `checks` find violations, which `report` keeps and `story`
 //! explains. `changes` changes the configuration meanwhile, and has the checks of its versions. `queue` has
 //! the callers and agents of a call queue, and their checks. `membership` is the operator who replaces members,
-//! `outage` a loss of power for hours, and `witness` has the checks of witnesses. `texts` is a simulation of its
-//! own, of SMS.
+//! `outage` a loss of power for hours, and `witness` has the checks of witnesses. `prepaid` is a charging server,
+//! with the checks of its sums. `texts` is a simulation of its own, of SMS.
 
 mod call;
 mod cdr_files;
@@ -40,6 +40,7 @@ mod node;
 mod outage;
 mod phone;
 mod plan;
+mod prepaid;
 mod process;
 mod queue;
 mod registrant;
@@ -62,7 +63,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, Plan, QUEUE_SEEDS};
+use plan::{Bug, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
@@ -70,6 +71,7 @@ use world::World;
 /// The seeds of `make test`.
 const USUAL_SEEDS: u64 = 200;
 const USUAL_QUEUE_SEEDS: u64 = 40;
+const USUAL_PREPAID_SEEDS: u64 = 12;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -168,6 +170,20 @@ fn calls_survive_faults_in_a_queue_and_keep_their_order() {
     }
 }
 
+#[test]
+fn calls_survive_faults_with_credit_and_no_second_is_charged_twice() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_PREPAID_SEEDS);
+    let marks = play_without_violations(PREPAID_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_PREPAID_SEEDS {
+        assert_reached(&marks, &Mark::OF_PREPAID);
+        let others = marks.get(&Mark::ChargeOfFault).unwrap_or(&0);
+        assert!(marks[&Mark::TrueCharge] > 3 * others, "few calls have their true charge");
+    }
+}
+
 fn assert_reached(marks: &BTreeMap<Mark, u64>, wanted: &[Mark]) {
     let missed: Vec<_> = wanted.iter().filter(|mark| !marks.contains_key(mark)).collect();
     assert!(missed.is_empty(), "no run has reached {missed:?}");
@@ -199,7 +215,7 @@ fn play_without_violations(first: u64, count: u64) -> BTreeMap<Mark, u64> {
 
 #[test]
 fn a_seed_repeats_itself() {
-    for seed in (0..8).chain([QUEUE_SEEDS]) {
+    for seed in (0..8).chain([QUEUE_SEEDS, PREPAID_SEEDS]) {
         let [one, other] = [(); 2].map(|()| play(seed, None));
         let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
         let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);

@@ -108,7 +108,7 @@ fn witness_configuration(plan: &Plan, index: usize, home: &Path) -> String {
 }
 
 fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
-    let Plan { shards, early_dialogs, .. } = plan;
+    let Plan { shards, early_dialogs, is_prepaid, .. } = plan;
     let (number, home) = (index + 1, home.display());
     let listen = |net| {
         let addresses = match plan.floats() {
@@ -139,13 +139,18 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
         name = "carrier"
         interface = "outside"
         peers = "{carrier}"
+        prepaid = {is_prepaid}
         [[trunk]]
         name = "pbx"
         interface = "inside"
         peers = "{pbx}"
+        prepaid = {is_prepaid}
         transfers = "carry-out"
         "#
     );
+    if plan.is_prepaid {
+        text += &crate::prepaid::configuration();
+    }
     if plan.agents > 0 {
         text += &crate::queue::configuration(plan.agents);
     }

@@ -17,6 +17,8 @@ const SHORT_MAX: Duration = ms(4_500);
 const ROUGH_SEEDS: u64 = 1_000_000_000;
 /// The seeds from this one on have a call queue, and few other calls.
 pub(crate) const QUEUE_SEEDS: u64 = 2_000_000_000;
+/// The seeds from this one on have prepaid calls, and no queue.
+pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
@@ -195,6 +197,7 @@ pub(crate) struct Plan {
     pub(crate) registrants: usize,
     /// The agents of the call queue; 0 for no queue.
     pub(crate) agents: usize,
+    pub(crate) is_prepaid: bool,
     /// The error of each machine's wall clock at the start, and the size of a step.
     pub(crate) wall_errors_ms: Vec<i64>,
     pub(crate) step_ms: i64,
@@ -294,9 +297,9 @@ impl Script<'_> {
 impl Plan {
     pub(crate) fn draw(seed: u64, dice: &mut Dice) -> Plan {
         let (calls, counts, sizes): (_, &[_], &[_]) = match seed {
-            ..ROUGH_SEEDS => (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5]),
+            ..ROUGH_SEEDS | PREPAID_SEEDS.. => (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5]),
             ROUGH_SEEDS..QUEUE_SEEDS => (48, &[3, 4, 4], &[3]),
-            QUEUE_SEEDS.. => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
+            QUEUE_SEEDS..PREPAID_SEEDS => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
         };
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
@@ -304,7 +307,8 @@ impl Plan {
             _ => Failover::Address,
         };
         let floats = failover != Failover::Reinvite;
-        let agents = if seed >= QUEUE_SEEDS { dice.pick(&[1, 1, 2, 3]) } else { 0 };
+        let is_prepaid = seed >= PREPAID_SEEDS;
+        let agents = if seed >= QUEUE_SEEDS && !is_prepaid { dice.pick(&[1, 1, 2, 3]) } else { 0 };
         let founders = dice.pick(sizes);
         let has_witness = founders % 2 == 1 && dice.percent(35);
         // Without floating addresses the users are busy only before the faults, and need time for that.
@@ -330,7 +334,7 @@ impl Plan {
         if dice.percent(30) {
             wall_errors_ms[dice.index(witnesses.len())] = dice.pick(&WALL_ERRORS_MS);
         }
-        let has_changes = agents == 0 && dice.percent(12);
+        let has_changes = agents == 0 && !is_prepaid && dice.percent(12);
         // The documents of the changes have no registrar, and no binding can expire at its time if all
         // clocks are wrong.
         let may_register = floats && !has_changes && !outage.is_some_and(|it| it.loses_year);
@@ -348,6 +352,7 @@ impl Plan {
             has_connections: floats && dice.percent(20),
             registrants: if may_register && dice.percent(40) { 4 } else { 0 },
             agents,
+            is_prepaid,
             wall_errors_ms,
             step_ms: dice.pick(&WALL_ERRORS_MS),
             year_error_ms: dice.pick(&YEAR_ERRORS_MS),

@@ -14,6 +14,7 @@ use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::queue::mailbox_with;
 use sbc_edge::shard::shards::Shards as ShardHandles;
 use sbc_node::process::subsystems::{SUBSYSTEMS, Subsystem};
+use sbc_prepaid::Prepaid;
 use sbc_runtime::Assembly;
 use sbc_runtime::queues::Queues;
 use sbc_runtime::replication::{self, Replication};
@@ -68,6 +69,7 @@ pub(crate) struct Process {
     pub(crate) versions: ClusterVersions,
     /// `None` until the start is finished.
     pub(crate) queues: Option<Arc<Queues>>,
+    pub(crate) prepaid: Option<Arc<Prepaid>>,
     /// The version that the shards have; 0 for the node's file.
     running_version: u64,
     file: Arc<File>,
@@ -104,6 +106,12 @@ fn assemble(node: &mut Assembly, subsystem: &Subsystem, kernel: &Kernel, bug: Op
             let member = node.member.take();
             (subsystem.assemble)(node).expect("queues");
             node.member = member;
+        }
+        // Its task would change the runs of all other seeds.
+        "prepaid calls" if node.config.interconnect.prepaid.is_none() => {}
+        "prepaid calls" => {
+            node.put(crate::prepaid::connect());
+            (subsystem.assemble)(node).expect("prepaid calls");
         }
         name if subsystem.is_simulated => (subsystem.assemble)(node).expect(name),
         _ => {}
@@ -166,6 +174,7 @@ impl Process {
             searches: replication.take_searches().expect("nobody else takes them"),
             versions: ClusterVersions::new(replication.handle.clone()),
             queues: None,
+            prepaid: None,
             running_version: 0,
             file: Arc::clone(file),
             kernel: kernel.clone(),
@@ -250,6 +259,7 @@ impl Process {
         self.shards.open(&node);
         node.start();
         self.queues = node.find();
+        self.prepaid = node.find();
     }
 
     fn core_config(&self, config: &Config) -> Arc<sbc_core::contract::Config> {

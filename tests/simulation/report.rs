@@ -60,6 +60,10 @@ pub(crate) enum Kind {
     Overtaken,
     /// An agent has two callers, or a caller two agents.
     ConnectedTwice,
+    /// The charging server has got more time than was talked, or two contents under one number.
+    ChargedTwice,
+    /// A charge differs from the CDR, though nothing has failed.
+    WrongCharge,
     Panic,
 }
 
@@ -124,9 +128,17 @@ pub(crate) enum Mark {
     /// The same, after its call went to another node while it waited.
     ServedAfterMove,
     CallerGivesUp,
+    /// A credit session is closed, and its sum is that of the CDRs.
+    TrueCharge,
+    TrueChargeAfterMove,
+    /// A fault has taken the end of a session, or a part of its time.
+    ChargeOfFault,
+    RepeatedCreditRequest,
 }
 
 impl Mark {
+    pub(crate) const OF_PREPAID: [Mark; 3] =
+        [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::RepeatedCreditRequest];
     pub(crate) const OF_QUEUES: [Mark; 3] =
         [Mark::Served, Mark::ServedAfterMove, Mark::CallerGivesUp];
     pub(crate) const ALL: [Mark; 43] = [

@@ -103,6 +103,7 @@ impl World {
     /// The nodes keep their CDRs in `directory`.
     pub(crate) fn new(plan: Plan, mut dice: Dice, directory: &Path) -> World {
         tell(None, plan.to_string());
+        crate::prepaid::begin(Dice(dice.0 ^ 1));
         let mut world = World {
             nodes: node::cluster(&plan, directory),
             calls: (0..plan.calls).map(|number| Call::new(number, &plan, dice.fork())).collect(),

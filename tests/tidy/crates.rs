@@ -20,6 +20,7 @@ const ABOVE_THE_CORE: &[&str] = &[
     "sbc-interconnect",
     "sbc-node",
     "sbc-policy",
+    "sbc-prepaid",
     "sbc-rehearsal",
     "sbc-runtime",
     "sbc-sms",

@@ -118,7 +118,7 @@ fn sent_statuses() -> BTreeMap<String, String> {
         .filter(|status| status.parse::<u16>().is_ok_and(|status| status >= 400))
         .collect();
     let root = sbc_tests::root();
-    let crates = ["signalling", "services/policy", "interconnect"]
+    let crates = ["signalling", "services/policy", "components/interconnect", "components/prepaid"]
         .map(|name| root.join("sbc-node").join(name));
     let mut sent = BTreeMap::new();
     for path in files("rs") {

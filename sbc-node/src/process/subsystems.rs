@@ -64,6 +64,8 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     simulated("queues", queues::assemble),
     #[cfg(feature = "full")]
     real("interconnect", sbc_interconnect::assemble),
+    #[cfg(feature = "full")]
+    simulated("prepaid calls", sbc_prepaid::assemble),
     // These serve operators.
     real("retired listeners", interfaces::assemble),
     real("room for the log", room::assemble),

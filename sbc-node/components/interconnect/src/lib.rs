@@ -2,13 +2,11 @@
 //!
 //! | module | job | state that outlasts a node |
 //! |---|---|---|
-//! | `prepaid` | keeps the credit of calls by Diameter Ro | one item for each session |
 //! | `sms` | a SIP peer inside the process that leads to message centres | items for the bind, messages and receipts |
 //! | `msrp` | relays the MSRP streams of calls | none: the core gives its orders again |
 
 pub mod fuzz;
 mod msrp;
-mod prepaid;
 mod rows;
 mod sms;
 
@@ -18,21 +16,17 @@ use bytes::Bytes;
 use sbc_base::alarm::Alarm;
 use sbc_base::metrics::{Sample, Source};
 use sbc_config::Config;
-use sbc_core::contract::{Event, WatchReport};
 use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
 use sbc_core::net::{Flow, InternalPeer};
-use sbc_policy::services::PendingQuestion;
 use sbc_runtime::ports::Port;
 use sbc_runtime::{Activation, Assembly, Component};
 use tokio::runtime::Runtime;
 
 use msrp::Msrp;
-use prepaid::Prepaid;
 use rows::Rows;
 use sms::Sms;
 
 struct Interconnect {
-    prepaid: Arc<Prepaid>,
     sms: Sms,
     msrp: Msrp,
 }
@@ -43,7 +37,6 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let (rows, shards) = (Arc::new(Rows::new(node.member.clone())), Arc::clone(&node.shards));
     let runtime = tokio::runtime::Handle::current();
     let all: Arc<Interconnect> = node.add_with_metrics(Interconnect {
-        prepaid: Arc::new(Prepaid::new(rows.clone(), shards.clone(), runtime.clone())),
         sms: Sms::new(rows, shards, runtime.clone()),
         msrp: Msrp::new(runtime),
     });
@@ -61,18 +54,6 @@ impl Port for Interconnect {
         self.sms.receive(shard, flow, &data)
     }
 
-    fn event(&self, _shard: usize, event: &Event) {
-        if let Event::Watched(report) = event
-            && let WatchReport::Charged(id, call) = &**report
-        {
-            self.prepaid.report(*id, call);
-        }
-    }
-
-    fn ask(&self, question: PendingQuestion) -> Option<PendingQuestion> {
-        self.prepaid.ask(question)
-    }
-
     fn msrp_terms(&self) -> Option<MsrpTerms> {
         self.msrp.terms()
     }
@@ -84,29 +65,26 @@ impl Port for Interconnect {
 
 impl Component for Interconnect {
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let charging = self.prepaid.prepare(new.interconnect.prepaid.as_ref(), &new.node.name)?;
         let centres = self.sms.prepare(&new.interconnect.centres)?;
         let msrp = self.msrp.prepare(new)?;
         Ok(Box::new(move || {
-            self.prepaid.activate(charging);
             self.sms.activate(centres);
             self.msrp.activate(msrp);
         }))
     }
 
     fn alarms(&self) -> Vec<Alarm> {
-        [self.prepaid.alarms(), self.sms.alarms(), self.msrp.alarms()].concat()
+        [self.sms.alarms(), self.msrp.alarms()].concat()
     }
 
-    /// Reports the calls that have ended with the node, and leaves the message centres to other nodes.
+    /// Leaves the message centres to other nodes.
     fn stop(&self, runtime: &Runtime) {
-        runtime.block_on(async { tokio::join!(self.prepaid.stop(), self.sms.stop()) });
+        runtime.block_on(self.sms.stop());
     }
 }
 
 impl Source for Interconnect {
     fn samples(&self, out: &mut Vec<Sample>) {
-        self.prepaid.samples(out);
         self.sms.samples(out);
         self.msrp.samples(out);
     }

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sbc_cluster::{Command, Handle, NodeId, NodeState, RowWrite, Tables};
-use sbc_core::call_id::CallId;
-use sbc_edge::cluster::keys::dialog_key;
+use sbc_cluster::{Command, Handle, NodeId, NodeState, RowWrite};
 use sbc_files::time::now_in_clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,33 +42,10 @@ impl Rows {
         self.cluster().is_none_or(Handle::lease_valid)
     }
 
-    /// The time of day minus the cluster's clock.
-    pub(crate) fn clock_offset_ms(&self) -> Option<i64> {
-        self.cluster()?.clock().now().offset_ms
-    }
-
-    /// The start of an outage of the cluster that has only just ended, but not before `known_ms`. Both are
-    /// times of day.
-    pub(crate) fn unserved_since(&self, known_ms: u64) -> Option<u64> {
-        let cluster = self.cluster()?;
-        let now = cluster.clock().now();
-        let offset_ms = now.offset_ms?;
-        let known_ms = known_ms.saturating_add_signed(offset_ms.saturating_neg());
-        let since_ms = cluster.read(Tables::outages).unserved_since(known_ms, now.cluster_ms()?)?;
-        since_ms.checked_add_signed(offset_ms)
-    }
-
     /// Whether `node` is another node, and has not been declared down.
     pub(crate) fn is_other_live_node(&self, node: u64) -> bool {
         let state = |cluster: &Handle| cluster.read(|all| Some(all.node(NodeId(node))?.state));
         node != self.node() && self.cluster().and_then(state).is_some_and(|s| s != NodeState::Down)
-    }
-
-    /// Whether any node has this call, or will take it over.
-    pub(crate) fn has_call(&self, call: CallId) -> bool {
-        let is_known =
-            |cluster: &Handle| cluster.read(|all| all.dialog(&dialog_key(call)).is_some());
-        self.cluster().is_some_and(is_known)
     }
 
     /// No bytes stand for no row.

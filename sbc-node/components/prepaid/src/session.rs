@@ -3,11 +3,15 @@
 //! A request is opened in the row before it is sent. So the next node repeats it under the same number,
 //! and the server counts no second twice.
 
+use sbc_config::interconnect::PrepaidConfig;
+use sbc_core::consult::Charge;
+use sbc_core::sip::bare_user;
 use sbc_diameter::{CallInformation, CreditAnswer, CreditRequest, CreditStep, SUCCESS};
+use sbc_store::table::{JsonRow, Kind, item_kinds};
 use serde::{Deserialize, Serialize};
 
 /// The account need not pay for this call (RFC 4006 §9.1).
-pub(super) const NOT_APPLICABLE: u32 = 4011;
+pub(crate) const NOT_APPLICABLE: u32 = 4011;
 /// Credit is renewed so long before it runs out, or after half of it.
 const RENEW_BEFORE_S: u64 = 5;
 /// The time that it may take to end a call without credit.
@@ -15,19 +19,19 @@ const ENDING_S: u64 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Session {
-    pub(super) id: String,
-    pub(super) owner: u64,
+pub(crate) struct Session {
+    pub(crate) id: String,
+    pub(crate) owner: u64,
     /// The call that has leg B now.
-    pub(super) call: u64,
-    pub(super) parties: Parties,
+    pub(crate) call: u64,
+    pub(crate) parties: Parties,
     /// The time of the answer, and our tag on leg B.
-    pub(super) answered: Option<(u64, String)>,
+    pub(crate) answered: Option<(u64, String)>,
     ended_ms: Option<u64>,
     /// Time does not count from here on, unless the call shows that it has outlasted an outage.
     silent_since_ms: Option<u64>,
     /// The clock of these times minus the cluster's clock. Rows of earlier releases lack it.
-    pub(super) clock_offset_ms: Option<i64>,
+    pub(crate) clock_offset_ms: Option<i64>,
     server: Option<String>,
     /// That of the last request.
     number: u32,
@@ -44,23 +48,39 @@ pub(super) struct Session {
     is_closed: bool,
 }
 
+impl JsonRow for Session {
+    const KIND: &'static Kind = &item_kinds::CREDIT_SESSIONS;
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Parties {
+pub(crate) struct Parties {
     /// The id of the call that has asked for credit.
-    pub(super) call: String,
-    pub(super) trunk: String,
-    pub(super) user: String,
+    pub(crate) call: String,
+    pub(crate) trunk: String,
+    pub(crate) user: String,
     /// The verified number of the party that pays.
-    pub(super) caller: String,
-    pub(super) called: String,
+    pub(crate) caller: String,
+    pub(crate) called: String,
     /// A party may pay twice for a call that comes back to it, and that it forwards.
-    pub(super) is_forwarder: bool,
+    pub(crate) is_forwarder: bool,
 }
 
 impl Parties {
+    pub(crate) fn of(charge: &Charge) -> Parties {
+        let number = |user: &str| bare_user(user, false).chars().take(128).collect::<String>();
+        Parties {
+            call: charge.id.to_string(),
+            trunk: charge.trunk.to_string(),
+            user: charge.payer.user.as_ref().map(ToString::to_string).unwrap_or_default(),
+            caller: number(charge.payer.number.as_deref().unwrap_or("")),
+            called: number(&charge.called),
+            is_forwarder: charge.is_forwarder,
+        }
+    }
+
     /// Whether both are paid by one party for one call.
-    pub(super) fn has_payer_of(&self, other: &Parties) -> bool {
+    pub(crate) fn has_payer_of(&self, other: &Parties) -> bool {
         (&self.call, &self.trunk, &self.user, self.is_forwarder)
             == (&other.call, &other.trunk, &other.user, other.is_forwarder)
     }
@@ -75,31 +95,27 @@ enum Step {
 
 impl Session {
     /// A session whose initial request is open.
-    pub(super) fn new(id: String, owner: u64, call: u64, parties: Parties) -> Session {
+    pub(crate) fn new(id: String, owner: u64, call: u64, parties: Parties) -> Session {
         Session { id, owner, call, parties, open: Some((Step::Initial, 0)), ..Session::default() }
     }
 
     /// The call has ended at this time. Later reports change nothing.
-    pub(super) fn end(&mut self, at_ms: u64) {
+    pub(crate) fn end(&mut self, at_ms: u64) {
         self.ended_ms.get_or_insert(at_ms);
     }
 
-    pub(super) fn ended_ms(&self) -> Option<u64> {
+    pub(crate) fn ended_ms(&self) -> Option<u64> {
         self.ended_ms
     }
 
     /// The call has ended on a node that is gone: by now, and not later than its credit.
-    pub(super) fn end_unseen(&mut self, now_ms: u64) {
+    pub(crate) fn end_unseen(&mut self, now_ms: u64) {
         let answered_ms = self.answered.as_ref().map_or(now_ms, |(at, _)| *at);
         self.end(now_ms.min(answered_ms + self.granted_s * 1_000));
     }
 
-    pub(super) fn is_silent(&self) -> bool {
-        self.silent_since_ms.is_some()
-    }
-
     /// Follows the call: it is silent since an outage that began at this time, or is not silent.
-    pub(super) fn note_silence(&mut self, since_ms: Option<u64>, now_ms: u64) {
+    pub(crate) fn note_silence(&mut self, since_ms: Option<u64>, now_ms: u64) {
         if let Some(known_ms) = self.silent_since_ms {
             self.waive(known_ms, since_ms.unwrap_or(now_ms));
         }
@@ -118,7 +134,7 @@ impl Session {
     }
 
     /// Converts the times of another node's row to a clock with this offset.
-    pub(super) fn take_clock(&mut self, offset_ms: Option<i64>) {
+    pub(crate) fn take_clock(&mut self, offset_ms: Option<i64>) {
         if let (Some(from_ms), Some(to_ms)) = (self.clock_offset_ms, offset_ms) {
             self.shift(to_ms.saturating_sub(from_ms));
         }
@@ -126,14 +142,14 @@ impl Session {
     }
 
     /// The server has withdrawn the credit (RFC 6733 §8.5).
-    pub(super) fn abort(&mut self) {
+    pub(crate) fn abort(&mut self) {
         self.granted_s = 0;
         self.is_final = true;
         self.is_aborted = true;
     }
 
     /// The clock of this node has jumped.
-    pub(super) fn shift(&mut self, by_ms: i64) {
+    pub(crate) fn shift(&mut self, by_ms: i64) {
         let answered_ms = self.answered.as_mut().map(|(at, _)| at);
         let times = [
             answered_ms,
@@ -147,7 +163,7 @@ impl Session {
     }
 
     /// The server wants a report now (RFC 4006 §5.5).
-    pub(super) fn reauthorise(&mut self) {
+    pub(crate) fn reauthorise(&mut self) {
         self.valid_until_ms = Some(0);
     }
 
@@ -158,22 +174,43 @@ impl Session {
     }
 
     /// Whether the call must end. With `is_failing`, no further credit can be expected.
-    pub(super) fn is_spent(&self, now_ms: u64, is_failing: bool) -> bool {
+    pub(crate) fn is_spent(&self, now_ms: u64, is_failing: bool) -> bool {
         let is_used_up = self.talked_ms(now_ms) >= self.granted_s * 1_000;
         is_used_up && (self.is_final || is_failing) && self.ended_ms.is_none()
     }
 
     /// Whether the server needs no further request.
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_closed && (self.ended_ms.is_some() || !self.is_final)
     }
 
-    pub(super) fn has_open_request(&self) -> bool {
-        self.open.is_some()
+    /// The number of the open request.
+    pub(crate) fn open_number(&self) -> Option<u32> {
+        self.open.map(|_| self.number)
+    }
+
+    /// Whether both would send the same request.
+    pub(crate) fn has_request_of(&self, other: &Session) -> bool {
+        (self.number, self.open) == (other.number, other.open)
+    }
+
+    /// The next time at which [`Session::advance`] or [`Session::is_spent`] has another result.
+    pub(crate) fn due_ms(&self, is_failing: bool) -> Option<u64> {
+        let at = |talked_s: u64| {
+            let at_ms = self.answered.as_ref()?.0.saturating_add(talked_s * 1_000);
+            self.silent_since_ms.is_none_or(|since_ms| at_ms <= since_ms).then_some(at_ms)
+        };
+        let may_ask = self.open.is_none() && !self.is_closed;
+        let times = [
+            at(self.renew_s).filter(|_| may_ask && !self.is_final),
+            self.valid_until_ms.filter(|_| may_ask),
+            at(self.granted_s).filter(|_| self.is_final || is_failing),
+        ];
+        times.into_iter().flatten().min().filter(|_| self.ended_ms.is_none())
     }
 
     /// Opens the request that is due, if none is open.
-    pub(super) fn advance(&mut self, now_ms: u64) {
+    pub(crate) fn advance(&mut self, now_ms: u64) {
         if self.open.is_some() || self.is_closed {
             return;
         }
@@ -193,8 +230,12 @@ impl Session {
         self.open = Some((step, talked_s.saturating_sub(self.reported_s)));
     }
 
-    /// The open request, without the values of the configuration.
-    pub(super) fn request(&self) -> Option<CreditRequest> {
+    /// The open request.
+    pub(crate) fn request(
+        &self,
+        config: &PrepaidConfig,
+        is_repeated: bool,
+    ) -> Option<CreditRequest> {
         let (step, used_s) = self.open?;
         let Parties { call, trunk, user, caller, called, .. } = self.parties.clone();
         Some(CreditRequest {
@@ -205,10 +246,10 @@ impl Session {
                 Step::Termination => CreditStep::Termination,
             },
             number: self.number,
-            is_repeated: false,
+            is_repeated,
             server: self.server.clone(),
-            rating_group: None,
-            requested_s: 0,
+            rating_group: config.rating_group,
+            requested_s: config.quota_s,
             used_s,
             call: CallInformation {
                 call,
@@ -223,7 +264,7 @@ impl Session {
     }
 
     /// Takes the answer to the open request.
-    pub(super) fn take_answer(&mut self, now_ms: u64, answer: &CreditAnswer) {
+    pub(crate) fn take_answer(&mut self, now_ms: u64, answer: &CreditAnswer) {
         let Some((step, used_s)) = self.open.take() else { return };
         let granted_s = if answer.result == SUCCESS { u64::from(answer.granted_s) } else { 0 };
         self.server = Some(answer.server.clone());
@@ -238,6 +279,7 @@ impl Session {
         self.is_closed = step == Step::Termination
             || answer.result == NOT_APPLICABLE
             || (step == Step::Initial && answer.result != SUCCESS);
+        debug_assert!(self.reported_s <= self.renew_s && self.renew_s <= self.granted_s);
         if self.is_aborted {
             self.abort();
         }
@@ -246,6 +288,8 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
+    use sbc_store::table::Row;
+
     use super::*;
 
     fn granting(granted_s: u32) -> CreditAnswer {
@@ -262,7 +306,9 @@ mod tests {
 
     fn due(session: &mut Session, now_ms: u64) -> Option<(CreditStep, u32, u64)> {
         session.advance(now_ms);
-        session.request().map(|request| (request.step, request.number, request.used_s))
+        session
+            .request(&crate::tests::config(), false)
+            .map(|request| (request.step, request.number, request.used_s))
     }
 
     #[test]
@@ -270,7 +316,7 @@ mod tests {
         let mut session = answered(&granting(60));
         assert_eq!(due(&mut session, 64_900), None);
         assert_eq!(due(&mut session, 65_200), Some((CreditStep::Update, 1, 55)));
-        let mut session: Session = serde_json::from_slice(&crate::rows::encode(&session)).unwrap();
+        let mut session: Session = Row::decode(&session.encode()).unwrap();
         assert_eq!(due(&mut session, 71_000), Some((CreditStep::Update, 1, 55)));
         assert!(!session.is_spent(71_000, false) && session.is_spent(71_000, true));
         session.take_answer(71_000, &granting(60));
@@ -278,6 +324,14 @@ mod tests {
         assert_eq!(due(&mut session, 90_000), Some((CreditStep::Termination, 2, 16)));
         session.take_answer(90_000, &granting(0));
         assert!(session.is_over());
+    }
+
+    #[test]
+    fn a_row_has_the_bytes_that_other_releases_read() {
+        let row = r#"{"id":"id","owner":1,"call":7,"parties":{"call":"","trunk":"","user":"","caller":"","called":"","is_forwarder":false},"answered":[10000,"tag"],"ended_ms":null,"silent_since_ms":null,"clock_offset_ms":null,"server":"","number":1,"open":["Update",55],"reported_s":0,"granted_s":60,"renew_s":55,"valid_until_ms":null,"is_final":false,"is_aborted":false,"is_closed":false}"#;
+        let mut session = answered(&granting(60));
+        session.advance(65_000);
+        assert_eq!(session.encode(), row);
     }
 
     #[test]

@@ -1,0 +1,108 @@
+//! The calls that the core of this node has reported, and the one of them that a session pays for.
+
+use std::collections::BTreeMap;
+
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{CallEnd, ChargedCall, WallClock};
+
+use crate::index::{Index, Link};
+use crate::session::Session;
+
+/// A change of the time of day by this much is a step, which must not count as talk time. The core agrees.
+const STEP_MIN_MS: u64 = 50;
+
+/// The step that the time of day has made between two readings, if any.
+pub(crate) fn step_ms(then: WallClock, now: WallClock) -> Option<i64> {
+    let ahead_ms = now.unix_ms.wrapping_sub(then.unix_ms(now.at)).cast_signed();
+    (ahead_ms.unsigned_abs() >= STEP_MIN_MS).then_some(ahead_ms)
+}
+
+pub(crate) struct Call {
+    pub(crate) id: CallId,
+    report: ChargedCall,
+    clock: WallClock,
+    /// It has ended here, and another node has taken one of its sessions. So it may have gone on there.
+    pub(crate) is_overruled: bool,
+}
+
+impl Call {
+    /// Its report, in the present time of day.
+    pub(crate) fn report(&self, now: WallClock) -> ChargedCall {
+        let mut report = self.report.clone();
+        let step_ms = step_ms(self.clock, now).unwrap_or(0);
+        let times = [
+            report.answered.as_mut().map(|(at_ms, _)| at_ms),
+            report.silent_since_ms.as_mut(),
+            report.end.as_mut().map(|end| &mut end.at_ms),
+        ];
+        times.into_iter().flatten().for_each(|at| *at = at.saturating_add_signed(step_ms));
+        report
+    }
+
+    pub(crate) fn is_here(&self) -> bool {
+        self.report.end.is_none()
+    }
+
+    /// Whether it is here, or has been nowhere else since.
+    pub(crate) fn was_last_here(&self) -> bool {
+        !self.is_overruled && self.report.end.is_none_or(|end| !end.may_go_on)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Calls {
+    all: BTreeMap<CallId, Call>,
+    by_leg: Index<CallId>,
+}
+
+impl Calls {
+    /// Takes a report. Returns the links of the sessions that it may concern.
+    pub(crate) fn take(&mut self, id: CallId, report: ChargedCall, clock: WallClock) -> Vec<Link> {
+        let tags = report.answered.iter().flat_map(|(_, tags)| tags);
+        let mut links: Vec<Link> = tags.cloned().map(Link::Leg).collect();
+        self.by_leg.set(&id, links.clone());
+        self.all.insert(id, Call { id, report, clock, is_overruled: false });
+        links.push(Link::Call(id));
+        links
+    }
+
+    /// An answered session follows its leg, which a transfer may move to a later call.
+    pub(crate) fn of(&self, session: &Session) -> Option<&Call> {
+        let by_id = self.all.get(&CallId(session.call));
+        let Some((_, tag)) = &session.answered else { return by_id };
+        let with_leg = self.by_leg.find(Link::Leg(tag.as_str().into()));
+        let latest = |call: &&Call| (call.is_here(), call.clock.at);
+        with_leg.filter_map(|id| self.all.get(id)).max_by_key(latest).or(by_id)
+    }
+
+    /// Another node has taken a session of this call.
+    pub(crate) fn overrule(&mut self, id: CallId) {
+        if let Some(call) = self.all.get_mut(&id) {
+            call.is_overruled = !call.is_here();
+        }
+    }
+
+    pub(crate) fn has_ended(&self, id: CallId) -> bool {
+        self.all.get(&id).is_some_and(|call| !call.is_here())
+    }
+
+    pub(crate) fn remove(&mut self, id: CallId) {
+        self.all.remove(&id);
+        self.by_leg.set(&id, Vec::new());
+    }
+
+    /// The shards have ended, so no report will come for the calls that are left. Another node may take them over.
+    pub(crate) fn stop(&mut self, now: WallClock) {
+        let end = Some(CallEnd { at_ms: now.unix_ms, may_go_on: false });
+        for call in self.all.values_mut().filter(|call| call.is_here()) {
+            call.report = ChargedCall { end, ..call.report(now) };
+            call.clock = now;
+            call.is_overruled = true;
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.by_leg.is_empty()
+    }
+}

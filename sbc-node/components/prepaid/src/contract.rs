@@ -1,0 +1,63 @@
+//! The inputs and outputs of a [`Charger`](crate::charger::Charger), and its view of the cluster.
+
+use sbc_config::interconnect::PrepaidConfig;
+use sbc_core::call_id::CallId;
+use sbc_core::consult::Charge;
+use sbc_core::contract::{ChargedCall, ResolveId, WallClock};
+use sbc_diameter::{CreditAnswer, CreditRequest, ServerRequest};
+use sbc_store::table::{News, Write};
+
+/// Names a question of the core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ticket {
+    pub(crate) shard: usize,
+    pub(crate) id: ResolveId,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Input {
+    /// `None` drops all sessions of this node.
+    Configure(Option<PrepaidConfig>),
+    /// The core asks for credit. The random number makes the Session-Id unique. Reports of the call follow.
+    Credit(Ticket, Charge, u32),
+    /// The core gives that credit back.
+    CreditUnused(Ticket, Charge),
+    /// A report of the core, and the clock of its times.
+    Call(CallId, ChargedCall, WallClock),
+    Rows(News),
+    /// The end of an [`Output::Request`]; `None` if no server has answered.
+    Answer {
+        session: String,
+        number: u32,
+        answer: Option<CreditAnswer>,
+    },
+    /// A request of the server about the session with this id.
+    Server(String, ServerRequest),
+    /// The shards have ended, and with them all calls that no other node carries on.
+    Stop,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Write(Write),
+    Request(Box<CreditRequest>),
+    /// The error is the status that refuses the call.
+    Reply(Ticket, Result<(), u16>),
+    NoCredit(CallId),
+}
+
+/// This node's copy of the cluster's state. No method waits.
+pub(crate) trait Cluster {
+    /// Whether this node can be sure that no other one has taken over from it.
+    fn has_lease(&self) -> bool;
+
+    /// The members that have not been declared down.
+    fn live_nodes(&self) -> Vec<u64>;
+
+    /// Whether any node has this call, or will take it over.
+    fn has_call(&self, call: CallId) -> bool;
+
+    /// The start of an outage of the cluster that has only just ended, but not before `known_ms`. Both are
+    /// times of day.
+    fn unserved_since(&self, known_ms: u64) -> Option<u64>;
+}

@@ -1,0 +1,326 @@
+//! Runs the charger: brings it the questions and reports of the shards, the rows of the cluster and the answers
+//! of the server, and carries out its outputs.
+
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sbc_base::alarm::{Alarm, AlarmKind};
+use sbc_base::metrics::{Sample, Source};
+use sbc_base::samples;
+use sbc_base::supervisor::supervised;
+use sbc_cluster::{Handle, Tables};
+use sbc_config::Config;
+use sbc_config::interconnect::PrepaidConfig;
+use sbc_core::call_id::CallId;
+use sbc_core::consult::{Question, Reply};
+use sbc_core::contract::{
+    ChargedCall, ComponentOrder, Event, Input as ShardInput, WallClock, WatchReport,
+};
+use sbc_diameter::{CreditRequest, SUCCESS};
+use sbc_edge::shard::command::Command;
+use sbc_edge::shard::shards::Shards;
+use sbc_files::time::unix_ms;
+use sbc_policy::services::PendingQuestion;
+use sbc_runtime::ports::{Port, WatchedCalls};
+use sbc_runtime::{Activation, Assembly, Component};
+use sbc_store::feed::Feed;
+use sbc_store::table::Row;
+use tokio::runtime::Runtime;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::charger::Charger;
+use crate::contract::{Cluster, Input, Output, Ticket};
+use crate::server::{Connect, Server, diameter};
+use crate::session::{NOT_APPLICABLE, Session};
+
+/// The shortest time between two turns, so that a busy node handles many changes in one.
+const TURN: Duration = Duration::from_millis(4);
+const STOP_WITHIN: Duration = Duration::from_secs(2);
+/// The questions and the requests of the server that may wait for a turn. The sessions bound its answers.
+const INBOX_MAX: usize = 200_000;
+
+/// The component of prepaid calls.
+pub struct Prepaid {
+    charger: Mutex<Charger>,
+    calls: WatchedCalls<(ChargedCall, WallClock)>,
+    inbox: Mutex<Vec<Input>>,
+    wake: Notify,
+    connect: Connect,
+    /// The server in force, and the task that keeps its connections.
+    running: Mutex<Option<(Arc<Configured>, JoinSet<()>)>>,
+    /// Requests that were granted, that were refused, and that had no answer.
+    counts: [AtomicU64; 3],
+    shards: Arc<Shards>,
+    cluster: Option<Handle>,
+    runtime: tokio::runtime::Handle,
+}
+
+struct Configured {
+    config: PrepaidConfig,
+    server: Arc<dyn Server>,
+    /// The reason why a connected peer has not answered the last request.
+    failure: Mutex<Option<String>>,
+}
+
+fn clock_of(cluster: Option<&Handle>) -> WallClock {
+    let at = Instant::now();
+    match cluster.map(|cluster| cluster.clock().now()) {
+        Some(now) => WallClock { at, unix_ms: now.unix_ms, offset_ms: now.offset_ms },
+        None => WallClock::new(at, unix_ms()),
+    }
+}
+
+/// The server speaks Diameter, unless the node has a [`Connect`].
+///
+/// # Errors
+/// The server cannot be used as configured.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let cluster = node.member.clone();
+    let id = cluster.as_ref().map_or(0, |cluster| cluster.id().0);
+    let connect: Connect = node.take().unwrap_or_else(|_| Box::new(diameter) as Connect);
+    let prepaid: Arc<Prepaid> = node.add_with_metrics(Prepaid {
+        charger: Mutex::new(Charger::new(id, clock_of(cluster.as_ref()))),
+        calls: WatchedCalls::new(Arc::clone(&node.shards)),
+        inbox: Mutex::default(),
+        wake: Notify::new(),
+        connect,
+        running: Mutex::default(),
+        counts: Default::default(),
+        shards: Arc::clone(&node.shards),
+        cluster,
+        runtime: tokio::runtime::Handle::current(),
+    });
+    Arc::clone(&prepaid).prepare(&node.config, &node.config)?();
+    node.add_port(prepaid);
+    Ok(())
+}
+
+impl Prepaid {
+    fn has_reported_all(&self) -> bool {
+        let charger = self.charger.lock();
+        self.inbox.lock().is_empty() && charger.has_reported_all()
+    }
+
+    /// Whether no node has a session.
+    pub fn is_idle(&self) -> bool {
+        self.charger.lock().is_idle()
+    }
+
+    fn configured(&self) -> Option<Arc<Configured>> {
+        self.running.lock().as_ref().map(|(configured, _)| Arc::clone(configured))
+    }
+
+    fn push(&self, input: Input) {
+        self.inbox.lock().push(input);
+        self.wake.notify_one();
+    }
+
+    fn has_room(&self) -> bool {
+        self.inbox.lock().len() < INBOX_MAX
+    }
+
+    fn activate(self: Arc<Self>, configured: Option<Arc<Configured>>) {
+        let config = configured.as_ref().map(|it| it.config.clone());
+        *self.running.lock() = configured.map(|configured| {
+            let (prepaid, server) = (Arc::clone(&self), Arc::clone(&configured.server));
+            let connections = async move {
+                let on_request = |session: &str, request| {
+                    let is_known = prepaid.charger.lock().has_session(session);
+                    if is_known && prepaid.has_room() {
+                        prepaid.push(Input::Server(session.to_owned(), request));
+                    }
+                    is_known
+                };
+                server.run(&on_request).await;
+            };
+            let mut task = JoinSet::new();
+            task.spawn_on(supervised("charging system", connections), &self.runtime);
+            (configured, task)
+        });
+        self.push(Input::Configure(config));
+    }
+
+    async fn run(self: Arc<Self>) {
+        let mut feed = Feed::new(self.cluster.clone(), const { &[Session::KIND] });
+        // A node that has never had the section does not follow the log.
+        let mut has_rows = false;
+        loop {
+            has_rows |= self.running.lock().is_some();
+            let (outputs, deadline) = self.turn(&mut feed, has_rows);
+            for output in outputs {
+                self.carry_out(&mut feed, output);
+            }
+            sleep(TURN).await;
+            let wait = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+            tokio::select! {
+                biased;
+                () = self.wake.notified() => {}
+                () = feed.changed(), if has_rows => {}
+                () = sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+            }
+        }
+    }
+
+    fn turn(&self, feed: &mut Feed, has_rows: bool) -> (Vec<Output>, Option<Instant>) {
+        let mut charger = self.charger.lock();
+        // The reports are taken last, so that they have all that has happened before a stop.
+        let others = take(&mut *self.inbox.lock());
+        let calls = self.calls.take().into_iter();
+        let calls = calls.map(|(id, (report, clock))| Input::Call(id, report, clock));
+        let rows = has_rows.then(|| Input::Rows(feed.news()));
+        let inputs = rows.into_iter().chain(calls).chain(others);
+        charger.handle(clock_of(self.cluster.as_ref()), feed, inputs);
+        (std::iter::from_fn(|| charger.poll()).collect(), charger.deadline())
+    }
+
+    /// It never waits, so that the full queue of one shard does not hold up the calls of the others.
+    fn carry_out(self: &Arc<Self>, feed: &mut Feed, output: Output) {
+        match output {
+            Output::Write(write) => feed.write(write),
+            Output::Request(request) => _ = tokio::spawn(Arc::clone(self).send(request)),
+            Output::Reply(Ticket { shard, id }, result) => {
+                let input = ShardInput::Answered { id, reply: Reply::Credited(result) };
+                let Some(shard) = self.shards.handles.get(shard) else { return };
+                if let Err(command) = shard.command(Command::Input(input)) {
+                    let shard = shard.clone();
+                    tokio::spawn(async move { shard.put(command).await });
+                }
+            }
+            Output::NoCredit(call) => {
+                let shard = self.calls.shard_of(call).and_then(|at| self.shards.handles.get(at));
+                let order = ShardInput::Order(Box::new(ComponentOrder::NoCredit(call)));
+                // The charger repeats this order.
+                _ = shard.map(|shard| shard.command(Command::Input(order)).is_ok());
+            }
+        }
+    }
+
+    async fn send(self: Arc<Self>, request: Box<CreditRequest>) {
+        let mut answer = None;
+        if let Some(configured) = self.configured() {
+            let result = configured.server.credit(&request).await;
+            let [granted, refused, unanswered] = &self.counts;
+            let count = match &result {
+                Ok(answer) if matches!(answer.result, SUCCESS | NOT_APPLICABLE) => granted,
+                Ok(_) => refused,
+                Err(_) => unanswered,
+            };
+            count.fetch_add(1, Ordering::Relaxed);
+            *configured.failure.lock() =
+                result.as_ref().err().filter(|_| configured.server.is_connected()).cloned();
+            answer = result.ok();
+        }
+        self.push(Input::Answer { session: request.session, number: request.number, answer });
+    }
+}
+
+impl Cluster for Feed {
+    fn has_lease(&self) -> bool {
+        Feed::has_lease(self)
+    }
+
+    fn live_nodes(&self) -> Vec<u64> {
+        Feed::live_nodes(self)
+    }
+
+    fn has_call(&self, call: CallId) -> bool {
+        Feed::has_call(self, call)
+    }
+
+    fn unserved_since(&self, known_ms: u64) -> Option<u64> {
+        let cluster = self.cluster()?;
+        let now = cluster.clock().now();
+        let offset_ms = now.offset_ms?;
+        let known_ms = known_ms.saturating_add_signed(offset_ms.saturating_neg());
+        let since_ms = cluster.read(Tables::outages).unserved_since(known_ms, now.cluster_ms()?)?;
+        since_ms.checked_add_signed(offset_ms)
+    }
+}
+
+impl Port for Prepaid {
+    fn event(&self, shard: usize, event: &Event) {
+        if let Event::Watched(report) = event
+            && let WatchReport::Charged(id, call, clock) = &**report
+        {
+            self.calls.report(shard, *id, (call.clone(), *clock), call.end.is_some());
+            self.wake.notify_one();
+        }
+    }
+
+    fn ask(&self, pending: PendingQuestion) -> Option<PendingQuestion> {
+        let ticket = Ticket { shard: pending.shard, id: pending.id };
+        match &*pending.question {
+            // A call gets credit only if its end will be known.
+            Question::Credit(charge)
+                if self.has_room() && self.calls.admit(ticket.shard, charge.id) =>
+            {
+                self.push(Input::Credit(ticket, charge.clone(), rand::random()));
+            }
+            Question::CreditUnused(charge) if self.has_room() => {
+                self.push(Input::CreditUnused(ticket, charge.clone()));
+            }
+            _ => return Some(pending),
+        }
+        None
+    }
+}
+
+impl Component for Prepaid {
+    fn start(self: Arc<Self>) {
+        tokio::spawn(supervised("prepaid calls", self.run()));
+    }
+
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let config = new.interconnect.prepaid.as_ref();
+        if config == self.configured().as_ref().map(|known| &known.config) {
+            return Ok(Box::new(|| ()));
+        }
+        let mut configured = None;
+        if let Some(config) = config.cloned() {
+            let server = (self.connect)(&config.peers, &new.node.name)?;
+            configured = Some(Arc::new(Configured { config, server, failure: Mutex::default() }));
+        }
+        Ok(Box::new(move || self.activate(configured)))
+    }
+
+    fn alarms(&self) -> Vec<Alarm> {
+        let Some(configured) = self.configured() else { return Vec::new() };
+        let mut problems = configured.server.faults();
+        problems.extend(configured.failure.lock().clone().filter(|why| !problems.contains(why)));
+        problems.iter().map(|why| Alarm::new(AlarmKind::Billing, "prepaid", why)).collect()
+    }
+
+    /// Reports the calls that no other node will carry on.
+    fn stop(&self, runtime: &Runtime) {
+        self.push(Input::Stop);
+        let reported = async {
+            while !self.has_reported_all() {
+                sleep(TURN).await;
+            }
+        };
+        runtime.block_on(async { _ = timeout(STOP_WITHIN, reported).await });
+    }
+}
+
+impl Source for Prepaid {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        if self.configured().is_none() {
+            return;
+        }
+        for (result, count) in ["granted", "refused", "unanswered"].into_iter().zip(&self.counts) {
+            samples! { out;
+                /// Credit-Control-Requests of `[prepaid]`.
+                counter "sbc_credit_requests" {result} = count;
+            }
+        }
+        samples! { out;
+            /// Credit sessions of prepaid calls on this node.
+            gauge "sbc_credit_sessions" = self.charger.lock().sessions();
+        }
+    }
+}
