@@ -1,6 +1,6 @@
 //! Whether a call was answered, missed or failed.
 
-use sbc_cdr_words::read::{AttemptCause, EndCause, EndedBy};
+use sbc_cdr_words::read::{AttemptCause, EndCause, EndedBy, QueueOutcome};
 
 use crate::record::{Attempt, CallRecord};
 
@@ -71,7 +71,7 @@ impl CallRecord {
 
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
     pub fn is_offer(&self) -> bool {
-        self.queue.as_ref().is_some_and(|queue| queue.outcome.as_str() == "offer")
+        self.queue.as_ref().is_some_and(|queue| queue.outcome == QueueOutcome::Offer)
     }
 
     /// Whether an attempt shows something about its trunk, and not about a queue or an absent agent.

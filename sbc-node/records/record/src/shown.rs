@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
 
+use sbc_cdr_words::read::QueueOutcome;
+
 use crate::peers::{self, InternalPeer, PeerKind, PeerNames, WAITING_ROOM_TRUNK};
 use crate::record::{CallRecord, Side};
 
@@ -110,7 +112,9 @@ fn internal_peers(record: &CallRecord, names: &PeerNames) -> Vec<InternalPeer> {
         }
     }
     match &record.queue {
-        Some(queue) if matches!(queue.outcome.as_str(), "retrieved" | "returned") => {
+        Some(queue)
+            if matches!(queue.outcome, QueueOutcome::Retrieved | QueueOutcome::Returned) =>
+        {
             all.push(InternalPeer::new(PeerKind::Slot, &queue.name));
         }
         Some(queue) => all.push(names.room(&queue.name)),

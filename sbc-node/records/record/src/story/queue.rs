@@ -1,6 +1,6 @@
 //! The lines of a story about a queue or a park slot.
 
-use sbc_cdr_words::read::AttemptCause;
+use sbc_cdr_words::read::{AttemptCause, QueueOutcome};
 
 use super::span;
 use crate::record::Attempt;
@@ -18,16 +18,16 @@ pub(super) fn offer(record: &ShownCall) -> Option<String> {
 
 /// The line for an attempt that a queue has turned away.
 pub(super) fn refusal(record: &ShownCall, attempt: &Attempt) -> Option<String> {
-    let outcome = record.queue.as_ref()?.outcome.as_str();
+    let outcome = &record.queue.as_ref()?.outcome;
     let is_refusal = |own: &&Attempt| match outcome {
-        "full" => own.has_met_full_queue(),
-        "closed" => own.status == 480 && own.cause == Some(AttemptCause::Forwarded),
+        QueueOutcome::Full => own.has_met_full_queue(),
+        QueueOutcome::Closed => own.status == 480 && own.cause == Some(AttemptCause::Forwarded),
         _ => false,
     };
     // The record names only the last of the queues that a call has come to.
     let last = record.attempts.iter().rfind(is_refusal);
     if last.is_some_and(|last| std::ptr::eq(last, attempt)) {
-        return Some(format!("Tried {}: it was {outcome}.", record.room()?.title()));
+        return Some(format!("Tried {}: it was {}.", record.room()?.title(), outcome.as_str()));
     }
     attempt.has_met_full_queue().then(|| "Tried a queue: it was full.".to_owned())
 }
@@ -38,11 +38,17 @@ pub(super) fn end(record: &ShownCall) -> Option<String> {
     let queue = record.queue.as_ref()?;
     let party = queue.agent.as_deref().unwrap_or("Somebody");
     let goes_on = "Their talk is a call of its own.";
-    Some(match queue.outcome.as_str() {
-        "abandoned" => format!("The caller gave up. It had waited {waited}."),
-        "answered" => format!("Agent {party} took the caller, who had waited {waited}. {goes_on}"),
-        "retrieved" => format!("{party} fetched the caller, who had waited {waited}. {goes_on}"),
-        "returned" => format!("The caller had waited {waited}, and rang {party} back. {goes_on}"),
+    Some(match queue.outcome {
+        QueueOutcome::Abandoned => format!("The caller gave up. It had waited {waited}."),
+        QueueOutcome::Answered => {
+            format!("Agent {party} took the caller, who had waited {waited}. {goes_on}")
+        }
+        QueueOutcome::Retrieved => {
+            format!("{party} fetched the caller, who had waited {waited}. {goes_on}")
+        }
+        QueueOutcome::Returned => {
+            format!("The caller had waited {waited}, and rang {party} back. {goes_on}")
+        }
         _ => return None,
     })
 }

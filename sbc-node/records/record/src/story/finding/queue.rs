@@ -1,6 +1,6 @@
 //! Findings for callers that a queue or a park slot has not brought to anybody.
 
-use sbc_cdr_words::read::EndCause;
+use sbc_cdr_words::read::{EndCause, QueueOutcome};
 
 use super::Finding;
 use crate::peers::PeerKind;
@@ -11,13 +11,13 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
     let room = record.room()?;
     let title = room.title();
     let is_slot = room.kind == PeerKind::Slot;
-    let outcome = record.queue.as_ref()?.outcome.as_str();
+    let outcome = &record.queue.as_ref()?.outcome;
     let Some(waited) = record.wait_ms().map(span) else {
         // Once the fallback has been tried, its fate is that of the call.
         let last = record.attempts.last()?;
         crate::story::queue::refusal(record, last)?;
         let (kind, advice) = match outcome {
-            "closed" => (
+            QueueOutcome::Closed => (
                 "queue-closed",
                 "`open` of the queue sets its hours, and `fallback` takes the calls outside them.",
             ),
@@ -27,7 +27,7 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
                 "`size` of the queue sets how many may wait, and `fallback` takes the others.",
             ),
         };
-        return Finding::new(kind, format!("The {title} was {outcome}."), advice);
+        return Finding::new(kind, format!("The {title} was {}.", outcome.as_str()), advice);
     };
     let advice = match is_slot {
         true => "`ring-back-after` of the slot sets when it calls the parker back.".to_owned(),
@@ -37,11 +37,11 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
         ),
     };
     match outcome {
-        "abandoned" => {
+        QueueOutcome::Abandoned => {
             let what = format!("The caller gave up after it had waited {waited} in {title}.");
             Finding::new("abandoned", what, advice)
         }
-        "timeout" if record.cause == Some(EndCause::Transferred) => {
+        QueueOutcome::Timeout if record.cause == Some(EndCause::Transferred) => {
             let what = format!(
                 "Nobody took the caller in {waited}, so it went to the `fallback` of {title}."
             );
