@@ -104,8 +104,9 @@ fix: ## format, and apply what clippy can
 	cargo fmt --all
 	$(CACHED) debug cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-sim: build-deps ## many seeds of the simulations of calls under faults and of Raft (FIRST_SEED, SEEDS; SEED=n replays one)
+sim: build-deps ## many seeds of the simulations of calls under faults, of SMS and of Raft (FIRST_SEED, SEEDS; SEED=n replays one)
 	SEEDS=$(or $(SEEDS),20000) $(SIM) calls_survive
+	SEEDS=$(or $(SEEDS),20000) $(SIM) no_accepted_text
 	SEEDS=$(or $(SEEDS),2000) $(SIM) invariants_hold
 
 e2e: deps ## only the end-to-end tests of `make test` (NAME=TEXT: those with it in their names)

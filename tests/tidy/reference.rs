@@ -118,8 +118,14 @@ fn sent_statuses() -> BTreeMap<String, String> {
         .filter(|status| status.parse::<u16>().is_ok_and(|status| status >= 400))
         .collect();
     let root = sbc_tests::root();
-    let crates = ["signalling", "services/policy", "components/interconnect", "components/prepaid"]
-        .map(|name| root.join("sbc-node").join(name));
+    let crates = [
+        "signalling",
+        "services/policy",
+        "components/interconnect",
+        "components/prepaid",
+        "components/sms",
+    ]
+    .map(|name| root.join("sbc-node").join(name));
     let mut sent = BTreeMap::new();
     for path in files("rs") {
         let is_source = path.components().any(|part| part.as_os_str() == "src");

@@ -63,7 +63,9 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("bots", sbc_bot_subsystem::assemble),
     simulated("queues", queues::assemble),
     #[cfg(feature = "full")]
-    real("interconnect", sbc_interconnect::assemble),
+    real("MSRP", sbc_interconnect::assemble),
+    #[cfg(feature = "full")]
+    real("SMS", sbc_sms::assemble),
     #[cfg(feature = "full")]
     simulated("prepaid calls", sbc_prepaid::assemble),
     // These serve operators.

@@ -1,13 +1,6 @@
 //! The properties that hold for any bytes from a peer.
 
-use bytes::Bytes;
-use rusmpp::Pdu;
-use sbc_core::sip::{Limits, parse};
-
 use crate::msrp::chunk::Framer;
-use crate::sms::letter::Outgoing;
-use crate::sms::pdu::{self, Delivery};
-use crate::sms::{matching, text};
 
 /// No bytes make the relay panic, and a chunk that it writes is read as the same chunk.
 pub fn fuzz_msrp(data: &[u8]) {
@@ -28,25 +21,6 @@ pub fn fuzz_msrp(data: &[u8]) {
     }
 }
 
-/// No PDU of a centre and no MESSAGE makes the gateway panic, and the place of a part is possible.
-pub fn fuzz_sms(data: &[u8]) {
-    if let Some(Pdu::DeliverSm(message)) = pdu::decode(data).as_ref().and_then(|it| it.pdu()) {
-        match pdu::delivery(message) {
-            Some(Delivery::Text { coding, place, data, .. }) => {
-                assert!(place.is_none_or(|place| (1..=place.total).contains(&place.number)));
-                text::decode(coding, &data);
-            }
-            Some(Delivery::Receipt(receipt)) => {
-                assert!(receipt.ids.iter().flatten().any(|id| !matching::readings(id).is_empty()));
-            }
-            Some(Delivery::Progress) | None => {}
-        }
-    }
-    if let Ok(request) = parse(Bytes::copy_from_slice(data), &Limits::default()) {
-        let _ = Outgoing::of(&request);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -57,13 +31,6 @@ mod tests {
     const CHUNK: &[u8] =
         b"MSRP a786 SEND\r\nTo-Path: msrp://h/s;tcp\r\nFrom-Path: msrp://h/t;tcp\r\n\
         Byte-Range: 1-2/2\r\n\r\nhi\r\n-------a786$\r\nMSRP b1 200\r\nTo-Path: x\r\n-------b1$\r\n";
-    const PART: &[u8] =
-        b"\0\0\0\x05\0\0\0\0\0\0\0\x01\0\x01\x01491\0\x01\x01492\0\x40\0\0\0\0\0\0\x08\0\
-        \x08\x05\0\x03\x07\x02\x01\0a\x02\x0c\0\x02\0\x07\0\x1e\0\x03ab\0\x04\x24\0\x02\0\0";
-    const CPIM: &[u8] =
-        b"MESSAGE sip:+491@h SIP/2.0\r\nVia: SIP/2.0/UDP h\r\nFrom: <sip:2@h>\r\nTo: <sip:1@h>\r\n\
-        Call-ID: c\r\nCSeq: 1 MESSAGE\r\nContent-Type: message/cpim\r\n\r\n\
-        i.Disposition-Notification: x\r\n\r\nContent-Type: text/plain\r\n\r\nhi";
 
     fn changed(original: &[u8], changes: &[(Index, u8)], cut: Option<Index>) -> Vec<u8> {
         let mut bytes = original.to_vec();
@@ -74,11 +41,6 @@ mod tests {
         bytes
     }
 
-    #[test]
-    fn the_sample_of_smpp_is_valid() {
-        assert!(pdu::decode(PART).is_some());
-    }
-
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4_000))]
         #[test]
@@ -87,8 +49,6 @@ mod tests {
             cut in any::<Option<Index>>(),
         ) {
             fuzz_msrp(&changed(CHUNK, &changes, cut));
-            fuzz_sms(&changed(PART, &changes, cut));
-            fuzz_sms(&changed(CPIM, &changes, cut));
         }
     }
 }

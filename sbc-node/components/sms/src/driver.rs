@@ -1,17 +1,11 @@
-//! Runs the gateways: one task for each centre, and one for its connection.
+//! Runs the gateway of one centre in a task, and its connection in another.
 
-use std::collections::BTreeMap;
 use std::future::pending;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
-use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_base::metrics::Sample;
-use sbc_base::samples;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::{Events, Handle};
 use sbc_config::interconnect::CentreConfig;
@@ -27,15 +21,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::contract::{Fates, Input, Now, Origin, Output, Request, Standing, Status};
-use crate::folders::ALL_KINDS;
+use crate::contract::{Input, Now, Origin, Output, Request, Standing, Status};
 use crate::gateway::Gateway;
 use crate::link::ANSWER_WITHIN;
 
 /// The shortest time between two turns that the log causes, so that a busy node handles many entries in one.
 const TURN: Duration = Duration::from_millis(4);
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-const STOP_WITHIN: Duration = Duration::from_secs(1);
 /// The SIP messages that may wait for a turn. Further ones are lost, like datagrams.
 const INBOX_MAX: usize = 16_384;
 /// The pieces that may wait in each direction of a connection.
@@ -44,29 +36,25 @@ const READ_BYTES: usize = 4 * 1024;
 const ENDED: &str = "the connection has ended";
 const STUCK: &str = "it takes no data";
 
-pub struct Sms {
-    cluster: Option<Handle>,
-    shards: Arc<Shards>,
-    runtime: tokio::runtime::Handle,
-    /// By the gateway's address. A centre that is removed stays, with the rows of a node without a cluster.
-    centres: Mutex<BTreeMap<SocketAddr, Centre>>,
-}
-
-/// The centres of a configuration that is not in force yet.
-pub struct Centres(Vec<Arc<Settings>>);
-
-struct Settings {
-    config: CentreConfig,
+pub(crate) struct Settings {
+    pub(crate) config: CentreConfig,
     tls: Option<Tls>,
 }
 
+impl Settings {
+    pub(crate) fn new(config: &CentreConfig) -> anyhow::Result<Settings> {
+        let tls = || anyhow::Ok(Tls::new(sbc_files::tls::authorities(config.ca.as_deref())?)?);
+        Ok(Settings { config: config.clone(), tls: config.has_tls.then(tls).transpose()? })
+    }
+}
+
 /// The ends of a [`Driver`].
-struct Centre {
+pub(crate) struct Centre {
     /// `None` stops its gateway.
-    settings: watch::Sender<Option<Arc<Settings>>>,
-    inbox: mpsc::Sender<Input>,
+    pub(crate) settings: watch::Sender<Option<Arc<Settings>>>,
+    pub(crate) inbox: mpsc::Sender<Input>,
     /// `None` while it has no gateway.
-    status: watch::Receiver<Option<Status>>,
+    pub(crate) status: watch::Receiver<Option<Status>>,
 }
 
 struct Driver {
@@ -78,126 +66,26 @@ struct Driver {
     connection: Option<(mpsc::Sender<Bytes>, mpsc::Receiver<Input>)>,
 }
 
-impl Sms {
-    /// Call it inside the runtime.
-    pub fn new(cluster: Option<Handle>, shards: Arc<Shards>) -> Sms {
-        Sms {
-            cluster,
-            shards,
-            runtime: tokio::runtime::Handle::current(),
-            centres: Mutex::default(),
-        }
-    }
-
-    /// # Errors
-    /// The CA of a centre cannot be read.
-    pub fn prepare(&self, configs: &[CentreConfig]) -> anyhow::Result<Centres> {
-        let settings = |config: &CentreConfig| {
-            let tls = || anyhow::Ok(Tls::new(sbc_files::tls::authorities(config.ca.as_deref())?)?);
-            let tls = config.has_tls.then(tls).transpose();
-            let tls = tls.with_context(|| format!("smpp of trunk \"{}\"", config.trunk))?;
-            Ok(Arc::new(Settings { config: config.clone(), tls }))
-        };
-        let centres = self.centres.lock();
-        let known = |config: &CentreConfig| {
-            centres.get(&config.peer)?.settings.borrow().clone().filter(|it| it.config == *config)
-        };
-        let all = configs.iter().map(|config| known(config).map_or_else(|| settings(config), Ok));
-        all.collect::<anyhow::Result<_>>().map(Centres)
-    }
-
-    /// A centre whose settings stay keeps its bind.
-    pub fn activate(&self, Centres(all): Centres) {
-        let mut centres = self.centres.lock();
-        for settings in &all {
-            centres.entry(settings.config.peer).or_insert_with(|| self.spawn());
-        }
-        for (peer, centre) in centres.iter() {
-            let new = all.iter().find(|it| it.config.peer == *peer);
-            if centre.settings.borrow().as_ref().map(Arc::as_ptr) != new.map(Arc::as_ptr) {
-                centre.settings.send_replace(new.cloned());
-            }
-        }
-    }
-
-    fn spawn(&self) -> Centre {
+impl Centre {
+    /// Starts the task of a centre that has no settings yet.
+    pub(crate) fn spawn(
+        feed: Feed,
+        shards: Arc<Shards>,
+        runtime: &tokio::runtime::Handle,
+    ) -> Centre {
         let (settings, own_settings) = watch::channel(None);
         let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
         let (own_status, status) = watch::channel(None);
         let driver = Driver {
-            feed: Feed::new(self.cluster.clone(), ALL_KINDS),
-            shards: Arc::clone(&self.shards),
+            feed,
+            shards,
             settings: own_settings,
             inbox: own_inbox,
             status: own_status,
             connection: None,
         };
-        self.runtime.spawn(supervised("message centre", driver.run()));
+        runtime.spawn(supervised("message centre", driver.run()));
         Centre { settings, inbox, status }
-    }
-
-    /// Takes a SIP message of a shard; `false` if it is for another peer.
-    pub fn receive(&self, shard: usize, flow: &Flow, data: &Bytes) -> bool {
-        let centres = self.centres.lock();
-        let centre = centres.get(&flow.remote).filter(|it| it.settings.borrow().is_some());
-        let Some(centre) = centre else { return false };
-        let _ = centre.inbox.try_send(Input::Sip(Origin { shard, flow: *flow }, data.clone()));
-        true
-    }
-
-    /// Ends the binds, so that other nodes need not wait until this one is declared down.
-    pub async fn stop(&self) {
-        self.activate(Centres(Vec::new()));
-        let all: Vec<_> = self.centres.lock().values().map(|it| it.status.clone()).collect();
-        let stopped = async {
-            for mut status in all {
-                let _ = status.wait_for(Option::is_none).await;
-            }
-        };
-        let _ = timeout(STOP_WITHIN, stopped).await;
-    }
-
-    /// The status of each centre, with the name of its trunk.
-    fn statuses(&self) -> Vec<(Arc<str>, Status)> {
-        let status = |centre: &Centre| {
-            let trunk = Arc::clone(&centre.settings.borrow().as_ref()?.config.trunk);
-            Some((trunk, centre.status.borrow().clone().unwrap_or_default()))
-        };
-        self.centres.lock().values().filter_map(status).collect()
-    }
-
-    pub fn alarms(&self) -> Vec<Alarm> {
-        let alarm = |(trunk, status): (Arc<str>, Status)| {
-            Some(Alarm::new(AlarmKind::Service, format!("message centre {trunk}"), &status.fault?))
-        };
-        self.statuses().into_iter().filter_map(alarm).collect()
-    }
-
-    pub fn samples(&self, out: &mut Vec<Sample>) {
-        for (trunk, status) in self.statuses() {
-            let trunk = &trunk;
-            let Fates { submitted, delivered, failed, received, dropped } = status.fates;
-            let results = ["submitted", "delivered", "failed", "received", "dropped"];
-            for (result, count) in
-                results.into_iter().zip([submitted, delivered, failed, received, dropped])
-            {
-                samples! { out;
-                    /// Short messages: `submitted` to the centre, and there `delivered` or `failed`; from
-                    /// it, with receipts, `received` by a user or `dropped`.
-                    counter "sbc_sms_messages" {trunk, result} = count;
-                }
-            }
-            for (direction, waiting) in [("out", status.waiting_out), ("in", status.waiting_in)] {
-                samples! { out;
-                    /// Short messages of the whole cluster that wait for the centre, or for their user.
-                    gauge "sbc_sms_waiting" {trunk, direction} = waiting;
-                }
-            }
-            samples! { out;
-                /// 1 on the node that is bound to the message centre.
-                gauge "sbc_sms_bound" {trunk} = usize::from(status.is_bound);
-            }
-        }
     }
 }
 
@@ -208,7 +96,11 @@ impl Driver {
             if let Some(settings) = settings {
                 self.run_gateway(&settings).await;
                 self.status.send_replace(None);
-            } else if self.settings.changed().await.is_err() {
+                continue;
+            }
+            // The last messages for a removed centre must not wait until it returns.
+            while self.inbox.try_recv().is_ok() {}
+            if self.settings.changed().await.is_err() {
                 // The process ends.
                 pending::<()>().await;
             }

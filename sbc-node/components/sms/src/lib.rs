@@ -9,6 +9,7 @@
 //! [`Gateway`] is a state machine without I/O, one for each centre on each node. All that must last is in rows,
 //! so the next holder of the bind goes on where the last one has stopped. Only `driver.rs` has sockets and tasks.
 
+mod component;
 mod contract;
 mod driver;
 mod folders;
@@ -29,6 +30,6 @@ mod text;
 mod turns;
 mod writes;
 
+pub use component::assemble;
 pub use contract::{Fates, Input, Now, Origin, Output, Request, Standing, Status};
-pub use driver::{Centres, Sms};
 pub use gateway::Gateway;

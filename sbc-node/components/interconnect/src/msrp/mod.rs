@@ -11,11 +11,13 @@ use std::sync::Arc;
 use media_anchor::config::MediaInterface;
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_base::metrics::Sample;
+use sbc_base::metrics::{Sample, Source};
 use sbc_base::samples;
 use sbc_config::Config;
 use sbc_config::interconnect::MsrpConfig;
 use sbc_core::media::{MediaId, MsrpSide, MsrpStream, MsrpTerms, SideSpec};
+use sbc_runtime::ports::Port;
+use sbc_runtime::{Activation, Assembly, Component};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,7 +28,7 @@ use tls::Identity;
 /// The alarms about single peers that are raised at once.
 const ALARMS_MAX: usize = 8;
 
-pub(crate) struct Msrp {
+struct Msrp {
     runtime: Handle,
     settings: Mutex<Option<Arc<Settings>>>,
     /// The streams of each call, by their place.
@@ -34,7 +36,7 @@ pub(crate) struct Msrp {
     counts: Arc<Counts>,
 }
 
-pub(crate) struct Settings {
+struct Settings {
     config: MsrpConfig,
     interfaces: Vec<MediaInterface>,
     identity: Arc<Identity>,
@@ -61,63 +63,26 @@ impl Settings {
     }
 }
 
-impl Msrp {
-    pub(crate) fn new(runtime: Handle) -> Msrp {
-        Msrp {
-            runtime,
-            settings: Mutex::default(),
-            calls: Mutex::default(),
-            counts: Arc::default(),
-        }
-    }
+/// # Errors
+/// The certificate of the relay cannot be made.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let msrp: Arc<Msrp> = node.add_with_metrics(Msrp {
+        runtime: Handle::current(),
+        settings: Mutex::default(),
+        calls: Mutex::default(),
+        counts: Arc::default(),
+    });
+    Arc::clone(&msrp).prepare(&node.config, &node.config)?();
+    node.add_port(msrp);
+    Ok(())
+}
 
-    pub(crate) fn prepare(&self, new: &Config) -> anyhow::Result<Option<Settings>> {
+impl Msrp {
+    fn settings_of(&self, new: &Config) -> anyhow::Result<Option<Settings>> {
         let Some(config) = new.interconnect.msrp else { return Ok(None) };
         let known = self.settings.lock().as_ref().map(|known| Arc::clone(&known.identity));
         let identity = known.map_or_else(|| Identity::generate().map(Arc::new), Ok)?;
         Ok(Some(Settings { config, interfaces: new.media.interfaces.clone(), identity }))
-    }
-
-    /// Streams that run keep their settings.
-    pub(crate) fn activate(&self, settings: Option<Settings>) {
-        *self.settings.lock() = settings.map(Arc::new);
-    }
-
-    pub(crate) fn terms(&self) -> Option<MsrpTerms> {
-        let settings = self.settings.lock().clone()?;
-        Some(MsrpTerms {
-            fingerprint: settings.identity.fingerprint.clone(),
-            max_bytes: settings.config.max_bytes,
-            has_room: self.calls.lock().len() < settings.config.max_calls,
-        })
-    }
-
-    pub(crate) fn relay(&self, id: MediaId, streams: &[MsrpStream]) {
-        let mut former = self.calls.lock().remove(&id).unwrap_or_default();
-        let mut relays = HashMap::new();
-        for MsrpStream { index, sides } in streams {
-            let mut relay = former.remove(index).unwrap_or_default();
-            let [a, b] = &relay.queues;
-            let queues = [[a, b], [b, a]].map(|both| both.map(Arc::clone));
-            for ((running, side), queues) in relay.endpoints.iter_mut().zip(sides).zip(queues) {
-                running.take_if(|(endpoint, _)| {
-                    !side.as_ref().is_some_and(|it| continues(endpoint, it))
-                });
-                let Some(side) = side else { continue };
-                match (&running, &side.peer) {
-                    (None, _) => *running = self.begin(side, queues),
-                    (Some((endpoint, _)), Some(peer)) => {
-                        _ = endpoint.peer.send_replace(Some(peer.clone()))
-                    }
-                    // The peer has yet to answer a further offer for the same session.
-                    (Some(_), None) => {}
-                }
-            }
-            relays.insert(*index, relay);
-        }
-        if !relays.is_empty() {
-            self.calls.lock().insert(id, relays);
-        }
     }
 
     fn begin(
@@ -144,8 +109,16 @@ impl Msrp {
         task.spawn(async move { own.run(listener).await });
         Some((endpoint, task))
     }
+}
 
-    pub(crate) fn alarms(&self) -> Vec<Alarm> {
+impl Component for Msrp {
+    /// Streams that run keep their settings.
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let settings = self.settings_of(new)?.map(Arc::new);
+        Ok(Box::new(move || *self.settings.lock() = settings))
+    }
+
+    fn alarms(&self) -> Vec<Alarm> {
         let calls = self.calls.lock();
         let relays = calls.values().flat_map(HashMap::values);
         let endpoints = relays.flat_map(|relay| relay.endpoints.iter().flatten());
@@ -157,8 +130,49 @@ impl Msrp {
             .map(|why| Alarm::new(AlarmKind::Service, "msrp", why))
             .collect()
     }
+}
 
-    pub(crate) fn samples(&self, out: &mut Vec<Sample>) {
+impl Port for Msrp {
+    fn msrp_terms(&self) -> Option<MsrpTerms> {
+        let settings = self.settings.lock().clone()?;
+        Some(MsrpTerms {
+            fingerprint: settings.identity.fingerprint.clone(),
+            max_bytes: settings.config.max_bytes,
+            has_room: self.calls.lock().len() < settings.config.max_calls,
+        })
+    }
+
+    fn relay_msrp(&self, id: MediaId, streams: &[MsrpStream]) {
+        let mut former = self.calls.lock().remove(&id).unwrap_or_default();
+        let mut relays = HashMap::new();
+        for MsrpStream { index, sides } in streams {
+            let mut relay = former.remove(index).unwrap_or_default();
+            let [a, b] = &relay.queues;
+            let queues = [[a, b], [b, a]].map(|both| both.map(Arc::clone));
+            for ((running, side), queues) in relay.endpoints.iter_mut().zip(sides).zip(queues) {
+                running.take_if(|(endpoint, _)| {
+                    !side.as_ref().is_some_and(|it| continues(endpoint, it))
+                });
+                let Some(side) = side else { continue };
+                match (&running, &side.peer) {
+                    (None, _) => *running = self.begin(side, queues),
+                    (Some((endpoint, _)), Some(peer)) => {
+                        _ = endpoint.peer.send_replace(Some(peer.clone()))
+                    }
+                    // The peer has yet to answer a further offer for the same session.
+                    (Some(_), None) => {}
+                }
+            }
+            relays.insert(*index, relay);
+        }
+        if !relays.is_empty() {
+            self.calls.lock().insert(id, relays);
+        }
+    }
+}
+
+impl Source for Msrp {
+    fn samples(&self, out: &mut Vec<Sample>) {
         if self.settings.lock().is_none() {
             return;
         }
