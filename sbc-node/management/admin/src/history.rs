@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::future::{join, join_all};
 use sbc_files::time::Utc;
 use sbc_history::{Error, Reader, TenantView, merge};
 use sbc_proto::admin::v1 as pb;
@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::service::service;
-use crate::tenant::{Tenant, without_causes};
+use crate::tenant::{Tenant, Work, without_causes};
 use crate::{calls, peers};
 
 /// A call's start time is read once for its shard's whole batch. On a busy node it can therefore be
@@ -68,7 +68,7 @@ struct Question<Q, R> {
     /// Adds what this node has in memory only. It may block.
     complete: fn(&Context, &Q, &mut R),
     /// Asks another node for its own history.
-    ask: fn(HistoryClient<Channel>, Request<Q>) -> BoxFuture<'static, Result<R, Status>>,
+    ask: fn(HistoryClient<Channel>, Request<Q>) -> Work<R>,
     merge: fn(&Q, Vec<R>) -> R,
     coverage: fn(&mut R) -> &mut pb::Coverage,
 }

@@ -11,6 +11,7 @@ use sbc_core::user_id::UserId;
 use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
 use sbc_record::CallRecord;
+use sbc_record::peers::WAITING_ROOM_TRUNK;
 use serde_json::{Map, Value, json};
 
 use super::Tenant;
@@ -282,9 +283,12 @@ impl Tenant {
         shown["to"] = json!(share.dialled);
         shown["dialled"] = json!(share.dialled);
         shown["a"] = json!({ "trunk": share.caller.trunk() });
-        shown["b"] = json!(record.b.as_ref().map(|_| json!({ "trunk": share.callee.trunk() })));
+        // Readers know a caller's wait by this name.
+        let waits = is_own(&whole["queue"]["name"]) && whole["b"]["trunk"] == WAITING_ROOM_TRUNK;
+        let trunk_b = if waits { WAITING_ROOM_TRUNK } else { share.callee.trunk() };
+        shown["b"] = json!(record.b.as_ref().map(|_| json!({ "trunk": trunk_b })));
         shown["hangup"] = json!(hangup(&whole));
-        shown["attempts"] = last_attempt(&whole, share.callee).into_iter().collect();
+        shown["attempts"] = last_attempt(&whole, trunk_b).into_iter().collect();
         let media = |stream: &Value| {
             let [a, b] = ["a", "b"].map(|side| only(&stream[side], MEDIA_FIELDS));
             json!({ "a": a, "b": b })
@@ -366,10 +370,10 @@ fn hangup(record: &Value) -> String {
 }
 
 /// The attempt that decides the outcome. The others show the operator's carriers at work.
-fn last_attempt(record: &Value, callee: Party) -> Option<Value> {
+fn last_attempt(record: &Value, trunk: &str) -> Option<Value> {
     let last = items(&record["attempts"]).rfind(|attempt| attempt["cause"] != "cancelled")?;
     let mut shown = only(last, &["status", "cause"]);
-    shown["trunk"] = json!(callee.trunk());
+    shown["trunk"] = json!(trunk);
     shown["failure"] = json!(last["failure"].as_str().map(|_| "it did not take the call"));
     Some(shown)
 }
