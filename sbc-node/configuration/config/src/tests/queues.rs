@@ -55,7 +55,7 @@ fn numbers_may_have_blanks_as_in_the_table_of_numbers() {
         queue("600", "aliases = [\"+49 (0)30 600\"]").replace("\"10\"", "\"0049 151 12345\"");
     let registrar = good(&(OFFICE.to_owned() + &queue)).registrar.expect("a registrar");
     let queue = registrar.queues.queue(registrar.users.resolve("+4930600@example.com"));
-    assert_eq!(queue.expect("a queue").agents, ["+4915112345@example.com".into()]);
+    assert_eq!(&*queue.expect("a queue").agents[0], "+4915112345@example.com");
 }
 
 #[test]

@@ -90,10 +90,15 @@ struct Row {
     exceptions: &'static [(Reason, &'static [Rule])],
 }
 
-/// Declares the list of the ways together with a `match` without a wildcard.
+/// Declares a test for each way, and a `match` of the ways without a wildcard.
 macro_rules! rows {
     ($($way:ident => $owner:expr, $play:ident, $exceptions:expr;)*) => {
-        const WAYS: &[Way] = &[$(Way::$way,)*];
+        $(
+            #[test]
+            fn $play() {
+                play_row(Way::$way);
+            }
+        )*
 
         fn row(way: Way) -> Row {
             use {Party::*, Reason::*, Rule::*};
@@ -155,10 +160,10 @@ rows! {
         (TrunkPays, &[Script, Application]),
         (NoTenant, &[TenantBarring, Lock, Removal, OwnExtension]),
     ];
-    Member => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
-    GroupFallback => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
-    Offer => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
-    QueueFallback => Service, service, [(NoLogin, &[Lock, EachUserLimit])];
+    Member => Service, member, [(NoLogin, &[Lock, EachUserLimit])];
+    GroupFallback => Service, group_fallback, [(NoLogin, &[Lock, EachUserLimit])];
+    Offer => Service, offer, [(NoLogin, &[Lock, EachUserLimit])];
+    QueueFallback => Service, queue_fallback, [(NoLogin, &[Lock, EachUserLimit])];
     Transfer => User, transfer, [];
     TransferByApi => User, transfer_by_api, [];
     TrunkTransfer => Carrier, trunk_transfer, [
@@ -175,33 +180,22 @@ rows! {
     Request => User, request, [(Message, OF_CALLS)];
 }
 
-#[test]
-fn every_row_plays_its_way_and_reaches_its_target_without_a_guard() {
-    for &way in WAYS {
-        let stage = Stage::played(way, None);
-        assert!(stage.c.h.w.core.env.ways.contains(&way), "{way:?}\n{}", stage.ladder());
-        assert!(stage.is_reached(), "{way:?}\n{}", stage.ladder());
+fn play_row(way: Way) {
+    // Without a rule the row passes the gate in its way and reaches its target, so a refusal is the rule's.
+    let plain = Stage::played(way, None);
+    assert!(plain.c.h.w.core.env.ways.contains(&way), "not played\n{}", plain.ladder());
+    assert!(plain.is_reached(), "not reached\n{}", plain.ladder());
+    let mut wrong = String::new();
+    for &rule in RULES {
+        let mut exceptions = row(way).exceptions.iter();
+        let reason = exceptions.find(|(_, rules)| rules.contains(&rule)).map(|it| it.0);
+        let mut stage = Stage::played(way, Some(rule));
+        let fault = match (stage.shows(rule), reason) {
+            (true, None) | (false, Some(_)) => continue,
+            (false, None) => "does not hold".to_owned(),
+            (true, Some(reason)) => format!("holds despite {reason:?}"),
+        };
+        wrong.push_str(&format!("{way:?}: {rule:?} {fault}\n{}", stage.ladder()));
     }
-}
-
-#[test]
-fn every_rule_holds_for_every_way_or_has_a_reason() {
-    let mut wrong = Vec::new();
-    let mut first_ladder = None;
-    for &way in WAYS {
-        for &rule in RULES {
-            let mut exceptions = row(way).exceptions.iter();
-            let reason = exceptions.find(|(_, rules)| rules.contains(&rule)).map(|it| it.0);
-            let mut stage = Stage::played(way, Some(rule));
-            match (stage.shows(rule), reason) {
-                (true, None) | (false, Some(_)) => continue,
-                (false, None) => wrong.push(format!("{way:?}: {rule:?} does not hold")),
-                (true, Some(reason)) => {
-                    wrong.push(format!("{way:?}: {rule:?} holds despite {reason:?}"))
-                }
-            }
-            first_ladder.get_or_insert_with(|| stage.ladder().to_owned());
-        }
-    }
-    assert!(wrong.is_empty(), "{}\n{}", wrong.join("\n"), first_ladder.unwrap_or_default());
+    assert!(wrong.is_empty(), "{wrong}");
 }

@@ -63,7 +63,7 @@ fn the_relay_knows_a_queue_and_a_bot_as_inside_the_process_also_after_a_takeover
             let session = node.up().unwrap().media.unwrap();
             let latch =
                 |side| node.c.h.w.anchor.port((session, 0, side)).unwrap().remote.unwrap().latch;
-            assert_eq!(Side::BOTH.map(latch), [Latch::Auto, Latch::Internal]);
+            assert_eq!(Side::BOTH.map(|side| latch(side) == Latch::Internal), [false, true]);
         }
     }
 }

@@ -48,7 +48,6 @@ pub(super) fn pickup(s: &mut Stage) {
     let phone = if s.to.contains('@') { B101 } else { A101 };
     s.c.h.carrier_calls(phone, "");
     s.c.responds(phone, 180);
-    s.forget(phone.who());
     s.arm();
     let uri = s.uri().replace("sip:", "sip:**");
     A100.sends(&mut s.c.h.w, "INVITE", &uri, &sdp(SDP_B));
@@ -115,8 +114,17 @@ pub(super) fn number_fallback(s: &mut Stage) {
 pub(super) fn service(s: &mut Stage) {
     s.arm();
     s.c.dials(B100, "+4930111600");
-    s.wait_s(2);
+    s.settle();
+    for _ in 0..2 {
+        if !s.is_reached() {
+            s.wait_s(1);
+        }
+    }
 }
+
+pub(super) use {
+    service as group_fallback, service as member, service as offer, service as queue_fallback,
+};
 
 pub(super) fn transfer(s: &mut Stage) {
     let invite = talks(s);

@@ -31,7 +31,7 @@ pub(super) const OTHER_NUMBER: &str = "+4989111";
 pub(super) const EMERGENCY: &str = "112";
 pub(super) const BOT: &str = "800";
 /// The script sends a call that fails with this status to the target.
-pub(super) const REROUTED: u16 = 404;
+pub(super) const REROUTED: u16 = 485;
 
 const GATEWAY_INTERFACE: InterfaceId = InterfaceId(2);
 const RING: Duration = Duration::from_secs(4);
@@ -81,6 +81,8 @@ pub(super) struct Stage {
     pub(super) to: &'static str,
     /// The calls that fill a limit.
     permits: Vec<Permit>,
+    /// The number of REFERs that the bot has sent.
+    refers: u32,
 }
 
 impl Stage {
@@ -101,13 +103,17 @@ impl Stage {
     }
 
     pub(super) fn with(way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+        Stage::on_node(1, way, rule, to)
+    }
+
+    fn on_node(seed: u8, way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
         let owner = row(way).owner;
-        let mut settings = settings(way, to, rule);
+        let mut settings = Settings { seed, ..settings(way, to, rule) };
         if let Some(rule) = rule {
             configure(&mut settings, rule, owner, to);
         }
         let c = Centre::begin_with(settings, services(way, to));
-        Stage { c, way, rule, owner, to, permits: Vec::new() }
+        Stage { c, way, rule, owner, to, permits: Vec::new(), refers: 0 }
     }
 
     pub(super) fn ladder(&self) -> &str {
@@ -123,7 +129,7 @@ impl Stage {
     pub(super) fn arm(&mut self) {
         let Some(rule) = self.rule else { return };
         let (w, subject) = (&self.c.h.w, self.owner.subject());
-        let routing = w.core.routing();
+        let routing = &w.core.env.routing;
         let fill =
             |caller| routing.admit_call(w.now, &caller, true, &mut Claims::default()).unwrap();
         match rule {
@@ -197,10 +203,6 @@ impl Stage {
         self.settle();
     }
 
-    pub(super) fn forget(&mut self, who: Who) {
-        self.c.h.w.seen.remove(&who);
-    }
-
     pub(super) fn gateway_says(&mut self, text: &str) {
         let flow = Flow { interface: GATEWAY_INTERFACE, local: INTERNAL, ..Who::C.flow() };
         self.c.h.w.input(Input::Here { flow, data: wire_form(text).into() });
@@ -220,6 +222,7 @@ impl Stage {
 
     /// Sends the REFER that the gateway writes for a target.
     pub(super) fn bot_transfers(&mut self, to: &str) {
+        self.refers += 1;
         let to = if to.contains('@') { to.to_owned() } else { format!("{to}@{}", INTERNAL.ip()) };
         let invite = self.bot_invite();
         let refer = b_request(
@@ -282,21 +285,24 @@ impl Stage {
     }
 
     pub(super) fn counted(&self) -> u64 {
-        self.c.h.w.core.routing().table().caller_status().0[0].calls
+        self.c.h.w.core.env.routing.table().caller_status().0[0].calls
     }
 
     /// Lets the call run out. Returns whether its CDR names the owner and the target.
     fn is_recorded(&mut self, call: &CallSummary) -> bool {
-        self.wait_s(DURATION.as_secs() + 1);
+        // The clock of an heir is behind.
+        self.wait_s(2 * DURATION.as_secs());
         self.c.h.w.cdrs.iter().filter(|cdr| cdr.call == call.id).any(|cdr| {
             cdr.billing.user.as_deref() == self.owner.user() && *cdr.billing.number == *self.to
         })
     }
 
-    /// A node that has taken the last call over.
-    pub(super) fn heir(&mut self) -> Stage {
-        let record = Box::new(self.c.h.w.records.pop().unwrap());
-        let mut heir = Stage::with(self.way, self.rule, self.to);
+    /// A node that has taken the call over.
+    pub(super) fn heir(&self) -> Stage {
+        let id = self.up().unwrap().id;
+        let record = self.c.h.w.records.iter().rfind(|record| record.id == id);
+        let record = Box::new(record.unwrap().clone());
+        let mut heir = Stage::on_node(2, self.way, self.rule, self.to);
         heir.c.h.w.input(Input::Adopt { record, mode: AdoptMode::Address });
         heir.settle();
         heir
