@@ -17,7 +17,6 @@ use crate::contract::{EndCause, EndedBy, RecordingState};
 use crate::ids::ShardHint;
 use crate::media::{Digit, Encryption, Play, Side};
 use crate::net::InterfaceId;
-use crate::queues::QueueOutcome;
 use crate::routing::Trunk;
 use crate::sip::{Message, Method};
 use crate::user_id::UserId;
@@ -198,11 +197,7 @@ impl<'a> CallView<'a> {
 
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
     pub(crate) fn is_offer(self) -> bool {
-        self.facts
-            .billing()
-            .queue
-            .as_ref()
-            .is_some_and(|visit| visit.outcome == QueueOutcome::Offer)
+        self.facts.billing().is_offer()
     }
 
     /// The ring group whose members are being called.

@@ -3,15 +3,17 @@
 
 use sbc_queue_types::QueueOutcome;
 
-use super::{AttemptCause, Cdr, CdrAttempt, CdrLeg};
+use super::{AttemptCause, Billing, Cdr, CdrAttempt, CdrLeg};
 use crate::routing::TrunkConfig;
 
-impl Cdr {
+impl Billing {
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
     pub fn is_offer(&self) -> bool {
-        self.billing.queue.as_ref().is_some_and(|visit| visit.outcome == QueueOutcome::Offer)
+        self.queue.as_ref().is_some_and(|visit| visit.outcome == QueueOutcome::Offer)
     }
+}
 
+impl Cdr {
     /// The called side, unless that is a queue or a slot.
     pub fn leg_to_trunk(&self) -> Option<&CdrLeg> {
         self.b.as_ref().filter(|leg| *leg.trunk != *TrunkConfig::WAITING_ROOM)
@@ -22,7 +24,7 @@ impl Cdr {
         if *attempt.trunk == *TrunkConfig::WAITING_ROOM || attempt.has_met_full_queue() {
             return false;
         }
-        if !self.is_offer() || attempt.failure().is_none() {
+        if !self.billing.is_offer() || attempt.failure().is_none() {
             return true;
         }
         self.billing.called_user.is_none() && !attempt.has_missed_callee()
@@ -35,7 +37,7 @@ impl CdrAttempt {
         self.status == 486 && matches!(self.cause, Some(AttemptCause::Full(None)))
     }
 
-    fn has_missed_callee(&self) -> bool {
+    pub(crate) fn has_missed_callee(&self) -> bool {
         match &self.cause {
             None => matches!(self.status, 404 | 408 | 410 | 480 | 486 | 487 | 600..),
             Some(cause) => matches!(

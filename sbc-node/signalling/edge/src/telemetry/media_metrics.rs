@@ -6,6 +6,7 @@ use media_anchor::kernel::{Reason, Report};
 use media_anchor::{MediaAnchor, ServiceTotals};
 use sbc_base::metrics::{Sample, Source, samples};
 use sbc_core::media::RecordingFault;
+use sbc_record::peers::without_addresses;
 
 /// Adds the metrics of the relay in userspace. `interface` gives the name of an interface's id.
 pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mut Vec<Sample>) {
@@ -30,6 +31,7 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
     }
     for (id, address, counts) in &totals.ports {
         let interface = interface(id.0);
+        let address = without_addresses(&address.to_string()).into_owned();
         let free = counts.total.saturating_sub(counts.used);
         for (state, pairs) in [("used", counts.used), ("free", free)] {
             samples! { out;

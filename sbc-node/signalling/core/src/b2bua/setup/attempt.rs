@@ -397,7 +397,9 @@ impl Attempt {
         let trunk = hop.trunk.config.name.clone();
         let peer = self.leg.as_ref().map(|leg| leg.hop.target.addr);
         let said = failure.message.as_ref().and_then(explanation);
-        facts.target_failed(CdrAttempt { trunk, peer, status, cause, said }, self.leg.as_ref());
+        let attempt = CdrAttempt { trunk, peer, status, cause, said };
+        let is_agent_absent = facts.billing().is_offer() && attempt.has_missed_callee();
+        facts.target_failed(attempt, self.leg.as_ref());
         if let Some(health) = hop.trunk.peer_health(hop.peer) {
             health.note_problem(failure.cause.as_ref().and_then(problem_of));
         }
@@ -405,7 +407,7 @@ impl Attempt {
         if self.contact.is_none() {
             note_server(cx, leg, failure);
         }
-        if !failure.followed {
+        if !failure.followed && !is_agent_absent {
             leg.trunk.note_end(false);
         }
     }
