@@ -10,6 +10,7 @@ use super::auth::is_number;
 use super::names::PUBLIC_DIGITS_MIN;
 use super::{ANONYMOUS, Access, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
 use crate::net::Flow;
+use crate::sip::value::parse_ip;
 use crate::sip::{Method, UriRef};
 use crate::user_id::UserId;
 
@@ -51,7 +52,7 @@ impl<'a> KnownUsers<'a> {
         };
         let is_public = || is_public_number(user) && self.users.domain_of(user).is_some();
         self.users.knows(&aor::join(user, domain))
-            || (tenant.is_some() && is_public())
+            || ((tenant.is_some() || self.policy.is_shared_address(host)) && is_public())
             || self.policy.gruu_key.open(user).is_some()
     }
 
@@ -67,6 +68,11 @@ impl<'a> KnownUsers<'a> {
 }
 
 impl RegistrarPolicy {
+    /// Whether a host is an address, by which carriers call all tenants even if it is the domain of one.
+    fn is_shared_address(&self, host: &str) -> bool {
+        self.tenants && parse_ip(host).is_some()
+    }
+
     /// The tenant that confines the requests of a phone. `user` is `None` if the phone is anonymous and
     /// was not challenged.
     pub fn tenant_of<'a>(&self, user: Option<&'a UserId>) -> Option<&'a str> {
@@ -161,11 +167,19 @@ impl Registrar {
         uri: &UriRef<'_>,
     ) -> Result<(String, Device), NotReachable> {
         let (aor, device) = self.in_tenant(tenant, user, uri)?;
-        if let Some(tenant) = tenant
+        let asked = match tenant {
+            None if self.policy.is_shared_address(uri.host()) => {
+                // A GRUU or the parameter `rd` names its domain itself.
+                let of_host = self.policy.domain_aliases.domain(uri.host());
+                aor.rsplit('@').next().filter(|domain| domain.eq_ignore_ascii_case(of_host))
+            }
+            Some(_) | None => tenant,
+        };
+        if let Some(asked) = asked
             && matches!(method, Method::Invite | Method::Message)
             && is_public_number(user)
-            // A user of the sender's tenant takes precedence over an equal public number.
-            && !self.users.has(&aor::join(user, tenant))
+            // A user of that tenant takes precedence over an equal public number.
+            && !self.users.has(&aor::join(user, asked))
             && let Some(domain) = self.users.domain_of(user)
         {
             return Ok((register::called(&self.users, user, domain), device));
