@@ -76,7 +76,7 @@ enum Reason {
     ScriptDecides,
     /// The SBC makes no call: the other side does, or a later caller.
     NoCall,
-    /// It is a message, which has no limits, credit, timers or CDR.
+    /// It is a message, which counts in no limit and has no credit, timers or CDR.
     Message,
     /// It goes back to the sender of a text, by no route.
     ReturnPath,
@@ -122,7 +122,6 @@ const OF_CALLS: &[Rule] = {
         EachUserLimit,
         TenantLimit,
         NumberLimit,
-        TrunkLimit,
         Fraud,
         Credit,
         RingTimeout,
@@ -144,7 +143,7 @@ rows! {
     ClickToDial => User, click_to_dial, [];
     Connect => User, connect, [];
     Forward => User, forward, [(SettingsStay, &[Lock])];
-    ForwardingCode => User, forwarding_code, [(NoCall, OF_CALLS), (NoCall, &[Script, OwnExtension])];
+    ForwardingCode => User, forwarding_code, [(NoCall, OF_CALLS), (NoCall, &[Script, TrunkLimit, OwnExtension])];
     PhoneRedirect => User, phone_redirect, [];
     ServerRedirect => User, server_redirect, [
         (CallGoesOn, &[Lock, Removal, Script, Application]),
@@ -171,11 +170,11 @@ rows! {
         (TrunkPays, &[Script, Application, Lock, Removal]),
     ];
     BotTransfer => User, bot_transfer, [(CountedAlready, OWN_LIMITS)];
-    PassedTransfer => User, passed_transfer, [(NoCall, OF_CALLS), (NoCall, &[Script])];
+    PassedTransfer => User, passed_transfer, [(NoCall, OF_CALLS), (NoCall, &[Script, TrunkLimit])];
     Text => User, text, [(Message, OF_CALLS)];
     Receipt => Gateway, receipt, [
         (Message, OF_CALLS),
-        (ReturnPath, &[TenantBarring, UserBarring, Script, OwnExtension]),
+        (ReturnPath, &[TenantBarring, UserBarring, Script, TrunkLimit, OwnExtension]),
     ];
     Request => User, request, [(Message, OF_CALLS)];
 }

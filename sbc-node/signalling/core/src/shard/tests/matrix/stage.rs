@@ -366,7 +366,7 @@ fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
     }
     settings.two.interface = GATEWAY_INTERFACE;
     settings.two.enabled = true;
-    settings.two.lead_to_bot(Who::C.addr(), AudioCodec::Pcmu);
+    settings.two.lead_to_bot(Who::C.addr(), AudioCodec::Pcma);
     settings.admission.emergency = vec![EMERGENCY.into()];
     settings.calls.ring_timeout = RING;
     settings.script = Some(operators_script(target, rule == Some(Rule::Script)));
