@@ -26,8 +26,10 @@ pub(crate) struct Ailments {
     active: BTreeMap<usize, (Fault, usize, usize)>,
     /// The time of the last fault, cure, start or exit.
     pub(crate) changed: Duration,
-    /// The last time at which a majority was sound.
+    /// The last time at which a majority had been sound for long enough to serve.
     majority_seen: Duration,
+    /// The last time at which no majority was sound.
+    majority_missed: Option<Duration>,
     /// The times of the probes at which the cluster had to serve.
     served: Vec<Duration>,
     pub(crate) had_long_outage: bool,
@@ -95,9 +97,12 @@ impl World {
             self.ailments.served.push(now());
         }
         if self.has_majority() {
-            self.ailments.majority_seen = now();
+            if self.ailments.majority_missed.is_none_or(|missed| now() >= missed + GRACE) {
+                self.ailments.majority_seen = now();
+            }
             return;
         }
+        self.ailments.majority_missed = Some(now());
         self.ailments.changed = now();
         if now() > self.ailments.majority_seen + LONG_OUTAGE {
             self.ailments.had_long_outage = true;
