@@ -41,10 +41,6 @@ pub(super) fn frames(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || data.split_off(..word(data.get(..16)?, 0) as usize))
 }
 
-pub(super) fn is_submit(pdu: &[u8]) -> bool {
-    word(pdu, 1) == SUBMIT_SM
-}
-
 impl Centre {
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty()
@@ -58,7 +54,7 @@ impl Centre {
     pub(super) fn write(&mut self, text: usize, parts: usize, dice: &mut Dice) {
         let first = dice.index(parts);
         for number in (0..parts).map(|at| (first + at) % parts + 1) {
-            let data = part_of(text, number, parts).into_bytes();
+            let data = part_of(text, number).into_bytes();
             let header =
                 [5, 0, 3, text, parts, number].map(|it| u8::try_from(it).expect("an octet"));
             match parts {

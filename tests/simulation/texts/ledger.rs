@@ -35,7 +35,7 @@ impl Mark {
 }
 
 /// The octets of a part of a long text.
-pub(super) const PART_BYTES: usize = 153;
+const PART_BYTES: usize = 153;
 
 /// The centre's treatment of a text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,13 +80,14 @@ pub(super) struct Ledger {
     pub(super) violations: Vec<String>,
 }
 
-pub(super) fn part_of(text: usize, number: usize, parts: usize) -> String {
-    let length = if number < parts { PART_BYTES } else { 20 };
-    format!("{:.<length$}", format!("#{text} {number} "))
+pub(super) fn part_of(text: usize, number: usize) -> String {
+    format!("#{text} {number} ")
 }
 
+/// The body of a MESSAGE that needs this many parts. The filler is the character that is quickest to encode.
 pub(super) fn body_of(text: usize, parts: usize) -> String {
-    (1..=parts).map(|number| part_of(text, number, parts)).collect()
+    let full = (1..parts).map(|number| format!("{:@<PART_BYTES$}", part_of(text, number)));
+    full.chain([part_of(text, parts) + "the end"]).collect()
 }
 
 /// The numbers of the text and of the part with which a body begins.
@@ -151,7 +152,8 @@ impl Ledger {
             marks.extend(sent.reports.first().map(|_| Mark::Reported));
         }
         for (text, came) in self.came.iter().enumerate() {
-            if !came.bodies.contains(&body_of(text, came.parts)) {
+            let whole: String = (1..=came.parts).map(|number| part_of(text, number)).collect();
+            if !came.bodies.contains(&whole) {
                 harms.push(format!("text {text} from the centre is lost: {came:?}"));
             } else if !has_faults && came.bodies.len() > 1 {
                 harms.push(format!("text {text} from the centre is doubled without a fault"));

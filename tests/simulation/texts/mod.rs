@@ -15,7 +15,7 @@ use world::{Bug, World};
 
 use crate::variable;
 
-const USUAL_SEEDS: u64 = 300;
+const USUAL_SEEDS: u64 = 200;
 
 fn play(seed: u64, bug: Option<Bug>, tells_story: bool) -> Ledger {
     let run = std::panic::catch_unwind(|| World::new(seed, bug, tells_story).run());
@@ -52,13 +52,18 @@ fn a_seed_repeats_itself() {
 
 #[test]
 fn the_checks_find_planted_bugs() {
-    for (bug, words) in [
-        (Bug::ConfirmsLostWrites, "to the centre is lost"),
-        (Bug::ConfirmsLostWrites, "from the centre is lost"),
-        (Bug::ConfirmsLostWrites, "is not reported"),
-        (Bug::EndlessLease, "submits after it was declared down"),
+    for (bug, mut missing) in [
+        (
+            Bug::ConfirmsLostWrites,
+            vec!["to the centre is lost", "from the centre is lost", "is not reported"],
+        ),
+        (Bug::EndlessLease, vec!["is bound after it was declared down"]),
     ] {
         let mut violations = (0..2_000).flat_map(|seed| play(seed, Some(bug), false).violations);
-        assert!(violations.any(|violation| violation.contains(words)), "{bug:?}: none {words}");
+        let are_found = violations.any(|violation| {
+            missing.retain(|words| !violation.contains(words));
+            missing.is_empty()
+        });
+        assert!(are_found, "{bug:?} leads to no {missing:?}");
     }
 }

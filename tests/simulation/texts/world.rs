@@ -203,7 +203,8 @@ impl World {
                 DeadConnection,
                 CentreDown,
             ];
-            let fault = self.dice.pick(&kinds);
+            // The planted bugs show only on a node that is cut off.
+            let fault = if self.bug.is_some() { Cut } else { self.dice.pick(&kinds) };
             let within_ms = self.dice.pick(&[40, 40, 150, 3_000]);
             let at = self.dice.pick(&times) + self.dice.ms(0..within_ms);
             self.at(at, Event::Fault(fault));
@@ -516,6 +517,9 @@ impl World {
             self.tell(format_args!("    node {index}: {output:?}"));
             self.carry_out(index, output);
         }
+        if self.nodes[index].is_down && gateway.status().is_bound {
+            self.ledger.violation(format!("node {index} is bound after it was declared down"));
+        }
         let deadline = gateway.deadline().map(|at| at - self.origin);
         let next = deadline.into_iter().chain(lease_end.filter(|end| *end > self.now)).min();
         next.into_iter().for_each(|at| self.wake(index, at));
@@ -551,10 +555,6 @@ impl World {
             }
             Output::Connect => self.connect(index),
             Output::Send(data) => {
-                if self.nodes[index].is_down && centre::frames(&data).any(centre::is_submit) {
-                    self.ledger
-                        .violation(format!("node {index} submits after it was declared down"));
-                }
                 let connection = self.nodes[index].connection.expect("a connection");
                 self.send_to_centre(connection, Some(data));
             }
