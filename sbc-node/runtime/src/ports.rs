@@ -12,9 +12,10 @@ use sbc_config::Config;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{ComponentOrder, Event};
 use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
-use sbc_core::net::{Flow, InternalPeer, WAITING_ROOM};
+use sbc_core::net::{Flow, WAITING_ROOM};
 use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
+pub use sbc_record::peers::PeerKind;
 
 use crate::component::{Activation, Component};
 
@@ -25,7 +26,7 @@ const WATCHED_MAX: usize = 1_000_000;
 /// does nothing unless the component needs it.
 pub trait Port: Send + Sync {
     /// The kind of the internal peers that it plays.
-    fn plays(&self) -> Option<InternalPeer> {
+    fn plays(&self) -> Option<PeerKind> {
         None
     }
 
@@ -53,14 +54,14 @@ pub trait Port: Send + Sync {
 /// The ports of a node, and the registry of its internal peers.
 pub struct Ports {
     all: Vec<Arc<dyn Port>>,
-    peers: ArcSwap<HashMap<SocketAddr, InternalPeer>>,
+    peers: ArcSwap<HashMap<SocketAddr, PeerKind>>,
 }
 
-fn peers_of(config: &Config) -> HashMap<SocketAddr, InternalPeer> {
-    let bots = config.bots.iter().map(|bot| (bot.peer, InternalPeer::Bot));
-    let centres = config.interconnect.centres.iter().map(|it| (it.peer, InternalPeer::SmsCentre));
+fn peers_of(config: &Config) -> HashMap<SocketAddr, PeerKind> {
+    let bots = config.bots.iter().map(|bot| (bot.peer, PeerKind::Bot));
+    let centres = config.interconnect.centres.iter().map(|it| (it.peer, PeerKind::Centre));
     // The core plays this one itself.
-    bots.chain(centres).chain([(WAITING_ROOM, InternalPeer::Queues)]).collect()
+    bots.chain(centres).chain([(WAITING_ROOM, PeerKind::Queue)]).collect()
 }
 
 impl Ports {
@@ -71,7 +72,7 @@ impl Ports {
     /// Gives a message to the peer at `flow.remote`; `false` if no component plays it.
     pub fn send(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
         // Only a bot has dialogs, which outlast its trunk.
-        let kind = self.peers.load().get(&flow.remote).copied().unwrap_or(InternalPeer::Bot);
+        let kind = self.peers.load().get(&flow.remote).copied().unwrap_or(PeerKind::Bot);
         let port = self.all.iter().find(|port| port.plays() == Some(kind));
         port.is_some_and(|port| port.receive(shard, flow, data))
     }

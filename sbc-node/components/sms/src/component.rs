@@ -14,9 +14,9 @@ use sbc_base::samples;
 use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::net::{Flow, InternalPeer};
+use sbc_core::net::Flow;
 use sbc_edge::shard::shards::Shards;
-use sbc_runtime::ports::Port;
+use sbc_runtime::ports::{PeerKind, Port};
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
 use tokio::runtime::Runtime;
@@ -89,8 +89,8 @@ impl Sms {
 }
 
 impl Port for Sms {
-    fn plays(&self) -> Option<InternalPeer> {
-        Some(InternalPeer::SmsCentre)
+    fn plays(&self) -> Option<PeerKind> {
+        Some(PeerKind::Centre)
     }
 
     fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {

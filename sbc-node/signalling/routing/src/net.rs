@@ -267,15 +267,6 @@ pub const INTERNAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 8
 pub const WAITING_ROOM: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 83, 66, 68)), 5060);
 
-/// The kind of a peer inside the process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum InternalPeer {
-    Bot,
-    SmsCentre,
-    /// The peer at [`WAITING_ROOM`].
-    Queues,
-}
-
 /// A listening socket of the edge, and the address that we advertise for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {

@@ -15,12 +15,12 @@ use sbc_bot_types::{BotReport, BotSettings, NotCalled, OutgoingCall};
 use sbc_bots::{Bot, Gateway, NewCall, Path, Sbc};
 use sbc_config::Config;
 use sbc_core::contract::{ComponentOrder, Event, Input, WatchReport};
-use sbc_core::net::{Flow, INTERNAL, InternalPeer, Transport};
+use sbc_core::net::{Flow, INTERNAL, Transport};
 use sbc_core::shard::InternalCall;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
-use sbc_runtime::ports::Port;
+use sbc_runtime::ports::{PeerKind, Port};
 use sbc_runtime::{Activation, Assembly, Component};
 use tokio::runtime::Runtime;
 
@@ -41,8 +41,8 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 }
 
 impl Port for Bots {
-    fn plays(&self) -> Option<InternalPeer> {
-        Some(InternalPeer::Bot)
+    fn plays(&self) -> Option<PeerKind> {
+        Some(PeerKind::Bot)
     }
 
     fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
