@@ -24,6 +24,7 @@ pub(super) fn convert(
     file: &raw::File,
     interfaces: &[InterfaceParts],
 ) -> Vec<TrunkConfig> {
+    let mut inside = hashbrown::HashMap::new();
     let one = |trunk: &Spanned<raw::Trunk>| {
         let trunk = trunk.get_ref();
         let mut config = one(cx, file, trunk, interfaces);
@@ -32,6 +33,19 @@ pub(super) fn convert(
             bot::complete(&mut config, bot.get_ref());
         } else if trunk.smpp.is_some() {
             config.lead_inside(super::internal::peer_of(trunk.name.get_ref()));
+        }
+        if trunk.is_inside() {
+            // Records and nodes of other releases know the address, so it cannot give way.
+            let address = super::internal::peer_of(&config.name);
+            let first = inside.entry(address).or_insert_with(|| config.name.clone());
+            if *first != config.name {
+                let message = format!(
+                    "this name and that of trunk \"{first}\" lead to the same internal address: rename one"
+                );
+                cx.problem(trunk.name.span(), message);
+                // The routes would report the address again, as a source.
+                config.outbound_only = true;
+            }
         }
         if config.users && trunk.latch == Latch::Auto {
             // Most phones are behind NAT, and the address in their SDP is then wrong.

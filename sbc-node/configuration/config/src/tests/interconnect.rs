@@ -87,7 +87,10 @@ fn each_client_of_diameter_has_its_own_name() {
 #[test]
 fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
     let with_centre = |keys: &str| format!("{MINIMAL}[[trunk]]\nname = \"sms\"\n{keys}\n");
+    let twins = ["customer-2818", "customer-3146"]
+        .map(|it| format!("[[trunk]]\nname = \"{it}\"\n{SMPP}\n"));
     for (text, expected) in [
+        (format!("{MINIMAL}{}", twins.concat()), "lead to the same internal address: rename one"),
         (with_sink(&DIAMETER.replace(":3868", "")), "a server is \"HOST:PORT\""),
         (with_sink(&DIAMETER.replace("\"ocs.example:3868\"", "")), "peers has 1 to 8 entries"),
         (with_sink(&DIAMETER.replace("example.net", "a realm")), "is a domain name"),
