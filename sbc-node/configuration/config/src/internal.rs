@@ -2,6 +2,7 @@
 //! waiting room of queues.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 use std::sync::Arc;
 
 use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
@@ -36,6 +37,22 @@ pub(super) fn waiting_room<'a>(
 /// The SIP address of a trunk's gateway. Every node derives the same one.
 pub(super) fn peer_of(trunk: &str) -> std::net::SocketAddr {
     (address_of(trunk), INTERNAL.port()).into()
+}
+
+/// The problem of a gateway whose name gives it the address of an earlier one. It cannot take another
+/// address: calls and messages that are stored find it by this one.
+pub(super) fn name_clash(file: &raw::File, index: usize) -> Option<(Range<usize>, String)> {
+    let trunk = Some(file.trunk.get(index)?.get_ref()).filter(|trunk| trunk.is_inside())?;
+    let name = trunk.name.get_ref();
+    let peer = peer_of(name);
+    let earlier = file.trunk.iter().take(index).map(|other| other.get_ref());
+    let mut others = earlier.filter(|other| other.is_inside()).map(|other| other.name.get_ref());
+    let other = others.find(|other| *other != name && peer_of(other) == peer)?;
+    let message = format!(
+        "the names \"{name}\" and \"{other}\" have the same hash, by which the SBC tells bots and \
+         message centres apart: rename the new trunk"
+    );
+    Some((trunk.name.span(), message))
 }
 
 /// The bots, centres and slots as operators see them.

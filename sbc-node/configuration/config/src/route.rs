@@ -54,6 +54,12 @@ pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingCon
         return check_provisioned_sources(cx, file, &routing.trunks);
     };
     for error in errors {
+        if let Item::Trunk(index) = error.item
+            && let Some((span, message)) = super::internal::name_clash(file, index)
+        {
+            cx.dependent(span, message);
+            continue;
+        }
         let span = match error.item {
             Item::Trunk(i) => file.trunk.get(i).map(|t| match error.kind {
                 BuildErrorKind::DuplicateName(_) => t.get_ref().name.span(),

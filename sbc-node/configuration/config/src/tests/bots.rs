@@ -27,6 +27,13 @@ fn a_bot_has_the_same_peer_on_each_node_and_each_node_its_own_media_addresses() 
 }
 
 #[test]
+fn of_two_names_with_one_peer_the_later_one_is_to_be_renamed() {
+    let problems = checked("n1", &(bot("customer-2818", "") + &bot("customer-3146", "")));
+    let [problem] = &problems.expect_err("refused")[..] else { panic!("one problem") };
+    assert!(problem.contains("rename") && !problem.contains("127."), "{problem}");
+}
+
+#[test]
 fn a_node_without_bots_has_no_internal_interface() {
     let config = checked("n1", "").expect("valid");
     assert_eq!((config.interfaces.len(), config.media.policy.internal), (1, None));
