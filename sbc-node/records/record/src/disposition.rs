@@ -46,6 +46,14 @@ impl CallRecord {
         if self.is_answered() {
             return Disposition::Answered;
         }
+        // The SBC refuses these calls itself, but nothing has failed.
+        if self
+            .attempts
+            .last()
+            .is_some_and(|last| !self.counts(last) || self.has_met_closed_queue(last))
+        {
+            return Disposition::Missed;
+        }
         if self.cause == Some(EndCause::Refused) {
             return Disposition::Failed;
         }
@@ -54,9 +62,6 @@ impl CallRecord {
         }
         let last = self.attempts.iter().rfind(|attempt| !attempt.was_cancelled());
         if let Some(attempt) = last.filter(|attempt| attempt.failure.is_some()) {
-            if !self.counts(attempt) {
-                return Disposition::Missed;
-            }
             return attempt.unanswered_disposition();
         }
         match &self.cause {
@@ -72,6 +77,13 @@ impl CallRecord {
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.
     pub fn is_offer(&self) -> bool {
         self.queue.as_ref().is_some_and(|queue| queue.outcome == QueueOutcome::Offer)
+    }
+
+    /// A ring group leaves the same attempt.
+    pub(crate) fn has_met_closed_queue(&self, attempt: &Attempt) -> bool {
+        self.queue.as_ref().is_some_and(|queue| queue.outcome == QueueOutcome::Closed)
+            && attempt.status == 480
+            && attempt.cause == Some(AttemptCause::Forwarded)
     }
 
     /// Whether an attempt shows something about its trunk, and not about a queue or an absent agent.

@@ -176,7 +176,7 @@ fn a_caller_in_a_queue_is_one_answered_call_whatever_its_agents_do() {
     });
     let offer = json!({ "transfer_of": "wait", "queue": { "name": "6@x", "outcome": "offer" } });
     let offline = json!({
-        "b": null, "attempts": [{ "trunk": "phones", "status": 480, "cause": "offline", "failure": "f" }],
+        "b": null, "cause": "refused", "attempts": [{ "trunk": "phones", "status": 480, "cause": "offline", "failure": "f" }],
     });
     let mut node = Node::new("sbc1");
     node.add(&[

@@ -1,6 +1,6 @@
 //! The lines of a story about a queue or a park slot.
 
-use sbc_cdr_words::read::{AttemptCause, QueueOutcome};
+use sbc_cdr_words::read::QueueOutcome;
 
 use super::span;
 use crate::record::Attempt;
@@ -9,11 +9,8 @@ use crate::shown::ShownCall;
 /// The origin of a call to an agent or a parker.
 pub(super) fn offer(record: &ShownCall) -> Option<String> {
     let room = record.room().filter(|_| record.is_offer())?.title();
-    let wait = record.transfer_of.as_ref().map(|call| format!(", in call {call}"));
-    Some(format!(
-        "The caller had waited in {room}{}, which made this call.",
-        wait.unwrap_or_default()
-    ))
+    let wait = record.transfer_of.as_ref().map(|call| format!(" Its wait is call {call}."));
+    Some(format!("The {room} made this call for the caller.{}", wait.unwrap_or_default()))
 }
 
 /// The line for an attempt that a queue has turned away.
@@ -21,7 +18,7 @@ pub(super) fn refusal(record: &ShownCall, attempt: &Attempt) -> Option<String> {
     let outcome = &record.queue.as_ref()?.outcome;
     let is_refusal = |own: &&Attempt| match outcome {
         QueueOutcome::Full => own.has_met_full_queue(),
-        QueueOutcome::Closed => own.status == 480 && own.cause == Some(AttemptCause::Forwarded),
+        QueueOutcome::Closed => record.has_met_closed_queue(own),
         _ => false,
     };
     // The record names only the last of the queues that a call has come to.
@@ -97,7 +94,7 @@ mod tests {
         for (outcome, status, cause) in [("closed", 480, "forwarded"), ("full", 486, "full")] {
             let record = json!({
                 "attempts": [{ "trunk": "phones", "status": status, "cause": cause, "failure": "f" }],
-                "a": { "trunk": "carrier" }, "queue": { "name": "6@x", "outcome": outcome },
+                "cause": "refused", "queue": { "name": "6@x", "outcome": outcome },
             });
             let story = told(&record);
             assert!(story.contains(&format!("Cause: The queue 6@x was {outcome}.")), "{story}");
