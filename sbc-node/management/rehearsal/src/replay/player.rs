@@ -331,6 +331,8 @@ impl Run<'_> {
                 Input::Locate { id, ask, .. } => {
                     Some(Input::Located { id, found: self.phone(&ask).into_iter().collect() })
                 }
+                // The answer of a queue or a slot.
+                answer @ Input::Here { .. } => Some(answer),
                 _ => None,
             },
             Output::Ask { id, question } => {

@@ -578,6 +578,9 @@ fn queues_and_bots_are_named_as_what_they_are() {
     let to_queue = ("ruri = \"bob\"", "ruri = ['bob', '600']");
     let calls = [outbound("600"), outbound("200")];
     let report = Running::new(&[peers]).replay(&[peers, to_queue, ("old.", "new.")], &calls);
+    let removed = Running::new(&[peers, to_queue]).replay(&[peers], &calls);
+    let is_named = |line: &String| line.contains("instead of waiting in queue 600@example.com");
+    assert!(lines(&removed).iter().any(is_named), "{removed:?}");
     let lines = lines(&report).join("\n");
     assert!(lines.contains("wait in queue 600@example.com instead of leaving by alpha"), "{lines}");
     assert!(
