@@ -174,7 +174,7 @@ impl World {
                 self.nodes[node].year_error_ms = self.plan.year_error_ms;
             }
             Fault::SetYear => self.set_year(),
-            Fault::Step => self.nodes[node].time_error_ms += self.plan.step_ms,
+            Fault::Step => self.step_clock(node),
             Fault::StepAll => {
                 self.nodes.iter_mut().for_each(|node| node.time_error_ms += self.plan.step_ms);
             }
@@ -182,6 +182,13 @@ impl World {
         if !self.has_majority() {
             self.report.mark(Mark::NoMajority);
         }
+    }
+
+    /// Most clocks must be right to tell the length of an outage. So a run with one has only one wrong clock.
+    fn step_clock(&mut self, victim: usize) {
+        let is_wrong = |node: &usize| self.nodes[*node].time_error_ms.abs() > 1_000;
+        let wrong = self.members().find(is_wrong).filter(|_| self.plan.outage.is_some());
+        self.nodes[wrong.unwrap_or(victim)].time_error_ms += self.plan.step_ms;
     }
 
     fn set_year(&mut self) {
