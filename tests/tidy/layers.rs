@@ -150,8 +150,12 @@ fn b2bua_calls_only_the_layers_below() {
 fn only_the_gate_asks_for_routes_and_for_the_limits_of_users() {
     let mut bad = Vec::new();
     for (path, code) in sources().iter().filter(|(path, _)| *path != "inbound/permission.rs") {
+        // The phones of a click-to-dial, the caller of a pickup, and the server that a redirection names.
+        let names_trunk =
+            ["setup/dial.rs", "setup/invite.rs", "setup/clearance.rs"].contains(&&**path);
         let is_guarded = |(receiver, name): &(&str, &str)| {
             matches!(*name, "route_via" | "admit_call" | "call_started")
+                || (*name == "route_to" && !names_trunk)
                 || (*name == "route" && receiver.starts_with("routing"))
         };
         let found = calls(code).filter(is_guarded);

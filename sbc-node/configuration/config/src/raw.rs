@@ -296,7 +296,7 @@ pub(super) struct Calls {
     /// A call that rings for longer is given up (timer C). Trunks can set their own. Default:
     /// `"3m"`.
     pub(super) ring_timeout: Option<Span>,
-    /// A call ends after this time without RTP and RTCP from both sides; `"off"` for never. The
+    /// A call ends after this time without RTP and RTCP from any SIP peer; `"off"` for never. The
     /// time does not run on hold. With media in the kernel it is at least 7 s. Default: `"5m"`.
     pub(super) media_timeout: Option<SpanOrOff>,
     /// `false` lets SDP pass untouched: media goes around the SBC. Default: `true`.

@@ -133,8 +133,15 @@ impl RegistrarConfig {
     /// needs no entry.
     pub(crate) fn may_act(&self, user: &UserId, method: &Method) -> bool {
         let is_open = self.policy.auth.as_ref().is_some_and(|auth| auth.open.contains(method));
-        let is_removed = !is_open && self.policy.serves(user.domain()) && self.rules_out(user);
-        !is_removed && !self.locks_out(user)
+        if is_open {
+            return !self.locks_out(user);
+        }
+        if self.locks_out(user) {
+            // Users may share an address, and only one of them be locked.
+            let mut open = self.users.iter().filter(|(_, entry)| !entry.is_locked());
+            return open.any(|(_, entry)| entry.aors.iter().any(|aor| **aor == *user.aor()));
+        }
+        !self.policy.serves(user.domain()) || !self.rules_out(user)
     }
 
     /// Whether a user may not log in. A core registrar authenticates its users itself.

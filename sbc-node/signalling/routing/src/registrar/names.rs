@@ -250,6 +250,11 @@ impl<'a> Names<'a> {
                     return Err(taken(claim.name, claim.domain, other));
                 }
                 if claim.role == Role::CallerId {
+                    let is_own = having.iter().any(|it| it.domain == claim.domain);
+                    if self.has_tenants && !is_own && self.shows_foreign_block(&new, claim, &stays)
+                    {
+                        return Err(NameTaken::OfTenant(claim.name.to_owned()));
+                    }
                     continue;
                 }
                 let mut showing = staying.clone().filter(|it| it.role == Role::CallerId);
@@ -260,6 +265,24 @@ impl<'a> Names<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a caller ID lies in a block of another tenant, and in none of its own.
+    fn shows_foreign_block(
+        &self,
+        new: &Names<'_>,
+        id: &Claim<'_>,
+        stays: impl Fn(&str) -> bool,
+    ) -> bool {
+        let Key::Public(digits, _) = &id.key else { return false };
+        let mut domains = Vec::new();
+        for block in (0..=digits.len()).filter_map(|end| digits.get(..end)) {
+            let key = Key::Public(block.to_owned(), true);
+            let present = self.with(&key).iter().filter(|it| it.is_routed() && stays(it.holder));
+            domains.extend(present.map(|it| it.domain));
+            domains.extend(new.with(&key).iter().filter(|it| it.is_routed()).map(|it| it.domain));
+        }
+        !domains.is_empty() && !domains.contains(&id.domain)
     }
 
     /// Checks a name that somebody without an entry is to get in `domain`.

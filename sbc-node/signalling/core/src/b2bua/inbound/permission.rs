@@ -5,8 +5,8 @@
 //! admit:  limits of trunk, node, user and number ─ fraud profiles
 //! ```
 //!
-//! No other file of the core asks for routes or for these limits (`tests/tidy/layers.rs`). Credit is asked
-//! for where each INVITE leaves (`setup/credit.rs`).
+//! No other file of the core asks the routes or these limits. `tests/tidy/layers.rs` checks that, and names
+//! the three that address a trunk directly. Credit is asked for where each INVITE leaves (`setup/credit.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::consult::{Decision, RedirectTo};
 use crate::grounds::{Grounds, LimitReached};
 use crate::registrar::KnownUsers;
 use crate::routing::{
-    Caller, Claims, FromNames, Permit, Plan, Reject, RejectCause, RouteQuery, Trunk,
+    Caller, Claims, Field, FromNames, Permit, Plan, Reject, RejectCause, RouteQuery, Trunk,
 };
 use crate::sip::Method;
 use crate::user_id::UserId;
@@ -37,7 +37,7 @@ impl Originator {
         let config = cx.env.config.registrar.as_ref();
         let known_users = config.map(|own| KnownUsers { policy: &own.policy, users: &own.users });
         let query = &RouteQuery { known_users, ..*query };
-        if let Err(refuse) = self.check_owner(cx, way, query)
+        if let Err(refuse) = self.check_owner(cx, way, query, decision)
             && !cx.env.routing.table().is_emergency_call(self.trunk(), query)
         {
             return Err(refuse);
@@ -71,9 +71,16 @@ impl Originator {
         Ok(plan)
     }
 
-    fn check_owner(&self, cx: &Cx<'_>, way: Way, query: &RouteQuery<'_>) -> Result<(), Refuse> {
+    fn check_owner(
+        &self,
+        cx: &Cx<'_>,
+        way: Way,
+        query: &RouteQuery<'_>,
+        decision: &Decision,
+    ) -> Result<(), Refuse> {
         self.check_lock(cx, way, query.method.unwrap_or(&Method::Invite))?;
-        match &self.owner().outsider {
+        // No route bars a target that the script or an application has chosen.
+        match self.owner().outsider.as_ref().filter(|_| decision.follows_routes()) {
             Some(outsider) => Ok(check_barring(cx, outsider, query)?),
             None => Ok(()),
         }
@@ -105,7 +112,10 @@ fn check_barring(cx: &Cx<'_>, outsider: &Outsider, query: &RouteQuery<'_>) -> Re
         let ruri_host = if is_served { query.ruri_host } else { user.domain() };
         let (user, from_names) = (Some(user), FromNames::Other);
         let query = RouteQuery { user, from_names, tenant, ruri_host, foreign: &[], ..*query };
-        cx.env.routing.table().barring(trunk, &query)
+        // The number counts as if the user had dialled it, and as it is if that is international.
+        let dialled = RouteQuery { foreign: &[Field::RequestUri], ..query };
+        let forms = [Some(dialled), query.ruri_user.starts_with('+').then_some(query)];
+        forms.iter().flatten().find_map(|form| cx.env.routing.table().barring(trunk, form))
     };
     let found = match (outsider.client.as_deref(), tenant.zip(first_trunk(cx))) {
         (Some(Client { trunk, user, .. }), _) => barring(trunk, user),

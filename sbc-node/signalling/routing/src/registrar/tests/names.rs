@@ -72,6 +72,8 @@ fn no_spelling_takes_or_shows_the_number_of_another_tenant_or_of_a_trunk() {
     }
     assert!(check(&present(), &["200@b 004930700700"]).is_err(), "the other tenant shows it");
     assert!(check(&present(), &["200@b 4930555*"]).is_err());
+    assert!(check(&present(), &["200@b >+49305551"]).is_err());
+    assert_eq!(check(&present(), &["200@b +49305551 >+49305551", "200@a >+49305552"]), Ok(()));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use rand::Rng;
 
 use super::{Group, Named, Route, Table, Target};
 use crate::grounds::Grounds;
+use crate::registrar::is_public_number;
 use crate::routing::{
     Fallback, Field, Number, NumberPattern, Numbers, Plan, RedirectWith, Redirecting, Reject,
     RejectCause, RouteQuery, RouteTarget, Strategy, Trunk, translate_number,
@@ -76,13 +77,20 @@ impl Table {
         Ok(plan)
     }
 
-    /// The refusal of a request, if the route that decides about it bars it. No target takes its turn.
+    /// The refusal of a request, if the route that decides about it bars it. No target takes its turn. A route
+    /// that refuses everybody all other calls bars only public numbers: it means that there is no such extension.
     pub fn barring(&self, source: &Trunk, query: &RouteQuery<'_>) -> Option<Reject> {
         let mut numbers = Numbers::of(query, &source.config);
         let mut routes = self.candidates(source, query, &numbers);
-        let decided =
-            routes.find_map(|route| self.try_route(route, source, query, &mut numbers))?;
-        decided.err().filter(|reject| reject.cause == RejectCause::Blocked)
+        let (route, decided) = routes
+            .find_map(|route| Some((route, self.try_route(route, source, query, &mut numbers)?)))?;
+        let reject = decided.err().filter(|reject| reject.cause == RejectCause::Blocked)?;
+        let matches = &route.config.matches;
+        let is_last_resort = matches!(route.target, Target::Reject(_))
+            && reject.about.barred.is_none()
+            && matches.ruri.is_none()
+            && matches.to.is_none();
+        (!is_last_resort || is_public_number(&numbers.ruri)).then_some(reject)
     }
 
     /// Whether a request is for the emergency services.

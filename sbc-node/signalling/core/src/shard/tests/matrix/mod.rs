@@ -42,6 +42,8 @@ columns! {
     Fraud,
     /// The owner has no credit for the number.
     Credit,
+    /// An emergency number is reached despite a full limit, a fraud profile and a lack of credit.
+    Emergency,
     /// The extension of another tenant is not reached.
     Isolation,
     /// That of the own tenant is.
@@ -68,6 +70,12 @@ enum Reason {
     SettingsStay,
     /// A group or a queue has no password that could be stolen.
     NoLogin,
+    /// A group or a queue serves many callers at once, so a limit that suits one person would cap it.
+    ManyCallers,
+    /// The rule should hold, and the reference says that it does not.
+    Gap,
+    /// A feature code forwards no calls to an emergency number, and none is picked up there.
+    NotForEmergencies,
     /// The call was let in before, and goes on.
     CallGoesOn,
     /// The call takes the place of one that the owner's limit counts.
@@ -139,11 +147,19 @@ rows! {
         (TrunkPays, OF_USERS),
         (NoTenant, &[TenantBarring, Lock, Removal, Isolation, OwnExtension]),
     ];
-    Pickup => User, pickup, [(CallerPays, &[TrunkLimit, Credit, RingTimeout, Takeover, Cdr])];
+    Pickup => User, pickup, [
+        (CallerPays, &[TrunkLimit, Credit, RingTimeout, Cdr]),
+        (Gap, &[Takeover]),
+        (NotForEmergencies, &[Emergency]),
+    ];
     ClickToDial => User, click_to_dial, [];
     Connect => User, connect, [];
     Forward => User, forward, [(SettingsStay, &[Lock])];
-    ForwardingCode => User, forwarding_code, [(NoCall, OF_CALLS), (NoCall, &[Script, TrunkLimit, OwnExtension])];
+    ForwardingCode => User, forwarding_code, [
+        (NoCall, OF_CALLS),
+        (NoCall, &[Script, TrunkLimit, OwnExtension]),
+        (NotForEmergencies, &[Emergency]),
+    ];
     PhoneRedirect => User, phone_redirect, [];
     ServerRedirect => User, server_redirect, [
         (CallGoesOn, &[Lock, Removal, Script, Application]),
@@ -152,17 +168,18 @@ rows! {
     Reroute => User, reroute, [
         (CallGoesOn, &[Lock, Removal]),
         (CountedAlready, OWN_LIMITS),
-        (ScriptDecides, &[TenantBarring, UserBarring, Script, Application, NumberLimit, Fraud, Credit]),
+        (ScriptDecides, &[TenantBarring, UserBarring, Script, Application]),
+        (Gap, &[NumberLimit, Fraud, Credit]),
     ];
     NumberFallback => Gateway, number_fallback, [
         (TrunkPays, OF_USERS),
         (TrunkPays, &[Script, Application]),
         (NoTenant, &[TenantBarring, Lock, Removal, OwnExtension]),
     ];
-    Member => Service, member, [(NoLogin, &[Lock, EachUserLimit])];
-    GroupFallback => Service, group_fallback, [(NoLogin, &[Lock, EachUserLimit])];
-    Offer => Service, offer, [(NoLogin, &[Lock, EachUserLimit])];
-    QueueFallback => Service, queue_fallback, [(NoLogin, &[Lock, EachUserLimit])];
+    Member => Service, member, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
+    GroupFallback => Service, group_fallback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
+    Offer => Service, offer, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
+    QueueFallback => Service, queue_fallback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
     Transfer => User, transfer, [];
     TransferByApi => User, transfer_by_api, [];
     TrunkTransfer => Carrier, trunk_transfer, [

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use super::super::hoster::*;
 use super::super::world::*;
 use super::Rule;
-use super::stage::{BOT, EMERGENCY, NUMBER, Stage};
+use super::stage::{BOT, EMERGENCY, NUMBER, Stage, settings};
 use crate::b2bua::Way;
 use crate::media::{Latch, Side};
+use crate::registrar::User;
+use crate::routing::{RouteMatch, RouteTarget, Translation};
 use crate::sip::Method;
+use crate::user_id::UserId;
 
 /// A user of `b.example` waits in the queue of `a.example`, whose agent is the bot.
 fn behind_a_queue(rule: Option<Rule>) -> Stage {
@@ -104,4 +107,37 @@ fn no_lock_keeps_a_bot_from_transferring_to_an_emergency_number() {
     s.shut_out(A100.0, false);
     s.bot_transfers(EMERGENCY);
     assert!(s.c.h.carrier_got().is_some(), "{}", s.ladder());
+}
+
+#[test]
+fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_extensions() {
+    for (number, is_reached) in [("089777", false), ("+1900555", false), ("7000", true)] {
+        let mut settings = settings(Way::BotTransfer, NUMBER, None);
+        let pattern = regex::Regex::new("^0").unwrap();
+        let national = Translation { fields: vec![], pattern, when: vec![], replace: "+49".into() };
+        settings.one.translate_in = vec![national];
+        settings.routes = vec![
+            route(prefixes(&[BOT]), to("two")),
+            route(RouteMatch { trunks: vec!["two".into()], ..RouteMatch::default() }, to("pbx")),
+            route(prefixes(&[NUMBER]), RouteTarget::Reject(403)),
+            route(prefixes(&["+49"]), to("pbx")),
+            route(RouteMatch::default(), RouteTarget::Reject(403)),
+        ];
+        let mut s = Stage::begin(settings, Way::BotTransfer, None, number);
+        s.c.dials(A100, BOT);
+        s.bot_answers();
+        s.bot_transfers(number);
+        assert_eq!(s.is_reached(), is_reached, "{number}\n{}", s.ladder());
+    }
+}
+
+#[test]
+fn the_lock_of_a_user_does_not_stop_another_that_shares_its_address() {
+    let mut s = Stage::new(Way::Dial, None);
+    s.shut_out(A100.0, false);
+    let may_act = |s: &Stage| s.c.h.registrar.may_act(&UserId::new(A100.0), &Method::Invite);
+    assert!(!may_act(&s));
+    let desk = User { md5: Some("0".into()), aors: vec![A100.0.into()], ..User::default() };
+    assert!(Arc::make_mut(&mut s.c.h.registrar.users).insert("desk@a.example", desk));
+    assert!(may_act(&s));
 }

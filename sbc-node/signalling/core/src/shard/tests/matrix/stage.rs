@@ -36,6 +36,8 @@ pub(super) const REROUTED: u16 = 485;
 const GATEWAY_INTERFACE: InterfaceId = InterfaceId(2);
 const RING: Duration = Duration::from_secs(4);
 const DURATION: Duration = Duration::from_secs(6);
+/// The rules that an emergency call meets together.
+const OBSTACLES: [Rule; 3] = [Rule::UserLimit, Rule::Fraud, Rule::Credit];
 const TRUNK_CALLS_MAX: u32 = 2;
 
 /// The party that must be the owner.
@@ -97,6 +99,7 @@ impl Stage {
         let to = match (way, rule) {
             (_, Some(Rule::Isolation)) => B101.0,
             (Way::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
+            (_, Some(Rule::Emergency)) => EMERGENCY,
             (_, _) => NUMBER,
         };
         Stage::with(way, rule, to)
@@ -107,8 +110,16 @@ impl Stage {
     }
 
     fn on_node(seed: u8, way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+        Stage::begin(Settings { seed, ..settings(way, to, rule) }, way, rule, to)
+    }
+
+    pub(super) fn begin(
+        mut settings: Settings,
+        way: Way,
+        rule: Option<Rule>,
+        to: &'static str,
+    ) -> Stage {
         let owner = row(way).owner;
-        let mut settings = Settings { seed, ..settings(way, to, rule) };
         if let Some(rule) = rule {
             configure(&mut settings, rule, owner, to);
         }
@@ -127,7 +138,14 @@ impl Stage {
 
     /// Puts the part of the rule in force that would hinder the calls before the owner's act.
     pub(super) fn arm(&mut self) {
-        let Some(rule) = self.rule else { return };
+        match self.rule {
+            Some(Rule::Emergency) => OBSTACLES.into_iter().for_each(|rule| self.arm_rule(rule)),
+            Some(rule) => self.arm_rule(rule),
+            None => {}
+        }
+    }
+
+    fn arm_rule(&mut self, rule: Rule) {
         let (w, subject) = (&self.c.h.w, self.owner.subject());
         let routing = &w.core.env.routing;
         let fill =
@@ -316,6 +334,7 @@ impl Stage {
             | EachUserLimit | TenantLimit | NumberLimit | TrunkLimit | Fraud | Credit => {
                 !self.is_reached()
             }
+            Emergency => self.is_reached(),
             Isolation => !self.reaches(B101),
             OwnExtension => self.reaches(A101),
             RingTimeout => self.carrier_responds(180, "").is_some_and(|invite| {
@@ -357,7 +376,7 @@ fn refusal() -> Decision {
     Decision::Reject { status: 403, reason: "".into() }
 }
 
-fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
+pub(super) fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
     let mut settings = hoster();
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.unsolicited_notify = true;
@@ -385,7 +404,7 @@ fn operators_script(target: &'static str, bars: bool) -> Arc<dyn Source> {
         Verdict::Go(match hook {
             Hook::Request | Hook::Other if bars && is_target => refusal(),
             Hook::Failure if scene.failure == Some(REROUTED) && !is_target => {
-                let to = if target == NUMBER { "pbx" } else { "one" }.into();
+                let to = if [NUMBER, EMERGENCY].contains(&target) { "pbx" } else { "one" }.into();
                 let called = Some(target.into());
                 Decision::Route(vec![Destination { to, called, ..Destination::default() }])
             }
@@ -395,6 +414,9 @@ fn operators_script(target: &'static str, bars: bool) -> Arc<dyn Source> {
 }
 
 fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static str) {
+    if rule == Rule::Emergency {
+        return OBSTACLES.into_iter().for_each(|rule| configure(settings, rule, owner, target));
+    }
     let subject = || vec![owner.subject().into()];
     let mut limit = |by| {
         let limits = CallLimits { max_calls: Some(1), max_cps: None };
@@ -419,7 +441,10 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
             settings.routes.insert(0, barring(RouteMatch { users: subject(), ..number }))
         }
         Rule::Application => {
-            let plain = route(number, to(if target == NUMBER { "pbx" } else { "one" }));
+            let plain = route(
+                number,
+                to(if [NUMBER, EMERGENCY].contains(&target) { "pbx" } else { "one" }),
+            );
             settings.routes.insert(0, RouteConfig { control: Some("application".into()), ..plain });
         }
         Rule::UserLimit | Rule::Count | Rule::Takeover => limit(CallsBy::User(subject())),
@@ -441,6 +466,7 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
             settings.pbx.is_prepaid = owner == Party::Carrier;
         }
         Rule::Script
+        | Rule::Emergency
         | Rule::Lock
         | Rule::Removal
         | Rule::Isolation
