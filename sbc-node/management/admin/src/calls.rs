@@ -506,15 +506,16 @@ async fn own_change(
         return Err(no_prompts());
     }
     let context = tenant.context();
+    let has_phone = [share.caller, share.callee].contains(&Party::Own);
     let change = match control(&context, &request)? {
         Control::Prompt(..) => return Err(no_prompts()),
-        change @ (Control::Hold | Control::Resume) => change,
+        change @ (Control::Hold | Control::Resume) if has_phone => change,
         _ if share.is_shared => {
             return Err(Status::permission_denied(
                 "the other side of this call does not allow that",
             ));
         }
-        change @ Control::Record { .. } => change,
+        change @ (Control::Hold | Control::Resume | Control::Record { .. }) => change,
         Control::Connect { stays, to } => own_transfer(&tenant, &share, stays, to)?,
         Control::Refer { by, to } => own_transfer(&tenant, &share, by.other(), to)?,
     };

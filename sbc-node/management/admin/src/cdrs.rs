@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::service::{Replies, service};
-use crate::tenant::{Tenant, without_details};
+use crate::tenant::{Tenant, Usage, without_details};
 
 service! {
     Cdrs {
@@ -45,7 +45,9 @@ async fn own_export(
     tenant: Tenant,
     request: pb::ExportCdrsRequest,
 ) -> Result<Replies<pb::ExportCdrsReply>, Status> {
+    let slot = tenant.slot(Usage::CdrExport)?;
     let replies = export(tenant.context(), request).await?.filter_map(move |reply| {
+        let _held = &slot;
         let Ok(reply) = reply else {
             return Some(Err(Status::unavailable("the export has failed")));
         };

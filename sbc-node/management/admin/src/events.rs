@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use crate::service::{Api, MethodFuture, Replies};
-use crate::tenant::{Login, StreamSlot, Tenant, Work, confined};
+use crate::tenant::{Login, Tenant, Usage, Work, confined};
 use crate::{access, method};
 
 /// Maximum number of events on their way to one watcher. Further ones wait in the hub, which is
@@ -63,19 +63,21 @@ pub(crate) fn watch_as(
     login.pass(wanted, |node, wanted| Box::pin(watch(node, wanted)), confined(own_watch))
 }
 
-/// The stream ends when its tenant is removed.
+/// The stream ends when its tenant is removed, or gets another token.
 async fn own_watch(
     tenant: Tenant,
     mut wanted: pb::WatchEventsRequest,
 ) -> Result<Replies<pb::NodeEvent>, Status> {
-    let slot = StreamSlot::take(&tenant)?;
+    let slot = tenant.slot(Usage::Events)?;
+    let token = tenant.token();
     // No event has this id, so a guess cannot reveal how many there were.
     if !wanted.after.is_empty() {
         "unknown".clone_into(&mut wanted.after);
     }
     let events = watch(tenant.context(), wanted).await?.map_while(move |event| {
         let _held = &slot;
-        Some(tenant.renewed().ok()?.event(event.ok()?))
+        let tenant = tenant.renewed().ok().filter(|now| now.token() == token)?;
+        Some(tenant.event(event.ok()?))
     });
     Ok(Box::pin(events.filter_map(|event| event.map(Ok))))
 }

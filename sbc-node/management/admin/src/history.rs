@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::service::service;
-use crate::tenant::{Tenant, Work, without_causes};
+use crate::tenant::{Tenant, Usage, Work, without_causes};
 use crate::{calls, peers};
 
 /// A call's start time is read once for its shard's whole batch. On a busy node it can therefore be
@@ -399,6 +399,7 @@ async fn own_search(
     if !request.trunk.is_empty() {
         return Err(Status::permission_denied("a search by trunk is for the operator"));
     }
+    let _slot = tenant.slot(Usage::History)?;
     let context = tenant.context();
     let question = Question { tenant: Some(tenant), ..question!(search, request) };
     let mut reply = question.answer(&context).await?;
@@ -419,6 +420,7 @@ async fn own_call(
     tenant: Tenant,
     request: pb::PastCallRequest,
 ) -> Result<pb::PastCallReply, Status> {
+    let _slot = tenant.slot(Usage::History)?;
     let whole = call(tenant.context(), request.clone()).await?;
     let mut reply =
         pb::PastCallReply { coverage: without_causes(whole.coverage), ..Default::default() };
@@ -457,6 +459,7 @@ async fn own_registrations(
     tenant: Tenant,
     request: pb::PastEventsRequest,
 ) -> Result<pb::RegistrationChangesReply, Status> {
+    let _slot = tenant.slot(Usage::History)?;
     let context = tenant.context();
     let question = Question { tenant: Some(tenant), ..question!(registrations, request) };
     let mut reply = question.answer(&context).await?;

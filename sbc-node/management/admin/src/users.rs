@@ -15,7 +15,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use sbc_runtime::audit::ChangeOutcome;
 use sbc_runtime::{Context, UserChange, UsersError, audit, names};
-use sbc_store::journal::{Authorship, Origin, Step, Subject};
+use sbc_store::journal::{Authorship, Step, Subject};
 use sbc_store::users::settings_out;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
@@ -25,7 +25,7 @@ use crate::outcome::incomplete;
 use crate::paging::page;
 use crate::reach::{self, Sharing};
 use crate::service::{Replies, service};
-use crate::tenant::{NumberRule, Tenant};
+use crate::tenant::{self, NumberRule, Tenant};
 
 /// Maximum number of users of a list.
 const ROWS_MAX: usize = 10_000;
@@ -227,7 +227,7 @@ pub(crate) async fn set(
     }
     if after != before {
         let message = format!("change the call settings of {aor}");
-        let authorship = audit::authorship(Origin::Operator, message);
+        let authorship = audit::authorship(tenant::origin(), message);
         change_settings(&context, &authorship, &aor, after.clone()).await?;
         tracing::info!(user = %aor, "settings of a user were changed through the API");
     }
@@ -250,7 +250,7 @@ pub(crate) async fn change_settings(
 }
 
 fn begin(context: &Context, message: String) -> UserChange {
-    context.users.begin_change(&audit::authorship(Origin::Operator, message))
+    context.users.begin_change(&audit::authorship(tenant::origin(), message))
 }
 
 async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutUserReply, Status> {
@@ -541,7 +541,13 @@ fn admit(
         tenant.address(&format!("{}@{}", user.name, user.realm))?;
     }
     tenant.domain().clone_into(&mut user.realm);
-    rule.check_user(&user.name, [&user.addresses, &user.aliases], Some(&user.caller_id))?;
+    // A new password alone reads no other field.
+    rule.check_user(
+        &user.name,
+        user.create.then_some(&user.addresses[..]),
+        &user.aliases,
+        Some(&user.caller_id),
+    )?;
     check_forwardings(tenant, user.settings.as_ref())?;
     keep_offered(tenant, &mut user.ha1_md5, &mut user.ha1_sha256)
 }
@@ -561,7 +567,10 @@ fn admit_import(
     mut request: pb::ImportUsersRequest,
 ) -> Result<pb::ImportUsersRequest, Status> {
     let rule = tenant.number_rule();
-    request.users.iter_mut().try_for_each(|user| admit(tenant, &rule, user))?;
+    for user in &mut request.users {
+        user.create = true;
+        admit(tenant, &rule, user)?;
+    }
     check_room(tenant, &request.users)?;
     // The ids of changes belong to the operator's journal.
     request.continues.clear();
@@ -600,9 +609,14 @@ async fn own_change(
     request.name = tenant.address(&request.name)?;
     let context = tenant.context();
     let (_, stored) = context.users.settings_of(&request.name).unwrap_or_default();
-    let names = [&request.addresses, &request.aliases]
-        .map(|it| it.as_ref().map_or(&[][..], |it| &it.items));
-    tenant.number_rule().check_user(&request.name, names, request.caller_id.as_deref())?;
+    let addresses = request.addresses.as_ref().map(|it| &it.items[..]);
+    let aliases = request.aliases.as_ref().map_or(&[][..], |it| &it.items);
+    tenant.number_rule().check_user(
+        &request.name,
+        addresses,
+        aliases,
+        request.caller_id.as_deref(),
+    )?;
     // A form sends a forwarding back that the operator has set.
     if let Some(it) = &mut request.settings {
         for (wanted, stored) in [
@@ -639,7 +653,7 @@ async fn own_issue_credentials(
 ) -> Result<pb::IssueCredentialsReply, Status> {
     // The holder of credentials shows their name as its number.
     let name = tenant.user(&request.name)?;
-    tenant.number_rule().check_user(&name, [&[], &[]], None)?;
+    tenant.number_rule().check_user(&name, None, &[], None)?;
     issue_credentials(tenant.context(), pb::IssueCredentialsRequest { name, ..request }).await
 }
 

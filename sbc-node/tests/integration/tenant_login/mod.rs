@@ -28,6 +28,7 @@ fn a_tenants_login_has_its_own_tenant_and_nothing_else_on_every_route() {
 
     sees_its_calls(&hoster, &calls);
     sees_its_pages(&browser, &calls);
+    keeps_its_role(&hoster, &calls);
     changes_its_users_and_numbers(&hoster);
     transfers_by_its_own_routes(&hoster, &calls);
     let probes = walk::probes(&calls);
@@ -135,6 +136,17 @@ fn sees_its_pages(browser: &Browser, calls: &Calls) {
     }
 }
 
+fn keeps_its_role(hoster: &Hoster, calls: &Calls) {
+    let add = "accounts add vic --role view --tenant a.example";
+    assert_eq!(ctl_with_input(&hoster.node, add, PASSWORD).0, 0);
+    let viewer = Browser::signed_in(hoster.console, "vic").unwrap();
+    let hangup = format!("node=t&id={}&action=hangup&token={}", calls.own_live, viewer.token);
+    let recording = format!("GET /export/recordings/{}/1", calls.own_incoming);
+    let answers = [viewer.ask("POST /change/call", &hangup), viewer.ask(&recording, "")];
+    assert_eq!(answers.map(|answer| http::status(&answer)), [403, 403]);
+    hoster.node.order("accounts remove vic");
+}
+
 fn changes_its_users_and_numbers(hoster: &Hoster) {
     let put_user = |more: Value| {
         let mut body = json!({ "password": PASSWORD });
@@ -147,6 +159,8 @@ fn changes_its_users_and_numbers(hoster: &Hoster) {
         }
         assert_eq!(put_user(json!({ "caller-id": number })), 403, "{number} as caller ID");
     }
+    // A short alias would take a carrier's calls from the tenant that has it.
+    assert_eq!(put_user(json!({ "aliases": ["555100"] })), 403);
     assert_eq!(put_user(json!({ "aliases": ["+4930555102"], "caller-id": "+4930555100" })), 201);
     let users = get(hoster, "/v1/provisioned-users");
     assert_eq!(

@@ -41,8 +41,8 @@ const FILLING: [(&str, &str); 11] = [
 pub(super) struct Probe([String; 2]);
 
 pub(super) fn probes(calls: &Calls) -> Vec<Probe> {
-    // An id that begins with many digits counts as a number, and so must its twin.
-    let unknown = |id: &str| format!("{}{}", &id[..15], if id.ends_with('f') { 'e' } else { 'f' });
+    // An id with many digits counts as a number, and so must its twin.
+    let unknown = |id: &str| id.chars().rev().collect::<String>();
     let pairs = [
         ("", ""),
         (&calls.others_live, &*unknown(&calls.others_live)),

@@ -17,12 +17,10 @@ use tonic::Status;
 use self::recording::{own_recording, read_recording, recording};
 use crate::history;
 use crate::service::{Replies, service};
-use crate::tenant::{Login, Tenant};
+use crate::tenant::{Login, Tenant, Usage};
 
 /// Limits the searches that are exported at once. Further ones are refused.
 static SEARCHES: Semaphore = Semaphore::const_new(8);
-/// Tenants have a limit of their own, so that they cannot keep the operator waiting.
-static TENANTS_SEARCHES: Semaphore = Semaphore::const_new(8);
 
 service! {
     Export {
@@ -130,8 +128,10 @@ async fn search_for(
     login: Login,
     request: pb::SearchCallsRequest,
 ) -> Result<Replies<pb::ExportChunk>, Status> {
-    let permit = if login.is_bound() { &TENANTS_SEARCHES } else { &SEARCHES }.try_acquire();
-    let permit = permit.map_err(|_| Status::resource_exhausted("too many exports run at once"))?;
+    let slot = login.tenant()?.map(|tenant| tenant.slot(Usage::SearchExport)).transpose()?;
+    let turn = slot.is_none().then(|| SEARCHES.try_acquire()).transpose();
+    let turn = turn.map_err(|_| Status::resource_exhausted("too many exports run at once"))?;
+    let permit = (slot, turn);
     let mut sheet = SearchSheet::new(request);
     // A mistake in the filters is an error of the request, and not a row of the file.
     let page = history::gate::search(login.clone(), sheet.request().unwrap_or_default()).await?;

@@ -82,7 +82,11 @@ pub(super) async fn own_provision(
     let context = tenant.context();
     let mut rows = context.users.user_rows().await.map_err(|e| status(&e))?;
     rows.retain(|row| row.realm == tenant.domain());
+    let before = rows.clone();
     let counts = edit_aliases(&tenant.renewed()?, &request.edits, &mut rows)?;
+    // The other users may change meanwhile, and must not be written back.
+    let changed = rows.into_iter().zip(before).filter(|(new, old)| new != old);
+    let rows: Vec<Row> = changed.map(|(new, _)| new).collect();
     let authorship =
         audit::authorship(Origin::Portal, format!("set numbers of {}", tenant.domain()));
     let mut change = if request.dry_run {

@@ -226,7 +226,8 @@ fn admit_for(tenant: &Tenant, old: Option<&Row>, new: &Row) -> Result<(), Status
     tenant.check_room([new.name.as_str()].into_iter())?;
     tenant.number_rule().check_user(
         &new.name,
-        [&new.addresses, &new.aliases],
+        Some(&new.addresses),
+        &new.aliases,
         new.caller_id.as_deref(),
     )
 }

@@ -97,7 +97,7 @@ impl Share {
     }
 
     fn caller_name(&self, name: &str) -> String {
-        if self.caller == Party::Foreign { String::new() } else { name.to_owned() }
+        if self.from == ANONYMOUS { String::new() } else { name.to_owned() }
     }
 
     /// The row of a live call.
@@ -187,36 +187,41 @@ impl Tenant {
         if !self.has_users(call.trunk_a).unwrap_or_else(|| self.is_served_uri(call.from)) {
             return Party::Outside;
         }
-        if self.is_own_uri(call.from) {
-            return Party::Own;
+        if call.user.is_some_and(|user| !self.has(user)) {
+            return Party::Foreign;
         }
-        // From is anonymous or has an address. `user` is the caller unless it has diverted the call.
-        let Some(user) = call.user.filter(|user| self.has(user)) else { return Party::Foreign };
-        let is_named = UserId::new(user).name() == names::user_part(call.from);
-        let has_dialled = call.called_user.is_none_or(|called| is_named && called != user);
-        match has_dialled && !call.is_transfer && !self.is_served_uri(call.from) {
+        // Without a domain in From, `user` is the caller only if no user can have diverted the call.
+        let has_dialled = call.user.is_some() && call.called_user.is_none() && !call.is_transfer;
+        match self.is_own_uri(call.from) || (has_dialled && !self.is_served_uri(call.from)) {
             true => Party::Own,
             false => Party::Foreign,
         }
     }
 
-    fn callee(&self, call: &Parties<'_>) -> Party {
+    fn callee(&self, call: &Parties<'_>, caller: Party) -> Party {
         let Some(called) = call.called_user else { return Party::Outside };
         if self.has_users(call.trunk_b) == Some(false) {
             return Party::Outside;
         }
-        // The first user may have forwarded the call to another tenant's number.
+        let is_caller = |user: &str| {
+            let is_named = UserId::new(user).name() == names::user_part(call.from);
+            caller == Party::Own && is_named && user != called && !call.is_transfer
+        };
+        // A user that has diverted the call may have sent it to another tenant.
+        let last = format!("{}@{}", call.called_number, self.domain);
+        let has_stayed = call.user.is_none_or(is_caller) || self.registrar.users.knows(&last);
         let holder = self.registrar.users.domain_of(call.called_number);
         let has_left = sbc_core::registrar::is_public_number(call.called_number)
             && holder.is_some_and(|domain| domain != self.domain());
-        if self.has(called) && !has_left { Party::Own } else { Party::Foreign }
+        if self.has(called) && has_stayed && !has_left { Party::Own } else { Party::Foreign }
     }
 
     /// `None` if the tenant has no part in the call.
     pub(super) fn share(&self, call: &Parties<'_>) -> Option<Share> {
         let own =
             [call.called_user, call.user].into_iter().flatten().find(|user| self.has(user))?;
-        Some(self.share_of(call, own, [self.caller(call), self.callee(call)]))
+        let caller = self.caller(call);
+        Some(self.share_of(call, own, [caller, self.callee(call, caller)]))
     }
 
     /// `own` is a user of the tenant that takes part.
@@ -254,7 +259,11 @@ impl Tenant {
         };
         let (from, dialled) = (call.from.as_str(), call.dialled.as_str());
         let parties = Parties { user, called_user, from, dialled, ..Parties::default() };
-        Some(self.share_of(&parties, own, legs.map(party)))
+        let mut share = self.share_of(&parties, own, legs.map(party));
+        if call.is_withheld && share.caller != Party::Own {
+            ANONYMOUS.clone_into(&mut share.from);
+        }
+        Some(share)
     }
 
     pub(crate) fn share_of_record(&self, record: &CallRecord) -> Option<Share> {

@@ -1,17 +1,9 @@
-//! The events that a tenant sees, and its share of the node's watchers.
+//! The events that a tenant sees.
 
-use std::sync::Arc;
-
-use parking_lot::Mutex;
 use sbc_proto::admin::v1 as pb;
-use tonic::Status;
 
 use super::Tenant;
 use super::calls::Parties;
-
-const STREAMS_OF_ONE_MAX: usize = 4;
-/// The node has 64 watchers, so tenants leave the operator 16.
-const STREAMS_OF_ALL_MAX: usize = 48;
 
 /// The details that name neither a party nor anything of the operator.
 const DETAILS: &[&str] = &[
@@ -28,33 +20,6 @@ const DETAILS: &[&str] = &[
 ];
 /// The details that a tenant sees if they name one of its users.
 const USER_DETAILS: &[&str] = &["agent", "called-user", "user"];
-
-/// The tenant of each open stream.
-static STREAMS: Mutex<Vec<Arc<str>>> = Mutex::new(Vec::new());
-
-/// A tenant's right to one stream of events, until it is dropped.
-pub(crate) struct StreamSlot(Arc<str>);
-
-impl StreamSlot {
-    pub(crate) fn take(tenant: &Tenant) -> Result<StreamSlot, Status> {
-        let mut streams = STREAMS.lock();
-        let own = streams.iter().filter(|domain| **domain == tenant.domain).count();
-        if own >= STREAMS_OF_ONE_MAX || streams.len() >= STREAMS_OF_ALL_MAX {
-            return Err(Status::resource_exhausted("too many watchers"));
-        }
-        streams.push(Arc::clone(&tenant.domain));
-        Ok(StreamSlot(Arc::clone(&tenant.domain)))
-    }
-}
-
-impl Drop for StreamSlot {
-    fn drop(&mut self) {
-        let mut streams = STREAMS.lock();
-        if let Some(at) = streams.iter().position(|domain| *domain == self.0) {
-            streams.swap_remove(at);
-        }
-    }
-}
 
 impl Tenant {
     /// An event as the tenant sees it. It has no id and no count of missed events: both count those of all

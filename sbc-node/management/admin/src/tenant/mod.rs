@@ -3,24 +3,27 @@
 //! Each method declares [`ForTenants`] in its `service!`. A tenant's request never reaches the operator's
 //! handler by itself, but only the one that the method names for tenants. Such a handler gets a [`Tenant`],
 //! which has the rules: `users.rs` for names and numbers, `calls.rs` for the part of a call that a tenant
-//! sees, and `events.rs` for events.
+//! sees, `events.rs` for events, and `slots.rs` for its share of the node.
 
 mod calls;
 mod events;
+mod slots;
 mod users;
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use sbc_base::secret::Secret;
 use sbc_console::ROLE_KEY;
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::routing::Table;
 use sbc_proto::admin::v1 as pb;
 use sbc_runtime::Context;
+use sbc_store::journal::Origin;
 use tonic::{Code, Request, Status};
 
 pub(crate) use calls::{Party, Share};
-pub(crate) use events::StreamSlot;
+pub(crate) use slots::Usage;
 pub(crate) use users::NumberRule;
 
 use crate::blocking::off_thread;
@@ -87,7 +90,7 @@ impl Login {
         let refusal = match (self.tenant(), for_tenants) {
             (Ok(None), _) => return for_operators(self.context, request),
             (Ok(Some(tenant)), ForTenants::Confined(handler)) => {
-                let work = handler(tenant.clone(), request);
+                let work = ORIGIN.scope(Origin::Portal, handler(tenant.clone(), request));
                 return Box::pin(async move { tenant.without_faults(work.await).await });
             }
             (Ok(Some(_)), ForTenants::Denied) => denied(),
@@ -95,6 +98,15 @@ impl Login {
         };
         Box::pin(std::future::ready(Err(refusal)))
     }
+}
+
+tokio::task_local! {
+    static ORIGIN: Origin;
+}
+
+/// The origin of the change that this task makes. Those of tenants displace no operator's in the journal.
+pub(crate) fn origin() -> Origin {
+    ORIGIN.try_with(|origin| *origin).unwrap_or(Origin::Operator)
 }
 
 fn denied() -> Status {
@@ -138,6 +150,13 @@ impl Tenant {
 
     pub(crate) fn context(&self) -> Arc<Context> {
         Arc::clone(&self.context)
+    }
+
+    /// The tenant's token in the configuration of this moment.
+    pub(crate) fn token(&self) -> Option<Secret> {
+        let running = self.context.running.load();
+        let tokens = &running.config.control.as_ref()?.tenant_tokens;
+        tokens.iter().find(|(domain, _)| domain == self.domain()).map(|(_, token)| token.clone())
     }
 
     pub(crate) fn domain(&self) -> &str {

@@ -7,23 +7,23 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashSet;
 use sbc_core::digest::Algorithm;
-use sbc_core::registrar::names::{Names, Role};
+use sbc_core::registrar::names::{
+    Claim, Names, Role, has_many_digits, may_be_public, overlapping_rows,
+};
 use sbc_files::names;
 use tonic::Status;
 
 use super::Tenant;
 
-/// A name that begins with fewer digits is an extension.
-const PUBLIC_DIGITS_MIN: usize = 7;
 /// All tenants share the table of users, and the time that each change of it takes.
 const USERS_MAX: usize = 10_000;
+/// The most addresses and aliases of one user.
+const NAMES_MAX: usize = 100;
 
 /// Whether a carrier or a route could take a name for a public number, or a block of them.
 fn is_number(name: &str) -> bool {
     let name = names::readable(name);
-    let head = name.split(char::is_alphabetic).next().unwrap_or_default();
-    let digits = head.chars().filter(|c| c.is_numeric()).count();
-    digits >= PUBLIC_DIGITS_MIN || head.contains('+') || name.ends_with('*')
+    may_be_public(&name) || has_many_digits(&name) || name.ends_with('*')
 }
 
 impl Tenant {
@@ -77,6 +77,8 @@ impl Tenant {
     pub(crate) fn numbers(&self) -> BTreeMap<&str, &str> {
         let users = &self.registrar.users;
         let aors = users.iter().flat_map(|(_, user)| &user.aors).map(|aor| (&**aor, &**aor));
+        // Only an address with `+` gets the calls of carriers.
+        let aors = aors.filter(|(aor, _)| aor.starts_with('+'));
         let own = users.aliases().chain(aors).filter(|(address, _)| self.has(address));
         let named = own.filter_map(|(address, aor)| {
             Some((address.rsplit_once('@')?.0, users.owner_key(aor).unwrap_or(aor)))
@@ -92,7 +94,12 @@ impl Tenant {
         let users = &self.registrar.users;
         let new =
             names.filter(|name| users.get(&format!("{name}@{}", self.domain)).is_none()).count();
-        if new > 0 && new + users.iter().filter(|(name, _)| self.has(name)).count() > USERS_MAX {
+        // In a cluster, a removed user leaves a mark.
+        let running = self.context.running.load();
+        let shared = running.config.users.iter().flat_map(|source| source.shared.iter());
+        let marks = shared.filter(|user| user.row.is_none() && user.realm == self.domain()).count();
+        let present = users.iter().filter(|(name, _)| self.has(name)).count();
+        if new > 0 && new + present + marks > USERS_MAX {
             let why = format!("only the operator can give a tenant more than {USERS_MAX} users");
             return Err(Status::resource_exhausted(why));
         }
@@ -131,20 +138,45 @@ impl NumberRule<'_> {
             let digits = rest.map(|rest| rest.strip_suffix('*').unwrap_or(rest));
             digits.is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))
         };
-        // The operator may have given a part of the block to another tenant.
-        self.numbers.keys().any(is_around)
-            && self
-                .registry
-                .overlapping(number)
-                .iter()
-                .all(|it| it.role == Role::CallerId || it.domain == self.tenant.domain())
+        let Some(block) =
+            self.numbers.keys().copied().filter(is_around).max_by_key(|own| own.len())
+        else {
+            return false;
+        };
+        // The operator may have given a part of the block to another tenant, or to a trunk.
+        let is_wider = |name: &str| {
+            name != block && name.strip_suffix('*').is_some_and(|it| block.starts_with(it))
+        };
+        let is_harmless = |it: &&Claim<'_>| {
+            it.role == Role::CallerId || it.domain == self.tenant.domain() || is_wider(it.name)
+        };
+        let table = &self.tenant.routing;
+        let around =
+            table.rows().numbers.lookup(block.trim_end_matches('*')).map(|(_, row)| row.to);
+        let mut rows = overlapping_rows(number, table).into_iter();
+        self.registry.overlapping(number).iter().all(is_harmless)
+            && rows.all(|row| table.leads_to_phones(&row.to) || around.as_ref() == Some(&row.to))
     }
 
-    /// Checks the name, an address or an alias of a user.
+    /// Checks the name or an address of a user.
     fn check_name(&self, name: &str) -> Result<(), Status> {
-        match self.tenant.local_part(name) {
-            Some(local) if !is_number(local) || self.has(local) => Ok(()),
-            Some(_) | None => Err(self.refusal(name)),
+        let local = self.tenant.local_part(name).ok_or_else(|| self.refusal(name))?;
+        let is_present = self.tenant.registrar.users.has(&self.tenant.address(local)?);
+        match !is_number(local) || is_present || self.has(local) {
+            true => Ok(()),
+            false => Err(self.refusal(name)),
+        }
+    }
+
+    /// An alias of digits decides which tenant gets a carrier's call, however short it is.
+    fn check_alias(&self, alias: &str) -> Result<(), Status> {
+        let local = self.tenant.local_part(alias).ok_or_else(|| self.refusal(alias))?;
+        let address = self.tenant.address(local)?;
+        let is_present = || self.tenant.registrar.users.aliases().any(|(own, _)| own == address);
+        let is_word = !is_number(local) && local.contains(char::is_alphabetic);
+        match is_word || self.has(local) || is_present() {
+            true => Ok(()),
+            false => Err(self.refusal(alias)),
         }
     }
 
@@ -157,18 +189,27 @@ impl NumberRule<'_> {
         }
     }
 
-    /// Checks the name, the addresses, the aliases and the caller ID of a user.
+    /// Checks the name, the addresses, the aliases and the caller ID of a user. Without `addresses`, it keeps
+    /// those that it has.
     pub(crate) fn check_user(
         &self,
         name: &str,
-        names: [&[String]; 2],
+        addresses: Option<&[String]>,
+        aliases: &[String],
         caller_id: Option<&str>,
     ) -> Result<(), Status> {
-        // The operator may have named a user that has other addresses like a number.
-        if self.tenant.registrar.users.get(&self.tenant.address(name)?).is_none() {
+        // The name of a user without addresses is its address.
+        let is_new = self.tenant.registrar.users.get(&self.tenant.address(name)?).is_none();
+        if is_new || addresses.is_some_and(<[String]>::is_empty) {
             self.check_name(name)?;
         }
-        names.into_iter().flatten().try_for_each(|name| self.check_name(name))?;
+        let addresses = addresses.unwrap_or_default();
+        if addresses.len() + aliases.len() > NAMES_MAX {
+            let why = format!("only the operator can give a user more than {NAMES_MAX} names");
+            return Err(Status::resource_exhausted(why));
+        }
+        addresses.iter().try_for_each(|address| self.check_name(address))?;
+        aliases.iter().try_for_each(|alias| self.check_alias(alias))?;
         self.check_caller_id(caller_id.unwrap_or_default())
     }
 
@@ -187,11 +228,11 @@ mod tests {
     #[test]
     fn a_number_is_known_in_any_spelling_and_an_extension_is_not_one() {
         for name in
-            ["+49", "0401234", "040-123.4", "%2B49", "%34940222100", "4940222100x", "1*", "*"]
+            ["+49", "0401234", "040-123.4", "%2B49", "%34940222100", "x4940222100", "1*", "*"]
         {
             assert!(is_number(name), "{name}");
         }
-        for name in ["100", "123456", "alice", "phone0011223344", "*8"] {
+        for name in ["100", "123456", "alice", "phone12", "*8"] {
             assert!(!is_number(name), "{name}");
         }
     }
