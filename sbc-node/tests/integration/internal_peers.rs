@@ -145,7 +145,7 @@ fn no_view_shows_the_placeholder_of_a_bot_a_centre_or_a_queue() {
         (node.ctl_text("trunks list").1.matches("failing").count() == 2).then_some(())
     });
     let live = ids(&node.ctl("calls list"));
-    assert_eq!(live.len(), 2);
+    assert_eq!(live.len(), 2, "the bot's caller and the queue's");
     for id in &live {
         views.extend([run(format!("calls show {id}")), get(format!("/v1/calls/{id}"))]);
     }

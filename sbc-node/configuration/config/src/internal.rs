@@ -8,8 +8,8 @@ use std::sync::Arc;
 use media_anchor::config::{Dscp, InternalMedia, MediaAddr, MediaInterface};
 use sbc_core::net::{Host, INTERNAL, Interface, InterfaceId, Listener, Transport};
 use sbc_core::routing::TrunkConfig;
-use sbc_record::peers::{InternalPeer, PeerKind, PeerNames};
-use sha2::{Digest as _, Sha256};
+pub(super) use sbc_record::peers::peer_of;
+use sbc_record::peers::{InternalPeer, PeerKind, PeerNames, address_of};
 
 use super::{Config, raw};
 
@@ -34,11 +34,6 @@ pub(super) fn waiting_room<'a>(
     Some(TrunkConfig { realm: internal.realm.clone(), ..TrunkConfig::waiting_room(internal.id) })
 }
 
-/// The SIP address of a trunk's gateway. Every node derives the same one.
-pub(super) fn peer_of(trunk: &str) -> std::net::SocketAddr {
-    (address_of(trunk), INTERNAL.port()).into()
-}
-
 /// The problem of a gateway whose name gives it the address of an earlier one. It cannot take another
 /// address: calls and messages that are stored find it by this one.
 pub(super) fn name_clash(file: &raw::File, index: usize) -> Option<(Range<usize>, String)> {
@@ -60,20 +55,17 @@ pub(super) fn names(config: &Config) -> PeerNames {
     let mut names = PeerNames::default();
     for bot in &config.bots {
         let server = sbc_base::redact::url(&bot.url);
-        names.add(
-            InternalPeer { server, ..InternalPeer::new(PeerKind::Bot, &bot.trunk) },
-            Some(bot.peer),
-        );
+        names.add(InternalPeer { server, ..InternalPeer::new(PeerKind::Bot, &bot.trunk) });
     }
     for centre in &config.interconnect.centres {
         let (host, port) = &centre.server;
         let server = format!("{host}:{port}");
         let peer = InternalPeer { server, ..InternalPeer::new(PeerKind::Centre, &centre.trunk) };
-        names.add(peer, Some(centre.peer));
+        names.add(peer);
     }
     let queues = config.registrar.iter().flat_map(|registrar| registrar.queues.queues());
     for (name, _) in queues.filter(|(_, queue)| queue.is_slot) {
-        names.add(InternalPeer::new(PeerKind::Slot, name), None);
+        names.add(InternalPeer::new(PeerKind::Slot, name));
     }
     names
 }
@@ -98,12 +90,6 @@ pub(super) fn keys_of_peers(
         ("codecs", codecs.allow.len() + codecs.deny.len() + codecs.transcode.len() > 0),
     ];
     keys.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key)
-}
-
-/// A loopback address for a name, outside 127.0.0.0/9, in which other programs listen.
-fn address_of(name: &str) -> [u8; 4] {
-    let hash = Sha256::digest(name);
-    [127, 128 + hash[0] % 127, hash[1], hash[2]]
 }
 
 /// The addresses of the relay and of the gateway. They differ between nodes that share a machine.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::queues::{Address, Queue};
-use sbc_core::registrar::Registrar;
+use sbc_core::registrar::{Registrar, is_public_number};
 use sbc_core::routing::{RouteQuery, Table};
 use sbc_core::sip::{Method, UriRef};
 
@@ -21,6 +21,9 @@ pub(crate) fn notes(
     let aor = config.users.main_address(config.users.resolve(&aor));
     let domain = aor.rsplit('@').next().unwrap_or_default();
     if !config.users.knows(aor) {
+        if config.policy.tenants && query.tenant.is_none() && !is_public_number(number) {
+            return vec!["the callee depends on the caller's tenant: name a caller".to_owned()];
+        }
         let is_certain = config.knows_all_users() && config.policy.upstream_of(domain).is_none();
         return Vec::from_iter(is_certain.then(|| "no user has that number".to_owned()));
     }

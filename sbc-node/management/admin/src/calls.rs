@@ -154,7 +154,9 @@ async fn list_for(
         .ask(move |core, _, anchor| {
             let mut total = 0_u64;
             let mut rows = Vec::new();
-            for call in core.calls().filter(is_listed) {
+            // An ending call is over for both peers; only the BYE to a dead one may still be
+            // repeated.
+            for call in core.calls().filter(|call| call.state != CallState::Ending) {
                 let share = match tenant.as_ref().map(|tenant| tenant.share_of_live(&call)) {
                     Some(None) => continue,
                     share => share.flatten(),
@@ -184,16 +186,6 @@ async fn list_for(
     reply.calls.sort_by_key(|call| call.started_ms);
     reply.calls.truncate(limit);
     Ok(reply)
-}
-
-fn is_listed(call: &CallSummary) -> bool {
-    match call.state {
-        // It is over for both peers; only the BYE to a dead one may still be repeated.
-        CallState::Ending => false,
-        // The row of a waiting caller names the agent whose phone rings.
-        CallState::Calling | CallState::Ringing | CallState::Committing => call.queue.is_none(),
-        CallState::Up => true,
-    }
 }
 
 pub(crate) async fn show(
@@ -380,7 +372,7 @@ async fn trace(
 
 fn matches(row: &pb::CallSummary, filter: &Filter) -> bool {
     let parties = [&row.from, &row.from_name, &row.to, &row.dialled];
-    let queue = row.queue.as_ref().map(|queue| &queue.name);
+    let queue = row.queue.iter().flat_map(|queue| [&queue.name, &queue.agent]);
     [&row.id, &row.trunk_a, &row.trunk_b]
         .into_iter()
         .chain(parties)
@@ -473,7 +465,8 @@ async fn own_show(
         own_call(&tenant, id).await.ok_or_else(|| Status::not_found("no such call"))?;
     // A call that still rings may have gone on to another target meanwhile.
     let names = peers::names(&tenant.context());
-    let peer = call.b.and_then(|b| b.leg.peer).map(|peer| names.address(peer)).unwrap_or_default();
+    let peer =
+        call.b.and_then(|b| Some(names.address(&b.leg.trunk, b.leg.peer?))).unwrap_or_default();
     reply.legs.retain(|leg| leg.side == "A" || leg.peer == peer);
     Ok(share.live(reply))
 }

@@ -79,7 +79,7 @@ pub(crate) fn leg(names: &PeerNames, side: &str, summary: &LegSummary) -> pb::Le
         call_id: leg.call_id.clone(),
         local_tag: leg.local_tag.clone(),
         remote_tag: leg.remote_tag.clone(),
-        peer: leg.peer.map_or_else(String::new, |peer| names.address(peer)),
+        peer: leg.peer.map_or_else(String::new, |peer| names.address(&leg.trunk, peer)),
         codecs: summary.codecs.clone(),
     }
 }

@@ -165,6 +165,7 @@ fn up(call: &CallSummary) -> pb::NodeEvent {
         ("dialled", Some(call.dialled.clone())),
         ("trunk-a", Some(call.a.leg.trunk.to_string())),
         ("trunk-b", b),
+        ("queue", call.queue.as_ref().map(|visit| visit.queue.to_string())),
         ("user", call.user.clone()),
         ("called-user", call.called_user.clone()),
         ("answered-ms", call.answered_ms.map(|at| at.to_string())),
@@ -193,7 +194,7 @@ fn convert(event: &LiveEvent) -> pb::NodeEvent {
     pb::NodeEvent {
         at_ms: event.at_ms,
         kind: event.kind.to_owned(),
-        subject: event.subject.clone(),
+        subject: crate::peers::text(&event.subject),
         details: event.details.iter().map(|(key, value)| detail(key, value)).collect(),
         missed: 0,
         id: event.id.clone(),

@@ -49,7 +49,7 @@ async fn refusals(
             at_ms: latest.at_ms,
             method: refusal.request.method.into(),
             from: peers::text(&refusal.request.from),
-            source: names.address(refusal.request.source),
+            source: names.address("", refusal.request.source),
             status: refusal.request.status.into(),
             reason: latest.why.into(),
             times: latest.times,

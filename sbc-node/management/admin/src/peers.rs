@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use sbc_core::b2bua::CallSummary;
+use sbc_core::net::INTERNAL;
 use sbc_core::queues::QueueOutcome;
 use sbc_health::log::problem_in;
 use sbc_proto::admin::v1 as pb;
@@ -59,9 +60,11 @@ pub(crate) fn name_past_call(names: &PeerNames, call: &mut pb::PastCall) {
 
 /// Names the peer of a message that has not left the process. Other messages stay as they were sent.
 pub(crate) fn name_event(names: &PeerNames, event: &mut pb::TraceEvent) {
-    let remote = event.remote.parse().ok();
-    let Some(remote) = remote.filter(|remote| peers::is_internal_peer(*remote)) else { return };
-    event.remote = names.address(remote);
+    let name = event.remote.parse().ok().and_then(|remote| names.internal(remote));
+    // The configuration may no longer have the bot.
+    let is_inside = event.local.parse() == Ok(INTERNAL);
+    let Some(name) = name.or(is_inside.then_some(peers::INTERNAL_HOST)) else { return };
+    name.clone_into(&mut event.remote);
     peers::INTERNAL_HOST.clone_into(&mut event.local);
     "sip".clone_into(&mut event.transport);
     event.message = text(&String::from_utf8_lossy(&event.message)).into();
@@ -89,7 +92,7 @@ pub(crate) async fn shown_call(context: &Arc<Context>, record: &str) -> Option<S
         let subject = peer.title();
         let alarm = alarms.iter().find(|it| it.node == call.node && it.subject == subject);
         let problem = alarm.map_or("", |alarm| problem_in(&alarm.text, &subject)).to_owned();
-        names.add(InternalPeer { problem, ..peer.clone() }, None);
+        names.add(InternalPeer { problem, ..peer.clone() });
     }
     Some(ShownCall::new(record, &names))
 }

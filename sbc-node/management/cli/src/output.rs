@@ -132,7 +132,8 @@ pub(super) fn call_row(call: &pb::CallSummary) -> [String; 6] {
 
 pub(super) fn calls(reply: &pb::ListCallsReply) {
     let mut rows = call_table(&[]);
-    for call in &reply.calls {
+    // The row of a waiting caller names the agent whose phone rings.
+    for call in reply.calls.iter().filter(|call| call.queue.is_none() || call.answered_ms > 0) {
         rows.add_row(call_row(call));
     }
     rows.print();

@@ -14,7 +14,7 @@ pub fn shown_call(record: &str, peers: &[pb::InternalPeer]) -> Option<ShownCall>
     let mut names = PeerNames::default();
     for pb::InternalPeer { kind, name, server, problem } in peers.iter().cloned() {
         if let Some(kind) = PeerKind::named(&kind) {
-            names.add(InternalPeer { kind, name, server, problem }, None);
+            names.add(InternalPeer { kind, name, server, problem });
         }
     }
     Some(ShownCall::new(CallRecord::parse(record)?, &names))

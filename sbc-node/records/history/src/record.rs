@@ -201,9 +201,10 @@ impl<'a> Record<'a> {
         if !source.is_empty() {
             let limited = u64::from(self.is_over_own_limit());
             let from = pb::CallSums { limited, ..self.sums_with_media(&[Side::Caller]) };
-            // The trunk has delivered the caller once, whatever becomes of its transfers.
-            let from =
-                if self.cdr.transfer_of.is_some() { self.continued(from) } else { Some(from) };
+            // A transfer that fails is no call that the trunk has delivered.
+            let is_failed_transfer = self.cdr.transfer_of.is_some() && !self.cdr.is_answered();
+            let is_continued = self.cdr.is_offer() || is_failed_transfer;
+            let from = if is_continued { self.continued(from) } else { Some(from) };
             sums.extend(from.map(|from| ((source, INBOUND), from)));
         }
         for (trunk, state) in self.cdr.refused_targets() {

@@ -7,6 +7,8 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use sha2::{Digest as _, Sha256};
+
 /// The trunk of queues and slots in a CDR.
 pub const WAITING_ROOM_TRUNK: &str = "(queues)";
 /// Stands for the address of a queue or a slot.
@@ -18,15 +20,26 @@ const OWN_IP: Ipv4Addr = Ipv4Addr::new(127, 83, 66, 67);
 const WAITING_ROOM_IP: Ipv4Addr = Ipv4Addr::new(127, 83, 66, 68);
 const SIP_PORT: u16 = 5060;
 
-/// Whether an address is that of the SIP or the media of an internal peer, or ours towards one.
+/// Whether an address may be that of the SIP or the media of an internal peer, or ours towards one.
 pub fn is_internal(ip: IpAddr) -> bool {
     let IpAddr::V4(ip) = ip else { return false };
-    matches!(ip.octets(), [127, 128..=255, _, _]) || ip == OWN_IP || ip == WAITING_ROOM_IP
+    matches!(ip.octets(), [127, 128..=254, _, _]) || ip == OWN_IP || ip == WAITING_ROOM_IP
 }
 
-/// Whether the peer of a leg is inside the process.
-pub fn is_internal_peer(peer: SocketAddr) -> bool {
-    is_internal(peer.ip()) && peer.port() == SIP_PORT
+/// A loopback address for a name, outside 127.0.0.0/9, in which other programs listen.
+pub fn address_of(name: &str) -> [u8; 4] {
+    let hash = Sha256::digest(name);
+    [127, 128 + hash[0] % 127, hash[1], hash[2]]
+}
+
+/// The SIP address of a trunk's gateway. Every node derives the same one.
+pub fn peer_of(trunk: &str) -> SocketAddr {
+    (address_of(trunk), SIP_PORT).into()
+}
+
+/// Whether the peer of a leg is inside the process. A real peer may have a loopback address too.
+pub fn is_internal_peer(trunk: &str, peer: SocketAddr) -> bool {
+    trunk == WAITING_ROOM_TRUNK || (is_internal(peer.ip()) && peer == peer_of(trunk))
 }
 
 /// A URI, a sentence or a message with [`INTERNAL_HOST`] in place of each internal address.
@@ -122,9 +135,10 @@ pub struct PeerNames {
 }
 
 impl PeerNames {
-    /// `address` is the placeholder of a gateway, if the caller knows it.
-    pub fn add(&mut self, peer: InternalPeer, address: Option<SocketAddr>) {
-        self.trunks.extend(address.map(|address| (address, peer.name.clone())));
+    pub fn add(&mut self, peer: InternalPeer) {
+        if peer.kind.is_gateway() {
+            self.trunks.insert(peer_of(&peer.name), peer.name.clone());
+        }
         let all = if peer.kind.is_gateway() { &mut self.gateways } else { &mut self.rooms };
         all.insert(peer.name.clone(), peer);
     }
@@ -139,16 +153,21 @@ impl PeerNames {
         self.rooms.get(name).cloned().unwrap_or_else(|| InternalPeer::new(PeerKind::Queue, name))
     }
 
-    /// The address of any peer, as operators see it.
-    pub fn address(&self, peer: SocketAddr) -> String {
-        if !is_internal_peer(peer) {
-            return peer.to_string();
+    /// The text that stands for the address of one of these peers; `None` for any other address.
+    pub fn internal(&self, peer: SocketAddr) -> Option<&str> {
+        if peer == SocketAddr::from((WAITING_ROOM_IP, SIP_PORT)) {
+            return Some(QUEUE_ADDRESS);
         }
-        if peer.ip() == WAITING_ROOM_IP {
-            return QUEUE_ADDRESS.to_owned();
+        self.gateway(self.trunks.get(&peer)?).map(InternalPeer::address)
+    }
+
+    /// The address of a leg's peer, as operators see it. The trunk may have been removed.
+    pub fn address(&self, trunk: &str, peer: SocketAddr) -> String {
+        match self.internal(peer) {
+            Some(name) => name.to_owned(),
+            None if is_internal_peer(trunk, peer) => INTERNAL_HOST.to_owned(),
+            None => peer.to_string(),
         }
-        let gateway = self.trunks.get(&peer).and_then(|trunk| self.gateway(trunk));
-        gateway.map_or(INTERNAL_HOST, InternalPeer::address).to_owned()
     }
 }
 
@@ -162,9 +181,15 @@ mod tests {
     #[test]
     fn the_placeholders_are_those_of_the_core() {
         assert_eq!(WAITING_ROOM_TRUNK, TrunkConfig::WAITING_ROOM);
+        assert!(is_internal(INTERNAL.ip()));
+        assert_eq!(PeerNames::default().internal(WAITING_ROOM), Some(QUEUE_ADDRESS));
+    }
+
+    #[test]
+    fn a_real_peer_on_loopback_keeps_its_address() {
         let names = PeerNames::default();
-        let shown = [INTERNAL, WAITING_ROOM].map(|peer| names.address(peer));
-        assert_eq!(shown, [INTERNAL_HOST, QUEUE_ADDRESS]);
+        assert_eq!(names.address("bot", peer_of("bot")), INTERNAL_HOST);
+        assert_eq!(names.address("pbx", peer_of("bot")), peer_of("bot").to_string());
     }
 
     #[test]

@@ -39,7 +39,10 @@ impl ShownCall {
         // A tenant's form of a CDR has no names of trunks.
         let has_waited = record.b.as_ref().is_some_and(|leg| leg.trunk == WAITING_ROOM_TRUNK)
             || record.queue.as_ref().is_some_and(|queue| queue.wait_ms > 0);
-        remove_placeholders(&mut record);
+        // The URIs of a call may be those of a bot that has transferred it.
+        if !internal_peers.is_empty() || record.transfer_of.is_some() {
+            remove_placeholders(&mut record);
+        }
         ShownCall { record, internal_peers, has_waited }
     }
 
@@ -101,7 +104,8 @@ fn internal_peers(record: &CallRecord, names: &PeerNames) -> Vec<InternalPeer> {
     for (trunk, peer) in record.ends() {
         if trunk == WAITING_ROOM_TRUNK {
             has_room = true;
-        } else if peer.is_some_and(peers::is_internal_peer) && all.iter().all(|it| it.name != trunk)
+        } else if peer.is_some_and(|peer| peers::is_internal_peer(trunk, peer))
+            && all.iter().all(|it| it.name != trunk)
         {
             let mut attempts = record.attempts.iter().filter(|attempt| attempt.trunk == trunk);
             let is_centre = attempts.any(|attempt| attempt.status == NOT_A_MESSAGE);
@@ -142,7 +146,7 @@ fn remove_placeholders(record: &mut CallRecord) {
     for attempt in &mut record.attempts {
         clear(&mut attempt.trunk, &mut attempt.peer);
     }
-    record.source.take_if(|source| peers::is_internal_peer(*source));
+    record.source.take_if(|source| peers::is_internal_peer(&record.a.trunk, *source));
     record.trunk.take_if(|trunk| trunk == WAITING_ROOM_TRUNK);
     let texts = [&mut record.dialled, &mut record.from, &mut record.to].into_iter();
     let uris = record.contacts.iter_mut().map(|contact| &mut contact.uri);
@@ -155,10 +159,11 @@ fn remove_placeholders(record: &mut CallRecord) {
 
 /// Returns whether the peer was internal.
 fn clear(trunk: &mut String, peer: &mut Option<SocketAddr>) -> bool {
+    let was_internal = peer.take_if(|peer| peers::is_internal_peer(trunk, *peer)).is_some();
     if trunk == WAITING_ROOM_TRUNK {
         trunk.clear();
     }
-    peer.take_if(|peer| peers::is_internal_peer(*peer)).is_some()
+    was_internal
 }
 
 impl<'a> Place<'a> {

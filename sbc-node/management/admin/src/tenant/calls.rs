@@ -292,9 +292,9 @@ impl Tenant {
         shown["to"] = json!(share.dialled);
         shown["dialled"] = json!(share.dialled);
         shown["a"] = json!({ "trunk": share.caller.trunk() });
-        // Readers know a caller's wait by this name.
+        // A wait has no trunk.
         let waits = is_own(&whole["queue"]["name"]) && whole["b"]["trunk"] == WAITING_ROOM_TRUNK;
-        let trunk_b = if waits { WAITING_ROOM_TRUNK } else { share.callee.trunk() };
+        let trunk_b = if waits { "" } else { share.callee.trunk() };
         shown["b"] = json!(record.b.as_ref().map(|_| json!({ "trunk": trunk_b })));
         shown["hangup"] = json!(hangup(&whole));
         shown["attempts"] = last_attempt(&whole, trunk_b).into_iter().collect();

@@ -38,9 +38,12 @@ pub(super) async fn live(ask: &Ask, filter: &str) -> LiveCalls {
     let mut live = LiveCalls::default();
     for (node, reply) in ask.each(rpc!(CallsClient.list(request))).await {
         live.is_known = true;
-        live.total += reply.total;
         live.is_cut |= reply.calls.len() >= LIVE_MAX as usize;
-        live.calls.extend(reply.calls.into_iter().map(|call| (node.to_owned(), call)));
+        // The row of a waiting caller names the agent whose phone rings.
+        let (offers, calls): (Vec<_>, Vec<_>) =
+            reply.calls.into_iter().partition(|call| call.queue.is_some() && call.answered_ms == 0);
+        live.total += reply.total.saturating_sub(offers.len() as u64);
+        live.calls.extend(calls.into_iter().map(|call| (node.to_owned(), call)));
     }
     live.calls.sort_by_key(|(_, call)| std::cmp::Reverse(call.started_ms));
     live

@@ -22,7 +22,7 @@ use sbc_core::shard::Core;
 use sbc_core::sip::{self, Limits, Message, Method, UriRef};
 use sbc_core::user_id::UserId;
 use sbc_policy::script::Shared;
-use sbc_record::peers::{PeerNames, is_internal_peer};
+use sbc_record::peers::{PeerNames, WAITING_ROOM_TRUNK, is_internal_peer};
 
 use super::calls::{Call, Source, becomes_emergency};
 use super::outcome::{CallOutcome, End, Leg, Refusal, hash_without};
@@ -174,6 +174,12 @@ impl Player {
         };
         let is_of_trunk =
             |flow: &Flow| self.sender(routing, flow).is_some_and(|one| one.name() == name);
+        let is_of_bot = |source: &Source| is_internal_peer(name, source.address);
+        if call.caller.source.as_ref().is_some_and(is_of_bot)
+            && self.peer_names.gateway(name).is_none()
+        {
+            return Err(format!("trunk {name} has no bot any more"));
+        }
         let real = call.caller.source.as_ref().map(|source| self.flow_from(source));
         match real {
             Some(real) if call.past().is_some() || real.as_ref().is_ok_and(is_of_trunk) => {
@@ -487,8 +493,10 @@ impl Run<'_> {
             let at = invites.iter().position(|(flow, _)| Some(flow.remote) == attempt.peer)?;
             let (flow, invite) = invites.remove(at);
             let name = self.names.iter().find(|(ip, _)| *ip == flow.remote.ip());
-            let mut peer =
-                name.map_or_else(|| self.peer_names.address(flow.remote), |(_, name)| name.clone());
+            let mut peer = name.map_or_else(
+                || self.peer_names.address(&attempt.trunk, flow.remote),
+                |(_, name)| name.clone(),
+            );
             if flow.transport != Transport::Udp {
                 peer = format!("{peer} by {}", flow.transport);
             }
@@ -517,9 +525,6 @@ impl Run<'_> {
         let turned_away =
             visit.filter(|it| matches!(it.outcome, QueueOutcome::Closed | QueueOutcome::Full));
         let why = match (&self.cdr, cause) {
-            _ if is_stranger && is_internal_peer(flow.remote) => {
-                format!("trunk {} has no bot any more", caller.trunk)
-            }
             _ if is_stranger && caller.trunk.is_empty() => format!("no trunk has the source {ip}"),
             _ if is_stranger => format!("{ip} is no source of trunk {} any more", caller.trunk),
             _ if status == 407 => "the user is unknown, or its password does not fit".to_owned(),
@@ -529,6 +534,15 @@ impl Run<'_> {
             }
             _ if let Some(visit) = turned_away => {
                 format!("queue {} is {}", visit.queue, visit.outcome.as_str())
+            }
+            (Some(cdr), _)
+                if let Some(visit) = visit
+                    && cdr
+                        .attempts
+                        .last()
+                        .is_some_and(|last| *last.trunk == *WAITING_ROOM_TRUNK) =>
+            {
+                format!("queue {} has no codec for its music", visit.queue)
             }
             (Some(cdr), _) => {
                 let why = cdr

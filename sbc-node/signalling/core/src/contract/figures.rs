@@ -24,6 +24,11 @@ impl Cdr {
         if *attempt.trunk == *TrunkConfig::WAITING_ROOM || attempt.has_met_full_queue() {
             return false;
         }
+        let is_closed =
+            self.billing.queue.as_ref().is_some_and(|it| it.outcome == QueueOutcome::Closed);
+        if is_closed && attempt.cause == Some(AttemptCause::Forwarded) {
+            return false;
+        }
         if !self.billing.is_offer() || attempt.failure().is_none() {
             return true;
         }

@@ -275,6 +275,11 @@ impl EventHub {
             ];
             details.extend(users(&cdr.billing));
             details.extend(cdr.b.as_ref().map(|b| ("trunk-b", b.trunk.to_string())));
+            if let Some((visit, wait_ms)) = cdr.queue() {
+                details.push(("queue", visit.queue.to_string()));
+                details.push(("queue-outcome", visit.outcome.as_str().to_owned()));
+                details.push(("wait-ms", wait_ms.to_string()));
+            }
             let transferred = cdr.billing.transfer_of;
             details.extend(transferred.map(|call| ("transfer-of", call.to_string())));
             (cdr.call.to_string(), details)
@@ -372,6 +377,7 @@ fn answered(
         ("trunk-b", b.to_owned()),
     ];
     details.extend(users(billing));
+    details.extend(billing.queue.as_ref().map(|visit| ("queue", visit.queue.to_string())));
     details.extend(billing.transfer_of.map(|call| ("transfer-of", call.to_string())));
     details
 }

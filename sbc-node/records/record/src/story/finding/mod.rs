@@ -137,7 +137,9 @@ mod tests {
             json!({ "mos": 4.1, "mos_worst": 2.2, "mos_worst_at": "2026-12-21T10:00:25.000Z" });
         let bot = |bot: Value| record(json!({ "bot": bot }));
         let gateway = |status: u16| {
-            failed(json!({ "peer": "127.130.31.42:5060", "status": status, "said": "no way" }))
+            failed(
+                json!({ "peer": crate::peers::peer_of("alpha"), "status": status, "said": "no way" }),
+            )
         };
         let faults = [
             (bot(json!({ "lost": true, "close_code": 1_011 })), "bot-lost", "with code 1011"),
