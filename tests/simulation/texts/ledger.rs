@@ -58,8 +58,8 @@ pub(super) struct Sent {
     pub(super) taken: Vec<usize>,
     /// Whether each report has called it delivered.
     pub(super) reports: Vec<bool>,
-    /// The row with the id of a part was not written, which the gateway does not repeat.
-    pub(super) has_lost_id: bool,
+    /// The row with the id of a part was not written, or a late write has replaced its tally.
+    pub(super) may_lack_report: bool,
 }
 
 /// A text from the centre to a phone.
@@ -119,9 +119,19 @@ impl Ledger {
         }
     }
 
-    /// A phone has accepted a MESSAGE.
-    pub(super) fn read(&mut self, body: &str) {
+    /// The log does not fence a write of a former holder. The name of a tally ends with its recipient.
+    pub(super) fn overwrite_tally(&mut self, name: &str) {
+        for (text, sent) in self.sent.iter_mut().enumerate() {
+            sent.may_lack_report |= name.ends_with(&recipient_of(text).to_string());
+        }
+    }
+
+    /// A phone has accepted a MESSAGE. All senders have one number, and each text a return path of its own.
+    pub(super) fn read(&mut self, body: &str, return_path: Option<&str>) {
         let (text, _) = numbers_in(body);
+        if body.contains(": #") && return_path != Some(format!("phones:{text}").as_str()) {
+            self.violation(format!("the report of text {text} goes to {return_path:?}"));
+        }
         match body.split_once(": #") {
             Some((word, _)) => self.sent[text].reports.push(word == "Delivered"),
             None => self.came[text].bodies.push(body.to_owned()),
@@ -137,7 +147,7 @@ impl Ledger {
             let taken: BTreeSet<_> = sent.taken.iter().collect();
             let is_delivered = sent.fate == Fate::Delivered;
             let needs_report =
-                sent.is_accepted && (sent.fate == Fate::Refused || !sent.has_lost_id);
+                sent.is_accepted && (sent.fate == Fate::Refused || !sent.may_lack_report);
             let is_doubled = sent.taken.len() > taken.len() || sent.reports.len() > 1;
             let checks = [
                 (sent.is_accepted && taken.len() < due, "to the centre is lost"),

@@ -136,6 +136,13 @@ fn of_core(data: Bytes) -> Input {
     Input::Sip(Origin { shard: 0, flow }, data)
 }
 
+/// Any node may claim the bind, and accept a text of which no part is sent.
+fn is_put_of_holder(write: &Write) -> bool {
+    let value = write.value.as_deref().map(String::from_utf8_lossy);
+    let is_new_text = |value: &str| value.contains(r#""parts_unwatched":null"#);
+    !write.name.starts_with("sms/bind/") && value.is_some_and(|value| !is_new_text(&value))
+}
+
 impl World {
     pub(super) fn new(seed: u64, bug: Option<Bug>, tells_story: bool) -> World {
         let mut dice = Dice(seed);
@@ -316,7 +323,7 @@ impl World {
         let to = format!("+491510{}", recipient_of(text));
         let request = format!(
             "MESSAGE sip:{to}@h SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK{text}\r\nFrom: <sip:+4930100@h>;tag=1\r\n\
-             To: <sip:{to}@h>\r\nCall-ID: {text}\r\nCSeq: 1 MESSAGE\r\n{}: phones:100\r\n\
+             To: <sip:{to}@h>\r\nCall-ID: {text}\r\nCSeq: 1 MESSAGE\r\n{}: phones:{text}\r\n\
              Content-Type: text/plain\r\n\r\n{}",
             sbc_core::contract::RETURN_PATH_HEADER,
             body_of(text, self.ledger.sent[text].parts)
@@ -378,6 +385,7 @@ impl World {
         node.applied = None;
         node.inputs.clear();
         node.written.clear();
+        node.late.clear();
         if let Some(connection) = node.connection.take() {
             if self.rows.rows().any(|(name, _)| name.starts_with("sms/out/")) {
                 self.ledger.mark(Mark::KilledWithSubmits);
@@ -411,6 +419,9 @@ impl World {
         }
         for write in std::mem::take(&mut self.nodes[index].late) {
             self.ledger.mark(Mark::LateWrite);
+            if write.name.starts_with("sms/tallies/") {
+                self.ledger.overwrite_tally(&write.name);
+            }
             self.apply(write);
         }
         self.wake_all();
@@ -458,11 +469,11 @@ impl World {
         }
         if let Some((_, id)) = name.strip_prefix("sms/submitted/").and_then(|it| it.split_once('/'))
         {
-            self.ledger.sent[self.centre.text_of(id)].has_lost_id |= write.value.is_some();
+            self.ledger.sent[self.centre.text_of(id)].may_lack_report |= write.value.is_some();
         }
         match self.dice.index(3) {
             0 if self.nodes[index].late.is_empty() => _ = self.apply(write),
-            1 => self.nodes[index].late.push(write),
+            1 if self.nodes[index].run == run => self.nodes[index].late.push(write),
             _ => {}
         }
         self.at(
@@ -515,6 +526,9 @@ impl World {
         gateway.handle(self.clock(index), &standing, inputs);
         while let Some(output) = gateway.poll() {
             self.tell(format_args!("    node {index}: {output:?}"));
+            if !has_lease && matches!(&output, Output::Write(write) if is_put_of_holder(write)) {
+                self.ledger.violation(format!("node {index} writes without a lease: {output:?}"));
+            }
             self.carry_out(index, output);
         }
         if self.nodes[index].is_down && gateway.status().is_bound {
@@ -548,7 +562,8 @@ impl World {
                 let request = parse(request.encode("c"), &Limits::NONE).expect("a request");
                 let status = if self.dice.percent(3) { 486 } else { 200 };
                 if status == 200 {
-                    self.ledger.read(str::from_utf8(request.body()).expect("a text"));
+                    let body = str::from_utf8(request.body()).expect("a text");
+                    self.ledger.read(body, request.other(sbc_core::contract::RETURN_PATH_HEADER));
                 }
                 let response = sip::response(&request, status, "", Some("phone"), None).finish();
                 self.within(1..40, Event::Response(index, run, response));

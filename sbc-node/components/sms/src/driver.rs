@@ -91,13 +91,15 @@ impl Centre {
 
 impl Driver {
     async fn run(mut self) {
+        let mut former = None;
         loop {
             let settings = self.settings.borrow_and_update().clone();
             if let Some(settings) = settings {
-                self.run_gateway(&settings).await;
+                former = Some(self.run_gateway(&settings, former.take()).await);
                 self.status.send_replace(None);
                 continue;
             }
+            former = None;
             // The last messages for a removed centre must not wait until it returns.
             while self.inbox.try_recv().is_ok() {}
             if self.settings.changed().await.is_err() {
@@ -108,9 +110,12 @@ impl Driver {
     }
 
     /// Returns when the settings have changed, and the gateway has stopped.
-    async fn run_gateway(&mut self, settings: &Arc<Settings>) {
+    async fn run_gateway(&mut self, settings: &Arc<Settings>, former: Option<Gateway>) -> Gateway {
         let mut gateway =
             Gateway::new(settings.config.clone(), self.feed.node(), now(), rand::random());
+        if let Some(former) = former {
+            gateway.inherit(former);
+        }
         let mut events = self.feed.cluster().map(Handle::subscribe);
         self.feed.rewind();
         let mut is_stopping = false;
@@ -125,10 +130,17 @@ impl Driver {
             }
             self.status.send_replace(Some(gateway.status()));
             if gateway.is_stopped() {
-                return;
+                return gateway;
             }
             if inputs.is_empty() {
-                self.wait(&mut inputs, gateway.deadline(), events.as_mut(), &mut is_stopping).await;
+                self.wait(
+                    &mut inputs,
+                    gateway.deadline(),
+                    gateway.is_writing(),
+                    events.as_mut(),
+                    &mut is_stopping,
+                )
+                .await;
             }
         }
     }
@@ -137,6 +149,7 @@ impl Driver {
         &mut self,
         inputs: &mut Vec<Input>,
         deadline: Option<Instant>,
+        is_writing: bool,
         events: Option<&mut Events>,
         is_stopping: &mut bool,
     ) {
@@ -149,21 +162,22 @@ impl Driver {
         };
         let has_cluster = self.feed.cluster().is_some();
         tokio::select! {
-            Ok(()) = self.settings.changed(), if !*is_stopping => {
-                *is_stopping = true;
-                inputs.push(Input::Stop);
-            }
-            // The next gateway gets the messages that come during a stop.
-            1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
-            Some(input) = async { connection?.recv().await } => inputs.push(input),
-            () = self.feed.changed() => {
-                if has_cluster {
-                    sleep(TURN).await;
+                    Ok(()) = self.settings.changed(), if !*is_stopping => {
+                        *is_stopping = true;
+                        inputs.push(Input::Stop);
+                    }
+                    // The next gateway gets the messages that come during a stop.
+                    1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
+                    Some(input) = async { connection?.recv().await } => inputs.push(input),
+                    () = self.feed.changed() => {
+                        // The next write of a step must not wait.
+        if has_cluster && !is_writing {
+                            sleep(TURN).await;
+                        }
+                    }
+                    Some(_) = event => {}
+                    Some(()) = due => {}
                 }
-            }
-            Some(_) = event => {}
-            Some(()) = due => {}
-        }
     }
 
     fn carry_out(&mut self, settings: &Arc<Settings>, output: Output) -> Option<Input> {

@@ -8,7 +8,7 @@ use sbc_config::interconnect::CentreConfig;
 use crate::contract::{Input, Now, Output, Standing, Status};
 use crate::folders::{Folders, Holder, Step};
 use crate::link::Fault;
-use crate::phones::{self, Phones};
+use crate::phones::Phones;
 use crate::session::Session;
 
 const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ enum Role {
         since: Instant,
         session: Box<Session>,
     },
-    /// The connection has ended. Its last writes must end too before another node goes on.
+    /// The connection has ended. The bind is released when its last writes have ended too.
     Leaving,
     /// The row of the holder is being deleted: another node may be able to reach the centre.
     Releasing,
@@ -118,7 +118,16 @@ impl Gateway {
     /// Whether it has done all that [`Input::Stop`] asks for, and no write is open.
     pub fn is_stopped(&self) -> bool {
         let is_free = matches!(self.role, Role::Standby | Role::Paused { .. });
-        self.is_stopping && is_free && self.folders.writes.steps().next().is_none()
+        self.is_stopping && is_free && !self.is_writing()
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.folders.writes.steps().next().is_some()
+    }
+
+    /// Recognises the retransmissions of the MESSAGEs that the gateway of the former settings has answered.
+    pub fn inherit(&mut self, former: Gateway) {
+        self.phones.inherit(former.phones);
     }
 
     fn is_bound(&self) -> bool {
@@ -152,7 +161,7 @@ impl Gateway {
             Step::Holder => self.end_of_holder_write(is_written),
             Step::Accept(branch) => self.phones.accepted(&mut self.folders, branch, is_written),
             Step::Finish(folder, key) => {
-                phones::finished(&mut self.folders, folder, &key, is_written)
+                self.phones.finished(&mut self.folders, folder, &key, is_written)
             }
             Step::Submit(key) => {
                 self.in_session(|it, folders| it.settled(folders, &key, is_written))
@@ -186,8 +195,11 @@ impl Gateway {
         }
         if self.is_stopping {
             self.close();
-        } else if !standing.has_lease || !is_ours {
+        }
+        if !standing.has_lease || !is_ours {
             self.fail(&Fault::Deposed);
+            // The next holder may have finished these texts, and a write would bring one back.
+            self.folders.writes.refuse(|step| matches!(step, Step::Submit(_) | Step::Desk));
         }
         let is_of_bind = |step: &Step| matches!(step, Step::Holder | Step::Submit(_) | Step::Desk);
         match self.role {

@@ -1,6 +1,6 @@
 //! The gateway as a SIP peer: it takes the core's MESSAGEs, and sends its own.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,8 +19,10 @@ const MESSAGES_MAX: usize = 256;
 /// Longer than timer F, after which the core answers for a silent phone.
 const STATUS_WITHIN: Duration = Duration::from_secs(40);
 const USER_AGAIN_AFTER: Duration = Duration::from_secs(30);
-/// The pause of a recipient whose message could not be deleted.
+/// The pause before a deletion is repeated.
 const UNWRITTEN_FOR: Duration = Duration::from_secs(1);
+/// Beyond this number, the oldest message that could not be deleted is sent again.
+const UNDELETED_MAX: usize = 20_000;
 
 #[derive(Default)]
 pub(crate) struct Phones {
@@ -31,6 +33,8 @@ pub(crate) struct Phones {
     answered: VecDeque<String>,
     /// The gateway's own requests, by their tag.
     requests: BTreeMap<String, Pending>,
+    /// The keys of the messages that users have had, and whose deletion has failed.
+    undeleted: BTreeSet<String>,
 }
 
 struct Pending {
@@ -61,6 +65,29 @@ impl Phones {
         let status = if is_written { 202 } else { 503 };
         self.remember(branch, status);
         folders.out.push_back(Output::Response(origin, response(&request, (status, ""))));
+    }
+
+    /// Takes the end of a [`Step::Finish`].
+    pub(crate) fn finished(
+        &mut self,
+        folders: &mut Folders,
+        folder: ForUsers,
+        key: &str,
+        is_written: bool,
+    ) {
+        if is_written {
+            return turns(folders, folder).release(key);
+        }
+        let until = folders.now.at + UNWRITTEN_FOR;
+        turns(folders, folder).pause(key, until);
+        if self.undeleted.len() >= UNDELETED_MAX {
+            self.undeleted.pop_first();
+        }
+        self.undeleted.insert(key.to_owned());
+    }
+
+    pub(crate) fn inherit(&mut self, former: Phones) {
+        *self = Phones { requests: BTreeMap::new(), ..former };
     }
 
     /// Gives up on requests without a response. The holder also sends the messages whose turn it is.
@@ -130,6 +157,9 @@ impl Phones {
     }
 
     fn send(&mut self, folders: &mut Folders, folder: ForUsers, key: String) {
+        if self.undeleted.remove(&key) {
+            return finish(folders, folder, key);
+        }
         let message = match folder {
             ForUsers::Texts => folders.incoming.rows.get(&key),
             ForUsers::Reports => folders.reports.rows.get(&key).map(|report| report.0),
@@ -157,15 +187,6 @@ impl Phones {
             }
         }
         finish(folders, folder, key);
-    }
-}
-
-/// Takes the end of a [`Step::Finish`].
-pub(crate) fn finished(folders: &mut Folders, folder: ForUsers, key: &str, is_written: bool) {
-    let until = folders.now.at + UNWRITTEN_FOR;
-    match is_written {
-        true => turns(folders, folder).release(key),
-        false => turns(folders, folder).pause(key, until),
     }
 }
 

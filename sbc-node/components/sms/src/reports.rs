@@ -96,7 +96,8 @@ impl Folders {
             let closed = Closed(Submitted { message, id: submitted.id, share: None });
             batch.attempt(self.closed.put(&key, &closed, CLOSED_TTL));
         }
-        batch.push(self.submitted.delete(&key));
+        // A centre that gives all parts one id may have taken a further part meanwhile.
+        batch.attempt(self.submitted.swap(&key, None));
         Verdict::Stored
     }
 

@@ -1,6 +1,6 @@
 //! The holder's work on one connection: it binds, submits messages, and stores those of the centre.
 //!
-//! Submits run side by side, because each writes rows of its own. All else is done at the *desk*, one task
+//! Submits run side by side, because each is for another text. All else is done at the *desk*, one task
 //! after the writes of the last, so that a text is joined and reported once.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,9 +37,10 @@ pub(crate) struct Session {
     /// The keys of the submits whose ids may not be in the rows yet, each with its number.
     unsettled: BTreeMap<String, u64>,
     desk: Option<Task>,
-    /// They come before the deliveries.
     chores: VecDeque<Chore>,
     deliveries: VecDeque<Arrival>,
+    /// Chores and deliveries take turns, so that a backlog of either holds up neither.
+    prefers_delivery: bool,
     sweep_at: Instant,
 }
 
@@ -125,6 +126,7 @@ impl Session {
             desk: None,
             chores: VecDeque::new(),
             deliveries: VecDeque::new(),
+            prefers_delivery: false,
             sweep_at: now + SWEEP_EVERY,
         }
     }
@@ -300,14 +302,24 @@ impl Session {
     }
 
     fn retry_receipts(&mut self, folders: &Folders) {
+        self.chores.retain(|chore| !matches!(chore, Chore::RetryReceipt(_)));
         self.chores
             .extend(folders.unmatched.keys_from("").map(|key| Chore::RetryReceipt(key.to_owned())));
     }
 
     fn next_task(&mut self, folders: &mut Folders, batch: &mut Batch) -> Option<Task> {
-        if let Some(chore) = self.chores.pop_front() {
-            return Some(do_chore(folders, batch, chore));
+        if (self.prefers_delivery || self.chores.is_empty())
+            && let Some(task) = self.take_delivery(folders, batch)
+        {
+            self.prefers_delivery = false;
+            return Some(task);
         }
+        let chore = self.chores.pop_front()?;
+        self.prefers_delivery = true;
+        Some(do_chore(folders, batch, chore))
+    }
+
+    fn take_delivery(&mut self, folders: &mut Folders, batch: &mut Batch) -> Option<Task> {
         let is_early = |it: &Arrival| self.unsettled.values().any(|number| *number <= it.submits);
         let Arrival { sequence, delivery, .. } = self
             .deliveries

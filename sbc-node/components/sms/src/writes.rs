@@ -63,6 +63,21 @@ impl<S> Writes<S> {
         }
     }
 
+    /// Lets these steps fail instead of beginning a further write.
+    pub(crate) fn refuse(&mut self, is_refused: impl Fn(&S) -> bool) {
+        let mut allowed = VecDeque::new();
+        while let Some(write) = self.due.pop_front() {
+            match self.by_name.get_mut(&write.name).and_then(VecDeque::front_mut) {
+                Some((step, batch)) if is_refused(step) => {
+                    *batch = Batch::of(write.clone());
+                    self.written(&write.name, false);
+                }
+                Some(_) | None => allowed.push_back(write),
+            }
+        }
+        self.due = allowed;
+    }
+
     pub(crate) fn poll(&mut self) -> Option<Write> {
         self.due.pop_front()
     }

@@ -8,7 +8,7 @@ use rusmpp::types::OctetString;
 use rusmpp::{Command, CommandStatus, Pdu};
 use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_core::sip::{self, Limits, parse};
-use sbc_table::Memory;
+use sbc_table::{Memory, News, Terms, Write};
 
 use super::{MOBILE, config, start};
 use crate::{Gateway, Input, Now, Origin, Output, Standing, pdu};
@@ -20,6 +20,7 @@ struct Alone {
     /// Each row that was written, as its name and its value.
     stored: Vec<String>,
     is_connected: bool,
+    fails_writes: bool,
     sent: Vec<Command>,
     responses: Vec<u16>,
     requests: Vec<Bytes>,
@@ -30,8 +31,17 @@ impl Alone {
         let now = start();
         let (memory, stored, sent, responses, requests) = Default::default();
         let gateway = Gateway::new(config(), 2, now, 1);
-        let mut alone =
-            Alone { gateway, now, memory, stored, is_connected: false, sent, responses, requests };
+        let mut alone = Alone {
+            gateway,
+            now,
+            memory,
+            stored,
+            is_connected: false,
+            fails_writes: false,
+            sent,
+            responses,
+            requests,
+        };
         alone.run(None);
         alone
     }
@@ -60,6 +70,12 @@ impl Alone {
 
     fn carry_out(&mut self, output: Output) -> Option<Input> {
         match output {
+            Output::Write(write) if self.fails_writes => {
+                return Some(Input::Rows(News {
+                    written: vec![(write.name, false)],
+                    ..News::default()
+                }));
+            }
             Output::Write(write) => {
                 let value = write.value.as_deref().map(String::from_utf8_lossy);
                 self.stored.extend(value.map(|value| format!("{} = {value}", write.name)));
@@ -148,7 +164,7 @@ impl Alone {
 }
 
 #[test]
-fn the_rows_have_the_bytes_that_releases_have_stored() {
+fn the_rows_keep_their_names_and_bytes() {
     let mut alone = Alone::bound();
     alone.write(1, MOBILE, &"a".repeat(161));
     alone.take("00A");
@@ -171,10 +187,7 @@ fn a_retransmitted_message_is_stored_once_and_a_full_folder_refuses_more() {
     alone.write(1, MOBILE, "hi");
     assert_eq!((alone.gateway.status().waiting_out, &alone.responses[..]), (1, &[202, 202][..]));
     let changes = (1..10_000).map(|n| (format!("sms/out/127.128.0.1/{n}"), Some("?".into())));
-    alone.run(Some(Input::Rows(sbc_table::News {
-        changes: changes.collect(),
-        ..Default::default()
-    })));
+    alone.run(Some(Input::Rows(News { changes: changes.collect(), ..Default::default() })));
     alone.write(2, MOBILE, "hi");
     assert_eq!(alone.responses, [202, 202, 503]);
 }
@@ -258,4 +271,61 @@ fn a_silent_centre_loses_the_bind_with_growing_pauses_and_a_stop_releases_it() {
     alone.run(Some(Input::Stop));
     assert!(alone.gateway.is_stopped() && !alone.is_connected);
     assert_eq!(alone.memory.rows().count(), 0);
+}
+
+#[test]
+fn the_rows_of_an_earlier_release_are_finished() {
+    let mut alone = Alone::new();
+    let parties = r#""from":"+4915100001","to":"+4930""#;
+    let long = "a".repeat(161);
+    for (name, rest) in [
+        (
+            "out/127.128.0.1/0000000008000-000001-1 +4930",
+            format!(r#""text":"{long}","imdn":null,"reference":7,"parts_sent":1"#),
+        ),
+        (
+            "in/127.128.0.1/0000000008000-000002-1 +4930",
+            r#""content_type":"text/plain","body":"old""#.to_owned(),
+        ),
+        (
+            "parts/127.128.0.1/+4915100001 +4930 7 2",
+            r#""since_ms":8000,"coding":0,"total":2,"by_number":{"1":[97]}"#.to_owned(),
+        ),
+    ] {
+        let value = Some(format!("{{{parties},{rest}}}").into());
+        alone.memory.write(
+            0,
+            Write { name: format!("sms/{name}"), value, terms: Terms::Always { lifetime: None } },
+        );
+    }
+    alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
+    alone.take("x");
+    assert!(alone.sent.is_empty(), "only the second part is submitted");
+    alone.deliver(0x40, b"\x05\0\x03\x07\x02\x02b");
+    assert_eq!(alone.read(200), ["old", "ab"]);
+}
+
+#[test]
+fn a_deletion_that_fails_is_repeated_without_the_message() {
+    let mut alone = Alone::bound();
+    alone.deliver(0, b"hi");
+    alone.fails_writes = true;
+    assert_eq!(alone.read(200), ["hi"]);
+    alone.pass_s(1);
+    alone.fails_writes = false;
+    alone.pass_s(1);
+    assert_eq!((alone.requests.len(), alone.gateway.status().waiting_in), (0, 0));
+}
+
+#[test]
+fn overdue_texts_do_not_hold_up_those_of_the_centre() {
+    let mut alone = Alone::new();
+    (0..9).for_each(|n| alone.write(n, &format!("+491510000{n}"), "hi"));
+    alone.now.unix_ms += 25 * 3_600_000;
+    alone.stored.clear();
+    let bound = Command::new(CommandStatus::EsmeRok, 1, BindTransceiverResp::default());
+    let text = Command::new(CommandStatus::EsmeRok, 7, DeliverSm::default());
+    alone.run(Some(Input::Received([pdu::encode(&bound), pdu::encode(&text)].concat().into())));
+    let before = alone.stored.iter().take_while(|row| !row.starts_with("sms/in/"));
+    assert_eq!(before.filter(|row| row.starts_with("sms/receipts/")).count(), 1);
 }
