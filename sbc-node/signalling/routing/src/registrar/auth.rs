@@ -172,7 +172,8 @@ impl Users {
     }
 
     /// The address of record of the PBX whose block contains this number; the longest prefix wins.
-    /// A number that is itself an alias or an address of record belongs to no block.
+    /// A number that is itself an alias or an address of record belongs to no block, and neither does a
+    /// public number of another tenant.
     pub fn block(&self, aor: &str) -> Option<&str> {
         if self.blocks.is_empty() || self.aliases.contains_key(aor) || self.has(aor) {
             return None;
@@ -183,7 +184,12 @@ impl Users {
         }
         let prefixes = (1..=number.len()).rev().filter_map(|end| number.get(..end));
         let mut blocks = prefixes.map(|prefix| format!("{prefix}*@{host}"));
-        blocks.find_map(|block| self.blocks.get(&*block)).map(|real| &**real)
+        let real = &**blocks.find_map(|block| self.blocks.get(&*block))?;
+        let is_of_tenant = self.owner_key(real).is_some_and(|key| key.contains('@'));
+        let is_foreign = is_of_tenant
+            && super::is_public_number(number)
+            && self.domain_of(number).is_some_and(|domain| domain != host);
+        (!is_foreign).then_some(real)
     }
 
     /// Whether an address is known: an address of record, an alias, or a user name with a domain.

@@ -135,3 +135,10 @@ fn a_stored_conflict_is_reported_and_hinders_no_other_change() {
     assert_eq!(check(&stored, &["100@a 4940222100 +4930111100"]), Ok(()));
     assert!(check(&stored, &["100@a 4940222100 004940222100"]).is_err());
 }
+
+#[test]
+fn a_block_lacks_the_numbers_of_other_tenants() {
+    let users = users(&["100@a +4930555*", "100@b +4930555201 +49305553*"]);
+    let owners = ["+4930555200@a", "+4930555201@a", "+4930555301@a"].map(|aor| users.block(aor));
+    assert_eq!(owners, [Some("100@a"), None, None]);
+}
