@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use hashbrown::HashSet;
 use sbc_config::Config;
-use sbc_core::registrar::names::{NameTaken, Names, Role, is_held};
+use sbc_core::names::{NameTaken, Names, Role, is_held};
 use sbc_lists::users::Row;
 use sbc_store::journal::{Origin, Step, Subject};
 use sbc_store::rows::bucket;

@@ -1,8 +1,8 @@
 //! Checks the users and tenants that routes name, and that no name or number belongs to two parties.
 
 use sbc_core::contract::RegistrarConfig;
+use sbc_core::names::{Claim, Names, Role};
 use sbc_core::registrar::RegistrarPolicy;
-use sbc_core::registrar::names::{Claim, Names, Role};
 use toml::Spanned;
 
 use super::convert::Context;

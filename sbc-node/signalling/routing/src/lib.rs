@@ -6,6 +6,7 @@
 pub mod elsewhere;
 pub mod grounds;
 pub mod guard;
+pub mod names;
 pub mod net;
 pub mod registrar;
 pub mod routing;

@@ -60,7 +60,7 @@ pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 
 #[cfg(test)]
-pub(crate) use call::Way;
+pub(crate) use call::Initiation;
 pub(crate) use call::{Recipient, Referral, SubKey};
 pub(crate) use calls::CallTable;
 pub(crate) use dialogs::acknowledge_inherited_failure;

@@ -142,7 +142,7 @@ impl Users {
     }
 
     /// Whether any domain has exactly this number or block.
-    pub(super) fn has_number(&self, number: &str) -> bool {
+    pub(crate) fn has_number(&self, number: &str) -> bool {
         self.numbers.contains_key(number)
     }
 

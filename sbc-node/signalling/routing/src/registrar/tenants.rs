@@ -7,12 +7,14 @@
 use std::time::{Duration, Instant};
 
 use super::auth::is_number;
-use super::names::PUBLIC_DIGITS_MIN;
 use super::{ANONYMOUS, Access, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
 use crate::net::Flow;
 use crate::sip::value::parse_ip;
 use crate::sip::{Method, UriRef};
 use crate::user_id::UserId;
+
+/// A number without `+` that has fewer digits than this is an extension or a short alias.
+pub(crate) const PUBLIC_DIGITS_MIN: usize = 7;
 
 /// Whether an alias is a number, or a block of numbers, of the public network.
 pub fn is_public_number(alias: &str) -> bool {

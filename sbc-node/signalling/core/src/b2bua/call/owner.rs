@@ -9,7 +9,7 @@ use crate::user_id::UserId;
 /// A way to cause a call or a message. `inbound/permission.rs` routes nothing without one, and
 /// `shard/tests/matrix` has a row for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Initiation {
     /// The INVITE of a phone.
     Dial,
     /// The INVITE of a trunk's peer or of a bot.
@@ -58,10 +58,10 @@ pub(crate) enum Way {
     Request,
 }
 
-impl Way {
+impl Initiation {
     /// Whether the target comes from another call, as that of a REFER does.
     pub(crate) fn is_transfer(self) -> bool {
-        use Way::*;
+        use Initiation::*;
         match self {
             ClickToDial | Connect | Offer | QueueFallback | Transfer | TrunkTransfer
             | BotTransfer | TransferByApi | PassedTransfer => true,
@@ -74,7 +74,7 @@ impl Way {
     /// Whether the owner acts at this moment, so that its lock applies. The other ways follow settings,
     /// which a lock leaves in force, or continue a call that was let in.
     pub(crate) fn needs_login(self) -> bool {
-        use Way::*;
+        use Initiation::*;
         match self {
             Dial | TrunkCall | Pickup | ClickToDial | Connect | ForwardingCode | PhoneRedirect
             | Transfer | TrunkTransfer | BotTransfer | TransferByApi | PassedTransfer | Text

@@ -10,7 +10,7 @@ use super::failure::Failure;
 use super::identity::CallerId;
 use super::key::CallKey;
 use super::leg::Leg;
-use super::owner::{Owner, Way};
+use super::owner::{Initiation, Owner};
 use crate::consult::Decision;
 use crate::contract::Billing;
 use crate::routing::{Claims, Forwarding, Permit, Plan, Trunk};
@@ -155,7 +155,7 @@ pub(crate) struct Contact {
     pub(crate) uri: Box<str>,
     /// The trunk that supplied the contact.
     pub(crate) from: Arc<Trunk>,
-    pub(crate) way: Way,
+    pub(crate) way: Initiation,
     /// The number whose fallback the contact is. It stands for a user when rounds of a loop are counted.
     pub(crate) fallback_of: Option<UserId>,
     pub(crate) member: Option<Member>,
@@ -167,7 +167,7 @@ pub(crate) struct Contact {
 
 impl Contact {
     pub(crate) fn new(
-        way: Way,
+        way: Initiation,
         uri: Box<str>,
         from: Arc<Trunk>,
         forwarder: Option<Owner>,

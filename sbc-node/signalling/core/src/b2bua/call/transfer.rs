@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::key::CallKey;
 use super::leg::Leg;
-use super::owner::{Owner, Way};
+use super::owner::{Initiation, Owner};
 use super::redirections::{Diverted, Member};
 use crate::contract::{DialogName, Replaced, StoreId};
 use crate::ids::ShardHint;
@@ -179,7 +179,7 @@ pub(crate) struct Begin {
     /// The leg that will be connected to the target.
     pub(crate) leg: Leg,
     pub(crate) owner: Owner,
-    pub(crate) way: Way,
+    pub(crate) way: Initiation,
     /// The INVITE that the transferring side would have sent.
     pub(crate) invite: Message,
     pub(crate) transferor: Option<Diverted>,

@@ -3,7 +3,7 @@
 
 use super::CallTable;
 use super::call::Call;
-use crate::b2bua::call::{Obstacle, Way};
+use crate::b2bua::call::{Initiation, Obstacle};
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::Prompt;
 use crate::b2bua::view::CallViews;
@@ -93,7 +93,7 @@ impl Call {
                 Ok(())
             }
             Control::Connect { stays, to } => {
-                self.bridge().connect_to(cx, Way::Connect, *stays, to)
+                self.bridge().connect_to(cx, Initiation::Connect, *stays, to)
             }
             Control::Refer { by, to } => self.bridge().connect_for(cx, *by, to),
         }

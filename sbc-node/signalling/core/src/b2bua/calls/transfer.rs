@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{
-    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, JoinOffer,
-    Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker, TargetKind,
-    TransferTarget, Way,
+    Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Initiation,
+    JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker,
+    TargetKind, TransferTarget,
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -266,7 +266,7 @@ impl CallTable {
             let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
             call.accept_target(cx);
             let begun = to.is_some_and(|to| {
-                call.bridge().connect_to(cx, Way::ClickToDial, Side::B, &to).is_ok()
+                call.bridge().connect_to(cx, Initiation::ClickToDial, Side::B, &to).is_ok()
             });
             if !begun || !call.bridge().leaves_transfer(cx, Side::A) {
                 end_target(call, cx);

@@ -179,7 +179,7 @@ pub(crate) struct Env {
     pub(crate) bugs: Bugs,
     /// The ways that have come to the gate.
     #[cfg(test)]
-    pub(crate) ways: Vec<crate::b2bua::call::Way>,
+    pub(crate) ways: Vec<crate::b2bua::call::Initiation>,
 }
 
 impl Env {

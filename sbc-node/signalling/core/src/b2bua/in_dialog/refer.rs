@@ -3,7 +3,7 @@
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
 use crate::b2bua::call::{
-    DialogRef, Established, Leg, PendingRequest, Referral, RelayedRefer, Step, Way,
+    DialogRef, Established, Initiation, Leg, PendingRequest, Referral, RelayedRefer, Step,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
@@ -155,7 +155,9 @@ impl Bridge<'_> {
                 return self.answer(cx, side, &pending, 403, &[]);
             }
             // An attended transfer calls nobody, so it would not come to the gate.
-            _ if way == Way::Transfer && referrer.check_lock(cx, way, &Method::Invite).is_err() => {
+            _ if way == Initiation::Transfer
+                && referrer.check_lock(cx, way, &Method::Invite).is_err() =>
+            {
                 return self.answer(cx, side, &pending, 403, &[]);
             }
             Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),

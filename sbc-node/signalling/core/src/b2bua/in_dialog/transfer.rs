@@ -31,9 +31,9 @@ use std::sync::Arc;
 
 use super::commit;
 use crate::b2bua::call::{
-    Begin, CallKey, Claim, Client, Diverted, ExchangeKind, FarCall, Obstacle, Outsider, Owner,
-    Peer, PendingRequest, Referral, Request, Step, Taker, TargetKind, Transfer, TransferTarget,
-    Way,
+    Begin, CallKey, Claim, Client, Diverted, ExchangeKind, FarCall, Initiation, Obstacle, Outsider,
+    Owner, Peer, PendingRequest, Referral, Request, Step, Taker, TargetKind, Transfer,
+    TransferTarget,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
@@ -221,12 +221,12 @@ impl Bridge<'_> {
     }
 
     /// The party on `side` as the sender of a REFER.
-    pub(super) fn referrer(&self, cx: &Cx<'_>, side: Side) -> Option<(Owner, Way)> {
+    pub(super) fn referrer(&self, cx: &Cx<'_>, side: Side) -> Option<(Owner, Initiation)> {
         let leg = self.leg(side)?;
         let config = cx.env.config.registrar.as_ref();
         let owner = Owner::new(config, leg.trunk.clone(), leg.user.clone());
         if leg.trunk.config.users {
-            return Some((owner, Way::Transfer));
+            return Some((owner, Initiation::Transfer));
         }
         // For a peer that was called, the call belongs to the party that has sent it there. That may be a
         // queue of another tenant than the caller's.
@@ -244,7 +244,7 @@ impl Bridge<'_> {
             let trunk = if is_present { &other.trunk } else { first_trunk(cx)? };
             Some(Arc::new(Client { trunk: trunk.clone(), user, is_present }))
         });
-        let way = if is_bot { Way::BotTransfer } else { Way::TrunkTransfer };
+        let way = if is_bot { Initiation::BotTransfer } else { Initiation::TrunkTransfer };
         Some((Owner { outsider: Some(Outsider { tenant, client }), ..owner }, way))
     }
 
@@ -267,7 +267,7 @@ impl Bridge<'_> {
     pub(crate) fn connect_to(
         &mut self,
         cx: &mut Cx<'_>,
-        way: Way,
+        way: Initiation,
         stays: Side,
         to: &str,
     ) -> Result<(), Obstacle> {
@@ -293,8 +293,11 @@ impl Bridge<'_> {
         }
         let (owner, _) = self.referrer(cx, by).ok_or(Obstacle::NotUp)?;
         let transferor = self.diverting(cx, by);
-        let begin =
-            Begin { owner, transferor, ..self.call_to(cx, Way::TransferByApi, by.other(), to)? };
+        let begin = Begin {
+            owner,
+            transferor,
+            ..self.call_to(cx, Initiation::TransferByApi, by.other(), to)?
+        };
         self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(by, 0, true));
         Ok(())
     }
@@ -309,9 +312,9 @@ impl Bridge<'_> {
         let user = self.view().waiting_room().ok_or(Obstacle::NotUp)?.user.clone();
         let owner = Owner::new(None, first_trunk(cx).ok_or(Obstacle::Target)?.clone(), user);
         let way = match target {
-            TargetKind::Member(..) => Way::Offer,
-            TargetKind::Dialled => Way::QueueFallback,
-            TargetKind::Picker => Way::Pickup,
+            TargetKind::Member(..) => Initiation::Offer,
+            TargetKind::Dialled => Initiation::QueueFallback,
+            TargetKind::Picker => Initiation::Pickup,
         };
         let transferor = self.diverting(cx, Side::B);
         let begin =
@@ -321,7 +324,13 @@ impl Bridge<'_> {
     }
 
     /// The call from the side that stays to the party `to`.
-    fn call_to(&self, cx: &mut Cx<'_>, way: Way, stays: Side, to: &str) -> Result<Begin, Obstacle> {
+    fn call_to(
+        &self,
+        cx: &mut Cx<'_>,
+        way: Initiation,
+        stays: Side,
+        to: &str,
+    ) -> Result<Begin, Obstacle> {
         let leg = self.leg(stays).ok_or(Obstacle::NotUp)?;
         if leg.trunk.config.is_waiting_room() {
             return Err(Obstacle::Waiting);

@@ -1,4 +1,4 @@
-//! The gate that every call and message passes, whatever its [`Way`]: the rules of its [`Owner`].
+//! The gate that every call and message passes, whatever its [`Initiation`]: the rules of its [`Owner`].
 //!
 //! ```text
 //! route:  lock and removal ─ barring of the party whose call it is ─ routes of the owner, in its tenant
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::originator::Originator;
-use crate::b2bua::call::{Client, FraudEntry, Outsider, Owner, Way};
+use crate::b2bua::call::{Client, FraudEntry, Initiation, Outsider, Owner};
 use crate::b2bua::env::{Cx, Refuse, queue_plan};
 use crate::consult::{Decision, RedirectTo};
 use crate::grounds::{Grounds, LimitReached};
@@ -28,7 +28,7 @@ impl Originator {
     pub(crate) fn route(
         &self,
         cx: &mut Cx<'_>,
-        way: Way,
+        way: Initiation,
         query: &RouteQuery<'_>,
         decision: &Decision,
     ) -> Result<Plan, Refuse> {
@@ -74,7 +74,7 @@ impl Originator {
     fn check_owner(
         &self,
         cx: &Cx<'_>,
-        way: Way,
+        way: Initiation,
         query: &RouteQuery<'_>,
         decision: &Decision,
     ) -> Result<(), Refuse> {
@@ -88,7 +88,12 @@ impl Originator {
 
     /// Refuses the act of a user that is locked or removed. A password proves nothing here: the request may
     /// be part of an older call, come from an application, or have a method that is not challenged.
-    pub(crate) fn check_lock(&self, cx: &Cx<'_>, way: Way, method: &Method) -> Result<(), Refuse> {
+    pub(crate) fn check_lock(
+        &self,
+        cx: &Cx<'_>,
+        way: Initiation,
+        method: &Method,
+    ) -> Result<(), Refuse> {
         let (trunk, user) = match self.owner().client() {
             Some(client) => (&client.trunk, Some(&client.user).filter(|_| client.is_present)),
             None => (self.trunk(), self.user()),

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
 use super::return_path::ReturnPath;
-use crate::b2bua::call::{PeerPath, PendingRequest, Recipient, Referral, Way};
+use crate::b2bua::call::{Initiation, PeerPath, PendingRequest, Recipient, Referral};
 use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{demands, refusal, tenancy};
@@ -460,7 +460,11 @@ fn planned(
     let by = Originator::of_sender(sender, message, sender.asserted(&request));
     // The numbers of these requests are as their sender wrote them.
     let query = by.query(cx, &request).map(|query| RouteQuery { foreign: Field::ALL, ..query });
-    let way = if message.method() == Some(&Method::Message) { Way::Text } else { Way::Request };
+    let way = if message.method() == Some(&Method::Message) {
+        Initiation::Text
+    } else {
+        Initiation::Request
+    };
     let plan = query.and_then(|query| by.route(cx, way, &query, &decision));
     if served::takes(cx, incoming, sender, &plan) {
         return Ok(None);

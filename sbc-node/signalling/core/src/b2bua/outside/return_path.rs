@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::b2bua::call::Way;
+use crate::b2bua::call::Initiation;
 use crate::b2bua::env::{Cx, Incoming, Refuse, Relay};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::identity;
@@ -77,7 +77,7 @@ impl ReturnPath {
         let called = Some(self.name.as_str().into());
         let to = Destination { to: self.trunk.as_str().into(), called, ..Destination::default() };
         let query = RouteQuery { foreign: Field::ALL, ..by.query(cx, receipt)? };
-        let mut plan = by.route(cx, Way::Receipt, &query, &Decision::Route(vec![to]))?;
+        let mut plan = by.route(cx, Initiation::Receipt, &query, &Decision::Route(vec![to]))?;
         let Some(user) = &self.user else { return Ok(plan) };
         plan.tenant = Some(user.domain().into());
         // A PBX needs the number of its block. That number may have gone to another user since.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::b2bua::call::{CallAccount, Clearance, Contact, Owner, Redirection, Search, Way};
+use crate::b2bua::call::{CallAccount, Clearance, Contact, Initiation, Owner, Redirection, Search};
 use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for, called};
 use crate::b2bua::inbound::tenancy;
@@ -139,7 +139,7 @@ pub(super) fn check_forwarding(
     let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
     let has_others = cx.env.config.registrar.as_ref().is_some_and(|r| r.trunks.len() > 1);
     let needs_route = has_others && !is_scripted;
-    match by.route(cx, Way::ForwardingCode, &query, &Decision::None) {
+    match by.route(cx, Initiation::ForwardingCode, &query, &Decision::None) {
         Err(refuse) if refuse.cause == Some(RejectCause::Blocked) => Err(refuse),
         Err(refuse) if refuse.cause == Some(RejectCause::NoRoute) && needs_route => Err(refuse),
         Ok(_) | Err(_) => Ok(()),
@@ -157,7 +157,7 @@ pub(crate) fn barring(
     by.user()?;
     let invite = readdressed(cx, by, refer, target.as_str().split('?').next()?).ok()?;
     let query = by.query(cx, &invite).ok()?;
-    let refuse = by.route(cx, Way::PassedTransfer, &query, &Decision::None).err()?;
+    let refuse = by.route(cx, Initiation::PassedTransfer, &query, &Decision::None).err()?;
     (refuse.cause == Some(RejectCause::Blocked)).then_some(refuse.status)
 }
 

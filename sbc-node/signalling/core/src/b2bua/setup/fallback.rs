@@ -7,7 +7,7 @@
 use super::failure::keep_best;
 use super::{loops, users};
 use crate::b2bua::call::{
-    CalledUser, Contact, Diverted, Facts, Failure, Owner, Redirection, Search, Way,
+    CalledUser, Contact, Diverted, Facts, Failure, Initiation, Owner, Redirection, Search,
 };
 use crate::b2bua::env::Cx;
 use crate::contract::AttemptCause;
@@ -56,7 +56,7 @@ impl Search {
             reason: REASON.into(),
         });
         let owner = Owner::new(None, by.clone(), None);
-        let contact = Contact::new(Way::NumberFallback, uri.into(), by, Some(owner));
+        let contact = Contact::new(Initiation::NumberFallback, uri.into(), by, Some(owner));
         let contact = Contact { fallback_of: Some(UserId::new(called)), diverted, ..contact };
         self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true

@@ -6,7 +6,9 @@
 
 use super::redirect::diverting_uri;
 use super::{loops, users};
-use crate::b2bua::call::{Contact, Diverted, Failure, Member, Owner, Redirection, Search, Way};
+use crate::b2bua::call::{
+    Contact, Diverted, Failure, Initiation, Member, Owner, Redirection, Search,
+};
 use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::permission::first_trunk;
@@ -55,11 +57,11 @@ impl Dialer<'_> {
         for to in members {
             let is_together = group.order == RingOrder::All && !contacts.is_empty();
             let member = Some(Member { ring: group.ring, is_together });
-            let contact = search.contact_of(cx, Way::Member, name, to, "unconditional");
+            let contact = search.contact_of(cx, Initiation::Member, name, to, "unconditional");
             contacts.extend(contact.map(|contact| Contact { member, ..contact }));
         }
         let fallback = group.fallback.as_ref();
-        let way = Way::GroupFallback;
+        let way = Initiation::GroupFallback;
         contacts.extend(fallback.and_then(|to| search.contact_of(cx, way, name, to, "no-answer")));
         self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
     }
@@ -81,7 +83,7 @@ impl Dialer<'_> {
         self.account.facts.queued(visit(outcome));
         // The user that tries to park a call in a taken slot keeps the call.
         let fallback = queue.fallback.as_ref().filter(|_| !queue.is_slot);
-        let way = Way::GroupFallback;
+        let way = Initiation::GroupFallback;
         let contact =
             fallback.and_then(|to| self.setup.search.contact_of(cx, way, name, to, reason));
         self.divert(cx, number, Vec::from_iter(contact), failure);
@@ -144,7 +146,7 @@ impl Search {
     fn contact_of(
         &self,
         cx: &Cx<'_>,
-        way: Way,
+        way: Initiation,
         by: &UserId,
         to: &str,
         reason: &str,

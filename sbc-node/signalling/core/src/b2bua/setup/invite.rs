@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Setup, Way,
+    CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
+    Peer, Setup,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
@@ -143,9 +144,9 @@ fn route(
     let query = RouteQuery { emergency, full: candidate.claims.full(), ..query };
     let query = RouteQuery { redirecting: redirecting(cx, candidate, &query), ..query };
     let way = match (&candidate.pickup, trunk.config.users) {
-        (Some(_), _) => Way::Pickup,
-        (None, true) => Way::Dial,
-        (None, false) => Way::TrunkCall,
+        (Some(_), _) => Initiation::Pickup,
+        (None, true) => Initiation::Dial,
+        (None, false) => Initiation::TrunkCall,
     };
     let plan = originator.route(cx, way, &query, &candidate.decision);
     // An INVITE with Replaces may be connected all the same, see `Accepted::redirect`.

@@ -24,8 +24,8 @@ use super::failure::keep_best;
 use super::targets::Next;
 use super::{loops, users};
 use crate::b2bua::call::{
-    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Leg, Member, Owner, Redirection,
-    Redirections, Rest, Search, Way,
+    CallAccount, CalledUser, Contact, Diverted, Facts, Failure, Initiation, Leg, Member, Owner,
+    Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::inbound::originator::public_number_of;
@@ -50,7 +50,7 @@ const CONTACTS_MAX: usize = 8;
 impl Redirections {
     /// The redirections of a call requested by REFER: the transfer target is the only contact.
     pub(crate) fn referred(
-        way: Way,
+        way: Initiation,
         uri: Box<str>,
         by: Owner,
         member: Option<Member>,
@@ -191,7 +191,8 @@ impl Search {
             // forwarder.
             None => self.redirections.forwarder.clone(),
         };
-        let way = if user.is_some() { Way::PhoneRedirect } else { Way::ServerRedirect };
+        let way =
+            if user.is_some() { Initiation::PhoneRedirect } else { Initiation::ServerRedirect };
         let dialled = self.invite.request_uri().ok();
         if let Some(uri) = dialled {
             self.redirections.is_new(uri);
@@ -258,7 +259,8 @@ impl Search {
         diverted.push(Diverted { prepaid_trunk: None, uri: diverting, reason: reason.into() });
         let config = cx.env.config.registrar.as_ref();
         let forwarder = Owner::new(config, by.trunk.clone(), Some(by.user.clone()));
-        let contact = Contact::new(Way::Forward, uri.into(), by.trunk.clone(), Some(forwarder));
+        let contact =
+            Contact::new(Initiation::Forward, uri.into(), by.trunk.clone(), Some(forwarder));
         let contact = Contact { diverted, ..contact };
         self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true

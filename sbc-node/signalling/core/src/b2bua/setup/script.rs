@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::targets::Verdict;
-use crate::b2bua::call::{CallAccount, Search, Way};
+use crate::b2bua::call::{CallAccount, Initiation, Search};
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::hooks::scene_of;
 use crate::b2bua::inbound::originator::Originator;
@@ -98,7 +98,7 @@ impl Search {
         };
         let Ok(query) = by.query(cx, &self.invite) else { return Verdict::Usual };
         let query = RouteQuery { emergency: query.emergency || self.plan.emergency, ..query };
-        match by.route(cx, Way::Reroute, &query, &Decision::Route(destinations)) {
+        match by.route(cx, Initiation::Reroute, &query, &Decision::Route(destinations)) {
             Ok(plan) => {
                 self.plan = plan;
                 self.next_hop = 0;

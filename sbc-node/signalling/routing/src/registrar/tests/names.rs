@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
+use crate::names::{NameTaken, Names, is_held};
 use crate::net::InterfaceId;
-use crate::registrar::names::{NameTaken, Names, is_held};
 use crate::registrar::{User, Users};
 use crate::routing::{Assignment, RoutingConfig, Table, TrunkConfig};
 

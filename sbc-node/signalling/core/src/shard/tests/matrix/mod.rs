@@ -1,6 +1,6 @@
 //! Every way to cause a call or a message, crossed with every guard, limit, timer and record.
 //!
-//! A new [`Way`] does not compile until it has its row here, and a new [`Rule`] is expected to hold in all
+//! A new [`Initiation`] does not compile until it has its row here, and a new [`Rule`] is expected to hold in all
 //! rows. Every cell is played. One with a [`Reason`] must show that the rule does not hold there, so no
 //! exception outlives its cause.
 
@@ -9,7 +9,7 @@ mod plays;
 mod stage;
 
 use self::stage::{Party, Stage};
-use crate::b2bua::Way;
+use crate::b2bua::Initiation;
 
 /// Declares an enum with the list of its variants.
 macro_rules! columns {
@@ -104,14 +104,14 @@ macro_rules! rows {
         $(
             #[test]
             fn $play() {
-                play_row(Way::$way);
+                play_row(Initiation::$way);
             }
         )*
 
-        fn row(way: Way) -> Row {
+        fn row(way: Initiation) -> Row {
             use {Party::*, Reason::*, Rule::*};
             match way {
-                $(Way::$way => Row { owner: $owner, play: plays::$play, exceptions: &$exceptions },)*
+                $(Initiation::$way => Row { owner: $owner, play: plays::$play, exceptions: &$exceptions },)*
             }
         }
     };
@@ -196,7 +196,7 @@ rows! {
     Request => User, request, [(Message, OF_CALLS)];
 }
 
-fn play_row(way: Way) {
+fn play_row(way: Initiation) {
     // Without a rule the row passes the gate in its way and reaches its target, so a refusal is the rule's.
     let plain = Stage::played(way, None);
     assert!(plain.c.h.w.core.env.ways.contains(&way), "not played\n{}", plain.ladder());

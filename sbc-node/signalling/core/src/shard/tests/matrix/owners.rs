@@ -6,7 +6,7 @@ use super::super::hoster::*;
 use super::super::world::*;
 use super::Rule;
 use super::stage::{BOT, EMERGENCY, NUMBER, Stage, settings};
-use crate::b2bua::Way;
+use crate::b2bua::Initiation;
 use crate::media::{Latch, Side};
 use crate::registrar::User;
 use crate::routing::{RouteMatch, RouteTarget, Translation};
@@ -15,7 +15,7 @@ use crate::user_id::UserId;
 
 /// A user of `b.example` waits in the queue of `a.example`, whose agent is the bot.
 fn behind_a_queue(rule: Option<Rule>) -> Stage {
-    let mut s = Stage::with(Way::Offer, rule, BOT);
+    let mut s = Stage::with(Initiation::Offer, rule, BOT);
     s.c.dials(B100, "+4930111600");
     s.wait_s(1);
     s
@@ -42,7 +42,7 @@ fn a_bot_behind_a_queue_transfers_in_the_tenant_of_the_queue_also_after_a_takeov
 
 #[test]
 fn a_call_keeps_its_owner_from_bot_to_bot() {
-    let mut s = Stage::new(Way::BotTransfer, Some(Rule::UserBarring));
+    let mut s = Stage::new(Initiation::BotTransfer, Some(Rule::UserBarring));
     s.c.dials(A100, BOT);
     for _ in 0..2 {
         s.bot_answers();
@@ -74,7 +74,7 @@ fn the_relay_knows_a_queue_and_a_bot_as_inside_the_process_also_after_a_takeover
 #[test]
 fn a_locked_user_sends_nothing_by_a_method_that_is_not_challenged() {
     for (phone, is_sent) in [(A100, false), (A101, true), (Phone("guest@a.example"), true)] {
-        let mut s = Stage::new(Way::Text, None);
+        let mut s = Stage::new(Initiation::Text, None);
         Arc::make_mut(&mut s.c.h.registrar.policy).auth.as_mut().unwrap().open =
             vec![Method::Message];
         s.shut_out(A100.0, false);
@@ -91,7 +91,7 @@ fn a_locked_user_sends_nothing_by_a_method_that_is_not_challenged() {
 #[test]
 fn a_refer_outside_dialogs_names_no_barred_number() {
     for (phone, is_sent) in [(A100, false), (A101, true)] {
-        let mut s = Stage::new(Way::PassedTransfer, Some(Rule::UserBarring));
+        let mut s = Stage::new(Initiation::PassedTransfer, Some(Rule::UserBarring));
         let rest = format!("Refer-To: <tel:{NUMBER}>\n");
         phone.sends(&mut s.c.h.w, "REFER", "sip:+4989111@a.example", &rest);
         assert_eq!(s.is_reached(), is_sent, "{phone:?}\n{}", s.ladder());
@@ -101,7 +101,7 @@ fn a_refer_outside_dialogs_names_no_barred_number() {
 
 #[test]
 fn no_lock_keeps_a_bot_from_transferring_to_an_emergency_number() {
-    let mut s = Stage::new(Way::BotTransfer, None);
+    let mut s = Stage::new(Initiation::BotTransfer, None);
     s.c.dials(A100, BOT);
     s.bot_answers();
     s.shut_out(A100.0, false);
@@ -112,7 +112,7 @@ fn no_lock_keeps_a_bot_from_transferring_to_an_emergency_number() {
 #[test]
 fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_extensions() {
     for (number, is_reached) in [("089777", false), ("+1900555", false), ("7000", true)] {
-        let mut settings = settings(Way::BotTransfer, NUMBER, None);
+        let mut settings = settings(Initiation::BotTransfer, NUMBER, None);
         let pattern = regex::Regex::new("^0").unwrap();
         let national = Translation { fields: vec![], pattern, when: vec![], replace: "+49".into() };
         settings.one.translate_in = vec![national];
@@ -123,7 +123,7 @@ fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_ex
             route(prefixes(&["+49"]), to("pbx")),
             route(RouteMatch::default(), RouteTarget::Reject(403)),
         ];
-        let mut s = Stage::begin(settings, Way::BotTransfer, None, number);
+        let mut s = Stage::begin(settings, Initiation::BotTransfer, None, number);
         s.c.dials(A100, BOT);
         s.bot_answers();
         s.bot_transfers(number);
@@ -133,7 +133,7 @@ fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_ex
 
 #[test]
 fn the_lock_of_a_user_does_not_stop_another_that_shares_its_address() {
-    let mut s = Stage::new(Way::Dial, None);
+    let mut s = Stage::new(Initiation::Dial, None);
     s.shut_out(A100.0, false);
     let may_act = |s: &Stage| s.c.h.registrar.may_act(&UserId::new(A100.0), &Method::Invite);
     assert!(!may_act(&s));

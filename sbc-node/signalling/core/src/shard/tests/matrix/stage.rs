@@ -9,7 +9,7 @@ use super::super::hoster::*;
 use super::super::scripts::{Verdict, script};
 use super::super::world::*;
 use super::{Rule, row};
-use crate::b2bua::{CallState, CallSummary, Way};
+use crate::b2bua::{CallState, CallSummary, Initiation};
 use crate::consult::{Decision, Destination, Question, Reply};
 use crate::contract::{AdoptMode, EndCause, EndedBy, Input};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
@@ -76,7 +76,7 @@ impl Party {
 
 pub(super) struct Stage {
     pub(super) c: Centre,
-    way: Way,
+    way: Initiation,
     rule: Option<Rule>,
     owner: Party,
     /// The target, with its domain if that is not the owner's.
@@ -88,34 +88,34 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    pub(super) fn played(way: Way, rule: Option<Rule>) -> Stage {
+    pub(super) fn played(way: Initiation, rule: Option<Rule>) -> Stage {
         let mut stage = Stage::new(way, rule);
         (row(way).play)(&mut stage);
         stage.settle();
         stage
     }
 
-    pub(super) fn new(way: Way, rule: Option<Rule>) -> Stage {
+    pub(super) fn new(way: Initiation, rule: Option<Rule>) -> Stage {
         let to = match (way, rule) {
             (_, Some(Rule::Isolation)) => B101.0,
-            (Way::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
+            (Initiation::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
             (_, Some(Rule::Emergency)) => EMERGENCY,
             (_, _) => NUMBER,
         };
         Stage::with(way, rule, to)
     }
 
-    pub(super) fn with(way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+    pub(super) fn with(way: Initiation, rule: Option<Rule>, to: &'static str) -> Stage {
         Stage::on_node(1, way, rule, to)
     }
 
-    fn on_node(seed: u8, way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+    fn on_node(seed: u8, way: Initiation, rule: Option<Rule>, to: &'static str) -> Stage {
         Stage::begin(Settings { seed, ..settings(way, to, rule) }, way, rule, to)
     }
 
     pub(super) fn begin(
         mut settings: Settings,
-        way: Way,
+        way: Initiation,
         rule: Option<Rule>,
         to: &'static str,
     ) -> Stage {
@@ -267,15 +267,19 @@ impl Stage {
     pub(super) fn is_reached(&self) -> bool {
         let w = &self.c.h.w;
         match self.way {
-            Way::Pickup => self.up().is_some(),
-            Way::ForwardingCode => !w.settings.is_empty(),
-            Way::Receipt => A100.got(w).is_some(),
+            Initiation::Pickup => self.up().is_some(),
+            Initiation::ForwardingCode => !w.settings.is_empty(),
+            Initiation::Receipt => A100.got(w).is_some(),
             _ => self.at_carrier().is_some(),
         }
     }
 
     fn reaches(&self, phone: Phone) -> bool {
-        if self.way == Way::Pickup { self.is_reached() } else { phone.got(&self.c.h.w).is_some() }
+        if self.way == Initiation::Pickup {
+            self.is_reached()
+        } else {
+            phone.got(&self.c.h.w).is_some()
+        }
     }
 
     pub(super) fn up(&self) -> Option<CallSummary> {
@@ -291,7 +295,7 @@ impl Stage {
 
     /// Lets the target answer. Returns its call, which is the only one then.
     pub(super) fn connect(&mut self) -> Option<CallSummary> {
-        if self.way != Way::Pickup {
+        if self.way != Initiation::Pickup {
             self.carrier_responds(200, &sdp(SDP_A))?;
         }
         self.up()
@@ -376,11 +380,11 @@ fn refusal() -> Decision {
     Decision::Reject { status: 403, reason: "".into() }
 }
 
-pub(super) fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
+pub(super) fn settings(way: Initiation, target: &'static str, rule: Option<Rule>) -> Settings {
     let mut settings = hoster();
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.unsolicited_notify = true;
-    if way == Way::PassedTransfer {
+    if way == Initiation::PassedTransfer {
         settings.one.transfers = Transfers::Pass;
     }
     settings.two.interface = GATEWAY_INTERFACE;
@@ -482,7 +486,7 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
 }
 
 /// The group or the queue 600, which calls the target in this way.
-fn services(way: Way, target: &str) -> Services {
+fn services(way: Initiation, target: &str) -> Services {
     let target = if target.contains('@') { target.into() } else { address(target) };
     let away = address("103");
     let group = |member, fallback| {
@@ -492,10 +496,12 @@ fn services(way: Way, target: &str) -> Services {
     };
     let queue = |queue| Services { queues: vec![("600", queue)], ..Services::default() };
     match way {
-        Way::Member => group(target, None),
-        Way::GroupFallback => group(away, Some(target)),
-        Way::Offer => queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) }),
-        Way::QueueFallback => {
+        Initiation::Member => group(target, None),
+        Initiation::GroupFallback => group(away, Some(target)),
+        Initiation::Offer => {
+            queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) })
+        }
+        Initiation::QueueFallback => {
             let wait_max = Duration::from_secs(1);
             queue(Queue {
                 wait_max,

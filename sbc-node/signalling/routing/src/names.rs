@@ -6,11 +6,8 @@
 //!
 //! Only a new conflict is refused, so that all that an earlier release has stored still loads.
 
-use super::Users;
+use crate::registrar::{PUBLIC_DIGITS_MIN, Users};
 use crate::routing::{Assignment, NumberError, NumberPattern, Table};
-
-/// A number without `+` that has fewer digits than this is an extension or a short alias.
-pub(super) const PUBLIC_DIGITS_MIN: usize = 7;
 
 /// Whether somebody could take a name for a number of the public network. Any block could be one: it has
 /// numbers of all lengths.
