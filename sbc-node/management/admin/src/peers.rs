@@ -11,8 +11,6 @@ use sbc_record::peers::{self, InternalPeer, PeerKind, PeerNames, WAITING_ROOM_TR
 use sbc_record::{CallRecord, ShownCall};
 use sbc_runtime::Context;
 
-use crate::history;
-
 /// Alarms are compared once a second, so that of a call may begin after its end.
 const ALARM_WITHIN_MS: u64 = 3_000;
 const ALARMS_MAX: u32 = 1_000;
@@ -71,7 +69,11 @@ pub(crate) fn name_event(names: &PeerNames, event: &mut pb::TraceEvent) {
 }
 
 /// A past call with the names of its internal peers, and with the alarm of each that has refused it.
-pub(crate) async fn shown_call(context: &Arc<Context>, record: &str) -> Option<ShownCall> {
+pub(crate) async fn shown_call<F: Future<Output = Vec<pb::AlarmEntry>>>(
+    context: &Context,
+    record: &str,
+    alarms: impl FnOnce(pb::AlarmsRequest) -> F,
+) -> Option<ShownCall> {
     let record = CallRecord::parse(record)?;
     let call = ShownCall::new(record.clone(), &names(context));
     let has_refused = |peer: &InternalPeer| {
@@ -86,7 +88,9 @@ pub(crate) async fn shown_call(context: &Arc<Context>, record: &str) -> Option<S
         limit: ALARMS_MAX,
         ..pb::AlarmsRequest::default()
     };
-    let alarms = history::alarms(Arc::clone(context), request).await.unwrap_or_default().alarms;
+    let (from_ms, to_ms) = (request.from_ms, request.to_ms);
+    let mut alarms = alarms(request).await;
+    alarms.retain(|it| it.began_ms < to_ms && (it.ended_ms == 0 || it.ended_ms >= from_ms));
     let mut names = PeerNames::default();
     for peer in call.internal_peers() {
         let subject = peer.title();
