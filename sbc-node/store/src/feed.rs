@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use sbc_cluster::{ChangePlace, Command, Handle, NodeId, NodeState, RowWrite, Signals, Tables};
 use sbc_core::call_id::CallId;
 use sbc_edge::cluster::keys::dialog_key;
-use sbc_table::{Kind, Memory, News, Terms, Write};
+use sbc_table::{Kind, Memory, RowNews, Terms, Write};
 use tokio::sync::Notify;
 
 /// A write that the cluster has not confirmed in this time ends as not applied.
@@ -50,13 +50,13 @@ impl Feed {
     }
 
     /// All rows at first, and then all that has happened since the last call.
-    pub fn news(&mut self) -> News {
+    pub fn news(&mut self) -> RowNews {
         match &mut self.source {
             Source::Alone { memory, began } => memory.news(elapsed_ms(*began)),
             Source::Cluster { handle, place, .. } => {
                 // The rows are read after the ends of writes, so that they have what those have written.
                 let written = take(&mut *self.ends.written.lock());
-                News { written, ..read(handle, place, self.kinds) }
+                RowNews { written, ..read(handle, place, self.kinds) }
             }
         }
     }
@@ -147,7 +147,7 @@ pub(crate) fn command(Write { name, value, terms }: Write) -> Command {
 }
 
 /// The rows as they are at one entry of the log.
-fn read(handle: &Handle, place: &mut ChangePlace, kinds: &[&Kind]) -> News {
+fn read(handle: &Handle, place: &mut ChangePlace, kinds: &[&Kind]) -> RowNews {
     let change = |name: &[u8], value: Option<&Arc<[u8]>>| {
         (String::from_utf8_lossy(name).into_owned(), value.cloned().map(Bytes::from_owner))
     };
@@ -162,7 +162,7 @@ fn read(handle: &Handle, place: &mut ChangePlace, kinds: &[&Kind]) -> News {
         let items = kinds.iter().flat_map(|kind| frozen.items(kind.prefix.as_bytes()));
         items.map(|(name, item)| change(name, Some(&item.value))).collect()
     });
-    News { changes, are_all, written: Vec::new() }
+    RowNews { changes, are_all, written: Vec::new() }
 }
 
 fn elapsed_ms(began: Instant) -> u64 {
@@ -177,9 +177,14 @@ mod tests {
     use crate::lone_member::LoneMember;
 
     /// Writes, and returns all news up to the end of the write.
-    async fn write(feed: &mut Feed, name: &str, value: Option<&'static str>, terms: Terms) -> News {
+    async fn write(
+        feed: &mut Feed,
+        name: &str,
+        value: Option<&'static str>,
+        terms: Terms,
+    ) -> RowNews {
         feed.write(Write { name: name.to_owned(), value: value.map(Bytes::from), terms });
-        let mut all = News::default();
+        let mut all = RowNews::default();
         while all.written.is_empty() {
             feed.changed().await;
             let news = feed.news();
@@ -194,7 +199,7 @@ mod tests {
         let member = LoneMember::start().await;
         for cluster in [Some(member.handle.clone()), None] {
             let feed = &mut Feed::new(cluster, &[&QUEUE_AGENTS]);
-            assert_eq!(feed.news(), News { are_all: true, ..News::default() });
+            assert_eq!(feed.news(), RowNews { are_all: true, ..RowNews::default() });
             let name = "queue/agent/a";
             let change = |value: Option<&'static str>| (name.to_owned(), value.map(Bytes::from));
             for (value, terms, is_applied) in [
@@ -205,11 +210,12 @@ mod tests {
             ] {
                 let changes = Vec::from_iter(is_applied.then(|| change(value)));
                 let written = vec![(name.to_owned(), is_applied)];
-                let wanted = News { changes, are_all: false, written };
+                let wanted = RowNews { changes, are_all: false, written };
                 assert_eq!(write(feed, name, value, terms).await, wanted);
             }
             feed.rewind();
-            let all = News { changes: vec![change(Some("3"))], are_all: true, written: Vec::new() };
+            let all =
+                RowNews { changes: vec![change(Some("3"))], are_all: true, written: Vec::new() };
             assert_eq!(feed.news(), all);
         }
     }

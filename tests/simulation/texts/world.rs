@@ -13,7 +13,7 @@ use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_core::sip::{self, Limits, parse};
 use sbc_sms::{Gateway, Input, Now, Origin, Output, Standing};
 use sbc_store::feed::WRITE_WITHIN;
-use sbc_store::table::{Memory, News, Write};
+use sbc_store::table::{Memory, RowNews, Write};
 
 use super::centre::{self, Centre};
 use super::ledger::{Came, Fate, Ledger, Mark, Sent, body_of, recipient_of};
@@ -491,9 +491,9 @@ impl World {
     }
 
     /// The news of a node. One that is cut off learns only of the ends of its writes.
-    fn news(&mut self, index: usize) -> News {
+    fn news(&mut self, index: usize) -> RowNews {
         let node = &mut self.nodes[index];
-        let mut news = News { written: std::mem::take(&mut node.written), ..News::default() };
+        let mut news = RowNews { written: std::mem::take(&mut node.written), ..RowNews::default() };
         let is_confirmed = news.written.iter().any(|(_, is_applied)| *is_applied);
         match node.applied {
             Some(_) if node.is_cut && !is_confirmed => return news,

@@ -5,7 +5,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::consult::Charge;
 use sbc_core::contract::{ChargedCall, ResolveId, WallClock};
 use sbc_diameter::{CreditAnswer, CreditRequest, ServerRequest};
-use sbc_store::table::{News, Write};
+use sbc_store::table::{RowNews, Write};
 
 /// Names a question of the core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) enum Input {
     CreditUnused(Ticket, Charge),
     /// A report of the core, and the clock of its times.
     Call(CallId, ChargedCall, WallClock),
-    Rows(News),
+    Rows(RowNews),
     /// The end of an [`Output::Request`]; `None` if no server has answered.
     Answer {
         session: String,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sbc_queue_types::{
     Address, AgentChange, CallRef, CallReport, QueueOrder, QueuePlan, QueueSign,
 };
-use sbc_table::{News, Write};
+use sbc_table::{RowNews, Write};
 
 use crate::rows::AgentState;
 
@@ -14,7 +14,7 @@ pub enum Input {
     Configure(Arc<QueuePlan>),
     /// The latest reports of this node's calls.
     Calls(Vec<(CallRef, CallReport)>),
-    Rows(News),
+    Rows(RowNews),
     Agent(Address, AgentChange),
     /// A phone of this user has registered.
     Registered(Address),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sbc_queue_types::{Address, CallRef};
-use sbc_table::News;
+use sbc_table::RowNews;
 
 use crate::rows::{AgentRow, CallerRow, Role, RowKey, call_of, key_of};
 
@@ -36,7 +36,7 @@ pub(crate) struct Table {
 
 impl Table {
     /// Returns the rows that have changed.
-    pub(crate) fn take(&mut self, news: &News) -> Vec<RowKey> {
+    pub(crate) fn take(&mut self, news: &RowNews) -> Vec<RowKey> {
         let mut changed = Vec::new();
         for key in self.caller_rows.take(news).into_keys() {
             let Some(call) = call_of(&key) else { continue };

@@ -11,7 +11,7 @@ use sbc_queue_types::{
     AgentChange, CallRef, CallReport, CallState, Queue, QueueOrder, QueueOutcome, QueuePlan,
     WaitingCaller,
 };
-use sbc_table::{Memory, News, Terms, Write};
+use sbc_table::{Memory, RowNews, Terms, Write};
 
 use crate::{AgentState, Dispatcher, Input, Output};
 
@@ -24,7 +24,7 @@ struct Two {
 }
 
 fn written(name: String, is_applied: bool) -> Input {
-    Input::Rows(News { written: vec![(name, is_applied)], ..News::default() })
+    Input::Rows(RowNews { written: vec![(name, is_applied)], ..RowNews::default() })
 }
 
 impl Two {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use sbc_core::contract::{ClockStep, RETURN_PATH_HEADER};
 use sbc_core::net::{Flow, INTERNAL};
 use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
-use sbc_table::{News, Write};
+use sbc_table::{RowNews, Write};
 
 use crate::letter::Incoming;
 
@@ -48,7 +48,7 @@ pub struct Origin {
 
 #[derive(Debug)]
 pub enum Input {
-    Rows(News),
+    Rows(RowNews),
     /// A request or a response of the core.
     Sip(Origin, Bytes),
     /// These three belong to the last [`Output::Connect`]. None comes after [`Output::Close`].

@@ -7,7 +7,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use sbc_config::interconnect::CentreConfig;
 use sbc_table::item_kinds::*;
-use sbc_table::{JsonRow, Kind, News, Row, Table, Write};
+use sbc_table::{JsonRow, Kind, Row, RowNews, Table, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::contract::{Fates, Now, Output};
@@ -85,7 +85,7 @@ impl<R: Row> Queue<R> {
         Queue { rows: Table::within(folder), turns: Turns::default() }
     }
 
-    fn take(&mut self, news: &News) {
+    fn take(&mut self, news: &RowNews) {
         for key in self.rows.take(news).keys() {
             self.turns.note(key, self.rows.value(key).is_some());
         }
@@ -177,7 +177,7 @@ impl Folders {
         }
     }
 
-    pub(crate) fn take(&mut self, news: &News) {
+    pub(crate) fn take(&mut self, news: &RowNews) {
         self.holders.take(news);
         self.bases.take(news);
         self.outgoing.take(news);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! machine ── Write ──▶ the cluster's log, or Memory on a node alone
-//!         ◀─ News ───  all rows, then their changes and the ends of the writes
+//!         ◀─ RowNews ─ all rows, then their changes and the ends of the writes
 //! ```
 //!
 //! A new table is a line in [`item_kinds`] and a type that implements [`Row`]. A machine keeps a [`Table`] of
@@ -18,4 +18,4 @@ mod tests;
 pub use item_kinds::Kind;
 pub use memory::Memory;
 pub use row::{JsonRow, Row};
-pub use table::{News, Table, Terms, Write};
+pub use table::{RowNews, Table, Terms, Write};

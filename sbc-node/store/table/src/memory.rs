@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::table::{News, Terms, Write};
+use crate::table::{RowNews, Terms, Write};
 
 /// Applies each write at once, as the log would. Times are milliseconds of a clock that never steps.
 #[derive(Debug, Default)]
@@ -12,7 +12,7 @@ pub struct Memory {
     /// Each value with the time at which it expires.
     rows: BTreeMap<String, (Bytes, u64)>,
     by_expiry: BTreeSet<(u64, String)>,
-    news: News,
+    news: RowNews,
 }
 
 impl Memory {
@@ -31,7 +31,7 @@ impl Memory {
     }
 
     /// All that has happened since the last call.
-    pub fn news(&mut self, now_ms: u64) -> News {
+    pub fn news(&mut self, now_ms: u64) -> RowNews {
         self.expire(now_ms);
         std::mem::take(&mut self.news)
     }

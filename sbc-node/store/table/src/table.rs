@@ -39,7 +39,7 @@ impl Write {
 
 /// All that has happened to the rows up to one entry of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct News {
+pub struct RowNews {
     /// Names with their values; `None` if the row is deleted or has expired.
     pub changes: Vec<(String, Option<Bytes>)>,
     /// The rows that `changes` does not name are deleted.
@@ -49,14 +49,14 @@ pub struct News {
     pub written: Vec<(String, bool)>,
 }
 
-impl News {
+impl RowNews {
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.written.is_empty() && !self.are_all
     }
 }
 
 /// The rows of one kind by their keys, which are their names without the prefix. A write shows in it only
-/// when it comes back as [`News`]. The values are shared with the cluster's tables, and decoded when they are read.
+/// when it comes back as [`RowNews`]. The values are shared with the cluster's tables, and decoded when they are read.
 #[derive(Debug)]
 pub struct Table<R> {
     folder: String,
@@ -77,7 +77,7 @@ impl<R: Row> Table<R> {
     }
 
     /// Takes the changes of its own rows. Returns each key that has got another value, with its former row.
-    pub fn take(&mut self, news: &News) -> BTreeMap<String, Option<R>> {
+    pub fn take(&mut self, news: &RowNews) -> BTreeMap<String, Option<R>> {
         let mut latest: BTreeMap<String, Option<&Bytes>> = BTreeMap::new();
         if news.are_all {
             latest.extend(self.values.keys().map(|key| (key.clone(), None)));

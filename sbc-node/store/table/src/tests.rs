@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::item_kinds::{KINDS, SMS_UNMATCHED, index_of};
-use crate::{Kind, Memory, News, Row, Table, Write};
+use crate::{Kind, Memory, Row, RowNews, Table, Write};
 
 #[derive(Debug, PartialEq)]
 struct Digit(u8);
@@ -22,7 +22,7 @@ impl Row for Digit {
     }
 }
 
-fn changed(table: &mut Table<Digit>, news: &News) -> Vec<(String, Option<u8>)> {
+fn changed(table: &mut Table<Digit>, news: &RowNews) -> Vec<(String, Option<u8>)> {
     table.take(news).into_iter().map(|(key, former)| (key, former.map(|it| it.0))).collect()
 }
 
@@ -35,7 +35,7 @@ fn a_table_takes_only_its_folder_and_reports_only_new_values() {
     assert_eq!((table.name("x").as_str(), table.room()), ("sms/unmatched/a/x", 999));
     memory.rewind();
     assert_eq!(changed(&mut table, &memory.news(0)), []);
-    let nothing = News { are_all: true, ..News::default() };
+    let nothing = RowNews { are_all: true, ..RowNews::default() };
     assert_eq!(changed(&mut table, &nothing), [("x".to_owned(), Some(1))]);
     assert!(table.is_empty());
 }

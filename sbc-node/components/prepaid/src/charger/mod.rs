@@ -15,7 +15,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::consult::Charge;
 use sbc_core::contract::WallClock;
 use sbc_diameter::{CreditAnswer, SUCCESS, ServerRequest};
-use sbc_store::table::{News, Row, Table};
+use sbc_store::table::{Row, RowNews, Table};
 
 use crate::calls::Calls;
 use crate::contract::{Cluster, Input, Output, Ticket};
@@ -313,7 +313,7 @@ impl Charger {
         }
     }
 
-    fn take_rows(&mut self, news: &News) {
+    fn take_rows(&mut self, news: &RowNews) {
         let mut changed: BTreeSet<Key> = self.rows.take(news).into_keys().map(Key::from).collect();
         for (name, is_applied) in &news.written {
             let Some(key) = self.rows.key(name).map(Key::from) else { continue };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use sbc_store::table::News;
+use sbc_store::table::RowNews;
 
 use super::*;
 
@@ -75,7 +75,7 @@ struct Node {
     /// Counts its starts. A process gets nothing that was meant for an earlier one.
     life: u32,
     inputs: Vec<Input>,
-    news: News,
+    news: RowNews,
     /// The fault, its start and its end.
     fault: Option<(Fault, u64, u64)>,
     /// The calls that other nodes have taken from it, of which it learns at its cure.
@@ -185,7 +185,7 @@ impl World {
             charger: Charger::new(node as u64, self.clock(wall_error_ms)),
             life,
             inputs: vec![Input::Configure(Some(self.config.clone()))],
-            news: News { changes: rows.collect(), are_all: true, written: Vec::new() },
+            news: RowNews { changes: rows.collect(), are_all: true, written: Vec::new() },
             fault: None,
             taken: Vec::new(),
             wall_error_ms,
@@ -247,7 +247,7 @@ impl World {
             Event::Cure(node) => self.cure(node),
             Event::Apply(write, writer) => {
                 self.log.write(0, write);
-                let News { changes, written, .. } = self.log.news(0);
+                let RowNews { changes, written, .. } = self.log.news(0);
                 self.nodes.iter_mut().for_each(|node| node.news.changes.extend(changes.clone()));
                 if let Some(node) = writer.and_then(|writer| self.process(writer)) {
                     node.news.written.extend(written);

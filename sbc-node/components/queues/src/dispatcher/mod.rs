@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use sbc_queue_types::{Address, AgentSign, CallRef, QueuePlan, QueueSign};
-use sbc_table::News;
+use sbc_table::RowNews;
 
 use self::calls::LocalCall;
 use self::writes::OpenWrite;
@@ -154,7 +154,7 @@ impl Dispatcher {
         }
     }
 
-    fn take_rows(&mut self, news: &News) {
+    fn take_rows(&mut self, news: &RowNews) {
         for key in self.table.take(news) {
             match &key {
                 RowKey::Caller(call) => {

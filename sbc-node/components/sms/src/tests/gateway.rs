@@ -8,7 +8,7 @@ use rusmpp::types::OctetString;
 use rusmpp::{Command, CommandStatus, Pdu};
 use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_core::sip::{self, Limits, parse};
-use sbc_table::{Memory, News, Terms, Write};
+use sbc_table::{Memory, RowNews, Terms, Write};
 
 use super::{MOBILE, config, start};
 use crate::{Gateway, Input, Now, Origin, Output, Standing, pdu};
@@ -71,9 +71,9 @@ impl Alone {
     fn carry_out(&mut self, output: Output) -> Option<Input> {
         match output {
             Output::Write(write) if self.fails_writes => {
-                return Some(Input::Rows(News {
+                return Some(Input::Rows(RowNews {
                     written: vec![(write.name, false)],
-                    ..News::default()
+                    ..RowNews::default()
                 }));
             }
             Output::Write(write) => {
@@ -187,7 +187,7 @@ fn a_retransmitted_message_is_stored_once_and_a_full_folder_refuses_more() {
     alone.write(1, MOBILE, "hi");
     assert_eq!((alone.gateway.status().waiting_out, &alone.responses[..]), (1, &[202, 202][..]));
     let changes = (1..10_000).map(|n| (format!("sms/out/127.128.0.1/{n}"), Some("?".into())));
-    alone.run(Some(Input::Rows(News { changes: changes.collect(), ..Default::default() })));
+    alone.run(Some(Input::Rows(RowNews { changes: changes.collect(), ..Default::default() })));
     alone.write(2, MOBILE, "hi");
     assert_eq!(alone.responses, [202, 202, 503]);
 }
