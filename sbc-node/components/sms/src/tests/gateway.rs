@@ -298,6 +298,9 @@ fn the_rows_of_an_earlier_release_are_finished() {
             Write { name: format!("sms/{name}"), value, terms: Terms::Always { lifetime: None } },
         );
     }
+    // The gateway gets these rows without the ends of their writes.
+    alone.memory.news(0);
+    alone.memory.rewind();
     alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
     alone.take("x");
     assert!(alone.sent.is_empty(), "only the second part is submitted");
@@ -324,7 +327,8 @@ fn overdue_texts_do_not_hold_up_those_of_the_centre() {
     alone.now.unix_ms += 25 * 3_600_000;
     alone.stored.clear();
     let bound = Command::new(CommandStatus::EsmeRok, 1, BindTransceiverResp::default());
-    let text = Command::new(CommandStatus::EsmeRok, 7, DeliverSm::default());
+    let text = DeliverSm::builder().esm_class(0_u8.into()).build();
+    let text = Command::new(CommandStatus::EsmeRok, 7, text);
     alone.run(Some(Input::Received([pdu::encode(&bound), pdu::encode(&text)].concat().into())));
     let before = alone.stored.iter().take_while(|row| !row.starts_with("sms/in/"));
     assert_eq!(before.filter(|row| row.starts_with("sms/receipts/")).count(), 1);
