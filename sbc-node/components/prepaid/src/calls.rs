@@ -66,11 +66,18 @@ impl Calls {
         links
     }
 
+    pub(crate) fn get(&self, id: CallId) -> Option<&Call> {
+        self.all.get(&id)
+    }
+
     /// An answered session follows its leg, which a transfer may move to a later call.
     pub(crate) fn of(&self, session: &Session) -> Option<&Call> {
         let by_id = self.all.get(&CallId(session.call));
-        let Some((_, tag)) = &session.answered else { return by_id };
-        let with_leg = self.by_leg.find(Link::Leg(tag.as_str().into()));
+        let own = session.answered.as_ref().map(|(_, tag)| tag.as_str());
+        // The row of another node may be older than the answer.
+        let reported = by_id.and_then(|call| call.report.answered.as_ref());
+        let Some(tag) = own.or(reported.map(|(_, [_, b])| &**b)) else { return by_id };
+        let with_leg = self.by_leg.find(Link::Leg(tag.into()));
         let latest = |call: &&Call| (call.is_here(), call.clock.at);
         with_leg.filter_map(|id| self.all.get(id)).max_by_key(latest).or(by_id)
     }

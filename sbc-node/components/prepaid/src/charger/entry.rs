@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use sbc_core::call_id::CallId;
 use sbc_core::contract::WallClock;
 
 use crate::calls::{Calls, step_ms};
@@ -64,7 +65,8 @@ impl Entry {
             return;
         }
         if session.answered.is_none() {
-            let answered = calls.of(session).and_then(|call| call.report(now).answered);
+            let call = calls.get(CallId(session.call));
+            let answered = call.and_then(|call| call.report(now).answered);
             session.answered = answered.map(|(at_ms, [_, b])| (at_ms, b.to_string()));
         }
         let Some(call) = calls.of(session) else { return };
