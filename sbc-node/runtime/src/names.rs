@@ -26,8 +26,8 @@ pub(crate) fn check_users(running: &Running, rows: &[Row]) -> Result<(), NameTak
     names_in(&running.config).check_new(&new, |key| new.get(key).is_none(), &running.core.routing)
 }
 
-/// Checks the users, groups, queues and slots of a new configuration against the users of the cluster and the
-/// table of numbers, which its files do not show. Blocks.
+/// Checks the users, groups, queues and slots of a new configuration against each other, the users of the
+/// cluster and the table of numbers. Blocks.
 ///
 /// # Errors
 /// The first new name that is taken.
@@ -35,9 +35,6 @@ pub fn check_config(running: &Running, new: &Config) -> Result<(), NameTaken> {
     let (Some(source), Some(new)) = (&running.config.users, &new.registrar) else { return Ok(()) };
     let shared = source.shared.iter().map(|user| source.key(&user.name, &user.realm));
     let shared: HashSet<String> = shared.collect();
-    if shared.is_empty() && running.core.routing.rows().numbers.is_empty() {
-        return Ok(());
-    }
     let stays = |key: &str| shared.contains(key);
     names_in(&running.config).check_new(&new.users, stays, &running.core.routing)
 }

@@ -18,7 +18,12 @@ pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&R
     let (Some(registrar), Some(raw)) = (registrar, &file.registrar) else { return };
     for_users(cx, file, registrar);
     for (one, other) in Names::of(&registrar.users, registrar.policy.tenants).conflicts() {
-        cx.mistake(raw.span(), conflict(one, other));
+        // Earlier releases and other servers accept the other kinds. A reload refuses new ones.
+        if one.is_contested_by(other) {
+            cx.mistake(raw.span(), conflict(one, other));
+        } else {
+            cx.warning(raw.span(), conflict(one, other));
+        }
     }
 }
 
@@ -31,7 +36,7 @@ fn conflict(one: &Claim<'_>, other: &Claim<'_>) -> String {
             "{name:?} of {holder:?} and {:?} of {:?} are the same name",
             other.name, other.holder
         )
-    } else if *name == other.name {
+    } else if one.is_contested_by(other) {
         format!(
             "{domain} and {} have the number {name}: calls to it reach none of them",
             other.domain

@@ -6,7 +6,7 @@
 //!
 //! Only a new conflict is refused, so that all that an earlier release has stored still loads.
 
-use crate::registrar::{PUBLIC_DIGITS_MIN, Users};
+use crate::registrar::{PUBLIC_DIGITS_MIN, Users, is_public_number};
 use crate::routing::{Assignment, NumberError, NumberPattern, Table};
 
 /// Whether somebody could take a name for a number of the public network. Any block could be one: it has
@@ -103,6 +103,12 @@ impl Claim<'_> {
         matches!(self.key, Key::Public(..))
             && (self.role == Role::Alias
                 || (self.role == Role::Address && self.name.starts_with('+')))
+    }
+
+    /// Whether two domains have the number in the same spelling, so that its calls reach neither.
+    pub fn is_contested_by(&self, other: &Claim<'_>) -> bool {
+        let is_same = self.name == other.name && is_public_number(self.name);
+        is_same && self.domain != other.domain && self.is_routed() && other.is_routed()
     }
 
     fn is_of_party(&self, other: &Claim<'_>) -> bool {

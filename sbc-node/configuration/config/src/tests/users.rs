@@ -124,7 +124,9 @@ fn a_number_of_another_tenant_in_another_spelling_or_as_caller_id_still_starts()
     let theirs = user("domain = \"b.example\"\naliases = \"+4940222100\"\n");
     for key in ["aliases = \"004940222100\"", "caller-id = \"4940222100\""] {
         let config = good(&hoster(&(user(&format!("domain = \"a.example\"\n{key}\n")) + &theirs)));
-        assert_eq!(mistakes_about_tenants(&config).len(), 1, "{key}");
+        assert!(mistakes_about_tenants(&config).is_empty(), "{key}");
+        let mut doubts = config.mentioned.doubts.iter();
+        assert!(doubts.any(|doubt| doubt.message.contains("4940222100")), "{key}");
     }
 }
 
