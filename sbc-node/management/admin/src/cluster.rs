@@ -87,10 +87,13 @@ async fn status(
     let status = handle.status();
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     let role = |id: NodeId| match () {
+        // Nobody may count on a witness before it votes.
+        () if !status.core.voters.contains(&id) && status.core.leader != Some(id) => {
+            MemberRole::Learner
+        }
         () if handle.read(|tables| tables.is_witness(id)) => MemberRole::Witness,
         () if status.core.leader == Some(id) => MemberRole::Leader,
-        () if status.core.voters.contains(&id) => MemberRole::Voter,
-        () => MemberRole::Learner,
+        () => MemberRole::Voter,
     };
     let nodes = status.nodes.iter().map(|(id, node)| {
         let peer = status.peers.iter().find(|p| p.node == *id);
