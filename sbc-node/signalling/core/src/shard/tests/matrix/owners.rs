@@ -111,9 +111,10 @@ fn no_lock_keeps_a_bot_from_transferring_to_an_emergency_number() {
 
 #[test]
 fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_extensions() {
+    let trunk_prefix = regex::Regex::new("^0").unwrap();
     for (number, is_reached) in [("089777", false), ("+1900555", false), ("7000", true)] {
         let mut settings = settings(Initiation::BotTransfer, NUMBER, None);
-        let pattern = regex::Regex::new("^0").unwrap();
+        let pattern = trunk_prefix.clone();
         let national = Translation { fields: vec![], pattern, when: vec![], replace: "+49".into() };
         settings.one.translate_in = vec![national];
         settings.routes = vec![
