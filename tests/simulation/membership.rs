@@ -52,6 +52,11 @@ impl Membership {
         self.steps.front() == Some(&Step::Leave(node))
     }
 
+    /// The node that joins has lost its power, and with it the answer to its request.
+    pub(crate) fn lose_admission(&mut self) {
+        self.admission = None;
+    }
+
     pub(crate) fn doom(&mut self, node: usize, id: Option<NodeId>) {
         self.doomed = id.map(|id| (node, id));
     }

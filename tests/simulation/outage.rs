@@ -44,6 +44,7 @@ impl Darkness {
 impl World {
     pub(crate) fn begin_outage(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.cut_power(node));
+        self.membership.lose_admission();
         self.darkness = Some(Darkness { begins: now(), ends: Duration::MAX });
         self.calls.iter_mut().for_each(Call::note_darkness);
     }
