@@ -374,6 +374,8 @@ fn a_call_does_not_follow_a_phone_that_registers_again_without_tls() {
     for status in [180, 200] {
         let mut settings = users::settings(false);
         settings.one.symmetric = true;
+        // The new contact would get a keepalive by UDP, at a random time.
+        Arc::make_mut(&mut settings.registrar.as_mut().unwrap().policy).keepalive = None;
         let mut s = Scene::new(settings, Transport::Tls);
         let contact = "Contact: <sip:bob@192.168.1.5>\n";
         s.begins("REGISTER", "sip:example.com", contact);
