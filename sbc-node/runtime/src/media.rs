@@ -65,12 +65,9 @@ fn settings(config: &Config) -> media_anchor::config::Config {
 /// own choice and the reason.
 pub fn kernel(node: &mut Assembly) -> anyhow::Result<()> {
     let config = &node.config;
-    // Nodes that share a network namespace must not share a table.
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
-    let name: String = config.node.name.chars().take(64).map(plain).collect();
     let opened = kernel::open(&kernel::KernelConfig {
         way: config.kernel,
-        table: format!("sbc_media_{name}"),
+        table: crate::fence::table_name("media", &config.node.name),
         flows_max: config.kernel_flows_max,
         devices: kernel_devices(config),
         ..kernel::KernelConfig::default()
