@@ -57,7 +57,7 @@ impl World {
             return;
         }
         let processes = self.nodes.iter().filter_map(|node| node.process());
-        // The clock never steps. Rows from before an outage also lose the time that it has missed of that.
+        // The clock never steps, so it is right only with the corrections of outages that counted too short.
         let latest_ms = processes.map(|process| {
             process.handle().read(|tables| {
                 let missed_ms: u64 = tables.outages().corrections().map(|it| it.missed_ms).sum();

@@ -184,7 +184,8 @@ impl World {
         }
     }
 
-    /// Most clocks must be right to tell the length of an outage. So a run with one has only one wrong clock.
+    /// The length of an outage is known only if most clocks are right. So a run with an outage steps the
+    /// clock that is already wrong, if it has one.
     fn step_clock(&mut self, victim: usize) {
         let is_wrong = |node: &usize| self.nodes[*node].time_error_ms.abs() > 1_000;
         let wrong = self.members().find(is_wrong).filter(|_| self.plan.outage.is_some());

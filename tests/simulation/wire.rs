@@ -14,8 +14,8 @@ use crate::sockets;
 use crate::story::tell;
 use crate::world::{Event, Party, World};
 
-/// The network loses no later retransmission. Faults may have taken all earlier ones, and no SBC can
-/// answer a request that it never gets.
+/// The time after a message is first sent in which the network may lose it. Faults may take all copies
+/// until then, and no SBC can answer a request that it never gets.
 const LOST_WITHIN: Duration = ms(15_000);
 
 impl World {

@@ -162,22 +162,22 @@ impl Driver {
         };
         let has_cluster = self.feed.cluster().is_some();
         tokio::select! {
-                    Ok(()) = self.settings.changed(), if !*is_stopping => {
-                        *is_stopping = true;
-                        inputs.push(Input::Stop);
-                    }
-                    // The next gateway gets the messages that come during a stop.
-                    1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
-                    Some(input) = async { connection?.recv().await } => inputs.push(input),
-                    () = self.feed.changed() => {
-                        // The next write of a step must not wait.
-        if has_cluster && !is_writing {
-                            sleep(TURN).await;
-                        }
-                    }
-                    Some(_) = event => {}
-                    Some(()) = due => {}
+            Ok(()) = self.settings.changed(), if !*is_stopping => {
+                *is_stopping = true;
+                inputs.push(Input::Stop);
+            }
+            // The next gateway gets the messages that come during a stop.
+            1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
+            Some(input) = async { connection?.recv().await } => inputs.push(input),
+            () = self.feed.changed() => {
+                // The next write of a step must not wait.
+                if has_cluster && !is_writing {
+                    sleep(TURN).await;
                 }
+            }
+            Some(_) = event => {}
+            Some(()) = due => {}
+        }
     }
 
     fn carry_out(&mut self, settings: &Arc<Settings>, output: Output) -> Option<Input> {

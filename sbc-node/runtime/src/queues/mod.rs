@@ -42,7 +42,7 @@ pub struct Unconfirmed;
 
 pub struct Queues {
     dispatcher: Mutex<Dispatcher>,
-    /// Their times are of the node's own clock.
+    /// The waits in these reports begin by [`Queues::own_ms`].
     calls: WatchedCalls<CallReport>,
     inbox: Mutex<Vec<Input>>,
     wake: Notify,
@@ -52,7 +52,7 @@ pub struct Queues {
     shards: Arc<Shards>,
     cluster: Option<Handle>,
     events: EventHub,
-    /// The origin of the clock of a node that has no cluster's clock.
+    /// The origin of [`Queues::own_ms`].
     began: (Instant, u64),
 }
 
