@@ -47,6 +47,7 @@ pub mod services;
 pub mod sources;
 mod standby;
 pub mod switches;
+pub mod text_credit;
 pub mod users;
 pub mod versions;
 

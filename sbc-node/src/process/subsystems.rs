@@ -65,9 +65,9 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     #[cfg(feature = "full")]
     real("MSRP", sbc_interconnect::assemble),
     #[cfg(feature = "full")]
-    real("SMS", sbc_sms::assemble),
-    #[cfg(feature = "full")]
     simulated("prepaid calls", sbc_prepaid::assemble),
+    #[cfg(feature = "full")]
+    real("SMS", sbc_sms::assemble),
     // These serve operators.
     real("retired listeners", interfaces::assemble),
     real("room for the log", room::assemble),
