@@ -35,6 +35,12 @@ pub struct Correction {
 }
 
 impl Outages {
+    /// Like [`Outages::unserved_since`], with `written_ms` and the result in a clock that has this offset.
+    pub fn unserved_since_in(&self, offset_ms: i64, written_ms: u64, now_ms: u64) -> Option<u64> {
+        let written_ms = written_ms.saturating_add_signed(offset_ms.saturating_neg());
+        self.unserved_since(written_ms, now_ms)?.checked_add_signed(offset_ms)
+    }
+
     /// The last moment that the cluster saw of something that gets a node at `now_ms`, and that was last
     /// written at `written_ms`. `None` unless an outage lies between the two, and has only just ended.
     pub fn unserved_since(&self, written_ms: u64, now_ms: u64) -> Option<u64> {

@@ -8,6 +8,7 @@
 //! …            the other subsystems, one module each
 //! in_force     the configuration in force; `sources` has the texts that it was loaded from
 //! assembly     a node while its subsystems are added
+//! driver       the turns of a machine without I/O
 //! ports        the way from the shards to the components
 //! component    the trait
 //! ```
@@ -23,6 +24,7 @@ pub mod cdrs;
 pub mod certificates;
 mod component;
 mod context;
+pub mod driver;
 pub mod fence;
 pub mod guard;
 pub mod history;

@@ -1,5 +1,5 @@
 //! The one way from the shards to the components: events, questions, and the messages for the peers inside
-//! the process. Orders go back by [`Shards::order`].
+//! the process. Orders go back by a [`Driver`](crate::driver::Driver).
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -10,9 +10,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sbc_config::Config;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{ComponentOrder, Event};
+use sbc_core::contract::{Event, Input};
 use sbc_core::media::{MediaId, MsrpStream, MsrpTerms};
-use sbc_core::net::{Flow, WAITING_ROOM};
+use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport, WAITING_ROOM};
+use sbc_core::shard::InternalCall;
+use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
 pub use sbc_record::peers::PeerKind;
@@ -102,13 +104,30 @@ impl Component for Ports {
     }
 }
 
-/// The reports of calls on their way to a component's task, and the way back for its orders.
+/// The flow on which the internal peer with this address speaks to the core.
+pub fn flow_of(interface: InterfaceId, peer: SocketAddr) -> Flow {
+    Flow { interface, transport: Transport::Udp, local: INTERNAL, remote: peer, conn: None }
+}
+
+/// Gives a shard the message of an internal peer. With a full queue it is lost, like a datagram.
+pub fn send_to_core(shards: &Shards, shard: usize, flow: Flow, data: Bytes) {
+    if let Some(shard) = shards.handles.get(shard) {
+        let _ = shard.command(Command::Input(Input::Here { flow, data }));
+    }
+}
+
+/// Names a call or a request that an internal peer is about to begin, and the shard that will take it.
+pub async fn name_call(shards: &Shards) -> Option<(usize, InternalCall)> {
+    let call = shards.ask_any(|core, _, _| core.name_internal_call()).await??;
+    Some((usize::try_from(call.shard).ok()?, call))
+}
+
+/// The reports of calls on their way to a component's task.
 ///
 /// A call has one place, in which a later report replaces an earlier one. It keeps that place until the task
 /// has taken its last report. At the bound further calls get no place, so a call that has one never loses
 /// its end.
 pub struct WatchedCalls<R> {
-    shards: Arc<Shards>,
     places: Mutex<Places<R>>,
     calls_max: usize,
 }
@@ -129,12 +148,14 @@ impl<R> Places<R> {
     }
 }
 
-impl<R> WatchedCalls<R> {
-    pub fn new(shards: Arc<Shards>) -> WatchedCalls<R> {
+impl<R> Default for WatchedCalls<R> {
+    fn default() -> WatchedCalls<R> {
         let places = Places { shard_of: HashMap::new(), waiting: BTreeMap::new() };
-        WatchedCalls { shards, places: Mutex::new(places), calls_max: WATCHED_MAX }
+        WatchedCalls { places: Mutex::new(places), calls_max: WATCHED_MAX }
     }
+}
 
+impl<R> WatchedCalls<R> {
     /// Gives a call its place before its first report; `false` at the bound.
     pub fn admit(&self, shard: usize, call: CallId) -> bool {
         self.places.lock().admit(shard, call, self.calls_max)
@@ -163,13 +184,6 @@ impl<R> WatchedCalls<R> {
     pub fn shard_of(&self, call: CallId) -> Option<usize> {
         self.places.lock().shard_of.get(&call).copied()
     }
-
-    /// Gives an order to the shard of a call, unless that call is over.
-    pub async fn order(&self, call: CallId, order: ComponentOrder) {
-        if let Some(shard) = self.shard_of(call) {
-            self.shards.order(shard, order).await;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -178,8 +192,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_refuses_further_calls_and_keeps_the_end_of_each_that_it_has() {
-        let shards = Arc::new(Shards { handles: Vec::new(), stats: Vec::new() });
-        let calls = WatchedCalls { calls_max: 2, ..WatchedCalls::new(shards) };
+        let calls = WatchedCalls { calls_max: 2, ..WatchedCalls::default() };
         calls.report(0, CallId(1), "rings", false);
         assert_eq!(calls.take(), [(CallId(1), "rings")]);
         calls.report(0, CallId(2), "rings", false);

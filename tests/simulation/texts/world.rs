@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_base::secret::Secret;
 use sbc_config::interconnect::{CentreConfig, Receipts};
+use sbc_core::contract::WallClock;
 use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_core::sip::{self, Limits, parse};
-use sbc_sms::{Gateway, Input, Now, Origin, Output, Standing};
+use sbc_sms::{Gateway, Input, Origin, Output, Standing};
 use sbc_store::feed::WRITE_WITHIN;
 use sbc_store::table::{Memory, RowNews, Write};
 
@@ -427,10 +428,10 @@ impl World {
         self.wake_all();
     }
 
-    fn clock(&self, index: usize) -> Now {
+    fn clock(&self, index: usize) -> WallClock {
         let error_ms = self.nodes[index].clock_error_ms;
         let unix_ms = 1_800_000_000_000 + self.now_ms() + error_ms;
-        Now { at: self.origin + self.now, unix_ms, offset_ms: Some(error_ms.cast_signed()) }
+        WallClock { at: self.origin + self.now, unix_ms, offset_ms: Some(error_ms.cast_signed()) }
     }
 
     fn now_ms(&self) -> u64 {

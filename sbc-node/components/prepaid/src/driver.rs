@@ -1,10 +1,9 @@
 //! Runs the charger: brings it the questions and reports of the shards, the rows of the cluster and the answers
 //! of the server, and carries out its outputs.
 
-use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
@@ -20,16 +19,14 @@ use sbc_core::contract::{
     ChargedCall, ComponentOrder, Event, Input as ShardInput, WallClock, WatchReport,
 };
 use sbc_diameter::{CreditRequest, SUCCESS};
-use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
-use sbc_files::time::unix_ms;
 use sbc_policy::services::PendingQuestion;
+use sbc_runtime::driver::{Driver, Inbox, Pace, TURN, clock};
 use sbc_runtime::ports::{Port, WatchedCalls};
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
 use sbc_store::table::Row;
 use tokio::runtime::Runtime;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -38,8 +35,6 @@ use crate::contract::{Cluster, Input, Output, Ticket};
 use crate::server::{Connect, Server, diameter};
 use crate::session::{NOT_APPLICABLE, Session};
 
-/// The shortest time between two turns, so that a busy node handles many changes in one.
-const TURN: Duration = Duration::from_millis(4);
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 /// The questions and the requests of the server that may wait for a turn. The sessions bound its answers.
 const INBOX_MAX: usize = 200_000;
@@ -48,8 +43,7 @@ const INBOX_MAX: usize = 200_000;
 pub struct Prepaid {
     charger: Mutex<Charger>,
     calls: WatchedCalls<(ChargedCall, WallClock)>,
-    inbox: Mutex<Vec<Input>>,
-    wake: Notify,
+    inbox: Inbox<Input>,
     connect: Connect,
     /// The server in force, and the task that keeps its connections.
     running: Mutex<Option<(Arc<Configured>, JoinSet<()>)>>,
@@ -67,14 +61,6 @@ struct Configured {
     failure: Mutex<Option<String>>,
 }
 
-fn clock_of(cluster: Option<&Handle>) -> WallClock {
-    let at = Instant::now();
-    match cluster.map(|cluster| cluster.clock().now()) {
-        Some(now) => WallClock { at, unix_ms: now.unix_ms, offset_ms: now.offset_ms },
-        None => WallClock::new(at, unix_ms()),
-    }
-}
-
 /// The server speaks Diameter, unless the node has a [`Connect`].
 ///
 /// # Errors
@@ -84,10 +70,9 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let id = cluster.as_ref().map_or(0, |cluster| cluster.id().0);
     let connect: Connect = node.take().unwrap_or_else(|_| Box::new(diameter) as Connect);
     let prepaid: Arc<Prepaid> = node.add_with_metrics(Prepaid {
-        charger: Mutex::new(Charger::new(id, clock_of(cluster.as_ref()))),
-        calls: WatchedCalls::new(Arc::clone(&node.shards)),
-        inbox: Mutex::default(),
-        wake: Notify::new(),
+        charger: Mutex::new(Charger::new(id, clock(cluster.as_ref()))),
+        calls: WatchedCalls::default(),
+        inbox: Inbox::new(INBOX_MAX),
         connect,
         running: Mutex::default(),
         counts: Default::default(),
@@ -103,7 +88,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 impl Prepaid {
     fn has_reported_all(&self) -> bool {
         let charger = self.charger.lock();
-        self.inbox.lock().is_empty() && charger.has_reported_all()
+        self.inbox.is_empty() && charger.has_reported_all()
     }
 
     /// Whether no node has a session.
@@ -115,15 +100,6 @@ impl Prepaid {
         self.running.lock().as_ref().map(|(configured, _)| Arc::clone(configured))
     }
 
-    fn push(&self, input: Input) {
-        self.inbox.lock().push(input);
-        self.wake.notify_one();
-    }
-
-    fn has_room(&self) -> bool {
-        self.inbox.lock().len() < INBOX_MAX
-    }
-
     fn activate(self: Arc<Self>, configured: Option<Arc<Configured>>) {
         let config = configured.as_ref().map(|it| it.config.clone());
         *self.running.lock() = configured.map(|configured| {
@@ -131,8 +107,8 @@ impl Prepaid {
             let connections = async move {
                 let on_request = |session: &str, request| {
                     let is_known = prepaid.charger.lock().has_session(session);
-                    if is_known && prepaid.has_room() {
-                        prepaid.push(Input::Server(session.to_owned(), request));
+                    if is_known && prepaid.inbox.has_room() {
+                        prepaid.inbox.push(Input::Server(session.to_owned(), request));
                     }
                     is_known
                 };
@@ -142,60 +118,51 @@ impl Prepaid {
             task.spawn_on(supervised("charging system", connections), &self.runtime);
             (configured, task)
         });
-        self.push(Input::Configure(config));
+        self.inbox.push(Input::Configure(config));
     }
 
     async fn run(self: Arc<Self>) {
-        let mut feed = Feed::new(self.cluster.clone(), const { &[Session::KIND] });
+        let feed = Feed::new(self.cluster.clone(), const { &[Session::KIND] });
+        let mut driver = Driver::new(feed, Arc::clone(&self.shards));
         // A node that has never had the section does not follow the log.
-        let mut has_rows = false;
+        let mut pace = Pace::Idle;
         loop {
-            has_rows |= self.running.lock().is_some();
-            let (outputs, deadline) = self.turn(&mut feed, has_rows);
-            for output in outputs {
-                self.carry_out(&mut feed, output);
+            driver.begin_turn().await;
+            if self.running.lock().is_some() {
+                pace = Pace::Batched;
             }
-            sleep(TURN).await;
-            let wait = deadline.map(|at| at.saturating_duration_since(Instant::now()));
-            tokio::select! {
-                biased;
-                () = self.wake.notified() => {}
-                () = feed.changed(), if has_rows => {}
-                () = sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+            for output in self.turn(&mut driver.feed, pace) {
+                self.carry_out(&mut driver, output);
             }
+            let deadline = self.charger.lock().deadline();
+            driver.wait(pace, deadline, self.inbox.woken()).await;
         }
     }
 
-    fn turn(&self, feed: &mut Feed, has_rows: bool) -> (Vec<Output>, Option<Instant>) {
+    fn turn(&self, feed: &mut Feed, pace: Pace) -> Vec<Output> {
         let mut charger = self.charger.lock();
         // The reports are taken last, so that they have all that has happened before a stop.
-        let others = take(&mut *self.inbox.lock());
+        let others = self.inbox.take();
         let calls = self.calls.take().into_iter();
         let calls = calls.map(|(id, (report, clock))| Input::Call(id, report, clock));
-        let rows = has_rows.then(|| Input::Rows(feed.news()));
+        let rows = (pace != Pace::Idle).then(|| Input::Rows(feed.news()));
         let inputs = rows.into_iter().chain(calls).chain(others);
-        charger.handle(clock_of(self.cluster.as_ref()), feed, inputs);
-        (std::iter::from_fn(|| charger.poll()).collect(), charger.deadline())
+        // The clock is read after the reports, so that none of them lies in the future.
+        charger.handle(clock(self.cluster.as_ref()), feed, inputs);
+        std::iter::from_fn(|| charger.poll()).collect()
     }
 
-    /// It never waits, so that the full queue of one shard does not hold up the calls of the others.
-    fn carry_out(self: &Arc<Self>, feed: &mut Feed, output: Output) {
+    fn carry_out(self: &Arc<Self>, driver: &mut Driver, output: Output) {
         match output {
-            Output::Write(write) => feed.write(write),
+            Output::Write(write) => driver.feed.write(write),
             Output::Request(request) => _ = tokio::spawn(Arc::clone(self).send(request)),
             Output::Reply(Ticket { shard, id }, result) => {
-                let input = ShardInput::Answered { id, reply: Reply::Credited(result) };
-                let Some(shard) = self.shards.handles.get(shard) else { return };
-                if let Err(command) = shard.command(Command::Input(input)) {
-                    let shard = shard.clone();
-                    tokio::spawn(async move { shard.put(command).await });
-                }
+                driver.give(shard, ShardInput::Answered { id, reply: Reply::Credited(result) });
             }
             Output::NoCredit(call) => {
-                let shard = self.calls.shard_of(call).and_then(|at| self.shards.handles.get(at));
-                let order = ShardInput::Order(Box::new(ComponentOrder::NoCredit(call)));
-                // The charger repeats this order.
-                _ = shard.map(|shard| shard.command(Command::Input(order)).is_ok());
+                if let Some(shard) = self.calls.shard_of(call) {
+                    driver.order(shard, ComponentOrder::NoCredit(call));
+                }
             }
         }
     }
@@ -215,7 +182,7 @@ impl Prepaid {
                 result.as_ref().err().filter(|_| configured.server.is_connected()).cloned();
             answer = result.ok();
         }
-        self.push(Input::Answer { session: request.session, number: request.number, answer });
+        self.inbox.push(Input::Answer { session: request.session, number: request.number, answer });
     }
 }
 
@@ -235,10 +202,7 @@ impl Cluster for Feed {
     fn unserved_since(&self, known_ms: u64) -> Option<u64> {
         let cluster = self.cluster()?;
         let now = cluster.clock().now();
-        let offset_ms = now.offset_ms?;
-        let known_ms = known_ms.saturating_add_signed(offset_ms.saturating_neg());
-        let since_ms = cluster.read(Tables::outages).unserved_since(known_ms, now.cluster_ms()?)?;
-        since_ms.checked_add_signed(offset_ms)
+        cluster.read(Tables::outages).unserved_since_in(now.offset_ms?, known_ms, now.cluster_ms()?)
     }
 }
 
@@ -248,7 +212,7 @@ impl Port for Prepaid {
             && let WatchReport::Charged(id, call, clock) = &**report
         {
             self.calls.report(shard, *id, (call.clone(), *clock), call.end.is_some());
-            self.wake.notify_one();
+            self.inbox.wake();
         }
     }
 
@@ -257,12 +221,12 @@ impl Port for Prepaid {
         match &*pending.question {
             // A call gets credit only if its end will be known.
             Question::Credit(charge)
-                if self.has_room() && self.calls.admit(ticket.shard, charge.id) =>
+                if self.inbox.has_room() && self.calls.admit(ticket.shard, charge.id) =>
             {
-                self.push(Input::Credit(ticket, charge.clone(), rand::random()));
+                self.inbox.push(Input::Credit(ticket, charge.clone(), rand::random()));
             }
-            Question::CreditUnused(charge) if self.has_room() => {
-                self.push(Input::CreditUnused(ticket, charge.clone()));
+            Question::CreditUnused(charge) if self.inbox.has_room() => {
+                self.inbox.push(Input::CreditUnused(ticket, charge.clone()));
             }
             _ => return Some(pending),
         }
@@ -297,7 +261,11 @@ impl Component for Prepaid {
 
     /// Reports the calls that no other node will carry on.
     fn stop(&self, runtime: &Runtime) {
-        self.push(Input::Stop);
+        // Without the cluster's clock there has been no turn, and so no session.
+        if clock(self.cluster.as_ref()).offset_ms.is_none() {
+            return;
+        }
+        self.inbox.push(Input::Stop);
         let reported = async {
             while !self.has_reported_all() {
                 sleep(TURN).await;

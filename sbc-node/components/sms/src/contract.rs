@@ -1,34 +1,14 @@
 //! The inputs and outputs of a gateway.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Instant;
 
 use bytes::Bytes;
-use sbc_core::contract::{ClockStep, RETURN_PATH_HEADER};
+use sbc_core::contract::RETURN_PATH_HEADER;
 use sbc_core::net::{Flow, INTERNAL};
 use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
 use sbc_table::{RowNews, Write};
 
 use crate::letter::Incoming;
-
-/// One reading of the clocks.
-#[derive(Clone, Copy, Debug)]
-pub struct Now {
-    pub at: Instant,
-    pub unix_ms: u64,
-    /// The time of day minus a clock that never steps. Rows keep it with their times.
-    pub offset_ms: Option<i64>,
-}
-
-impl Now {
-    /// The time that has passed since one in a row, whose clock had this offset.
-    pub(crate) fn since_ms(&self, mut time_ms: u64, offset_ms: Option<i64>) -> u64 {
-        if let Some(step) = ClockStep::between(offset_ms, self.offset_ms) {
-            step.apply(&mut time_ms);
-        }
-        self.unix_ms.saturating_sub(time_ms)
-    }
-}
 
 /// The place of this node in its cluster, at the time of a turn.
 #[derive(Clone, Debug)]

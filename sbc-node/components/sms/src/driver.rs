@@ -2,31 +2,26 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
 use sbc_base::supervisor::supervised;
 use sbc_cluster::{Events, Handle};
 use sbc_config::interconnect::CentreConfig;
-use sbc_core::contract::Input as ShardInput;
-use sbc_core::net::{Flow, INTERNAL, Transport};
-use sbc_core::shard::InternalCall;
-use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
-use sbc_files::time::{offset_ms, unix_ms};
+use sbc_runtime::driver::{Driver, Pace};
+use sbc_runtime::ports::{flow_of, name_call, send_to_core};
 use sbc_store::feed::Feed;
 use sbc_stream::{Stream, Tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::timeout;
 
-use crate::contract::{Input, Now, Origin, Output, Request, Standing, Status};
+use crate::contract::{Input, Origin, Output, Request, Standing, Status};
 use crate::gateway::Gateway;
 use crate::link::ANSWER_WITHIN;
 
-/// The shortest time between two turns that the log causes, so that a busy node handles many entries in one.
-const TURN: Duration = Duration::from_millis(4);
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 /// The SIP messages that may wait for a turn. Further ones are lost, like datagrams.
 const INBOX_MAX: usize = 16_384;
@@ -48,7 +43,7 @@ impl Settings {
     }
 }
 
-/// The ends of a [`Driver`].
+/// The ends of a [`Task`].
 pub(crate) struct Centre {
     /// `None` stops its gateway.
     pub(crate) settings: watch::Sender<Option<Arc<Settings>>>,
@@ -57,9 +52,8 @@ pub(crate) struct Centre {
     pub(crate) status: watch::Receiver<Option<Status>>,
 }
 
-struct Driver {
-    feed: Feed,
-    shards: Arc<Shards>,
+struct Task {
+    driver: Driver,
     settings: watch::Receiver<Option<Arc<Settings>>>,
     inbox: mpsc::Receiver<Input>,
     status: watch::Sender<Option<Status>>,
@@ -76,20 +70,19 @@ impl Centre {
         let (settings, own_settings) = watch::channel(None);
         let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
         let (own_status, status) = watch::channel(None);
-        let driver = Driver {
-            feed,
-            shards,
+        let task = Task {
+            driver: Driver::new(feed, shards),
             settings: own_settings,
             inbox: own_inbox,
             status: own_status,
             connection: None,
         };
-        runtime.spawn(supervised("message centre", driver.run()));
+        runtime.spawn(supervised("message centre", task.run()));
         Centre { settings, inbox, status }
     }
 }
 
-impl Driver {
+impl Task {
     async fn run(mut self) {
         let mut former = None;
         loop {
@@ -111,20 +104,24 @@ impl Driver {
 
     /// Returns when the settings have changed, and the gateway has stopped.
     async fn run_gateway(&mut self, settings: &Arc<Settings>, former: Option<Gateway>) -> Gateway {
+        let now = self.driver.begin_turn().await;
         let mut gateway =
-            Gateway::new(settings.config.clone(), self.feed.node(), now(), rand::random());
+            Gateway::new(settings.config.clone(), self.driver.feed.node(), now, rand::random());
         if let Some(former) = former {
             gateway.inherit(former);
         }
-        let mut events = self.feed.cluster().map(Handle::subscribe);
-        self.feed.rewind();
+        let mut events = self.driver.feed.cluster().map(Handle::subscribe);
+        self.driver.feed.rewind();
         let mut is_stopping = false;
         let mut inputs = Vec::new();
         loop {
-            inputs.insert(0, Input::Rows(self.feed.news()));
-            let standing =
-                Standing { live_nodes: self.feed.live_nodes(), has_lease: self.feed.has_lease() };
-            gateway.handle(now(), &standing, inputs.drain(..));
+            let now = self.driver.begin_turn().await;
+            inputs.insert(0, Input::Rows(self.driver.feed.news()));
+            let standing = Standing {
+                live_nodes: self.driver.feed.live_nodes(),
+                has_lease: self.driver.feed.has_lease(),
+            };
+            gateway.handle(now, &standing, inputs.drain(..));
             while let Some(output) = gateway.poll() {
                 inputs.extend(self.carry_out(settings, output));
             }
@@ -133,59 +130,45 @@ impl Driver {
                 return gateway;
             }
             if inputs.is_empty() {
-                self.wait(
-                    &mut inputs,
-                    gateway.deadline(),
-                    gateway.is_writing(),
-                    events.as_mut(),
-                    &mut is_stopping,
-                )
-                .await;
+                self.wait(&gateway, &mut inputs, events.as_mut(), &mut is_stopping).await;
             }
         }
     }
 
     async fn wait(
         &mut self,
+        gateway: &Gateway,
         inputs: &mut Vec<Input>,
-        deadline: Option<Instant>,
-        is_writing: bool,
         events: Option<&mut Events>,
         is_stopping: &mut bool,
     ) {
         let connection = self.connection.as_mut().map(|(_, received)| received);
-        // The lease ends and returns with an event.
-        let event = async { events?.next().await };
-        let due = async {
-            sleep_until(deadline?.into()).await;
-            Some(())
-        };
-        let has_cluster = self.feed.cluster().is_some();
-        tokio::select! {
-            Ok(()) = self.settings.changed(), if !*is_stopping => {
-                *is_stopping = true;
-                inputs.push(Input::Stop);
-            }
-            // The next gateway gets the messages that come during a stop.
-            1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
-            Some(input) = async { connection?.recv().await } => inputs.push(input),
-            () = self.feed.changed() => {
-                // The next write of a step must not wait.
-                if has_cluster && !is_writing {
-                    sleep(TURN).await;
+        let input = async {
+            tokio::select! {
+                Ok(()) = self.settings.changed(), if !*is_stopping => {
+                    *is_stopping = true;
+                    inputs.push(Input::Stop);
                 }
+                // The next gateway gets the messages that come during a stop.
+                1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
+                Some(input) = async { connection?.recv().await } => inputs.push(input),
+                // The lease ends and returns with an event.
+                Some(_) = async { events?.next().await } => {}
+                else => pending::<()>().await,
             }
-            Some(_) = event => {}
-            Some(()) = due => {}
-        }
+        };
+        let pace = if gateway.is_writing() { Pace::Urgent } else { Pace::Batched };
+        self.driver.wait(pace, gateway.deadline(), input).await;
     }
 
     fn carry_out(&mut self, settings: &Arc<Settings>, output: Output) -> Option<Input> {
         match output {
-            Output::Write(write) => self.feed.write(write),
-            Output::Response(origin, data) => send_to_core(&self.shards, origin, data),
+            Output::Write(write) => self.driver.feed.write(write),
+            Output::Response(Origin { shard, flow }, data) => {
+                send_to_core(self.driver.shards(), shard, flow, data);
+            }
             Output::Request(request) => {
-                drop(tokio::spawn(send_request(Arc::clone(&self.shards), request)))
+                drop(tokio::spawn(send_request(Arc::clone(self.driver.shards()), request)))
             }
             Output::Connect => {
                 let (unsent, own_unsent) = mpsc::channel(PIECES_MAX);
@@ -209,32 +192,11 @@ impl Driver {
     }
 }
 
-fn now() -> Now {
-    Now { at: Instant::now(), unix_ms: unix_ms(), offset_ms: offset_ms() }
-}
-
-fn send_to_core(shards: &Shards, Origin { shard, flow }: Origin, data: Bytes) {
-    if let Some(shard) = shards.handles.get(shard) {
-        let _ = shard.command(Command::Input(ShardInput::Here { flow, data }));
+async fn send_request(shards: Arc<Shards>, request: Request) {
+    if let Some((shard, call)) = name_call(&shards).await {
+        let flow = flow_of(call.interface, request.peer);
+        send_to_core(&shards, shard, flow, request.encode(&call.call_id));
     }
-}
-
-async fn send_request(shards: Arc<Shards>, request: Request) -> Option<()> {
-    let InternalCall { shard, interface, call_id, .. } =
-        shards.ask_any(|core, _, _| core.name_internal_call()).await??;
-    let flow = Flow {
-        interface,
-        transport: Transport::Udp,
-        local: INTERNAL,
-        remote: request.peer,
-        conn: None,
-    };
-    send_to_core(
-        &shards,
-        Origin { shard: usize::try_from(shard).ok()?, flow },
-        request.encode(&call_id),
-    );
-    Some(())
 }
 
 /// Returns without an error when the gateway has closed the connection.

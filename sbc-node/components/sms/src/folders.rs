@@ -6,11 +6,12 @@ use std::time::Duration;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use sbc_config::interconnect::CentreConfig;
+use sbc_core::contract::{ClockStep, WallClock};
 use sbc_table::item_kinds::*;
 use sbc_table::{JsonRow, Kind, Row, RowNews, Table, Write};
 use serde::{Deserialize, Serialize};
 
-use crate::contract::{Fates, Now, Output};
+use crate::contract::{Fates, Output};
 use crate::letter::{Incoming, Outgoing, Submitted};
 use crate::matching::Base;
 use crate::receipt::{Receipt, Tally};
@@ -126,7 +127,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Folders {
     pub(crate) config: CentreConfig,
     pub(crate) node: u64,
-    pub(crate) now: Now,
+    pub(crate) now: WallClock,
     pub(crate) rng: StdRng,
     pub(crate) fates: Fates,
     pub(crate) writes: Writes<Step>,
@@ -151,7 +152,15 @@ pub(crate) struct Folders {
 }
 
 impl Folders {
-    pub(crate) fn new(config: CentreConfig, node: u64, now: Now, seed: u64) -> Folders {
+    /// The time that has passed since one in a row, whose clock had this offset.
+    pub(crate) fn since_ms(&self, mut time_ms: u64, offset_ms: Option<i64>) -> u64 {
+        if let Some(step) = ClockStep::between(offset_ms, self.now.offset_ms) {
+            step.apply(&mut time_ms);
+        }
+        self.now.unix_ms.saturating_sub(time_ms)
+    }
+
+    pub(crate) fn new(config: CentreConfig, node: u64, now: WallClock, seed: u64) -> Folders {
         let centre = config.peer.ip().to_string();
         let folder = &format!("{centre}/");
         Folders {
@@ -210,7 +219,7 @@ impl Folders {
     pub(crate) fn age_ms(&self, key: &str) -> Option<u64> {
         let stem = key.split(' ').next()?;
         let offset_ms = stem.split_once('@').and_then(|(_, offset)| offset.parse().ok());
-        Some(self.now.since_ms(stem.split('-').next()?.parse().ok()?, offset_ms))
+        Some(self.since_ms(stem.split('-').next()?.parse().ok()?, offset_ms))
     }
 }
 

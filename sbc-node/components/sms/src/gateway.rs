@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use sbc_base::backoff::Backoff;
 use sbc_config::interconnect::CentreConfig;
+use sbc_core::contract::WallClock;
 
-use crate::contract::{Input, Now, Output, Standing, Status};
+use crate::contract::{Input, Output, Standing, Status};
 use crate::folders::{Folders, Holder, Step};
 use crate::link::Fault;
 use crate::phones::Phones;
@@ -47,7 +48,7 @@ enum Role {
 
 impl Gateway {
     /// `node` is the id of this node in its cluster, and `seed` the source of all randomness.
-    pub fn new(config: CentreConfig, node: u64, now: Now, seed: u64) -> Gateway {
+    pub fn new(config: CentreConfig, node: u64, now: WallClock, seed: u64) -> Gateway {
         Gateway {
             folders: Folders::new(config, node, now, seed),
             phones: Phones::default(),
@@ -60,7 +61,7 @@ impl Gateway {
 
     pub fn handle(
         &mut self,
-        now: Now,
+        now: WallClock,
         standing: &Standing,
         inputs: impl IntoIterator<Item = Input>,
     ) {

@@ -31,5 +31,5 @@ mod turns;
 mod writes;
 
 pub use component::assemble;
-pub use contract::{Fates, Input, Now, Origin, Output, Request, Standing, Status};
+pub use contract::{Fates, Input, Origin, Output, Request, Standing, Status};
 pub use gateway::Gateway;

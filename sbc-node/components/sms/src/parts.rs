@@ -60,7 +60,7 @@ impl Folders {
     /// The keys of the long messages whose missing parts are overdue.
     pub(crate) fn overdue_parts(&self) -> impl Iterator<Item = &str> {
         let is_overdue =
-            |it: &Parts| self.now.since_ms(it.since_ms, it.clock_offset_ms) > PARTS_WAIT_MS;
+            |it: &Parts| self.since_ms(it.since_ms, it.clock_offset_ms) > PARTS_WAIT_MS;
         self.parts.rows().filter(move |(_, parts)| is_overdue(parts)).map(|(key, _)| key)
     }
 

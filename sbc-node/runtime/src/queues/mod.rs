@@ -3,7 +3,6 @@
 
 mod telemetry;
 
-use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use sbc_base::supervisor::supervised;
 use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{ComponentOrder, Event, Input as ShardInput, WatchReport};
+use sbc_core::contract::{ComponentOrder, Event, WatchReport};
 use sbc_core::queues::{Address, AgentChange, CallRef, CallReport, CallState, QueuePlan};
 use sbc_core::registrar::{Change, Changed};
 use sbc_edge::shard::shards::Shards;
@@ -20,18 +19,14 @@ use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
 use sbc_queues::{Dispatcher, Input, Output};
 use sbc_store::feed::{Feed, WRITE_WITHIN};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::assembly::Assembly;
 use crate::component::{Activation, Component};
+use crate::driver::{Driver, Inbox, Pace, TURN, clock};
 use crate::ports::{Port, WatchedCalls};
 
-/// The shortest time between two turns, so that a busy node handles many changes in one.
-const TURN: Duration = Duration::from_millis(4);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// The pause of a node that waits for the cluster's clock.
-const CLOCK_AGAIN_MS: u64 = 50;
 /// The wishes of agents that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
 
@@ -44,8 +39,7 @@ pub struct Queues {
     dispatcher: Mutex<Dispatcher>,
     /// The waits in these reports begin by [`Queues::own_ms`].
     calls: WatchedCalls<CallReport>,
-    inbox: Mutex<Vec<Input>>,
-    wake: Notify,
+    inbox: Inbox<Input>,
     /// The plan in force, for the shards, which must not wait for the dispatcher.
     plan: arc_swap::ArcSwap<QueuePlan>,
     totals: Mutex<telemetry::Totals>,
@@ -54,13 +48,6 @@ pub struct Queues {
     events: EventHub,
     /// The origin of [`Queues::own_ms`].
     began: (Instant, u64),
-}
-
-/// The state of the task.
-struct Driver {
-    queues: Arc<Queues>,
-    feed: Feed,
-    next_sweep: Instant,
 }
 
 fn plan_of(config: &Config) -> Arc<QueuePlan> {
@@ -86,9 +73,8 @@ impl Queues {
             dispatcher: Mutex::new(Dispatcher::new(
                 cluster.as_ref().map_or(0, |cluster| cluster.id().0),
             )),
-            calls: WatchedCalls::new(Arc::clone(&shards)),
-            inbox: Mutex::default(),
-            wake: Notify::new(),
+            calls: WatchedCalls::default(),
+            inbox: Inbox::new(INBOX_MAX),
             plan: arc_swap::ArcSwap::default(),
             totals: Mutex::default(),
             shards,
@@ -121,29 +107,24 @@ impl Queues {
     fn configure(&self, plan: Arc<QueuePlan>) {
         self.totals.lock().retain(|(queue, _), _| plan.queue(queue).is_some());
         self.plan.store(Arc::clone(&plan));
-        self.push(Input::Configure(plan));
-    }
-
-    fn push(&self, input: Input) {
-        self.inbox.lock().push(input);
-        self.wake.notify_one();
+        self.inbox.push(Input::Configure(plan));
     }
 
     fn report(&self, shard: usize, call: CallId, mut report: CallReport) {
         if let CallReport::State(CallState { waiting: Some(waiting), .. }) = &mut report {
-            let day_ms = self.cluster.as_ref().map_or_else(unix_ms, |it| it.clock().now().unix_ms);
+            let day_ms = clock(self.cluster.as_ref()).unix_ms;
             let waited_ms = day_ms.saturating_sub(waiting.since_ms);
             waiting.since_ms = self.own_ms().saturating_sub(waited_ms);
         }
         let is_last = !matches!(report, CallReport::State(_));
         self.calls.report(shard, call, report, is_last);
-        self.wake.notify_one();
+        self.inbox.wake();
     }
 
     /// Changes the state of an agent, without waiting.
     pub fn wish(&self, agent: Address, change: AgentChange) {
-        if self.inbox.lock().len() < INBOX_MAX {
-            self.push(Input::Agent(agent, change));
+        if self.inbox.has_room() {
+            self.inbox.push(Input::Agent(agent, change));
         }
     }
 
@@ -151,9 +132,9 @@ impl Queues {
     fn registration(&self, changed: &Changed) {
         if changed.how == Change::Registered
             && let Some(agent) = self.plan.load().agent(&changed.aor)
-            && self.inbox.lock().len() < INBOX_MAX
+            && self.inbox.has_room()
         {
-            self.push(Input::Registered(agent.clone()));
+            self.inbox.push(Input::Registered(agent.clone()));
         }
     }
 
@@ -171,7 +152,7 @@ impl Queues {
         }
         let now_ms = self.shared_ms().ok_or(Unconfirmed)?;
         self.dispatcher.lock().handle(now_ms, [Input::Agent(agent.clone(), change)]);
-        self.wake.notify_one();
+        self.inbox.wake();
         let until = Instant::now() + WRITE_WITHIN;
         while self.read(|dispatcher| dispatcher.is_changing(agent)) {
             if Instant::now() > until {
@@ -186,50 +167,37 @@ impl Queues {
     pub fn read<R>(&self, look: impl FnOnce(&Dispatcher) -> R) -> R {
         look(&self.dispatcher.lock())
     }
-}
 
-impl Driver {
-    async fn run(mut self) {
-        let queues = Arc::clone(&self.queues);
+    async fn run(self: Arc<Self>) {
+        let feed = Feed::new(self.cluster.clone(), sbc_queues::KINDS);
+        let mut driver = Driver::new(feed, Arc::clone(&self.shards));
+        let mut next_sweep = Instant::now();
         loop {
-            let (outputs, deadline_ms) = self.turn();
+            let now = driver.begin_turn().await;
+            let (outputs, wait) = self.turn(&mut driver.feed, &mut next_sweep);
             for output in outputs {
-                self.carry_out(output).await;
+                self.carry_out(&mut driver, output);
             }
-            sleep(TURN).await;
-            let Some(deadline_ms) = deadline_ms else {
-                queues.wake.notified().await;
-                continue;
-            };
-            let wait =
-                Duration::from_millis(deadline_ms.saturating_sub(queues.now_ms())).min(SWEEP_EVERY);
-            tokio::select! {
-                biased;
-                () = queues.wake.notified() => {}
-                () = self.feed.changed() => {}
-                () = sleep(wait) => {}
-            }
+            let pace = if wait.is_some() { Pace::Batched } else { Pace::Idle };
+            let deadline = wait.map(|wait| now.at + wait.min(SWEEP_EVERY));
+            driver.wait(pace, deadline, self.inbox.woken()).await;
         }
     }
 
-    /// Gives the dispatcher all that has happened. Returns its outputs and its deadline.
-    fn turn(&mut self) -> (Vec<Output>, Option<u64>) {
-        // The node's own clock may be hours off, and its times would stay in the rows.
-        if self.queues.shared_ms().is_none() {
-            return (Vec::new(), Some(self.queues.own_ms() + CLOCK_AGAIN_MS));
-        }
-        let others = take(&mut *self.queues.inbox.lock());
-        let calls = self.queues.calls.take();
-        let mut dispatcher = self.queues.dispatcher.lock();
-        let (now_ms, own_ms) = (self.queues.now_ms(), self.queues.own_ms());
+    /// Gives the dispatcher all that has happened. Returns its outputs and the time until its deadline.
+    fn turn(&self, feed: &mut Feed, next_sweep: &mut Instant) -> (Vec<Output>, Option<Duration>) {
+        let others = self.inbox.take();
+        let calls = self.calls.take();
+        let mut dispatcher = self.dispatcher.lock();
+        let (now_ms, own_ms) = (self.now_ms(), self.own_ms());
         let mut inputs = Vec::new();
-        let news = self.feed.news();
+        let news = feed.news();
         if !news.is_empty() {
             inputs.push(Input::Rows(news));
         }
-        if Instant::now() >= self.next_sweep {
-            self.next_sweep = Instant::now() + SWEEP_EVERY;
-            inputs.extend(self.vanished(&dispatcher));
+        if Instant::now() >= *next_sweep {
+            *next_sweep = Instant::now() + SWEEP_EVERY;
+            inputs.extend(vanished(feed, &dispatcher));
         }
         inputs.extend(others);
         let mut reports = Vec::new();
@@ -244,35 +212,39 @@ impl Driver {
         }
         dispatcher.handle(now_ms, inputs);
         let outputs = std::iter::from_fn(|| dispatcher.poll()).collect();
-        (outputs, dispatcher.deadline())
+        let wait_ms = dispatcher.deadline().map(|at_ms| at_ms.saturating_sub(now_ms));
+        (outputs, wait_ms.map(Duration::from_millis))
     }
 
-    /// The calls in the rows that have ended with their node, or after they had left it.
-    fn vanished(&self, dispatcher: &Dispatcher) -> Option<Input> {
-        // Without a lease, the tables may be old.
-        if !self.feed.has_lease() {
-            return None;
-        }
-        let live = self.feed.live_nodes();
-        let mut calls = dispatcher.suspects(|node| live.contains(&node));
-        calls.retain(|call| !self.feed.has_call(CallId(call.0)));
-        (!calls.is_empty()).then_some(Input::Vanished(calls))
-    }
-
-    async fn carry_out(&mut self, output: Output) {
+    fn carry_out(&self, driver: &mut Driver, output: Output) {
         match output {
-            Output::Write(write) => self.feed.write(write),
+            Output::Write(write) => driver.feed.write(write),
             Output::Order(call, order) => {
                 let call = CallId(call.0);
-                self.queues.calls.order(call, ComponentOrder::Queue(call, order)).await;
+                if let Some(shard) = self.calls.shard_of(call) {
+                    driver.order(shard, ComponentOrder::Queue(call, order));
+                }
             }
             Output::Sign(sign) => {
-                let input = || ShardInput::Order(Box::new(ComponentOrder::Sign(sign.clone())));
-                self.queues.shards.broadcast(input).await;
+                for shard in 0..self.shards.len() {
+                    driver.order(shard, ComponentOrder::Sign(sign.clone()));
+                }
             }
-            Output::Event(event) => telemetry::publish(&self.queues.events, event),
+            Output::Event(event) => telemetry::publish(&self.events, event),
         }
     }
+}
+
+/// The calls in the rows that have ended with their node, or after they had left it.
+fn vanished(feed: &Feed, dispatcher: &Dispatcher) -> Option<Input> {
+    // Without a lease, the tables may be old.
+    if !feed.has_lease() {
+        return None;
+    }
+    let live = feed.live_nodes();
+    let mut calls = dispatcher.suspects(|node| live.contains(&node));
+    calls.retain(|call| !feed.has_call(CallId(call.0)));
+    (!calls.is_empty()).then_some(Input::Vanished(calls))
 }
 
 impl Port for Queues {
@@ -293,12 +265,7 @@ impl Port for Queues {
 
 impl Component for Queues {
     fn start(self: Arc<Self>) {
-        let driver = Driver {
-            feed: Feed::new(self.cluster.clone(), sbc_queues::KINDS),
-            queues: self,
-            next_sweep: Instant::now(),
-        };
-        tokio::spawn(supervised("queues", driver.run()));
+        tokio::spawn(supervised("queues", self.run()));
     }
 
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {

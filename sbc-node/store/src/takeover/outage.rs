@@ -59,8 +59,7 @@ impl Outage {
     ) -> Option<u64> {
         let (came_ms, outages) = self.came.as_ref()?;
         let offset_ms = offset_ms.or_else(|| step.host.clock_offset_ms());
-        let written_ms = cluster_ms(written_ms, offset_ms).unwrap_or(0);
-        outages.unserved_since(written_ms, *came_ms)?.checked_add_signed(offset_ms?)
+        outages.unserved_since_in(offset_ms?, written_ms, *came_ms)
     }
 
     /// Enters the outage into a call that goes on now.

@@ -15,12 +15,12 @@ use sbc_bot_types::{BotReport, BotSettings, NotCalled, OutgoingCall};
 use sbc_bots::{Bot, Gateway, NewCall, Path, Sbc};
 use sbc_config::Config;
 use sbc_core::contract::{ComponentOrder, Event, Input, WatchReport};
-use sbc_core::net::{Flow, INTERNAL, Transport};
+use sbc_core::net::{Flow, INTERNAL};
 use sbc_core::shard::InternalCall;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
-use sbc_runtime::ports::{PeerKind, Port};
+use sbc_runtime::ports::{PeerKind, Port, flow_of, name_call, send_to_core};
 use sbc_runtime::{Activation, Assembly, Component};
 use tokio::runtime::Runtime;
 
@@ -111,12 +111,7 @@ struct ToShards(Arc<Shards>);
 
 impl Sbc for ToShards {
     fn send(&self, Path { shard, interface, peer }: Path, data: Bytes) {
-        let transport = Transport::Udp;
-        let flow = Flow { interface, transport, local: INTERNAL, remote: peer, conn: None };
-        if let Some(shard) = self.0.handles.get(shard) {
-            // With a full queue the message is lost, like a datagram.
-            let _ = shard.command(Command::Input(Input::Here { flow, data }));
-        }
+        send_to_core(&self.0, shard, flow_of(interface, peer), data);
     }
 
     fn report(&self, path: Path, tag: String, report: BotReport) {
@@ -129,9 +124,8 @@ impl Sbc for ToShards {
 
     fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>> {
         Box::pin(async move {
-            let InternalCall { shard, interface, call_id, id } =
-                self.0.ask_any(|core, _, _| core.name_internal_call()).await??;
-            let path = Path { shard: usize::try_from(shard).ok()?, interface, peer };
+            let (shard, InternalCall { interface, call_id, id, .. }) = name_call(&self.0).await?;
+            let path = Path { shard, interface, peer };
             Some(NewCall { path, sbc: INTERNAL, call_id, id: id.to_string() })
         })
     }

@@ -6,16 +6,17 @@ use bytes::Bytes;
 use rusmpp::pdus::{BindTransceiverResp, DeliverSm, SubmitSmResp};
 use rusmpp::types::OctetString;
 use rusmpp::{Command, CommandStatus, Pdu};
+use sbc_core::contract::WallClock;
 use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_core::sip::{self, Limits, parse};
 use sbc_table::{Memory, RowNews, Terms, Write};
 
 use super::{MOBILE, config, start};
-use crate::{Gateway, Input, Now, Origin, Output, Standing, pdu};
+use crate::{Gateway, Input, Origin, Output, Standing, pdu};
 
 struct Alone {
     gateway: Gateway,
-    now: Now,
+    now: WallClock,
     memory: Memory,
     /// Each row that was written, as its name and its value.
     stored: Vec<String>,

@@ -7,8 +7,7 @@ use std::time::Instant;
 
 use sbc_base::secret::Secret;
 use sbc_config::interconnect::{CentreConfig, Receipts};
-
-use crate::Now;
+use sbc_core::contract::WallClock;
 
 const MOBILE: &str = "+4915100001";
 
@@ -26,6 +25,6 @@ fn config() -> CentreConfig {
     }
 }
 
-fn start() -> Now {
-    Now { at: Instant::now(), unix_ms: 9_000, offset_ms: Some(-70) }
+fn start() -> WallClock {
+    WallClock { at: Instant::now(), unix_ms: 9_000, offset_ms: Some(-70) }
 }

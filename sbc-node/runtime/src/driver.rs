@@ -1,0 +1,213 @@
+//! The turns of a machine without I/O: when they begin, their clock, and the way of their orders.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sbc_cluster::Handle;
+use sbc_core::contract::{ComponentOrder, Input, WallClock};
+use sbc_core::shard::Core;
+use sbc_edge::shard::command::Command;
+use sbc_edge::shard::shards::Shards;
+use sbc_files::time::{offset_ms, unix_ms};
+use sbc_store::feed::Feed;
+use tokio::sync::Notify;
+use tokio::time::{sleep, sleep_until};
+
+/// The shortest time between two turns, so that a busy node handles many changes in one.
+pub const TURN: Duration = Duration::from_millis(4);
+/// The pause of a node that waits for the cluster's clock.
+const CLOCK_AGAIN: Duration = Duration::from_millis(50);
+/// The inputs that may wait for room in the queue of one shard. Further ones are dropped.
+const BACKLOG_MAX: usize = 1_000_000;
+
+/// Reads the clocks. The offset is missing only on a member that has never had a lease.
+pub fn clock(cluster: Option<&Handle>) -> WallClock {
+    let at = Instant::now();
+    match cluster.map(|cluster| cluster.clock().now()) {
+        Some(now) => WallClock { at, unix_ms: now.unix_ms, offset_ms: now.offset_ms },
+        None => WallClock { at, unix_ms: unix_ms(), offset_ms: offset_ms() },
+    }
+}
+
+/// The inputs that wait for a machine's next turn.
+pub struct Inbox<I> {
+    inputs: Mutex<Vec<I>>,
+    inputs_max: usize,
+    wake: Notify,
+}
+
+impl<I> Inbox<I> {
+    pub fn new(inputs_max: usize) -> Inbox<I> {
+        Inbox { inputs: Mutex::default(), inputs_max, wake: Notify::new() }
+    }
+
+    /// Ask this before pushing an input whose number nothing else bounds.
+    pub fn has_room(&self) -> bool {
+        self.inputs.lock().len() < self.inputs_max
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.inputs.lock().is_empty()
+    }
+
+    pub fn push(&self, input: I) {
+        self.inputs.lock().push(input);
+        self.wake();
+    }
+
+    /// Causes a turn for news that waits elsewhere.
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    pub fn take(&self) -> Vec<I> {
+        take(&mut *self.inputs.lock())
+    }
+
+    /// Waits for an input, and for at least a [`TURN`].
+    pub async fn woken(&self) {
+        sleep(TURN).await;
+        self.wake.notified().await;
+    }
+}
+
+/// The delay between an entry of the log and a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Never: the machine is not in use.
+    Idle,
+    Batched,
+    /// Without a pause: the machine waits for the end of a write.
+    Urgent,
+}
+
+/// The state of the task that runs a machine. Call [`Driver::begin_turn`], give the machine its inputs, carry
+/// out its outputs, and [`Driver::wait`].
+pub struct Driver {
+    pub feed: Feed,
+    shards: Arc<Shards>,
+    /// By shard.
+    backlogs: Vec<VecDeque<Command<Core>>>,
+}
+
+impl Driver {
+    pub fn new(feed: Feed, shards: Arc<Shards>) -> Driver {
+        let backlogs = shards.handles.iter().map(|_| VecDeque::new()).collect();
+        Driver { feed, shards, backlogs }
+    }
+
+    pub fn shards(&self) -> &Arc<Shards> {
+        &self.shards
+    }
+
+    /// Returns the time of the turn. A member first waits for the cluster's clock: its own may be hours off,
+    /// and its times would stay in the rows.
+    pub async fn begin_turn(&mut self) -> WallClock {
+        loop {
+            let now = clock(self.feed.cluster());
+            if now.offset_ms.is_some() {
+                return now;
+            }
+            sleep(CLOCK_AGAIN).await;
+        }
+    }
+
+    /// Gives a shard an input, after all earlier ones. It never waits, so that the full queue of one shard does
+    /// not hold up the calls of the others.
+    pub fn give(&mut self, shard: usize, input: Input) {
+        let Some(backlog) = self.backlogs.get_mut(shard).filter(|it| it.len() < BACKLOG_MAX) else {
+            return;
+        };
+        backlog.push_back(Command::Input(input));
+        if backlog.len() == BACKLOG_MAX {
+            tracing::error!(shard, "a shard hangs, or is overloaded: further orders are dropped");
+        }
+    }
+
+    pub fn order(&mut self, shard: usize, order: ComponentOrder) {
+        self.give(shard, Input::Order(Box::new(order)));
+    }
+
+    /// Passes the inputs on to the shards. Returns whether some have found no room.
+    fn flush(&mut self) -> bool {
+        for (shard, backlog) in self.shards.handles.iter().zip(&mut self.backlogs) {
+            while let Some(command) = backlog.pop_front() {
+                if let Err(command) = shard.command(command) {
+                    backlog.push_front(command);
+                    break;
+                }
+            }
+        }
+        self.backlogs.iter().any(|backlog| !backlog.is_empty())
+    }
+
+    /// Ends a turn, and returns when the next is due: by `input`, by the log or by the machine's deadline.
+    /// Unless the pace is urgent, the last two wait for at least a [`TURN`].
+    pub async fn wait(
+        &mut self,
+        pace: Pace,
+        mut deadline: Option<Instant>,
+        input: impl Future<Output = ()>,
+    ) {
+        if self.flush() {
+            deadline = deadline.into_iter().chain([Instant::now() + TURN]).min();
+        }
+        let due = async {
+            match deadline {
+                Some(at) => sleep_until(at.into()).await,
+                None => pending().await,
+            }
+        };
+        let news = async {
+            if pace != Pace::Urgent {
+                sleep(TURN).await;
+            }
+            tokio::select! {
+                biased;
+                () = self.feed.changed(), if pace != Pace::Idle => {}
+                () = due => {}
+            }
+        };
+        tokio::select! {
+            biased;
+            () = input => {}
+            () = news => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sbc_core::call_id::CallId;
+    use sbc_edge::shard::queue::{Mailbox, mailbox_with};
+
+    use super::*;
+
+    fn next_call(mailbox: &Mailbox<Core>) -> Option<u64> {
+        let Command::Input(Input::Order(order)) = mailbox.next_command()? else { panic!() };
+        let ComponentOrder::NoCredit(CallId(call)) = *order else { panic!() };
+        Some(call)
+    }
+
+    #[tokio::test]
+    async fn a_full_shard_gets_its_orders_later_and_holds_up_no_other() {
+        let (handles, mailboxes): (Vec<_>, Vec<_>) =
+            (0..2).map(|_| mailbox_with(1, 1).unwrap()).unzip();
+        let shards = Arc::new(Shards { handles, stats: Vec::new() });
+        let mut driver = Driver::new(Feed::new(None, &[]), shards);
+        for (shard, call) in [(0, 1), (0, 2), (0, 3), (1, 4)] {
+            driver.order(shard, ComponentOrder::NoCredit(CallId(call)));
+        }
+        driver.wait(Pace::Idle, None, pending()).await;
+        assert_eq!(next_call(&mailboxes[1]), Some(4));
+        for call in 1..=3 {
+            assert_eq!(next_call(&mailboxes[0]), Some(call));
+            driver.wait(Pace::Idle, None, async {}).await;
+        }
+        assert_eq!(next_call(&mailboxes[0]), None);
+    }
+}
