@@ -17,7 +17,7 @@ const ABOVE_THE_CORE: &[&str] = &[
     "sbc-guardian",
     "sbc-health",
     "sbc-import",
-    "sbc-interconnect",
+    "sbc-msrp",
     "sbc-node",
     "sbc-policy",
     "sbc-prepaid",

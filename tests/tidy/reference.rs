@@ -121,7 +121,7 @@ fn sent_statuses() -> BTreeMap<String, String> {
     let crates = [
         "signalling",
         "services/policy",
-        "components/interconnect",
+        "components/msrp",
         "components/prepaid",
         "components/sms",
     ]

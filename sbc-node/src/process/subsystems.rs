@@ -63,7 +63,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("bots", sbc_bot_subsystem::assemble),
     simulated("queues", queues::assemble),
     #[cfg(feature = "full")]
-    real("MSRP", sbc_interconnect::assemble),
+    real("MSRP", sbc_msrp::assemble),
     #[cfg(feature = "full")]
     simulated("prepaid calls", sbc_prepaid::assemble),
     #[cfg(feature = "full")]

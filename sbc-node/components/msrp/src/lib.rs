@@ -1,7 +1,10 @@
 //! The relay for the MSRP streams of calls. It has no task until a call needs one, and no state that outlasts its
 //! node: after a takeover the core gives its orders again.
 
+mod chunk;
+mod endpoint;
 pub mod fuzz;
-mod msrp;
+mod relay;
+mod tls;
 
-pub use msrp::assemble;
+pub use relay::assemble;

@@ -18,17 +18,17 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// The certificate of this process.
-pub(super) struct Identity {
-    pub(super) fingerprint: Fingerprint,
+pub(crate) struct Identity {
+    pub(crate) fingerprint: Fingerprint,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
 }
 
 /// A connection, and the certificate whose key its peer has.
-pub(super) type Secured = (Stream, Option<CertificateDer<'static>>);
+pub(crate) type Secured = (Stream, Option<CertificateDer<'static>>);
 
 impl Identity {
-    pub(super) fn generate() -> anyhow::Result<Identity> {
+    pub(crate) fn generate() -> anyhow::Result<Identity> {
         let made = rcgen::generate_simple_self_signed(["msrp.invalid".to_owned()])?;
         let chain = vec![made.cert.der().clone()];
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
@@ -50,13 +50,13 @@ impl Identity {
         })
     }
 
-    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Secured> {
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Secured> {
         let stream = self.acceptor.accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
         Ok((Box::new(stream), certificate))
     }
 
-    pub(super) async fn connect(&self, stream: TcpStream, host: IpAddr) -> io::Result<Secured> {
+    pub(crate) async fn connect(&self, stream: TcpStream, host: IpAddr) -> io::Result<Secured> {
         let stream = self.connector.connect(host.into(), stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
         Ok((Box::new(stream), certificate))

@@ -20,8 +20,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::chunk::{Chunk, Framer};
-use super::tls::{Identity, Secured};
+use crate::chunk::{Chunk, Framer};
+use crate::tls::{Identity, Secured};
 
 /// The time in which a new connection must name its session.
 const OPEN_WITHIN: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 const OWN: &str = "own.";
 
 /// The chunks for one peer. They outlast its connections; a full queue stops the reading of the other peer.
-pub(super) struct Queue {
+pub(crate) struct Queue {
     sender: mpsc::Sender<Chunk>,
     receiver: tokio::sync::Mutex<mpsc::Receiver<Chunk>>,
 }
@@ -46,24 +46,24 @@ impl Default for Queue {
 
 /// The numbers of all endpoints of a node.
 #[derive(Default)]
-pub(super) struct Counts {
-    pub(super) relayed: AtomicU64,
-    pub(super) refused: AtomicU64,
-    pub(super) failed_connections: AtomicU64,
+pub(crate) struct Counts {
+    pub(crate) relayed: AtomicU64,
+    pub(crate) refused: AtomicU64,
+    pub(crate) failed_connections: AtomicU64,
 }
 
-pub(super) struct Endpoint {
-    pub(super) local: SocketAddr,
-    pub(super) uri: String,
+pub(crate) struct Endpoint {
+    pub(crate) local: SocketAddr,
+    pub(crate) uri: String,
     /// `None` for plain TCP.
-    pub(super) tls: Option<Arc<Identity>>,
-    pub(super) max_bytes: usize,
-    pub(super) peer: watch::Sender<Option<MsrpPeer>>,
+    pub(crate) tls: Option<Arc<Identity>>,
+    pub(crate) max_bytes: usize,
+    pub(crate) peer: watch::Sender<Option<MsrpPeer>>,
     /// The queues of its own peer and of the other one.
-    pub(super) queues: [Arc<Queue>; 2],
-    pub(super) counts: Arc<Counts>,
+    pub(crate) queues: [Arc<Queue>; 2],
+    pub(crate) counts: Arc<Counts>,
     /// The reason why it cannot listen or connect.
-    pub(super) fault: Mutex<Option<String>>,
+    pub(crate) fault: Mutex<Option<String>>,
 }
 
 struct Connection {
@@ -73,7 +73,7 @@ struct Connection {
 
 impl Endpoint {
     /// Call it inside the runtime.
-    pub(super) fn listen(&self) -> io::Result<TcpListener> {
+    pub(crate) fn listen(&self) -> io::Result<TcpListener> {
         let socket = self.socket()?;
         socket.set_reuseaddr(true)?;
         socket.bind(self.local)?;
@@ -87,7 +87,7 @@ impl Endpoint {
     }
 
     /// Serves the peer, as long as it is polled. `listener` is `None` if the port was not free yet.
-    pub(super) async fn run(&self, listener: Option<TcpListener>) {
+    pub(crate) async fn run(&self, listener: Option<TcpListener>) {
         let (opened, mut connections) = mpsc::channel(1);
         let is_connected = watch::Sender::new(false);
         let carrying = async {

@@ -1,6 +1,6 @@
 //! The properties that hold for any bytes from a peer.
 
-use crate::msrp::chunk::Framer;
+use crate::chunk::Framer;
 
 /// No bytes make the relay panic, and a chunk that it writes is read as the same chunk.
 pub fn fuzz_msrp(data: &[u8]) {

@@ -1,9 +1,5 @@
 //! The relay of MSRP: two endpoints back to back for each stream, as the core's orders describe them.
 
-pub(crate) mod chunk;
-mod endpoint;
-mod tls;
-
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,8 +18,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use endpoint::{Counts, Endpoint, Queue};
-use tls::Identity;
+use crate::endpoint::{Counts, Endpoint, Queue};
+use crate::tls::Identity;
 
 /// The alarms about single peers that are raised at once.
 const ALARMS_MAX: usize = 8;
