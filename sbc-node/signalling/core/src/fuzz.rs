@@ -44,6 +44,13 @@ pub fn fuzz_datagram(data: &[u8]) {
         Ok(message) => {
             look_at_everything(&message);
             written_back(&message);
+            let written = message.clone();
+            let message = sip::with_tidy_names(message);
+            if sip::validate(&written).is_ok() {
+                assert_eq!(sip::validate(&message), Ok(()));
+                assert_eq!(message.from_tag(), written.from_tag());
+                assert_eq!(message.body(), written.body());
+            }
             if sip::validate(&message).is_ok() && message.is_request() {
                 let out = sip::response(&message, 200, "", Some("tag"), Some(source())).finish();
                 let answer = sip::parse(out, &limits).expect("the SBC's answer parses");

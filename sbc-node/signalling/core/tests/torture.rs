@@ -50,7 +50,8 @@ messages! { RFC4475, "rfc4475":
     rfc4475_3_1_2_3_ncl: "ncl", Answered(400);
     rfc4475_3_1_2_4_scalar02: "scalar02", Answered(400);
     rfc4475_3_1_2_5_scalarlg: "scalarlg", Dropped;
-    rfc4475_3_1_2_6_quotbal: "quotbal", Answered(400);
+    // The missing quotes of a display name may be inferred (§3.1.2.6, §3.1.2.15).
+    rfc4475_3_1_2_6_quotbal: "quotbal", Accepted;
     rfc4475_3_1_2_7_ltgtruri: "ltgtruri", Answered(400);
     rfc4475_3_1_2_8_lwsruri: "lwsruri", Answered(400);
     rfc4475_3_1_2_9_lwsstart: "lwsstart", Answered(400);
@@ -61,7 +62,7 @@ messages! { RFC4475, "rfc4475":
     rfc4475_3_1_2_13_regbadct: "regbadct", Answered(400);
     // Blanks inside <> may be ignored (§3.1.2.14).
     rfc4475_3_1_2_14_badaspec: "badaspec", Accepted;
-    rfc4475_3_1_2_15_baddn: "baddn", Answered(400);
+    rfc4475_3_1_2_15_baddn: "baddn", Accepted;
     rfc4475_3_1_2_16_badvers: "badvers", Answered(505);
     rfc4475_3_1_2_17_mismatch01: "mismatch01", Answered(400);
     rfc4475_3_1_2_18_mismatch02: "mismatch02", Answered(400);
@@ -119,7 +120,7 @@ fn source() -> SocketAddr {
 /// Handles a datagram as the edge does. Returns the outcome and the response.
 fn receive(data: Bytes) -> (ParseResult, Option<Bytes>) {
     let limits = Limits::default();
-    match sip::parse(data.clone(), &limits) {
+    match sip::parse(data.clone(), &limits).map(sip::with_tidy_names) {
         Err(error) => match sip::malformed_response(data, &error, &limits, source()) {
             Some(answer) => (Answered(error.kind.status()), Some(answer)),
             None => (Dropped, None),

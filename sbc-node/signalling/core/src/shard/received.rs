@@ -29,7 +29,7 @@ impl Received {
         if stun::is_stun(&data) {
             return Received::Stun(data);
         }
-        match sip::parse_from(&mut data, limits) {
+        match sip::parse_from(&mut data, limits).map(sip::with_tidy_names) {
             Ok(message) => match sip::validate(&message) {
                 Ok(()) => Received::Valid(message),
                 Err(reject) => Received::Invalid(message, Box::new(reject)),

@@ -8,9 +8,12 @@ use media_crypto::Fingerprint;
 use super::media::{Media, Protocol};
 use super::security::Setup;
 use super::session::Sdp;
+use crate::sip::value::Host;
 
 /// The longest `a=path`. It is repeated in each chunk.
 const PATH_BYTES_MAX: usize = 1_024;
+/// RFC 4975 §15.4.
+const DEFAULT_PORT: u16 = 2_855;
 const ATTRIBUTES: [&str; 5] = ["path", "setup", "connection", "fingerprint", "msrp-cema"];
 
 /// One end of an MSRP session, as its SDP describes it.
@@ -22,13 +25,24 @@ pub struct MsrpEnd {
     /// Without one, the maker of the offer connects.
     pub setup: Option<Setup>,
     pub fingerprint: Option<Fingerprint>,
+    /// Connections go to the address of `c=` and `m=`, whatever the path says (RFC 6714).
+    pub has_cema: bool,
 }
 
 impl MsrpEnd {
     /// An end of the SBC. [`Sdp::anchor`] gives it its address.
     pub fn own(session_id: &str, setup: Setup, fingerprint: Option<Fingerprint>) -> MsrpEnd {
         let path = format!("msrp://invalid/{session_id};tcp");
-        MsrpEnd { path, is_tls: fingerprint.is_some(), setup: Some(setup), fingerprint }
+        let is_tls = fingerprint.is_some();
+        MsrpEnd { path, is_tls, setup: Some(setup), fingerprint, has_cema: true }
+    }
+
+    /// The host and port of the first URI of the path: a relay, or else the end itself (RFC 4975 §5.4).
+    pub fn first_hop(&self) -> Option<(&str, u16)> {
+        let (_, rest) = self.path.split(' ').next()?.split_once("://")?;
+        let authority = rest.split(['/', ';']).next()?;
+        let host = Host::parse(authority.rsplit('@').next()?).ok()?;
+        Some((host.host, host.port.unwrap_or(DEFAULT_PORT)))
     }
 
     pub fn session_id(&self) -> &str {
@@ -62,12 +76,13 @@ impl Sdp<'_> {
             is_tls: media.protocol() == Protocol::MsrpTls,
             setup: value("setup").and_then(Setup::parse),
             fingerprint: value("fingerprint").and_then(Fingerprint::parse),
+            has_cema: value("msrp-cema").is_some(),
         })
     }
 }
 
 impl Media<'_> {
-    /// Makes an MSRP stream describe this end. Its connections go to the address of `c=` (RFC 6714).
+    /// Makes an MSRP stream describe this end.
     pub fn set_msrp(&mut self, end: &MsrpEnd) {
         self.proto = Cow::Borrowed(if end.is_tls { "TCP/TLS/MSRP" } else { "TCP/MSRP" });
         ATTRIBUTES.iter().for_each(|name| self.remove_attribute(name));
@@ -78,6 +93,8 @@ impl Media<'_> {
         if let Some(fingerprint) = &end.fingerprint {
             self.push_attribute("fingerprint", &fingerprint.to_string());
         }
-        self.push_attribute("msrp-cema", "");
+        if end.has_cema {
+            self.push_attribute("msrp-cema", "");
+        }
     }
 }

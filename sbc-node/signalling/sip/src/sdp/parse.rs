@@ -11,6 +11,8 @@ use crate::lines::{Lines, any, position2};
 const STREAMS_MAX: usize = 32;
 /// Maximum number of lines.
 const LINES_MAX: usize = 1000;
+/// Maximum number of damaged lines that are skipped.
+const DAMAGED_MAX: usize = 16;
 
 /// The reason why an SDP is refused; all of these answer an offer with 488 (RFC 3261 §21.4.26).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
@@ -66,6 +68,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     let mut lines = Lines::new(body, 0);
     let mut odd = false;
     let mut number = 0;
+    let mut damaged = 0;
     let mut next = 0;
     while next < body.len() {
         number += 1;
@@ -98,14 +101,19 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
             return Err(SdpError::new(SdpErrorKind::TooMany, number));
         }
         let bad = SdpError::new(SdpErrorKind::BadLine, number);
-        let (kind, value) = match raw.split_first_chunk::<2>() {
-            Some(([kind, b'='], value)) if kind.is_ascii_lowercase() => (*kind, value),
-            _ => return Err(bad),
-        };
-        if odd && position2(value, b'\r', 0).is_some() {
+        if odd && position2(raw, b'\r', 0).is_some() {
             return Err(bad);
         }
         let first = sdp.session.is_empty() && sdp.media.is_empty();
+        let (kind, value) = match raw.split_first_chunk::<2>() {
+            Some(([kind, b'='], value)) if kind.is_ascii_lowercase() => (*kind, value),
+            // Middleboxes damage lines. Without an `m=` line, its attributes would join another stream.
+            _ if !first && damaged < DAMAGED_MAX && !resembles_media(raw) => {
+                damaged += 1;
+                continue;
+            }
+            _ => return Err(bad),
+        };
         if first && !(kind == b'v' && value.trim_ascii() == b"0") {
             return Err(SdpError::new(SdpErrorKind::NoVersion, number));
         }
@@ -132,6 +140,15 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     }
     sdp.check()?;
     Ok(sdp)
+}
+
+/// Whether a damaged line has the port and the protocol of an `m=` line.
+fn resembles_media(line: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(line).to_ascii_uppercase();
+    let words: Vec<&str> = text.split_ascii_whitespace().collect();
+    let is_port = |word: &str| word.starts_with(|c: char| c.is_ascii_digit());
+    let is_protocol = |word: &str| ["RTP/", "UDP", "TCP"].iter().any(|name| word.starts_with(name));
+    words.windows(2).any(|pair| matches!(pair, [port, next] if is_port(port) && is_protocol(next)))
 }
 
 /// The streams of an SDP that was parsed or written before, with their `a=rtpmap` lines only. That

@@ -210,7 +210,8 @@ fn malformed_sdp_is_refused() {
         (format!("{head}m=audio 1 RTP/AVP{}\r\n", " 0".repeat(129)), SdpErrorKind::TooMany),
         (format!("{head}a=x\0y\r\n"), SdpErrorKind::BadLine),
         (format!("{head}a=x\ry\r\n"), SdpErrorKind::BadLine),
-        (format!("{head}nonsense\r\n"), SdpErrorKind::BadLine),
+        (format!("{head}{}", "nonsense\r\n".repeat(17)), SdpErrorKind::BadLine),
+        (format!("{head}:=video 5002 RTP/AVP 96\r\n"), SdpErrorKind::BadLine),
         (format!("{head}{}", "m=audio 0 RTP/AVP 0\r\n".repeat(33)), SdpErrorKind::TooMany),
         (format!("{head}{}", "a=x\r\n".repeat(1000)), SdpErrorKind::TooMany),
     ] {
@@ -330,6 +331,19 @@ proptest! {
         for mid in group.split(' ').skip(1) {
             let named = fitted.media().iter().find(|m| m.mid() == Some(mid)).expect("a stream");
             prop_assert!(named.port() != 0 || named.is_bundle_only());
+        }
+    }
+}
+
+#[test]
+fn a_damaged_line_is_skipped_wherever_it_stands() {
+    let whole = "v=0\r\no=- 1 1 IN IP4 10.0.0.1\r\ns=-\r\nc=IN IP4 10.0.0.1\r\nt=0 0\r\n\
+                 m=audio 5000 RTP/AVP 8\r\na=ptime:20\r\n";
+    for damaged in [":=17", "=", "x", " ", "B=AS:64", "rtpmap:8 PCMA/8000", "é=1"] {
+        for (at, _) in whole.match_indices('\n') {
+            let (before, after) = whole.split_at(at + 1);
+            let text = format!("{before}{damaged}\r\n{after}");
+            assert_eq!(Sdp::parse(text.as_bytes()).unwrap().to_bytes(), whole, "{text}");
         }
     }
 }

@@ -11,6 +11,7 @@
 //!
 //! Transactions, dialogs and policy are in other modules.
 
+mod display_name;
 mod index;
 mod message;
 mod method;
@@ -27,6 +28,7 @@ mod validate;
 pub mod value;
 mod write;
 
+pub use display_name::with_tidy_names;
 pub use message::{Header, HeaderError, Message, StartLine};
 pub use method::{Method, reason_phrase};
 pub use multipart::{MultipartError, Part, parse_multipart, read_multipart, write_multipart};
