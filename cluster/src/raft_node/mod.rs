@@ -260,6 +260,7 @@ pub(crate) struct RaftNode {
     conf: ConfState,
     /// The witnesses in the tables.
     witnesses: BTreeSet<NodeId>,
+    witness_pause: Option<witness::Pause>,
     /// The commit index must be written to disk because the membership changed.
     conf_changed: bool,
     /// Number of the write with that index, until it is on disk.
@@ -385,6 +386,7 @@ impl RaftNode {
             tables: Arc::new(RwLock::new(tables)),
             conf,
             witnesses: BTreeSet::new(),
+            witness_pause: None,
             conf_changed: false,
             conf_writing: None,
             applied,
@@ -533,6 +535,7 @@ impl RaftNode {
         }
         if ticks > 0 {
             self.check_disk();
+            self.end_pause();
             self.renew_lease();
             self.announce_format();
             self.announce_handover();
@@ -601,7 +604,7 @@ impl RaftNode {
             return;
         }
         if kind == MessageType::MsgRequestPreVote {
-            self.stand_in_for(&message);
+            self.judge_candidate(&message);
         }
         self.note_vote(&message);
         let slack = self.note_request(&message.context);

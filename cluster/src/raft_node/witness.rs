@@ -12,7 +12,7 @@ use std::time::Duration;
 use raft::StateRole;
 use raft::eraftpb::Message;
 
-use super::RaftNode;
+use super::{RaftNode, Time};
 use crate::types::NodeId;
 
 /// The time after a takeover in which the successor gets its addresses. A transfer would hold up the
@@ -24,6 +24,15 @@ pub(super) fn election_ticks(base: usize) -> usize {
     2 * base
 }
 
+/// The time in which a witness leaves an election to a node.
+pub(super) struct Pause {
+    /// The term before that election.
+    term: u64,
+    until: Time,
+    /// The witness would have stood meanwhile.
+    must_stand: bool,
+}
+
 impl RaftNode {
     pub(super) fn is_node(&self, id: NodeId) -> bool {
         !self.witnesses.contains(&id)
@@ -33,17 +42,67 @@ impl RaftNode {
         !self.is_node(self.config.id)
     }
 
-    /// As a witness without a leader: stands at once if the sender of a pre-vote lacks entries. The
-    /// witness will refuse it, and the nodes' leases would not last until its own timeout.
-    pub(super) fn stand_in_for(&mut self, pre_vote: &Message) {
+    /// As a witness without a leader: gives way to the sender of a pre-vote, or stands in for it.
+    pub(super) fn judge_candidate(&mut self, pre_vote: &Message) {
+        if !self.is_witness() || self.has_recent_leader() {
+            return;
+        }
         let raft = &self.raft.raft;
-        let has_leader = raft.leader_id != raft::INVALID_ID
-            && raft.election_elapsed < self.config.election_ticks;
-        let is_waiting = self.is_witness() && raft.state == StateRole::Follower && !has_leader;
-        let is_behind = !raft.raft_log.is_up_to_date(pre_vote.index, pre_vote.log_term);
-        if is_waiting && is_behind && self.can_stand() && self.raft.campaign().is_err() {
+        if !raft.raft_log.is_up_to_date(pre_vote.index, pre_vote.log_term) {
+            self.stand_in();
+        } else if pre_vote.term > raft.term && self.is_node(NodeId(pre_vote.from)) {
+            self.give_way();
+        }
+    }
+
+    /// Stands as soon as it may. The witness refuses a candidate that lacks entries, and the nodes' leases
+    /// would not last until its own timeout.
+    fn stand_in(&mut self) {
+        let raft = &self.raft.raft;
+        if let Some(pause) = &mut self.witness_pause
+            && pause.term == raft.term
+            && self.now < pause.until
+        {
+            pause.must_stand = true;
+            return;
+        }
+        if raft.state == StateRole::Follower && self.can_stand() && self.raft.campaign().is_err() {
             self.counters.refused += 1;
         }
+    }
+
+    /// Lets a node with all entries finish its election, because two candidates would split the votes.
+    /// It does so once in a term: that node may not reach a majority.
+    fn give_way(&mut self) {
+        let raft = &mut self.raft.raft;
+        if self.witness_pause.as_ref().is_some_and(|pause| pause.term == raft.term) {
+            return;
+        }
+        let must_stand = raft.state == StateRole::PreCandidate;
+        if must_stand {
+            raft.become_follower(raft.term, raft::INVALID_ID);
+        }
+        let ticks = u32::try_from(self.config.election_ticks / 2).unwrap_or(u32::MAX);
+        let until = self.now + self.config.tick * ticks;
+        self.witness_pause = Some(Pause { term: raft.term, until, must_stand });
+    }
+
+    /// As a witness: stands after a pause in which the node has not begun its term.
+    pub(super) fn end_pause(&mut self) {
+        let Some(pause) = self.witness_pause.as_mut().filter(|pause| self.now >= pause.until)
+        else {
+            return;
+        };
+        if pause.term != self.raft.raft.term {
+            self.witness_pause = None;
+        } else if std::mem::take(&mut pause.must_stand) && !self.has_recent_leader() {
+            self.stand_in();
+        }
+    }
+
+    fn has_recent_leader(&self) -> bool {
+        let raft = &self.raft.raft;
+        raft.leader_id != raft::INVALID_ID && raft.election_elapsed < self.config.election_ticks
     }
 
     /// As a leading witness: transfers the leadership to a node that has caught up.

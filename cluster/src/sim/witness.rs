@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::world::World;
 use super::{Plant, run, seeds};
 use crate::config::Timing;
-use crate::raft_node::Input;
+use crate::raft_node::{Input, RaftNode};
 use crate::types::NodeId;
 
 /// From this seed on, one founder is a witness.
@@ -91,6 +91,46 @@ fn the_death_of_the_leader_takes_the_usual_time_even_if_only_the_witness_has_its
         assert!(!is_ahead || !world.record.witness_terms.is_empty(), "case {case}");
         world.wait(1_500);
         assert_eq!([world.leader(), world.holder()], [Some(other); 2], "case {case}");
+    }
+}
+
+/// Three of four must agree. The node that lacks entries calls the witness up while the other one stands.
+#[test]
+fn a_far_witness_and_a_node_do_not_split_the_votes() {
+    for case in 0..12 {
+        let mut world = World::calm(WITNESS_SEEDS + 6 * (case / 2), 4);
+        world.witness_ms = FAR_MS;
+        let (holder, _) = world.settle(true).expect("a calm cluster");
+        let mut others = world.ids();
+        others.retain(|id| *id != holder && !world.is_witness(*id));
+        world.one_way = [(holder, others[usize::from(case % 2 == 1)])].into();
+        world.wait(600 + 35 * case);
+        let term = world.die(holder).expect("it led").term;
+        world.time_until_held();
+        let leader = &world.hosts[&world.leader().expect("a leader")];
+        let won_in = leader.core.as_ref().and_then(RaftNode::leads_in_term);
+        assert_eq!(won_in, Some(term + 1), "case {case}");
+    }
+}
+
+/// Of three nodes, one is dead and two cannot reach each other. So only the witness can win.
+#[test]
+fn a_witness_stands_after_all_if_the_node_to_which_it_gave_way_cannot_win() {
+    for case in 0..4 {
+        let mut world = World::calm(WITNESS_SEEDS + 6 * (case / 2), 4);
+        world.witness_ms = 0;
+        let (holder, _) = world.settle(true).expect("a calm cluster");
+        let mut others = world.ids();
+        others.retain(|id| *id != holder && !world.is_witness(*id));
+        others.rotate_left(usize::from(case % 2 == 1));
+        let (behind, ahead) = (others[0], others[1]);
+        world.one_way = [(holder, behind), (behind, ahead), (ahead, behind)].into();
+        // The node that lacks entries asks for the second time at about the time of the other's first.
+        world.wait(450);
+        world.die(holder);
+        // The witness's own timeout is 800 ms.
+        world.wait(790);
+        assert!(world.leader().is_some_and(|id| world.is_witness(id)), "case {case}");
     }
 }
 
