@@ -426,6 +426,7 @@ impl Replication {
             stats: Arc::clone(&self.linked),
             cdrs: Arc::clone(&self.cdrs),
             shares: self.share_inputs.clone(),
+            takeover: Arc::clone(&self.taken),
         };
         tokio::spawn(supervised("link between nodes", link.run()));
         if let Some(requests) = self.requests.lock().take() {

@@ -11,15 +11,17 @@
 //!
 //! Looking up a dialog of another node needs no message: every node has the records of all dialogs.
 
+mod early;
 mod pickup;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
-use sbc_cluster::{Handle, NodeId, RelayError, Tables};
+use sbc_cluster::{Handle, Next, NodeId, RelayError, Tables};
 use sbc_core::contract::{DialogName, Input, PickupMessage, Replaced, ShardAddress};
 use sbc_core::ids::HintKey;
 use sbc_core::net::{ConnId, Flow};
@@ -31,6 +33,7 @@ use sbc_proto::record::v1 as wire;
 use sbc_proto::record::v1::link::Body;
 use tokio::sync::mpsc;
 
+use self::early::EarlyMessages;
 use crate::binding::Names;
 use crate::cdr_search::{CdrSearch, encode};
 use crate::moved_call::{self, CallOwner};
@@ -38,6 +41,10 @@ use crate::replicated_call::{
     self, RecordError, VERSION, address_in, address_out, transport_in, transport_out,
 };
 use crate::shares::{kept_in, recall_in};
+use crate::takeover::TakeoverHandle;
+
+/// The pause between two looks at the addresses for which messages wait.
+const ADDRESS_PAUSE: Duration = Duration::from_millis(5);
 
 /// The live node with this number.
 pub fn node(tables: &Tables, wanted: u16) -> Option<NodeId> {
@@ -140,23 +147,74 @@ pub struct Link {
     pub stats: Arc<LinkStats>,
     pub cdrs: Arc<CdrSearch>,
     pub shares: mpsc::Sender<sbc_core::shares::Input>,
+    pub takeover: Arc<TakeoverHandle>,
+}
+
+fn body_of(data: Bytes) -> Result<Body, RecordError> {
+    let link = wire::Link::decode(data).map_err(|e| RecordError::Malformed(e.to_string()))?;
+    if link.version > VERSION || link.version == 0 {
+        return Err(RecordError::Version(link.version));
+    }
+    link.body.ok_or(RecordError::Missing("a body"))
 }
 
 impl Link {
     /// Runs until the cluster node stops.
     pub async fn run(self) {
         let mut relayed = self.handle.relayed();
-        while let Some((from, data)) = relayed.next().await {
-            let counter = match self.take(from, data) {
-                Ok(true) => &self.stats.received,
-                Ok(false) => &self.stats.failed,
-                Err(error) => {
-                    tracing::warn!(from = from.0, %error, "a message that another node passed on cannot be used");
-                    &self.stats.failed
+        let mut early = EarlyMessages::new();
+        loop {
+            tokio::select! {
+                biased;
+                next = relayed.next() => {
+                    let Some((from, data)) = next else { return };
+                    self.receive(from, data, &mut early);
                 }
-            };
-            counter.fetch_add(1, Ordering::Relaxed);
+                () = tokio::time::sleep(ADDRESS_PAUSE), if !early.is_empty() => {}
+            }
+            for (from, body) in early.take_due(Instant::now(), |address| self.is_coming(address)) {
+                self.count(from, self.take(from, body));
+            }
         }
+    }
+
+    fn receive(&self, from: NodeId, data: Bytes, early: &mut EarlyMessages<(NodeId, Body)>) {
+        let body = match body_of(data) {
+            Ok(body) => body,
+            Err(error) => return self.count(from, Err(error)),
+        };
+        match self.addressed_at(&body) {
+            Some(address) => early.push(Instant::now(), address, (from, body)),
+            None => self.count(from, self.take(from, body)),
+        }
+    }
+
+    fn count(&self, from: NodeId, taken: Result<bool, RecordError>) {
+        let counter = match taken {
+            Ok(true) => &self.stats.received,
+            Ok(false) => &self.stats.failed,
+            Err(error) => {
+                tracing::warn!(from = from.0, %error, "a message that another node passed on cannot be used");
+                &self.stats.failed
+            }
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The address to which a peer has sent the message in a body.
+    fn addressed_at(&self, body: &Body) -> Option<IpAddr> {
+        let (Body::Received(message) | Body::Postponed(message)) = body else { return None };
+        Some(flow_in(message.flow.as_ref()?, &self.names).ok()?.local.ip())
+    }
+
+    /// Whether a floating address is on its way to this node's device. The sender's log may be further.
+    fn is_coming(&self, address: IpAddr) -> bool {
+        let own = self.handle.id();
+        let is_ours = self.handle.read(|tables| {
+            let row = tables.address(&address.to_string());
+            row.is_some_and(|row| row.holder == Some(own) || row.next == Next::Move(own))
+        });
+        is_ours && self.handle.lease_valid() && !self.takeover.status().placed.contains(&address)
     }
 
     fn floats(&self, ip: IpAddr) -> bool {
@@ -175,12 +233,8 @@ impl Link {
     }
 
     /// Handles one message; false if it was dropped.
-    fn take(&self, from: NodeId, data: Bytes) -> Result<bool, RecordError> {
-        let link = wire::Link::decode(data).map_err(|e| RecordError::Malformed(e.to_string()))?;
-        if link.version > VERSION || link.version == 0 {
-            return Err(RecordError::Version(link.version));
-        }
-        match link.body.ok_or(RecordError::Missing("a body"))? {
+    fn take(&self, from: NodeId, body: Body) -> Result<bool, RecordError> {
+        match body {
             Body::Received(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
                 let mut flow = flow_in(&flow, &self.names)?;
