@@ -42,6 +42,12 @@ fn orphaned(over: Over) -> (Shared, Agent) {
     (shared, caller)
 }
 
+/// The new node cannot know that the first INVITE has had its ACK, and repeats that.
+fn next_but_first_ack(phone: &mut Phone) -> String {
+    let mut messages = std::iter::repeat_with(|| phone.next()).take(4);
+    messages.find(|message| header(message, "CSeq") != "1 ACK").expect("another message")
+}
+
 fn sum(shared: &Shared, name: &str) -> f64 {
     shared.nodes.iter().map(|node| node.stat(name, "")).sum()
 }
@@ -57,12 +63,12 @@ fn goes_on_when_its_phone_registers_again(over: Over) {
     let (shared, mut caller) = orphaned(over);
     let mut phone = Phone::register_over(&shared, "10.1.0.12", over, 2);
     let to_it = |method: &str| format!("{method} {} SIP/2.0", over.contact());
-    let invite = phone.next();
+    let invite = next_but_first_ack(&mut phone);
     assert!(invite.starts_with(&to_it("INVITE")), "{invite}");
     assert!(header(&invite, "To").contains("tag=phone"), "in the dialog: {invite}");
     assert!(!header(&invite, "Contact").contains("10.1.0.11"), "{invite}");
     phone.answer(&invite, SDP);
-    let ack = phone.next();
+    let ack = next_but_first_ack(&mut phone);
     assert!(ack.starts_with(&to_it("ACK")), "{ack}");
     wait_for("both legs to be moved", LONG, || {
         (sum(&shared, "sbc_legs_moved_total") == 2.0).then_some(())

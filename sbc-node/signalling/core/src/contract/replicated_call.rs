@@ -332,7 +332,7 @@ pub struct ReplicatedLeg {
     pub sdp_remote: Option<Bytes>,
     /// `None` in records of earlier releases.
     pub sdp_history: Option<SdpHistory>,
-    /// CSeq of our re-INVITE from a fixed address after a takeover, until its ACK.
+    /// CSeq of our INVITE from a fixed address whose 2xx may lack its ACK.
     pub moving_seq: Option<u32>,
 }
 

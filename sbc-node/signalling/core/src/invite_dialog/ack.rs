@@ -81,13 +81,13 @@ impl InheritedInvites {
 /// The 2xx goes to that address, so a further node never sees it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MovingInvites {
-    /// The CSeq of the re-INVITE that the node before us has sent.
+    /// The CSeq of the INVITE that the node before us has sent: its re-INVITE, or the one that began the call.
     former: Option<u32>,
     own: Option<u32>,
 }
 
 impl InviteDialog {
-    /// The node before us has failed during its re-INVITE `seq`.
+    /// The node before us may have failed before it acknowledged the 2xx to its INVITE `seq`.
     pub(crate) fn inherit_move(&mut self, seq: Option<u32>) {
         self.moving = seq.map(|seq| Box::new(MovingInvites { former: Some(seq), own: None }));
     }

@@ -11,7 +11,7 @@ use super::leg::{Leg, PeerPreconditions};
 use super::redirections::Search;
 use super::transfer::Referred;
 use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
-use crate::invite_dialog::{InviteDialog, Retries};
+use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
 use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk};
@@ -523,6 +523,14 @@ pub(crate) struct Answered {
     pub(crate) offer_in_ok: bool,
     /// Set if B has picked up the call.
     pub(crate) picker: Option<Box<PickerAnswer>>,
+}
+
+impl Answered {
+    /// The ACK that B waits for. We send no INVITE on leg B for a feature code or a pickup.
+    pub(crate) fn owed_ack(&self) -> Option<OwedAck> {
+        let owed = OwedAck { seq: self.client_seq, needs_answer: self.offer_in_ok };
+        (self.client_seq != 0).then_some(owed)
+    }
 }
 
 /// The 2xx for a phone that has picked up a call. It is held back as long as that for the caller.

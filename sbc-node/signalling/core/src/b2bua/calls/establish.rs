@@ -7,9 +7,9 @@ use crate::b2bua::call::{
     Answered, Awaited, CallKey, CallTimer, Established, Facts, Leg, Phase, Setup,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::restore::{answer_record, leg_record};
-use crate::contract::{Record, StoreId};
-use crate::invite_dialog::{AcceptedInvite, InviteResponse, OwedAck, ResponsePath};
+use crate::b2bua::restore::{answer_record, leg_record, unseen_ok};
+use crate::contract::{Record, ReplicatedLeg, StoreId};
+use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
 
 impl Call {
@@ -24,7 +24,10 @@ impl Call {
         // This may be the only record of the call, so it has the duration limit already.
         let limit = duration_limit(cx, &self.a, &b);
         self.facts.duration_limited(limit.map(|limit| unix_ms_in(cx, limit)));
-        let leg = leg_record(cx, &b);
+        let leg = ReplicatedLeg {
+            moving_seq: unseen_ok(cx, &b, answered.owed_ack()),
+            ..leg_record(cx, &b)
+        };
         let mut record = self.bridge().replicator().record(cx, leg);
         if let Phase::Setup(setup) = &self.phase {
             let body = self.a.sdp.local().map(|sdp| &sdp[..]).unwrap_or_default();
@@ -61,11 +64,10 @@ impl Call {
 
     /// Sends the 2xx to the caller and drops the state of the set-up.
     pub(super) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
-        let Answered { status, ok, client_seq, settled, offer_in_ok, picker } = answered;
-        // We send no INVITE on leg B for a feature code or a pickup.
-        if client_seq != 0 {
-            b.dialog.owe_ack(OwedAck { seq: client_seq, needs_answer: offer_in_ok });
+        if let Some(owed) = answered.owed_ack() {
+            b.dialog.owe_ack(owed);
         }
+        let Answered { status, ok, settled, picker, .. } = answered;
         let Some(setup) = self.has_answered(cx, b, status) else {
             return cx.bug("the caller gets a second final response");
         };

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use crate::b2bua::call::{FlowRecovery, Leg, Negotiation, Peer, PeerPath};
 use crate::b2bua::env::Cx;
+use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::contract::{ReplicatedCall, ReplicatedLeg};
 use crate::dialog::Dialog;
-use crate::invite_dialog::InviteDialog;
+use crate::invite_dialog::{InviteDialog, OwedAck};
 use crate::net::{INTERNAL, InterfaceId, Listener, Target};
 use crate::routing::Trunk;
 use crate::sip::NameAddr;
@@ -52,8 +53,17 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         sdp_local: leg.sdp.in_force().0.cloned(),
         sdp_remote: leg.sdp.in_force().1.cloned(),
         sdp_history: Some(leg.sdp.history_record()),
-        moving_seq: leg.dialog.moving_seq(),
+        moving_seq: leg.dialog.moving_seq().or(unseen_ok(cx, leg, leg.dialog.owed_ack())),
     }
+}
+
+/// The CSeq of a 2xx whose ACK waits for that of the other side, if the peer repeats it to a fixed address.
+/// The next node would never see it, and so acknowledges it unasked. It could not answer an offer in it.
+pub(crate) fn unseen_ok(cx: &Cx<'_>, leg: &Leg, owed: Option<OwedAck>) -> Option<u32> {
+    let owed = owed?;
+    let has_offer = owed.needs_answer && !offers_early(cx, leg);
+    let is_fixed = leg.group == 0 && cx.listener(&leg.hop)?.local != INTERNAL;
+    (is_fixed && !has_offer).then_some(owed.seq)
 }
 
 /// Restores a leg from its record; `None` if its interface does not exist here.

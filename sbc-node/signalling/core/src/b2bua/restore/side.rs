@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::leg::UNANNOUNCED;
+use super::leg::{UNANNOUNCED, knows_our_contact};
 use super::wants_body;
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Established, Exchange, ExchangeKind, HeldStep, JoinOffer, Joining,
@@ -266,13 +266,19 @@ pub(crate) fn restore_dialog(
     agent.leg.dialog.inherit(step, record.offerless_seq, record.answered_offerless_seq);
     let age = Duration::from_millis(cx.unix_ms().saturating_sub(whole.answered_ms));
     agent.leg.dialog.inherit_session(age, cx.now);
-    if [&whole.a, &whole.b][slot(side)].contact != UNANNOUNCED {
-        agent.leg.dialog.note_inherited_settled();
-    }
-    agent.leg.sdp.skip_versions(step);
     let written_ms = whole.written_ms.unwrap_or(whole.answered_ms);
     let record_age = Duration::from_millis(cx.unix_ms().saturating_sub(written_ms));
     let is_recent = record_age < cx.env.txn.config().timers.t1 * 64;
+    let leg = [&whole.a, &whole.b][slot(side)];
+    if leg.contact != UNANNOUNCED {
+        agent.leg.dialog.note_inherited_settled();
+        // An ACK was owed at the write. The peer has given up, or repeats its 2xx to this node
+        // (RFC 3261 §13.3.1.4).
+        if !is_recent || knows_our_contact(cx, leg) {
+            agent.leg.dialog.inherit_move(None);
+        }
+    }
+    agent.leg.sdp.skip_versions(step);
     let mut completed = Vec::new();
     for request in record.requests.iter().filter(|request| is_recent || !request.is_answered) {
         if let Some(pending) = adopt_request(cx, agent.leg, request) {

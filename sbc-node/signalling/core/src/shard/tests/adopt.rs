@@ -18,8 +18,9 @@ use crate::sip::HeaderName;
 pub(super) fn lost_call() -> (ReplicatedCall, UpCall) {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
-    // The answer is too old for its 2xx to be repeated.
-    let record = ReplicatedCall { answered_ms: 0, ..w.records[0].clone() };
+    // The answer is too old for its 2xx or its ACK to be repeated.
+    let mut record = ReplicatedCall { answered_ms: 0, ..w.records[0].clone() };
+    record.b.moving_seq = None;
     (record, call)
 }
 
@@ -119,6 +120,23 @@ fn rfc3261_14_2_a_peer_that_is_busy_with_an_earlier_offer_is_asked_again_when_it
     w.nothing(Who::B);
     w.ms(200);
     w.expect(Who::B, "INVITE");
+}
+
+#[test]
+fn rfc3261_13_3_1_4_the_callee_gets_the_ack_that_a_failed_node_has_owed_it() {
+    let mut first = World::new();
+    set_up(&mut first, "", "");
+    for (age_ms, is_owed) in [(31_000, true), (32_000, false)] {
+        let mut w = survivor();
+        let mut record = Box::new(first.records[0].clone());
+        w.ms(record.written_ms.unwrap() - 1_000_000 + age_ms);
+        from_another_address(&mut record, Side::B);
+        w.input(Input::Adopt { record, mode: AdoptMode::Reinvite });
+        if is_owed {
+            assert_eq!(w.expect(Who::B, "ACK").cseq().unwrap().number, 1);
+        }
+        w.expect(Who::B, "INVITE");
+    }
 }
 
 #[test]
@@ -258,6 +276,7 @@ fn a_call_without_anchored_media_moves_by_its_contact() {
     let mut w = settings.begin();
     set_up(&mut w, "", "");
     let mut record = ReplicatedCall { answered_ms: 0, ..w.records[0].clone() };
+    record.b.moving_seq = None;
     assert!(record.streams.is_empty());
     let said = record.b.sdp_local.clone().unwrap();
     for contact in ["<sip:203.0.113.9:5060>", "", "<sip:203.0.113.8:5060>"] {
