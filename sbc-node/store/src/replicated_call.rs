@@ -3,6 +3,7 @@
 //! Prost types stay in this module. A record of a newer version or a damaged one is an error that
 //! names the faulty part; it never becomes an incomplete call.
 
+mod charging_vector;
 mod early;
 mod lost;
 mod queue;
@@ -105,6 +106,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
         user: call.billing.user.as_deref().unwrap_or_default().to_owned(),
         called_user: call.billing.called_user.as_deref().unwrap_or_default().to_owned(),
         queue: call.billing.queue.as_deref().map(queue::to_wire),
+        vector: call.billing.vector.as_deref().map(charging_vector::to_wire),
         transfer_of: call.billing.transfer_of.map_or(0, |call| call.0),
         fields: call
             .billing
@@ -190,6 +192,7 @@ fn take_billing(call: &mut wire::Call) -> Billing {
         silent_since_ms: call.silent_since_ms,
         contacts: Box::default(),
         queue: call.queue.take().map(queue::from_wire),
+        vector: call.vector.take().map(charging_vector::from_wire),
     }
 }
 
@@ -682,6 +685,7 @@ pub(crate) mod tests {
                     user: billing.2.map(Into::into),
                     called_user: Some("anna@example.com".into()),
                     queue: transfer_of.map(|_| queue::example()),
+                    vector: transfer_of.and(charging_vector::example()),
                     transfer_of: transfer_of.map(CallId),
                     fields: [("account".into(), "7".into())].into(),
                     nas,

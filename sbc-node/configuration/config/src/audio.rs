@@ -112,19 +112,20 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         ringback: raw.ringback.as_ref().map(|name| sound_name(cx, file, name)),
         hold_music: raw.hold_music.as_ref().map(|name| sound_name(cx, file, name)),
         keepalive: raw.rtp_keepalive.as_ref().map(|every| keepalive(cx, every)),
+        needs_rtcp: raw.rtcp_reports,
         min_mos: min_mos.unwrap_or(AudioPolicy::default().min_mos),
     };
     let is_used = policy.reads_audio() || policy.announce != Announcements::default();
     if is_used && file.calls.anchor_media == Some(false) {
-        let why = "transcode, dtmf, rtp-keepalive and [[sound]] need the media to pass the SBC: anchor-media is off";
+        let why = "transcode, dtmf, rtp-keepalive, rtcp-reports and [[sound]] need the media to pass the SBC: anchor-media is off";
         cx.problem(raw.name.span(), why);
     }
     if raw.max_kbps.is_some() && file.calls.anchor_media == Some(false) {
         cx.problem(raw.name.span(), "max-kbps needs the SBC to rewrite SDP: anchor-media is off");
     }
     if raw.direct_media.is_some() && policy.reads_audio() {
-        let why = "direct-media excludes transcode, repacketize, dtmf, ringback, hold-music and \
-                   rtp-keepalive, which need the media to pass the SBC";
+        let why = "direct-media excludes transcode, repacketize, dtmf, ringback, hold-music, \
+                   rtcp-reports and rtp-keepalive, which need the media to pass the SBC";
         cx.problem(raw.name.span(), why);
     }
     if let Some(rate) = bit_rate

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, PreconditionMode, RecordMode,
-    RedirectExtra, Redirects, SessionTimerMode, Strategy, Transfers,
+    Diversions, DtmfMode, EarlyMedia, FaxMode, Field, Hold, MediaSecurity, PreconditionMode,
+    RecordMode, RedirectExtra, Redirects, SessionTimerMode, Strategy, Transfers,
 };
 use sbc_health::thresholds::CallCheck;
 use serde::Deserialize;
@@ -164,6 +164,14 @@ pub(super) struct Trunk {
     /// In an answered call, it gets a packet of silence whenever it has got no RTP for this long:
     /// from 1 s to 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
     pub(super) rtp_keepalive: Option<Spanned<Span>>,
+    /// It gets RTCP from the SBC whenever the other side sends none, and not only while the SBC transcodes
+    /// or plays to it ([audio-rules.md](audio-rules.md#rtcp)). Default: `false`.
+    #[serde(default)]
+    pub(super) rtcp_reports: bool,
+    /// SDP to it always states the bandwidth of audio, by `b=AS`, `b=RS` and `b=RR`
+    /// ([media-rules.md](media-rules.md#bandwidth-in-sdp)). Default: `false`.
+    #[serde(default)]
+    pub(super) sdp_bandwidth: bool,
     /// If the mean MOS of the audio from it is below this for a minute, there is an event
     /// ([audio.md](audio.md#voice-quality-mos)). Default: `3.5`.
     pub(super) min_mos: Option<Spanned<f64>>,
@@ -196,6 +204,21 @@ pub(super) struct Trunk {
     /// ([mobile.md](mobile.md#preconditions)). Default: `"pass"`.
     #[serde(default)]
     pub(super) preconditions: PreconditionMode,
+    /// `"gated"`: INVITEs to it offer P-Early-Media. In its calls, the caller is heard before the answer
+    /// only if a `trusted` callee authorises that ([headers.md](headers.md#p-early-media)). Default:
+    /// `"pass"`.
+    #[serde(default)]
+    pub(super) early_media: EarlyMedia,
+    /// INVITEs to it, and the responses to its own, have
+    /// [P-Charging-Vector](headers.md#p-charging-vector). Default: `false`.
+    #[serde(default)]
+    pub(super) charging_vector: bool,
+    /// With `charging-vector`: the name of your network in `orig-ioi` and `term-ioi`. Default:
+    /// `from-domain`, or the SBC's advertised host.
+    pub(super) ioi: Option<Spanned<String>>,
+    /// With `charging-vector`: the name, of letters and digits, that the SBC adds to `transit-ioi` in calls
+    /// from other networks. Default: none.
+    pub(super) transit_ioi: Option<Spanned<String>>,
     /// The name of a zone whose peers reach each other. Media between trunks of one zone does not pass
     /// the SBC ([media.md](media.md#direct-media)). Default: none.
     pub(super) direct_media: Option<String>,

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_base::secret::Secret;
+use sbc_core::charging_vector::ChargingVector;
 use sbc_core::media::Latch;
 use sbc_core::net::{Host, InterfaceId, Listener, Transport};
 use sbc_core::routing::{
     AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, ProbePolicy,
-    RegisterConfig, SessionTimerPolicy, Transfers, Translation, TrunkConfig,
+    RegisterConfig, SessionTimerPolicy, Transfers, Translation, TrunkConfig, VectorPolicy,
 };
 use sbc_core::stir::Attestation;
 use toml::Spanned;
@@ -152,6 +153,9 @@ fn one(
         unsolicited_notify: raw.unsolicited_notify,
         rel100: raw.rel100,
         preconditions: raw.preconditions,
+        early_media: raw.early_media,
+        charging_vector: charging_vector(cx, raw),
+        states_bandwidth: raw.sdp_bandwidth,
         max_kbps: raw.max_kbps,
         is_prepaid: raw.prepaid,
         direct_media: sbc_core::routing::DirectMedia {
@@ -172,6 +176,33 @@ fn one(
         ring_timeout: raw.ring_timeout.map(|s| s.0),
         ..TrunkConfig::new(raw.name.get_ref(), interface)
     }
+}
+
+fn charging_vector(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<VectorPolicy> {
+    if let Some(ioi) = &raw.ioi
+        && !ChargingVector::is_value(ioi.get_ref())
+    {
+        cx.problem(ioi.span(), "ioi has 1 to 256 printable ASCII characters");
+    }
+    // RFC 7315 §5.6
+    let is_name = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_alphabetic())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+    if let Some(name) = &raw.transit_ioi
+        && !is_name(name.get_ref())
+    {
+        cx.problem(name.span(), "transit-ioi has letters and digits, and begins with a letter");
+    }
+    if !raw.charging_vector {
+        if let Some(name) = raw.ioi.as_ref().or(raw.transit_ioi.as_ref()) {
+            cx.dependent(name.span(), "ioi and transit-ioi need charging-vector = true");
+        }
+        return None;
+    }
+    let text =
+        |name: &Option<Spanned<String>>| name.as_ref().map(|it| it.get_ref().as_str().into());
+    Some(VectorPolicy { ioi: text(&raw.ioi), transit_ioi: text(&raw.transit_ioi) })
 }
 
 fn foreign_callers(cx: &mut Context<'_>, raw: &raw::Trunk, users: bool) -> bool {

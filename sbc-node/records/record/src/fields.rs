@@ -130,6 +130,16 @@ macro_rules! cdr_fields {
                     = IfAny(cdr.grounds().and_then(|about| filled(&about.unusable_trunks))),
                 /// With the refusal `blocked`, the calls that the route blocks. Absent if it takes any caller.
                 [end] barred: Option<Barred> = IfAny(cdr.grounds().and_then(|about| Some(about.barred?.as_str()))),
+                /// `icid-value` of the call's [P-Charging-Vector](headers.md#p-charging-vector). Absent for a call
+                /// without one.
+                [billing] icid: Option<String> = IfAny(cdr.billing.vector.as_ref().map(|it| &*it.icid)),
+                /// With `icid`, the operator of the caller's network. Absent if it is unknown.
+                [billing] orig_ioi: Option<String> = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.orig_ioi.as_deref())),
+                /// With `icid`, the operator of the callee's network. Absent if it is unknown.
+                [billing] term_ioi: Option<String> = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.term_ioi.as_deref())),
+                /// With `icid`, the networks that the INVITE has crossed: `alpha.1,beta.2`. Absent if it names none.
+                [billing] transit_ioi: Option<String>
+                    = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.transit_ioi.as_deref())),
             }
 
             /// A leg

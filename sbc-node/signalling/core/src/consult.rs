@@ -9,6 +9,7 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 
 use crate::call_id::CallId;
+use crate::charging_vector::ChargingVector;
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
 use crate::routing::RedirectWith;
@@ -80,6 +81,8 @@ pub struct Charge {
     pub is_forwarder: bool,
     /// User part of the Request-URI.
     pub called: Box<str>,
+    /// The call's P-Charging-Vector at the time of a [`Question::Credit`]; `None` in other questions.
+    pub vector: Option<Arc<ChargingVector>>,
 }
 
 /// A question about a new call.

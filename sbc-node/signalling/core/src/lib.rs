@@ -7,6 +7,7 @@
 mod accounts;
 pub mod b2bua;
 pub mod call_id;
+pub mod charging_vector;
 pub mod consult;
 pub mod contract;
 pub mod dialog;

@@ -33,7 +33,14 @@ pub(crate) fn config() -> PrepaidConfig {
 
 fn charge(call: u64) -> Charge {
     let (trunk, called) = ("phones".into(), "+4930123".into());
-    Charge { id: CallId(call), trunk, payer: Payer::default(), is_forwarder: false, called }
+    Charge {
+        id: CallId(call),
+        trunk,
+        payer: Payer::default(),
+        is_forwarder: false,
+        called,
+        vector: None,
+    }
 }
 
 fn ticket(call: u64) -> Ticket {

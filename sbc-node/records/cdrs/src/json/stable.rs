@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use media_types::{AudioCodec, AudioFormat};
 use sbc_core::call_id::CallId;
+use sbc_core::charging_vector::ChargingVector;
 use sbc_core::contract::{
     AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, EndCause, EndedBy, Gap,
     RecordingFailure, RecordingFault, RecordingPart, RecordingTarget, Refused,
@@ -177,6 +178,8 @@ fn with_every_field() -> Cdr {
         silent_since_ms: Some(4_500),
         contacts: [contact(Some("alpha".into())), contact(None)].into(),
         queue: visit(QueueOutcome::Offer),
+        vector: ChargingVector::parse("icid-value=1f;orig-ioi=a;term-ioi=b;transit-ioi=t.1")
+            .map(Into::into),
     };
     Cdr {
         a: leg("pbx", "192.0.2.1:5060", "192.0.2.3", "192.0.2.4"),

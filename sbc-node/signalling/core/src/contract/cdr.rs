@@ -11,6 +11,7 @@ use sbc_queue_types::{QueueOutcome, QueueVisit};
 
 use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
+use crate::charging_vector::ChargingVector;
 use crate::grounds::Grounds;
 use crate::media::{Side, StreamStats};
 use crate::net::Transport;
@@ -243,6 +244,8 @@ pub struct Billing {
     pub contacts: Box<[CdrContact]>,
     /// The last queue or park slot that the call has come to, or that has made it.
     pub queue: Option<Box<QueueVisit>>,
+    /// `None` unless a trunk of the call has sent or got a P-Charging-Vector.
+    pub vector: Option<Arc<ChargingVector>>,
 }
 
 /// Whether a call is in the replicated state. This decides which node reports its end.

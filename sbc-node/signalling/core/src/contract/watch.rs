@@ -9,6 +9,7 @@ use sbc_bot_types::BotReport;
 
 use super::WallClock;
 use crate::call_id::CallId;
+use crate::charging_vector::ChargingVector;
 use crate::queues::{CallReport, QueueOrder, QueueSign};
 
 /// A change of something that a component watches.
@@ -31,6 +32,8 @@ pub struct ChargedCall {
     pub answered: Option<(u64, [Arc<str>; 2])>,
     /// The start of an outage after which the call has shown no life.
     pub silent_since_ms: Option<u64>,
+    /// It has the IOI of the callee's network once that has responded.
+    pub vector: Option<Arc<ChargingVector>>,
     /// Set in the last report.
     pub end: Option<CallEnd>,
 }

@@ -27,6 +27,8 @@ pub struct AudioPolicy {
     pub hold_music: Option<Arc<str>>,
     /// The longest time for which the trunk gets no RTP in an answered call.
     pub keepalive: Option<Duration>,
+    /// The trunk gets RTCP from the SBC in every call whose other side sends none.
+    pub needs_rtcp: bool,
     /// The MOS below which the audio from the trunk counts as bad.
     pub min_mos: Mos,
 }
@@ -44,6 +46,7 @@ impl Default for AudioPolicy {
             ringback: None,
             hold_music: None,
             keepalive: None,
+            needs_rtcp: false,
             // Many users are dissatisfied with such audio (ITU-T G.107, annex B).
             min_mos: Mos(350),
         }
@@ -59,6 +62,7 @@ impl AudioPolicy {
             || self.ringback.is_some()
             || self.hold_music.is_some()
             || self.keepalive.is_some()
+            || self.needs_rtcp
     }
 
     /// Sets the fields of an endpoint's processing that its trunk decides.

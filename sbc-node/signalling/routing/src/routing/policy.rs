@@ -222,6 +222,26 @@ pub enum PreconditionMode {
     Always,
 }
 
+/// The names of our network in P-Charging-Vector (RFC 7315 §4.6) for a trunk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VectorPolicy {
+    /// `None` for the host that the trunk sees in our identity headers.
+    pub ioi: Option<Box<str>>,
+    /// For calls that have begun in another network.
+    pub transit_ioi: Option<Box<str>>,
+}
+
+/// The media of a trunk's calls before their answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EarlyMedia {
+    /// It flows as SDP says, unless a party uses P-Early-Media.
+    #[default]
+    Pass,
+    /// It flows only as P-Early-Media authorises it (RFC 5009), and otherwise only to the caller.
+    Gated,
+}
+
 /// The treatment of a REFER (RFC 3515) from a trunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]

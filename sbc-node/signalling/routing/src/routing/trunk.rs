@@ -16,8 +16,8 @@ use super::bandwidth::Bandwidth;
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
 use super::policy::{
-    CodecPolicy, Credential, DirectMedia, Diversions, FailoverPolicy, HeaderPolicy, Hold,
-    MediaSecurity, PreconditionMode, Redirects, SessionTimerPolicy, Transfers,
+    CodecPolicy, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy, HeaderPolicy,
+    Hold, MediaSecurity, PreconditionMode, Redirects, SessionTimerPolicy, Transfers, VectorPolicy,
 };
 use super::quality::Quality;
 use super::rates::{Deck, Price};
@@ -133,6 +133,11 @@ pub struct TrunkConfig {
     /// Reliable provisional responses (RFC 3262) are offered to the trunk.
     pub rel100: bool,
     pub preconditions: PreconditionMode,
+    pub early_media: EarlyMedia,
+    /// `None` unless the SBC writes P-Charging-Vector for the trunk.
+    pub charging_vector: Option<VectorPolicy>,
+    /// Each audio stream in our SDP has `b=AS`, `b=RS` and `b=RR`.
+    pub states_bandwidth: bool,
     pub direct_media: DirectMedia,
     /// Its calls need credit, also those that it forwards or transfers.
     pub is_prepaid: bool,
@@ -209,6 +214,9 @@ impl TrunkConfig {
             unsolicited_notify: false,
             rel100: true,
             preconditions: PreconditionMode::default(),
+            early_media: EarlyMedia::default(),
+            charging_vector: None,
+            states_bandwidth: false,
             direct_media: DirectMedia::default(),
             is_prepaid: false,
             headers: HeaderPolicy::default(),

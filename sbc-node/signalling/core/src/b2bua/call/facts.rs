@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::leg::Leg;
 use crate::call_id::CallId;
+use crate::charging_vector::ChargingVector;
 use crate::contract::{
     AttemptCause, Billing, Cdr, CdrAttempt, CdrBot, CdrLeg, ClockStep, EndCause, EndedBy, Refused,
     ReplicatedCall, ReplicatedFailure, ReplicatedSetup, TAKEOVERS_MAX, Written,
@@ -155,6 +156,10 @@ impl Facts {
     /// The call goes on as it was billed before a redirection. The fields of the script stay.
     pub(crate) fn redirection_ended(&mut self, before: Billing) {
         self.billing = Billing { fields: std::mem::take(&mut self.billing.fields), ..before };
+    }
+
+    pub(crate) fn vector_changed(&mut self, vector: ChargingVector) {
+        self.billing.vector = Some(Arc::new(vector));
     }
 
     pub(crate) fn script_ran(&mut self, fields: Vars) {

@@ -14,7 +14,7 @@ use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, Shard
 use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
-use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk};
+use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk, TrunkId};
 use crate::sip::{HeaderName, Message, NameAddr, bare_user};
 use crate::timer::TimerKey;
 use crate::transaction::{ClientId, ServerId};
@@ -246,6 +246,8 @@ pub(crate) struct Setup {
     pub(crate) early_writes: u8,
     /// `None` unless a party of the call is prepaid.
     pub(crate) credit: Option<Box<CreditChecks>>,
+    /// The trunk of the last response, in a call with a P-Charging-Vector.
+    pub(crate) responding_trunk: Option<TrunkId>,
 }
 
 /// The credit that a call has asked for.
@@ -356,6 +358,7 @@ impl Setup {
             referred: None,
             early_writes: 0,
             credit: None,
+            responding_trunk: None,
         }
     }
 

@@ -244,6 +244,7 @@ impl Call {
             }
             return;
         };
+        dialer.note_network(cx, number, message);
         if (101..300).contains(&status) {
             dialer.withdraw_former(cx, number);
         }

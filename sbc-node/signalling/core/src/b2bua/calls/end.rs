@@ -164,8 +164,13 @@ impl Call {
         match &setup.referred {
             Some(referred) => cx.env.transfers.push_back(Step::Failed { by: referred.by, status }),
             None => {
-                let data =
-                    setup.failure_text(cx, &self.a, (status, reason), message, retry_after_s);
+                let data = setup.failure_text(
+                    cx,
+                    (&self.a, &self.facts),
+                    (status, reason),
+                    message,
+                    retry_after_s,
+                );
                 cx.respond(self.view().recipient(Side::A), setup.server, status, data);
             }
         }

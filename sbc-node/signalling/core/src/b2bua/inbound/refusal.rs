@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::refused;
 use crate::b2bua::call::Recipient;
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, new_call_id, users_trunk};
-use crate::b2bua::message::{secure, wire};
+use crate::b2bua::message::{charging_vector, secure, wire};
 use crate::call_id::CallId;
 use crate::contract::{
     Billing, Cdr, CdrLeg, Destination, EndCause, EndedBy, Event, Refused, Written,
@@ -80,6 +80,10 @@ pub(crate) fn cdr_without_call(
     status: u16,
 ) -> Cdr {
     let text = |uri: Option<&str>| redact::uri(uri.unwrap_or("")).into_owned();
+    let source = Some((flow.transport, flow.remote));
+    let from = cx.env.routing.table().trunk_by_name(&trunk);
+    let vector =
+        from.and_then(|from| charging_vector::received(message, &from.config)).map(Arc::new);
     Cdr {
         call,
         started_ms: cx.unix_ms(),
@@ -114,7 +118,7 @@ pub(crate) fn cdr_without_call(
         recordings: Vec::new(),
         replicated: false,
         written: Written::Never,
-        billing: Billing { source: Some((flow.transport, flow.remote)), ..Billing::default() },
+        billing: Billing { source, vector, ..Billing::default() },
         refused: None,
     }
 }

@@ -9,7 +9,7 @@ use crate::b2bua::call::{
     Answered, Attempt, ConnectedIdentity, Fork, Leg, OfferAnswer, OwedPrack, PickerAnswer, Setup,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::{body, wire};
+use crate::b2bua::message::{body, charging_vector, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::offer_answer::passing::{Passing, Refusal, Role};
 use crate::b2bua::parts::Responder;
@@ -108,7 +108,7 @@ impl Responder<'_> {
         let b = &winner.leg;
         let mut out = self.begin_ok(cx, answered.status, b);
         self.cross(cx, &mut out, message, b).ok_or(LOST)?;
-        answered.ok = body::finish(out, sdp.as_deref());
+        answered.ok = self.finish_ok(out, sdp.as_deref());
         // Without an offer in the INVITE, the first reliable response carries it (RFC 3261 §13.2.1).
         answered.offer_in_ok = !self.setup.offered && !winner.offer_answer.acknowledged;
         Ok(answered)
@@ -144,7 +144,7 @@ impl Responder<'_> {
         picker: PickerAnswer,
     ) -> Answered {
         self.a.refreshed_by_peer(self.setup.invite(), cx.now);
-        let ok = body::finish(self.begin_ok(cx, 200, b), Some(sdp));
+        let ok = self.finish_ok(self.begin_ok(cx, 200, b), Some(sdp));
         Answered { picker: Some(Box::new(picker)), ..Answered::own(ok, !self.setup.offered) }
     }
 
@@ -153,6 +153,11 @@ impl Responder<'_> {
         write_supported(&mut out, b);
         self.a.dialog.write_session_response(&mut out, self.a.peer.timer);
         out
+    }
+
+    fn finish_ok(&self, mut out: Builder, sdp: Option<&[u8]>) -> Bytes {
+        charging_vector::write_response(&mut out, self.a, self.facts.billing());
+        body::finish(out, sdp)
     }
 
     /// The SDP of the 2xx, rewritten for A; `None` if A needs none in its 2xx.

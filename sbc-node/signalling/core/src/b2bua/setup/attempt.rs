@@ -13,8 +13,8 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
-use crate::b2bua::message::body;
 use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::message::{body, charging_vector};
 use crate::b2bua::offer_answer::Media;
 use crate::b2bua::offer_answer::bandwidth::NO_BANDWIDTH;
 use crate::b2bua::offer_answer::demand::may_demand_srtp;
@@ -87,10 +87,42 @@ impl Dialer<'_> {
             let mut unsent = attempts.filter(|a| a.leg.is_none() && !a.awaits_caller);
             let (number, target) = unsent.find_map(|a| Some((a.number, a.addresses.pop()?)))?;
             match self.new_leg(cx, number, target) {
-                Some(leg) => return Some((number, leg)),
+                Some(leg) => {
+                    self.make_vector(cx, &leg);
+                    return Some((number, leg));
+                }
                 None => self.attempt_failed(cx, number, 503, None),
             }
         }
+    }
+
+    /// Gives the call its P-Charging-Vector for the new leg `b`, before the question about its credit.
+    fn make_vector(&mut self, cx: &Cx<'_>, b: &Leg) {
+        if b.trunk.config.charging_vector.is_none() {
+            return;
+        }
+        let call = self.account.key.id;
+        // The call to a transfer target is a session of its own (3GPP TS 32.260 §5.1.2.2).
+        let of_caller = match self.setup.referred {
+            Some(_) => None,
+            None => charging_vector::of_caller(cx, call, self.account.a, self.setup.invite()),
+        };
+        if let Some(vector) = charging_vector::for_target(cx, call, of_caller, b) {
+            self.account.facts.vector_changed(vector);
+        }
+    }
+
+    /// Notes the network of the callee, as a response to the INVITE of an attempt names it.
+    pub(crate) fn note_network(&mut self, cx: &Cx<'_>, number: u16, response: &Message) {
+        if self.account.facts.billing().vector.is_none() || response.status() == Some(100) {
+            return;
+        }
+        let Some(b) = self.setup.attempt(number).and_then(|it| it.leg.as_ref()) else { return };
+        let trunk = b.trunk.clone();
+        let is_other =
+            self.setup.responding_trunk.replace(trunk.id).is_some_and(|id| id != trunk.id);
+        let from = (&trunk.config, is_other);
+        charging_vector::note_response(cx, self.account.facts, self.account.a, from, response);
     }
 
     /// The new dialog of an attempt, with our identifiers and the names that the trunk may see.
@@ -209,6 +241,7 @@ impl Dialer<'_> {
             diverted: &search.redirections.diverted,
             transferor: setup.referred.as_ref().and_then(|referred| referred.diverting(hop)),
             attestation: setup.attestation,
+            vector: self.account.facts.billing().vector.as_deref(),
             offer: offer.as_deref(),
             preconditions: leg.peer.preconditions,
             returns: setup.referred.as_ref().is_some_and(|r| r.trunk.id == hop.trunk.id),

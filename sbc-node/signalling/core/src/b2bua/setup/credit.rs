@@ -18,7 +18,13 @@ use crate::user_id::UserId;
 impl Dialer<'_> {
     /// Holds the INVITE on the new leg `b` back if a party has yet to get credit for it.
     pub(crate) fn holds_for_credit(&mut self, cx: &mut Cx<'_>, number: u16, b: &Leg) -> bool {
-        let Some((question, is_of_caller)) = self.next_credit_question(cx) else { return false };
+        let Some((mut question, is_of_caller)) = self.next_credit_question(cx) else {
+            return false;
+        };
+        // The vector changes with the target, and credit that was granted stays valid.
+        if let Question::Credit(charge) = &mut question {
+            charge.vector.clone_from(&self.account.facts.billing().vector);
+        }
         if let Some(attempt) = self.setup.attempt_mut(number) {
             attempt.addresses.push(b.hop.target);
         }
@@ -50,6 +56,7 @@ impl Dialer<'_> {
             payer,
             is_forwarder,
             called: Box::from(&*Name::RequestUri.part(Part::User, &Draft::of(invite))),
+            vector: None,
         };
         let Search { redirections, invite, .. } = &setup.search;
         let is_forwarded =

@@ -6,7 +6,7 @@ use super::{failure, redirect};
 use crate::b2bua::call::{Attempt, Ending, Facts, Fork, Leg, Phase, Setup, Stage, Trying};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::secure;
+use crate::b2bua::message::{charging_vector, secure};
 use crate::contract::PickupStep;
 use crate::sip::{HeaderName, Lines, Message};
 
@@ -69,7 +69,7 @@ impl Setup {
     pub(crate) fn failure_text(
         &self,
         cx: &Cx<'_>,
-        a: &Leg,
+        (a, facts): (&Leg, &Facts),
         (status, reason): (u16, &str),
         message: Option<&Message>,
         retry_after_s: Option<u32>,
@@ -93,6 +93,7 @@ impl Setup {
             let domain = self.search.redirections.passed.as_deref();
             redirect::contacts(cx, &mut out, (status, message), listener, (from, domain));
         }
+        charging_vector::write_response(&mut out, a, facts.billing());
         out.finish()
     }
 }

@@ -1,6 +1,7 @@
 //! The parts of our INVITE to a target.
 
 use crate::b2bua::call::{Diverted, PeerPath};
+use crate::charging_vector::ChargingVector;
 use crate::contract::Replaced;
 use crate::routing::TrunkConfig;
 use crate::sip::Message;
@@ -23,6 +24,7 @@ pub(crate) struct Invite<'a> {
     pub(crate) transferor: Option<&'a Diverted>,
     /// See [`Setup::attestation`](crate::b2bua::call::Setup::attestation).
     pub(crate) attestation: Option<char>,
+    pub(crate) vector: Option<&'a ChargingVector>,
     pub(crate) offer: Option<&'a [u8]>,
     pub(crate) preconditions: crate::b2bua::call::PeerPreconditions,
     /// The target of a transfer is on the trunk that asked for it, so Referred-By is sent

@@ -12,7 +12,7 @@ use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{body, wire};
+use crate::b2bua::message::{body, charging_vector, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::offer_answer::passing::{Passing, Role};
 use crate::b2bua::parts::Responder;
@@ -232,6 +232,7 @@ impl Responder<'_> {
         {
             out.header(HeaderName::Require, wire::PRECONDITION);
         }
+        charging_vector::write_response(&mut out, self.a, self.facts.billing());
         let path = ResponsePath::Transaction(self.setup.server);
         let mut agent = UserAgent::of_call(self.a, self.hint, (self.key, Side::A));
         agent.progress(cx, (status, path), out, sdp, reliable_in)
