@@ -311,6 +311,7 @@ pub(crate) async fn start(
         NotDialled::UnknownUser => Status::not_found(why.to_string()),
         NotDialled::Target | NotDialled::Ambiguous(_) => Status::invalid_argument(why.to_string()),
         NotDialled::NoRegistrar => Status::failed_precondition(why.to_string()),
+        NotDialled::Locked => Status::permission_denied(why.to_string()),
         NotDialled::Full => Status::resource_exhausted(why.to_string()),
     })?;
     tracing::info!(call = %id, from = %asked.user, to = %asked.to, "a call was started through the API");

@@ -168,6 +168,7 @@ fn up(call: &CallSummary) -> pb::NodeEvent {
         ("queue", call.queue.as_ref().map(|visit| visit.queue.to_string())),
         ("user", call.user.clone()),
         ("called-user", call.called_user.clone()),
+        ("withheld", call.is_withheld.then(|| "true".to_owned())),
         ("answered-ms", call.answered_ms.map(|at| at.to_string())),
     ];
     let known = details.into_iter().filter_map(|(key, value)| Some(detail(key, &value?)));

@@ -286,9 +286,12 @@ pub(super) enum Route {
         /// The trunk that the call comes from.
         #[arg(long)]
         from: String,
-        /// The caller's number.
+        /// The caller's number; on a trunk of phones, the user.
         #[arg(long, default_value = "")]
         caller: String,
+        /// The caller's tenant; for a bot or another trunk, that of the call which it transfers.
+        #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
+        tenant: String,
         /// The time of the call, in Unix seconds. Default: now.
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         at: u64,

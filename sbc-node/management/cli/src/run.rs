@@ -85,11 +85,12 @@ pub(super) async fn run(args: Args) -> Done {
         }
         Command::Numbers(command) => numbers::run(channel, command, json).await,
         Command::Callers(command) => callers::run(channel, command, json).await,
-        Command::Route(Route::Explain { number, from, caller, at, method, event }) => {
+        Command::Route(Route::Explain { number, from, caller, tenant, at, method, event }) => {
             let request = pb::ExplainRouteRequest {
                 trunk: from,
                 called: number,
                 caller,
+                tenant,
                 at_s: at,
                 method: method.to_ascii_uppercase(),
                 event,

@@ -101,7 +101,9 @@ impl Observer {
 /// The node's own part in an unanswered call. A failure at a target counts for that target alone,
 /// so that one broken carrier does not raise an alarm for each of its callers.
 fn admission(cdr: &Cdr) -> Fate {
-    if let Some(refused) = &cdr.refused {
+    // The refusal of a forwarding or a transfer says nothing about the caller's trunk.
+    let is_new = cdr.attempts.is_empty() && cdr.billing.transfer_of.is_none();
+    if let Some(refused) = cdr.refused.as_ref().filter(|_| is_new) {
         return match refused.cause {
             RejectCause::NoRoute => Fate::Doubtful(cdr.hangup()),
             RejectCause::NoTrunk

@@ -211,7 +211,8 @@ impl PersonalNumber {
         let mut spellings: Vec<String> =
             parties.filter(|party| self.is(party)).map(|party| names::user(party)).collect();
         let said = record.attempts.iter().flat_map(|attempt| [&attempt.said, &attempt.failure]);
-        let texts = said.chain([&record.from_name, &record.hangup, &record.end_reason]).flatten();
+        let own = [&record.from_name, &record.hangup, &record.end_reason, &record.refusal_detail];
+        let texts = said.chain(own).flatten();
         if texts.chain(record.fields.values()).any(|text| self.is_in_text(text)) {
             spellings.push("(inside another field)".to_owned());
         }

@@ -247,6 +247,7 @@ impl<'a> Record<'a> {
     /// Whether a limit has refused the call as it came in.
     fn is_over_own_limit(&self) -> bool {
         matches!(self.cdr.refusal, Some(RejectCause::MaxCalls | RejectCause::MaxCps))
+            && self.cdr.attempts.is_empty()
     }
 
     /// Whether the call has failed because its last target was at its limit.

@@ -104,6 +104,12 @@ impl Attempt {
         self.status == 486 && self.cause == Some(AttemptCause::Full)
     }
 
+    /// Whether the callee is of another tenant, or a slot. A phone that is not registered has the same
+    /// cause, with another status.
+    pub(crate) fn is_out_of_reach(&self) -> bool {
+        self.status == 404 && self.cause == Some(AttemptCause::Offline)
+    }
+
     fn has_missed_callee(&self) -> bool {
         match &self.cause {
             None => matches!(self.status, 404 | 408 | 410 | 480 | 486 | 487 | 600..),

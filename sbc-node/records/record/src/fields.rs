@@ -86,7 +86,7 @@ macro_rules! cdr_fields {
                 /// The reason for the end, as a sentence: `the caller hung up`, `refused here: every trunk of the
                 /// route is down, disabled or full (route out, trunk alpha is disabled)`.
                 [end] hangup: Option<String> = cdr.hangup(),
-                /// With the cause `refused`, the reason why no target was tried.
+                /// The reason why no target was tried, or why the call could not go where it was forwarded.
                 [end] refusal: Option<RejectCause> = cdr.refused.as_ref().map(|refused| refused.cause.as_str()),
                 /// `call` of the call that this one continues after a transfer (`transfers = "carry-out"`).
                 [routing] transfer_of: Option<String> = cdr.billing.transfer_of,
@@ -130,6 +130,11 @@ macro_rules! cdr_fields {
                     = IfAny(cdr.grounds().and_then(|about| filled(&about.unusable_trunks))),
                 /// With the refusal `blocked`, the calls that the route blocks. Absent if it takes any caller.
                 [end] barred: Option<Barred> = IfAny(cdr.grounds().and_then(|about| Some(about.barred?.as_str()))),
+                /// `true` if the caller has asked for privacy (RFC 3323). Absent for other calls.
+                [routing] withheld: bool = IfAny(cdr.billing.is_withheld.then_some(true)),
+                /// `true` if a user of another [tenant](../guides/tenants.md) than that of `called_user` has
+                /// answered. Absent for other calls.
+                [routing] left_tenant: bool = IfAny(cdr.billing.has_left_tenant.then_some(true)),
                 /// `icid-value` of the call's [P-Charging-Vector](headers.md#p-charging-vector). Absent for a call
                 /// without one.
                 [billing] icid: Option<String> = IfAny(cdr.billing.vector.as_ref().map(|it| &*it.icid)),

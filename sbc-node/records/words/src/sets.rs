@@ -119,13 +119,15 @@ words! {
         Down = "down",
     }
 
-    /// The calls that a route blocks, if it takes only those of some callers.
+    /// The calls that are blocked, if they are only those of some callers.
     #[derive(Copy)]
     Barred {
         /// The route blocks all calls of this caller.
         Caller = "caller",
         /// The route blocks this caller's calls to some numbers.
         CallerAndNumber = "caller-and-number",
+        /// No route blocks the call, but the user that causes it is locked or removed.
+        Locked = "locked",
     }
 
     /// The reason why a target gave no final response, or was not tried.

@@ -77,6 +77,8 @@ pub(super) struct Parties<'a> {
     pub(super) trunk_b: &'a str,
     pub(super) called_number: &'a str,
     pub(super) is_transfer: bool,
+    pub(super) is_withheld: bool,
+    pub(super) has_left_tenant: bool,
 }
 
 /// The part that a tenant has in a call.
@@ -203,11 +205,14 @@ impl Tenant {
         if self.has_users(call.trunk_b) == Some(false) {
             return Party::Outside;
         }
+        if call.has_left_tenant {
+            return Party::Foreign;
+        }
         let is_caller = |user: &str| {
             let is_named = UserId::new(user).name() == names::user_part(call.from);
             caller == Party::Own && is_named && user != called && !call.is_transfer
         };
-        // A user that has diverted the call may have sent it to another tenant.
+        // Events and the CDRs of earlier releases do not say that a user has sent the call to another tenant.
         let last = format!("{}@{}", call.called_number, self.domain);
         let has_stayed = call.user.is_none_or(is_caller) || self.registrar.users.knows(&last);
         let holder = self.registrar.users.domain_of(call.called_number);
@@ -229,8 +234,10 @@ impl Tenant {
         let is_foreign = |user: Option<&str>| user.is_some_and(|user| !self.has(user));
         let from = match (caller, names::number(call.from)) {
             (Party::Own, Some(number)) => format!("sip:{number}@{}", self.domain),
-            (Party::Outside, Some(number)) => format!("sip:{number}@outside.invalid"),
-            (Party::Foreign, _) | (_, None) => ANONYMOUS.to_owned(),
+            (Party::Outside, Some(number)) if !call.is_withheld => {
+                format!("sip:{number}@outside.invalid")
+            }
+            (Party::Outside | Party::Foreign, _) | (_, None) => ANONYMOUS.to_owned(),
         };
         // The caller may have dialled another tenant's user, who has sent the call on.
         let is_own_number = caller == Party::Own
@@ -258,12 +265,13 @@ impl Tenant {
             Some((None, _)) | None => Party::Outside,
         };
         let (from, dialled) = (call.from.as_str(), call.dialled.as_str());
-        let parties = Parties { user, called_user, from, dialled, ..Parties::default() };
-        let mut share = self.share_of(&parties, own, legs.map(party));
-        if call.is_withheld && share.caller != Party::Own {
-            ANONYMOUS.clone_into(&mut share.from);
-        }
-        Some(share)
+        // An attended transfer to a party that had called has that party's From in place of a dialled number.
+        let is_dialled = user.is_some() || called_user.is_some();
+        let dialled = if is_dialled || !call.is_callee_withheld { dialled } else { ANONYMOUS };
+        let is_withheld = call.is_withheld;
+        let parties =
+            Parties { user, called_user, from, dialled, is_withheld, ..Parties::default() };
+        Some(self.share_of(&parties, own, legs.map(party)))
     }
 
     pub(crate) fn share_of_record(&self, record: &CallRecord) -> Option<Share> {
@@ -276,6 +284,8 @@ impl Tenant {
             trunk_b: record.b.as_ref().map_or("", |leg| &leg.trunk),
             called_number: record.called_number.as_deref().unwrap_or_default(),
             is_transfer: record.transfer_of.is_some(),
+            is_withheld: record.withheld,
+            has_left_tenant: record.left_tenant,
         })
     }
 
@@ -287,8 +297,7 @@ impl Tenant {
         let is_own = |user: &Value| user.as_str().is_some_and(|user| self.has(user));
         let mut shown = only(&whole, FIELDS);
         shown["from"] = json!(share.from);
-        shown["from_name"] =
-            json!(record.from_name.as_ref().filter(|_| share.caller != Party::Foreign));
+        shown["from_name"] = json!(record.from_name.as_ref().filter(|_| share.from != ANONYMOUS));
         shown["to"] = json!(share.dialled);
         shown["dialled"] = json!(share.dialled);
         shown["a"] = json!({ "trunk": share.caller.trunk() });

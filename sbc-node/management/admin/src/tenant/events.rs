@@ -59,6 +59,8 @@ impl Tenant {
             trunk_b: detail("trunk-b").unwrap_or_default(),
             called_number: "",
             is_transfer: detail("transfer-of").is_some(),
+            is_withheld: detail("withheld").is_some(),
+            has_left_tenant: false,
         })?;
         let [a, b] = share.trunks();
         let details =

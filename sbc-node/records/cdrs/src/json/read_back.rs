@@ -146,10 +146,12 @@ prop_compose! {
             let name: std::sync::Arc<str> = text.as_str().into();
             Box::new(sbc_core::queues::QueueVisit { agent: Some(name.clone()), queue: name, outcome })
         });
+        cdr.billing.is_withheld = text.len() % 2 == 1;
+        cdr.billing.has_left_tenant = text.len() % 3 == 1;
         cdr.ended_by = ended_by;
         cdr.refused = refused.map(|(cause, limit)| {
             let unusable_trunks = Unusable::ALL.map(|state| (text.as_str().into(), state)).into();
-            let barred = Barred::ALL.get(text.len() % 3).copied();
+            let barred = Barred::ALL.get(text.len() % 4).copied();
             let about = Grounds { route: None, notes: vec![text], limit, unusable_trunks, barred };
             Refused { cause, about: Box::new(about) }
         });

@@ -180,6 +180,7 @@ fn with_every_field() -> Cdr {
         queue: visit(QueueOutcome::Offer),
         vector: ChargingVector::parse("icid-value=1f;orig-ioi=a;term-ioi=b;transit-ioi=t.1")
             .map(Into::into),
+        ..Billing::default()
     };
     Cdr {
         a: leg("pbx", "192.0.2.1:5060", "192.0.2.3", "192.0.2.4"),

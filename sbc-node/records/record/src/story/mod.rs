@@ -65,6 +65,9 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
     );
     if let Some(offer) = queue::offer(record) {
         story.more(offer);
+    } else if let Some(former) = &record.transfer_of {
+        let by = record.user.as_ref().map(|user| format!(", for the user {user}"));
+        story.more(format!("It was a transfer of call {former}{}.", by.unwrap_or_default()));
     } else if let Some(user) = &record.user {
         story.more(format!("The caller was the registered user {user}."));
     }
@@ -94,6 +97,7 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
             continue;
         }
         let outcome = match &attempt.failure {
+            Some(_) if attempt.is_out_of_reach() => "the callee is out of reach".to_owned(),
             Some(failure) => failure.clone(),
             None if attempt.status >= 300 => format!("it refused the call with {}", attempt.status),
             None => "it took the call".to_owned(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::call::Leg;
 use super::env::{Cx, GroupState};
+use super::inbound::tenancy::note_secrets;
 use super::parts::Replicator;
 use super::restore::side::{hash_sides, mark_unsettled, side_record};
 use super::restore::{leg_record, services_record, stream_records};
@@ -41,6 +42,8 @@ impl Replicator<'_> {
         let call = self.call;
         let streams = stream_records(call, cx, self.replica.revision());
         let services = services_record(call, cx, &b);
+        let mut billing = call.facts.billing().clone();
+        note_secrets(cx, &mut billing, call, b.user.as_ref());
         ReplicatedCall {
             id: call.key.id,
             shard_hash: call.hint.0,
@@ -52,7 +55,7 @@ impl Replicator<'_> {
             answered_ms: 0,
             ends_by_ms: None,
             dialled: str::to_owned(call.facts.dialled()),
-            billing: call.facts.billing().clone(),
+            billing,
             recording: call.recordings.record(cx),
             services,
             answer: None,

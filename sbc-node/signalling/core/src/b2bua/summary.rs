@@ -50,6 +50,7 @@ pub struct CallSummary {
     pub from_name: String,
     /// The caller has asked for privacy (RFC 3323).
     pub is_withheld: bool,
+    pub is_callee_withheld: bool,
     pub to: String,
     pub dialled: String,
     /// Address of record of the registered user who called.
@@ -100,6 +101,7 @@ impl CallSummary {
             from: redact::uri(call.a.parties().0).into_owned(),
             from_name: call.a.caller_name(),
             is_withheld: call.is_private(crate::media::Side::A),
+            is_callee_withheld: call.is_private(crate::media::Side::B),
             to: redact::uri(call.a.parties().1).into_owned(),
             dialled: redact::uri(call.facts.dialled()).into_owned(),
             user: call.facts.billing().user.as_deref().map(str::to_owned),

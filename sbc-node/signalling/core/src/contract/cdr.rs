@@ -148,7 +148,7 @@ pub fn billable_s(duration_ms: u64) -> u64 {
     duration_ms.div_ceil(1_000)
 }
 
-/// The reason why a call was refused before any target was tried.
+/// The reason why a call was refused before any target was tried, or on its way to a further one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub cause: RejectCause,
@@ -226,8 +226,17 @@ pub struct Billing {
     /// Address of record of the registered user who called, or whose phone forwarded the call to the
     /// last target.
     pub user: Option<Box<str>>,
+    /// The trunk of `user`, if that has forwarded or transferred the call. `None` in records of earlier
+    /// releases.
+    pub user_trunk: Option<Arc<str>>,
     /// Address of record of the first registered user that was called.
     pub called_user: Option<Box<str>>,
+    /// The user of leg B has picked the call up, so its limits count the call too.
+    pub is_picked_up: bool,
+    /// The caller has asked for privacy (RFC 3323).
+    pub is_withheld: bool,
+    /// The user of leg B is of another tenant than `called_user`.
+    pub has_left_tenant: bool,
     /// The call that this one continues after a transfer.
     pub transfer_of: Option<CallId>,
     /// Fields that the script has written.

@@ -382,10 +382,11 @@ fn answered(
     details
 }
 
-/// The details that name the registered users of a call.
+/// The details that name the registered users of a call, and the caller's wish for privacy.
 fn users(billing: &Billing) -> impl Iterator<Item = (&'static str, String)> {
     let users = [("user", &billing.user), ("called-user", &billing.called_user)];
-    users.into_iter().filter_map(|(key, user)| Some((key, user.as_ref()?.to_string())))
+    let users = users.into_iter().filter_map(|(key, user)| Some((key, user.as_ref()?.to_string())));
+    users.chain(billing.is_withheld.then(|| ("withheld", "true".to_owned())))
 }
 
 impl Source for EventHub {

@@ -180,6 +180,11 @@ mod tests {
             (failed(json!({ "cause": "codec" })), "codec", "no codec in common"),
             (failed(json!({ "cause": "offline" })), "offline", "not registered"),
             (
+                failed(json!({ "cause": "offline", "status": 404 })),
+                "out-of-reach",
+                "another tenant",
+            ),
+            (
                 failed(json!({ "status": 403, "said": "No credit" })),
                 "forbidden",
                 "It said: No credit.",
@@ -246,6 +251,30 @@ mod tests {
         ] {
             let mut record = refused("blocked");
             record["barred"] = barred;
+            assert_eq!(finding(&record).unwrap().what, what);
+        }
+    }
+
+    #[test]
+    fn a_refused_transfer_or_forwarding_is_explained_by_the_rules_of_its_owner() {
+        let transfer =
+            json!({ "transfer_of": "1", "user": "201@a", "barred": "caller-and-number" });
+        let forwarding = json!({
+            "attempts": [{ "trunk": "phones", "status": 480, "cause": "forwarded", "failure": "f" }],
+            "refusal_detail": "route bar, sent on to +49900123", "barred": "caller-and-number",
+        });
+        let locked = json!({ "barred": "locked", "refusal_detail": "user 201@a is locked" });
+        for (changes, what) in [
+            (transfer, "A route forbids calls to 0049301234 for 201@a (route out)."),
+            (
+                forwarding,
+                "The call to 0049301234 could not be sent on. A route forbids calls to its new target \
+                 for the party that sent it on (route bar, sent on to +49900123).",
+            ),
+            (locked, "The call to 0049301234 is not allowed (user 201@a is locked)."),
+        ] {
+            let mut record = refused("blocked");
+            record.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
             assert_eq!(finding(&record).unwrap().what, what);
         }
     }

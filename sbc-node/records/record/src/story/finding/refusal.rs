@@ -1,4 +1,4 @@
-//! Findings for calls that the SBC refused before it tried any target.
+//! Findings for calls that the SBC refused before it tried any target, or did not send on to a further one.
 
 use sbc_cdr_words::read::{Barred, RejectCause};
 
@@ -9,6 +9,9 @@ use crate::story::{called, caller_number, legacy};
 pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
     let refusal = record.refusal.as_ref()?;
     let (mut what, mut advice) = explain(record, refusal)?;
+    if !record.attempts.is_empty() {
+        what = format!("The call to {} could not be sent on. {what}", called(record));
+    }
     if let Some(limit) = &record.limit {
         what = format!("{what} {}", limit_fact(limit));
         // A limit against fraud or floods may have done what it is for.
@@ -22,8 +25,8 @@ pub(super) fn refused_here(record: &ShownCall) -> Option<Finding> {
 /// The fault and the remedy.
 fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)> {
     let trunk = &record.a.trunk;
-    let caller = caller_number(record);
-    let number = called(record);
+    let caller = sender(record);
+    let number = target(record);
     let address = record.a.peer.map_or("its address".to_owned(), |peer| peer.ip().to_string());
     let detail = legacy::refusal_detail(record).map(|detail| format!(" ({detail})"));
     let detail = detail.unwrap_or_default();
@@ -37,6 +40,11 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
         RejectCause::TrunkDisabled => (
             format!("An operator has disabled the caller's trunk {trunk}."),
             format!("`sbcctl trunks enable {trunk}` lets its calls in again."),
+        ),
+        RejectCause::NoRoute if is_sent_on(record) => (
+            format!("No route of {caller} leads to {number}{detail}."),
+            "`sbcctl route explain` with `--caller` or `--tenant` shows why each route does not fit."
+                .to_owned(),
         ),
         RejectCause::NoRoute => (
             format!("No route leads from trunk {trunk} to the number {number}."),
@@ -80,7 +88,10 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
                 .to_owned(),
         ),
         RejectCause::Fraud => (
-            format!("The caller {caller} was beyond a limit against toll fraud{detail}."),
+            match is_sent_on(record) {
+                true => format!("A limit against toll fraud was reached for {caller}{detail}."),
+                false => format!("The caller {caller} was beyond a limit against toll fraud{detail}."),
+            },
             "Make sure that nobody misuses the caller's system before you raise the limit.".to_owned(),
         ),
         RejectCause::Script => (
@@ -102,11 +113,37 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
     })
 }
 
-/// The fault and the remedy for a call that a route has blocked.
+/// Whether another party than the caller has chosen the target that was refused.
+fn is_sent_on(record: &ShownCall) -> bool {
+    record.transfer_of.is_some() || !record.attempts.is_empty()
+}
+
+/// The party whose rules have refused the call.
+fn sender(record: &ShownCall) -> String {
+    match &record.user {
+        _ if !is_sent_on(record) => caller_number(record),
+        Some(user) if record.attempts.is_empty() => user.clone(),
+        Some(_) | None => "the party that sent it on".to_owned(),
+    }
+}
+
+/// The number that was refused. The detail names that of a forwarding.
+fn target(record: &ShownCall) -> String {
+    if record.attempts.is_empty() { called(record) } else { "its new target".to_owned() }
+}
+
+/// The fault and the remedy for a call that a route or a lock has blocked.
 fn blocked(record: &ShownCall, detail: &str) -> (String, String) {
-    let caller = caller_number(record);
-    let number = called(record);
+    let caller = sender(record);
+    let number = target(record);
     let (what, allowed) = match record.barred {
+        Some(Barred::Locked) => {
+            let what = format!("The call to {number} is not allowed{detail}.");
+            return (what, "`sbcctl users list` shows whether the user is locked.".to_owned());
+        }
+        Some(Barred::Caller | Barred::CallerAndNumber) if is_sent_on(record) => {
+            (format!("A route forbids calls to {number} for {caller}"), "this call")
+        }
         Some(Barred::Caller) => (format!("A route blocks the caller {caller}"), "the caller"),
         Some(Barred::CallerAndNumber) => {
             (format!("A route forbids calls to {number} from the caller {caller}"), "this call")

@@ -91,6 +91,13 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
             format!("There was no port or address left for the audio on the side of {target}."),
             "Widen `ports` of the interface, and check its addresses.".to_owned(),
         ),
+        AttemptCause::Offline if attempt.is_out_of_reach() => (
+            "out-of-reach",
+            format!("The call to {} names nobody that its sender may reach.", called(record)),
+            "A user of another tenant is reached only by its public number, and a park slot only by a \
+             transfer in its own tenant."
+                .to_owned(),
+        ),
         AttemptCause::Offline => (
             "offline",
             format!("The phone of {} is not registered.", called(record)),

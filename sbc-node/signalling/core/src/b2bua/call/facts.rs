@@ -7,6 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::leg::Leg;
+use super::owner::Owner;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::contract::{
@@ -40,8 +41,7 @@ pub(crate) struct Facts {
     replicated: bool,
     written: Written,
     billing: Billing,
-    /// The refusal of a call for which no target was tried; such a call exists only for its
-    /// announcement.
+    /// The refusal of a call that exists only for its announcement, or of the last redirection.
     refused: Option<Box<Refused>>,
     bot: Option<Box<CdrBot>>,
 }
@@ -147,10 +147,20 @@ impl Facts {
         self.refused = refused;
     }
 
-    /// A redirection or a forwarding goes by another route, at the cost of `payer`.
-    pub(crate) fn redirected(&mut self, route: Arc<str>, payer: Option<&UserId>) {
+    /// The last target to which the call was transferred or diverted may not be called.
+    pub(crate) fn redirection_refused(&mut self, refused: Option<Refused>) {
+        self.refused = refused.map(Box::new);
+    }
+
+    /// A redirection or a forwarding goes by another route, at the cost of `owner`.
+    pub(crate) fn redirected(&mut self, route: Arc<str>, owner: &Owner) {
         self.billing.route = route;
-        self.billing.user = payer.map(Into::into);
+        self.billing.user = owner.payer().map(Into::into);
+        self.billing.user_trunk = owner.payer_trunk().cloned();
+    }
+
+    pub(crate) fn picked_up(&mut self) {
+        self.billing.is_picked_up = true;
     }
 
     /// The call goes on as it was billed before a redirection. The fields of the script stay.

@@ -16,7 +16,7 @@ pub(crate) enum Initiation {
     TrunkCall,
     /// The INVITE of a phone for a call that rings or is parked.
     Pickup,
-    /// The second call of a click-to-dial.
+    /// Both calls of a click-to-dial.
     ClickToDial,
     /// An application calls another party for one side of a call.
     Connect,
@@ -136,6 +136,14 @@ impl Owner {
     /// The user whose limits and fraud profile count the call, and whom its CDR names.
     pub(crate) fn payer(&self) -> Option<&UserId> {
         self.user.as_ref().or_else(|| Some(&self.client()?.user))
+    }
+
+    /// The name of the payer's trunk.
+    pub(crate) fn payer_trunk(&self) -> Option<&Arc<str>> {
+        match self.client() {
+            Some(client) => Some(client.trunk.name()),
+            None => self.user.is_some().then(|| self.trunk.name()),
+        }
     }
 
     /// The prepaid trunk that pays for the call, and the user there.

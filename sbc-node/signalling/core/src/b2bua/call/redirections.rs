@@ -99,6 +99,8 @@ pub(crate) struct Redirections {
     pub(crate) caller: Option<CallerId>,
     /// Counts the call while a user forwards it to another network.
     pub(crate) forwarding: Option<Forwarding>,
+    /// The number that credit is asked for, if the script has chosen another than that of the INVITE.
+    pub(crate) rerouted_to: Option<Box<str>>,
     /// The number of members that ring groups have added to the call.
     pub(crate) members: usize,
     /// Set while the targets are members of a ring group, or an agent: the time for which they ring.
@@ -158,6 +160,8 @@ pub(crate) struct Contact {
     pub(crate) way: Initiation,
     /// The number whose fallback the contact is. It stands for a user when rounds of a loop are counted.
     pub(crate) fallback_of: Option<UserId>,
+    /// See [`Redirections::rerouted_to`].
+    pub(crate) rerouted_to: Option<Box<str>>,
     pub(crate) member: Option<Member>,
     pub(crate) clearance: Clearance,
     pub(crate) forwarder: Option<Owner>,
@@ -177,6 +181,7 @@ impl Contact {
             from,
             way,
             fallback_of: None,
+            rerouted_to: None,
             member: None,
             clearance: Clearance::New,
             forwarder,

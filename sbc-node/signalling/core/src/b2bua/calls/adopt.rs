@@ -103,9 +103,9 @@ impl CallTable {
             let tried: SmallVec<[&str; 4]> = early.failed.iter().map(|f| &*f.trunk).collect();
             let target = &found.places.first()?.leg.trunk;
             let mut plan = cx.env.routing.route_on(cx.now, by.trunk(), &query, target, &tried);
-            // The record does not say which of several trunks of phones has the forwarder's routes.
+            // An earlier release does not say which of several trunks of phones has the forwarder's routes.
             let trunks = cx.env.config.registrar.as_ref().map_or(0, |config| config.trunks.len());
-            if forwarder.is_some() && trunks > 1 {
+            if forwarder.is_some() && record.billing.user_trunk.is_none() && trunks > 1 {
                 plan.targets.truncate(1);
             }
             // `None` if a retransmission of the INVITE came first and has become a new call.
@@ -311,6 +311,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     let number = wire::uri_of(&b.dialog.remote);
     let number = crate::sip::UriRef::parse(number).ok().and_then(|u| u.user()).unwrap_or("");
     let caller = permission::count(cx, record.billing.user.as_deref(), number);
+    let picker = permission::count_picker(cx, &record.billing, &b);
     let facts = Facts::restored(record);
     let mut up = Established::new(b);
     if let Some(ends_by_ms) = record.ends_by_ms {
@@ -320,7 +321,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     let phase = Phase::Up(Box::new(up));
     let mut call = Call::new(key, ShardHint(record.shard_hash), phase, a, facts);
     call.replica = Replica::restored(record.revision);
-    call.admitted(source.into_iter().chain(target).chain(caller));
+    call.admitted(source.into_iter().chain(target).chain(caller).chain(picker));
     call
 }
 

@@ -198,8 +198,10 @@ impl Call {
         // Nobody pays for calling a target that has made the consultation call itself.
         let (dialled, billing, fraud_entries) = if side == Side::B {
             let billing = self.facts.billing().clone();
+            let own_trunk = self.a.user.is_some().then(|| self.a.trunk.name().clone());
             let billing = Billing {
                 source: None,
+                user_trunk: billing.user_trunk.clone().or(own_trunk),
                 nas: None,
                 takeovers: Vec::new(),
                 silent_since_ms: None,
@@ -242,7 +244,8 @@ impl Call {
         let target = cx.env.routing.carry_on(cx.now, &up.b.trunk);
         let Billing { user, number, .. } = self.facts.billing();
         let caller = permission::count(cx, user.as_deref(), number);
-        self.admitted(source.into_iter().chain(target).chain(caller));
+        let picker = permission::count_picker(cx, self.facts.billing(), &up.b);
+        self.admitted(source.into_iter().chain(target).chain(caller).chain(picker));
         cx.env.stats.attempts += 1;
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;

@@ -157,7 +157,8 @@ fn connect(
     cx.env.dialogs.begun(b.dialog.local_tag.clone(), call.key(), Side::B, 0);
     // The picker's shard has admitted it, so no limit refuses it here.
     call.admitted(cx.env.routing.carry_on(cx.now, &b.trunk));
-    call.admitted(permission::count(cx, Some(claim.query.picker.aor()), ""));
+    call.facts.picked_up();
+    call.admitted(permission::count_picker(cx, call.facts.billing(), &b));
     conclude(call, cx, b, answered);
     Ok(())
 }

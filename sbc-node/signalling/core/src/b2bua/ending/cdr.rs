@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::tenancy::note_secrets;
 use crate::b2bua::message::wire;
 use crate::b2bua::view::CallView;
 use crate::contract::{Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Event};
@@ -46,7 +47,7 @@ impl Cdr {
         b: Option<CdrLeg>,
     ) -> Cdr {
         let (from, to) = call.a.parties();
-        Cdr {
+        let mut cdr = Cdr {
             from: redact::uri(from).into_owned(),
             to: redact::uri(to).into_owned(),
             from_name: call.a.caller_name(),
@@ -56,7 +57,9 @@ impl Cdr {
             recordings: call.recordings.parts(),
             media,
             ..call.facts.cdr(call.key.id, call.a, by, cx.unix_ms())
-        }
+        };
+        note_secrets(cx, &mut cdr.billing, call, call.phase.b().and_then(|b| b.user.as_ref()));
+        cdr
     }
 }
 

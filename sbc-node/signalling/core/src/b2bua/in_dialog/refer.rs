@@ -13,7 +13,7 @@ use crate::b2bua::message::identity::is_nobody;
 use crate::b2bua::message::refer_to;
 use crate::b2bua::message::refer_to::{escape, named, referred_by};
 use crate::b2bua::parts::Bridge;
-use crate::b2bua::setup::clearance::barring;
+use crate::b2bua::setup::clearance::{barring, names_emergency};
 use crate::b2bua::setup::pickup::slot_of;
 use crate::b2bua::setup::redirect::is_ours;
 use crate::b2bua::view::CallViews;
@@ -23,7 +23,7 @@ use crate::media::Side;
 use crate::registrar::is_public_number;
 use crate::routing::{Transfers, Trunk, TrunkConfig};
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, Method, NameAddr, UriRef};
+use crate::sip::{HeaderName, Message, NameAddr, UriRef};
 use crate::transaction::ServerId;
 
 /// REFERs of one call that are remembered for their NOTIFYs.
@@ -149,15 +149,20 @@ impl Bridge<'_> {
         };
         let referrer = Originator::of_owner(cx, owner);
         let referral = referrer.confine(cx, referral);
+        let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
+        let target = value.and_then(|v| v.uri().ok());
+        // The URI of an attended transfer says nothing about the party that it connects.
+        let is_emergency = |cx: &Cx<'_>| {
+            matches!(referral, Referral::Blind)
+                && target.is_some_and(|uri| names_emergency(cx, &referrer, &pending.request, uri))
+        };
+        // An attended transfer calls nobody, so it would not come to the gate.
+        if way == Initiation::Transfer && referrer.is_shut_out(cx, way, is_emergency) {
+            return self.answer(cx, side, &pending, 403, &[]);
+        }
         match from.trunk.config.transfers {
             // A queue cannot be transferred to anybody.
             _ if to.trunk.config.is_waiting_room() => {
-                return self.answer(cx, side, &pending, 403, &[]);
-            }
-            // An attended transfer calls nobody, so it would not come to the gate.
-            _ if way == Initiation::Transfer
-                && referrer.check_lock(cx, way, &Method::Invite).is_err() =>
-            {
                 return self.answer(cx, side, &pending, 403, &[]);
             }
             Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),
@@ -169,10 +174,7 @@ impl Bridge<'_> {
             }
             Transfers::Pass => {}
         }
-        let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
-        let Some(uri) = value.and_then(|v| v.uri().ok()) else {
-            return self.answer(cx, side, &pending, 400, &[]);
-        };
+        let Some(uri) = target else { return self.answer(cx, side, &pending, 400, &[]) };
         // A REFER that is passed on would make the transferee dial the slot, and so empty it.
         if matches!(referral, Referral::Blind)
             && slot_of(cx, &referrer, uri).is_some_and(|slot| !referrer.may_park(cx, &slot))

@@ -37,7 +37,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
-use crate::b2bua::inbound::permission::first_trunk;
+use crate::b2bua::inbound::permission::{first_trunk, trunk_of_payer};
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{hide, secure, wire};
 use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
@@ -241,7 +241,8 @@ impl Bridge<'_> {
         let is_bot = cx.listener(&leg.hop).is_some_and(|listener| listener.local == INTERNAL);
         let client = payer.filter(|_| is_bot && side == Side::B).and_then(|user| {
             let is_present = other.user.as_ref() == Some(&user);
-            let trunk = if is_present { &other.trunk } else { first_trunk(cx)? };
+            let trunk =
+                if is_present { &other.trunk } else { trunk_of_payer(cx, self.facts.billing())? };
             Some(Arc::new(Client { trunk: trunk.clone(), user, is_present }))
         });
         let way = if is_bot { Initiation::BotTransfer } else { Initiation::TrunkTransfer };

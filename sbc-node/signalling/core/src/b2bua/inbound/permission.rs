@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::originator::Originator;
-use crate::b2bua::call::{Client, FraudEntry, Initiation, Outsider, Owner};
+use crate::b2bua::call::{Client, FraudEntry, Initiation, Leg, Outsider, Owner};
 use crate::b2bua::env::{Cx, Refuse, queue_plan};
 use crate::consult::{Decision, RedirectTo};
-use crate::grounds::{Grounds, LimitReached};
+use crate::contract::Billing;
+use crate::grounds::{Barred, Grounds, LimitReached};
 use crate::registrar::KnownUsers;
 use crate::routing::{
     Caller, Claims, Field, FromNames, Permit, Plan, Reject, RejectCause, RouteQuery, Trunk,
@@ -71,6 +72,18 @@ impl Originator {
         Ok(plan)
     }
 
+    /// Whether a lock or a removal stops an act that asks no route. It stops none for an emergency.
+    pub(crate) fn is_shut_out(
+        &self,
+        cx: &mut Cx<'_>,
+        way: Initiation,
+        is_emergency: impl FnOnce(&Cx<'_>) -> bool,
+    ) -> bool {
+        #[cfg(test)]
+        cx.env.ways.push(way);
+        self.check_lock(cx, way, &Method::Invite).is_err() && !is_emergency(cx)
+    }
+
     fn check_owner(
         &self,
         cx: &Cx<'_>,
@@ -88,12 +101,7 @@ impl Originator {
 
     /// Refuses the act of a user that is locked or removed. A password proves nothing here: the request may
     /// be part of an older call, come from an application, or have a method that is not challenged.
-    pub(crate) fn check_lock(
-        &self,
-        cx: &Cx<'_>,
-        way: Initiation,
-        method: &Method,
-    ) -> Result<(), Refuse> {
+    fn check_lock(&self, cx: &Cx<'_>, way: Initiation, method: &Method) -> Result<(), Refuse> {
         let (trunk, user) = match self.owner().client() {
             Some(client) => (&client.trunk, Some(&client.user).filter(|_| client.is_present)),
             None => (self.trunk(), self.user()),
@@ -102,7 +110,8 @@ impl Originator {
         if !way.needs_login() || !trunk.config.users || config.may_act(user, method) {
             return Ok(());
         }
-        let about = Grounds::of_note(format!("user {user} is locked or removed"));
+        let mut about = Grounds::of_note(format!("user {user} is locked or removed"));
+        about.barred = Some(Barred::Locked);
         Err(Refuse { cause: Some(RejectCause::Blocked), about, ..Refuse::new(403, "") })
     }
 }
@@ -137,6 +146,12 @@ pub(crate) fn first_trunk<'a>(cx: &'a Cx<'_>) -> Option<&'a Arc<Trunk>> {
     names.first().and_then(|name| cx.env.routing.table().trunk_by_name(name))
 }
 
+/// The trunk of the user that has forwarded or transferred a call.
+pub(crate) fn trunk_of_payer<'a>(cx: &'a Cx<'_>, billing: &Billing) -> Option<&'a Arc<Trunk>> {
+    let own = billing.user_trunk.as_deref();
+    own.and_then(|name| cx.env.routing.table().trunk_by_name(name)).or_else(|| first_trunk(cx))
+}
+
 /// A call to `number` as the limits see it, if `user` pays for it.
 pub(crate) fn caller<'a>(cx: &Cx<'_>, user: Option<&'a str>, number: &'a str) -> Caller<'a> {
     let is_service = user.zip(queue_plan(cx)).is_some_and(|(user, plan)| plan.serves(user));
@@ -165,6 +180,12 @@ pub(crate) fn admit(
 /// Counts a call that was admitted before, here or on another node. No limit refuses it.
 pub(crate) fn count(cx: &Cx<'_>, user: Option<&str>, number: &str) -> Option<Permit> {
     cx.env.routing.admit_call(cx.now, &caller(cx, user, number), true, &mut Claims::default()).ok()
+}
+
+/// The same for the user that has picked a call up, if leg `b` is such a user's.
+pub(crate) fn count_picker(cx: &Cx<'_>, billing: &Billing, b: &Leg) -> Option<Permit> {
+    let picker = b.user.as_ref().filter(|_| billing.is_picked_up)?;
+    count(cx, Some(picker.aor()), "")
 }
 
 /// Reports a call to the fraud profiles, and refuses it if they block it. `account` is a user or a trunk.

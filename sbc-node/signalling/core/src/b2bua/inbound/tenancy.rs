@@ -5,7 +5,8 @@ use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
 pub(crate) use crate::b2bua::message::identity::are_apart;
 use crate::b2bua::message::wire;
-use crate::contract::ReplicatedCall;
+use crate::b2bua::view::CallView;
+use crate::contract::{Billing, ReplicatedCall};
 use crate::media::Side;
 use crate::registrar::is_public_number;
 use crate::routing::{Numbers, Plan};
@@ -68,6 +69,18 @@ pub(crate) fn name_tenant(cx: &Cx<'_>, by: &Originator, message: &mut Message) {
     {
         *message = changed;
     }
+}
+
+/// Adds the facts that keep a call's parties from the logins of tenants. `callee` is the user of leg B.
+pub(crate) fn note_secrets(
+    cx: &Cx<'_>,
+    billing: &mut Billing,
+    call: CallView<'_>,
+    callee: Option<&UserId>,
+) {
+    let first = billing.called_user.as_deref().filter(|it| Some(*it) != callee.map(UserId::aor));
+    billing.has_left_tenant = are_apart(cx, first.map(UserId::new).as_ref(), callee);
+    billing.is_withheld = call.is_private(Side::A);
 }
 
 /// The user of a leg that was restored from a record. Records of earlier releases lack the user: it

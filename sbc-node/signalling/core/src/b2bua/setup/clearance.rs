@@ -157,8 +157,24 @@ pub(crate) fn barring(
     by.user()?;
     let invite = readdressed(cx, by, refer, target.as_str().split('?').next()?).ok()?;
     let query = by.query(cx, &invite).ok()?;
+    let emergency = query.emergency || cx.env.routing.table().is_emergency(called(target));
+    let query = RouteQuery { emergency, ..query };
     let refuse = by.route(cx, Initiation::PassedTransfer, &query, &Decision::None).err()?;
     (refuse.cause == Some(RejectCause::Blocked)).then_some(refuse.status)
+}
+
+/// Whether `target` is an emergency number if `by` dials it. `request` is any request of that party.
+pub(crate) fn names_emergency(
+    cx: &Cx<'_>,
+    by: &Originator,
+    request: &Message,
+    target: UriRef<'_>,
+) -> bool {
+    let uri = target.as_str().split('?').next().unwrap_or_default();
+    let Ok(invite) = readdressed(cx, by, request, uri) else { return false };
+    let table = cx.env.routing.table();
+    table.is_emergency(called(target))
+        || by.query(cx, &invite).is_ok_and(|query| table.is_emergency_call(by.trunk(), &query))
 }
 
 /// Runs `on_request` for a call that `user` causes.

@@ -50,23 +50,24 @@ impl Dialer<'_> {
         }
         let registrar = cx.env.config.registrar.as_ref().zip(cx.users.registrar.as_ref());
         let accounts = Accounts { table: cx.env.routing.table(), registrar };
-        let charge = |trunk: &Arc<str>, payer, is_forwarder, invite: &Message| Charge {
+        let charge = |trunk: &Arc<str>, payer, is_forwarder, called| Charge {
             id: self.account.key.id,
             trunk: trunk.clone(),
             payer,
             is_forwarder,
-            called: Box::from(&*Name::RequestUri.part(Part::User, &Draft::of(invite))),
+            called,
             vector: None,
         };
         let Search { redirections, invite, .. } = &setup.search;
         let is_forwarded =
             redirections.forwarder.is_some() || redirections.has_fallen_back || paying.is_some();
+        let target = redirections.rerouted_to.clone().unwrap_or_else(|| number_of(invite));
         let credit = setup.credit.get_or_insert_default();
         if caller_pays && (credit.dialled.is_none() || !is_forwarded) {
             let payer =
                 paying_caller(accounts, a, redirections.caller.as_ref(), (&setup.named, invite));
-            let invite = if is_forwarded { &setup.named } else { invite };
-            let due = charge(a.trunk.name(), payer, false, invite);
+            let dialled = if is_forwarded { number_of(&setup.named) } else { target.clone() };
+            let due = charge(a.trunk.name(), payer, false, dialled);
             if credit.dialled.replace(due.called.clone()).as_ref() != Some(&due.called) {
                 return Some((Question::Credit(due), true));
             }
@@ -76,7 +77,7 @@ impl Dialer<'_> {
             let phones = accounts.table.trunk_of_call(name).zip(user);
             let payer =
                 phones.map(|(trunk, user)| accounts.of_user(&trunk.config, user, None, &[]));
-            charge(name, payer.unwrap_or_default(), true, invite)
+            charge(name, payer.unwrap_or_default(), true, target)
         });
         let diverted = &redirections.diverted[..];
         let is_void = |(paid, up_to): &(Charge, Vec<Diverted>)| {
@@ -109,6 +110,10 @@ impl Dialer<'_> {
         let refusal = FinalRefusal::own(if is_of_caller { status } else { 480 }, "".into());
         self.setup.refuse(FinalRefusal { by: EndedBy::Sbc(EndCause::NoCredit), ..refusal });
     }
+}
+
+fn number_of(invite: &Message) -> Box<str> {
+    Box::from(&*Name::RequestUri.part(Part::User, &Draft::of(invite)))
 }
 
 /// The payer for the caller on leg `a`. `named` is its INVITE before `translate-in`.

@@ -11,9 +11,10 @@
 
 use std::sync::Arc;
 
+use super::clearance::names_emergency;
 use super::invite::Opening;
 use crate::b2bua::call::{
-    CallKey, ConnectedIdentity, Facts, Leg, Negotiation, Owner, Referred, Setup,
+    CallKey, ConnectedIdentity, Facts, Initiation, Leg, Negotiation, Owner, Referred, Setup,
 };
 use crate::b2bua::env::{Cx, GroupState, new_call_id, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
@@ -29,7 +30,9 @@ use crate::net::{Flow, Listener, Transport};
 use crate::registrar::{AmbiguousUser, UserSettings};
 use crate::routing::{Permit, Plan, Trunk};
 use crate::script::Vars;
-use crate::sip::{self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, escape_user};
+use crate::sip::{
+    self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, UriRef, escape_user,
+};
 use crate::transaction::ServerId;
 use crate::user_id::UserId;
 
@@ -49,6 +52,8 @@ pub enum NotDialled {
     NoRegistrar,
     #[error("there is no such user")]
     UnknownUser,
+    #[error("the user is locked")]
+    Locked,
     #[error(transparent)]
     Ambiguous(#[from] AmbiguousUser),
     #[error("the party to call is neither a number nor a user")]
@@ -85,13 +90,16 @@ impl Dial {
         }
         let id = new_call_id(cx);
         let first = First::new(cx, &aor, &self.to).ok_or(NotDialled::NoRegistrar)?;
+        if first.is_shut_out(cx) {
+            return Err(NotDialled::Locked);
+        }
         Ok((id, first))
     }
 }
 
 /// The call to the phones of a user, before it is in the table of calls.
 pub(crate) struct First {
-    trunk: Arc<Trunk>,
+    user: Originator,
     /// A flow to ourselves, in place of that of a caller.
     flow: Flow,
     invite: Message,
@@ -134,12 +142,21 @@ impl First {
             Originator::of_owner(cx, Owner::new(None, trunk.clone(), Some(UserId::new(aor))));
         let query = user.query(cx, &invite).ok()?;
         let plan = cx.env.routing.route_to(cx.now, &trunk, &query, &trunk, 0, name.to_owned());
-        Some(First { trunk, flow, invite, plan, aor: aor.into(), to: to.into() })
+        Some(First { user, flow, invite, plan, aor: aor.into(), to: to.into() })
+    }
+
+    /// Whether the user's lock would refuse the second call, so that its phones need not ring.
+    fn is_shut_out(&self, cx: &mut Cx<'_>) -> bool {
+        let to = uri_of(&self.to, self.user.user().map_or("", UserId::domain));
+        self.user.is_shut_out(cx, Initiation::ClickToDial, |cx| {
+            UriRef::parse(&to).is_ok_and(|to| names_emergency(cx, &self.user, &self.invite, to))
+        })
     }
 
     /// The call. Its side A is nobody.
     pub(crate) fn open(self, cx: &mut Cx<'_>, key: CallKey) -> Opening {
-        let First { trunk, flow, invite, plan, aor, to } = self;
+        let First { user, flow, invite, plan, aor, to } = self;
+        let trunk = user.trunk().clone();
         let hint = ShardHint(cx.env.node.shard());
         let a_tag: Arc<str> = cx.ids().tag(hint).as_str().into();
         cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);

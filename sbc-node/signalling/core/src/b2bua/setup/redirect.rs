@@ -28,13 +28,13 @@ use crate::b2bua::call::{
     Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
-use crate::b2bua::inbound::originator::public_number_of;
+use crate::b2bua::inbound::originator::{called, public_number_of};
 use crate::b2bua::inbound::{permission, tenancy};
 use crate::b2bua::message::hide::Hosted;
 use crate::b2bua::message::refer_to::refer_to;
 use crate::b2bua::message::secure;
 use crate::b2bua::parts::Dialer;
-use crate::contract::{AttemptCause, Billing};
+use crate::contract::{AttemptCause, Billing, Refused};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;
 use crate::routing::{Claimed, Claims, Permit, Plan, Redirects, Trunk};
@@ -67,7 +67,7 @@ impl Redirections {
     /// than the caller pays for it, that user has forwarded it.
     pub(crate) fn restored(cx: &Cx<'_>, billing: &Billing, a: &Leg) -> Redirections {
         let payer = billing.user.as_deref().map(UserId::new);
-        let (Some(user), Some(trunk)) = (payer, permission::first_trunk(cx)) else {
+        let (Some(user), Some(trunk)) = (payer, permission::trunk_of_payer(cx, billing)) else {
             return Redirections::default();
         };
         if a.user.as_ref() == Some(&user) || billing.called_user.is_none() {
@@ -293,8 +293,14 @@ impl Search {
         source: IpAddr,
     ) -> Next {
         let mut refused = false;
+        let mut why = None;
         while !self.ring_gathered() {
-            let Some(redirection) = self.redirections.left.pop() else { return Next::None };
+            let Some(redirection) = self.redirections.left.pop() else {
+                if refused {
+                    account.facts.redirection_refused(why);
+                }
+                return Next::None;
+            };
             self.redirections.uncount(cx, account);
             let mut contact = match redirection {
                 // A redirection to a forbidden destination is not a failed target, so the rest of
@@ -339,8 +345,9 @@ impl Search {
             };
             refused = true;
             self.claims = Claims::default();
-            let cause = AttemptCause::full(refuse.about.limit);
+            let cause = AttemptCause::full(refuse.about.limit.clone());
             keep_best(&mut self.failure, Failure::own(refuse.status, cause));
+            why = grounds_of(refuse, &contact);
         }
         Next::Taken
     }
@@ -385,7 +392,9 @@ impl Search {
         let charged = user.as_deref().unwrap_or(by.trunk().name());
         let (permit, fraud_entry) =
             permission::admit(cx, &caller, charged, &plan, &mut self.claims)?;
-        account.facts.redirected(plan.route.clone(), by.owner().payer());
+        if contact.way != Initiation::Reroute {
+            account.facts.redirected(plan.route.clone(), by.owner());
+        }
         self.controlled_routes.extend(controlled_route);
         self.redirections.counted = (true, fraud_entry.is_some());
         account.permits.push(permit);
@@ -395,6 +404,7 @@ impl Search {
         self.next_hop = 0;
         self.redirections.diverted = contact.diverted.clone();
         self.redirections.forwarder = contact.forwarder.clone();
+        self.redirections.rerouted_to = contact.rerouted_to.clone();
         self.redirections.member_ring = contact.member.map(|member| member.ring);
         Ok(())
     }
@@ -417,6 +427,7 @@ impl Search {
         self.next_hop = next_hop;
         self.redirections.diverted = diverted;
         self.redirections.forwarder = forwarder;
+        self.redirections.rerouted_to = None;
         self.redirections.member_ring = None;
         account.facts.redirection_ended(billing);
         account.permits.extend(permit);
@@ -448,6 +459,16 @@ impl Redirections {
             entry.withdraw(cx);
         }
     }
+}
+
+/// The refusal of a contact for the CDR. That of a transfer has the target as its dialled number already.
+fn grounds_of(refuse: Refuse, contact: &Contact) -> Option<Refused> {
+    let mut about = refuse.about;
+    if !contact.way.is_transfer() {
+        let named = UriRef::parse(&contact.uri).map_or("", called);
+        about.notes.push(format!("sent on to {}", contact.rerouted_to.as_deref().unwrap_or(named)));
+    }
+    Some(Refused { cause: refuse.cause?, about })
 }
 
 /// Whether a trunk leads to the core registrar of a domain.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::targets::Verdict;
-use crate::b2bua::call::{CallAccount, Initiation, Search};
+use crate::b2bua::call::{
+    CallAccount, Clearance, Contact, Initiation, Member, Redirection, Redirections, Search,
+};
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::hooks::scene_of;
 use crate::b2bua::inbound::originator::Originator;
@@ -98,13 +100,37 @@ impl Search {
         };
         let Ok(query) = by.query(cx, &self.invite) else { return Verdict::Usual };
         let query = RouteQuery { emergency: query.emergency || self.plan.emergency, ..query };
-        match by.route(cx, Initiation::Reroute, &query, &Decision::Route(destinations)) {
-            Ok(plan) => {
-                self.plan = plan;
-                self.next_hop = 0;
-                Verdict::Routed
-            }
-            Err(_) => Verdict::Usual,
+        let chosen = destinations.first().and_then(|first| first.called.clone());
+        let rerouted_to = chosen.filter(|chosen| !end_alike(chosen, query.ruri_user));
+        let decision = Decision::Route(destinations);
+        let Ok(mut plan) = by.route(cx, Initiation::Reroute, &query, &decision) else {
+            return Verdict::Usual;
+        };
+        // Another carrier for the same number: the call counts for that number already.
+        if plan.called() == self.plan.called() {
+            self.plan = plan;
+            self.next_hop = 0;
+            return Verdict::Routed;
         }
+        let table = cx.env.routing.table();
+        plan.emergency |= rerouted_to.as_deref().is_some_and(|number| table.is_emergency(number));
+        let Redirections { forwarder, diverted, member_ring, .. } = &self.redirections;
+        let uri = self.invite.request_uri_str().into();
+        let contact = Contact {
+            rerouted_to,
+            member: member_ring.map(|ring| Member { ring, is_together: false }),
+            clearance: Clearance::Decided { invite: self.invite.clone(), decision, route: None },
+            diverted: diverted.clone(),
+            ..Contact::new(Initiation::Reroute, uri, by.trunk().clone(), forwarder.clone())
+        };
+        self.next_plan = Some(Box::new(plan));
+        self.redirections.left.push(Redirection::Contact(Box::new(contact)));
+        Verdict::Diverted
     }
+}
+
+/// Whether two numbers may be one in the forms of two carriers, which differ only in their prefixes.
+fn end_alike(one: &str, other: &str) -> bool {
+    const DIGITS: usize = 7;
+    one.bytes().rev().take(DIGITS).eq(other.bytes().rev().take(DIGITS))
 }

@@ -30,6 +30,8 @@ pub(super) enum Verdict {
     Usual,
     /// It goes on to targets that the script has chosen.
     Routed,
+    /// They have another number, which has to pass the limits like the contact of a redirection.
+    Diverted,
     /// It ends with this response. An empty reason stands for the usual phrase.
     Ends { status: u16, reason: Box<str> },
     /// The script looks something up.
@@ -113,6 +115,7 @@ impl Dialer<'_> {
         match verdict {
             Verdict::Usual if over => self.try_next(cx),
             Verdict::Routed => self.try_next(cx),
+            Verdict::Diverted => self.try_redirection(cx),
             Verdict::Ends { status, reason } => {
                 self.setup.refuse(FinalRefusal::own(status, reason.into_string().into()));
             }
