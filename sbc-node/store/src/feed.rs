@@ -12,6 +12,8 @@ use sbc_edge::cluster::keys::dialog_key;
 use sbc_table::{Kind, Memory, RowNews, Terms, Write};
 use tokio::sync::Notify;
 
+use crate::local_rows::{LocalRows, Mailbox};
+
 /// A write that the cluster has not confirmed in this time ends as not applied.
 pub const WRITE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -26,6 +28,7 @@ pub struct Feed {
 enum Source {
     Cluster { handle: Handle, place: ChangePlace, entries: Signals },
     Alone { memory: Memory, began: Instant },
+    Local { rows: LocalRows, mailbox: Arc<Mailbox> },
 }
 
 /// The writes that have ended since the last news.
@@ -49,10 +52,19 @@ impl Feed {
         feed
     }
 
+    /// A feed of a node alone whose rows outlast it. All rows come with later news, and may be of any kind.
+    pub fn local(rows: LocalRows) -> Feed {
+        let source = Source::Local { rows, mailbox: Arc::default() };
+        let mut feed = Feed { kinds: &[], source, ends: Arc::default() };
+        feed.rewind();
+        feed
+    }
+
     /// All rows at first, and then all that has happened since the last call.
     pub fn news(&mut self) -> RowNews {
         match &mut self.source {
             Source::Alone { memory, began } => memory.news(elapsed_ms(*began)),
+            Source::Local { mailbox, .. } => take(&mut *mailbox.news.lock()),
             Source::Cluster { handle, place, .. } => {
                 // The rows are read after the ends of writes, so that they have what those have written.
                 let written = take(&mut *self.ends.written.lock());
@@ -65,6 +77,7 @@ impl Feed {
     pub fn rewind(&mut self) {
         match &mut self.source {
             Source::Alone { memory, .. } => memory.rewind(),
+            Source::Local { rows, mailbox } => rows.send(mailbox, None),
             Source::Cluster { place, .. } => *place = ChangePlace::default(),
         }
     }
@@ -76,6 +89,7 @@ impl Feed {
                 memory.write(elapsed_ms(*began), write);
                 self.ends.wake.notify_one();
             }
+            Source::Local { rows, mailbox } => rows.send(mailbox, Some(write)),
             Source::Cluster { handle, .. } => {
                 let name = write.name.clone();
                 let ends = Arc::clone(&self.ends);
@@ -90,8 +104,10 @@ impl Feed {
 
     /// Waits until there may be news. It is safe to cancel.
     pub async fn changed(&mut self) {
-        let Source::Cluster { entries, .. } = &mut self.source else {
-            return self.ends.wake.notified().await;
+        let entries = match &mut self.source {
+            Source::Cluster { entries, .. } => entries,
+            Source::Alone { .. } => return self.ends.wake.notified().await,
+            Source::Local { mailbox, .. } => return mailbox.wake.notified().await,
         };
         tokio::select! {
             biased;
@@ -103,7 +119,7 @@ impl Feed {
     pub fn cluster(&self) -> Option<&Handle> {
         match &self.source {
             Source::Cluster { handle, .. } => Some(handle),
-            Source::Alone { .. } => None,
+            Source::Alone { .. } | Source::Local { .. } => None,
         }
     }
 

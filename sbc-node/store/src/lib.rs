@@ -17,6 +17,7 @@ pub mod holders;
 pub mod items;
 pub mod journal;
 pub mod link;
+pub mod local_rows;
 #[cfg(test)]
 mod lone_member;
 mod moved_call;

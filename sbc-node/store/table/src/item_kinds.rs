@@ -94,6 +94,7 @@ kinds! {
     // Each message centre has a folder in these, and the bound is that of a folder.
     SMS_CLOSED = left_out("sms/closed/").at_most(100_000);
     SMS_INCOMING = left_out("sms/in/").at_most(10_000);
+    SMS_JOINED = left_out("sms/joined/").at_most(100_000);
     SMS_OUTGOING = left_out("sms/out/").at_most(10_000);
     SMS_PARTS = left_out("sms/parts/").at_most(10_000);
     SMS_REPORTS = left_out("sms/receipts/").at_most(10_000);

@@ -47,6 +47,11 @@ impl Memory {
         self.rows.iter().map(|(name, (value, _))| (name.as_str(), value))
     }
 
+    /// A value, and the time at which it expires.
+    pub fn row(&self, name: &str) -> Option<(&Bytes, u64)> {
+        self.rows.get(name).map(|(value, until_ms)| (value, *until_ms))
+    }
+
     fn set(&mut self, name: String, value: Option<Bytes>, until_ms: u64) {
         if let Some((_, former_ms)) = self.rows.remove(&name) {
             self.by_expiry.remove(&(former_ms, name.clone()));
