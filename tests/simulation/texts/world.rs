@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_base::secret::Secret;
 use sbc_config::interconnect::{CentreConfig, Receipts};
 use sbc_core::contract::WallClock;
 use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
@@ -119,15 +118,9 @@ pub(super) struct World {
 
 fn config() -> CentreConfig {
     CentreConfig {
-        trunk: "sms".into(),
         peer: ([127, 128, 0, 1], 5060).into(),
-        server: ("centre".to_owned(), 2775),
-        has_tls: false,
-        ca: None,
-        system_id: "sbc".to_owned(),
-        password: Secret::new("secret"),
-        system_type: String::new(),
         receipts: Receipts::All,
+        ..CentreConfig::new("sms", ("smsc".to_owned(), 2775))
     }
 }
 

@@ -55,6 +55,69 @@ pub struct CentreConfig {
     pub password: Secret,
     pub system_type: String,
     pub receipts: Receipts,
+    pub bind: BindMode,
+    pub alphabet: Alphabet,
+    pub window: usize,
+    /// The shortest time between two `submit_sm`.
+    pub spacing: Duration,
+    pub response_timeout: Duration,
+    pub validity: Option<Duration>,
+    pub source: NumberType,
+    pub destination: NumberType,
+    pub max_per_day: Option<u32>,
+}
+
+impl CentreConfig {
+    /// A centre with an empty account, and the default of each key.
+    pub fn new(trunk: &str, server: (String, u16)) -> CentreConfig {
+        CentreConfig {
+            trunk: trunk.into(),
+            peer: internal::peer_of(trunk),
+            server,
+            has_tls: false,
+            ca: None,
+            system_id: String::new(),
+            password: Secret::new(""),
+            system_type: String::new(),
+            receipts: Receipts::default(),
+            bind: BindMode::default(),
+            alphabet: Alphabet::default(),
+            window: 8,
+            spacing: Duration::ZERO,
+            response_timeout: Duration::from_secs(60),
+            validity: None,
+            source: NumberType::default(),
+            destination: NumberType::default(),
+            max_per_day: None,
+        }
+    }
+}
+
+/// The binds of an account (SMPP 3.4 §2.2).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BindMode {
+    #[default]
+    Transceiver,
+    Separate,
+    Transmitter,
+}
+
+/// The meaning of `data_coding` 0, which SMPP 3.4 §5.2.19 leaves to the centre.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Alphabet {
+    #[default]
+    Gsm,
+    Latin1,
+    Ascii,
+}
+
+/// The TON and the NPI that a centre demands of a number; `None` follows from its form.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NumberType {
+    pub ton: Option<u8>,
+    pub npi: Option<u8>,
 }
 
 /// The delivery receipts that the sender of a plain text gets.
@@ -127,9 +190,9 @@ pub(super) struct Smpp {
     tls: bool,
     /// PEM file of authorities for its certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Up to 15 characters.
+    /// Up to 64 characters. Many centres take only 15.
     system_id: Spanned<String>,
-    /// Up to 8 characters.
+    /// Up to 64 characters. Many centres take only 8.
     password: Spanned<SecretText>,
     /// Up to 12 characters. Default: `""`.
     system_type: Option<Spanned<String>>,
@@ -137,6 +200,33 @@ pub(super) struct Smpp {
     /// `"failures"`.
     #[serde(default)]
     receipts: Receipts,
+    /// `"transceiver"`; `"separate"` for a transmitter and a receiver on two connections; or `"transmitter"`,
+    /// which gets neither texts nor receipts. Default: `"transceiver"`.
+    #[serde(default)]
+    bind: BindMode,
+    /// The centre's default [alphabet](sms-rules.md#alphabets): `"gsm"`, `"latin1"` or `"ascii"`. Default: `"gsm"`.
+    #[serde(default)]
+    alphabet: Alphabet,
+    /// The short messages that may wait for their response, from 1 to 100. Default: `8`.
+    window: Option<Spanned<usize>>,
+    /// The short messages that leave in a second, from 0.01 to 10000. Further ones wait. Default: no limit.
+    rate: Option<Spanned<f64>>,
+    /// The wait for the [response](sms-rules.md#responses-of-the-centre) to a short message, up to an hour.
+    /// Default: `"60s"`.
+    response_timeout: Option<Spanned<Span>>,
+    /// The time in which a text must arrive, up to three days. The centre gets the rest of it as
+    /// `validity_period`. Default: 24 hours in the SBC, and then the centre's own time.
+    validity: Option<Spanned<Span>>,
+    /// The type of number of a sender, from 0 to 6. A name always has 5. Default: 1 for a number with `+`, else 0.
+    source_ton: Option<Spanned<u8>>,
+    /// The numbering plan of a sender, from 0 to 18. A name always has 0. Default: `1`.
+    source_npi: Option<Spanned<u8>>,
+    /// The type of number of a recipient. Default: as for `source-ton`.
+    destination_ton: Option<Spanned<u8>>,
+    /// The numbering plan of a recipient. Default: `1`.
+    destination_npi: Option<Spanned<u8>>,
+    /// The short messages that one user or trunk may send in 24 hours, through one node. Default: no limit.
+    max_per_day: Option<u32>,
 }
 
 /// `[msrp]`
@@ -233,10 +323,10 @@ fn centre(
     }
     let raw = smpp.get_ref();
     let system_type = raw.system_type.as_ref().map_or("", |text| text.get_ref());
-    // SMPP 3.4 §4.1.5
+    // SMPP 3.4 §4.1.5 allows 15 and 8 characters, but carriers issue longer names and passwords.
     for (key, text, max) in [
-        ("system-id", raw.system_id.get_ref().as_str(), 15),
-        ("password", raw.password.get_ref().expose(), 8),
+        ("system-id", raw.system_id.get_ref().as_str(), 64),
+        ("password", raw.password.get_ref().expose(), 64),
         ("system-type", system_type, 12),
     ] {
         if text.len() > max || !text.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
@@ -246,15 +336,42 @@ fn centre(
     if let Some(ca) = raw.ca.as_ref().filter(|_| !raw.tls) {
         cx.problem(ca.span(), "ca is for a server with tls = true");
     }
+    for (key, max_hours) in [(&raw.response_timeout, 1), (&raw.validity, 72)] {
+        if let Some(key) = key.as_ref().filter(|it| it.get_ref().0.as_secs() > max_hours * 3_600) {
+            cx.problem(key.span(), format!("the duration is more than {max_hours}h"));
+        }
+    }
+    let usual = CentreConfig::new(trunk.name.get_ref(), server(cx, &raw.server));
+    let rate = raw.rate.as_ref().map(|it| cx.bounded(Some(it), 1.0, 0.01..=10_000.0));
+    let spacing = rate.and_then(|rate| Duration::try_from_secs_f64(1.0 / rate).ok());
     CentreConfig {
-        trunk: trunk.name.get_ref().as_str().into(),
-        peer: internal::peer_of(trunk.name.get_ref()),
-        server: server(cx, &raw.server),
         has_tls: raw.tls,
         ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)),
         system_id: raw.system_id.get_ref().clone(),
         password: raw.password.get_ref().secret(),
         system_type: system_type.to_owned(),
         receipts: raw.receipts,
+        bind: raw.bind,
+        alphabet: raw.alphabet,
+        window: cx.bounded(raw.window.as_ref(), usual.window, 1..=100),
+        spacing: spacing.unwrap_or_default(),
+        response_timeout: cx.span(raw.response_timeout.as_ref(), usual.response_timeout),
+        validity: raw.validity.as_ref().map(|it| cx.span(Some(it), Duration::ZERO)),
+        source: number_type(cx, raw.source_ton.as_ref(), raw.source_npi.as_ref()),
+        destination: number_type(cx, raw.destination_ton.as_ref(), raw.destination_npi.as_ref()),
+        max_per_day: raw.max_per_day,
+        ..usual
+    }
+}
+
+/// SMPP 3.4 §5.2.5, §5.2.6
+fn number_type(
+    cx: &mut Context<'_>,
+    ton: Option<&Spanned<u8>>,
+    npi: Option<&Spanned<u8>>,
+) -> NumberType {
+    NumberType {
+        ton: ton.map(|it| cx.bounded(Some(it), 0, 0..=6)),
+        npi: npi.map(|it| cx.bounded(Some(it), 0, 0..=18)),
     }
 }

@@ -5,7 +5,6 @@ mod receipts;
 
 use std::time::Instant;
 
-use sbc_base::secret::Secret;
 use sbc_config::interconnect::{CentreConfig, Receipts};
 use sbc_core::contract::WallClock;
 
@@ -13,15 +12,9 @@ const MOBILE: &str = "+4915100001";
 
 fn config() -> CentreConfig {
     CentreConfig {
-        trunk: "sms".into(),
         peer: "127.128.0.1:5060".parse().unwrap(),
-        server: ("smsc".to_owned(), 2775),
-        has_tls: false,
-        ca: None,
-        system_id: String::new(),
-        password: Secret::new(""),
-        system_type: String::new(),
         receipts: Receipts::All,
+        ..CentreConfig::new("sms", ("smsc".to_owned(), 2775))
     }
 }
 

@@ -95,7 +95,11 @@ fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
         (with_sink(&DIAMETER.replace("\"ocs.example:3868\"", "")), "peers has 1 to 8 entries"),
         (with_sink(&DIAMETER.replace("example.net", "a realm")), "is a domain name"),
         (with_centre(&format!("{SMPP}\nprepaid = true")), "needs the section [prepaid]"),
-        (with_centre(&SMPP.replace("hush", "hush-hush")), "password has at most 8 characters"),
+        (with_centre(&SMPP.replace("hush", &"hush".repeat(17))), "password has at most 64"),
+        (with_centre(&SMPP.replace(" }", ", window = 0 }")), "0 is not in 1 to 100"),
+        (with_centre(&SMPP.replace(" }", ", rate = 0 }")), "0 is not in 0.01 to 10000"),
+        (with_centre(&SMPP.replace(" }", ", source-ton = 7 }")), "7 is not in 0 to 6"),
+        (with_centre(&SMPP.replace(" }", ", validity = \"73h\" }")), "is more than 72h"),
         (with_centre(&format!("{SMPP}\npeers = \"10.0.0.1\"")), "a trunk with smpp takes no peers"),
         (format!("{MINIMAL}[msrp]\nmax-size = 10\n"), "1024"),
     ] {
