@@ -8,7 +8,7 @@ use super::anchors;
 use super::reference::cell;
 
 /// The tag of each section in the table of fields, and the section's beginning.
-const SECTIONS: [(&str, &str); 8] = [
+const SECTIONS: [(&str, &str); 9] = [
     ("billing", "For billing"),
     ("times", "Times\n\nAll times are UTC with milliseconds."),
     ("routing", "Parties and routing"),
@@ -17,6 +17,7 @@ const SECTIONS: [(&str, &str); 8] = [
     ("bots", "Voice bots"),
     ("queues", "Queues"),
     ("recordings", "Recordings"),
+    ("texts", "SMS"),
 ];
 
 struct Object {

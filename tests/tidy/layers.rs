@@ -154,7 +154,7 @@ fn only_the_gate_asks_for_routes_and_for_the_limits_of_users() {
         let names_trunk =
             ["setup/dial.rs", "setup/invite.rs", "setup/clearance.rs"].contains(&&**path);
         let is_guarded = |(receiver, name): &(&str, &str)| {
-            matches!(*name, "route_via" | "admit_call" | "call_started")
+            matches!(*name, "route_via" | "admit_call" | "admit_text" | "call_started")
                 || (*name == "route_to" && !names_trunk)
                 || (*name == "route" && receiver.starts_with("routing"))
         };

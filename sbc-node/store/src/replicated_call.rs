@@ -200,6 +200,7 @@ fn take_billing(call: &mut wire::Call) -> Billing {
         silent_since_ms: call.silent_since_ms,
         contacts: Box::default(),
         queue: call.queue.take().map(queue::from_wire),
+        sms: None,
         vector: call.vector.take().map(charging_vector::from_wire),
     }
 }
@@ -697,6 +698,7 @@ pub(crate) mod tests {
                     is_withheld: revision & 2 != 0,
                     has_left_tenant: revision & 4 != 0,
                     queue: transfer_of.map(|_| queue::example()),
+                    sms: None,
                     vector: transfer_of.and(charging_vector::example()),
                     transfer_of: transfer_of.map(CallId),
                     fields: [("account".into(), "7".into())].into(),

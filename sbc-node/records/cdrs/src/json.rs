@@ -14,7 +14,8 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
-    AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, Gap, RecordingFailure, RecordingPart,
+    AttemptCause, Cdr, CdrAttempt, CdrBot, CdrContact, CdrLeg, CdrText, Gap, RecordingFailure,
+    RecordingPart,
 };
 use sbc_core::grounds::{LimitReached, Unusable};
 use sbc_core::media::{FaxReport, Mos, Side, SideStats, StreamStats};

@@ -139,6 +139,10 @@ impl<'a> Record<'a> {
     /// failed, or by its way through the configuration.
     pub(crate) fn link_terms(&self) -> BTreeSet<String> {
         let mut terms: BTreeSet<String> = self.cdr.ids().map(term::id).collect();
+        // A replay must not take a text for a call.
+        if self.cdr.sms.is_some() {
+            return terms;
+        }
         let way = [self.cdr.a.trunk.as_str(), text(&self.cdr.route), text(&self.cdr.trunk)];
         terms.insert(match &self.cdr.transfer_of {
             Some(call) => term::transfer_of(call),
@@ -191,6 +195,9 @@ impl<'a> Record<'a> {
 
     /// The call's share of the totals of all calls and of its trunks, by trunk and direction.
     pub(crate) fn sums(&self) -> BTreeMap<(&str, &'static str), pb::CallSums> {
+        if self.cdr.sms.is_some() {
+            return BTreeMap::new();
+        }
         let limited = u64::from(self.is_over_own_limit() || self.has_met_full_target());
         let all = pb::CallSums { limited, ..self.sums_with_media(&Side::BOTH) };
         let mut sums = BTreeMap::new();

@@ -1,6 +1,6 @@
 //! Whether a call was answered, missed or failed.
 
-use sbc_cdr_words::read::{AttemptCause, EndCause, EndedBy, QueueOutcome};
+use sbc_cdr_words::read::{AttemptCause, EndCause, EndedBy, QueueOutcome, TextFate};
 
 use crate::record::{Attempt, CallRecord};
 
@@ -43,6 +43,11 @@ impl Disposition {
 
 impl CallRecord {
     pub fn disposition(&self) -> Disposition {
+        if let Some(text) = &self.sms {
+            let has_passed =
+                matches!(text.fate, TextFate::Submitted | TextFate::Delivered | TextFate::Received);
+            return if has_passed { Disposition::Answered } else { Disposition::Failed };
+        }
         if self.is_answered() {
             return Disposition::Answered;
         }

@@ -145,6 +145,21 @@ macro_rules! cdr_fields {
                 /// With `icid`, the networks that the INVITE has crossed: `alpha.1,beta.2`. Absent if it names none.
                 [billing] transit_ioi: Option<String>
                     = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.transit_ioi.as_deref())),
+                /// Makes this the [record of an SMS](sms-rules.md#records). Absent for calls.
+                [texts] sms: Option<Sms> = IfAny(cdr.billing.sms.as_ref()),
+            }
+
+            /// An SMS
+            Sms(text in CdrText) {
+                /// The end of the text.
+                fate: TextFate = text.fate.as_str(),
+                /// The short messages to bill: those that the centre has taken, or has not confirmed. It is 0 in
+                /// the record of a receipt, and for a text from the centre.
+                parts: u32 = text.parts,
+                /// The status behind a failure, such as `EsmeRinvdstadr` or `404`. Otherwise `null`.
+                said: Option<String> = text.said,
+                /// In the record of a receipt, `call` of the text's own record. Otherwise `null`.
+                receipt_of: Option<String> = text.receipt_of,
             }
 
             /// A leg

@@ -17,6 +17,29 @@ words! {
         Sbc(_cause: EndCause) = "sbc",
     }
 
+    /// The fate of an SMS.
+    #[derive(Copy)]
+    TextFate -> &'static str {
+        /// The centre has taken all its parts.
+        Submitted = "submitted" => "the message centre has taken the text",
+        /// The centre has read its last part, and has not responded. It may have sent it.
+        Unconfirmed = "unconfirmed" => "the message centre has not confirmed the text",
+        /// The centre has refused a part for good, or again and again.
+        Refused = "refused" => "the message centre has refused the text",
+        /// It has waited too long for the centre or for its user.
+        Expired = "expired" => "the text has waited too long",
+        /// The charging system has not paid for it, so it was not accepted.
+        NoCredit = "no-credit" => "the text had no credit",
+        /// By the centre's receipts, all its parts have arrived.
+        Delivered = "delivered" => "the text was delivered",
+        /// By a receipt of the centre, a part has not arrived.
+        Undelivered = "undelivered" => "the text was not delivered",
+        /// It came from the centre. A phone or a trunk has taken it, or it is stored for its user.
+        Received = "received" => "the text was received",
+        /// It came from the centre, and its target has refused it.
+        Dropped = "dropped" => "the text has found no user",
+    }
+
     /// The reason why the SBC ended or refused a call by itself.
     #[derive(Copy)]
     EndCause -> &'static str {

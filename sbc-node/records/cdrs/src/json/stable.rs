@@ -178,6 +178,7 @@ fn with_every_field() -> Cdr {
         silent_since_ms: Some(4_500),
         contacts: [contact(Some("alpha".into())), contact(None)].into(),
         queue: visit(QueueOutcome::Offer),
+        sms: None,
         vector: ChargingVector::parse("icid-value=1f;orig-ioi=a;term-ioi=b;transit-ioi=t.1")
             .map(Into::into),
         ..Billing::default()
@@ -269,6 +270,19 @@ fn calls() -> Vec<Cdr> {
         all.push(cdr);
     }
     all
+}
+
+#[test]
+fn the_fields_of_a_text_keep_their_bytes() {
+    use sbc_core::contract::{CdrText, TextFate};
+    let mut cdr = plain(6);
+    let (said, receipt_of) = (Some("UNDELIV".to_owned()), Some(CallId(7)));
+    let text = CdrText { fate: TextFate::Undelivered, parts: 2, said, receipt_of };
+    cdr.billing.sms = Some(Box::new(text));
+    let mut line = Vec::new();
+    super::write(&mut line, &cdr, "n", None);
+    let wanted = r#""sms":{"fate":"undelivered","parts":2,"said":"UNDELIV","receipt_of":"0000000000000007"}"#;
+    assert!(String::from_utf8(line).unwrap().contains(wanted));
 }
 
 #[test]

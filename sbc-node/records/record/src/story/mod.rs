@@ -4,6 +4,7 @@ mod circumstances;
 mod finding;
 pub(crate) mod legacy;
 mod queue;
+mod text;
 
 use sbc_base::printable;
 use sbc_files::names;
@@ -13,7 +14,7 @@ use crate::record::{Side, Stream};
 use crate::shown::ShownCall;
 
 pub use circumstances::{RegistrationEnd, banned, offline};
-pub use finding::{Finding, finding};
+pub use finding::Finding;
 
 /// Width of the column with the times.
 const TIME_WIDTH: usize = 14;
@@ -23,6 +24,14 @@ const LOSS_PERCENT: u64 = 1;
 const ONE_WAY_AFTER_MS: u64 = 1_000;
 /// The time after the answer in which neither side may have begun to send.
 pub const NO_MEDIA_AFTER_MS: u64 = 3_000;
+
+/// The cause of a failure by its record; `None` if nothing went wrong, or no rule knows it.
+pub fn finding(record: &ShownCall) -> Option<Finding> {
+    match &record.sms {
+        Some(sms) => text::finding(record, sms),
+        None => finding::finding(record),
+    }
+}
 
 /// The finding, if there is one, and the story of the call, line by line.
 pub fn describe(record: &ShownCall, finding: Option<&Finding>) -> String {
@@ -59,6 +68,12 @@ pub struct Step {
 pub fn steps(record: &ShownCall) -> Vec<Step> {
     let mut story = Story(Vec::new());
     let source = side_place(record, Side::Caller);
+    if let Some(sms) = &record.sms {
+        let parties = format!("{} sent an SMS to {}", caller(record), called(record));
+        story.at(record.started, format!("{parties}, from {source}."));
+        story.at(record.ended, text::end(record, sms));
+        return story.0;
+    }
     story.at(
         record.started,
         format!("{} called {}, from {source}.", caller(record), called(record)),

@@ -10,6 +10,7 @@ pub use sbc_cdr_words::{AttemptCause, EndCause, EndedBy};
 use sbc_queue_types::{QueueOutcome, QueueVisit};
 
 use super::recording::{RecordingFailure, RecordingPart};
+use super::text::CdrText;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::grounds::Grounds;
@@ -46,6 +47,9 @@ impl Cdr {
 
     /// A sentence for operators about who or what ended the call.
     pub fn hangup(&self) -> String {
+        if let Some(text) = &self.billing.sms {
+            return text.fate.words().to_owned();
+        }
         let words = self.end_words();
         if self.billing.silent_since_ms.is_none() {
             return words;
@@ -253,6 +257,8 @@ pub struct Billing {
     pub contacts: Box<[CdrContact]>,
     /// The last queue or park slot that the call has come to, or that has made it.
     pub queue: Option<Box<QueueVisit>>,
+    /// Set in the record of a text, which the gateway to SMS writes.
+    pub sms: Option<Box<CdrText>>,
     /// `None` unless a trunk of the call has sent or got a P-Charging-Vector.
     pub vector: Option<Arc<ChargingVector>>,
 }

@@ -14,6 +14,7 @@
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
 //! | `moved_dialogs.rs` | dialogs that an attended transfer has moved to another shard |
 //! | `pickup.rs` | the messages between shards by which a phone picks up a call |
+//! | `text.rs` | the owner and the record of an SMS |
 //! | `watch.rs` | reports to the components beside the core, and their orders |
 
 mod cdr;
@@ -32,6 +33,7 @@ mod refused_request;
 mod replicated_call;
 mod replicated_subscription;
 mod sdp_history;
+mod text;
 mod watch;
 
 pub use cdr::*;
@@ -49,4 +51,5 @@ pub use refused_request::*;
 pub use replicated_call::*;
 pub use replicated_subscription::*;
 pub use sdp_history::*;
+pub use text::*;
 pub use watch::*;

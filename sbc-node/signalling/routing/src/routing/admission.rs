@@ -67,6 +67,8 @@ pub(super) struct Pass<'a> {
 pub struct Gate {
     pub(super) calls: AtomicU32,
     full_at_ns: AtomicU64,
+    /// Texts have a bucket of their own, so that they take no place of a call. Each node has the whole.
+    texts_full_at_ns: AtomicU64,
     /// Set if a cluster shares the limits of the gate.
     pub(super) shared: Option<(LimitKey, Arc<Sharing>)>,
     pub(super) usage: Mutex<Usage>,
@@ -141,6 +143,13 @@ impl Gate {
             }
         }
         Ok(())
+    }
+
+    /// Counts a text in the rate; `false` if that is used up.
+    pub(super) fn takes_text(&self, limits: &CallLimits, now_ns: u64) -> bool {
+        let Some(cps) = limits.max_cps else { return true };
+        let next = |at| next_full_at(at, cps, now_ns);
+        self.texts_full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
     fn leave(&self) {
@@ -276,7 +285,7 @@ impl Drop for Permit {
 }
 
 impl Reject {
-    fn limit(cause: RejectCause, of: &str, limit: Option<LimitReached>) -> Reject {
+    pub(super) fn limit(cause: RejectCause, of: &str, limit: Option<LimitReached>) -> Reject {
         Reject {
             status: 503,
             reason: if cause == RejectCause::MaxCps {

@@ -135,6 +135,19 @@ impl Callers {
         Ok(permit)
     }
 
+    /// Counts a text in the rate of every limit that applies to it.
+    pub(super) fn admit_text(&self, caller: &Caller<'_>, now_ns: u64) -> Result<(), Reject> {
+        for (limit, counted) in self.applying(caller) {
+            if counted.is_some_and(|it| !it.gate().takes_text(&limit.config.limits, now_ns)) {
+                limit.refused.fetch_add(1, Ordering::Relaxed);
+                // A peer that gets Retry-After holds back its calls too (RFC 3261 §21.5.4).
+                let reject = limit.config.reject(RejectCause::MaxCps.into());
+                return Err(Reject { retry_after_s: None, ..reject });
+            }
+        }
+        Ok(())
+    }
+
     /// The limits that apply to a call, each with its gate. A user has none if their table is full.
     fn applying<'a>(
         &'a self,

@@ -56,7 +56,8 @@ pub(super) fn ongoing(call: &CallSummary, now_ms: u64) -> Option<Report> {
 
 /// The Stop of a call; `None` for one that nobody answered, unless those are wanted as well.
 pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
-    if !record.is_answered() && !unanswered {
+    // A text is not a session.
+    if record.sms.is_some() || (!record.is_answered() && !unanswered) {
         return None;
     }
     let sent_by = |side: Side| {

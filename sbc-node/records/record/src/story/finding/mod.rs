@@ -51,7 +51,7 @@ const RULES: [Rule; 11] = [
 ];
 
 /// The cause of a call's failure by its record; `None` if nothing went wrong, or no rule knows it.
-pub fn finding(record: &ShownCall) -> Option<Finding> {
+pub(super) fn finding(record: &ShownCall) -> Option<Finding> {
     RULES.iter().find_map(|rule| rule(record))
 }
 

@@ -9,7 +9,7 @@ use slab::Slab;
 use smallvec::SmallVec;
 
 use crate::b2bua::call::{Leg, PendingRequest, SubKey};
-use crate::contract::Destination;
+use crate::contract::{Destination, TextSender};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{ConnId, Target};
@@ -29,6 +29,8 @@ pub(crate) struct Relay {
     pub(crate) from: Arc<Trunk>,
     /// The registered user that has sent it.
     pub(crate) user: Option<UserId>,
+    /// Set for a MESSAGE that may go to a message centre.
+    pub(crate) text: Option<Box<TextSender>>,
     pub(crate) plan: Plan,
     pub(crate) next_hop: usize,
     pub(crate) hop: usize,
@@ -37,9 +39,9 @@ pub(crate) struct Relay {
     /// one in use.
     pub(crate) contacts: Vec<(usize, LocatedContact)>,
     pub(crate) contact: Option<LocatedContact>,
-    /// The number of the user's devices that got a MESSAGE and have not answered.
+    /// The number of devices, or of members of a group, that got a MESSAGE and have not answered.
     pub(crate) devices: usize,
-    /// The parent relay, if this one delivers the parent's MESSAGE to a single device.
+    /// The parent relay, if this one delivers the parent's MESSAGE to a single device or member.
     pub(crate) parent: Option<(u32, u32)>,
     /// The last failure status of a target.
     pub(crate) failure: Option<u16>,

@@ -177,6 +177,16 @@ pub(crate) fn admit(
     Ok((permit, check_fraud(cx, account, plan)?))
 }
 
+/// Counts a text for a message centre in the rates of its owner and its number.
+pub(crate) fn admit_text(cx: &Cx<'_>, owner: &Owner, plan: &Plan) -> Result<(), Refuse> {
+    if plan.emergency {
+        return Ok(());
+    }
+    let user = owner.payer().map(UserId::aor);
+    let caller = Caller { trunk: Some(&*owner.trunk), ..caller(cx, user, plan.called()) };
+    Ok(cx.env.routing.table().admit_text(cx.now, &caller)?)
+}
+
 /// Counts a call that was admitted before, here or on another node. No limit refuses it.
 pub(crate) fn count(cx: &Cx<'_>, user: Option<&str>, number: &str) -> Option<Permit> {
     cx.env.routing.admit_call(cx.now, &caller(cx, user, number), true, &mut Claims::default()).ok()

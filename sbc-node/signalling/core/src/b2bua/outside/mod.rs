@@ -7,3 +7,4 @@ mod dialog_info;
 pub(crate) mod relay;
 mod return_path;
 pub(crate) mod subscription;
+mod texts;

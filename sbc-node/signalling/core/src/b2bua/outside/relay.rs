@@ -3,14 +3,18 @@
 //! MESSAGE, PUBLISH, SUBSCRIBE and REFER are routed like a call and written by us for each target.
 //! SUBSCRIBE and REFER also make a subscription (`subscription.rs`). We answer OPTIONS, except for
 //! a user behind us if the trunk has `route-options`. NOTIFY without a subscription is accepted
-//! only from trunks with `unsolicited-notify`. A MESSAGE for a registered user goes to all devices.
+//! only from trunks with `unsolicited-notify`. A MESSAGE for a registered user goes to all devices,
+//! and one for a ring group to all members.
 
 use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
 use super::return_path::ReturnPath;
+use super::texts;
 use crate::b2bua::call::{Initiation, PeerPath, PendingRequest, Recipient, Referral};
-use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
+use crate::b2bua::env::{
+    Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent, queue_plan,
+};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{demands, refusal, tenancy};
 use crate::b2bua::message::body::{any_body, finish_with_body};
@@ -22,13 +26,13 @@ use crate::b2bua::setup::failure::{held_back, mapped, relayed_status};
 use crate::b2bua::setup::outgoing::outgoing_dialog;
 use crate::b2bua::setup::{redirect, users};
 use crate::b2bua::{hooks, served};
-use crate::contract::{RETURN_PATH_HEADER, ResolveError};
+use crate::contract::{RETURN_PATH_HEADER, ResolveError, TEXT_SENDER_HEADER};
 use crate::dialog::Dialog;
 use crate::net::{INTERNAL, Target};
 use crate::registrar::LocatedContact;
 use crate::routing::{Field, Plan, RouteQuery, Transfers, Trunk};
 use crate::servers::Server;
-use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method, NameAddr, parse};
+use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method, NameAddr, escape_user, parse};
 use crate::user_id::UserId;
 
 /// Answers OPTIONS inside a dialog, which is a question to us (RFC 3261 §11.2).
@@ -37,6 +41,9 @@ pub(crate) fn answer_options(cx: &mut Cx<'_>, to: Recipient<'_>, pending: &Pendi
     out.header(HeaderName::Allow, wire::ALLOW).header(HeaderName::Accept, "application/sdp");
     cx.respond(to, pending.server, 200, out.finish());
 }
+
+/// One of several receivers of a MESSAGE: a device, or without one the only target of the plan.
+type Branch = (Plan, Option<(usize, LocatedContact)>);
 
 impl Relay {
     /// Takes the contacts of the called user, best first.
@@ -50,6 +57,34 @@ impl Relay {
         }
         let contacts = users::own_targets(cx, &mut self.plan, &mut self.next_hop, self.hop, found);
         self.contacts = contacts.into_iter().rev().collect();
+    }
+
+    /// The members of a ring group that are users of its domain. A queue or a slot has none.
+    fn members(&self, cx: &Cx<'_>, name: &UserId) -> Vec<Branch> {
+        let config = cx.env.config.registrar.as_ref();
+        let group = queue_plan(cx).and_then(|plan| plan.group(name.aor()));
+        let (Some(config), Some(group), Some(hop)) =
+            (config, group, self.plan.targets.get(self.hop))
+        else {
+            return Vec::new();
+        };
+        let is_user = |aor: &str| config.users.knows(aor) && !config.queues.serves(aor);
+        let branch = |member: &str| {
+            let member = UserId::new(config.users.resolve(member));
+            let mut plan = self.plan.clone();
+            let mut hop = hop.clone();
+            hop.numbers.ruri = escape_user(member.name());
+            hop.plain = None;
+            let callee = users::callee(cx, &self.request, &plan, &hop);
+            if callee.as_ref() != Some(&member) {
+                plan.tenant = Some(member.domain().into());
+            }
+            let is_found = users::callee(cx, &self.request, &plan, &hop).as_ref() == Some(&member);
+            plan.targets = [hop].into_iter().collect();
+            let is_own = is_user(member.aor()) && member.domain() == name.domain();
+            (is_own && is_found).then_some((plan, None))
+        };
+        group.members.iter().filter_map(|member| branch(member)).collect()
     }
 
     /// Records that a target without TLS was left out of a request for a `sips:` URI.
@@ -145,6 +180,7 @@ impl Relays {
             Some(Referral::Ringing(_) | Referral::Unknown) => return Err(Refuse::new(481, "")),
         };
         let Some((request, by, plan)) = planned(cx, incoming, sender)? else { return Ok(()) };
+        let text = texts::admit(cx, &by, &request, &plan)?;
         self.last = self.last.wrapping_add(1);
         let pending = PendingRequest {
             server: incoming.server,
@@ -162,6 +198,7 @@ impl Relays {
             request,
             from,
             user: by.user().cloned(),
+            text,
             plan,
             next_hop: 0,
             hop: 0,
@@ -203,7 +240,9 @@ impl Relays {
             }
             let is_message = relay.request.method() == Some(&Method::Message);
             if is_message && relay.contacts.len() > 1 {
-                return self.send_to_all(cx, index);
+                let contacts = std::mem::take(&mut relay.contacts).into_iter().rev();
+                let devices = contacts.map(|it| (relay.plan.clone(), Some(it))).collect();
+                return self.send_to_all(cx, index, devices);
             }
             let place = u32::try_from(index).unwrap_or(u32::MAX);
             let whom = ResolveFor::Relay { index: place, number: relay.number };
@@ -236,12 +275,27 @@ impl Relays {
                     let sender = relay.user.as_ref();
                     let callee = UserId::new(&*ask.aor);
                     tenancy::present_caller(cx, &mut relay.plan, relay.hop, sender, &callee);
+                    if is_message && queue_plan(cx).is_some_and(|it| it.serves(callee.aor())) {
+                        let members = relay.members(cx, &callee);
+                        if members.is_empty() {
+                            relay.failure = Some(404);
+                            continue;
+                        }
+                        return self.send_to_all(cx, index, members);
+                    }
                 }
                 match ask.map(|ask| users::locate(cx, ask, whom)) {
                     Ok(Some(found)) => relay.take_contacts(cx, found),
                     Ok(None) => return,
                     Err(status) => relay.failure = Some(status),
                 }
+                continue;
+            }
+            if relay.text.is_some()
+                && texts::is_centre(cx, hop)
+                && !cx.env.routing.table().takes_text(cx.now, &relay.plan, hop)
+            {
+                relay.failure = Some(503);
                 continue;
             }
             match secure::next_hop(hop, secure::wants_tls(&relay.request)) {
@@ -255,31 +309,30 @@ impl Relays {
         }
     }
 
-    /// Sends a MESSAGE to all devices of the user at the same time, each by a relay of its own. The
-    /// first 2xx answers the sender.
-    fn send_to_all(&mut self, cx: &mut Cx<'_>, index: usize) {
+    /// Sends a MESSAGE to several receivers at the same time, each by a relay of its own. The first 2xx
+    /// answers the sender.
+    fn send_to_all(&mut self, cx: &mut Cx<'_>, index: usize, receivers: Vec<Branch>) {
         let Some(relay) = self.slots.get_mut(index) else { return };
-        let plan = relay.plan.clone();
-        let contacts = std::mem::take(&mut relay.contacts);
-        relay.devices = contacts.len();
+        relay.devices = receivers.len();
         let parent = Some((u32::try_from(index).unwrap_or(u32::MAX), relay.number));
         let (pending, request) = (relay.pending.again(), relay.request.clone());
-        let from = relay.from.clone();
-        let mut branches = Vec::with_capacity(contacts.len());
-        for contact in contacts.into_iter().rev() {
+        let (from, user) = (relay.from.clone(), relay.user.clone());
+        let mut branches = Vec::with_capacity(receivers.len());
+        for (plan, contact) in receivers {
             self.last = self.last.wrapping_add(1);
             let branch = Relay {
                 number: self.last,
                 pending: pending.again(),
                 request: request.clone(),
                 from: from.clone(),
-                user: None,
-                plan: plan.clone(),
+                user: user.clone(),
+                text: None,
                 // The relay to a single device does not fail over to further targets.
-                next_hop: plan.targets.len(),
+                next_hop: if contact.is_some() { plan.targets.len() } else { 0 },
+                plan,
                 hop: 0,
                 addresses: SmallVec::new(),
-                contacts: vec![contact],
+                contacts: Vec::from_iter(contact),
                 contact: None,
                 devices: 0,
                 parent,
@@ -498,10 +551,12 @@ fn send(
     let forwards = forwards.saturating_sub(1);
     let seq = dialog.next_seq();
     let (mut out, branch) = wire::begin_request(cx, hint, &dialog, &route, method, seq, forwards)?;
-    if *method == Method::Message && cx.listener(&route)?.local == INTERNAL {
+    let is_text = *method == Method::Message && cx.listener(&route)?.local == INTERNAL;
+    if is_text {
         // The gateway reads the first of these headers, so one that crosses does not count.
         let path = ReturnPath::of_sender(cx, relay).map(|path| path.to_string());
         out.other(RETURN_PATH_HEADER, path.as_deref().unwrap_or(""));
+        out.other(TEXT_SENDER_HEADER, texts::header(relay, hop).as_str());
     }
     let host = wire::named_host(cx, &route, &hop.trunk.config);
     if let Some(host) = &host {
@@ -534,7 +589,8 @@ fn send(
     let purpose = Purpose::Relay { index, number: relay.number };
     let dest = wire::destination(&route);
     relay.dest = Some(dest);
-    let timeout = hop.trunk.config.failover.no_answer;
+    // The gateway may wait for credit. A text that went on meanwhile would leave twice.
+    let timeout = if is_text { None } else { hop.trunk.config.failover.no_answer };
     let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout };
     cx.send(Recipient::trunk(&hop.trunk), sent)?;
     Some((dialog, route))

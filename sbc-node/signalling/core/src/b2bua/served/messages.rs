@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::push;
 use crate::b2bua::call::PeerPath;
-use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent};
+use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent, queue_plan};
 use crate::b2bua::inbound::{permission, tenancy};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
@@ -78,6 +78,10 @@ fn crossing_headers(request: &Message, way: &Crossing<'_>) -> Box<str> {
 
 /// Stores a MESSAGE for a user of this shard, sends it to the phones that are awake, and wakes the others.
 pub(super) fn store(cx: &mut Cx<'_>, ask: &Ask, salt: u64) -> PresenceReply {
+    // A group, a queue or a slot never registers.
+    if queue_plan(cx).is_some_and(|plan| plan.serves(&ask.aor)) {
+        return PresenceReply::new(480, "");
+    }
     let (Some(presence), Some(envelope)) = (&mut cx.users.presence, &ask.envelope) else {
         return PresenceReply::new(480, "");
     };

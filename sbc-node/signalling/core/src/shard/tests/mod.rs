@@ -95,6 +95,7 @@ mod teams;
 mod tenant_headers;
 mod tenant_matrix;
 mod tenants;
+mod texts;
 mod torture;
 mod transcode;
 mod transfer;

@@ -11,7 +11,7 @@ use crate::routing::RouteMatch;
 const TEXT: &str = "Content-Type: text/plain\n\nhello";
 const MOBILE: &str = "sip:+4915100001@a.example";
 
-fn with_gateway() -> Hoster {
+pub(super) fn gateway_settings() -> Settings {
     let mut settings = hoster();
     settings.two.interface = InterfaceId(2);
     settings.two.peers = vec![peer("192.0.2.2")];
@@ -19,7 +19,11 @@ fn with_gateway() -> Hoster {
     settings.one.foreign_callers = true;
     let matches = RouteMatch { trunks: vec!["one".into(), "pbx".into()], ..prefixes(&["+4915"]) };
     settings.routes.insert(0, route(matches, to("two")));
-    Hoster::begin(settings)
+    settings
+}
+
+fn with_gateway() -> Hoster {
+    Hoster::begin(gateway_settings())
 }
 
 /// The return path of the last text that the gateway has got.

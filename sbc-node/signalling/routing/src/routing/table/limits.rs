@@ -107,6 +107,31 @@ impl Table {
         Permit::acquire([trunk, group], |gate| self.owner(gate, &hop.trunk), pass)
     }
 
+    /// Counts a text in the rates of its sender's trunk, its user and its number.
+    ///
+    /// # Errors
+    /// One of them is used up.
+    pub fn admit_text(&self, now: Instant, caller: &Caller<'_>) -> Result<(), Reject> {
+        if let Some(source) = caller.trunk
+            && !source.state.gate.takes_text(&source.config.limits, self.ns(now))
+        {
+            let owner = format!("trunk {}", source.config.name);
+            let limit = source.config.limits.describe(RejectCause::MaxCps.into(), owner);
+            let reject = Reject::limit(RejectCause::MaxCps, "trunk", limit);
+            return Err(Reject { retry_after_s: None, ..reject });
+        }
+        self.callers.admit_text(caller, self.ns(now))
+    }
+
+    /// Counts a text in the rates of a hop's trunk and group; `false` if one is used up.
+    pub fn takes_text(&self, now: Instant, plan: &Plan, hop: &Hop) -> bool {
+        let (group, limits) = plan.group_of(hop);
+        let now_ns = self.ns(now);
+        plan.emergency
+            || (hop.trunk.state.gate.takes_text(&hop.trunk.config.limits, now_ns)
+                && group.takes_text(limits, now_ns))
+    }
+
     /// Counts a call that another node admitted; never refuses. If the trunk is in several groups
     /// with limits, only the first one counts the call.
     pub(in crate::routing) fn carry_on(&self, now: Instant, trunk: &Trunk) -> Option<Permit> {

@@ -84,7 +84,8 @@ enum Reason {
     ScriptDecides,
     /// The SBC makes no call: the other side does, or a later caller.
     NoCall,
-    /// It is a message, which counts in no limit and has no credit, timers or CDR.
+    /// It is a message for a SIP peer, which counts in no limit and has no credit, timers or CDR. One for a
+    /// message centre has rates, credit and a CDR, which `texts.rs` and the gateway's tests show.
     Message,
     /// It goes back to the sender of a text, by no route.
     ReturnPath,

@@ -1,0 +1,59 @@
+//! The story of an SMS, and the cause of its failure.
+
+use sbc_cdr_words::read::TextFate;
+
+use super::finding::Finding;
+use crate::record::Sms;
+use crate::shown::ShownCall;
+
+/// The fate as a sentence.
+pub(super) fn end(record: &ShownCall, text: &Sms) -> String {
+    let words = record.hangup.as_deref().unwrap_or(text.fate.as_str());
+    let words = words.strip_prefix("the ").map_or(words.to_owned(), |rest| format!("The {rest}"));
+    match &text.said {
+        Some(said) => format!("{words} ({said})."),
+        None => format!("{words}."),
+    }
+}
+
+pub(super) fn finding(record: &ShownCall, text: &Sms) -> Option<Finding> {
+    let advice = match text.fate {
+        TextFate::Submitted | TextFate::Delivered | TextFate::Received | TextFate::Later(_) => {
+            return None;
+        }
+        TextFate::Unconfirmed => "Ask the centre's operator, or raise `smpp.response-timeout`.",
+        TextFate::Refused | TextFate::Undelivered => {
+            "Check both numbers, and ask the centre's operator."
+        }
+        TextFate::Expired => "Look for an alarm of the centre at that time, or for an absent user.",
+        TextFate::NoCredit => "Check the sender's account in the charging system.",
+        TextFate::Dropped => "Give the number to a user or a ring group, and check the routes.",
+    };
+    let kind = format!("sms-{}", text.fate.as_str());
+    Some(Finding { kind, what: end(record, text), advice: advice.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::disposition::Disposition;
+    use crate::record::tests::read;
+    use crate::shown::ShownCall;
+    use crate::story::{finding, steps};
+
+    #[test]
+    fn a_text_is_told_by_its_fate_and_not_as_a_call_that_failed() {
+        let record = |sms| -> ShownCall {
+            let hangup = "the text was not delivered";
+            read(&json!({ "from": "sip:10@a", "dialled_number": "+4915", "hangup": hangup, "sms": sms }))
+                .into()
+        };
+        let sent = record(json!({ "fate": "submitted" }));
+        assert_eq!((finding(&sent), sent.disposition()), (None, Disposition::Answered));
+        assert!(steps(&sent)[0].text.starts_with("10 sent an SMS to +4915"));
+        let lost = record(json!({ "fate": "undelivered", "said": "EXPIRED" }));
+        assert_eq!(finding(&lost).unwrap().what, "The text was not delivered (EXPIRED).");
+        assert_eq!(lost.disposition(), Disposition::Failed);
+    }
+}

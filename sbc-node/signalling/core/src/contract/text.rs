@@ -1,0 +1,114 @@
+//! The data about an SMS that passes between the core and the gateway to message centres.
+
+use std::fmt;
+
+pub use sbc_cdr_words::TextFate;
+
+use crate::call_id::CallId;
+use crate::consult::Payer;
+use crate::sip::{escape_user, percent_decode};
+use crate::user_id::UserId;
+
+/// The header that has the [`TextSender`] of a MESSAGE. Only the internal interface has it.
+pub const TEXT_SENDER_HEADER: &str = "Text-Sender";
+
+/// The verified owner of a text, and the ways that its route allows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TextSender {
+    pub trunk: String,
+    /// An address of record; empty for the peer of a trunk.
+    pub user: String,
+    /// Empty without tenants.
+    pub tenant: String,
+    pub route: String,
+    pub call_id: String,
+    /// Set if the trunk is prepaid.
+    pub payer: Option<Payer>,
+    /// The core tries another target after a 503.
+    pub has_next: bool,
+    /// The centres of the route, in its order.
+    pub ways: Vec<TextWay>,
+}
+
+/// A message centre, with the numbers in the form of its trunk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TextWay {
+    /// The IP address of its gateway.
+    pub centre: String,
+    pub from: String,
+    pub to: String,
+}
+
+impl TextSender {
+    /// Reads the form that `Display` writes.
+    pub fn parse(value: &str) -> Option<TextSender> {
+        let fields: Vec<String> = value.split(':').map(|it| percent_decode(it).into()).collect();
+        let (own, ways) = fields.split_first_chunk()?;
+        let [trunk, user, tenant, route, call_id, has_next, is_prepaid, payer, number] =
+            own.clone();
+        let payer = Payer {
+            user: (!payer.is_empty()).then(|| UserId::new(payer)),
+            number: (!number.is_empty()).then_some(number),
+        };
+        let ways = ways.as_chunks().0.iter().cloned();
+        Some(TextSender {
+            trunk,
+            user,
+            tenant,
+            route,
+            call_id,
+            payer: is_prepaid.parse::<bool>().ok()?.then_some(payer),
+            has_next: has_next.parse().ok()?,
+            ways: ways.map(|[centre, from, to]| TextWay { centre, from, to }).collect(),
+        })
+    }
+}
+
+impl fmt::Display for TextSender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let escaped = |field: &str| escape_user(field).replace(':', "%3A");
+        for field in [&self.trunk, &self.user, &self.tenant, &self.route, &self.call_id] {
+            write!(f, "{}:", escaped(field))?;
+        }
+        let Payer { user, number } = self.payer.clone().unwrap_or_default();
+        let user = escaped(user.as_ref().map_or("", UserId::aor));
+        let number = escaped(number.as_deref().unwrap_or(""));
+        write!(f, "{}:{}:{user}:{number}", self.has_next, self.payer.is_some())?;
+        let mut ways = self.ways.iter().flat_map(|way| [&way.centre, &way.from, &way.to]);
+        ways.try_for_each(|field| write!(f, ":{}", escaped(field)))
+    }
+}
+
+/// The part of a CDR that makes it the record of a text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CdrText {
+    pub fate: TextFate,
+    /// The short messages to bill.
+    pub parts: u32,
+    /// The status of the centre or of the SIP peer behind a failure.
+    pub said: Option<String>,
+    pub receipt_of: Option<CallId>,
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_sender_is_read_as_it_was_written(text in "[a-z:%@ü\r\n]{1,8}", is_prepaid: bool) {
+            let payer = Payer { user: Some(UserId::new("a@b")), number: Some(text.clone()) };
+            let way = TextWay { centre: "::1".to_owned(), from: text.clone(), to: String::new() };
+            let sender = TextSender {
+                call_id: text.clone(),
+                payer: is_prepaid.then_some(payer),
+                ways: vec![way; 2],
+                ..TextSender::default()
+            };
+            prop_assert_eq!(TextSender::parse(&sender.to_string()), Some(sender));
+            prop_assert_eq!(TextSender::parse(&text), None);
+        }
+    }
+}
