@@ -39,6 +39,7 @@ fn leg(trunk: &str, n: u64, host: &str) -> CdrLeg {
         peer: format!("{host}:5060").parse().ok(),
         media: "10.0.0.77".parse().ok(),
         our_media: "10.0.0.9".parse().ok(),
+        repeated_answers: 0,
     }
 }
 

@@ -534,6 +534,12 @@ pub(super) struct Failover {
     /// An INVITE without any response for this long counts as 408; `"off"` leaves it to timer B.
     /// Default: `"5s"`.
     pub(super) no_answer: Option<SpanOrOff>,
+    /// The post-dial timer: an INVITE with no response but 100 for this long is cancelled, and counts as
+    /// 408; or `"off"`. Default: `"20s"`, but only if another target is left, and not for phones.
+    pub(super) no_progress: Option<SpanOrOff>,
+    /// A number that [has rung](trunk-rules.md#failover-by-progress) by this trunk is rung again by the
+    /// next target. Default: `false`.
+    pub(super) after_ringing: bool,
 }
 
 /// `[trunk.session-timer]`

@@ -9,8 +9,9 @@ use sbc_core::charging_vector::ChargingVector;
 use sbc_core::media::Latch;
 use sbc_core::net::{Host, InterfaceId, Listener, Transport};
 use sbc_core::routing::{
-    AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, ProbePolicy,
-    RegisterConfig, SessionTimerPolicy, Transfers, Translation, TrunkConfig, VectorPolicy,
+    AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, PostDialLimit,
+    ProbePolicy, RegisterConfig, SessionTimerPolicy, Transfers, Translation, TrunkConfig,
+    VectorPolicy,
 };
 use sbc_core::stir::Attestation;
 use toml::Spanned;
@@ -483,6 +484,10 @@ fn failover(cx: &mut Context<'_>, raw: &raw::Failover) -> FailoverPolicy {
             .as_ref()
             .map_or(default.codes, |codes| codes.iter().map(|c| *c.get_ref()).collect()),
         no_answer: raw.no_answer.map_or(default.no_answer, |s| s.0),
+        no_progress: raw.no_progress.map_or(default.no_progress, |limit| {
+            limit.0.map_or(PostDialLimit::Off, PostDialLimit::Always)
+        }),
+        after_ringing: raw.after_ringing,
     }
 }
 

@@ -170,6 +170,7 @@ fn fate(attempt: &CdrAttempt, unanswered: Option<&Cdr>) -> Fate {
         | AttemptCause::Tls(_)
         | AttemptCause::Password(_)
         | AttemptCause::Silent
+        | AttemptCause::NoProgress
         | AttemptCause::Closed
         | AttemptCause::Insecure
         | AttemptCause::Codec(_)

@@ -178,6 +178,10 @@ macro_rules! cdr_fields {
                 media_address: Option<IpAddr> = leg.media,
                 /// The address in the SBC's SDP to the peer.
                 our_media_address: Option<IpAddr> = leg.our_media,
+                /// The number of times that the peer sent its last 200 again, although the SBC had sent an ACK to
+                /// `peer`. Absent if it never did.
+                repeated_answers: Option<u32>
+                    = IfAny((leg.repeated_answers > 0).then_some(u32::from(leg.repeated_answers))),
             }
 
             /// An attempt

@@ -167,6 +167,8 @@ words! {
         Password(why: Box<str>) = "password" => why.clone(),
         /// No response at all in time.
         Silent = "silent" => "the peer did not answer",
+        /// It sent 100 Trying, and then nothing in time (`no-progress` of the trunk's `failover`).
+        NoProgress = "no-progress" => "the peer sent 100 Trying, and then nothing",
         /// It rang too long.
         NoAnswer = "no-answer" => "it rang for too long",
         /// Another target answered, or the caller gave up.

@@ -94,6 +94,7 @@ fn cdr_leg(leg: &wire::Leg) -> CdrLeg {
         peer: address_in(&leg.next_hop, "next hop").ok().flatten(),
         media: None,
         our_media: None,
+        repeated_answers: 0,
     }
 }
 

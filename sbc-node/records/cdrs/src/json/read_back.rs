@@ -38,6 +38,7 @@ prop_compose! {
             peer,
             media: media.map(|media| media.ip()),
             our_media: peer.map(|peer| peer.ip()),
+            repeated_answers: 0,
         }
     }
 }

@@ -40,6 +40,7 @@ fn leg(trunk: &str, peer: &str, media: &str, our_media: &str) -> CdrLeg {
         peer: Some(address(peer)),
         media: media.parse().ok(),
         our_media: our_media.parse().ok(),
+        repeated_answers: 0,
     }
 }
 

@@ -171,6 +171,8 @@ pub struct CdrLeg {
     /// The media address in the peer's SDP, and the one in ours.
     pub media: Option<IpAddr>,
     pub our_media: Option<IpAddr>,
+    /// The number of times that the peer has repeated its last 2xx after our ACK.
+    pub repeated_answers: u8,
 }
 
 impl CdrAttempt {

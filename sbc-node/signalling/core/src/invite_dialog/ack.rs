@@ -52,6 +52,8 @@ pub(crate) struct OwedAck {
 pub(super) struct SentAck {
     pub(super) seq: u32,
     pub(super) has_sdp: bool,
+    /// The number of times that it was sent again, because the peer has repeated its 2xx.
+    pub(super) repeats: u8,
 }
 
 /// The INVITEs that the node before us may have sent, until one of our own is accepted.
@@ -121,7 +123,7 @@ impl InviteDialog {
     ) {
         self.dialog.local_seq = self.dialog.local_seq.saturating_add(step);
         self.inherited_remote_seq = self.dialog.remote_seq;
-        self.last_ack = Some(SentAck { seq: self.dialog.local_seq, has_sdp: false });
+        self.last_ack = Some(SentAck { seq: self.dialog.local_seq, has_sdp: false, repeats: 0 });
         if let Some(inherited) = &mut self.inherited {
             inherited.offerless_seq = offerless_seq;
             inherited.answered_seq = answered_seq;
@@ -252,8 +254,15 @@ impl InviteDialog {
         }
         // The ACK of an older INVITE may be repeated too.
         if self.last_ack.is_none_or(|last| last.seq <= seq) {
-            self.last_ack = Some(SentAck { seq, has_sdp });
+            let same = self.last_ack.filter(|last| last.seq == seq);
+            let repeats = same.map_or(0, |last| last.repeats.saturating_add(1));
+            self.last_ack = Some(SentAck { seq, has_sdp, repeats });
         }
+    }
+
+    /// The number of times that the peer has repeated its last 2xx after our ACK.
+    pub(crate) fn repeated_acks(&self) -> u8 {
+        self.last_ack.map_or(0, |last| last.repeats)
     }
 
     /// The peer repeats its 2xx to the INVITE `seq`. Returns whether our ACK had an SDP, or `None` if

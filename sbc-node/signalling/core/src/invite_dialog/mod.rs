@@ -164,7 +164,7 @@ impl InviteDialog {
         InviteDialog {
             session: session::Session::restored(timer, now),
             // A 2xx to any INVITE of that node may still come. It gets an ACK, not a BYE.
-            last_ack: Some(ack::SentAck { seq: local_seq, has_sdp: false }),
+            last_ack: Some(ack::SentAck { seq: local_seq, has_sdp: false, repeats: 0 }),
             inherited: Some(ack::InheritedInvites::after(dialog.local_seq)),
             ..Dialog { local_seq, ..dialog.clone() }.into()
         }

@@ -76,8 +76,8 @@ pub use number::{Field, Numbers, Translation, is_emergency_service};
 pub use number::{apply as translate_number, is_service};
 pub use policy::{
     CodecPolicy, Credential, DirectMedia, Diversions, EarlyMedia, FailoverPolicy, HeaderPolicy,
-    Hold, MediaSecurity, PreconditionMode, Redirects, SessionTimerMode, SessionTimerPolicy,
-    Transfers, VectorPolicy, is_listed,
+    Hold, MediaSecurity, PostDialLimit, PreconditionMode, Redirects, SessionTimerMode,
+    SessionTimerPolicy, Transfers, VectorPolicy, is_listed,
 };
 pub use prefix::{
     ANY_PREFIX, MAX_PREFIX_LEN, PrefixEntry, PrefixError, PrefixErrorReason, PrefixTable,

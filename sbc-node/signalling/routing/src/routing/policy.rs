@@ -263,6 +263,28 @@ pub struct FailoverPolicy {
     /// Without any response to an INVITE within this time, the hop counts as failed with 408.
     /// `None` waits for timer B.
     pub no_answer: Option<Duration>,
+    pub no_progress: PostDialLimit,
+    /// A number that has rung by this trunk may be rung again by the next one.
+    pub after_ringing: bool,
+}
+
+/// The time that a target has from our INVITE to its first response above 100.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PostDialLimit {
+    Off,
+    /// Only if the call can go on to another target. Otherwise waiting is the caller's best chance.
+    BeforeNextTarget(Duration),
+    Always(Duration),
+}
+
+impl PostDialLimit {
+    pub fn time(self, has_next_target: bool) -> Option<Duration> {
+        match self {
+            PostDialLimit::Off => None,
+            PostDialLimit::BeforeNextTarget(time) => has_next_target.then_some(time),
+            PostDialLimit::Always(time) => Some(time),
+        }
+    }
 }
 
 impl Default for FailoverPolicy {
@@ -270,6 +292,8 @@ impl Default for FailoverPolicy {
         FailoverPolicy {
             codes: vec![408, 500, 502, 503, 504],
             no_answer: Some(Duration::from_secs(5)),
+            no_progress: PostDialLimit::BeforeNextTarget(Duration::from_secs(20)),
+            after_ringing: false,
         }
     }
 }

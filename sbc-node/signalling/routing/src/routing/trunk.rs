@@ -265,6 +265,11 @@ impl TrunkConfig {
         }
     }
 
+    /// Whether its peers are another system, and neither registered phones nor a part of the SBC.
+    pub fn leads_to_network(&self) -> bool {
+        !self.users && self.latch != Latch::Internal
+    }
+
     pub fn is_waiting_room(&self) -> bool {
         *self.name == *TrunkConfig::WAITING_ROOM
     }

@@ -10,6 +10,30 @@ use crate::story::{side_place, span};
 /// Callers who wait longer than this before it rings give up.
 const RING_WITHIN_MS: u64 = 8_000;
 
+/// A peer that repeats its answer this often has not just lost a datagram or two.
+const LOST_ACK_REPEATS: u32 = 3;
+
+/// The SBC's ACK did not reach a side.
+pub(super) fn ack_was_lost(record: &ShownCall) -> Option<Finding> {
+    let legs = [("The called side", record.b.as_ref()), ("The caller", Some(&record.a))];
+    let (who, leg, repeats) = legs.into_iter().find_map(|(who, leg)| {
+        let repeats = leg?.repeated_answers.filter(|repeats| *repeats >= LOST_ACK_REPEATS)?;
+        Some((who, leg?, repeats))
+    })?;
+    Finding::new(
+        "lost-ack",
+        format!(
+            "{who} repeated its answer {repeats} times, so it did not get the SBC's ACK. That went to {}.",
+            leg.peer?
+        ),
+        format!(
+            "The address comes from Contact or Record-Route of the answer. If it is a private one behind NAT, set \
+             `symmetric` on trunk {}. Otherwise check the firewalls on the way there.",
+            leg.trunk
+        ),
+    )
+}
+
 /// The SBC ended a call that was up.
 pub(super) fn ended_here(record: &ShownCall) -> Option<Finding> {
     if record.silent_after_outage {

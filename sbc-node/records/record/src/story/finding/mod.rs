@@ -36,12 +36,13 @@ impl Finding {
 type Rule = fn(&ShownCall) -> Option<Finding>;
 
 /// From the most certain cause to the least.
-const RULES: [Rule; 11] = [
+const RULES: [Rule; 12] = [
     refusal::refused_here,
     queue::not_served,
     bot::not_reached,
     target::not_reached,
     target::refused,
+    ending::ack_was_lost,
     ending::ended_here,
     bot::misbehaved,
     audio::side_is_silent,
@@ -106,6 +107,10 @@ mod tests {
             target[key] = value.clone();
         }
         record(json!({ "answered": null, "attempts": [target], "media": [] }))
+    }
+
+    fn unacknowledged(repeats: u32) -> Value {
+        json!({ "trunk": "alpha", "peer": "192.168.1.20:5060", "repeated_answers": repeats })
     }
 
     fn refused(refusal: &str) -> Value {
@@ -192,6 +197,9 @@ mod tests {
             (failed(json!({ "status": 404 })), "number", "+49301234"),
             (failed(json!({ "status": 503 })), "far-end-trouble", "it answered 503"),
             (record(json!({ "cause": "no-ack" })), "no-ack", "`advertise`"),
+            (record(json!({ "b": unacknowledged(5) })), "lost-ack", "5 times"),
+            (record(json!({ "b": unacknowledged(5) })), "lost-ack", "went to 192.168.1.20:5060"),
+            (failed(json!({ "cause": "no-progress" })), "no-progress", "never rang"),
             (record(json!({ "cause": "peer-gone" })), "peer-gone", "restarted"),
             (record(json!({ "media": silence.clone() })), "no-audio", "firewall"),
             (record(json!({ "media": one_way })), "one-way-audio", "from the called side"),
@@ -292,6 +300,7 @@ mod tests {
     #[test]
     fn a_good_call_has_no_finding_whatever_failed_before_it() {
         assert_eq!(finding(&record(json!({}))), None);
+        assert_eq!(finding(&record(json!({ "b": unacknowledged(2) }))), None);
         let first = json!({ "trunk": "beta", "status": 503, "failure": "f", "cause": "silent" });
         let second = json!({ "trunk": "alpha", "status": 200 });
         assert_eq!(finding(&record(json!({ "attempts": [first, second] }))), None);

@@ -52,6 +52,13 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
              knows your address."
                 .to_owned(),
         ),
+        AttemptCause::NoProgress => (
+            "no-progress",
+            format!("{target} took the call with 100 Trying, but it never rang."),
+            "The fault is behind that server, so ask its operator. `no-progress` in `failover` of the trunk sets \
+             how long the SBC waits."
+                .to_owned(),
+        ),
         AttemptCause::NoAnswer => (
             "not-answered",
             format!("It rang at {target}, but nobody answered in time."),

@@ -214,6 +214,7 @@ impl Facts {
         self.target_failed(attempt_on(leg, 487, Some(AttemptCause::Cancelled)), Some(leg));
     }
 
+    /// `leg` is the one that our INVITE has left by, whatever the 2xx names as its Contact.
     pub(crate) fn target_answered(&mut self, leg: &Leg, status: u16) {
         self.attempts.push(attempt_on(leg, status, None));
     }

@@ -231,6 +231,7 @@ impl CdrLeg {
             peer: Some(leg.hop.target.addr),
             media: leg.sdp.remote().and_then(|sdp| first_address(sdp)),
             our_media: leg.sdp.local().and_then(|sdp| first_address(sdp)),
+            repeated_answers: leg.dialog.repeated_acks(),
         }
     }
 }

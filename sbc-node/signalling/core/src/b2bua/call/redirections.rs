@@ -35,6 +35,8 @@ pub(crate) struct Search {
     pub(crate) redirections: Redirections,
     /// A target was left out because it is not reached over TLS (`secure.rs`).
     pub(crate) insecure: bool,
+    /// The number that has rung in vain, and that no further carrier is asked for.
+    pub(crate) rung: Option<Box<str>>,
     /// Routes whose application was asked, and whose recording policy has yet to be applied.
     pub(crate) controlled_routes: Vec<Arc<str>>,
     /// Capacity for the next contact or the next targets.
@@ -54,6 +56,7 @@ impl Search {
             failure: None,
             redirections: Redirections::default(),
             insecure: false,
+            rung: None,
             controlled_routes: Vec::new(),
             claims: Claims::default(),
             next_plan: None,

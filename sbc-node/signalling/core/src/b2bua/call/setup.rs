@@ -170,6 +170,10 @@ pub(crate) struct Attempt {
     pub(crate) former: Option<u16>,
     /// The end of the ring time, once it has begun.
     pub(crate) ring_until: Option<Instant>,
+    /// The end of the post-dial timer, while that runs in place of the ring time.
+    pub(crate) progress_until: Option<Instant>,
+    /// The time of the first 180.
+    pub(crate) alerted_at: Option<Instant>,
     pub(crate) retries: Retries,
     /// See [`Leg::media_security`].
     pub(crate) media_security: Option<MediaSecurity>,

@@ -62,7 +62,8 @@ impl Responder<'_> {
             awaited.map(|rseq| owed_prack(self.setup, rseq, &fork, message)).or(refused);
         self.take_tag(cx, fork.a_tag, fork.a_seq);
         self.callee.learn(message);
-        self.facts.target_answered(&fork.leg, message.status().unwrap_or(200));
+        let invited = attempt.leg.as_ref().unwrap_or(&fork.leg);
+        self.facts.target_answered(invited, message.status().unwrap_or(200));
         let permit = trying.permits.drain(..).find(|(hop, _)| *hop == attempt.hop);
         let permit = permit.map(|(_, permit)| permit);
         Some(Winner {

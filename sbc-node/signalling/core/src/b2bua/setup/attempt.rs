@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
-use super::{preconditions, users};
+use super::{preconditions, ringing, users};
 use crate::b2bua::call::{
     Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, Recipient, Scripted,
 };
@@ -196,6 +196,9 @@ impl Dialer<'_> {
         let Some(attempt) = attempt else { return cx.bug(NO_ATTEMPT) };
         let Some(hop) = search.plan.targets.get(attempt.hop) else { return cx.bug(NO_ATTEMPT) };
         cx.disarm(&mut attempt.timer);
+        // A 100 before a challenge says nothing about the repeated INVITE.
+        attempt.proceeding = false;
+        attempt.progress_until = None;
         // Credentials name the Request-URI as the script has left it (RFC 3261 §22.4).
         let scripted_uri =
             attempt.scripted.as_ref().map(|_| leg.dialog.path().request_uri.to_owned());
@@ -301,6 +304,9 @@ impl Dialer<'_> {
         let failure = match (message, status) {
             (Some(message), 300..=399) => self.redirected(cx, number, status, message),
             (Some(message), _) => Failure::answered(status, message),
+            (None, 408) if attempt.progress_until.is_some() => {
+                Failure::own(status, AttemptCause::NoProgress)
+            }
             (None, 408) if attempt.proceeding => Failure::own(status, AttemptCause::NoAnswer),
             (None, 408) => Failure::own(status, AttemptCause::Silent),
             (None, 400..=499) => Failure::own(status, AttemptCause::Offline),
@@ -396,7 +402,13 @@ impl Dialer<'_> {
         trying.note_unreached(&failure, !attempt.forks.is_empty());
         trying.over |= fails_over || failure.message.is_none() || status == 503;
         failure.trunk = Some(hop.trunk.clone());
-        let successor = attempt.successor(&failure);
+        let has_rung = !is_member && attempt.has_rung_in_vain(cx.now, hop, &failure);
+        if has_rung {
+            search.rung = Some(ringing::called_number(&search.invite, hop).into());
+            // The faults of earlier carriers would make the caller try again.
+            search.failure.take_if(|earlier| (500..600).contains(&earlier.status));
+        }
+        let successor = if has_rung { None } else { attempt.successor(&failure) };
         keep_best(&mut search.failure, failure);
         if let Some(successor) = successor {
             search.add_attempt(trying, successor);

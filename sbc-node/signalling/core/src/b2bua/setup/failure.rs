@@ -66,7 +66,9 @@ impl Failure {
     pub(super) fn ended_by(&self) -> EndedBy {
         EndedBy::Sbc(match &self.cause {
             None if self.message.is_some() => return EndedBy::Callee,
-            Some(AttemptCause::Silent | AttemptCause::NoAnswer) => EndCause::SetupTimeout,
+            Some(AttemptCause::Silent | AttemptCause::NoProgress | AttemptCause::NoAnswer) => {
+                EndCause::SetupTimeout
+            }
             Some(
                 AttemptCause::Unresolved(_) | AttemptCause::Unreachable | AttemptCause::Tls(_),
             ) => EndCause::Unreachable,
@@ -108,6 +110,7 @@ pub(super) fn problem_of(cause: &AttemptCause) -> Option<PeerProblem> {
         AttemptCause::Silent => Some(PeerProblem::Silent),
         AttemptCause::Unresolved(_)
         | AttemptCause::Password(_)
+        | AttemptCause::NoProgress
         | AttemptCause::NoAnswer
         | AttemptCause::Cancelled
         | AttemptCause::Closed

@@ -37,6 +37,7 @@ fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
             Some(
                 AttemptCause::Offline
                 | AttemptCause::Silent
+                | AttemptCause::NoProgress
                 | AttemptCause::Unreachable
                 | AttemptCause::Unresolved(_)
                 | AttemptCause::Tls(_),

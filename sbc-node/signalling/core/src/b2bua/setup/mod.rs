@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
-//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
@@ -35,6 +35,7 @@ mod preconditions;
 pub(crate) mod progress;
 pub(crate) mod redirect;
 pub(crate) mod redirect_server;
+mod ringing;
 mod roaming;
 mod script;
 pub(crate) mod signature;

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{
-    CallKey, CallTimer, Fork, Leg, OfferAnswer, Referred, ReliableMap, Setup, Step,
-};
+use crate::b2bua::call::{Fork, Leg, OfferAnswer, Referred, ReliableMap, Step};
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
@@ -47,8 +45,9 @@ impl Responder<'_> {
         number: u16,
         message: &Message,
     ) -> Option<Provisional> {
-        self.setup.proceeds(cx, self.key, number);
-        if message.status()? == 100 {
+        let status = message.status()?;
+        self.setup.proceeds(cx, self.key, number, status);
+        if status == 100 {
             return None;
         }
         self.setup.attempt_mut(number)?.rings(cx.now);
@@ -263,27 +262,6 @@ impl Responder<'_> {
         };
         hide::cross(out, message, &way);
         Some(())
-    }
-}
-
-impl Setup {
-    /// Starts timer C, the time that a phone may ring, at the first provisional response.
-    fn proceeds(&mut self, cx: &mut Cx<'_>, key: CallKey, number: u16) {
-        let Some(trying) = self.stage.trying_mut() else { return };
-        let of_user = if trying.users.len() == 1 { trying.ring } else { None };
-        let Some(attempt) = trying.attempt_mut(number).filter(|a| !a.proceeding) else { return };
-        attempt.proceeding = true;
-        let hop = self.search.plan.targets.get(attempt.hop);
-        if let Some(health) = hop.and_then(|hop| hop.trunk.peer_health(hop.peer)) {
-            health.note_problem(None);
-        }
-        let chosen = hop.and_then(|hop| hop.chosen.as_ref()?.ring);
-        let of_trunk = attempt.leg.as_ref().and_then(|leg| leg.trunk.config.ring_timeout);
-        let after = self.search.redirections.member_ring.or(chosen).or(of_user).or(of_trunk);
-        let after = after.unwrap_or(cx.env.config.calls.ring_timeout);
-        cx.disarm(&mut attempt.timer);
-        let until = *attempt.ring_until.get_or_insert(cx.now + after);
-        attempt.timer = Some(cx.arm(until, key, CallTimer::Attempt(number)));
     }
 }
 

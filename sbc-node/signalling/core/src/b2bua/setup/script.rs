@@ -103,6 +103,8 @@ impl Search {
         let chosen = destinations.first().and_then(|first| first.called.clone());
         let rerouted_to = chosen.filter(|chosen| !end_alike(chosen, query.ruri_user));
         let decision = Decision::Route(destinations);
+        // The script knows that the number has rung.
+        self.rung = None;
         let Ok(mut plan) = by.route(cx, Initiation::Reroute, &query, &decision) else {
             return Verdict::Usual;
         };

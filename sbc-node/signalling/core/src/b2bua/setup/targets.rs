@@ -46,6 +46,7 @@ impl Dialer<'_> {
         let mut begun: SmallVec<[(u16, Option<NextHop>); 1]> = SmallVec::new();
         loop {
             let search = &mut self.setup.search;
+            search.skip_rung_targets();
             let attempts_max = cx.env.config.calls.max_attempts;
             let is_last = search.targets >= attempts_max + search.redirections.extra_targets();
             let is_over =

@@ -329,6 +329,7 @@ impl Dialer<'_> {
         let CallAccount { key, ref facts, .. } = self.account;
         let ring_default = cx.env.config.calls.ring_timeout;
         let started_ms = facts.ringing_ms().unwrap_or(facts.started_ms());
+        let has_next_target = self.setup.search.has_next_target();
         let ring_of_user = self.setup.trying().and_then(|trying| trying.ring);
         let Some(attempt) = self.setup.attempt_mut(number) else { return };
         let Some(leg) = &attempt.leg else { return };
@@ -339,14 +340,21 @@ impl Dialer<'_> {
             },
             dest => dest,
         };
-        let left = if record.proceeding {
+        if record.proceeding {
             let all = ring_of_user.or(leg.trunk.config.ring_timeout).unwrap_or(ring_default);
             let rung = Duration::from_millis(cx.unix_ms().saturating_sub(started_ms));
-            Some(all.saturating_sub(rung))
-        } else {
-            leg.trunk.config.failover.no_answer
-        };
-        attempt.timer = left.map(|left| cx.arm(cx.now + left, key, CallTimer::Attempt(number)));
+            attempt.ring_until = Some(cx.now + all.saturating_sub(rung));
+            if attempt.forks.is_empty() {
+                attempt.await_progress(cx.now, has_next_target);
+            }
+            // The record has no statuses, but an early dialog without SDP nearly always begins with 180.
+            if attempt.forks.iter().any(|fork| !fork.offer_answer.described) {
+                attempt.alerted_at = Some(cx.now.checked_sub(rung).unwrap_or(cx.now));
+            }
+            attempt.arm_ringing(cx, key);
+        } else if let Some(left) = leg.trunk.config.failover.no_answer {
+            attempt.timer = Some(cx.arm(cx.now + left, key, CallTimer::Attempt(number)));
+        }
         let request = ClientRequest {
             owner: Purpose::Invite { call: key, attempt: number },
             branch,

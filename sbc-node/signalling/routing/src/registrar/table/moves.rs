@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use super::Bindings;
 use super::generations::Generations;
-use crate::net::Flow;
+use crate::net::{Flow, Transport};
 use crate::registrar::binding::{Binding, LocatedContact};
+use crate::sip::UriRef;
+use crate::sip::value::parse_ip;
 
 /// Each batch of moves makes every shard read through its calls. So there is one in this time, or when it
 /// has this many.
@@ -62,12 +64,45 @@ impl Binding {
 
     /// Whether requests for both bindings take the same path. A closed connection is not a new path.
     fn is_at_place_of(&self, former: &Binding) -> bool {
-        if !self.by_flow() {
-            return (self.contact(), self.path()) == (former.contact(), former.path());
+        if self.path() != former.path() {
+            return false;
         }
         let is_reconnected = self.conn.is_some() && self.conn != former.conn;
-        (self.transport, self.remote) == (former.transport, former.remote) && !is_reconnected
+        let is_same_flow =
+            (self.transport, self.remote) == (former.transport, former.remote) && !is_reconnected;
+        if self.by_flow() {
+            return is_same_flow;
+        }
+        if self.contact() == former.contact() || names_flow(self.path()) {
+            return true;
+        }
+        // A phone corrects its Contact once it has learnt its public address (RFC 3581).
+        let address = address_of(self.contact());
+        let names_source = address.is_some_and(|(host, port, _)| {
+            (parse_ip(host), port) == (Some(self.remote.ip()), self.remote.port())
+        });
+        if names_source && self.path().is_empty() && is_same_flow {
+            return true;
+        }
+        !former.by_flow() && address.is_some() && address == address_of(former.contact())
     }
+}
+
+/// The host, port and transport of a contact. Its other parts do not say where the phone is.
+fn address_of(contact: &str) -> Option<(&str, u16, Option<&str>)> {
+    let uri = UriRef::parse(contact).ok()?;
+    let param = |wanted: &str| {
+        let mut params = uri.params().iter();
+        params.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).and_then(|(_, value)| value)
+    };
+    let port = uri.port().unwrap_or(Transport::Udp.default_port());
+    Some((param("maddr").unwrap_or(uri.host()), port, param("transport")))
+}
+
+/// Whether a proxy has written the phone's flow into Path: by RFC 5626 §5.1, or as Kamailio and OpenSIPS do.
+fn names_flow(path: &str) -> bool {
+    let mut names = path.split([';', '>']).skip(1).filter_map(|param| param.split('=').next());
+    names.any(|name| name.eq_ignore_ascii_case("ob") || name.eq_ignore_ascii_case("received"))
 }
 
 impl Bindings {
