@@ -8,7 +8,7 @@ use super::negotiation::Negotiation;
 use crate::contract::{CdrLeg, MovedDialog};
 use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
-use crate::net::{ConnId, Flow, InterfaceId, Target};
+use crate::net::{ConnId, Flow, InterfaceId, Target, Transport};
 use crate::routing::{MediaSecurity, Trunk};
 use crate::sdp::first_address;
 use crate::sip::{Message, Method};
@@ -92,18 +92,6 @@ pub(crate) struct PeerPath {
     pub(crate) lost: Option<IpAddr>,
 }
 
-impl PeerPath {
-    /// Takes another path, unless that would lose TLS. Returns whether it did. Every change of the path
-    /// of a dialog passes here, whichever message or DNS record has named the new one.
-    pub(crate) fn move_to(&mut self, next: PeerPath) -> bool {
-        let is_allowed = self.target.transport.may_change_to(next.target.transport);
-        if is_allowed {
-            *self = next;
-        }
-        is_allowed
-    }
-}
-
 /// One side of a call.
 #[derive(Clone, Debug)]
 pub(crate) struct Leg {
@@ -111,7 +99,7 @@ pub(crate) struct Leg {
     /// The registered user at the far end; `None` for the peer of a trunk.
     pub(crate) user: Option<UserId>,
     pub(crate) dialog: InviteDialog,
-    /// Changes only by [`PeerPath::move_to`].
+    /// Changes only by [`Leg::move_to`].
     pub(crate) hop: PeerPath,
     /// The leg began with TLS, so our Contact has never named another transport to its peer.
     pub(crate) began_secure: bool,
@@ -145,6 +133,29 @@ pub(crate) struct FlowRecovery {
 }
 
 impl Leg {
+    /// Takes another path, unless that would lose TLS or the transport of the trunk. Returns whether it did.
+    /// Every change of the path of a dialog passes here, whichever message or DNS record has named the new one.
+    pub(crate) fn move_to(&mut self, next: PeerPath) -> bool {
+        let to = next.target.transport;
+        let keeps_trunk = to.is_secure() || self.fixed_transport().is_none_or(|fixed| fixed == to);
+        let is_allowed = keeps_trunk && self.hop.target.transport.may_change_to(to);
+        if is_allowed {
+            self.hop = next;
+        }
+        is_allowed
+    }
+
+    /// TCP or SCTP, if the leg has it and its trunk names it for all peers.
+    pub(crate) fn fixed_transport(&self) -> Option<Transport> {
+        let now = self.hop.target.transport;
+        if !matches!(now, Transport::Tcp | Transport::Sctp) {
+            return None;
+        }
+        let peers = &self.trunk.config.peers;
+        let is_named = !peers.is_empty() && peers.iter().all(|peer| peer.transport == Some(now));
+        (is_named && !self.trunk.config.users).then_some(now)
+    }
+
     /// Notes a request over a connection, and says whether it has come before: to this node, or, if it has
     /// outlived its connection, to any. Its transaction has ended with its response.
     pub(crate) fn is_repeated(&mut self, flow: &Flow, seq: u32) -> bool {

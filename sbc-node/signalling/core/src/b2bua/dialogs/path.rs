@@ -56,7 +56,7 @@ impl Leg {
 
     /// Takes the peer's new connection; `false` if the leg may not use it.
     pub(crate) fn set_flow(&mut self, cx: &mut Cx<'_>, flow: &Flow) -> bool {
-        if !self.hop.move_to(wire::hop_of_flow(flow)) {
+        if !self.move_to(wire::hop_of_flow(flow)) {
             return false;
         }
         self.recovery.search_at = None;
@@ -76,19 +76,19 @@ impl Leg {
         if self.hop.lost.is_some() && flow.conn.is_some() {
             self.set_flow(cx, flow);
         } else if self.trunk.config.symmetric {
-            self.hop.move_to(wire::hop_of_flow(flow));
+            self.move_to(wire::hop_of_flow(flow));
         }
     }
 
     /// The name of the next hop was resolved.
     pub(crate) fn hop_resolved(&mut self, result: Result<Vec<Target>, ResolveError>) {
         let found = result.unwrap_or_default();
-        if wire::keeps_tls_path(self, &found) {
+        if wire::keeps_working_path(self, &found) {
             return;
         }
         for target in found {
             let target = Target { local: self.hop.target.local, ..target };
-            if self.hop.move_to(PeerPath { target, flow: None, ..self.hop }) {
+            if self.move_to(PeerPath { target, flow: None, ..self.hop }) {
                 return;
             }
         }

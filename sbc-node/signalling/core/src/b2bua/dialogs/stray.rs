@@ -8,7 +8,7 @@ use crate::b2bua::message::{secure, wire};
 use crate::contract::Destination;
 use crate::dialog::Dialog;
 use crate::ids::Branch;
-use crate::net::{Flow, Target};
+use crate::net::{Flow, Target, Transport};
 use crate::sip::{Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr};
 use crate::transaction::ClientId;
 
@@ -119,7 +119,9 @@ fn path_of_via(cx: &Cx<'_>, message: &Message, dialog: &Dialog) -> Option<PeerPa
         let local = Some(listener.local);
         let unknown = Target { local, ..Target::new(listener.transport, listener.local) };
         let path = PeerPath { interface: interface.id, target: unknown, flow: None, lost: None };
-        return match wire::next_hop(dialog, &path) {
+        // The trunk is unknown, so the ACK takes the way of the INVITE.
+        let fixed = Some(listener.transport).filter(|transport| *transport == Transport::Tcp);
+        return match wire::next_hop(dialog, &path, fixed) {
             wire::NextHop::Address(target) => Some(PeerPath { target, ..path }),
             wire::NextHop::Name(_) | wire::NextHop::Unusable => None,
         };

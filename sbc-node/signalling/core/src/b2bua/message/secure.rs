@@ -2,7 +2,7 @@
 //! TLS, or it is refused.
 //!
 //! A leg with `secure` in its dialog has a `sips:` Contact. With or without that, a leg that has TLS
-//! keeps it (`PeerPath::move_to`), and `wire.rs` reads the URIs of its next hops accordingly.
+//! keeps it (`Leg::move_to`), and `wire.rs` reads the URIs of its next hops accordingly.
 
 use super::wire::{self, NextHop};
 use crate::b2bua::call::{Leg, PendingRequest};

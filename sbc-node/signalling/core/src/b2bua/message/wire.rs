@@ -268,10 +268,15 @@ pub(crate) enum NextHop {
     Unusable,
 }
 
-/// Reads the next hop of a dialog. Addresses need no lookup (RFC 3263).
-pub(crate) fn next_hop(dialog: &Dialog, hop: &PeerPath) -> NextHop {
+/// Reads the next hop of a dialog. Addresses need no lookup (RFC 3263). `fixed` replaces any transport but TLS:
+/// a port for UDP takes TCP too (RFC 3261 §18.2.1).
+pub(crate) fn next_hop(dialog: &Dialog, hop: &PeerPath, fixed: Option<Transport>) -> NextHop {
     let now = hop.target;
-    match next_hop_of(dialog.next_hop(), hop.interface, now.transport, dialog.secure) {
+    let mut uri = HopUri::parse(dialog.next_hop());
+    if let Some(uri) = uri.as_mut().filter(|uri| fixed.is_some() && !uri.names_tls()) {
+        uri.transport = fixed;
+    }
+    match hop_of_uri(uri, hop.interface, now.transport, dialog.secure) {
         NextHop::Address(target) => NextHop::Address(Target { local: now.local, ..target }),
         other => other,
     }
@@ -342,7 +347,16 @@ pub(crate) fn next_hop_of(
     now: Transport,
     secure: bool,
 ) -> NextHop {
-    let uri = match HopUri::parse(uri) {
+    hop_of_uri(HopUri::parse(uri), interface, now, secure)
+}
+
+fn hop_of_uri(
+    uri: Option<HopUri<'_>>,
+    interface: InterfaceId,
+    now: Transport,
+    secure: bool,
+) -> NextHop {
+    let uri = match uri {
         Some(uri) if secure || uri.is_sips || now.is_secure() => uri.over_tls(now),
         uri => uri,
     };
@@ -361,17 +375,18 @@ pub(crate) fn next_hop_of(
     NextHop::Address(Target::new(transport, SocketAddr::new(ip, port)))
 }
 
-/// Whether a leg keeps its working path with TLS, because the URI of its next hop names no other port for
-/// TLS. `found` are the addresses of that URI. Many peers put only their host into Contact and
+/// Whether a leg keeps its working path, because the URI of its next hop names no other port for the transport
+/// that it has to keep. `found` are the addresses of that URI. Many peers put only their host into Contact and
 /// Record-Route, or the port that they have for UDP.
-pub(crate) fn keeps_tls_path(leg: &Leg, found: &[Target]) -> bool {
+pub(crate) fn keeps_working_path(leg: &Leg, found: &[Target]) -> bool {
     let now = leg.hop.target;
-    if !now.transport.is_secure() || leg.hop.lost.is_some() {
+    let has_tls = now.transport.is_secure();
+    if !(has_tls || leg.fixed_transport().is_some()) || leg.hop.lost.is_some() {
         return false;
     }
     let Some(uri) = HopUri::parse(leg.dialog.next_hop()) else { return true };
     let is_same_host = found.iter().any(|target| target.addr.ip() == now.addr.ip());
-    uri.names_clear_port() || (is_same_host && !uri.names_tls() && uri.port.is_none())
+    (has_tls && uri.names_clear_port()) || (is_same_host && !uri.names_tls() && uri.port.is_none())
 }
 
 /// Sends a leg's requests to its next hop if that is an address; returns the query if it is a name.
@@ -381,15 +396,15 @@ pub(crate) fn follow_target(cx: &Cx<'_>, leg: &mut Leg) -> Option<ResolveQuery> 
     if leg.trunk.config.symmetric {
         return None;
     }
-    match next_hop(&leg.dialog, &leg.hop) {
+    match next_hop(&leg.dialog, &leg.hop, leg.fixed_transport()) {
         NextHop::Address(target) => {
             let hop = PeerPath { target, flow: None, ..leg.hop };
             let same = leg
                 .hop
                 .flow
                 .is_some_and(|f| f.remote == target.addr && f.transport == target.transport);
-            if !same && !keeps_tls_path(leg, &[target]) && cx.listener(&hop).is_some() {
-                leg.hop.move_to(hop);
+            if !same && !keeps_working_path(leg, &[target]) && cx.listener(&hop).is_some() {
+                leg.move_to(hop);
             }
             None
         }

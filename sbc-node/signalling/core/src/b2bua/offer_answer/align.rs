@@ -22,7 +22,7 @@ use super::media::Media;
 use super::passing::{NO_COMMON_CODEC, Refusal, not_acceptable};
 use super::streams::remote_of;
 use super::transcode::may_transcode;
-use super::{formats, hold_music, payload_types};
+use super::{downgrade, formats, hold_music, payload_types};
 use crate::b2bua::call::{Leg, Review, Revision, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Side, StreamKind};
@@ -90,6 +90,7 @@ impl Media {
             legs.leg.sdp.receive_answer(Bytes::copy_from_slice(answer));
             return Ok(());
         }
+        downgrade::check(legs.leg, &sdp)?;
         let former = Former::of(self, legs);
         if self.open {
             encryption::check_own_answer(legs.leg, &sdp)?;

@@ -15,7 +15,7 @@ use super::passing::{
 };
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
-use super::{dtmf, fax, formats, hold_music, preconditions, transcode};
+use super::{downgrade, dtmf, fax, formats, hold_music, preconditions, transcode};
 use crate::b2bua::call::{Leg, Negotiation, Offer, Review};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
@@ -51,6 +51,9 @@ impl Media {
             SdpErrorKind::TooMany => not_acceptable("SDP Too Large"),
             _ => not_acceptable("Bad Session Description"),
         })?;
+        if self.is_renegotiating() && p.role != Role::OurOffer {
+            downgrade::check(p.writer, &sdp)?;
+        }
         if !cx.env.config.calls.anchor_media {
             let body = Bytes::copy_from_slice(p.sdp);
             self.exchange(&mut p, &sdp, body.clone());

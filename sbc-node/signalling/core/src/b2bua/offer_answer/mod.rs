@@ -8,7 +8,7 @@
 //! | `transfer.rs`, `payload_types.rs` | the SDP of a transfer; payload types keep their meaning on a leg |
 //! | `pickup.rs` | the answers to the caller and to a phone that picks up its call |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
-//! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
+//! | `encryption.rs`, `downgrade.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
 //! | `preconditions.rs`, `bandwidth.rs` | QoS of RFC 3312 on each leg; admission by bandwidth |
 //! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
 //! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
@@ -25,6 +25,7 @@ pub(super) mod answer;
 pub(super) mod bandwidth;
 pub(super) mod demand;
 mod direct;
+mod downgrade;
 pub(super) mod dtmf;
 pub(super) mod early_offer;
 pub(super) mod encryption;

@@ -8,7 +8,7 @@ use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
 use super::streams::{remote_of, side_spec};
-use super::{fax, formats, msrp, preconditions, transcode};
+use super::{downgrade, fax, formats, msrp, preconditions, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
@@ -184,6 +184,7 @@ impl Media {
         };
         let said = leg.sdp.local().cloned().ok_or(not_acceptable(""))?;
         let asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
+        downgrade::check(leg, &asked)?;
         let mut sdp = Sdp::parse(&said).map_err(|_| not_acceptable(""))?;
         let mut securities = Securities::new();
         let mut remotes = Vec::new();

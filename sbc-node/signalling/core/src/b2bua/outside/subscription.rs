@@ -352,7 +352,7 @@ impl Subscriptions {
         let mut moved = false;
         if leg.trunk.config.symmetric {
             let before = leg.hop.target.addr;
-            leg.hop.move_to(wire::hop_of_flow(&pending.flow));
+            leg.move_to(wire::hop_of_flow(&pending.flow));
             moved = before != leg.hop.target.addr;
         }
         if side == Side::A && self.retired(cx, index) && renews(&message) {

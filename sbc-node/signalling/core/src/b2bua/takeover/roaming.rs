@@ -23,7 +23,7 @@ impl Bridge<'_> {
         let Some(leg) = self.leg_mut(side).filter(|leg| is_left_behind(leg, moved)) else { return };
         let Some(hop) = new_path(cx, leg, moved) else { return };
         let former = leg.hop.target;
-        if !leg.hop.move_to(hop) {
+        if !leg.move_to(hop) {
             return;
         }
         leg.recovery.search_at = None;

@@ -78,14 +78,14 @@ impl Subscriptions {
         let Some(subscription) = self.checked(key) else { return };
         if side == Side::A && is_behind_nat(&subscription.a) {
             if let Some(flow) = subscription.new_mapping(cx.unix_ms(), found) {
-                subscription.a.hop.move_to(wire::hop_of_flow(&flow));
+                subscription.a.move_to(wire::hop_of_flow(&flow));
                 subscription.moved = true;
                 self.keep_moved(cx, key.index);
             }
         } else if let Some(leg) = subscription.leg_mut(side)
             && let Some(flow) = flow_of_device(leg, found)
         {
-            leg.hop.move_to(wire::hop_of_flow(&flow));
+            leg.move_to(wire::hop_of_flow(&flow));
         }
     }
 
