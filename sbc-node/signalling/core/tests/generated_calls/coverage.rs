@@ -32,6 +32,8 @@ impl Family {
             Action::Call
             | Action::ForwardedCall
             | Action::CallWithEarlyUpdate
+            | Action::Failover(_)
+            | Action::CallWithNewContact
             | Action::Pickup
             | Action::BotCalls
             | Action::ClickToCall => Family::Call,
@@ -40,6 +42,7 @@ impl Family {
                 Change::Refresh | Change::NewVersion | Change::AskForOffer => Family::Refresh,
                 Change::OtherCodec | Change::AllCodecs | Change::Move => Family::MediaChange,
                 Change::Fax => Family::Fax,
+                Change::Unencrypted => return None,
             },
             Action::Wait => Family::Refresh,
             Action::Glare(_) => Family::Glare,

@@ -31,7 +31,10 @@ fn is_of_pickup(data: &[u8]) -> bool {
 
 impl Ladders {
     pub(crate) fn on_wire(&mut self, direction: Direction, peer: SocketAddr, data: &Bytes) {
-        self.unreported.push((direction, peer, data.clone()));
+        // A registration belongs to no call.
+        if !str::from_utf8(data).is_ok_and(|text| text.contains("Call-ID: register-")) {
+            self.unreported.push((direction, peer, data.clone()));
+        }
     }
 
     pub(crate) fn reported(&mut self, trace: &Trace) -> Checked {
@@ -43,7 +46,7 @@ impl Ladders {
             fail!("a ladder has a message that was not on the wire", "{trace:?}");
         };
         self.unreported.remove(at);
-        let is_recorder = trace.remote == node::peer_address(RECORDER);
+        let is_recorder = trace.remote.ip() == node::peer_address(RECORDER).ip();
         ensure!(
             is_recorder == (trace.side == TraceSide::Recorder) && trace.local.is_some(),
             "a ladder has a wrong party",

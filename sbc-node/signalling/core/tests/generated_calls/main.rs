@@ -7,6 +7,7 @@
 //! | `world.rs`, `node.rs` | the core with its configuration, the network and the clock |
 //! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs`, `preconditions.rs` | a model peer |
 //! | `bot.rs`, `bot_steps.rs` | the gateway to bots as a party, and the steps of its calls |
+//! | `failover.rs`, `one_dialog.rs`, `new_contact.rs`, `transports.rs` | targets that fail, callers like browsers, a phone that registers again, TCP and TLS |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -21,13 +22,16 @@ mod bot;
 mod bot_steps;
 mod coverage;
 mod dialog;
+mod failover;
 mod fault;
 mod found;
 mod ladders;
 mod media;
 mod message;
 mod monitor;
+mod new_contact;
 mod node;
+mod one_dialog;
 mod peer;
 mod play;
 mod preconditions;
@@ -38,6 +42,7 @@ mod sdp;
 mod session;
 mod session_timer;
 mod transactions;
+mod transports;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +61,7 @@ const SEEDS: u64 = 1_300;
 /// These have about as many crashes.
 const CRASH_SEEDS: u64 = 400;
 
+const TRANSPORT_SEEDS: u64 = 100;
 const BOT_SEEDS: u64 = 200;
 const INTERCONNECT_SEEDS: u64 = 400;
 
@@ -190,6 +196,15 @@ fn generated_calls_with_preconditions_and_direct_media_keep_the_rules() {
     for kind in ["420 to the SBC", "421 to the SBC", "steps with direct media"] {
         assert!(seeds < INTERCONNECT_SEEDS || coverage.count(kind) >= 20, "too few of {kind}");
     }
+}
+
+#[test]
+fn generated_calls_stay_on_the_transports_of_their_trunks() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(transports::script, seed);
+    }
+    play_all(transports::script, variable("CALL_SEEDS").unwrap_or(TRANSPORT_SEEDS));
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

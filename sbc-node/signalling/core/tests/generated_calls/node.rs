@@ -16,11 +16,13 @@ use sbc_core::routing::{
     Transfers, TrunkConfig, UserMatch,
 };
 
+use crate::failover;
 use crate::message::Message;
 use crate::relay;
 use crate::script::{BOT, Feature, Party, RECORDER, name};
 use crate::session::Scheme;
 use crate::session_timer::LONG_INTERVAL_S;
+use crate::transports;
 
 /// The realm of every peer's challenges.
 pub(crate) const REALM: &str = "peers.example";
@@ -112,7 +114,7 @@ fn registrar(parties: &[Party]) -> Option<RegistrarConfig> {
 fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfig {
     let mut trunk = TrunkConfig::new(&name(index).to_string(), interface(index));
     let host = peer_address(index).ip().to_string().into();
-    trunk.peers = vec![Peer { host, port: Some(5060), transport: Some(Transport::Udp) }];
+    trunk.peers = vec![Peer { host, port: Some(5060), transport: Some(transports::of(party)) }];
     let password = Secret::new("password");
     trunk.credentials =
         vec![Credential { realm: REALM.into(), username: "sbc".into(), password, is_ha1: false }];
@@ -151,6 +153,7 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
             Feature::TrunkHoldMusic => trunk.audio.hold_music = Some("music".into()),
             Feature::TrunkFaxGateway => trunk.audio.fax = FaxMode::G711,
             Feature::TrunkEarlyOffer => trunk.early_offer = true,
+            Feature::TrunkOneDialog => trunk.one_early_dialog = Some(true),
             Feature::TrunkTrusted => trunk.trusted = true,
             Feature::TrunkAcceptsTimer => trunk.session_timer.mode = SessionTimerMode::Accept,
             Feature::TrunkLongInterval => {
@@ -187,7 +190,9 @@ fn route(party: usize) -> RouteConfig {
 }
 
 fn listening(id: InterfaceId) -> Interface {
-    let listeners = vec![fixtures::listener(Transport::Udp, sbc_address(id))];
+    let all = [Transport::Udp, Transport::Tcp, Transport::Tls];
+    let transports = if id == BOT_INTERFACE { &all[..1] } else { &all[..] };
+    let listeners = transports.iter().map(|it| fixtures::listener(*it, sbc_address(id))).collect();
     let plain = fixtures::interface(id.0, &format!("net{}", id.0), listeners);
     Interface { realm: "".into(), media_groups: vec![0], ..plain }
 }
@@ -199,7 +204,8 @@ pub(crate) fn config(parties: &[Party], now: Instant) -> Config {
     let trunks = parties.iter().enumerate().map(|(index, party)| trunk(index, party, &recording));
     let routing = RoutingConfig {
         trunks: trunks.collect(),
-        routes: (0..RECORDER).map(route).collect(),
+        groups: vec![failover::group()],
+        routes: (0..RECORDER).map(route).chain([failover::route()]).collect(),
         ..RoutingConfig::default()
     };
     let mut interfaces = vec![listening(InterfaceId(0)), listening(InterfaceId(1))];

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use crate::dialog::{Dialog, State};
+use crate::failover::Mishap;
 use crate::fault::{Checked, ensure, fail};
 use crate::message::{Message, parameter};
 use crate::node;
@@ -20,6 +21,7 @@ pub(crate) enum Reaction {
     Answers,
     IsBusy,
     ForwardsTo(usize),
+    Fails(Mishap),
 }
 
 /// A call that the peer has made because of a REFER.
@@ -296,15 +298,29 @@ impl Peer {
             );
         }
         let rings = replaced.is_none() && self.index != RECORDER;
-        let ends_at = self.txn.now + if rings { RING_MS } else { 0 };
+        let mut ends_at = self.txn.now + if rings { RING_MS } else { 0 };
         let ending = match self.reaction {
             Reaction::Answers => (200, None),
             Reaction::IsBusy => (486, None),
+            Reaction::Fails(mishap) => {
+                ends_at = self.txn.now + mishap.ends_after_ms();
+                (503, None)
+            }
             Reaction::ForwardsTo(to) => {
                 (302, Some(format!("<sip:{}@{}>", node::number(to), node::peer_address(to))))
             }
         };
         let mut dialog = self.new_dialog();
+        if self.reaction == Reaction::Fails(Mishap::Stalls) {
+            // The phone behind this proxy is never heard of.
+            let mut stalled = dialog.clone();
+            stalled.ring(&mut Transactions::default(), invite, ends_at, ending.clone())?;
+            if stalled.state == State::Early {
+                self.txn.respond(stalled.response(invite, 100));
+                self.dialogs.push(stalled);
+                return Ok(());
+            }
+        }
         dialog.ring(&mut self.txn, invite, ends_at, ending)?;
         dialog.tick(&mut self.txn)?;
         if let Some(replaced) = replaced.filter(|_| dialog.state == State::Confirmed) {

@@ -12,6 +12,7 @@ use crate::dialog::{Dialog, State};
 use crate::fault::{Checked, Fault, ensure, fail};
 use crate::media::{Leg, Media, check_sources};
 use crate::node;
+use crate::one_dialog;
 use crate::peer::{RING_MS, Reaction};
 use crate::relay::Dtmf;
 use crate::script::{
@@ -245,6 +246,8 @@ impl Stage {
             (Action::Call | Action::ForwardedCall | Action::CallWithEarlyUpdate, _) => {
                 self.call(step)
             }
+            (Action::Failover(mishap), _) => self.fail_over(mishap, step),
+            (Action::CallWithNewContact, _) => self.call_with_new_contact(),
             (Action::Pickup, _) => self.pick_up(),
             (Action::ClickToCall, _) => self.click_to_call(),
             (Action::HangUp, _) => self.hang_up(sides.map(|[leg, _]| leg)),
@@ -295,7 +298,7 @@ impl Stage {
         let (received, sent): (Vec<&Dialog>, _) =
             dialogs.filter(|dialog| dialog.has_second_answer).partition(|dialog| dialog.is_caller);
         ensure!(received.len() <= sent.len(), "the responses to one INVITE have different SDP");
-        Ok(())
+        self.world.peers.iter().try_for_each(one_dialog::check)
     }
 
     /// Whether a call must succeed.
@@ -328,10 +331,8 @@ impl Stage {
             // One lost message delays the ringing by a second at most.
             self.world.run_for(RING_MS - 1_000)?;
             let ringing = self.world.legs(party, State::Early).pop();
-            // A lost 1xx is not repeated unless it is reliable.
-            let can_hear = step.lost.is_none() && !self.party(0).has(Feature::LateOffer);
-            if let Some(ringing) = ringing.filter(|_| can_hear && self.must_connect(0, party)) {
-                self.media.check_ringing(&mut self.world, 0, ringing)?;
+            if let Some(ringing) = ringing.filter(|_| self.must_connect(0, party)) {
+                self.check_ringing(step, ringing)?;
             }
             if step.action == Action::CallWithEarlyUpdate && self.update_early(step.side).is_none()
             {
@@ -350,6 +351,18 @@ impl Stage {
         };
         self.begin(legs.into());
         Ok(ending)
+    }
+
+    /// Phone 0 hears early media or ringback while its callee rings.
+    pub(crate) fn check_ringing(&mut self, step: &Step, callee: Leg) -> Checked {
+        let caller = self.party(0);
+        let first = (callee.party != 1).then(|| self.party(1));
+        let is_exempt = one_dialog::may_hear_nothing(caller, first, self.party(callee.party));
+        // A lost 1xx is not repeated unless it is reliable.
+        if is_exempt || step.lost.is_some() || caller.has(Feature::LateOffer) {
+            return Ok(());
+        }
+        self.media.check_ringing(&mut self.world, 0, callee)
     }
 
     pub(crate) fn begin(&mut self, legs: [Leg; 2]) {
@@ -467,6 +480,11 @@ impl Stage {
             Change::Fax if self.faxes(sides[0]) => Some(other.can_answer(&own.codecs)),
             _ if is_fax => None,
             Change::Hold | Change::AllCodecs | Change::Move => Some(true),
+            Change::Unencrypted => {
+                let audio = session(sides[0]).stream(Kind::Audio)?;
+                let is_optional = own.has(Feature::TrunkOptionalSrtp);
+                (audio.own.protocol.contains("SAVP") && !is_optional).then_some(false)
+            }
             Change::OtherCodec => {
                 let codec = session(sides[0]).other_codec()?;
                 Some(own.has(Feature::TrunkTranscodes) || other.can_answer(&[codec]))
@@ -500,7 +518,9 @@ impl Stage {
         } else {
             self.keeping_fax(sides, World::settle)?;
         }
-        self.result(sides[0], must)
+        let ending = self.result(sides[0], must)?;
+        // The session checks that its encryption stays, so the refusal is this step's success.
+        Ok(if change == Change::Unencrypted { Ending::Done } else { ending })
     }
 
     fn result(&self, leg: Leg, must: bool) -> Checked<Ending> {

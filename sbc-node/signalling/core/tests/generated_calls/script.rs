@@ -6,6 +6,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
+use crate::failover::Mishap;
 use crate::peer::RING_MS;
 use crate::sdp::Codec;
 
@@ -81,6 +82,8 @@ pub(crate) enum Feature {
     RequiresPreconditions,
     /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
     Registers,
+    /// Has `transport=udp` in its Contact, whatever its trunk has.
+    NamesUdp,
     /// Is the gateway to a voice bot, whose one codec selects the protocol.
     Bot,
     /// `media-security` names the peer's encryption. Without it, the peer accepts any at first.
@@ -106,6 +109,10 @@ pub(crate) enum Feature {
     TrunkLongInterval,
     /// `preconditions` says whether the peer has them.
     TrunkKnowsPreconditions,
+    TrunkTcp,
+    TrunkTls,
+    /// `one-early-dialog` is on.
+    TrunkOneDialog,
     /// The trunk is in the one zone of `direct-media`.
     TrunkDirectMedia,
 }
@@ -144,6 +151,7 @@ const PHONE_FEATURES: &[&[(Feature, u32)]] = &[
     &[(TrunkRingback, 15)],
     &[(TrunkHoldMusic, 12)],
     &[(TrunkEarlyOffer, 12)],
+    &[(TrunkOneDialog, 25)],
     &[(TrunkTrusted, 50)],
     &[(TrunkAcceptsTimer, 20), (TrunkLongInterval, 10)],
 ];
@@ -250,6 +258,8 @@ pub(crate) enum Change {
     AllCodecs,
     /// An offer with another media port.
     Move,
+    /// An offer of plain RTP in an encrypted session.
+    Unencrypted,
     /// From audio to T.38, or back.
     Fax,
 }
@@ -292,6 +302,10 @@ pub(crate) enum Action {
     Call,
     /// The first step of a script: phone 1 rings, then redirects the call to phone 3.
     ForwardedCall,
+    /// The first step of a script: phone 1 fails in this way, and its route goes on to phone 3.
+    Failover(Mishap),
+    /// The first step of a script: phone 1 registers again with another Contact while it rings.
+    CallWithNewContact,
     /// The first step of a script: a side sends an offer by UPDATE while phone 1 rings.
     CallWithEarlyUpdate,
     /// The first step of a script: phone 2 picks the call up while phone 1 rings.
@@ -325,6 +339,10 @@ const FIRST_ACTIONS: &[(Action, u32)] = &[
     (Action::Call, 12),
     (Action::ForwardedCall, 3),
     (Action::CallWithEarlyUpdate, 3),
+    (Action::Failover(Mishap::Stalls), 1),
+    (Action::Failover(Mishap::Breaks), 3),
+    (Action::Failover(Mishap::RingsOut), 1),
+    (Action::CallWithNewContact, 1),
     (Action::Pickup, 2),
     (Action::ClickToCall, 2),
 ];
@@ -340,6 +358,7 @@ const ACTIONS: &[(Action, u32)] = &[
     (Action::Update(Change::OtherCodec), 3),
     (Action::Invite(Change::AllCodecs), 3),
     (Action::Invite(Change::Move), 3),
+    (Action::Invite(Change::Unencrypted), 2),
     (Action::Invite(Change::Fax), 12),
     (Action::Glare(Change::Hold), 3),
     (Action::Glare(Change::AskForOffer), 2),
@@ -446,7 +465,9 @@ impl Script {
                 party.features.retain(|f| !matches!(f, Sdes | Dtls | TrunkOptionalSrtp));
             }
             if kind < 2 {
-                party.features.retain(|f| *f < TrunkSecurity || *f == TrunkTrusted);
+                party
+                    .features
+                    .retain(|f| *f < TrunkSecurity || matches!(f, TrunkTrusted | TrunkOneDialog));
                 party.features.insert(0, Sdes);
             }
         }
@@ -458,7 +479,10 @@ impl Script {
         if steps[0].action == Action::CallWithEarlyUpdate {
             parties[..2].iter_mut().for_each(|p| p.add(&[Supports100rel, Update, EarlyMedia]));
         }
-        if matches!(steps[0].action, Action::Pickup | Action::ClickToCall) {
+        if matches!(
+            steps[0].action,
+            Action::Pickup | Action::ClickToCall | Action::CallWithNewContact
+        ) {
             for party in &mut parties[1..3] {
                 party.add(&[Registers]);
                 // The SBC has no password for a phone.
@@ -509,7 +533,9 @@ impl Script {
             if has_zone {
                 // Most trunks have a service that needs the relay, so few calls would leave it.
                 if rng.random_ratio(4, 5) {
-                    let stays = |f: &Feature| matches!(f, TrunkPassesRefer | TrunkEarlyOffer);
+                    let stays = |f: &Feature| {
+                        matches!(f, TrunkPassesRefer | TrunkEarlyOffer | TrunkOneDialog)
+                    };
                     party.features.retain(|f| *f < TrunkSecurity || stays(f));
                 }
                 party.add(&[TrunkDirectMedia]);

@@ -273,6 +273,7 @@ impl Session {
         let codecs = [codecs.clone(), self.events(&codecs)].concat();
         let scheme =
             self.scheme.clone().unwrap_or_else(|| Scheme::preferred_by(&self.party).named());
+        let scheme = if change == Change::Unencrypted { Scheme::Plain.named() } else { scheme };
         let has_video = self.party.has_video() && !wishes.faxes;
         if streams.is_empty() && self.party.has(Feature::OffersTwice) {
             let second = if scheme.0 == Scheme::Sdes { Scheme::Plain.named() } else { scheme };

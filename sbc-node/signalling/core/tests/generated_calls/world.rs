@@ -25,6 +25,7 @@ use crate::relay;
 use crate::script::{BOT, Crash, Feature, Party, Step, name};
 use crate::sdp::Sdp;
 use crate::session::Session;
+use crate::transports;
 
 const LATENCY_MS: u64 = 10;
 /// The SBC is done after this silence: it repeats a request within 4 s of a 491 (RFC 3261 §14.1).
@@ -235,14 +236,19 @@ impl World {
             Destination::Target { target, .. } => target.addr,
         };
         self.ladders.on_wire(Direction::Sent, address, &data);
-        let Some(party) = (0..self.peers.len()).find(|at| node::peer_address(*at) == address)
+        let Some(party) =
+            (0..self.peers.len()).find(|at| node::peer_address(*at).ip() == address.ip())
         else {
             fail!("a message goes to no peer", "{address}");
         };
+        // A TLS peer that names no port for it listens at the usual one.
+        let has_port = address.port() == 5060 || self.parties[party].has(Feature::TrunkTls);
+        ensure!(has_port, "a message goes to no peer", "{address}");
         let Some(message) = str::from_utf8(&data).ok().and_then(Message::read) else {
             fail!("a message is malformed", "{data:?}");
         };
         let checked = self.monitor.sbc_sends(party, &message);
+        let checked = checked.and(transports::check(&self.parties[party], &dest));
         self.send(party, false, message)?;
         checked
     }
@@ -329,7 +335,9 @@ impl World {
     fn deliver(&mut self, Datagram { party, is_for_sbc, message, .. }: &Datagram) -> Checked {
         let data = || Bytes::from(message.to_string());
         match (is_for_sbc, *party == BOT && self.gateway.is_some()) {
-            (true, false) => self.input(Input::Message { flow: node::flow(*party), data: data() }),
+            (true, false) => {
+                self.input(transports::arrival(*party, &self.parties[*party], message))
+            }
             (true, true) => self.input(Input::Here { flow: node::flow_of_bot(), data: data() }),
             (false, false) => self.peers[*party].receive(message),
             (false, true) => {
