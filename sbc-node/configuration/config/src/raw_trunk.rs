@@ -180,6 +180,9 @@ pub(super) struct Trunk {
     /// opus. Default: `false`.
     #[serde(default)]
     pub(super) early_offer: bool,
+    /// Its callers get [one early dialog](media-rules.md#one-early-dialog) and one SDP answer, however many
+    /// targets ring. Default: only on WebSocket, and with `media-security = "dtls"`.
+    pub(super) one_early_dialog: Option<bool>,
     /// REFER from it: `"pass"` gives it to the other side, `"carry-out"` lets the SBC call the
     /// transfer target itself, `"refuse"` answers 403. See [trunks.md](trunks.md#transfers).
     /// Default: `"pass"`.

@@ -150,6 +150,7 @@ fn one(
         transfers: if raw.refer { raw.transfers } else { Transfers::Refuse },
         hold: raw.hold,
         early_offer: raw.early_offer,
+        one_early_dialog: raw.one_early_dialog,
         route_options: raw.route_options,
         unsolicited_notify: raw.unsolicited_notify,
         rel100: raw.rel100,

@@ -130,6 +130,8 @@ pub struct TrunkConfig {
     pub hold: Hold,
     /// Every INVITE to the trunk has an offer. The SBC makes one if the other side has made none.
     pub early_offer: bool,
+    /// Whether its callers get all responses in one dialog. `None`: only browsers do.
+    pub one_early_dialog: Option<bool>,
     /// Reliable provisional responses (RFC 3262) are offered to the trunk.
     pub rel100: bool,
     pub preconditions: PreconditionMode,
@@ -210,6 +212,7 @@ impl TrunkConfig {
             transfers: Transfers::default(),
             hold: Hold::default(),
             early_offer: false,
+            one_early_dialog: None,
             route_options: false,
             unsolicited_notify: false,
             rel100: true,

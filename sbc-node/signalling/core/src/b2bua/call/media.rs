@@ -62,6 +62,8 @@ pub(crate) struct Review {
     pub(crate) has_guessed: bool,
     /// The caller has got a second answer in its dialog, which differs from the first.
     pub(crate) has_replaced_answer: bool,
+    /// The caller has kept its first answer, and is due the session of the target that has answered.
+    pub(crate) has_kept_answer: bool,
     pub(crate) has_asked_a: bool,
     pub(crate) has_asked_b: bool,
 }

@@ -470,6 +470,11 @@ impl Negotiation {
         self.read_family();
     }
 
+    /// Goes back to an earlier state of this leg, because no SDP since then has reached the peer.
+    pub(crate) fn return_to(&mut self, before: Negotiation) {
+        *self = Negotiation { revision: self.revision.wrapping_add(1), ..before };
+    }
+
     /// The early dialog with this session has ended, and the leg goes on in another one.
     pub(crate) fn leave_early_dialog(&mut self) {
         self.set(State::Idle);

@@ -72,6 +72,12 @@ impl Phase {
                 let fork = forks.find(|f| f.leg.dialog.is(call_id, tag)).map_or(0, |f| f.number);
                 DialogRef { fork, ..dialog }
             }
+            // The caller's one dialog stands for the fork that it hears.
+            (Side::A, Phase::Setup(setup)) if setup.has_one_dialog => {
+                let heard = setup.forks().filter(|fork| fork.offer_answer.described).last();
+                let fork = heard.or_else(|| setup.forks().next()).map_or(0, |fork| fork.number);
+                DialogRef { fork, ..dialog }
+            }
             (_, _) => dialog,
         }
     }
@@ -127,7 +133,12 @@ impl Phase {
     pub(crate) fn is_own_early_dialog(&self, request: &Message) -> bool {
         let Phase::Setup(setup) = self else { return false };
         let tag = setup.own_dialog.as_deref().filter(|_| setup.committing().is_none());
-        tag.is_some() && tag == request.to_tag()
+        self.has_one_early_dialog() || (tag.is_some() && tag == request.to_tag())
+    }
+
+    /// Whether no target has answered a caller that gets one early dialog.
+    pub(crate) fn has_one_early_dialog(&self) -> bool {
+        matches!(self, Phase::Setup(setup) if setup.has_one_dialog && setup.committing().is_none())
     }
 
     /// The sender of the call's first INVITE or of its offer, as `side` sees it, if that keeps the

@@ -240,6 +240,10 @@ pub(crate) struct Setup {
     /// No further early dialog may have `a_tag`: a response with it has carried an SDP, or the
     /// caller has ended its dialog.
     pub(crate) a_tag_spent: bool,
+    /// All responses have `a_tag`, which is never spent: see `setup/one_dialog.rs`.
+    pub(crate) has_one_dialog: bool,
+    /// That one dialog has had its answer in a reliable response, so no other response repeats it.
+    pub(crate) has_reliable_answer: bool,
     /// Our tag in the last early dialog in which the SBC has answered the caller's offer itself.
     pub(crate) own_dialog: Option<Arc<str>>,
     /// The call that this one replaces (RFC 3891).
@@ -357,6 +361,8 @@ impl Setup {
             flow,
             a_tag,
             a_tag_spent: false,
+            has_one_dialog: false,
+            has_reliable_answer: false,
             own_dialog: None,
             replaced: None,
             referred: None,

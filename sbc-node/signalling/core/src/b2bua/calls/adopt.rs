@@ -139,6 +139,7 @@ impl CallTable {
             call.facts.taken_over(cx.unix_ms());
             let mode = AdoptMode::Address;
             let moved = call.media.reopen(cx, record, mode, &call.a, &call.phase, &call.facts);
+            call.choose_dialogs(cx);
             for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
                 if let Some(mut dialer) = call.dialer() {
                     dialer.resume_attempt(cx, number, attempt, branch, by_tcp);

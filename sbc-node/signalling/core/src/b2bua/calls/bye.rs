@@ -73,7 +73,9 @@ impl Call {
                     dialer.fork_hangs_up(cx, fork, &pending.request);
                 }
             }
-            (Phase::Setup(setup), Side::A) if setup.forks().count() > 1 => {
+            (Phase::Setup(setup), Side::A)
+                if setup.forks().count() > 1 && !setup.has_one_dialog =>
+            {
                 // The caller ends one of several early dialogs (RFC 3261 §15). The others ring on.
                 let bye = Request::own(Side::B, Method::Bye, ExchangeKind::Bye);
                 let bye = Request { fork, crossing: Some(&pending.request), ..bye };

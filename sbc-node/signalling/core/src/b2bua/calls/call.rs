@@ -85,12 +85,20 @@ impl Call {
     pub(super) fn opened(opening: Opening, cx: &mut Cx<'_>, key: CallKey) -> Call {
         let Opening { hint, setup, a, facts, identity, permit, fraud_entry, vars } = opening;
         let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
+        call.choose_dialogs(cx);
         call.permits.push(permit);
         call.fraud_entries.extend(fraud_entry);
         call.vars = vars;
         call.watch_connections(cx);
         call.party_joined(Side::A, identity);
         call
+    }
+
+    /// See `Setup::choose_dialogs`.
+    pub(super) fn choose_dialogs(&mut self, cx: &Cx<'_>) {
+        if let Some(setup) = self.phase.setup_mut() {
+            setup.choose_dialogs(cx, &self.a, &mut self.media);
+        }
     }
 
     pub(super) fn key(&self) -> CallKey {

@@ -293,12 +293,13 @@ impl Call {
             self.bridge().send_prack(cx, provisional.fork, rack, None, None);
         }
         let is_news = provisional.is_news;
+        let revision = self.a.sdp.revision();
         let mut responder = self.responder()?;
         responder.relay(cx, provisional, message);
         if message.status() == Some(180) {
             responder.ring_back(cx);
         }
-        if is_news {
+        if is_news || self.a.sdp.revision() != revision {
             self.replica.outdate();
         }
         Some(())

@@ -133,7 +133,8 @@ fn connect(
     plan.check(cx).map_err(|failure| failure.status)?;
     let Phase::Setup(setup) = &call.phase else { return Err(PickupStep::GONE) };
     let of_picker = body::sdp(&picker.invite).ok_or(488u16)?;
-    let offers = Offers::new((&call.a, body::sdp(setup.invite())), (&picker.leg, of_picker));
+    let of_caller = body::sdp(setup.invite()).map(|sdp| call.media.offer_for_next(&call.a, sdp));
+    let offers = Offers::new((&call.a, of_caller), (&picker.leg, of_picker));
     let offers = offers.map_err(|refusal| refusal.status)?;
     let answers = call.media.match_offers(cx, (&call.a, &picker.leg), &offers);
     let answers = answers.map_err(|refusal| refusal.status)?;

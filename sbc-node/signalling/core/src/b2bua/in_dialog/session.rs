@@ -73,7 +73,9 @@ impl Bridge<'_> {
         }
         let to = side.other();
         let knows_update = self.leg_at(to, fork).is_some_and(|leg| allows(leg, &Method::Update));
-        let by_update = !is_invite && knows_update && !self.phase.is_absent(to);
+        // The caller's one early dialog takes no offer of a target.
+        let is_open = !self.phase.is_absent(to) && !self.phase.has_one_early_dialog();
+        let by_update = !is_invite && knows_update && is_open;
         let method = if by_update { Method::Update } else { Method::Invite };
         if commit::is_needed(self, cx) {
             return commit::hold_offer(self, cx, side, pending, (method, offer));

@@ -38,6 +38,12 @@ pub(crate) fn counts_events_by_codec(leg: &Leg) -> bool {
     to_offer(leg) == Some(MediaSecurity::Dtls)
 }
 
+/// Whether a caller cannot take a second early dialog. A browser's offer has only one answer (RFC 8829 §3.8).
+pub(crate) fn needs_one_dialog(leg: &Leg) -> bool {
+    let setting = leg.trunk.config.one_early_dialog;
+    setting.unwrap_or_else(|| to_offer(leg) == Some(MediaSecurity::Dtls))
+}
+
 /// Whether we answer an offer on a leg with an SDES key. SRTP keys in an offer of plain RTP
 /// (opportunistic SRTP, RFC 8643) are used only on trunks configured for SDES or optional SRTP.
 pub(crate) fn answers_with_key(leg: &Leg, asked: &Security) -> bool {

@@ -39,6 +39,8 @@ pub(crate) struct Media {
     /// `None` unless a trunk of the call has a limit.
     pub(super) bandwidth: Option<Box<CallBandwidth>>,
     pub(super) is_emergency: bool,
+    /// The caller gets one early dialog: see `first_answer.rs`.
+    pub(super) has_one_dialog: bool,
     pub(super) msrp: Option<Box<MsrpState>>,
 }
 
@@ -62,6 +64,7 @@ impl Media {
             direct: DirectState::default(),
             bandwidth: None,
             is_emergency: false,
+            has_one_dialog: false,
             msrp: None,
         }
     }

@@ -163,7 +163,7 @@ impl Media {
         }
         let anchors = lines.iter().map(|line: &Offered| line.anchor).collect();
         let is_first = p.writer.sdp.local().is_none() && p.reader.sdp.local().is_none();
-        let is_usual = is_first && is_unprotected && has_usual_events;
+        let is_usual = is_first && is_unprotected && has_usual_events && !self.has_one_dialog;
         // Targets share their ports, so an unusual offer to one counts for the answers of all.
         if !is_usual || processing::may_convert(p.writer, p.reader) {
             self.ordered.get_or_insert_default();
@@ -264,7 +264,9 @@ impl Media {
                 .filter(|_| p.role != Role::OurOffer && !is_for_nobody),
             // The target of a transfer cannot know the transferee's rollover counter (RFC 4568
             // §6.4.1), so it gets a stream and a key from the SBC.
+            // A caller with one early dialog keeps its first key, whichever target answers.
             terminates: self.may_be_recorded
+                || self.has_one_dialog
                 || processing::reads_audio(p.writer, p.reader)
                 || p.writer.sdp.is_stand_in(),
             reader: p.reader,

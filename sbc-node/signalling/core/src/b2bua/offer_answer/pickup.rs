@@ -140,8 +140,12 @@ impl Media {
         (a, b): (&mut Leg, &mut Leg),
         Answers { offers, caller, picker }: Answers<'_>,
     ) -> Result<[Bytes; 2], Refusal> {
+        let mut first = self.first_answer(a).filter(|_| offers.has_caller_offered);
         match offers.swapped {
-            Some((Side::A, places)) => a.sdp.swap_lines(places),
+            Some((Side::A, places)) => {
+                a.sdp.swap_lines(places);
+                first.iter_mut().for_each(|first| first.swap_lines(places));
+            }
             Some((Side::B, places)) => b.sdp.swap_lines(places),
             None => {}
         }
@@ -162,9 +166,10 @@ impl Media {
         // The answers of the phones that rang do not count any more.
         let guess = Review { has_guessed: true, ..Review::default() };
         self.review = (!offers.has_caller_offered).then_some(guess);
+        let kept = first.and_then(|first| self.confirm_first_answer(cx, (&mut *a, &*b), first));
         self.settle();
         self.free_spares(cx);
-        Ok([for_caller, for_picker])
+        Ok([kept.unwrap_or(for_caller), for_picker])
     }
 
     /// Offers the caller the formats of the picker. The ACK has the answer.

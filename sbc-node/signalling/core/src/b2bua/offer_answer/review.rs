@@ -5,6 +5,7 @@
 //! | the legs share a codec, and this one has agreed on others too | the shared ones (RFC 3264 §10.2) |
 //! | the legs share none, and one was offered codecs on a guess | those of the other leg |
 //! | the caller has got two different answers in one dialog | the second one, which it may have ignored |
+//! | the caller has kept the first of two answers (`first_answer.rs`) | the second one |
 //!
 //! Each leg is asked once, and may refuse. A call that is left without usable audio ends.
 
@@ -35,6 +36,12 @@ impl Negotiator<'_> {
             return Ok(());
         };
         let a = &mut *self.a;
+        if std::mem::take(&mut review.has_kept_answer) {
+            self.media.review = Some(review);
+            if a.moved || a.sdp.has_trial() {
+                a.dialog.refresh_at(cx.now);
+            }
+        }
         // A trial that is still open has met glare or silence. A first offer needs its answer.
         for leg in [&mut *a, &mut *b] {
             if leg.sdp.awaits_answer() && !leg.sdp.withdraw() {

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::progress::keep_tag;
-use crate::b2bua::call::{CallTimer, FORK_OVER, FinalRefusal, PendingRefusal};
+use crate::b2bua::call::{CallTimer, FinalRefusal, PendingRefusal};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::{body, wire};
 use crate::b2bua::parts::Responder;
@@ -45,8 +44,11 @@ impl Responder<'_> {
         let Some(sound) = sound else { return Some(refusal) };
         let Some(answer) = self.own_answer(cx) else { return Some(refusal) };
         // An early dialog has only one answer (RFC 3261 §13.2.1).
-        let tag =
-            if self.setup.a_tag_spent { self.new_early_tag(cx) } else { self.setup.a_tag.clone() };
+        let tag = if self.setup.a_tag_spent {
+            self.tag_of_own_dialog(cx)
+        } else {
+            self.setup.a_tag.clone()
+        };
         cx.env.dialogs.begun(tag.clone(), self.key, Side::A, 0);
         self.send_early_media(cx, &tag, &answer);
         let play = Play { sound, began_ms: cx.unix_ms(), repeat: false, mode: PlayMode::Replace };
@@ -67,6 +69,9 @@ impl Responder<'_> {
             return;
         }
         if self.a.sdp.local().is_none() {
+            if self.own_answer_harms() {
+                return;
+            }
             let Some(answer) = self.own_answer(cx) else { return };
             self.open_own_dialog(cx, &answer);
         }
@@ -74,12 +79,11 @@ impl Responder<'_> {
         self.media.playback_began(Side::A, play);
     }
 
-    /// Sends our own answer in a new early dialog, which no target will continue.
+    /// Sends our own answer in an early dialog that no target will continue, or in the caller's only one.
     pub(super) fn open_own_dialog(&mut self, cx: &mut Cx<'_>, answer: &Bytes) {
-        let tag = self.new_early_tag(cx);
+        let tag = self.tag_of_own_dialog(cx);
         // Callers listen to their newest early dialog, so a later target must not get an older one.
-        self.setup.a_tag_spent = true;
-        cx.env.dialogs.begun(tag.clone(), self.key, Side::A, FORK_OVER);
+        self.setup.a_tag_spent = !self.setup.has_one_dialog;
         self.send_early_media(cx, &tag, answer);
     }
 
@@ -94,14 +98,11 @@ impl Responder<'_> {
         if !cx.env.config.calls.anchor_media || setup.referred.is_some() {
             return None;
         }
+        if setup.has_one_dialog && self.a.sdp.is_agreed() {
+            return self.media.first_answer_alone(cx, self.a);
+        }
         let offer = body::sdp(setup.invite())?;
         self.media.answer_alone(cx, self.a, &offer).ok()
-    }
-
-    fn new_early_tag(&mut self, cx: &mut Cx<'_>) -> Arc<str> {
-        let tag: Arc<str> = cx.ids().tag(self.hint).as_str().into();
-        keep_tag(cx, self.early_tags, tag.clone());
-        tag
     }
 
     /// Sends 183 with our answer.

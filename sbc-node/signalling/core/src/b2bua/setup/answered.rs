@@ -145,7 +145,7 @@ impl Responder<'_> {
         picker: PickerAnswer,
     ) -> Answered {
         self.a.refreshed_by_peer(self.setup.invite(), cx.now);
-        let ok = self.finish_ok(self.begin_ok(cx, 200, b), Some(sdp));
+        let ok = self.finish_ok(self.begin_ok(cx, 200, b), self.repeats_answer().then_some(sdp));
         Answered { picker: Some(Box::new(picker)), ..Answered::own(ok, !self.setup.offered) }
     }
 
@@ -170,6 +170,7 @@ impl Responder<'_> {
     ) -> Result<Option<Bytes>, Refusal> {
         let Winner { leg, fork, offer_answer, .. } = winner;
         let offered = self.setup.offered;
+        let first = if offered { self.media.first_answer(self.a) } else { None };
         if !offer_answer.changed {
             self.media.restore_first_offer(cx, self.setup.invite(), self.a, leg);
         }
@@ -206,7 +207,14 @@ impl Responder<'_> {
         let role = if offered { Role::Answer } else { Role::Offer };
         let passing = Passing { from: Side::B, role, sdp: &sdp, writer: leg, reader: self.a };
         let written = self.media.pass(cx, passing)?;
-        Ok(needed.then_some(written))
+        let Some(first) = first else { return Ok(needed.then_some(written)) };
+        let kept = self.media.confirm_first_answer(cx, (&mut *self.a, &*leg), first);
+        Ok(kept.filter(|_| self.repeats_answer()))
+    }
+
+    /// Whether the 2xx has the answer that a caller with one dialog may have got before.
+    fn repeats_answer(&self) -> bool {
+        !self.setup.has_reliable_answer || self.owed_prack.is_some()
     }
 
     /// Makes the tag by which A knows the winning fork the local tag of leg A. A may go on using

@@ -247,6 +247,7 @@ impl Dialer<'_> {
             vector: self.account.facts.billing().vector.as_deref(),
             offer: offer.as_deref(),
             preconditions: leg.peer.preconditions,
+            has_one_dialog: setup.has_one_dialog,
             returns: setup.referred.as_ref().is_some_and(|r| r.trunk.id == hop.trunk.id),
         };
         let mut data = outgoing::write_invite(cx, out, &written);
@@ -482,7 +483,7 @@ pub(crate) fn offer(
     b: &mut Leg,
 ) -> Result<Option<Bytes>, Box<Failure>> {
     let (role, sdp) = match body::sdp(invite) {
-        Some(sdp) => (Role::Offer, sdp),
+        Some(sdp) => (Role::Offer, media.offer_for_next(a, sdp)),
         None if offers_early(cx, b) => {
             (Role::OurOffer, our_offer([&a.trunk.config.codecs, &b.trunk.config.codecs]).into())
         }

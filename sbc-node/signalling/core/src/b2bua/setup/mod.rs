@@ -5,7 +5,7 @@
 //! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs` |
-//! | `Responder` | responses for the caller | `progress.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
+//! | `Responder` | responses for the caller | `progress.rs`, `one_dialog.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
 //! carries out their results.
@@ -26,6 +26,7 @@ pub(crate) mod forward;
 mod groups;
 pub(crate) mod invite;
 mod loops;
+mod one_dialog;
 pub(crate) mod outgoing;
 pub(crate) mod parts;
 mod phones;

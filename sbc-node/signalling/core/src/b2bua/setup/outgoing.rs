@@ -115,21 +115,10 @@ fn kept_domain(cx: &Cx<'_>, to: &TrunkConfig, uri: &str) -> Option<Host> {
 
 /// Writes the rest of an INVITE after the headers that begin each request.
 pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -> Bytes {
-    let Invite {
-        message,
-        from,
-        to,
-        way,
-        emergency,
-        min_se,
-        replaced,
-        diverted,
-        offer,
-        returns,
-        ..
-    } = *invite;
+    let Invite { message, from, to, way, emergency, replaced, diverted, offer, returns, .. } =
+        *invite;
     let config = &to.trunk.config;
-    invite_options(&mut out, message, config, (offer.is_some(), invite.preconditions), min_se);
+    invite_options(&mut out, invite);
     let kept = message.from().ok().and_then(|from| kept_domain(cx, config, from.uri_str));
     let kept = kept.filter(|_| config.from_domain.is_none());
     if let Some(host) = kept.or_else(|| wire::named_host(cx, way, config)) {
@@ -170,13 +159,10 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
 }
 
 /// Require, Supported, Allow and Session-Expires of an INVITE towards a trunk.
-fn invite_options(
-    out: &mut Builder,
-    invite: &Message,
-    to: &TrunkConfig,
-    (has_offer, preconditions): (bool, PeerPreconditions),
-    longer: Option<u32>,
-) {
+fn invite_options(out: &mut Builder, parts: &Invite<'_>) {
+    let Invite { message: invite, preconditions, min_se: longer, .. } = *parts;
+    let to = &parts.to.trunk.config;
+    let has_offer = parts.offer.is_some();
     let mut caller = Peer::default();
     wire::read_peer(invite, &mut caller);
     out.header(HeaderName::Allow, wire::Allow { to, other: &caller });
@@ -188,8 +174,8 @@ fn invite_options(
     // We accept a changed From from every peer (RFC 4916).
     let mut supported: SmallVec<[&str; 8]> = smallvec!["from-change"];
     // If A does not support 100rel, we send the PRACK. It cannot carry an answer, so the offer must
-    // be in the INVITE.
-    if to.rel100 && (has("100rel") || has_offer) {
+    // be in the INVITE. A caller with one dialog can answer only the offer of the target that has taken the call.
+    if to.rel100 && (has_offer || (has("100rel") && !parts.has_one_dialog)) {
         supported.push("100rel");
     }
     if timer {

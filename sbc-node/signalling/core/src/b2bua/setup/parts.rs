@@ -27,6 +27,8 @@ pub(crate) struct Invite<'a> {
     pub(crate) vector: Option<&'a ChargingVector>,
     pub(crate) offer: Option<&'a [u8]>,
     pub(crate) preconditions: crate::b2bua::call::PeerPreconditions,
+    /// See [`Setup::has_one_dialog`](crate::b2bua::call::Setup::has_one_dialog).
+    pub(crate) has_one_dialog: bool,
     /// The target of a transfer is on the trunk that asked for it, so Referred-By is sent
     /// unchanged.
     pub(crate) returns: bool,

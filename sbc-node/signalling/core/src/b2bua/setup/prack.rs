@@ -74,6 +74,9 @@ impl Bridge<'_> {
         pending: PendingRequest,
         offer: Bytes,
     ) {
+        if self.phase.has_one_early_dialog() && owed.b.is_none() {
+            return self.answer_prack_alone(cx, fork, owed, &pending);
+        }
         // RFC 3264 §4: the offer before it must have its answer.
         let is_unanswered = self.phase.fork_mut(fork).is_some_and(|f| !f.offer_answer.described);
         if is_unanswered || self.exchanges.open_offer(Side::A, true).is_some() {
@@ -101,6 +104,9 @@ impl Bridge<'_> {
         pending: &PendingRequest,
     ) {
         let answer = match body::sdp(&pending.request) {
+            Some(offer) if self.phase.has_one_early_dialog() => {
+                self.answer_in_one_dialog(cx, &offer)
+            }
             Some(offer) if self.hears_only_us() => self.answer_again_alone(cx, &offer),
             Some(offer) if fork != FORK_OVER => self.answer_for_other(cx, Side::A, fork, &offer),
             Some(_) | None => None,
@@ -128,10 +134,26 @@ impl Bridge<'_> {
         }
     }
 
+    /// Answers a further offer of a caller with one dialog: for the target that it hears, or else alone.
+    fn answer_in_one_dialog(&mut self, cx: &mut Cx<'_>, offer: &Bytes) -> Option<Bytes> {
+        // RFC 3264 §4: the offer of the INVITE must have its answer.
+        if !self.a.sdp.is_agreed() {
+            return None;
+        }
+        let fork = self.media.fork();
+        let is_heard = self.phase.fork_mut(fork).is_some_and(|fork| fork.offer_answer.described);
+        let answer = if is_heard { self.answer_for_other(cx, Side::A, fork, offer) } else { None };
+        self.replica.outdate();
+        answer.or_else(|| self.answer_again_alone(cx, offer))
+    }
+
     /// Answers an UPDATE in the early dialog that the caller has with the SBC alone.
     pub(crate) fn update_own_dialog(&mut self, cx: &mut Cx<'_>, pending: &PendingRequest) {
         let offer = body::sdp(&pending.request);
         let answer = match &offer {
+            Some(offer) if self.phase.has_one_early_dialog() => {
+                self.answer_in_one_dialog(cx, offer)
+            }
             Some(offer) if self.hears_only_us() => self.answer_again_alone(cx, offer),
             Some(_) | None => None,
         };
@@ -212,7 +234,8 @@ impl Bridge<'_> {
         // After the PRACK with the answer, any further SDP is an offer (§5).
         let offered =
             setup.offered || setup.fork(fork).is_some_and(|f| f.offer_answer.acknowledged);
-        let b_rseq = setup.fork_mut(fork).and_then(|fork| {
+        let is_of_fork = !(setup.has_one_dialog && setup.offered);
+        let b_rseq = setup.fork_mut(fork).filter(|_| is_of_fork).and_then(|fork| {
             fork.offer_answer.acknowledged |= has_sdp;
             fork.reliable.filter(|map| map.a_rseq == rseq).map(|map| map.b_rseq)
         });

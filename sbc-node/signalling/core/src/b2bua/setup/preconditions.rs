@@ -94,7 +94,10 @@ impl Attempt {
 impl Responder<'_> {
     /// Holds the INVITE on the new leg `b` back if its peer would ring before the caller is ready.
     pub(crate) fn holds_for_caller(&mut self, cx: &mut Cx<'_>, number: u16, b: &Leg) -> bool {
-        if b.peer.preconditions != PeerPreconditions::Lacking || !self.is_caller_reserving() {
+        // The caller's one dialog cannot carry the preconditions of a target.
+        let are_ours =
+            b.peer.preconditions == PeerPreconditions::Lacking || self.setup.has_one_dialog;
+        if !are_ours || !self.is_caller_reserving() {
             return false;
         }
         let Some(attempt) = self.setup.attempt_mut(number) else { return false };

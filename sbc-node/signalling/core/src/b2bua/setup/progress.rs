@@ -31,7 +31,9 @@ pub(crate) struct Provisional {
     sdp: Option<Bytes>,
     /// The caller's PRACK will acknowledge it.
     pub(crate) is_for_prack: bool,
-    /// The caller would have to get it reliably, but lacks the offer for that.
+    /// The caller gets it reliably because the target has sent it so.
+    is_reliable: bool,
+    /// The caller does not get it, as when it would have to be reliable and lacks the offer for that.
     is_held: bool,
     /// It has changed something that another node needs to carry the call on.
     pub(crate) is_news: bool,
@@ -59,6 +61,10 @@ impl Responder<'_> {
         {
             return None;
         }
+        // RFC 6228: the caller's one dialog outlasts the early dialog that has ended.
+        if status == 199 && self.setup.has_one_dialog {
+            return None;
+        }
         if self.setup.offered && self.setup.search.redirections.member_ring.is_some() {
             return self.ringing_of_member(fork, rseq, message);
         }
@@ -67,9 +73,10 @@ impl Responder<'_> {
         let is_news = self.setup.forks().count() > known || sdp.is_some() || rseq.is_some();
         // RFC 3262 §5: the first reliable response to an INVITE without an offer must have one.
         let has_offer = self.setup.offered || self.setup.fork(fork)?.offer_answer.described;
-        let is_for_prack = self.a.peer.rel100 && has_offer && rseq.is_some();
+        let is_reliable = self.a.peer.rel100 && has_offer && rseq.is_some();
+        let is_for_prack = is_reliable && !(self.setup.has_one_dialog && self.setup.offered);
         let is_held = self.setup.requires_100rel && !has_offer;
-        Some(Provisional { fork, rseq, sdp, is_for_prack, is_held, is_news })
+        Some(Provisional { fork, rseq, sdp, is_for_prack, is_reliable, is_held, is_news })
     }
 
     /// The caller of a ring group gets one early dialog, and no member's early media: that may be an
@@ -87,7 +94,15 @@ impl Responder<'_> {
             early.offer_answer.described = true;
         }
         let is_held = self.facts.ringing_ms().is_some();
-        Some(Provisional { fork, rseq, sdp: None, is_for_prack: false, is_held, is_news: true })
+        Some(Provisional {
+            fork,
+            rseq,
+            sdp: None,
+            is_for_prack: false,
+            is_reliable: false,
+            is_held,
+            is_news: true,
+        })
     }
 
     /// The fork that a response belongs to, created if its To tag is new. `None` when the call
@@ -122,7 +137,7 @@ impl Responder<'_> {
         wire::refresh_target(message, &mut leg);
         let settled = wire::follow_target(cx, &mut leg).is_none();
         // A sees each fork as an early dialog with a tag of its own (RFC 3261 §13.2.2.4).
-        let a_tag = if apart && !setup.a_tag_spent {
+        let a_tag = if setup.has_one_dialog || (apart && !setup.a_tag_spent) {
             setup.a_tag.clone()
         } else {
             cx.ids().tag(self.hint).as_str().into()
@@ -156,6 +171,7 @@ impl Responder<'_> {
         let Responder { setup, media, a, .. } = self;
         let offered = setup.offered;
         let unchanged = setup.fork(fork).filter(|f| !f.offer_answer.changed)?;
+        let first = if offered { media.first_answer(a) } else { None };
         media.restore_first_offer(cx, setup.invite(), a, &unchanged.leg);
         let fork = setup.stage.trying_mut()?.fork_mut(fork)?;
         if !offered && offers_early(cx, &fork.leg) {
@@ -168,12 +184,15 @@ impl Responder<'_> {
         }
         let role = if offered { Role::Answer } else { Role::Offer };
         let passing = Passing { from: Side::B, role, sdp: &sdp, writer: &mut fork.leg, reader: a };
-        match media.pass(cx, passing) {
+        let passed = media.pass(cx, passing);
+        let kept =
+            first.and_then(|first| media.keep_first_answer(cx, (&mut **a, &fork.leg), first));
+        match passed {
             Ok(text) => {
                 media.fork_described(fork.number);
-                setup.a_tag_spent |= fork.a_tag == setup.a_tag;
+                setup.a_tag_spent |= fork.a_tag == setup.a_tag && !setup.has_one_dialog;
                 fork.offer_answer.described = true;
-                Some(text)
+                Some(kept.unwrap_or(text))
             }
             // The caller gets the ringing without early media. The 2xx decides about the session.
             Err(_) => {
@@ -185,7 +204,7 @@ impl Responder<'_> {
 
     /// Passes a provisional response on: to the caller, or to the call that has asked for this one.
     pub(crate) fn relay(&mut self, cx: &mut Cx<'_>, provisional: Provisional, message: &Message) {
-        let Provisional { fork, rseq, sdp, is_for_prack, is_held, .. } = provisional;
+        let Provisional { fork, rseq, sdp, is_for_prack, is_reliable, is_held, .. } = provisional;
         let is_of_member = sdp.is_none() && self.setup.search.redirections.member_ring.is_some();
         let status = message.status().filter(|_| !is_of_member).unwrap_or(180);
         self.facts.rang(cx.unix_ms());
@@ -195,7 +214,7 @@ impl Responder<'_> {
         if is_held {
             return;
         }
-        let reliably = is_for_prack || (self.a.peer.rel100 && self.setup.requires_100rel);
+        let reliably = is_reliable || (self.a.peer.rel100 && self.setup.requires_100rel);
         let Some(early) = self.setup.fork_mut(fork) else { return };
         if is_for_prack && self.a.dialog.awaited_prack().is_some() {
             // B repeats its response until our PRACK, so it need not wait here for its turn.
@@ -208,6 +227,7 @@ impl Responder<'_> {
             return;
         }
         let a_rseq = self.respond(cx, status, out, sdp.as_deref(), reliably.then_some(&tag));
+        let rseq = rseq.filter(|_| is_for_prack);
         if let (Some(a_rseq), Some(b_rseq), Some(fork)) = (a_rseq, rseq, self.setup.fork_mut(fork))
         {
             fork.reliable = Some(ReliableMap { a_rseq, b_rseq });
@@ -223,6 +243,11 @@ impl Responder<'_> {
         sdp: Option<&[u8]>,
         reliable_in: Option<&Arc<str>>,
     ) -> Option<u32> {
+        // The caller may have changed its session since that answer (RFC 3311).
+        let sdp = sdp.filter(|_| !self.setup.has_reliable_answer);
+        if self.setup.has_one_dialog && self.setup.offered {
+            self.setup.has_reliable_answer |= reliable_in.is_some() && sdp.is_some();
+        }
         // 3GPP TS 24.229 §5.1.3.1: without this tag, a phone takes the other side for one without them.
         let has_preconditions = |sdp| memchr::memmem::find(sdp, b"\na=des:").is_some();
         if reliable_in.is_some()

@@ -1,11 +1,9 @@
 //! The response for a caller whose call waits for a phone to wake. `phones.rs` wakes it.
 
-use super::progress::keep_tag;
-use crate::b2bua::call::{FORK_OVER, Referred, Step};
+use crate::b2bua::call::{Referred, Step};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::wire;
 use crate::b2bua::parts::Responder;
-use crate::media::Side;
 
 impl Responder<'_> {
     /// A phone is being woken. The caller gets a 180 of our own, unless another target has responded.
@@ -21,12 +19,8 @@ impl Responder<'_> {
         if self.setup.requires_100rel && !self.setup.offered {
             return;
         }
-        let mut tag = self.setup.a_tag.clone();
-        if self.setup.a_tag_spent {
-            tag = cx.ids().tag(self.hint).as_str().into();
-            keep_tag(cx, self.early_tags, tag.clone());
-            cx.env.dialogs.begun(tag.clone(), self.key, Side::A, FORK_OVER);
-        }
+        let is_spent = self.setup.a_tag_spent;
+        let tag = if is_spent { self.tag_of_own_dialog(cx) } else { self.setup.a_tag.clone() };
         let setup = &*self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, 180, "", Some(&tag));
         wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);

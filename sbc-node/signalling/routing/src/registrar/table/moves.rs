@@ -91,12 +91,9 @@ impl Binding {
 /// The host, port and transport of a contact. Its other parts do not say where the phone is.
 fn address_of(contact: &str) -> Option<(&str, u16, Option<&str>)> {
     let uri = UriRef::parse(contact).ok()?;
-    let param = |wanted: &str| {
-        let mut params = uri.params().iter();
-        params.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).and_then(|(_, value)| value)
-    };
+    let params = uri.params();
     let port = uri.port().unwrap_or(Transport::Udp.default_port());
-    Some((param("maddr").unwrap_or(uri.host()), port, param("transport")))
+    Some((params.get("maddr").unwrap_or(uri.host()), port, params.get("transport")))
 }
 
 /// Whether a proxy has written the phone's flow into Path: by RFC 5626 §5.1, or as Kamailio and OpenSIPS do.
