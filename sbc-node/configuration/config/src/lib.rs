@@ -20,6 +20,7 @@ mod console;
 mod control;
 mod convert;
 mod decks;
+mod dialect;
 mod diff;
 mod directory;
 pub mod documents;

@@ -34,8 +34,11 @@ fn complete_trunk<'a>(trunk: &mut DeTable<'a>, platforms: &DeTable<'a>) {
     let Some(DeValue::Table(keys)) = platforms.get(name.as_str()).map(Spanned::get_ref) else {
         return;
     };
+    let is_outbound_only =
+        trunk.get("outbound-only").and_then(|value| value.get_ref().as_bool()) == Some(true);
     for (key, value) in keys {
-        if !trunk.contains_key(key.get_ref().as_ref()) {
+        let name: &str = key.get_ref();
+        if !trunk.contains_key(name) && !(is_outbound_only && name == "sources") {
             let key = Spanned::new(span.clone(), key.get_ref().clone());
             trunk.insert(key, placed(value.get_ref(), &span));
         }

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, DtmfMode, EarlyMedia, FaxMode, Field, Hold, MediaSecurity, PreconditionMode,
-    RecordMode, RedirectExtra, Redirects, SessionTimerMode, Strategy, Transfers,
+    CallerHeader, DialledHeader, Diversions, DtmfMode, EarlyMedia, FaxMode, Field, Hold,
+    MediaSecurity, PreconditionMode, RecordMode, RedirectExtra, Redirects, SessionTimerMode,
+    Strategy, Transfers,
 };
 use sbc_health::thresholds::CallCheck;
 use serde::Deserialize;
@@ -30,8 +31,9 @@ pub(super) struct Trunk {
     pub(super) class: Option<Spanned<String>>,
     /// Name of the interface that faces the peer. Default: needed, here or in the class.
     pub(super) interface: Option<Spanned<String>>,
-    /// `"teams"`, `"teams-bypass"`, `"google-voice"`, `"zoom"`, `"webex"`, `"twilio"` or
-    /// `"telnyx"`: sets the keys that this platform needs ([trunks.md](trunks.md#cloud-platforms)).
+    /// `"teams"`, `"teams-bypass"`, `"google-voice"`, `"zoom"`, `"webex"`, `"twilio"`, `"telnyx"`,
+    /// `"whatsapp"`, `"openai"`, `"livekit"` or `"mobile"`: sets the keys that this platform needs
+    /// ([platforms.md](platforms.md)).
     pub(super) platform: Option<Spanned<Platform>>,
     /// The destinations of requests, tried in order: `ADDR`, `ADDR:PORT`, `NAME`, `tcp://…`. Names
     /// are resolved by RFC 3263. A trunk without peers only sends requests to the SBC.
@@ -88,6 +90,33 @@ pub(super) struct Trunk {
     pub(super) domain: Option<String>,
     /// Host of From and identity headers in requests to it. Default: the SBC's advertised one.
     pub(super) from_domain: Option<String>,
+    /// User part of From in requests to it, in place of the caller's number: a text, or `"{account}"`
+    /// for the user of `register` or else of `credentials` ([dialects.md](dialects.md)). Default: the
+    /// caller.
+    pub(super) from_user: Option<Spanned<String>>,
+    /// A further header for the caller's number: `"p-preferred-identity"`, `"p-asserted-identity"`,
+    /// `"remote-party-id"` or `"none"`. Default: the first with `from-user`, else `"none"`.
+    pub(super) caller_in: Option<CallerHeader>,
+    /// The place of the dialled number in its calls and messages: `"ruri"`, `"to"`,
+    /// `"p-called-party-id"` or `"p-preferred-identity"`. Default: `"ruri"`.
+    #[serde(default)]
+    pub(super) dialled_in: DialledHeader,
+    /// User part of the SBC's Contact: a text, `"{account}"`, or `"{number}"` for the number on the
+    /// SBC's side of the call. Default: that of `register`, else none.
+    pub(super) contact_user: Option<Spanned<String>>,
+    /// Host name in the SBC's Contact, by which Microsoft Teams knows a customer
+    /// ([dialects.md](dialects.md#several-customers-of-teams)). Default: the SBC's advertised one.
+    pub(super) contact_host: Option<Spanned<String>>,
+    /// The trunk group in the SBC's Contact (RFC 4904). Default: none.
+    pub(super) tgrp: Option<Spanned<String>>,
+    /// The domain or number in which `tgrp` is unique. Default: none.
+    pub(super) trunk_context: Option<Spanned<String>>,
+    /// `true`: numbers in the URIs of requests to it get `user=phone`. `false`: they lose it. Default: as
+    /// the other side wrote them.
+    pub(super) user_phone: Option<bool>,
+    /// `false`: it gets no re-INVITE and no UPDATE, and has no session timer. The SBC absorbs hold and
+    /// transfers ([dialects.md](dialects.md#peers-that-take-no-re-invite)). Default: `true`.
+    pub(super) reinvite: Option<Spanned<bool>>,
     /// Inside the trust domain (RFC 3325): P-Asserted-Identity, Diversion and History-Info are
     /// believed from it and sent to it, otherwise neither ([headers.md](headers.md)). Default:
     /// `false`.
@@ -418,7 +447,8 @@ pub(super) struct Codecs {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Translate {
-    /// Any of `"ruri"`, `"from"`, `"to"`, `"pai"`. Default: all four.
+    /// Any of `"ruri"`, `"from"`, `"to"`, `"pai"`, `"diversion"` and `"refer-to"`
+    /// ([dialects.md](dialects.md#numbers-in-headers)). Default: all.
     #[serde(default)]
     pub(super) fields: Vec<Field>,
     /// Regular expression on the user part; for a URN, on all of it: `"^urn:service:sos.*"` with
@@ -444,6 +474,10 @@ pub(super) enum Platform {
     Webex,
     Twilio,
     Telnyx,
+    Whatsapp,
+    Openai,
+    Livekit,
+    Mobile,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -497,6 +531,9 @@ pub(super) struct Register {
     pub(super) retry: Option<Spanned<Span>>,
     /// Longest pause. Default: `"10m"`.
     pub(super) retry_max: Option<Spanned<Span>>,
+    /// Time between two CRLF keepalives over UDP, which hold a NAT open: 1 s or more, or `"off"`.
+    /// Default: `"25s"`.
+    pub(super) keepalive: Option<SpanOrOff>,
 }
 
 /// The way to recognise requests from a trunk that the SBC has registered with.

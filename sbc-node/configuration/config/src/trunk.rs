@@ -10,15 +10,15 @@ use sbc_core::media::Latch;
 use sbc_core::net::{Host, InterfaceId, Listener, Transport};
 use sbc_core::routing::{
     AudioPolicy, CodecPolicy, Credential, FailoverPolicy, HeaderPolicy, Peer, PostDialLimit,
-    ProbePolicy, RegisterConfig, SessionTimerPolicy, Transfers, Translation, TrunkConfig,
-    VectorPolicy,
+    ProbePolicy, RegisterConfig, SessionTimerMode, SessionTimerPolicy, Transfers, Translation,
+    TrunkConfig, VectorPolicy,
 };
 use sbc_core::stir::Attestation;
 use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
-use super::{CallCheck, bot, captures, decks, raw, registrar};
+use super::{CallCheck, bot, captures, decks, dialect, raw, registrar};
 
 /// All trunks of the file, in its order.
 pub(super) fn convert(
@@ -56,6 +56,9 @@ pub(super) fn convert(
         // So is their Contact: within a dialog, requests go to the address that the phone sent
         // from.
         config.symmetric |= config.users;
+        if !config.takes_reinvites {
+            config.session_timer.mode = SessionTimerMode::Off;
+        }
         let passes = trunk.pass_challenges.as_ref().map(|p| *p.get_ref());
         if passes.unwrap_or_else(|| registrar::is_upstream(file, trunk.name.get_ref())) {
             config.pass_challenges = registrar::realms(file);
@@ -104,7 +107,7 @@ fn one(
     if raw.outbound_only && (users.is_some() || !raw.sources.is_empty()) {
         cx.dependent(raw.name.span(), "a trunk with sources or phones cannot be outbound-only");
     }
-    if let (Some(platform), Some(parts)) = (&raw.platform, parts) {
+    if let (Some(platform), Some(parts), None) = (&raw.platform, parts, &raw.contact_host) {
         check_name(cx, platform, parts);
     }
     let interface = parts.map_or(InterfaceId(0), |d| d.interface.id);
@@ -127,6 +130,8 @@ fn one(
         limits: cx.limits(raw.max_calls, raw.max_cps.as_ref()),
         domain: text(&raw.domain),
         from_domain: text(&raw.from_domain),
+        dialect: dialect::convert(cx, raw),
+        takes_reinvites: dialect::takes_reinvites(cx, file, raw),
         trusted: raw.trusted,
         foreign_callers: foreign_callers(cx, raw, users.is_some()),
         deck: raw.rates.as_ref().and_then(|rates| decks::convert(cx, rates)),
@@ -440,6 +445,7 @@ fn register(
         match_contact: raw.matching == raw::RegisterMatch::Contact,
         retry: cx.span(raw.retry.as_ref(), default.retry),
         retry_max: cx.span(raw.retry_max.as_ref(), default.retry_max),
+        keepalive: raw.keepalive.map_or(default.keepalive, |pause| pause.0),
         aor: default.aor,
     };
     let uri = |text: &str| {
@@ -455,6 +461,9 @@ fn register(
     }
     if !config.contact_user.is_empty() && !uri(&format!("sip:{}@h", config.contact_user)) {
         cx.problem(span.clone(), format!("\"{}\" is not a user part", config.contact_user));
+    }
+    if config.keepalive.is_some_and(|pause| pause < Duration::from_secs(1)) {
+        cx.problem(span.clone(), "register: keepalive is 1s or more");
     }
     if config.retry > config.retry_max {
         cx.problem(span.clone(), "register: retry is longer than retry-max");

@@ -110,7 +110,8 @@ fn load(rfc: &str, name: &str) -> Bytes {
 }
 
 fn message(rfc: &str, name: &str) -> Message {
-    sip::parse(load(rfc, name), &Limits::default()).unwrap_or_else(|e| panic!("{name}: {e}"))
+    let parsed = sip::parse(load(rfc, name), &Limits::default());
+    sip::with_tidy_names(parsed.unwrap_or_else(|e| panic!("{name}: {e}")))
 }
 
 fn source() -> SocketAddr {

@@ -64,13 +64,15 @@ pub(crate) use call::Initiation;
 pub(crate) use call::{Recipient, Referral, SubKey};
 pub(crate) use calls::CallTable;
 pub(crate) use dialogs::acknowledge_inherited_failure;
-pub(crate) use env::names::{Settings, begin_own_request, contact as our_contact};
+pub(crate) use env::EarlyLookup;
+pub(crate) use env::names::{Settings, begin_own_request};
 pub(crate) use env::{
     AnsweredRegister, ClientResult, Cx, Env, InboundRequest, Incoming, NodeState, Purpose, Refuse,
     ReplyPath, Sighting, Transactions, Users, internal_call_id, users_trunk,
 };
 pub(crate) use inbound::refusal::{record_refused, refuse, refuse_insecure};
 pub(crate) use inbound::refused;
+pub(crate) use message::dialect::{contact as our_contact, contact_host};
 pub(crate) use message::emergency::is_emergency;
 pub(crate) use message::local::{Running, finish_local};
 pub(crate) use message::wire::routes_in;

@@ -21,7 +21,7 @@ use hashbrown::HashSet;
 use slab::Slab;
 
 use super::own_requests::OwnCx;
-use crate::b2bua::{Purpose, begin_own_request, finish_local, our_contact};
+use crate::b2bua::{Purpose, begin_own_request, contact_host, finish_local, our_contact};
 use crate::contract::{Destination, Event, Output, ResolveError, ResolveId};
 use crate::ids::ShardHint;
 use crate::net::Target;
@@ -350,14 +350,14 @@ impl Prober {
             // Writing to a String cannot fail.
             let _ = write!(uri, ":{port}");
         }
-        let host = &listener.advertise_host;
+        let host = contact_host(&trunk.config, listener);
         let port = listener.advertise_port;
         let mut out = begin_own_request(&Method::Options, &uri, listener, branch);
         out.header(HeaderName::From, format_args!("<sip:probe@{host}:{port}>;tag={tag}"))
             .header(HeaderName::To, ("<", uri.as_str(), ">"))
             .header(HeaderName::CallId, call_id.as_str())
             .header(HeaderName::CSeq, "1 OPTIONS")
-            .header(HeaderName::Contact, our_contact(listener, false).as_str())
+            .header(HeaderName::Contact, our_contact(&trunk.config, listener, "", false).as_str())
             .header(HeaderName::Accept, "application/sdp");
         if !cx.product.is_empty() {
             out.header(HeaderName::UserAgent, cx.product);

@@ -241,7 +241,10 @@ impl Registrant {
             self.lapse(cx, index);
             match at <= cx.now {
                 true => self.begin(cx, index),
-                false => self.arm(index, at),
+                false => {
+                    self.keep_alive(cx, index);
+                    self.arm(cx.now, index, at);
+                }
             }
         }
     }
@@ -389,6 +392,7 @@ impl Registrant {
         let new = &trunk.config;
         let same = entry.config == *config
             && old.credentials == new.credentials
+            && old.dialect.contact_host == new.dialect.contact_host
             && (old.interface, &old.peers) == (new.interface, &new.peers);
         entry.trunk = trunk.clone();
         entry.shared = shared.clone();
@@ -721,12 +725,13 @@ impl Registrant {
         if let Some(entry) = self.entries.get_mut(index) {
             entry.phase = Phase::Waiting { at };
         }
-        self.arm(index, at);
+        self.arm(cx.now, index, at);
     }
 
-    /// Sets the timer for `at`, or for the end of the registration if that comes first.
-    fn arm(&mut self, index: usize, at: Instant) {
+    /// Sets the timer for `at`, or for the end of the registration or a keepalive if that comes first.
+    fn arm(&mut self, now: Instant, index: usize, at: Instant) {
         let Some(entry) = self.entries.get_mut(index) else { return };
+        let at = entry.keepalive().map_or(at, |(_, pause)| at.min(now + pause));
         let at = entry.held.as_ref().map_or(at, |held| held.until.min(at));
         let Ok(number) = u32::try_from(index) else { return };
         let key = self.wheel.insert(at, number);

@@ -1,13 +1,14 @@
-//! Registrations over TCP and TLS live as long as their connection: the registrar sends calls by it
-//! (RFC 5626 §4.3). If it breaks, they are made again over a new one.
+//! The flow of a registration, by which the registrar sends calls (RFC 5626 §4.3). If a connection breaks,
+//! the registration is made again over a new one. Over UDP, keepalives hold the binding of a NAT.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use sbc_base::backoff::Backoff;
 
-use super::{Phase, Registrant, SPREAD};
+use super::{Entry, Phase, Registrant, SPREAD};
 use crate::contract::Destination;
-use crate::net::Flow;
+use crate::net::{Flow, Target};
 use crate::routing::RegistrationState;
 use crate::servers::Server;
 use crate::shard::own_requests::OwnCx;
@@ -18,7 +19,22 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// at [`PAUSE`].
 const LASTING: Duration = Duration::from_secs(120);
 
+impl Entry {
+    /// The registrar that gets keepalives, and the time between two. The edge sends those of a connection.
+    pub(super) fn keepalive(&self) -> Option<(Target, Duration)> {
+        let held = self.held.as_ref().filter(|held| !held.target.transport.is_reliable())?;
+        Some((held.target, self.config.keepalive?))
+    }
+}
+
 impl Registrant {
+    pub(super) fn keep_alive(&self, cx: &mut OwnCx<'_>, index: usize) {
+        let Some(entry) = self.entries.get(index) else { return };
+        let Some((target, _)) = entry.keepalive() else { return };
+        let dest = Destination::Target { interface: entry.trunk.config.interface, target };
+        cx.txn.transmit(dest, Bytes::from_static(b"\r\n\r\n"));
+    }
+
     /// Handles a closed connection.
     pub(crate) fn conn_closed(&mut self, cx: &mut OwnCx<'_>, flow: &Flow) {
         let server = Server::at(&Destination::Flow(*flow));

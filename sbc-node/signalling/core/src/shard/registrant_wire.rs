@@ -4,7 +4,7 @@
 use rand::Rng;
 
 use super::{ANSWER_TIME, Entry, Goal, Registrant, SERIAL, name};
-use crate::b2bua::{Purpose, begin_own_request, finish_local};
+use crate::b2bua::{Purpose, begin_own_request, contact_host, finish_local};
 use crate::contract::Destination;
 use crate::net::Target;
 use crate::shard::own_requests::OwnCx;
@@ -70,7 +70,7 @@ impl Registrant {
         let Entry { trunk, config, .. } = self.entries.get(index)?;
         let interface = usize::from(trunk.config.interface.0);
         let listener = cx.interfaces.get(interface)?.listener_for(target)?;
-        let host = &listener.advertise_host;
+        let host = contact_host(&trunk.config, listener);
         let port = listener.advertise_port;
         let user = &config.contact_user;
         let mut contact = match user.is_empty() {

@@ -241,7 +241,16 @@ pub(super) fn answer_locate(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Loc
     if let Device::Sleeping(device) | Device::Silent(device) = &ask.device {
         return served::wake(cx, from, id, ask, device);
     }
-    let input = Box::new(Input::Located { id, found: look_up(cx, ask) });
+    let found = look_up(cx, ask);
+    let registers = cx.users.cache.registers_of(&ask.aor);
+    // The core registrar's request may have overtaken its 200.
+    if found.is_empty() && registers > 0 {
+        let lookup = crate::b2bua::EarlyLookup { from, id, ask: ask.clone(), registers };
+        if cx.users.cache.park(lookup).is_none() {
+            return;
+        }
+    }
+    let input = Box::new(Input::Located { id, found });
     cx.env.out.push_back(Output::Shard { shard: from, input });
 }
 

@@ -1,4 +1,4 @@
-//! Translation of numbers: the user parts of R-URI, From, To and P-Asserted-Identity.
+//! Translation of numbers: the user parts of the Request-URI and of the headers that name a party.
 //!
 //! Rules are regular expressions with captures (`$1`, `${name}`). For each field the first matching
 //! rule is applied once. Hosts and parameters do not change.
@@ -20,17 +20,23 @@ pub enum Field {
     RequestUri,
     From,
     To,
+    /// P-Asserted-Identity, P-Preferred-Identity and Remote-Party-ID.
     Pai,
+    /// Diversion, History-Info, Referred-By and P-Called-Party-ID.
+    Diversion,
+    /// Refer-To, and the Contact of a redirection.
+    ReferTo,
 }
 
 impl Field {
+    /// The fields that routing reads. The others are translated when they cross.
     pub const ALL: &[Field] = &[Field::RequestUri, Field::From, Field::To, Field::Pai];
 }
 
 /// One translation rule.
 #[derive(Clone, Debug)]
 pub struct Translation {
-    /// Fields that the rule applies to; empty for all four.
+    /// Fields that the rule applies to; empty for all.
     pub fields: Vec<Field>,
     pub pattern: Regex,
     /// Further expressions that must all match.

@@ -28,6 +28,8 @@ pub struct RegisterConfig {
     pub retry: Duration,
     /// Longest waiting time.
     pub retry_max: Duration,
+    /// Time between two CRLF keepalives over UDP, which keep the binding of a NAT open.
+    pub keepalive: Option<Duration>,
 }
 
 impl RegisterConfig {
@@ -42,7 +44,14 @@ impl RegisterConfig {
             match_contact: false,
             retry: Duration::from_secs(10),
             retry_max: Duration::from_secs(600),
+            // Many NATs forget a flow after 30 s.
+            keepalive: Some(Duration::from_secs(25)),
         }
+    }
+
+    /// The user part of the address of record.
+    pub fn user(&self) -> &str {
+        self.aor.split_once('@').map_or("", |(user, _)| user)
     }
 }
 

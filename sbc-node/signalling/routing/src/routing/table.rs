@@ -227,6 +227,8 @@ pub struct Table {
     sources: Sources,
     /// The trunks that are also recognised by the Contact that we register there.
     by_contact: Vec<TrunkId>,
+    /// The trunks without sources, by their `contact-host` in lower case.
+    by_contact_host: HashMap<String, TrunkId>,
     /// The addresses that the peers resolved to; kept across reloads.
     addresses: Arc<PeerAddresses>,
     /// The state of the servers that requests go to; kept across reloads.
@@ -268,6 +270,7 @@ impl Table {
             rows: config.rows.or_else(|| previous.map(|p| p.rows.clone())).unwrap_or_default(),
             sources: Sources::default(),
             by_contact: Vec::new(),
+            by_contact_host: HashMap::new(),
             addresses: previous.map_or_else(Arc::default, |p| p.addresses.clone()),
             servers: previous.map_or_else(Arc::default, |p| p.servers.clone()),
             forwardings: previous.map_or_else(Arc::default, |p| p.forwardings.clone()),
@@ -361,6 +364,9 @@ impl Table {
         self.trunk_names.insert(config.name.clone(), id);
         if config.register.iter().any(|r| r.match_contact) {
             self.by_contact.push(id);
+        }
+        if let Some(host) = config.dialect.contact_host.as_ref().filter(|_| config.outbound_only) {
+            self.by_contact_host.entry(host.to_ascii_lowercase()).or_insert(id);
         }
         for source in config.effective_sources() {
             if let Err(other) = self.sources.add(config.interface, source, id) {
@@ -548,6 +554,18 @@ impl Table {
     /// The trunks that are also recognised by the Contact that we register there.
     pub fn trunks_by_contact(&self) -> impl Iterator<Item = &Arc<Trunk>> {
         self.by_contact.iter().filter_map(|id| self.trunk(*id))
+    }
+
+    /// The trunk of the customer that a request of `source` is for. It has the same peers, and the host of
+    /// the Request-URI as its `contact-host`.
+    pub fn trunk_by_contact_host(&self, source: &Trunk, ruri: &str) -> Option<&Arc<Trunk>> {
+        if self.by_contact_host.is_empty() {
+            return None;
+        }
+        let host = crate::sip::UriRef::parse(ruri).ok()?.host().to_ascii_lowercase();
+        let trunk = self.trunk(*self.by_contact_host.get(&host)?)?;
+        let (own, other) = (&trunk.config, &source.config);
+        (own.interface == other.interface && own.peers == other.peers).then_some(trunk)
     }
 
     pub fn trunk(&self, id: TrunkId) -> Option<&Arc<Trunk>> {

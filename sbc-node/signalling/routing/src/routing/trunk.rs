@@ -13,6 +13,7 @@ use sbc_base::cidr::Cidr;
 use super::admission::{CallLimits, Gate};
 use super::audio::{AudioPolicy, DtmfMode};
 use super::bandwidth::Bandwidth;
+use super::dialect::Dialect;
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
 use super::policy::{
@@ -104,6 +105,9 @@ pub struct TrunkConfig {
     /// Host of From and identity headers in requests to the trunk; `None` for the SBC's advertised
     /// one.
     pub from_domain: Option<Arc<str>>,
+    pub dialect: Dialect,
+    /// `false`: the peer gets no re-INVITE and no UPDATE, so the SBC absorbs every change of the call.
+    pub takes_reinvites: bool,
     /// The trunk is inside the trust domain (RFC 3325): the SBC accepts identity, Diversion and
     /// History-Info headers from it and sends them to it. Untrusted trunks neither set nor get
     /// them.
@@ -197,6 +201,8 @@ impl TrunkConfig {
             max_kbps: None,
             domain: None,
             from_domain: None,
+            dialect: Dialect::default(),
+            takes_reinvites: true,
             trusted: false,
             foreign_callers: false,
             deck: None,
@@ -398,13 +404,7 @@ impl Trunk {
     /// The registration of the account that a call belongs to: the account with the caller's
     /// number, otherwise the first. `None` if it is not registered.
     pub fn account(&self, caller: &str) -> Option<Arc<Account>> {
-        let is_own = |config: &RegisterConfig| {
-            let user = config.aor.split_once('@').map_or("", |(user, _)| user);
-            let bare = |number| str::trim_start_matches(number, '+');
-            [user, &config.contact_user].into_iter().any(|own| bare(own) == bare(caller))
-        };
-        let own = self.registrations().find(|(config, _)| is_own(config));
-        own.map(|(_, state)| state).or(self.registrations.first())?.account()
+        self.registrations.get(self.config.account_of(caller))?.account()
     }
 
     pub fn name(&self) -> &Arc<str> {

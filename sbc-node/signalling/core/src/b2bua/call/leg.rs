@@ -247,7 +247,7 @@ impl CdrLeg {
     }
 }
 
-/// Whether a leg's peer listed a method in Allow.
+/// Whether a leg's peer listed a method in Allow, and its trunk does not rule it out.
 pub(crate) fn allows(leg: &Leg, method: &Method) -> bool {
-    leg.peer.allow & method_bit(method) != 0
+    leg.peer.allow & method_bit(method) != 0 && !(*method == Method::Update && leg.sdp.is_fixed())
 }

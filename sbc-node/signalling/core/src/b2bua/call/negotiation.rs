@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::line_order::{reordered, swapped_place};
 use crate::contract::{KnownFormat, ReplicatedLeg, SdpHistory};
 use crate::media::{MAX_STREAMS, StreamKind};
+use crate::routing::TrunkConfig;
 use crate::sdp::{Codec, Direction, Media, Sdp};
 
 /// The jump of the version in our `o=` at a takeover: beyond any version that the other node may
@@ -37,6 +38,8 @@ pub(crate) struct Negotiation {
     revision: u32,
     /// This is the copy of a transferee's leg in the call to the target: no SDP reaches the peer.
     is_stand_in: bool,
+    /// The peer takes no re-INVITE, so an agreed session changes only by its own offers.
+    is_fixed: bool,
     /// The offer for our next re-INVITE. Any change of `state` outdates it.
     trial: Option<Box<Bytes>>,
 }
@@ -106,6 +109,21 @@ impl Negotiation {
         restored
     }
 
+    /// The same negotiation with the peer of a trunk.
+    pub(crate) fn with_peer_of(self, trunk: &TrunkConfig) -> Negotiation {
+        Negotiation { is_fixed: !trunk.takes_reinvites, ..self }
+    }
+
+    /// Whether the peer takes no re-INVITE: see `offer_answer/fixed.rs`.
+    pub(crate) fn is_fixed(&self) -> bool {
+        self.is_fixed
+    }
+
+    /// Whether no change of our SDP could reach the peer.
+    fn is_final(&self) -> bool {
+        self.is_fixed && !self.is_stand_in && self.is_agreed()
+    }
+
     /// The history for the leg's record.
     pub(crate) fn history_record(&self) -> SdpHistory {
         let has_other_sent = self.sent.is_some() && self.sent.as_ref() != self.in_force().0;
@@ -151,8 +169,12 @@ impl Negotiation {
     /// Continues with the session that the stand-in has agreed on. The peer does not know it yet.
     pub(crate) fn succeed(&mut self, mut stand_in: Negotiation) {
         self.remember();
-        self.history.was_two_way = false;
         self.revision = stand_in.revision;
+        if self.is_final() {
+            self.revision = self.revision.wrapping_add(1);
+            return;
+        }
+        self.history.was_two_way = false;
         if let Some(agreed) = stand_in.take_agreed() {
             self.set(State::Revised(agreed, Revision::Own));
         }
@@ -389,12 +411,18 @@ impl Negotiation {
     pub(crate) fn send_again(&mut self, ours: Bytes) {
         self.note_sent(&ours);
         if self.local() != Some(&ours) {
-            self.revise(ours, self.revised().cloned().unwrap_or(Revision::Own));
+            self.replace_ours(ours, self.revised().cloned().unwrap_or(Revision::Own));
         }
     }
 
-    /// Changes our SDP in force. The caller has to offer it to the peer.
+    /// Changes our SDP in force. The caller has to offer it to the peer. A fixed session stays as it is.
     pub(crate) fn revise(&mut self, ours: Bytes, revision: Revision) {
+        if !self.is_final() {
+            self.replace_ours(ours, revision);
+        }
+    }
+
+    fn replace_ours(&mut self, ours: Bytes, revision: Revision) {
         self.remember();
         let state = match self.take_agreed() {
             Some(agreed) => State::Revised(Agreed { ours, ..agreed }, revision),
@@ -417,7 +445,7 @@ impl Negotiation {
 
     /// Plans an offer that, unlike a revision, changes nothing until the peer accepts it.
     pub(crate) fn plan_trial(&mut self, offer: Bytes) {
-        self.trial = Some(Box::new(offer));
+        self.trial = (!self.is_final()).then(|| Box::new(offer));
     }
 
     pub(crate) fn has_trial(&self) -> bool {

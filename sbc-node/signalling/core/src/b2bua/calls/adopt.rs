@@ -246,6 +246,12 @@ impl CallTable {
             if has_lost_its_ports(call, record) {
                 return call.end_adopted(cx, NO_PORTS, false);
             }
+            let cannot_follow = |side: Side| {
+                call.view().leg(side).is_some_and(|leg| call.media.has_left_fixed(side, leg))
+            };
+            if Side::BOTH.into_iter().any(cannot_follow) {
+                return call.end_adopted(cx, ADDRESS_GONE, false);
+            }
             // Peers whose address has moved to this node need no re-INVITE.
             let mut at = None;
             for side in Side::BOTH.into_iter().filter(|side| moved[slot(*side)]) {

@@ -182,7 +182,7 @@ impl Picker {
         let tag = cx.ids().tag(call.hint).as_str().into();
         let mut leg = Leg {
             user: Some(claim.query.picker.clone()),
-            sdp: Negotiation::new(cx.sdp_session()),
+            sdp: Negotiation::new(cx.sdp_session()).with_peer_of(&trunk.config),
             group: if call.a.group == 0 { listener_group } else { call.a.group },
             ..Leg::new(trunk, uas_dialog(&received, &tag, &claim.flow), hop)
         };
@@ -209,7 +209,7 @@ impl Picker {
         let Picker { received, invite, leg } = self;
         leg.refreshed_by_peer(invite, cx.now);
         let mut out = cx.response(received, &claim.flow, 200, "", Some(&leg.dialog.local_tag));
-        wire::write_dialog(cx, &mut out, invite, &leg.hop, leg.dialog.secure);
+        wire::write_dialog(cx, &mut out, invite, leg);
         out.header(HeaderName::Allow, wire::Allow { to: &leg.trunk.config, other: &a.peer });
         write_supported(&mut out, a);
         leg.dialog.write_session_response(&mut out, leg.peer.timer);

@@ -66,11 +66,12 @@ impl<'a> UserAgent<'a> {
         if method == Method::Invite {
             self.note_invite(cx, seq);
         }
-        let Leg { dialog, hop, .. } = &*self.leg;
+        let Leg { dialog, hop, trunk, .. } = &*self.leg;
+        let to = (Some(&trunk.config), hop);
         let early = early_tag.map(|local_tag| Dialog { local_tag, ..Dialog::clone(dialog) });
         let dialog = early.as_ref().unwrap_or(dialog);
         let (out, branch) =
-            wire::begin_request(cx, self.hint, dialog, hop, &method, seq, max_forwards)?;
+            wire::begin_request(cx, self.hint, dialog, to, &method, seq, max_forwards)?;
         Some((out, UnsentRequest { method, seq, branch }))
     }
 
@@ -201,7 +202,15 @@ impl<'a> UserAgent<'a> {
         let Leg { dialog, hop, .. } = &mut *self.leg;
         dialog.ack_sent(seq, sdp.is_some());
         let dest = wire::destination(hop);
-        let ack = wire::begin_request(cx, self.hint, dialog, hop, &Method::Ack, seq, MAX_FORWARDS);
+        let ack = wire::begin_request(
+            cx,
+            self.hint,
+            dialog,
+            (None, hop),
+            &Method::Ack,
+            seq,
+            MAX_FORWARDS,
+        );
         let Some((out, _)) = ack else { return };
         cx.transmit(self.recipient(), dest, body::finish(out, sdp.as_deref()));
     }

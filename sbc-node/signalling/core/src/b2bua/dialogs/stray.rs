@@ -22,12 +22,12 @@ pub(crate) fn hang_up_stray(cx: &mut Cx<'_>, message: &Message, flow: Option<&Fl
     let forwards = MAX_FORWARDS;
     // The ACK has the CSeq of the INVITE (RFC 3261 §13.2.2.4).
     let seq = dialog.local_seq;
-    let ack = wire::begin_request(cx, hint, &dialog, &hop, &Method::Ack, seq, forwards);
+    let ack = wire::begin_request(cx, hint, &dialog, (None, &hop), &Method::Ack, seq, forwards);
     if let Some((out, _)) = ack {
         cx.transmit(Recipient::none(), dest, out.finish());
     }
     let seq = seq.saturating_add(STRAY_STEP);
-    let bye = wire::begin_request(cx, hint, &dialog, &hop, &Method::Bye, seq, forwards);
+    let bye = wire::begin_request(cx, hint, &dialog, (None, &hop), &Method::Bye, seq, forwards);
     if let Some((out, branch)) = bye {
         let data = out.finish();
         let method = Method::Bye;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::contract::Config;
 use crate::ids::Branch;
-use crate::net::{InterfaceId, Listener, Transport};
+use crate::net::{Host, InterfaceId, Listener, Transport};
 use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Method};
 use crate::text::push_number;
 
@@ -103,10 +103,25 @@ fn via(listener: &Listener) -> String {
 }
 
 /// `<sip:host:port;transport=…>`; `sips:` where the dialog is secure.
-pub(crate) fn contact(listener: &Listener, secure: bool) -> String {
+fn contact(listener: &Listener, secure: bool) -> String {
+    contact_at(listener, "", &listener.advertise_host, "", secure)
+}
+
+/// Like [`contact`], with a user part unless that is empty, another host and further parameters.
+pub(crate) fn contact_at(
+    listener: &Listener,
+    user: &str,
+    host: &Host,
+    params: &str,
+    secure: bool,
+) -> String {
     let mut text = String::with_capacity(64);
     text.push_str(if secure { "<sips:" } else { "<sip:" });
-    listener.advertise_host.push_to(&mut text);
+    if !user.is_empty() {
+        text.push_str(user);
+        text.push('@');
+    }
+    host.push_to(&mut text);
     text.push(':');
     push_number(&mut text, listener.advertise_port);
     // `sips:` already means TLS, and `transport=tls` is deprecated (RFC 3261 §26.2.2).
@@ -115,6 +130,7 @@ pub(crate) fn contact(listener: &Listener, secure: bool) -> String {
         text.push_str(";transport=");
         text.push_str(transport);
     }
+    text.push_str(params);
     text.push('>');
     text
 }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use slab::Slab;
 
+use crate::contract::{Locate, ResolveId};
 use crate::net::{Flow, Target};
 use crate::registrar::{CheckedRegister, UpstreamPolicy};
 use crate::routing::Trunk;
@@ -13,6 +14,8 @@ use crate::sip::Message;
 use crate::transaction::ServerId;
 
 const SERIAL: u32 = (1 << 26) - 1;
+/// Lookups that may wait for the REGISTERs of one user. Further ones are answered at once.
+const LOOKUPS_MAX: usize = 8;
 
 /// Counters since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,10 +99,31 @@ impl Pending {
     }
 }
 
+/// A lookup that has found no contact while the core was asked to register one.
+pub(crate) struct EarlyLookup {
+    /// The shard that asks.
+    pub(crate) from: u32,
+    pub(crate) id: ResolveId,
+    pub(crate) ask: Locate,
+    /// The number of REGISTERs whose end it still waits for.
+    pub(crate) registers: usize,
+}
+
+/// The REGISTERs of one user's phones that wait for the core, and the lookups that wait for them.
+#[derive(Default)]
+struct Registering {
+    registers: usize,
+    lookups: Vec<EarlyLookup>,
+}
+
 /// The REGISTERs of one shard that wait for the core.
 #[derive(Default)]
 pub(crate) struct Cache {
     pub(crate) pending: Slab<Pending>,
+    /// By address of record.
+    registering: HashMap<Box<str>, Registering>,
+    /// Lookups for which a REGISTER has just ended.
+    pub(crate) due: Vec<EarlyLookup>,
     pub(crate) serial: u32,
     pub(crate) renewals: Renewals,
     pub(crate) stats: CacheStats,
@@ -121,8 +145,44 @@ impl Cache {
         self.pending.get(index).filter(current).map(|_| index)
     }
 
+    pub(crate) fn insert(&mut self, pending: Pending) -> usize {
+        if matches!(pending.origin, RegisterOrigin::Phone { .. }) {
+            self.registering.entry(pending.aor.clone()).or_default().registers += 1;
+        }
+        self.pending.insert(pending)
+    }
+
+    /// The number of REGISTERs of a user's phones that wait for the core.
+    pub(crate) fn registers_of(&self, aor: &str) -> usize {
+        self.registering.get(aor).map_or(0, |user| user.registers)
+    }
+
+    /// Keeps a lookup until the next REGISTER of its user ends. Gives it back if it cannot wait.
+    pub(crate) fn park(&mut self, lookup: EarlyLookup) -> Option<EarlyLookup> {
+        match self.registering.get_mut(&*lookup.ask.aor) {
+            Some(user) if user.lookups.len() < LOOKUPS_MAX => user.lookups.push(lookup),
+            Some(_) | None => return Some(lookup),
+        }
+        None
+    }
+
+    fn register_ended(&mut self, aor: &str) {
+        let Some(user) = self.registering.get_mut(aor) else { return };
+        // They leave `due` from its end, and must keep their order.
+        for lookup in user.lookups.drain(..).rev() {
+            self.due.push(EarlyLookup { registers: lookup.registers.saturating_sub(1), ..lookup });
+        }
+        user.registers -= 1;
+        if user.registers == 0 {
+            self.registering.remove(aor);
+        }
+    }
+
     pub(crate) fn take(&mut self, index: usize) -> Pending {
         let pending = self.pending.remove(index);
+        if matches!(pending.origin, RegisterOrigin::Phone { .. }) {
+            self.register_ended(&pending.aor);
+        }
         if matches!(pending.origin, RegisterOrigin::Own { what: Own::Renew | Own::Ask, .. }) {
             self.renewals.under_way = self.renewals.under_way.saturating_sub(1);
         }

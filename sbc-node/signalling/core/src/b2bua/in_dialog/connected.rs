@@ -176,11 +176,16 @@ fn name_for(cx: &Cx<'_>, callee: &Leg, asserted: Option<&str>, reader: &Leg) -> 
     NameAddr::new(display.map_or("", |name| name.display_raw), &uri, "").to_string()
 }
 
+/// Whether the URI in our From may change (RFC 4916 §4.4). An account must stay there.
+fn takes_other_from(leg: &Leg) -> bool {
+    leg.peer.from_change && leg.trunk.config.dialect.from_user.is_none()
+}
+
 /// Makes our From towards a leg anonymous. Returns the name as [`rename`] does.
 fn withhold(leg: &mut Leg) -> Option<Box<str>> {
     let known = NameAddr::from_value(&leg.dialog.local).ok()?;
     let kept = NameAddr::new("\"Anonymous\"", known.uri_str, "").to_string();
-    let local = if leg.peer.from_change { identity::ANONYMOUS.into() } else { kept.into() };
+    let local = if takes_other_from(leg) { identity::ANONYMOUS.into() } else { kept.into() };
     leg.dialog.set_local(local);
     Some(identity::ANONYMOUS.into())
 }
@@ -212,7 +217,7 @@ fn rename(
         Some(_) | None => host.to_owned(),
     };
     let full = NameAddr::new(name.display_raw, &format!("{scheme}:{user}@{host}"), "").to_string();
-    let local = if leg.peer.from_change {
+    let local = if takes_other_from(leg) {
         full.clone()
     } else if name.display_raw.is_empty() {
         NameAddr::new(&format!("\"{user}\""), known.uri_str, "").to_string()

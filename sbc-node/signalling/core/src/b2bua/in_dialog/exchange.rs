@@ -294,7 +294,7 @@ impl Bridge<'_> {
         };
         let mut out = cx.response(&pending.request, &pending.flow, status, "", None);
         if wire::has_contact(method) && status < 300 {
-            wire::write_dialog(cx, &mut out, &pending.request, &leg.hop, leg.dialog.secure);
+            wire::write_dialog(cx, &mut out, &pending.request, leg);
             out.header(HeaderName::Allow, wire::Allow { to: way.to, other: &other.peer });
         }
         if is_refresh {

@@ -3,11 +3,12 @@
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
 use crate::b2bua::call::{
-    DialogRef, Established, Initiation, Leg, PendingRequest, Referral, RelayedRefer, Step,
+    DialogRef, Established, Initiation, Leg, PendingRequest, Referral, RelayedRefer, Step, allows,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
+use crate::b2bua::message::dialect::names_nobody;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::identity::is_nobody;
 use crate::b2bua::message::refer_to;
@@ -88,7 +89,7 @@ impl Referral {
                 replaced.ringing.as_ref().and_then(|ringing| UriRef::parse(&ringing.dialled).ok())
             }
             Referral::Attended(replaced)
-                if refer_to.user().is_none() && is_ours(cx, from, refer_to) =>
+                if names_nobody(refer_to, &from.config) && is_ours(cx, from, refer_to) =>
             {
                 let partner =
                     replaced.partner.as_deref().and_then(|name| NameAddr::from_value(name).ok());
@@ -172,6 +173,9 @@ impl Bridge<'_> {
             Transfers::Pass if tenancy::are_apart(cx, from.user.as_ref(), to.user.as_ref()) => {
                 return self.carry_out(cx, side, &pending, referral);
             }
+            Transfers::Pass if to.sdp.is_fixed() && !allows(to, &Method::Refer) => {
+                return self.carry_out(cx, side, &pending, referral);
+            }
             Transfers::Pass => {}
         }
         let Some(uri) = target else { return self.answer(cx, side, &pending, 400, &[]) };
@@ -213,7 +217,7 @@ impl Bridge<'_> {
         let more = hide::uri_headers(uri, &pending.request, &way);
         let target = referral.target(cx, &from.trunk, uri);
         let replaces = referral.replaces(&to.trunk);
-        let refer_to = refer_to::refer_to(target, listener, replaces.as_deref(), &more);
+        let refer_to = refer_to::crossing(target, &way, listener, replaces.as_deref(), &more);
         let mut headers = vec![(HeaderName::ReferTo, refer_to)];
         headers.extend(referred_by(&pending.request, &way));
         // A trusted side gets the referrer's name. Privacy is added because the transferred call

@@ -35,6 +35,9 @@ impl Bridge<'_> {
         if is_blocked {
             return agent.back_off(cx);
         }
+        if agent.leg.sdp.is_fixed() {
+            return self.omit_refresh(cx, side, fork);
+        }
         // No record could have the CSeq of this re-INVITE, and it would cross that of the next node.
         if is_passing && agent.leg.moved {
             return agent.leg.dialog.refresh_at(cx.move_turn().max(cx.now + TRANSIT_RETRY));
@@ -48,6 +51,16 @@ impl Bridge<'_> {
         }
         self.exchanges.before_refresh[slot(side)] = None;
         self.send_refresh(cx, side, fork, if by_update { Method::Update } else { Method::Invite });
+    }
+
+    /// Goes on without the refresh for a peer that takes none. Its session has not changed.
+    fn omit_refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8) {
+        let Some(leg) = self.leg_at_mut(side, fork) else { return };
+        leg.dialog.begin_refresh();
+        if std::mem::take(&mut leg.moved) {
+            self.negotiator(fork).return_to_fixed(cx, side);
+        }
+        self.parties(fork).identity_announced(side);
     }
 
     /// Reviews the session once no offer is open.

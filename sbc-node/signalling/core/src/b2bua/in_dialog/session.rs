@@ -56,10 +56,17 @@ impl Bridge<'_> {
 
         // Each leg has its own session timer, so a refresh does not cross.
         let known = self.leg(side).map(|leg| [leg.sdp.remote().cloned(), leg.sdp.local().cloned()]);
-        let absorbed = match negotiates {
+        let mut absorbed = match negotiates {
             true if is_up => self.negotiator(fork).absorb_offer(cx, side, offer.as_ref()),
             true | false => None,
         };
+        let is_for_fixed = is_up && self.leg(side.other()).is_some_and(|leg| leg.sdp.is_fixed());
+        if negotiates && absorbed.is_none() && is_for_fixed {
+            match self.negotiator(fork).answer_for_fixed(cx, side, offer.as_ref()) {
+                Ok(sdp) => absorbed = Some(sdp),
+                Err(refusal) => return self.answer(cx, side, &pending, refusal.status, &[]),
+            }
+        }
         if !negotiates || absorbed.is_some() {
             let is_change = negotiates && known != Some([offer, absorbed.clone()]);
             self.accept_alone(cx, dialog, &pending, absorbed, is_change);
@@ -127,7 +134,7 @@ impl Bridge<'_> {
             leg.refreshed_by_peer(&pending.request, cx.now);
         }
         let mut out = cx.response(&pending.request, &pending.flow, 200, "", None);
-        wire::write_dialog(cx, &mut out, &pending.request, &leg.hop, leg.dialog.secure);
+        wire::write_dialog(cx, &mut out, &pending.request, leg);
         out.header(HeaderName::Allow, wire::Allow { to: &leg.trunk.config, other: &other });
         out.header(HeaderName::Supported, SUPPORTED);
         leg.dialog.write_session_response(&mut out, leg.peer.timer);

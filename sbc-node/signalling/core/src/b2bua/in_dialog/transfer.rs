@@ -38,6 +38,7 @@ use crate::b2bua::call::{
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
 use crate::b2bua::inbound::permission::{first_trunk, trunk_of_payer};
+use crate::b2bua::message::numbers::translated_uri;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::{hide, secure, wire};
 use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
@@ -47,6 +48,7 @@ use crate::contract::{Record, Replaced};
 use crate::media::Side;
 use crate::net::{Flow, INTERNAL};
 use crate::presence::uri_of;
+use crate::routing::Field;
 use crate::routing::HeaderRule;
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, Scheme, UriRef,
@@ -161,7 +163,7 @@ impl Bridge<'_> {
         let is_silent =
             request.header(HeaderName::ReferSub).is_some_and(|v| v.starts_with("false"));
         let mut out = cx.response(request, &pending.flow, 202, "", None);
-        wire::write_dialog(cx, &mut out, request, &transferor.hop, transferor.dialog.secure);
+        wire::write_dialog(cx, &mut out, request, transferor);
         if is_silent {
             out.header(HeaderName::ReferSub, "false");
         }
@@ -258,7 +260,12 @@ impl Bridge<'_> {
         let leg = self.leg(side)?;
         let uri = match (&leg.user, side) {
             (Some(user), _) => format!("sip:{}@{}", public_number_of(cx, user)?, user.domain()),
-            (None, Side::A) => wire::uri_of(&leg.dialog.remote).to_owned(),
+            (None, Side::A) => {
+                let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
+                let rules = &leg.trunk.config.translate_in;
+                translated_uri(uri, Field::From, [rules, &[]])
+                    .unwrap_or_else(|| uri.as_str().into())
+            }
             (None, Side::B) => self.facts.dialled().to_owned(),
         };
         Some(Diverted { prepaid_trunk: None, uri: uri.into(), reason: "unknown".into() })

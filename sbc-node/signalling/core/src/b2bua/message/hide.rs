@@ -8,11 +8,12 @@ use std::fmt;
 
 use super::emergency::is_emergency;
 use super::gate::{Gate, is_emergency_data};
-use super::{body, gate, identity};
+use super::numbers::translated_uri;
+use super::{body, dialect, gate, identity};
 use crate::b2bua::call::Diverted;
 use crate::net::Host;
 use crate::registrar::ANONYMOUS;
-use crate::routing::{Diversions, HeaderRule, TrunkConfig};
+use crate::routing::{Dialect, Diversions, Field, HeaderRule, TrunkConfig};
 use crate::sip::value::FromValue;
 use crate::sip::{
     Builder, Header, HeaderName, Lines, List, Message, Method, NameAddr, Out, Params, Scheme,
@@ -49,10 +50,33 @@ impl<'a> Crossing<'a> {
         }
     }
 
+    /// A URI of the sender with its number in the format of the other trunk; `None` if it stays as it is.
+    pub(crate) fn translated(&self, uri: UriRef<'_>, field: Field) -> Option<String> {
+        translated_uri(uri, field, [&self.from.translate_in, &self.to.translate_out])
+    }
+
+    /// A URI with our host, in the dialect of the trunk that gets it.
+    pub(crate) fn shown(&self, uri: UriRef<'_>, user: Option<&str>) -> String {
+        Hosted { uri, user, host: self.host }.text(&self.to.dialect)
+    }
+
+    /// Like [`Crossing::shown`], for a party whose number is in the form used inside the SBC.
+    fn diverting(&self, uri: &str) -> Option<String> {
+        let uri = UriRef::parse(uri).ok()?;
+        let translated = translated_uri(uri, Field::Diversion, [&[], &self.to.translate_out]);
+        let uri = or_written(translated.as_deref(), uri);
+        Some(self.shown(uri, uri.user()))
+    }
+
     /// Whether a header of a message crosses.
     pub(crate) fn passes(&self, message: &'a Message, header: &Header<'_>) -> bool {
         self.gate(message, false).passes(header)
     }
+}
+
+/// The URI after a translation, or as it was written if there is none, or if that is not a URI.
+pub(crate) fn or_written<'u>(translated: Option<&'u str>, written: UriRef<'u>) -> UriRef<'u> {
+    translated.and_then(|text| UriRef::parse(text).ok()).unwrap_or(written)
 }
 
 /// Copies the headers that may cross from `message` into `out`. In a session's requests and
@@ -100,9 +124,10 @@ pub(crate) fn cross_all(
             }
             // `refer.rs` writes the Referred-By of a REFER.
             HeaderName::ReferredBy if message.method() == Some(&Method::Refer) => {}
-            HeaderName::ReferredBy => identities(out, header, way.host, &mut None),
+            HeaderName::ReferredBy => identities(out, header, way, &mut None),
+            HeaderName::PCalledPartyId => called_party(out, header, way),
             id if HeaderRule::of(id) == HeaderRule::Identity => {
-                identities(out, header, way.host, &mut pai_user);
+                identities(out, header, way, &mut pai_user);
             }
             id if HeaderRule::of(id) == HeaderRule::Product => {
                 out.remove(id).crossing(header);
@@ -114,9 +139,8 @@ pub(crate) fn cross_all(
     }
     if message.is_request() && gate.asserts() {
         if let Some(user) = pai_user {
-            let mut name = String::new();
-            push_escaped(&mut name, user);
-            out.header(HeaderName::PAssertedIdentity, ("<sip:", &*name, "@", way.host, ">"));
+            let uri = dialect::number_uri(way.to, user, way.host);
+            out.header(HeaderName::PAssertedIdentity, ("<", &*uri, ">"));
         }
         // A caller with an anonymous From or a private Remote-Party-ID wants this header withheld too
         // (RFC 3325 §7).
@@ -144,18 +168,43 @@ pub(crate) fn cancel_headers(message: &Message, way: &Crossing<'_>) -> Lines {
     out.into_lines()
 }
 
-/// Writes every identity in a header with our host in place of its own.
-fn identities(out: &mut Builder, header: Header<'_>, host: &Host, pai_user: &mut Option<&str>) {
+/// Writes every identity in a header with our host in place of its own, and its number translated.
+fn identities(
+    out: &mut Builder,
+    header: Header<'_>,
+    way: &Crossing<'_>,
+    pai_user: &mut Option<&str>,
+) {
+    let field = match header.id {
+        HeaderName::Diversion | HeaderName::HistoryInfo | HeaderName::ReferredBy => {
+            Field::Diversion
+        }
+        _ => Field::Pai,
+    };
     for value in List::new(header.value) {
         let Ok(identity) = NameAddr::from_value(value) else { continue };
         let Ok(uri) = identity.uri() else { continue };
-        let user = match header.id {
-            HeaderName::PAssertedIdentity => pai_user.take().or(uri.user()),
-            _ => uri.user(),
+        let shown = match pai_user.take_if(|_| header.id == HeaderName::PAssertedIdentity) {
+            Some(user) => way.shown(uri, Some(user)),
+            None => {
+                let translated = way.translated(uri, field);
+                let uri = or_written(translated.as_deref(), uri);
+                way.shown(uri, uri.user())
+            }
         };
-        let shown = Hosted { uri, user, host };
-        out.header(header.id, (Display(identity.display_raw), "<", shown, ">", identity.params.0));
+        let name = Display(identity.display_raw);
+        out.header(header.id, (name, "<", &*shown, ">", identity.params.0));
     }
+}
+
+/// Writes P-Called-Party-ID, which crosses by policy and so keeps its host.
+fn called_party(out: &mut Builder, header: Header<'_>, way: &Crossing<'_>) {
+    let called = NameAddr::from_value(header.value).ok();
+    let translated = called.and_then(|called| way.translated(called.uri().ok()?, Field::Diversion));
+    match called.zip(translated.as_deref()) {
+        Some((called, uri_str)) => out.header(header.id, NameAddr { uri_str, ..called }),
+        None => out.crossing(header),
+    };
 }
 
 /// Whether a Privacy value withholds the caller without naming P-Asserted-Identity.
@@ -187,9 +236,8 @@ pub(crate) fn diverted(out: &mut Builder, parties: &[Diverted], way: &Crossing<'
         return;
     }
     for Diverted { uri, reason, .. } in parties.iter().rev() {
-        let Ok(uri) = UriRef::parse(uri) else { continue };
-        let shown = Hosted { uri, user: uri.user(), host: way.host };
-        out.header(HeaderName::Diversion, ("<", shown, ">;reason=", &**reason, ";counter=1"));
+        let Some(shown) = way.diverting(uri) else { continue };
+        out.header(HeaderName::Diversion, ("<", &*shown, ">;reason=", &**reason, ";counter=1"));
     }
 }
 
@@ -211,8 +259,7 @@ pub(crate) fn history(
     let mut index = known.map_or_else(|| "1".to_owned(), |index| format!("{index}.1"));
     let mut cause = String::new();
     for Diverted { uri, reason, .. } in parties {
-        let Ok(uri) = UriRef::parse(uri) else { continue };
-        let shown = Hosted { uri, user: uri.user(), host: way.host }.text();
+        let Some(shown) = way.diverting(uri) else { continue };
         out.header(HeaderName::HistoryInfo, ("<", &*shown, &*cause, ">;index=", &*index));
         index.push_str(".1");
         // RFC 4458 §2.1.
@@ -225,10 +272,7 @@ pub(crate) fn history(
         };
         cause = format!(";cause={code}");
     }
-    let mut target = String::from("sip:");
-    push_escaped(&mut target, called);
-    target.push('@');
-    way.host.push_to(&mut target);
+    let target = dialect::number_uri(way.to, called, way.host);
     out.header(HeaderName::HistoryInfo, ("<", &*target, &*cause, ">;index=", &*index));
 }
 
@@ -253,7 +297,7 @@ pub(crate) struct Hosted<'a> {
 }
 
 impl Hosted<'_> {
-    fn text(&self) -> String {
+    fn text(&self, dialect: &Dialect) -> String {
         let uri = self.uri;
         let phone = self.uri.is_phone();
         let same = match (self.user, uri.user()) {
@@ -278,7 +322,9 @@ impl Hosted<'_> {
             return text;
         }
         self.host.push_to(&mut text);
+        let params_at = text.len();
         uri.push_params(&mut text);
+        dialect.mark_number(&mut text, params_at, self.user.unwrap_or(""));
         // The URI headers with the diversion reason and the privacy request (RFC 7044 §5).
         let mut mark = '?';
         for (name, value) in uri.headers().filter(|(name, _)| {
@@ -296,13 +342,13 @@ impl Hosted<'_> {
 
 impl fmt::Display for Hosted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text())
+        f.write_str(&self.text(&Dialect::default()))
     }
 }
 
 impl WriteValue for Hosted<'_> {
     fn write_value(&self, out: &mut Out<'_>) {
-        out.str(&self.text());
+        out.str(&self.text(&Dialect::default()));
     }
 }
 

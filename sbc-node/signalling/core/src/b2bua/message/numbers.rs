@@ -1,9 +1,10 @@
-//! Normalises the numbers of a request that begins a call to the one form used inside the SBC.
+//! Normalises the numbers of a request that begins a call to the one form used inside the SBC, and translates
+//! those of other headers when they cross.
 
 use crate::routing::Numbers;
-use crate::routing::{Field, TrunkConfig, translate_number};
+use crate::routing::{Field, Translation, TrunkConfig, translate_number};
 use crate::rules::{Draft, Name};
-use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
+use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, bare_user};
 
 const NAMES: [(Field, Name); 4] = [
     (Field::RequestUri, Name::RequestUri),
@@ -45,6 +46,7 @@ fn uri_of(message: &Message, field: Field) -> Option<UriRef<'_>> {
             let asserted = message.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity);
             asserted.ok().flatten()?.uri().ok()
         }
+        Field::Diversion | Field::ReferTo => None,
     }
 }
 
@@ -55,6 +57,32 @@ fn international(uri: UriRef<'_>, trunk: &TrunkConfig, field: Field) -> Option<S
     translate_number(&trunk.translate_in, field, &mut number);
     let written = user.strip_suffix(uri.number_params().0).unwrap_or(user);
     (written != number).then_some(number)
+}
+
+/// A URI whose number has passed each list of rules in turn; `None` if it stays as it is.
+pub(crate) fn translated_uri(
+    uri: UriRef<'_>,
+    field: Field,
+    rules: [&[Translation]; 2],
+) -> Option<String> {
+    if rules.iter().all(|list| list.is_empty()) {
+        return None;
+    }
+    let written = bare_user(uri.user()?, uri.is_phone());
+    let mut number = written.to_string();
+    for list in rules {
+        translate_number(list, field, &mut number);
+    }
+    if number == written {
+        return None;
+    }
+    let mut text = format!("{}:", uri.scheme_str());
+    uri.push_user(&mut text, &number);
+    if uri.scheme() != Scheme::Tel {
+        text.push('@');
+        text.push_str(uri.as_str().split_once('@')?.1);
+    }
+    Some(text)
 }
 
 /// The user part of a name in the format of the other trunk, translated as in a new call.

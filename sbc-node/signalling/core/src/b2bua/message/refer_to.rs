@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use super::hide::{Crossing, Hosted};
+use super::dialect::contact_host;
+use super::hide::{Crossing, or_written};
 use crate::b2bua::env::Cx;
 use crate::contract::{DialogName, Replaced};
 use crate::net::{Listener, Transport};
-use crate::routing::Trunk;
+use crate::routing::{Field, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, Method, NameAddr, Scheme, UriRef, percent_decode};
 
@@ -19,15 +20,23 @@ pub(crate) fn replaces(message: &Message) -> Option<Cow<'_, str>> {
     Some(percent_decode(value))
 }
 
-/// Writes Refer-To with the address of our Contact. The transferred call then comes to the listener
-/// that the other side already uses, and is routed like any other. `more` are further headers for
-/// that call.
-pub(crate) fn refer_to(
+/// Like [`refer_to`], with the number and our host as the trunk that gets it knows them.
+pub(crate) fn crossing(
     uri: UriRef<'_>,
+    way: &Crossing<'_>,
     at: &Listener,
     replaces: Option<&str>,
     more: &str,
 ) -> String {
+    let translated = way.translated(uri, Field::ReferTo);
+    let at = Listener { advertise_host: contact_host(way.to, at), ..at.clone() };
+    refer_to(or_written(translated.as_deref(), uri), &at, replaces, more)
+}
+
+/// Writes Refer-To with the address of our Contact. The transferred call then comes to the listener
+/// that the other side already uses, and is routed like any other. `more` are further headers for
+/// that call.
+fn refer_to(uri: UriRef<'_>, at: &Listener, replaces: Option<&str>, more: &str) -> String {
     let mut text = format!("<{}", AtOurs { uri, at });
     if let Some(replaces) = replaces {
         text.push_str("?Replaces=");
@@ -79,7 +88,9 @@ pub(crate) fn referred_by(message: &Message, way: &Crossing<'_>) -> Option<(Head
     let header = message.headers().find(|header| header.id == HeaderName::ReferredBy)?;
     let value = NameAddr::from_value(header.value).ok().filter(|_| way.passes(message, &header))?;
     let uri = value.uri().ok()?;
-    let shown = Hosted { uri, user: uri.user(), host: way.host };
+    let translated = way.translated(uri, Field::Diversion);
+    let uri = or_written(translated.as_deref(), uri);
+    let shown = way.shown(uri, uri.user());
     let blank = if value.display_raw.is_empty() { "" } else { " " };
     Some((HeaderName::ReferredBy, format!("{}{blank}<{shown}>", value.display_raw)))
 }

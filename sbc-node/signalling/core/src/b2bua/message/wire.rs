@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::dialect;
 use crate::b2bua::call::{Leg, Peer, PeerPath, PeerPreconditions, method_bit};
 use crate::b2bua::env::Cx;
 use crate::contract::{Destination, ResolveQuery};
@@ -70,16 +71,25 @@ impl WriteValue for Allow<'_> {
 }
 
 /// Writes the headers by which a response makes or refreshes a dialog (RFC 3261 §12.1.1): the route
-/// set of its request, and our Contact for requests that come by `hop`.
-pub(crate) fn write_dialog(
+/// set of its request, and our Contact.
+pub(crate) fn write_dialog(cx: &Cx<'_>, out: &mut Builder, request: &Message, leg: &Leg) {
+    write_dialog_by(cx, out, request, (&leg.trunk.config, &leg.hop), leg.dialog.secure);
+}
+
+/// Like [`write_dialog`], for the requests of a trunk that come by a path.
+pub(crate) fn write_dialog_by(
     cx: &Cx<'_>,
     out: &mut Builder,
     request: &Message,
-    hop: &PeerPath,
+    (to, hop): (&TrunkConfig, &PeerPath),
     secure: bool,
 ) {
     out.copy(request, HeaderName::RecordRoute);
-    if let Some(names) = cx.listener(hop).and_then(|listener| cx.names(hop, listener)) {
+    let Some(listener) = cx.listener(hop) else { return };
+    if !to.has_plain_contact() {
+        let own = request.to().map_or("", |own| own.uri_str);
+        out.header(HeaderName::Contact, dialect::contact(to, listener, own, secure));
+    } else if let Some(names) = cx.names(hop, listener) {
         out.header(HeaderName::Contact, names.contact(secure));
     }
 }
@@ -118,7 +128,7 @@ pub(crate) fn begin_request(
     cx: &mut Cx<'_>,
     hint: ShardHint,
     dialog: &Dialog,
-    hop: &PeerPath,
+    (to, hop): (Option<&TrunkConfig>, &PeerPath),
     method: &Method,
     seq: u32,
     max_forwards: u8,
@@ -149,7 +159,13 @@ pub(crate) fn begin_request(
     out.header(HeaderName::CallId, &*dialog.call_id)
         .header(HeaderName::CSeq, CSeq { number: seq, method: method.as_str() });
     if has_contact(method) {
-        out.header(HeaderName::Contact, names.contact(dialog.secure));
+        match to.filter(|to| !to.has_plain_contact()) {
+            Some(to) => {
+                let contact = dialect::contact(to, listener, uri_of(&dialog.local), dialog.secure);
+                out.header(HeaderName::Contact, contact)
+            }
+            None => out.header(HeaderName::Contact, names.contact(dialog.secure)),
+        };
     }
     let product = &cx.env.config.product;
     if !product.is_empty() {

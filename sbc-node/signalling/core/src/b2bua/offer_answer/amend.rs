@@ -10,6 +10,9 @@ use crate::sdp::{Direction, Media, Sdp};
 impl Leg {
     /// Turns all media off, or on again.
     pub(crate) fn hold(&mut self, on: bool) -> bool {
+        if self.sdp.is_fixed() {
+            return self.hold_unannounced(on);
+        }
         self.amend(|leg, sdp| {
             let wanted = |media: &Media<'_>| match on {
                 true => hold_music::held(leg, media),
@@ -23,6 +26,21 @@ impl Leg {
             }
             changes
         })
+    }
+
+    /// Holds or resumes a peer that takes no re-INVITE. It goes on sending, and the relay takes it for one
+    /// that only listens.
+    fn hold_unannounced(&mut self, on: bool) -> bool {
+        let Some(known) = self.sdp.remote().cloned() else { return false };
+        let Ok(mut theirs) = Sdp::parse(&known) else { return false };
+        let way = if on { Direction::RecvOnly } else { Direction::SendRecv };
+        for media in theirs.media_mut().iter_mut().filter(|media| media.port() != 0) {
+            media.set_direction(way);
+        }
+        self.sdp.remember();
+        self.sdp.receive_answer(theirs.to_bytes());
+        self.moved = true;
+        true
     }
 
     /// Gives a recording-aware peer the state of the recording (RFC 7866 §7.1.2). `other` is the SDP
@@ -41,7 +59,8 @@ impl Leg {
 
     /// Makes the next version of our SDP, if `change` says that it differs.
     fn amend(&mut self, change: impl FnOnce(&Leg, &mut Sdp<'_>) -> bool) -> bool {
-        let Some(said) = self.sdp.local().cloned() else { return false };
+        let said = self.sdp.local().filter(|_| !self.sdp.is_fixed());
+        let Some(said) = said.cloned() else { return false };
         let Ok(mut sdp) = Sdp::parse(&said) else { return false };
         if !change(self, &mut sdp) {
             return false;

@@ -103,6 +103,7 @@ impl Media {
             sdp.set_attribute("record", indicated(state, p.sdp).as_str());
         }
         preconditions::adapt(sdp, p);
+        super::fixed::set_directions(sdp, p);
         self.write_msrp(cx, sdp, p);
         rewrite.direct = self.direct_endpoints(sdp, &rewrite, p);
         let body = write(sdp, &rewrite, p.reader.trunk.config.hold, &p.reader.sdp);

@@ -29,7 +29,7 @@ pub(crate) struct Negotiator<'a> {
 
 impl Negotiator<'_> {
     /// The media, the leg of a side, and the other leg.
-    fn sides(&mut self, side: Side) -> Option<(&mut Media, &mut Leg, &mut Leg)> {
+    pub(super) fn sides(&mut self, side: Side) -> Option<(&mut Media, &mut Leg, &mut Leg)> {
         let b = self.b.as_deref_mut()?;
         Some(match side {
             Side::A => (self.media, self.a, b),

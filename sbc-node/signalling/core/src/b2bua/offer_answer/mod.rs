@@ -13,6 +13,7 @@
 //! | `preconditions.rs`, `bandwidth.rs` | QoS of RFC 3312 on each leg; admission by bandwidth |
 //! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
 //! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
+//! | `fixed.rs` | the session of a peer that takes no re-INVITE |
 //! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
@@ -32,6 +33,7 @@ pub(super) mod early_offer;
 pub(super) mod encryption;
 pub(super) mod fax;
 pub(super) mod first_answer;
+mod fixed;
 pub(super) mod formats;
 pub(super) mod hold_music;
 pub(super) mod ice;

@@ -2,6 +2,8 @@
 //! of the stream's RTP port. So ports, takeovers and transfers need nothing of their own, and the orders for
 //! the relay follow from the SDPs in force.
 
+use std::net::SocketAddr;
+
 use data_encoding::HEXLOWER;
 use rand::Rng as _;
 
@@ -14,6 +16,7 @@ use crate::b2bua::env::Cx;
 use crate::media::{Latch, MsrpPeer, MsrpSide, MsrpStream, Remote, Side, StreamKind};
 use crate::routing::MediaSecurity;
 use crate::sdp::{MsrpEnd, Sdp, Setup};
+use crate::sip::value::parse_ip;
 
 /// Whether a trunk's MSRP must use TLS, or must not; `None` if it takes both.
 fn needs_tls(leg: &Leg) -> Option<bool> {
@@ -58,7 +61,7 @@ pub(crate) fn renew(cx: &mut Cx<'_>, ours: &mut Sdp<'_>) {
 pub(super) fn as_answer(ours: &mut Sdp<'_>, offer: &Sdp<'_>) {
     for index in 0..ours.media().len() {
         let Some((end, offered)) = ours.msrp(index).zip(offer.msrp(index)) else { continue };
-        let end = MsrpEnd { setup: Some(answering(&offered)), ..end };
+        let end = MsrpEnd { setup: Some(answering(&offered)), has_cema: offered.has_cema, ..end };
         ours.media_mut().iter_mut().skip(index).take(1).for_each(|media| media.set_msrp(&end));
     }
 }
@@ -106,7 +109,9 @@ impl Media {
             let fingerprint =
                 terms.as_ref().map(|terms| terms.fingerprint.clone()).filter(|_| is_tls);
             let setup = offered.as_ref().map_or(Setup::ActPass, answering);
-            media.set_msrp(&MsrpEnd::own(id, setup, fingerprint));
+            // RFC 6714 §4.3: an answer has the attribute only if its offer has.
+            let has_cema = offered.as_ref().is_none_or(|offered| offered.has_cema);
+            media.set_msrp(&MsrpEnd { has_cema, ..MsrpEnd::own(id, setup, fingerprint) });
             // RFC 4975 §8.6: the reader's messages must fit both the writer and the relay.
             let stated = media.attribute("max-size").and_then(|size| size.trim().parse().ok());
             let sizes = stated.into_iter().chain(terms.as_ref().map(|terms| terms.max_bytes));
@@ -160,16 +165,20 @@ impl Media {
         let peer = theirs.and_then(|sdp| {
             let end = sdp.msrp(index)?;
             let is_active = ours.setup != Some(Setup::PASSIVE) && end.setup != Some(Setup::ACTIVE);
+            // RFC 6714 §4.2: without CEMA, the path says where to connect. A name there is not resolved.
+            let hop = end.first_hop().filter(|_| !end.has_cema);
+            let hop = hop.and_then(|(host, port)| Some(SocketAddr::new(parse_ip(host)?, port)));
             // The addresses that are refused for RTP are refused for a connection, too.
-            let address = sdp.stream(index)?.rtp.filter(|address| {
+            let address = hop.into_iter().chain(sdp.stream(index)?.rtp).find(|address| {
                 let remote = side.remote.map(|known| Remote {
                     rtp: Some(*address),
                     latch: Latch::Off,
                     ..known
                 });
-                is_active && remote.is_some_and(|remote| cx.anchor.check(self.id, &remote).is_ok())
+                is_active
+                    && remote.is_some_and(|remote| cx.anchor.check(self.id, &remote).is_ok())
+                    && PeerNetwork::of(cx, leg).has(address.ip())
             });
-            let address = address.filter(|address| PeerNetwork::of(cx, leg).has(address.ip()));
             Some(MsrpPeer { path: end.path, fingerprint: end.fingerprint, connect_to: address })
         });
         Some(MsrpSide { spec, port: local.rtp.port(), uri: ours.path, is_tls: ours.is_tls, peer })

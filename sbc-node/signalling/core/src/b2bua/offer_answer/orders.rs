@@ -173,9 +173,10 @@ fn add_playback(
         side.play.clone_from(&wishes.play);
         let is_held = match leg.our_direction(index) {
             Some(Direction::SendOnly) => true,
-            // The peer has refused the hold, or its offer was lost with a node.
+            // The peer has refused the hold or cannot be offered it, or its offer was lost with a node.
             Some(Direction::SendRecv) => {
-                other.their_direction(index).is_some_and(|way| !way.receives())
+                let ways = [leg, other].map(|leg| leg.their_direction(index));
+                ways[1].is_some_and(|way| !way.receives()) || ways == [Some(Direction::RecvOnly); 2]
             }
             Some(Direction::RecvOnly | Direction::Inactive) | None => false,
         };

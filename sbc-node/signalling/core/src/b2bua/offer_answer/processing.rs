@@ -138,7 +138,8 @@ fn wishes<'c>(
 /// Whether the relay may have to read the audio between two legs. The SBC then terminates
 /// SDES-SRTP.
 pub(crate) fn reads_audio(one: &Leg, other: &Leg) -> bool {
-    one.trunk.config.audio.reads_audio() || other.trunk.config.audio.reads_audio()
+    let reads = |leg: &Leg| leg.trunk.config.audio.reads_audio() || leg.sdp.is_fixed();
+    reads(one) || reads(other)
 }
 
 /// Whether the trunks of two legs may have the relay change the packets between them.

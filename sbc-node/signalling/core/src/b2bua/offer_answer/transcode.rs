@@ -21,7 +21,9 @@ const USUAL_HZ: u32 = 8_000;
 
 /// Whether the SBC may transcode a call between these legs.
 pub(crate) fn may_transcode(one: &Leg, other: &Leg) -> bool {
-    [one, other].iter().any(|leg| !leg.trunk.config.audio.transcode.is_empty())
+    [one, other]
+        .iter()
+        .any(|leg| !leg.trunk.config.audio.transcode.is_empty() || leg.sdp.is_fixed())
 }
 
 /// Whether a trunk of these legs has a DTMF method that the SBC has to generate.

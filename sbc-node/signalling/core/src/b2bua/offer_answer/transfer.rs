@@ -75,6 +75,13 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
                 payload_types::add(&leg, index, media, &known.format);
             }
         }
+        // Any other codec than those of a fixed session would be transcoded.
+        if let Some(stream) = sdps.stream(index).filter(|_| leg.is_fixed()) {
+            let agreed = formats::arriving(stream);
+            let others = media.media_codecs().into_iter().filter(|c| !formats::has(&agreed, c));
+            let others: Vec<u8> = others.map(|codec| codec.payload).collect();
+            others.into_iter().for_each(|payload| media.demote_codec(payload));
+        }
     }
     Some(offer.to_bytes())
 }
@@ -164,6 +171,11 @@ pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Opti
     let named = [0, 1].map(|at| {
         let mut named = Sdp::parse(&offers[at]).ok()?;
         apply_codecs(&mut named, &legs[at].trunk.config.codecs);
+        for (index, media) in named.media_mut().iter_mut().enumerate() {
+            if let Some(stream) = sdps[at].stream(index).filter(|_| former[at].is_fixed()) {
+                formats::retain(media, &formats::arriving(stream));
+            }
+        }
         Some(named)
     });
     let streams = sdps.iter().filter_map(|leg| Some(leg.ours()?.media().len())).max().unwrap_or(0);
@@ -180,7 +192,7 @@ pub(crate) fn match_sessions(legs: [&mut Leg; 2], is_anchored: bool) -> Vec<Opti
         ours.resume();
         leg.sdp.note_two_way();
         // The other peer is offered a session off hold. If this one stays on hold, that is a change.
-        if let Some(mut theirs) = sdps[at].theirs().cloned() {
+        if let Some(mut theirs) = sdps[at].theirs().filter(|_| !leg.sdp.is_fixed()).cloned() {
             theirs.resume();
             if Some(&theirs) != sdps[at].theirs() {
                 leg.sdp.remember();
@@ -232,7 +244,12 @@ fn choose_codecs(
 }
 
 /// Gives a stream of our SDP on a leg these codecs. Its telephone events and the like stay.
-fn set_codecs(leg: &Negotiation, index: usize, media: &mut sdp::Media<'_>, codecs: &[Format]) {
+pub(super) fn set_codecs(
+    leg: &Negotiation,
+    index: usize,
+    media: &mut sdp::Media<'_>,
+    codecs: &[Format],
+) {
     let before = media.clone();
     let known = before.codecs();
     if let [only] = codecs

@@ -19,6 +19,7 @@
 //! with it. When a binding expires, its contact is removed from the core. If the core loses its
 //! contacts, `renew.rs` registers them again.
 
+mod overtaking;
 mod renew;
 
 use std::time::{Duration, Instant};
@@ -184,8 +185,9 @@ fn own_hint(cx: &Cx<'_>) -> ShardHint {
 
 fn begin(cx: &mut Cx<'_>, mut pending: Pending) {
     pending.serial = cx.users.cache.next_serial();
-    let index = cx.users.cache.pending.insert(pending);
+    let index = cx.users.cache.insert(pending);
     next_peer(cx, index, false);
+    overtaking::answer_lookups(cx);
 }
 
 /// Asks the next peer that is not known to be down. `after`: the current peer has failed.
@@ -227,6 +229,7 @@ pub(crate) fn resolved(
         pending.rest = result.as_deref().unwrap_or_default().to_vec();
     }
     next_target(cx, index);
+    overtaking::answer_lookups(cx);
     true
 }
 
@@ -343,6 +346,7 @@ pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> boo
         ClientResult::Response(message) => response(cx, index, message),
         ClientResult::Silent | ClientResult::Unsent(_) => next_target(cx, index),
     }
+    overtaking::answer_lookups(cx);
     true
 }
 

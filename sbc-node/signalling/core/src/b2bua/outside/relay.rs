@@ -20,7 +20,7 @@ use crate::b2bua::inbound::{demands, refusal, tenancy};
 use crate::b2bua::message::body::{any_body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
-use crate::b2bua::message::{auth, refer_to, secure};
+use crate::b2bua::message::{auth, dialect, refer_to, secure};
 use crate::b2bua::setup::clearance::barring;
 use crate::b2bua::setup::failure::{held_back, mapped, relayed_status};
 use crate::b2bua::setup::outgoing::outgoing_dialog;
@@ -113,6 +113,9 @@ impl Relays {
         let trunk = &sender.trunk;
         let mut message = incoming.message.clone();
         cx.apply_inbound_rules(trunk, &mut message);
+        if message.method() == Some(&Method::Message) {
+            dialect::read_dialled(&mut message, &trunk.config);
+        }
         let originator = Originator::of_sender(&sender, &message, None);
         tenancy::name_tenant(cx, &originator, &mut message);
         let referral = referral.map(|referral| originator.confine(cx, referral));
@@ -472,7 +475,8 @@ impl Relays {
         if accepted.is_some() {
             let secure = secure::makes_secure(&pending.request, &pending.flow);
             let hop = wire::hop_of_flow(&pending.flow);
-            wire::write_dialog(cx, &mut out, &pending.request, &hop, secure);
+            let to = (&relay.from.config, &hop);
+            wire::write_dialog_by(cx, &mut out, &pending.request, to, secure);
         }
         if relay.insecure && status == 480 && message.is_none() {
             secure::warn(cx, &pending.flow, &mut out);
@@ -486,7 +490,7 @@ impl Relays {
             hide::cross_but(&mut out, message, &way, held_back(message));
             if let Some(listener) = cx.listener(&wire::hop_of_flow(&pending.flow)) {
                 let redirection = (status, message);
-                redirect::contacts(cx, &mut out, redirection, listener, (&hop.trunk, None));
+                redirect::contacts(cx, &mut out, redirection, listener, (&hop.trunk, None), &way);
             }
             body = any_body(message);
         }
@@ -550,7 +554,8 @@ fn send(
     let forwards = request.max_forwards().ok().flatten().unwrap_or(MAX_FORWARDS);
     let forwards = forwards.saturating_sub(1);
     let seq = dialog.next_seq();
-    let (mut out, branch) = wire::begin_request(cx, hint, &dialog, &route, method, seq, forwards)?;
+    let to = (Some(&hop.trunk.config), &route);
+    let (mut out, branch) = wire::begin_request(cx, hint, &dialog, to, method, seq, forwards)?;
     let is_text = *method == Method::Message && cx.listener(&route)?.local == INTERNAL;
     if is_text {
         // The gateway reads the first of these headers, so one that crosses does not count.
@@ -567,6 +572,7 @@ fn send(
             ..Crossing::new(&relay.from.config, &hop.trunk.config, host)
         };
         hide::cross(&mut out, request, &way);
+        dialect::write_caller(&mut out, request, (way.to, &hop.numbers), host);
     }
     if *method == Method::Refer {
         let listener = cx.listener(&route)?;
@@ -575,7 +581,7 @@ fn send(
         let host = &listener.advertise_host;
         let way = Crossing::new(&relay.from.config, &hop.trunk.config, host);
         let more = hide::uri_headers(uri, request, &way);
-        let refer_to = refer_to::refer_to(uri, listener, relay.replaces.as_deref(), &more);
+        let refer_to = refer_to::crossing(uri, &way, listener, relay.replaces.as_deref(), &more);
         out.header(HeaderName::ReferTo, refer_to);
         if let Some((name, value)) = refer_to::referred_by(request, &way) {
             out.header(name, value);

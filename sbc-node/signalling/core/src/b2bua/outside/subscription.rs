@@ -429,7 +429,8 @@ impl Subscriptions {
         };
         let Some(method) = message.method().cloned() else { return };
         let seq = leg.dialog.next_seq();
-        let begun = wire::begin_request(cx, hint, &leg.dialog, &leg.hop, &method, seq, forwards);
+        let path = (Some(&leg.trunk.config), &leg.hop);
+        let begun = wire::begin_request(cx, hint, &leg.dialog, path, &method, seq, forwards);
         let host = cx.listener(&leg.hop).map(|l| l.advertise_host.clone());
         let (Some((mut out, branch)), Some(host)) = (begun, host) else {
             return cx.answer_pending(Recipient::none(), &pending, 503, &[]);
@@ -571,7 +572,8 @@ impl Subscriptions {
         if let Some(listener) = cx.listener(&reader.hop) {
             if status < 300 {
                 let secure = reader.dialog.secure;
-                wire::write_dialog(cx, &mut out, &pending.request, &reader.hop, secure);
+                let to = (&reader.trunk.config, &reader.hop);
+                wire::write_dialog_by(cx, &mut out, &pending.request, to, secure);
             }
             hide::cross(
                 &mut out,

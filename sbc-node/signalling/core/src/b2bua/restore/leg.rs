@@ -85,7 +85,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
     Some(Leg {
         user: record.user.clone(),
         peer: Peer::from_bits(record.allow, record.supported),
-        sdp: Negotiation::restored(record),
+        sdp: Negotiation::restored(record).with_peer_of(&trunk.config),
         group: record.group,
         origin: None,
         recovery: FlowRecovery { last_seq: Some(0), ..FlowRecovery::default() },

@@ -53,7 +53,13 @@ pub(super) fn envelope(
                 shown = tenancy::without_extension(shown, numbers);
             }
             let own = bare_user(sender.user().unwrap_or(""), sender.is_phone());
-            push_local_name(&mut name, &shown, numbers.map_or(&*own, |n| &*n.from), &host);
+            push_local_name(
+                &mut name,
+                &shown,
+                numbers.map_or(&*own, |n| &*n.from),
+                &host,
+                &crate::routing::Dialect::default(),
+            );
         }
         None => name.push_str(identity::ANONYMOUS),
     }
@@ -191,7 +197,7 @@ fn write(
     let method = Method::Message;
     let seq = dialog.next_seq();
     let (mut out, branch) =
-        wire::begin_request(cx, hint, &dialog, &hop, &method, seq, MAX_FORWARDS)?;
+        wire::begin_request(cx, hint, &dialog, (None, &hop), &method, seq, MAX_FORWARDS)?;
     for (name, value) in headers.lines().filter_map(|line| line.split_once(':')) {
         out.other(name, value.trim());
     }

@@ -27,7 +27,7 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
     let method = Method::Notify;
     let seq = dialog.local_seq;
     let (mut out, branch) =
-        wire::begin_request(cx, hint, dialog, &hop, &method, seq, MAX_FORWARDS)?;
+        wire::begin_request(cx, hint, dialog, (None, &hop), &method, seq, MAX_FORWARDS)?;
     out.header(HeaderName::Event, &*notify.event)
         .header(HeaderName::SubscriptionState, notify.state.as_str());
     if notify.content_type.starts_with("multipart/") {

@@ -214,7 +214,8 @@ fn respond(cx: &mut Cx<'_>, pending: &PendingRequest, trunk: &Trunk, answer: &Pr
     let mut out = cx.response(request, &pending.flow, answer.status, answer.reason, tag);
     if request.method() == Some(&Method::Subscribe) && answer.status < 300 {
         let secure = secure::makes_secure(request, &pending.flow);
-        wire::write_dialog(cx, &mut out, request, &wire::hop_of_flow(&pending.flow), secure);
+        let hop = wire::hop_of_flow(&pending.flow);
+        wire::write_dialog_by(cx, &mut out, request, (&trunk.config, &hop), secure);
     }
     for (name, value) in &answer.headers {
         out.header(*name, value.as_str());

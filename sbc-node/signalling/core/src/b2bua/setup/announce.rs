@@ -109,7 +109,7 @@ impl Responder<'_> {
     fn send_early_media(&mut self, cx: &mut Cx<'_>, tag: &Arc<str>, answer: &Bytes) {
         let setup = &*self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, 183, "", Some(tag));
-        wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);
+        wire::write_dialog(cx, &mut out, setup.invite(), self.a);
         // Networks of the IMS pass early media only with this header (RFC 5009).
         if setup.invite().has(HeaderName::PEarlyMedia) {
             out.header(HeaderName::PEarlyMedia, "sendonly");

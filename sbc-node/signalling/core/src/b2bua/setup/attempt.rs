@@ -172,7 +172,7 @@ impl Dialer<'_> {
         Some(Leg {
             user,
             peer: Peer { preconditions, ..Peer::default() },
-            sdp: Negotiation::new(cx.sdp_session()),
+            sdp: Negotiation::new(cx.sdp_session()).with_peer_of(&hop.trunk.config),
             group,
             media_security: attempt.media_security,
             ..Leg::new(hop.trunk.clone(), dialog, route)
@@ -213,7 +213,7 @@ impl Dialer<'_> {
             cx,
             self.hint,
             &leg.dialog,
-            &leg.hop,
+            (Some(&leg.trunk.config), &leg.hop),
             &Method::Invite,
             seq,
             forwards,

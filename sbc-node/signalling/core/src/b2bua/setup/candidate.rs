@@ -16,7 +16,7 @@ use crate::b2bua::env::{
 };
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{refusal, tenancy};
-use crate::b2bua::message::{body, emergency, numbers};
+use crate::b2bua::message::{body, dialect, emergency, numbers};
 use crate::b2bua::view::CallViews;
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
 use crate::net::INTERNAL;
@@ -44,6 +44,7 @@ impl Candidate {
         let received = request.message.clone();
         verstat::distrust(cx, &sender.trunk, &mut request.message);
         cx.apply_inbound_rules(&sender.trunk, &mut request.message);
+        dialect::read_dialled(&mut request.message, &sender.trunk.config);
         if let Some(user) = &sender.user {
             expand(cx, user, &mut request.message);
         }

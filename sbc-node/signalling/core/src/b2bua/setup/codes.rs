@@ -121,7 +121,7 @@ impl Setup {
     /// The 2xx for the caller of a feature code on leg `a`, and a leg B that leads to nobody.
     pub(crate) fn confirmation(&self, cx: &Cx<'_>, a: &Leg) -> (Leg, Answered) {
         let mut out = cx.response(&self.received, &self.flow, 200, "", Some(&a.dialog.local_tag));
-        wire::write_dialog(cx, &mut out, self.invite(), &a.hop, a.dialog.secure);
+        wire::write_dialog(cx, &mut out, self.invite(), a);
         out.header(HeaderName::Allow, wire::ALLOW);
         let silence = silence(body::sdp(&self.received).as_ref(), a.sdp.session());
         let ok = out.finish_with("application/sdp", silence.as_bytes());

@@ -91,7 +91,7 @@ impl Setup {
             let way = Crossing { is_apart, ..way };
             hide::cross_but(&mut out, message, &way, failure::held_back(message));
             let domain = self.search.redirections.passed.as_deref();
-            redirect::contacts(cx, &mut out, (status, message), listener, (from, domain));
+            redirect::contacts(cx, &mut out, (status, message), listener, (from, domain), &way);
         }
         charging_vector::write_response(&mut out, a, facts.billing());
         out.finish()

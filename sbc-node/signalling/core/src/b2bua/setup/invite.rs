@@ -353,7 +353,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         user: accepted.originator.user().cloned(),
         group: cx.listener(&hop).map_or(0, |listener| listener.group),
         peer,
-        sdp: Negotiation::new(cx.sdp_session()),
+        sdp: Negotiation::new(cx.sdp_session()).with_peer_of(&accepted.originator.trunk().config),
         origin: Some(flow.remote.ip()),
         ..Leg::new(accepted.originator.trunk().clone(), uas_dialog(received, &a_tag, &flow), hop)
     };

@@ -11,13 +11,14 @@ use super::{signature, verstat};
 use crate::b2bua::call::{Diverted, Peer, PeerPath, PeerPreconditions, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
+use crate::b2bua::message::dialect::write_caller;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::{body, charging_vector, identity, refer_to, secure, wire};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Host, Target};
 use crate::registrar::ANONYMOUS;
-use crate::routing::{HeaderPolicy, Hop, SessionTimerMode, TrunkConfig, is_service};
+use crate::routing::{Dialect, HeaderPolicy, Hop, SessionTimerMode, TrunkConfig, is_service};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Repeat, UriRef, push_escaped};
 use crate::text::push_number;
 use crate::user_id::UserId;
@@ -49,6 +50,7 @@ pub(crate) fn outgoing_dialog(
     let sips = secure::wants_tls(request);
     let scheme = if sips { "sips:" } else { "sip:" };
     let numbers = &to.numbers;
+    let dialect = &config.dialect;
     let by_peer = domain.is_none();
     let far_host = domain
         .unwrap_or_else(|| to.ip().map_or_else(|| Host::Name(to.peer().host.clone()), Host::Ip));
@@ -63,7 +65,7 @@ pub(crate) fn outgoing_dialog(
             text.push(':');
             push_number(&mut text, port);
         }
-        called.push_params(&mut text);
+        called.push_params(&mut text, &numbers.ruri, dialect);
         if let Some(param) = target.transport.uri_param().filter(|_| by_peer && !sips) {
             text.push_str(";transport=");
             text.push_str(param);
@@ -77,19 +79,21 @@ pub(crate) fn outgoing_dialog(
     } else {
         let called = Named::new(request.to().ok()?.uri_str);
         called.push(&mut text, scheme, &numbers.to, &far_host);
-        called.push_params(&mut text);
+        called.push_params(&mut text, &numbers.to, dialect);
     }
     text.push('>');
     let remote = Arc::from(&*text);
     text.clear();
-    match identity::shown_name(request, config).filter(|_| !numbers.anonymous) {
-        Some(from) => push_local_name(
-            &mut text,
-            &tenancy::without_extension(from, numbers),
-            &numbers.from,
-            &own_host,
-        ),
-        None => text.push_str(identity::ANONYMOUS),
+    let shown = identity::shown_name(request, config).filter(|_| !numbers.anonymous);
+    let shown = shown.map(|from| tenancy::without_extension(from, numbers));
+    match (&dialect.from_user, shown) {
+        (Some(user), shown) => {
+            let name = shown.map_or("\"Anonymous\"", |from| from.display_raw);
+            let user = config.own_user(user, &numbers.from);
+            push_local_name(&mut text, &NameAddr::new(name, "", ""), user, &own_host, dialect);
+        }
+        (None, Some(from)) => push_local_name(&mut text, &from, &numbers.from, &own_host, dialect),
+        (None, None) => text.push_str(identity::ANONYMOUS),
     }
     // RFC 3608 §5: a registered account follows the Service-Route.
     let account = to.trunk.account(&numbers.from);
@@ -135,6 +139,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
             if to.numbers.asserts_other { HeaderName::PAssertedIdentity } else { HeaderName::Via };
         hide::cross_all(&mut out, message, &way, but, emergency);
         hide::history(&mut out, message, diverted, &to.numbers.ruri, &way);
+        write_caller(&mut out, message, (config, &to.numbers), &host);
     }
     if returns && !to.numbers.is_apart {
         out.remove(HeaderName::ReferredBy).copy(message, HeaderName::ReferredBy);
@@ -234,15 +239,23 @@ impl<'a> Named<'a> {
         host.push_to(text);
     }
 
-    fn push_params(&self, text: &mut String) {
+    fn push_params(&self, text: &mut String, user: &str, dialect: &Dialect) {
+        let at = text.len();
         if let Some(uri) = &self.0 {
             uri.push_params(text);
         }
+        dialect.mark_number(text, at, user);
     }
 }
 
 /// Writes From towards a trunk: display name, translated user, our host.
-pub(crate) fn push_local_name(text: &mut String, from: &NameAddr<'_>, user: &str, host: &Host) {
+pub(crate) fn push_local_name(
+    text: &mut String,
+    from: &NameAddr<'_>,
+    user: &str,
+    host: &Host,
+    dialect: &Dialect,
+) {
     text.push_str(from.display_raw);
     text.push_str(if from.display_raw.is_empty() { "" } else { " " });
     text.push('<');
@@ -253,7 +266,7 @@ pub(crate) fn push_local_name(text: &mut String, from: &NameAddr<'_>, user: &str
     } else {
         named.push(text, "sip:", user, host);
         if !user.is_empty() {
-            named.push_params(text);
+            named.push_params(text, user, dialect);
         }
     }
     text.push('>');

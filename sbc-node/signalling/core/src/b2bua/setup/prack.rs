@@ -161,7 +161,7 @@ impl Bridge<'_> {
             return self.answer(cx, Side::A, pending, 488, &[]);
         }
         let mut out = cx.response(&pending.request, &pending.flow, 200, "", None);
-        wire::write_dialog(cx, &mut out, &pending.request, &self.a.hop, self.a.dialog.secure);
+        wire::write_dialog(cx, &mut out, &pending.request, self.a);
         let data = body::finish(out, answer.as_deref());
         cx.respond(self.view().recipient(Side::A), pending.server, 200, data);
     }

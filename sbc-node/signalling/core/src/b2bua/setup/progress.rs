@@ -266,7 +266,7 @@ impl Responder<'_> {
     pub(super) fn begin_response(&self, cx: &Cx<'_>, status: u16, tag: &str, b: &Leg) -> Builder {
         let setup = &*self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, status, "", Some(tag));
-        wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);
+        wire::write_dialog(cx, &mut out, setup.invite(), self.a);
         out.header(HeaderName::Allow, wire::Allow { to: &self.a.trunk.config, other: &b.peer });
         out
     }

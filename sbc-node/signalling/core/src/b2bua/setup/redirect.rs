@@ -30,8 +30,8 @@ use crate::b2bua::call::{
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::inbound::originator::{called, public_number_of};
 use crate::b2bua::inbound::{permission, tenancy};
-use crate::b2bua::message::hide::Hosted;
-use crate::b2bua::message::refer_to::refer_to;
+use crate::b2bua::message::hide::{Crossing, Hosted};
+use crate::b2bua::message::refer_to;
 use crate::b2bua::message::secure;
 use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Billing, Refused};
@@ -524,7 +524,10 @@ pub(crate) fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
     };
     uri.is_sip()
         && (served
-            || from.config.from_domain.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(host))
+            || [&from.config.from_domain, &from.config.dialect.contact_host]
+                .into_iter()
+                .flatten()
+                .any(|own| own.eq_ignore_ascii_case(host))
             || cx.env.config.interfaces.iter().flat_map(|i| &i.listeners).any(listens))
 }
 
@@ -543,6 +546,7 @@ pub(crate) fn contacts(
     (status, message): (u16, &Message),
     at: &Listener,
     (from, domain): (&Trunk, Option<&str>),
+    way: &Crossing<'_>,
 ) {
     if !(300..400).contains(&status) {
         return;
@@ -555,7 +559,7 @@ pub(crate) fn contacts(
             Some(host) if uri.is_sip() && is_ours(cx, from, uri) => {
                 format!("<{}>", Hosted { uri, user: uri.user(), host })
             }
-            Some(_) | None => refer_to(uri, at, None, ""),
+            Some(_) | None => refer_to::crossing(uri, way, at, None, ""),
         };
         match contact.params.get("q") {
             Some(q) => out.header(HeaderName::Contact, (&*shown, ";q=", q)),

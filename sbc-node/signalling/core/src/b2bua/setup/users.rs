@@ -35,7 +35,9 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
         return Ok(trunk.into());
     }
     if let Some(trunk) = cx.env.routing.identify(&incoming.flow) {
-        return Ok(trunk.clone().into());
+        let ruri = incoming.message.request_uri_str();
+        let customer = cx.env.routing.table().trunk_by_contact_host(trunk, ruri);
+        return Ok(customer.unwrap_or(trunk).clone().into());
     }
     let Some(trunk) = users_trunk(cx, &incoming.flow).cloned() else {
         return Err(cx.env.routing.unknown_source().into());
@@ -234,8 +236,10 @@ pub(crate) fn locate(
 ) -> Option<Vec<LocatedContact>> {
     let owner = owner(cx, &ask.aor);
     let own = cx.env.node.shard();
-    // The answer about a phone that sleeps comes later.
-    if owner == own && !matches!(ask.device, Device::Sleeping(_) | Device::Silent(_)) {
+    // The answer about a phone that sleeps, or that is being registered, may come later.
+    let may_wait = matches!(ask.device, Device::Sleeping(_) | Device::Silent(_))
+        || cx.users.cache.registers_of(&ask.aor) > 0;
+    if owner == own && !may_wait {
         return Some(look_up(cx, &ask));
     }
     let id = cx.wait(Waiter::Address(whom));

@@ -23,7 +23,7 @@ impl Responder<'_> {
         let tag = if is_spent { self.tag_of_own_dialog(cx) } else { self.setup.a_tag.clone() };
         let setup = &*self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, 180, "", Some(&tag));
-        wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);
+        wire::write_dialog(cx, &mut out, setup.invite(), self.a);
         self.respond(cx, 180, out, None, setup.requires_100rel.then_some(&tag));
         self.ring_back(cx);
     }
