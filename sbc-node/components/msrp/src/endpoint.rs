@@ -18,6 +18,7 @@ use sbc_stream::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
+use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
 
 use crate::chunk::{Chunk, Framer};
@@ -28,6 +29,8 @@ const OPEN_WITHIN: Duration = Duration::from_secs(10);
 /// The connections to one port that have not done so yet.
 const OPENING_MAX: usize = 16;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// The time for which chunks still cross after the end of a session. A BYE may overtake the last ones.
+const LINGER: Duration = Duration::from_secs(1);
 /// The transactions of the SBC's own requests begin with this.
 const OWN: &str = "own.";
 
@@ -64,6 +67,8 @@ pub(crate) struct Endpoint {
     pub(crate) counts: Arc<Counts>,
     /// The reason why it cannot listen or connect.
     pub(crate) fault: Mutex<Option<String>>,
+    /// The session has ended: the port is freed at once, and the connection after [`LINGER`].
+    pub(crate) has_ended: watch::Sender<bool>,
 }
 
 struct Connection {
@@ -86,7 +91,7 @@ impl Endpoint {
         Ok(socket)
     }
 
-    /// Serves the peer, as long as it is polled. `listener` is `None` if the port was not free yet.
+    /// Serves the peer until its session has ended. `listener` is `None` if the port was not free yet.
     pub(crate) async fn run(&self, listener: Option<TcpListener>) {
         let (opened, mut connections) = mpsc::channel(1);
         let is_connected = watch::Sender::new(false);
@@ -105,11 +110,25 @@ impl Endpoint {
                 };
             }
         };
-        tokio::join!(
-            self.accept_all(listener, &opened),
-            self.dial(&is_connected, &opened),
-            carrying
-        );
+        let serving = async {
+            tokio::join!(
+                self.accept_all(listener, &opened),
+                self.dial(&is_connected, &opened),
+                carrying
+            )
+        };
+        let lingering = async {
+            self.ended().await;
+            sleep(LINGER).await;
+        };
+        tokio::select! {
+            _ = serving => {}
+            () = lingering => {}
+        }
+    }
+
+    async fn ended(&self) {
+        let _ = self.has_ended.subscribe().wait_for(|has_ended| *has_ended).await;
     }
 
     fn note_failure(&self, error: Option<anyhow::Error>) {
@@ -127,6 +146,9 @@ impl Endpoint {
         let mut pause = RETRY.first;
         // After a transfer the former call has the port for a moment, and a floating address may be late.
         let listener = loop {
+            if listener.is_none() && *self.has_ended.borrow() {
+                return;
+            }
             match listener.take().map_or_else(|| self.listen(), Ok) {
                 Ok(listener) => break listener,
                 Err(error) if pause > Duration::from_secs(1) => {
@@ -141,15 +163,30 @@ impl Endpoint {
         let mut opening = FuturesUnordered::new();
         loop {
             tokio::select! {
+                // A connection that has come before the end is still taken.
+                biased;
+                Some(result) = opening.next() => self.pass_on(result, opened).await,
                 accepted = listener.accept(), if opening.len() < OPENING_MAX => match accepted {
                     Ok((stream, _)) => opening.push(timeout(OPEN_WITHIN, self.admit(stream))),
                     Err(_) => sleep(RETRY.first).await,
                 },
-                Some(result) = opening.next() => match result.unwrap_or_else(|late| Err(late.into())) {
-                    Ok(connection) => _ = opened.send(connection).await,
-                    Err(error) => self.note_failure(Some(error)),
-                },
+                () = self.ended() => break,
             }
+        }
+        drop(listener);
+        while let Some(result) = opening.next().await {
+            self.pass_on(result, opened).await;
+        }
+    }
+
+    async fn pass_on(
+        &self,
+        admitted: Result<anyhow::Result<Connection>, Elapsed>,
+        opened: &mpsc::Sender<Connection>,
+    ) {
+        match admitted.unwrap_or_else(|late| Err(late.into())) {
+            Ok(connection) => _ = opened.send(connection).await,
+            Err(error) => self.note_failure(Some(error)),
         }
     }
 
@@ -284,10 +321,14 @@ impl Endpoint {
             }
             Ok(())
         };
-        tokio::select! {
-            end = reading => end,
+        tokio::pin!(reading);
+        let end: anyhow::Result<()> = tokio::select! {
+            end = &mut reading => return end,
             end = writing => end,
-        }
+        };
+        // A peer may close as soon as it has written, and its last chunks are still to be read.
+        let _ = timeout(LINGER, reading).await;
+        end
     }
 
     /// The status of a chunk that does not cross (RFC 4975 §10).
@@ -309,5 +350,62 @@ async fn read(reader: &mut (impl AsyncRead + Unpin), framer: &mut Framer) -> io:
         // Many peers close TLS without its alert.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
         result => Ok(result? > 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An endpoint on loopback for the session `id`, with its address.
+    fn serve(id: &str, queues: [&Arc<Queue>; 2]) -> (Arc<Endpoint>, SocketAddr) {
+        let path = "msrp://peer:1/peer;tcp".to_owned();
+        let endpoint = Arc::new(Endpoint {
+            local: ([127, 0, 0, 1], 0).into(),
+            uri: format!("msrp://sbc:1/{id};tcp"),
+            tls: None,
+            max_bytes: 1_000,
+            peer: watch::Sender::new(Some(MsrpPeer { path, fingerprint: None, connect_to: None })),
+            queues: queues.map(Arc::clone),
+            counts: Arc::default(),
+            fault: Mutex::default(),
+            has_ended: watch::Sender::new(false),
+        });
+        let listener = endpoint.listen().unwrap();
+        let address = listener.local_addr().unwrap();
+        let own = Arc::clone(&endpoint);
+        tokio::spawn(async move { own.run(Some(listener)).await });
+        (endpoint, address)
+    }
+
+    async fn join(endpoint: &Endpoint, address: SocketAddr) -> TcpStream {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let opening = Chunk::empty_send("first".to_owned());
+        stream.write_all(&opening.encode(&endpoint.uri, "msrp://peer:1/peer;tcp")).await.unwrap();
+        assert!(stream.read(&mut [0; 512]).await.unwrap() > 0);
+        stream
+    }
+
+    #[tokio::test]
+    async fn the_last_chunks_cross_after_the_end_of_a_session_and_then_it_closes() {
+        let [one, other] = [(); 2].map(|()| Arc::new(Queue::default()));
+        let (a, address_a) = serve("a", [&one, &other]);
+        let (b, address_b) = serve("b", [&other, &one]);
+        let mut writer = join(&a, address_a).await;
+        let mut reader = join(&b, address_b).await;
+        for line in 0..5 {
+            let chunk = format!(
+                "MSRP t{line} SEND\r\nTo-Path: {}\r\nFrom-Path: msrp://peer:1/peer;tcp\r\n\
+                 Content-Type: text/plain\r\n\r\nline {line}\r\n-------t{line}$\r\n",
+                a.uri
+            );
+            writer.write_all(chunk.as_bytes()).await.unwrap();
+        }
+        drop(writer);
+        a.has_ended.send_replace(true);
+        b.has_ended.send_replace(true);
+        let mut received = String::new();
+        reader.read_to_string(&mut received).await.unwrap();
+        assert_eq!(received.matches("\r\nline ").count(), 5, "{received}");
     }
 }

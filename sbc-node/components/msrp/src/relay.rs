@@ -96,6 +96,7 @@ impl Msrp {
             queues,
             counts: Arc::clone(&self.counts),
             fault: Mutex::default(),
+            has_ended: watch::Sender::new(false),
         });
         // The port must be open before the SDP that names it leaves.
         let _inside = self.runtime.enter();
@@ -160,6 +161,10 @@ impl Port for Msrp {
                 }
             }
             relays.insert(*index, relay);
+        }
+        for (endpoint, mut task) in former.into_values().flat_map(|it| it.endpoints).flatten() {
+            endpoint.has_ended.send_replace(true);
+            task.detach_all();
         }
         if !relays.is_empty() {
             self.calls.lock().insert(id, relays);

@@ -133,3 +133,22 @@ fn an_outside_peer_cannot_make_the_relay_connect_to_the_inside_by_an_answer_or_a
         assert_eq!(connects_to(&w, Side::B), None, "{host}");
     }
 }
+
+#[test]
+fn rfc6714_4_2_without_cema_the_relay_connects_to_the_first_hop_of_the_path() {
+    for (hop, lines, address) in [
+        ("192.0.2.56:7000", "", "192.0.2.56:7000"),
+        ("user@192.0.2.56", "", "192.0.2.56:2855"),
+        ("192.0.2.56:7000", "a=msrp-cema\n", "192.0.2.55:2855"),
+        ("10.0.0.1:7000", "", "192.0.2.55:2855"),
+        ("relay.example:7000", "", "192.0.2.55:2855"),
+    ] {
+        let mut w = relaying(Settings::new());
+        let invite = offer(&mut w, &chat(Who::A, "TCP/MSRP", lines));
+        let behind = chat(Who::B, "TCP/MSRP", lines)
+            .replace("a=path:", &format!("a=path:msrp://{hop}/relay;tcp "));
+        let call = answer(&mut w, invite, &behind);
+        assert_eq!(connects_to(&w, Side::B).unwrap(), address, "{hop}");
+        assert_eq!(end(&call.ok).has_cema, !lines.is_empty());
+    }
+}
