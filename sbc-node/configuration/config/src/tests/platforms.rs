@@ -1,10 +1,10 @@
-//! The keys that `platform` sets for a trunk.
+//! The keys that `platform` sets for a trunk, and those of its dialect.
 
 use super::*;
 
 #[test]
 fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
-    use sbc_core::routing::{Hold, MediaSecurity, Transfers};
+    use sbc_core::routing::{Hold, MediaSecurity, OwnUser, SessionTimerMode, Transfers};
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
     let key = rcgen::KeyPair::generate().unwrap();
@@ -29,7 +29,7 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
     assert_eq!((teams.hold, teams.transfers), (Hold::Inactive, Transfers::CarryOut));
     assert!(teams.early_offer && teams.trusted && !teams.ice && teams.probe.is_none());
     assert!(good(&file("teams-bypass", "")).routing.trunks[1].ice);
-    for platform in ["google-voice", "zoom", "webex", "twilio", "telnyx"] {
+    for platform in ["google-voice", "zoom", "webex", "twilio", "telnyx", "openai", "livekit"] {
         let config = good(&file(platform, "peers = \"192.0.2.77\""));
         let trunk = &config.routing.trunks[1];
         assert_eq!(trunk.media_security, Some(MediaSecurity::Sdes), "{platform}");
@@ -41,6 +41,19 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
         let address: std::net::IpAddr = region.parse().unwrap();
         assert!(telnyx.sources.iter().any(|source| source.net.contains(address)), "{region}");
     }
+    let account = "credentials = { realm = \"*\", username = \"4930\", password = \"p\" }";
+    let whatsapp = &good(&file("whatsapp", account)).routing.trunks[1];
+    assert!(!whatsapp.takes_reinvites && whatsapp.dialect.from_user == Some(OwnUser::Account));
+    assert_eq!(whatsapp.session_timer.mode, SessionTimerMode::Off);
+    let mobile = &good(&file("mobile", "peers = \"tls://192.0.2.77\"")).routing.trunks[1];
+    assert_eq!((mobile.dialect.user_phone, mobile.audio.transcode.len()), (Some(true), 2));
+    // A further customer shares the sources of the first, and needs no name of the interface.
+    let customer = file("teams", "outbound-only = true\ncontact-host = \"b.example\"");
+    assert!(
+        good(&customer.replace("sbc.example.com", "203.0.113.5")).routing.trunks[1]
+            .sources
+            .is_empty()
+    );
     let named = file("teams", "").replace("sbc.example.com", "203.0.113.5");
     assert_eq!(
         problems_in(&named),
@@ -48,4 +61,28 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
     );
     let unknown = problems_in(&file("team", "peers = \"192.0.2.77\""));
     assert!(unknown.len() == 1 && unknown[0].contains("teams-bypass"), "{unknown:?}");
+}
+
+#[test]
+fn the_keys_of_a_dialect_come_from_a_class_and_are_checked() {
+    let file = |keys: &str| {
+        let trunk = "peers = \"sip.carrier.example\"";
+        let own = MINIMAL.replace(trunk, &format!("{trunk}\nclass = \"c\""));
+        format!("{own}\n[[class]]\nname = \"c\"\n{keys}\n")
+    };
+    let config = good(&file("from-user = \"acme\"\ntgrp = \"a\"\ntrunk-context = \"+49\""));
+    let dialect = &config.routing.trunks[1].dialect;
+    assert_eq!(dialect.trunk_group.as_deref(), Some(";tgrp=a;trunk-context=+49"));
+    assert_eq!(dialect.caller_in, sbc_core::routing::CallerHeader::PPreferredIdentity);
+    for (keys, problem) in [
+        ("from-user = \"{account}\"", "needs a trunk with register or credentials"),
+        ("contact-user = \"a@b\"", "neither a user part"),
+        ("contact-host = \"a.example:5061\"", "not a host name"),
+        ("tgrp = \"a;b\"", "cannot be the value of tgrp"),
+        ("trunk-context = \"a\"", "needs tgrp"),
+        ("reinvite = false\nsession-timer.mode = \"require\"", "has no session timer"),
+    ] {
+        let problems = problems_in(&file(keys));
+        assert!(problems.len() == 1 && problems[0].contains(problem), "{problems:?}");
+    }
 }

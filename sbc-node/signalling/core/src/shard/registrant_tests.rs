@@ -53,6 +53,8 @@ struct Bench {
     states: Vec<RegistrationState>,
     written: Vec<Option<HeldRegistration>>,
     kept: Vec<(Target, Instant)>,
+    /// Time in seconds of each keepalive.
+    pings: Vec<u64>,
 }
 
 /// The address of a peer of [`config`].
@@ -93,6 +95,7 @@ impl Bench {
             states: vec![],
             written: vec![],
             kept: vec![],
+            pings: vec![],
         };
         bench.act(|registrant, cx| registrant.configure(cx));
         bench
@@ -160,6 +163,9 @@ impl Bench {
 
     fn transmit(&mut self, dest: Destination, data: bytes::Bytes) {
         let Destination::Target { interface, target } = dest else { panic!("a target") };
+        if data == "\r\n\r\n" {
+            return self.pings.push((self.now - self.t0).as_secs());
+        }
         let request = sip::parse(data, &Limits::default()).expect("well-formed");
         sip::validate(&request).expect("valid");
         let known = self.asked.iter().any(|(_, _, m)| m.branch() == request.branch());
@@ -624,4 +630,19 @@ fn rfc3608_calls_learn_the_service_route_and_so_does_the_next_node() {
     let mut heir = Bench::new(config(), false, Box::new(|_, _| None));
     heir.act(|registrant, cx| registrant.take_duties(cx, duty(Some(held))));
     assert_eq!(heir.account(), Some(account));
+}
+
+#[test]
+fn only_a_registration_over_udp_that_holds_gets_keepalives() {
+    let pings = |change: fn(&mut TrunkConfig), answers| {
+        let mut trunk = config();
+        change(&mut trunk);
+        let mut b = Bench::new(trunk, true, answers);
+        b.run_for(2 * MINUTE);
+        b.pings
+    };
+    assert_eq!(pings(|_| {}, ok(3600)), [25, 50, 75, 100]);
+    assert!(pings(|trunk| trunk.register[0].keepalive = None, ok(3600)).is_empty());
+    assert!(pings(|trunk| trunk.peers[0].transport = Some(Transport::Tcp), ok(3600)).is_empty());
+    assert!(pings(|_| {}, Box::new(|_, _| Some((403, String::new())))).is_empty());
 }

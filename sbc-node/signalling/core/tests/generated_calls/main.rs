@@ -8,6 +8,7 @@
 //! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs`, `preconditions.rs` | a model peer |
 //! | `bot.rs`, `bot_steps.rs` | the gateway to bots as a party, and the steps of its calls |
 //! | `failover.rs`, `one_dialog.rs`, `new_contact.rs`, `transports.rs` | targets that fail, callers like browsers, a phone that registers again, TCP and TLS |
+//! | `dialects.rs`, `no_reinvite.rs` | peers that are untidy, have a dialect, or take no re-INVITE |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -21,6 +22,7 @@
 mod bot;
 mod bot_steps;
 mod coverage;
+mod dialects;
 mod dialog;
 mod failover;
 mod fault;
@@ -30,6 +32,7 @@ mod media;
 mod message;
 mod monitor;
 mod new_contact;
+mod no_reinvite;
 mod node;
 mod one_dialog;
 mod peer;
@@ -62,6 +65,8 @@ const SEEDS: u64 = 1_300;
 const CRASH_SEEDS: u64 = 400;
 
 const TRANSPORT_SEEDS: u64 = 100;
+const DIALECT_SEEDS: u64 = 100;
+const NO_REINVITE_SEEDS: u64 = 200;
 const BOT_SEEDS: u64 = 200;
 const INTERCONNECT_SEEDS: u64 = 400;
 
@@ -205,6 +210,24 @@ fn generated_calls_stay_on_the_transports_of_their_trunks() {
         return replay(transports::script, seed);
     }
     play_all(transports::script, variable("CALL_SEEDS").unwrap_or(TRANSPORT_SEEDS));
+}
+
+#[test]
+fn generated_calls_keep_the_dialects_of_their_trunks() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(dialects::script, seed);
+    }
+    play_all(dialects::script, variable("CALL_SEEDS").unwrap_or(DIALECT_SEEDS));
+}
+
+#[test]
+fn generated_calls_need_no_reinvite_for_peers_that_take_none() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(no_reinvite::script, seed);
+    }
+    play_all(no_reinvite::script, variable("CALL_SEEDS").unwrap_or(NO_REINVITE_SEEDS));
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

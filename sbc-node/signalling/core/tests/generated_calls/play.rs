@@ -264,6 +264,9 @@ impl Stage {
             }),
             (Action::Transfer(kind), Some(sides)) => self.transfer(sides, kind, step),
             (Action::Takeover, Some(sides)) => self.take_over(sides),
+            (Action::TakeoverByReinvite, Some([a, b])) if self.is_fixed(a) || self.is_fixed(b) => {
+                self.lose_ports()
+            }
             (Action::TakeoverByReinvite, Some(sides)) => {
                 self.keeping_fax(sides, |world| world.take_over(AdoptMode::Reinvite))
             }
@@ -477,7 +480,9 @@ impl Stage {
         });
         match change {
             Change::Refresh | Change::NewVersion | Change::AskForOffer => Some(true),
-            Change::Fax if self.faxes(sides[0]) => Some(other.can_answer(&own.codecs)),
+            Change::Fax if self.faxes(sides[0]) => {
+                Some(other.can_answer(&own.codecs) && !self.is_fixed(sides[1]))
+            }
             _ if is_fax => None,
             Change::Hold | Change::AllCodecs | Change::Move => Some(true),
             Change::Unencrypted => {
@@ -487,13 +492,15 @@ impl Stage {
             }
             Change::OtherCodec => {
                 let codec = session(sides[0]).other_codec()?;
-                Some(own.has(Feature::TrunkTranscodes) || other.can_answer(&[codec]))
+                let transcodes = own.has(Feature::TrunkTranscodes) || self.is_fixed(sides[1]);
+                Some(transcodes || other.can_answer(&[codec]))
             }
             Change::Fax => {
                 let has_g711 = other.codecs.iter().any(|codec| codec.is_g711());
                 let has_gateway = other.has(Feature::TrunkFaxGateway) && has_g711;
                 let is_possible = own.has(Feature::T38) && is_plain[0] && self.is_talking(sides);
-                is_possible.then_some(is_plain[1] && (other.has(Feature::T38) || has_gateway))
+                let can_follow = is_plain[1] && !self.is_fixed(sides[1]);
+                is_possible.then_some(can_follow && (other.has(Feature::T38) || has_gateway))
             }
         }
     }
@@ -632,7 +639,7 @@ impl Stage {
             // RFC 4916
             let is_known = is_trusted != [true; 2] || partner.contains(&node::number(target));
             ensure!(
-                is_known || *has_refused,
+                is_known || *has_refused || self.is_fixed(stays),
                 "the transferee does not learn its new partner",
                 "{partner}"
             );

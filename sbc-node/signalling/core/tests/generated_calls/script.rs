@@ -84,6 +84,10 @@ pub(crate) enum Feature {
     Registers,
     /// Has `transport=udp` in its Contact, whatever its trunk has.
     NamesUdp,
+    /// Quotes its display name badly.
+    UntidyName,
+    /// Its SDP has lines without a type.
+    DamagesSdp,
     /// Is the gateway to a voice bot, whose one codec selects the protocol.
     Bot,
     /// `media-security` names the peer's encryption. Without it, the peer accepts any at first.
@@ -113,6 +117,13 @@ pub(crate) enum Feature {
     TrunkTls,
     /// `one-early-dialog` is on.
     TrunkOneDialog,
+    /// `contact-user`, `contact-host`, `tgrp` and `user-phone` are set.
+    TrunkOwnContact,
+    TrunkAccountInFrom,
+    TrunkDialledInTo,
+    /// The peer writes a 0 before each number.
+    TrunkNationalNumbers,
+    TrunkNoReinvite,
     /// The trunk is in the one zone of `direct-media`.
     TrunkDirectMedia,
 }
@@ -226,7 +237,7 @@ impl Party {
     }
 }
 
-fn features(rng: &mut StdRng, groups: &[&[(Feature, u32)]]) -> Vec<Feature> {
+pub(crate) fn features(rng: &mut StdRng, groups: &[&[(Feature, u32)]]) -> Vec<Feature> {
     groups.iter().filter_map(|group| draw(rng, group, 100)).collect()
 }
 
@@ -544,7 +555,7 @@ impl Script {
         if seed.is_multiple_of(3) { script.crashing(seed) } else { script }
     }
 
-    fn crashing(mut self, seed: u64) -> Script {
+    pub(crate) fn crashing(mut self, seed: u64) -> Script {
         let rng = &mut StdRng::seed_from_u64(!seed);
         for step in &mut self.steps {
             let inputs = match step.action {

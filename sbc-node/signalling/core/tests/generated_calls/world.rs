@@ -249,6 +249,8 @@ impl World {
         };
         let checked = self.monitor.sbc_sends(party, &message);
         let checked = checked.and(transports::check(&self.parties[party], &dest));
+        let checked = checked.and(crate::dialects::check(&self.parties[party], &message));
+        let checked = checked.and(crate::no_reinvite::check(&self.parties[party], &message));
         self.send(party, false, message)?;
         checked
     }
@@ -336,7 +338,8 @@ impl World {
         let data = || Bytes::from(message.to_string());
         match (is_for_sbc, *party == BOT && self.gateway.is_some()) {
             (true, false) => {
-                self.input(transports::arrival(*party, &self.parties[*party], message))
+                let message = crate::dialects::written(&self.parties[*party], message);
+                self.input(transports::arrival(*party, &self.parties[*party], &message))
             }
             (true, true) => self.input(Input::Here { flow: node::flow_of_bot(), data: data() }),
             (false, false) => self.peers[*party].receive(message),

@@ -795,3 +795,28 @@ fn a_round_through_many_users_of_other_nodes_leaves_the_shard_time_for_others() 
     resolve(&mut w);
     assert_eq!(contact_of(&w.expect(Who::A, "REGISTER")), contact_of(&first));
 }
+
+#[test]
+fn a_request_of_the_core_that_overtakes_its_answer_waits_for_it() {
+    for status in [200, 401] {
+        let mut settings = cache_settings(UpstreamMode::Contact, None);
+        settings.pbx.route_options = true;
+        let mut w = settings.begin();
+        register(&mut w, Who::B, 1, CONTACT);
+        resolve(&mut w);
+        let upstream = w.expect(Who::A, "REGISTER");
+        let uri = upstream.contact().unwrap().unwrap().uri_str;
+        let options = invite_text(&mut w, "").replace("INVITE", "OPTIONS");
+        let (_, rest) = options.split_once('\n').unwrap();
+        w.says(Who::A, &format!("OPTIONS {uri} SIP/2.0\n{rest}"));
+        w.nothing(Who::A);
+        if status == 200 {
+            grant(&mut w, &upstream, 3600);
+            w.expect(Who::B, "200");
+            w.expect(Who::B, "OPTIONS");
+        } else {
+            w.answer(Who::A, &upstream, status, "core", CHALLENGE);
+            w.expect(Who::A, "480");
+        }
+    }
+}

@@ -23,6 +23,7 @@ mod clocks;
 mod control;
 mod crossing;
 mod dial;
+mod dialects;
 mod direct_media;
 mod domain_aliases;
 mod dtmf_services;
