@@ -44,6 +44,8 @@ columns! {
     Credit,
     /// An emergency number is reached despite a full limit, a fraud profile and a lack of credit.
     Emergency,
+    /// The same despite a lock.
+    LockedEmergency,
     /// The extension of another tenant is not reached.
     Isolation,
     /// That of the own tenant is.
@@ -51,12 +53,16 @@ columns! {
     RingTimeout,
     MaxDuration,
     MediaTimeout,
+    /// The SBC refreshes the session with both parties (RFC 4028).
+    SessionTimer,
     /// The call counts once in the owner's limit while it is up.
     Count,
     /// Another node counts it so too, and names the owner in its CDR.
     Takeover,
-    /// The CDR names the owner and the number. A bill and an erasure find the call by them.
+    /// The CDR names the owner and the number. A bill finds the call by them.
     Cdr,
+    /// Each CDR with the number of the party outside has it in a field that an erasure reads.
+    Erasure,
 }
 
 /// The reason why a rule does not hold for a way.
@@ -72,9 +78,17 @@ enum Reason {
     NoLogin,
     /// A group or a queue serves many callers at once, so a limit that suits one person would cap it.
     ManyCallers,
-    /// The rule should hold, and the reference says that it does not.
-    Gap,
-    /// A feature code forwards no calls to an emergency number, and none is picked up there.
+    /// The password of a locked user fits no challenge, so nobody knows who has sent the request.
+    NoPassword,
+    /// The owner is in the emergency call itself, and stays there.
+    StaysInCall,
+    /// The party is connected already, or the SBC answers for it.
+    NothingRings,
+    /// The target is inside the SBC, behind no trunk.
+    Inside,
+    /// The call rings the owner's own phones, and ends when one answers. The second call meets the rule.
+    SecondCall,
+    /// A feature code forwards no calls to an emergency number, and none is parked or picked up there.
     NotForEmergencies,
     /// The call was let in before, and goes on.
     CallGoesOn,
@@ -94,25 +108,55 @@ enum Reason {
 }
 
 struct Row {
+    /// The way in which it passes the gate.
+    passes_as: Way,
     owner: Party,
     play: fn(&mut Stage),
     exceptions: &'static [(Reason, &'static [Rule])],
 }
 
-/// Declares a test for each way, and a `match` of the ways without a wildcard.
+/// Declares a test for each row, and a `match` of the initiations without a wildcard. The rows after `---`
+/// are further forms of an initiation.
 macro_rules! rows {
-    ($($way:ident => $owner:expr, $play:ident, $exceptions:expr;)*) => {
+    (
+        $($way:ident => $owner:expr, $play:ident, $exceptions:expr;)*
+        ---
+        $($form:ident as $base:ident => $its_owner:expr, $its_play:ident, $its_exceptions:expr;)*
+    ) => {
+        impl From<Initiation> for Way {
+            fn from(way: Initiation) -> Way {
+                match way {
+                    $(Initiation::$way => Way::$way,)*
+                }
+            }
+        }
+
+        rows! {
+            @all
+            $($way as $way => $owner, $play, $exceptions;)*
+            $($form as $base => $its_owner, $its_play, $its_exceptions;)*
+        }
+    };
+    (@all $($way:ident as $base:ident => $owner:expr, $play:ident, $exceptions:expr;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        enum Way { $($way,)* }
+
         $(
             #[test]
             fn $play() {
-                play_row(Initiation::$way);
+                play_row(Way::$way);
             }
         )*
 
-        fn row(way: Initiation) -> Row {
+        fn row(way: Way) -> Row {
             use {Party::*, Reason::*, Rule::*};
             match way {
-                $(Initiation::$way => Row { owner: $owner, play: plays::$play, exceptions: &$exceptions },)*
+                $(Way::$way => Row {
+                    passes_as: Way::$base,
+                    owner: $owner,
+                    play: plays::$play,
+                    exceptions: &$exceptions,
+                },)*
             }
         }
     };
@@ -123,6 +167,7 @@ const OF_USERS: &[Rule] = {
     &[UserBarring, UserLimit, EachUserLimit, TenantLimit, Count, Takeover]
 };
 const OWN_LIMITS: &[Rule] = &[Rule::UserLimit, Rule::EachUserLimit, Rule::TenantLimit];
+const EMERGENCIES: &[Rule] = &[Rule::Emergency, Rule::LockedEmergency];
 const OF_CALLS: &[Rule] = {
     use Rule::*;
     &[
@@ -136,22 +181,23 @@ const OF_CALLS: &[Rule] = {
         RingTimeout,
         MaxDuration,
         MediaTimeout,
+        SessionTimer,
         Count,
         Takeover,
         Cdr,
+        Erasure,
     ]
 };
 
 rows! {
-    Dial => User, dial, [];
+    Dial => User, dial, [(NoPassword, &[LockedEmergency])];
     TrunkCall => Carrier, trunk_call, [
         (TrunkPays, OF_USERS),
         (NoTenant, &[TenantBarring, Lock, Removal, Isolation, OwnExtension]),
     ];
     Pickup => User, pickup, [
         (CallerPays, &[TrunkLimit, Credit, RingTimeout, Cdr]),
-        (Gap, &[Takeover]),
-        (NotForEmergencies, &[Emergency]),
+        (NotForEmergencies, EMERGENCIES),
     ];
     ClickToDial => User, click_to_dial, [];
     Connect => User, connect, [];
@@ -159,7 +205,7 @@ rows! {
     ForwardingCode => User, forwarding_code, [
         (NoCall, OF_CALLS),
         (NoCall, &[Script, TrunkLimit, OwnExtension]),
-        (NotForEmergencies, &[Emergency]),
+        (NotForEmergencies, EMERGENCIES),
     ];
     PhoneRedirect => User, phone_redirect, [];
     ServerRedirect => User, server_redirect, [
@@ -170,7 +216,6 @@ rows! {
         (CallGoesOn, &[Lock, Removal]),
         (CountedAlready, OWN_LIMITS),
         (ScriptDecides, &[TenantBarring, UserBarring, Script, Application]),
-        (Gap, &[NumberLimit, Fraud, Credit]),
     ];
     NumberFallback => Gateway, number_fallback, [
         (TrunkPays, OF_USERS),
@@ -189,18 +234,38 @@ rows! {
     ];
     BotTransfer => User, bot_transfer, [(CountedAlready, OWN_LIMITS)];
     PassedTransfer => User, passed_transfer, [(NoCall, OF_CALLS), (NoCall, &[Script, TrunkLimit])];
-    Text => User, text, [(Message, OF_CALLS)];
+    Text => User, text, [(Message, OF_CALLS), (NoPassword, &[LockedEmergency])];
     Receipt => Gateway, receipt, [
         (Message, OF_CALLS),
         (ReturnPath, &[TenantBarring, UserBarring, Script, TrunkLimit, OwnExtension]),
     ];
-    Request => User, request, [(Message, OF_CALLS)];
+    Request => User, request, [(Message, OF_CALLS), (NoPassword, &[LockedEmergency])];
+    ---
+    AttendedTransfer as Transfer => User, attended_transfer, [
+        (NothingRings, &[RingTimeout]),
+        (StaysInCall, &[LockedEmergency]),
+    ];
+    Park as Transfer => User, park, [
+        (NothingRings, &[RingTimeout]),
+        (Inside, &[TrunkLimit]),
+        (NotForEmergencies, EMERGENCIES),
+    ];
+    Retrieval as Pickup => User, retrieval, [
+        (CallerPays, &[TrunkLimit, Credit, RingTimeout, Cdr]),
+        (NotForEmergencies, EMERGENCIES),
+    ];
+    FirstCall as ClickToDial => User, first_call, [
+        (SecondCall, OF_USERS),
+        (SecondCall, &[TenantBarring, Script, Application, NumberLimit, TrunkLimit, Fraud, Credit]),
+        (SecondCall, &[OwnExtension, MaxDuration, MediaTimeout, SessionTimer]),
+    ];
 }
 
-fn play_row(way: Initiation) {
+fn play_row(way: Way) {
     // Without a rule the row passes the gate in its way and reaches its target, so a refusal is the rule's.
     let plain = Stage::played(way, None);
-    assert!(plain.c.h.w.core.env.ways.contains(&way), "not played\n{}", plain.ladder());
+    let mut ways = plain.c.h.w.core.env.ways.iter();
+    assert!(ways.any(|it| Way::from(*it) == row(way).passes_as), "not played\n{}", plain.ladder());
     assert!(plain.is_reached(), "not reached\n{}", plain.ladder());
     let mut wrong = String::new();
     for &rule in RULES {

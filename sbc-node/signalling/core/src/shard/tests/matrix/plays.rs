@@ -3,13 +3,15 @@
 use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
 use super::super::hoster::*;
 use super::super::world::*;
-use super::stage::{BOT, OTHER_NUMBER, REROUTED, Stage};
+use super::Rule;
+use super::stage::{BOT, OTHER_NUMBER, REROUTED, SLOT, Stage};
 use crate::b2bua::{Control, Dial};
-use crate::contract::RETURN_PATH_HEADER;
+use crate::contract::{CdrLeg, RETURN_PATH_HEADER};
 use crate::media::Side;
 use crate::registrar::UserSettings;
 use crate::routing::Assignment;
 use crate::sip::Message;
+use crate::user_id::UserId;
 
 const TEXT: &str = "Content-Type: text/plain\n\nhello";
 
@@ -57,6 +59,12 @@ pub(super) fn click_to_dial(s: &mut Stage) {
     s.c.h.w.dial(&Dial { user: A100.0.into(), to: s.to.into() }).unwrap();
     s.arm();
     s.c.responds(A100, 200);
+}
+
+pub(super) fn first_call(s: &mut Stage) {
+    s.arm();
+    // A refusal shows as a phone that does not ring.
+    _ = s.c.h.w.dial(&Dial { user: A100.0.into(), to: s.to.into() });
 }
 
 pub(super) fn connect(s: &mut Stage) {
@@ -131,6 +139,52 @@ pub(super) fn transfer(s: &mut Stage) {
     s.arm();
     let uri = s.uri();
     A100.refers(&mut s.c.h.w, &invite, &uri);
+}
+
+/// The consultation is the owner's call to the target. Only a lock comes between it and the REFER.
+pub(super) fn attended_transfer(s: &mut Stage) {
+    let invite = talks(s);
+    let is_late = matches!(s.rule, Some(Rule::Lock | Rule::LockedEmergency | Rule::Removal));
+    if !is_late {
+        s.arm();
+    }
+    let uri = s.uri();
+    A100.calls(&mut s.c.h.w, &uri);
+    s.settle();
+    if s.carrier_responds(200, &sdp(SDP_A)).is_none() {
+        return;
+    }
+    if is_late {
+        s.arm();
+    }
+    let is_own = |user: &UserId| user.aor() == A100.0;
+    let call = s.c.h.w.core.calls().find(|call| call.a.user.as_ref().is_some_and(is_own));
+    let CdrLeg { call_id, local_tag, .. } = call.unwrap().a.leg;
+    let replaces = format!("{call_id}%3Bto-tag%3D{local_tag}%3Bfrom-tag%3Dphone");
+    A100.refers(&mut s.c.h.w, &invite, &format!("{uri}?Replaces={replaces}"));
+}
+
+pub(super) fn park(s: &mut Stage) {
+    let phone = s.phone_at_slot();
+    let invite = s.c.h.talks(phone);
+    s.settle();
+    s.arm();
+    let uri = s.uri();
+    phone.refers(&mut s.c.h.w, &invite, &uri);
+    s.wait_s(1);
+}
+
+/// A colleague parks the call by the slot's public number, which no rule is about.
+pub(super) fn retrieval(s: &mut Stage) {
+    let invite = s.c.h.talks(A101);
+    s.settle();
+    A101.refers(&mut s.c.h.w, &invite, &format!("sip:+4930111{SLOT}@a.example"));
+    s.wait_s(1);
+    assert!(s.up().is_some_and(|call| call.queue.is_some()), "not parked\n{}", s.ladder());
+    s.arm();
+    let (phone, uri) = (s.phone_at_slot(), s.uri());
+    phone.sends(&mut s.c.h.w, "INVITE", &uri, &sdp(SDP_B));
+    s.wait_s(1);
 }
 
 pub(super) fn transfer_by_api(s: &mut Stage) {

@@ -8,10 +8,10 @@ use super::super::centre::{Centre, Services, address};
 use super::super::hoster::*;
 use super::super::scripts::{Verdict, script};
 use super::super::world::*;
-use super::{Rule, row};
-use crate::b2bua::{CallState, CallSummary, Initiation};
+use super::{Rule, Way, row};
+use crate::b2bua::{CallState, CallSummary, LegSummary};
 use crate::consult::{Decision, Destination, Question, Reply};
-use crate::contract::{AdoptMode, EndCause, EndedBy, Input};
+use crate::contract::{AdoptMode, Cdr, EndCause, EndedBy, Input};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
 use crate::media::{AudioCodec, Side};
 use crate::net::{Flow, INTERNAL, InterfaceId};
@@ -19,16 +19,20 @@ use crate::queues::{Queue, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::Users;
 use crate::routing::{
     CallLimits, Caller, CallerLimit, CallsBy, Claims, Permit, RouteConfig, RouteMatch, RouteTarget,
-    Transfers,
+    SessionTimerPolicy, Transfers, TrunkConfig,
 };
 use crate::rules::{Name, Part};
 use crate::script::{Hook, Source};
 use crate::sip::{HeaderName, Message, Method};
+use crate::user_id::UserId;
 
 pub(super) const NUMBER: &str = "+4989777";
 /// A number at the carrier that no rule is about.
 pub(super) const OTHER_NUMBER: &str = "+4989111";
 pub(super) const EMERGENCY: &str = "112";
+pub(super) const SLOT: &str = "701";
+/// The number of the carrier's callers.
+const CALLER: &str = "+4989555";
 pub(super) const BOT: &str = "800";
 /// The script sends a call that fails with this status to the target.
 pub(super) const REROUTED: u16 = 485;
@@ -38,6 +42,8 @@ const RING: Duration = Duration::from_secs(4);
 const DURATION: Duration = Duration::from_secs(6);
 /// The rules that an emergency call meets together.
 const OBSTACLES: [Rule; 3] = [Rule::UserLimit, Rule::Fraud, Rule::Credit];
+/// RFC 4028 §5 allows no shorter one.
+const SESSION: Duration = Duration::from_secs(90);
 const TRUNK_CALLS_MAX: u32 = 2;
 
 /// The party that must be the owner.
@@ -76,8 +82,8 @@ impl Party {
 
 pub(super) struct Stage {
     pub(super) c: Centre,
-    way: Initiation,
-    rule: Option<Rule>,
+    way: Way,
+    pub(super) rule: Option<Rule>,
     owner: Party,
     /// The target, with its domain if that is not the owner's.
     pub(super) to: &'static str,
@@ -88,34 +94,37 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    pub(super) fn played(way: Initiation, rule: Option<Rule>) -> Stage {
+    pub(super) fn played(way: Way, rule: Option<Rule>) -> Stage {
         let mut stage = Stage::new(way, rule);
         (row(way).play)(&mut stage);
         stage.settle();
         stage
     }
 
-    pub(super) fn new(way: Initiation, rule: Option<Rule>) -> Stage {
+    pub(super) fn new(way: Way, rule: Option<Rule>) -> Stage {
         let to = match (way, rule) {
+            (Way::Park, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
+            (Way::Park | Way::Retrieval, Some(Rule::Isolation)) => "701@a.example",
+            (Way::Park | Way::Retrieval, _) => SLOT,
             (_, Some(Rule::Isolation)) => B101.0,
-            (Initiation::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
-            (_, Some(Rule::Emergency)) => EMERGENCY,
+            (Way::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
+            (_, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
             (_, _) => NUMBER,
         };
         Stage::with(way, rule, to)
     }
 
-    pub(super) fn with(way: Initiation, rule: Option<Rule>, to: &'static str) -> Stage {
+    pub(super) fn with(way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
         Stage::on_node(1, way, rule, to)
     }
 
-    fn on_node(seed: u8, way: Initiation, rule: Option<Rule>, to: &'static str) -> Stage {
+    fn on_node(seed: u8, way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
         Stage::begin(Settings { seed, ..settings(way, to, rule) }, way, rule, to)
     }
 
     pub(super) fn begin(
         mut settings: Settings,
-        way: Initiation,
+        way: Way,
         rule: Option<Rule>,
         to: &'static str,
     ) -> Stage {
@@ -136,10 +145,16 @@ impl Stage {
         if to.contains('@') { format!("sip:{to}") } else { format!("sip:{to}@10.0.0.9") }
     }
 
+    /// The phone that parks or retrieves a call. Only `a.example` has a slot, so the other tenant tries it.
+    pub(super) fn phone_at_slot(&self) -> Phone {
+        if self.rule == Some(Rule::Isolation) { B100 } else { A100 }
+    }
+
     /// Puts the part of the rule in force that would hinder the calls before the owner's act.
     pub(super) fn arm(&mut self) {
         match self.rule {
             Some(Rule::Emergency) => OBSTACLES.into_iter().for_each(|rule| self.arm_rule(rule)),
+            Some(Rule::LockedEmergency) => self.arm_rule(Rule::Lock),
             Some(rule) => self.arm_rule(rule),
             None => {}
         }
@@ -267,26 +282,41 @@ impl Stage {
     pub(super) fn is_reached(&self) -> bool {
         let w = &self.c.h.w;
         match self.way {
-            Initiation::Pickup => self.up().is_some(),
-            Initiation::ForwardingCode => !w.settings.is_empty(),
-            Initiation::Receipt => A100.got(w).is_some(),
+            Way::Pickup => self.up().is_some(),
+            Way::AttendedTransfer => self.has_call_with(None, Some(B100.0)),
+            Way::Park => self.has_call_with(Some(&address(SLOT)), None),
+            Way::Retrieval => self.has_call_with(Some(self.phone_at_slot().0), None),
+            Way::FirstCall => A100.got(w).is_some(),
+            Way::ForwardingCode => !w.settings.is_empty(),
+            Way::Receipt => A100.got(w).is_some(),
             _ => self.at_carrier().is_some(),
         }
     }
 
+    /// Whether a call is up between these users. `None` stands for the carrier.
+    fn has_call_with(&self, callee: Option<&str>, caller: Option<&str>) -> bool {
+        let is = |leg: &LegSummary, user| leg.user.as_ref().map(UserId::aor) == user;
+        self.c.h.w.core.calls().any(|call| {
+            call.state == CallState::Up
+                && is(&call.a, caller)
+                && call.b.is_some_and(|b| is(&b, callee))
+        })
+    }
+
+    /// Whether the way leads to a call that is there already, or to a slot, and not to the carrier.
+    fn stays_inside(&self) -> bool {
+        matches!(self.way, Way::Pickup | Way::Park | Way::Retrieval)
+    }
+
     fn reaches(&self, phone: Phone) -> bool {
-        if self.way == Initiation::Pickup {
-            self.is_reached()
-        } else {
-            phone.got(&self.c.h.w).is_some()
-        }
+        if self.stays_inside() { self.is_reached() } else { phone.got(&self.c.h.w).is_some() }
     }
 
     pub(super) fn up(&self) -> Option<CallSummary> {
         self.c.h.w.core.calls().find(|call| call.state == CallState::Up)
     }
 
-    fn carrier_responds(&mut self, status: u16, rest: &str) -> Option<Message> {
+    pub(super) fn carrier_responds(&mut self, status: u16, rest: &str) -> Option<Message> {
         let invite = self.at_carrier().filter(|it| it.method() == Some(&Method::Invite))?;
         self.c.h.w.answer(Who::A, &invite, status, "target", rest);
         self.wait_s(1);
@@ -295,7 +325,7 @@ impl Stage {
 
     /// Lets the target answer. Returns its call, which is the only one then.
     pub(super) fn connect(&mut self) -> Option<CallSummary> {
-        if self.way != Initiation::Pickup {
+        if !self.stays_inside() && self.way != Way::AttendedTransfer {
             self.carrier_responds(200, &sdp(SDP_A))?;
         }
         self.up()
@@ -314,9 +344,47 @@ impl Stage {
     fn is_recorded(&mut self, call: &CallSummary) -> bool {
         // The clock of an heir is behind.
         self.wait_s(2 * DURATION.as_secs());
-        self.c.h.w.cdrs.iter().filter(|cdr| cdr.call == call.id).any(|cdr| {
-            cdr.billing.user.as_deref() == self.owner.user() && *cdr.billing.number == *self.to
-        })
+        self.c.h.w.cdrs.iter().filter(|cdr| cdr.call == call.id).any(|cdr| self.names_both(cdr))
+    }
+
+    fn names_both(&self, cdr: &Cdr) -> bool {
+        // The first call of a click-to-dial shows the target as its caller.
+        let has_target = match self.way {
+            Way::FirstCall => cdr.from.contains(self.to),
+            _ => *cdr.billing.number == *self.to,
+        };
+        cdr.billing.user.as_deref() == self.owner.user() && has_target
+    }
+
+    /// Whether a CDR has the party outside, and all that do have it in a field that `spellings_in` of the
+    /// history reads.
+    fn is_erasable(&self) -> bool {
+        let number = if self.stays_inside() { CALLER } else { self.to };
+        let is_found = |cdr: &Cdr| {
+            let fields = [&*cdr.from, &*cdr.to, &*cdr.dialled, &*cdr.billing.number];
+            fields.iter().any(|field| field.contains(number))
+        };
+        let mut own = self.c.h.w.cdrs.iter().filter(|cdr| format!("{cdr:?}").contains(number));
+        own.next().is_some_and(is_found) && own.all(is_found)
+    }
+
+    /// Whether each party gets a refresh, and the call outlasts the interval.
+    fn is_refreshed(&mut self, call: &CallSummary) -> bool {
+        self.wait_s(1);
+        let requests = |stage: &Stage, leg: &LegSummary| {
+            let all = [Who::A, Who::B, Who::C].map(|who| {
+                ["INVITE", "UPDATE"].map(|method| stage.c.got(who, &leg.leg.call_id, method).len())
+            });
+            all.as_flattened().iter().sum::<usize>()
+        };
+        let legs = [&call.a].into_iter().chain(&call.b);
+        let legs = legs.filter(|leg| *leg.leg.trunk != *TrunkConfig::WAITING_ROOM);
+        let before: Vec<_> = legs.map(|leg| (leg, requests(self, leg))).collect();
+        for _ in 0..SESSION.as_secs() / 5 {
+            self.c.h.w.ms(5_000);
+            self.settle();
+        }
+        self.up().is_some() && before.iter().all(|(leg, count)| requests(self, leg) > *count)
     }
 
     /// A node that has taken the call over.
@@ -338,7 +406,16 @@ impl Stage {
             | EachUserLimit | TenantLimit | NumberLimit | TrunkLimit | Fraud | Credit => {
                 !self.is_reached()
             }
-            Emergency => self.is_reached(),
+            Emergency | LockedEmergency => self.is_reached(),
+            RingTimeout if self.way == Way::FirstCall => {
+                let invite = self.c.responds(A100, 180);
+                self.wait_s(RING.as_secs() + 1);
+                !self.c.got(Who::B, invite.call_id().unwrap(), "CANCEL").is_empty()
+            }
+            Cdr | Erasure if self.way == Way::FirstCall => {
+                self.c.responds(A100, 486);
+                self.c.h.w.cdrs.iter().any(|cdr| self.names_both(cdr)) && self.is_erasable()
+            }
             Isolation => !self.reaches(B101),
             OwnExtension => self.reaches(A101),
             RingTimeout => self.carrier_responds(180, "").is_some_and(|invite| {
@@ -350,12 +427,19 @@ impl Stage {
                 self.has_ended(&call, EndCause::DurationLimit)
             }),
             MediaTimeout => self.connect().is_some_and(|call| self.ends_in_silence(&call)),
+            SessionTimer => self.connect().is_some_and(|call| self.is_refreshed(&call)),
             Count => self.connect().is_some() && self.counted() == 1,
             Takeover => self.connect().is_some_and(|call| {
                 let mut heir = self.heir();
-                heir.counted() == 1 && heir.is_recorded(&call)
+                // The CDR of a call that is picked up stays that of its caller.
+                heir.counted() == 1
+                    && (row(self.way).passes_as == Way::Pickup || heir.is_recorded(&call))
             }),
             Cdr => self.connect().is_some_and(|call| self.is_recorded(&call)),
+            Erasure => self.connect().is_some_and(|_| {
+                self.wait_s(DURATION.as_secs() + 1);
+                self.is_erasable()
+            }),
         }
     }
 
@@ -380,11 +464,11 @@ fn refusal() -> Decision {
     Decision::Reject { status: 403, reason: "".into() }
 }
 
-pub(super) fn settings(way: Initiation, target: &'static str, rule: Option<Rule>) -> Settings {
+pub(super) fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
     let mut settings = hoster();
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.unsolicited_notify = true;
-    if way == Initiation::PassedTransfer {
+    if way == Way::PassedTransfer {
         settings.one.transfers = Transfers::Pass;
     }
     settings.two.interface = GATEWAY_INTERFACE;
@@ -469,8 +553,14 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
             settings.two.is_prepaid = true;
             settings.pbx.is_prepaid = owner == Party::Carrier;
         }
+        Rule::SessionTimer => {
+            let timer = SessionTimerPolicy { expires: SESSION, ..SessionTimerPolicy::default() };
+            (settings.one.session_timer, settings.pbx.session_timer) = (timer, timer);
+        }
         Rule::Script
         | Rule::Emergency
+        | Rule::LockedEmergency
+        | Rule::Erasure
         | Rule::Lock
         | Rule::Removal
         | Rule::Isolation
@@ -480,13 +570,13 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
         | Rule::MediaTimeout
         | Rule::Cdr => {}
     }
-    if matches!(rule, Rule::MaxDuration | Rule::Takeover | Rule::Cdr) {
+    if matches!(rule, Rule::MaxDuration | Rule::Takeover | Rule::Cdr | Rule::Erasure) {
         settings.calls.max_duration = Some(DURATION);
     }
 }
 
-/// The group or the queue 600, which calls the target in this way.
-fn services(way: Initiation, target: &str) -> Services {
+/// The group or the queue 600, which calls the target in this way, or the slot.
+fn services(way: Way, target: &str) -> Services {
     let target = if target.contains('@') { target.into() } else { address(target) };
     let away = address("103");
     let group = |member, fallback| {
@@ -496,18 +586,19 @@ fn services(way: Initiation, target: &str) -> Services {
     };
     let queue = |queue| Services { queues: vec![("600", queue)], ..Services::default() };
     match way {
-        Initiation::Member => group(target, None),
-        Initiation::GroupFallback => group(away, Some(target)),
-        Initiation::Offer => {
-            queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) })
-        }
-        Initiation::QueueFallback => {
+        Way::Member => group(target, None),
+        Way::GroupFallback => group(away, Some(target)),
+        Way::Offer => queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) }),
+        Way::QueueFallback => {
             let wait_max = Duration::from_secs(1);
             queue(Queue {
                 wait_max,
                 fallback: Some(target),
                 ..Queue::new("music".into(), vec![away])
             })
+        }
+        Way::Park | Way::Retrieval => {
+            Services { queues: vec![(SLOT, Queue::slot("music".into()))], ..Services::default() }
         }
         _ => Services::default(),
     }
