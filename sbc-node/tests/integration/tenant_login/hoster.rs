@@ -16,9 +16,12 @@ pub(super) const OWN: &str = "a.example";
 pub(super) const OTHER: &str = "zq7.example";
 pub(super) const OTHERS_NUMBER: &str = "+4940777123100";
 /// A number of the other tenant that the first one knows, as it would know any number.
-const PUBLISHED: &str = "+4940222100";
+pub(super) const PUBLISHED: &str = "+4940222100";
 /// Parts of names, numbers and addresses that the first tenant must never see.
 pub(super) const MARKERS: [&str; 3] = ["zq7", "4940777123", "127.0.0.77"];
+
+/// The carrier withholds its number from calls to this one.
+pub(super) const WITHHELD_AT: &str = "+4930555111";
 
 pub(super) const TOKEN: &str = "token-of-the-tenant";
 pub(super) const OPERATORS_TOKEN: &str = "token-of-the-operator";
@@ -130,7 +133,7 @@ impl Hoster {
         };
         let users = [
             line("100", OWN, "aliases=+4930555100 caller-id=+4930555100"),
-            line("101", OWN, "aliases=+4930555101"),
+            line("101", OWN, &format!("aliases=+4930555101,{WITHHELD_AT}")),
             line("100", OTHER, &format!("aliases={OTHERS_NUMBER} caller-id={OTHERS_NUMBER}")),
             line("200", OTHER, &format!("aliases={PUBLISHED}")),
         ];
@@ -175,7 +178,7 @@ impl Hoster {
             id
         };
         let own_outgoing = ended(&own[0], "+4969111", carrier);
-        let own_incoming = ended(carrier, "+4930555101", &own[1]);
+        let own_incoming = ended(carrier, WITHHELD_AT, &own[1]);
         let to_other = ended(&own[0], PUBLISHED, &others[1]);
         let from_other = ended(&others[1], "+4930555100", &own[0]);
         node.order(&format!("users set 101@{OWN} --forward {PUBLISHED}"));
@@ -206,6 +209,9 @@ impl Hoster {
                 &format!("From: <sip:alice@{}>", phone.address),
                 &format!("From: {}", caller.name),
             );
+        if number == WITHHELD_AT {
+            invite = invite.replacen("CSeq:", "Privacy: id\r\nCSeq:", 1);
+        }
         phone.send(sbc, &invite);
         let mut seq = 1;
         if !caller.user.is_empty() {

@@ -13,7 +13,10 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use self::clients::{Browser, Grpc, escaped};
-use self::hoster::{Calls, Hoster, OPERATORS_TOKEN, OTHER, OTHERS_NUMBER, OWN, PASSWORD, TOKEN};
+use self::hoster::{
+    Calls, Hoster, OPERATORS_TOKEN, OTHER, OTHERS_NUMBER, OWN, PASSWORD, PUBLISHED, TOKEN,
+    WITHHELD_AT,
+};
 use self::walk::assert_unmarked;
 use crate::applications;
 use crate::process::register::ctl_with_input;
@@ -37,11 +40,15 @@ fn a_tenants_login_has_its_own_tenant_and_nothing_else_on_every_route() {
     walk::all_pages(&browser, &probes);
     assert_eq!(hoster.state_of_others(&calls), before);
 
+    gets_no_former_recording_with_a_number(&hoster, &browser, &calls);
+    explains_routes_by_the_tenant(&hoster);
     only_an_operator_makes_accounts(&hoster, &browser);
     has_nothing_without_its_tenant(&hoster, &browser, &calls);
     let events = events.join().unwrap();
     assert_unmarked("the stream of events", &events);
     assert!(events.contains(&calls.own_incoming) && events.contains("call.answered"), "{events}");
+    let mut withheld = events.lines().filter(|line| line.contains(&calls.own_incoming));
+    assert!(withheld.all(|line| !line.contains("4989123456")), "{events}");
     assert!(!events.contains(&calls.others_ended) && !events.contains("\nid:"), "{events}");
 }
 
@@ -91,13 +98,15 @@ fn sees_its_calls(hoster: &Hoster, calls: &Calls) {
     let expected = [forwarded, from_other, to_other, &calls.own_incoming, &calls.own_outgoing];
     let past = get(hoster, "/v1/history");
     assert_eq!(column(&past["calls"], "id").iter().collect::<Vec<_>>(), expected);
-    let callers = ["+4989123456", "anonymous", "100", "+4989123456", "100"];
+    let callers = ["+4989123456", "anonymous", "100", "anonymous", "100"];
     assert_eq!(column(&past["calls"], "caller"), callers);
     // The other tenant's call is the latest, and takes no place on a page.
     let first = get(hoster, "/v1/history?limit=1");
     let second =
         get(hoster, &format!("/v1/history?limit=1&page={}", first["next_page"].as_str().unwrap()));
     assert_eq!([&first["calls"][0]["id"], &second["calls"][0]["id"]], [forwarded, from_other]);
+    let by_number = get(hoster, "/v1/history?caller=4989123456");
+    assert_eq!(column(&by_number["calls"], "id"), std::slice::from_ref(forwarded));
     // A search does not confirm the hidden parts of a shared call.
     for filter in ["caller=200", "caller=staff", "user=200", "address=127.0.0.77"] {
         assert_eq!(get(hoster, &format!("/v1/history?{filter}"))["calls"], json!([]), "{filter}");
@@ -173,11 +182,11 @@ fn changes_its_users_and_numbers(hoster: &Hoster) {
     let numbers = get(hoster, "/v1/numbers");
     assert_eq!(
         column(&numbers["numbers"], "number"),
-        ["+4930555*", "+4930555100", "+4930555101", "+4930555102"]
+        ["+4930555*", "+4930555100", "+4930555101", "+4930555102", WITHHELD_AT]
     );
     assert_eq!(
         column(&numbers["numbers"], "to"),
-        ["600", "100", "101", "101"].map(|name| format!("{name}@{OWN}"))
+        ["600", "100", "101", "101", "101"].map(|name| format!("{name}@{OWN}"))
     );
 
     let forward = |to: &str| ask(hoster, "POST /v1/users/102", &json!({ "forward": to })).0;
@@ -207,6 +216,30 @@ fn transfers_by_its_own_routes(hoster: &Hoster, calls: &Calls) {
     let invite = phone.receive("INVITE ");
     assert!(invite.starts_with("INVITE sip:+4969222@"), "{invite}");
     phone.answer(&invite, 486, "Busy Here", false);
+}
+
+/// The tenant has once forwarded a call to the number, which was the other's then.
+fn gets_no_former_recording_with_a_number(hoster: &Hoster, browser: &Browser, calls: &Calls) {
+    hoster.node.order(&format!("users set 200@{OTHER} --alias +4940777123201"));
+    hoster.node.order(&format!("users set 102@{OWN} --alias {PUBLISHED}"));
+    assert!(column(&get(hoster, "/v1/numbers")["numbers"], "number").contains(&PUBLISHED.into()));
+    let recording = browser.ask(&format!("GET /export/recordings/{}/1", calls.shared[2]), "");
+    assert_eq!(http::status(&recording), 404);
+}
+
+fn explains_routes_by_the_tenant(hoster: &Hoster) {
+    for (call, expected) in [
+        ("200 --from zq7-phones", "that is user 200@zq7.example"),
+        ("100 --from zq7-phones --tenant a.example", "that is user 100@a.example"),
+        ("100@a.example --from zq7-phones --caller 101", "that is user 100@a.example"),
+        ("100 --from zq7-carrier --tenant zq7.example", "that is user 100@zq7.example"),
+        ("200 --from zq7-carrier", "200 is an extension of zq7.example"),
+        ("+49900123 --from zq7-phones --tenant a.example --caller 100", "refused: 403"),
+        ("100 --from zq7-phones --tenant b.example", "is not a tenant"),
+    ] {
+        let (_, text) = hoster.node.ctl_text(&format!("route explain {call}"));
+        assert!(text.contains(expected), "{call}: {text}");
+    }
 }
 
 fn only_an_operator_makes_accounts(hoster: &Hoster, tenant: &Browser) {
