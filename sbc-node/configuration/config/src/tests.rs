@@ -734,7 +734,7 @@ fn problems_of_the_registrar_have_their_line() {
         format!("line {}: algorithms are \"SHA-256\" and \"MD5\"", end - 5),
         format!("line {}: a route looks like \"<sip:host;lr>\"", end - 4),
         format!("line {}: an HA1 of this kind has 32 hexadecimal digits", end - 1),
-        format!("line {end}: \"x@elsewhere\" is not of a domain served"),
+        format!("line {end}: \"x@elsewhere\" is not of a domain served for this user"),
     ];
     assert_eq!(problems, expected);
 }

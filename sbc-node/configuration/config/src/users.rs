@@ -176,7 +176,8 @@ fn addresses(
     for text in texts {
         let (user, host) = text.get_ref().split_once('@').unwrap_or((text.get_ref(), first));
         if user.is_empty() || !domains.iter().any(|domain| domain.eq_ignore_ascii_case(host)) {
-            cx.problem(text.span(), format!("\"{}\" is not of a domain served", text.get_ref()));
+            let message = format!("\"{}\" is not of a domain served for this user", text.get_ref());
+            cx.problem(text.span(), message);
         }
         all.push(format!("{user}@{}", host.to_ascii_lowercase()).into());
     }

@@ -43,7 +43,7 @@ pub enum EditError {
     Io(PathBuf, io::Error),
     #[error("the user \"{0}\" is there already")]
     Taken(String),
-    #[error("there is no user \"{0}\" in the file")]
+    #[error("there is no user \"{0}\"")]
     Unknown(String),
     #[error("{0}")]
     Bad(String),
@@ -558,10 +558,7 @@ mod tests {
         let refused =
             |edit| edited(&self::text(&added), &edit).err().map(|e| e.to_string()).unwrap();
         assert_eq!(refused(Edit::Add(new("bob", &one))), "the user \"bob\" is there already");
-        assert_eq!(
-            refused(Edit::Remove("ours".to_owned())),
-            "there is no user \"ours\" in the file"
-        );
+        assert_eq!(refused(Edit::Remove("ours".to_owned())), "there is no user \"ours\"");
         assert_eq!(refused(Edit::Add(new("a b", &one))), "\"a b\" is not a user name");
         assert_eq!(
             refused(Edit::Add(new("x", "12"))),

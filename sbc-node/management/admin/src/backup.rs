@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_cluster::{Command, Handle};
+use sbc_config::provisioned::{Kind, Provisioned};
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_server::Backup;
@@ -46,7 +47,12 @@ async fn catch_up(handle: &Handle) -> bool {
 }
 
 fn summary(backup: &sbc_versions::Backup) -> pb::BackupSummary {
-    let counts = backup::counts(backup).into_iter();
+    let bundle = backup.versions().last().and_then(|last| backup.bundle(last).ok());
+    let entries = bundle.and_then(|bundle| Provisioned::parse(&bundle.provisioned).ok());
+    let kinds = [("provisioned trunks", Kind::Trunk), ("provisioned groups", Kind::Group)];
+    let provisioned = kinds
+        .map(|(plural, kind)| (plural, entries.as_ref().map_or(0, |it| it.names(kind).count())));
+    let counts = backup::counts(backup).into_iter().chain(provisioned);
     let count = |(kind, count): (&str, usize)| pb::BackupCount {
         kind: kind.to_owned(),
         count: count as u64,

@@ -17,12 +17,15 @@ pub(crate) fn notes(
     number: &str,
 ) -> Vec<String> {
     let method = query.method.unwrap_or(&Method::Invite);
-    let Some(aor) = address(config, query.tenant, method, number) else { return Vec::new() };
+    let tenant = if query.leaves_tenant { Some(query.ruri_host) } else { query.scope };
+    let Some(aor) = address(config, tenant, method, number, query.ruri_host) else {
+        return vec!["the caller's tenant does not reach that user".to_owned()];
+    };
     let aor = config.users.main_address(config.users.resolve(&aor));
     let domain = aor.rsplit('@').next().unwrap_or_default();
     if !config.users.knows(aor) {
-        if config.policy.tenants && query.tenant.is_none() && !is_public_number(number) {
-            return vec!["the callee depends on the caller's tenant: name a caller".to_owned()];
+        if config.policy.tenants && !config.policy.serves(domain) && !is_public_number(number) {
+            return vec!["the callee depends on the tenant: name a caller or a tenant".to_owned()];
         }
         let is_certain = config.knows_all_users() && config.policy.upstream_of(domain).is_none();
         return Vec::from_iter(is_certain.then(|| "no user has that number".to_owned()));
@@ -48,16 +51,18 @@ pub(crate) fn notes(
     [callee].into_iter().chain(fate).collect()
 }
 
-/// The address that the registrar finds for a number, if the caller names no domain.
+/// The address that the registrar finds for a number. `host` is empty if the caller names no domain.
 fn address(
     config: &RegistrarConfig,
     tenant: Option<&str>,
     method: &Method,
     number: &str,
+    host: &str,
 ) -> Option<String> {
     let (policy, users) = (Arc::clone(&config.policy), Arc::clone(&config.users));
     let registrar = Registrar::new(policy, users, Arc::clone(&config.replays), Instant::now(), 0);
-    let uri = UriRef::parse("sip:sbc.invalid").ok()?;
+    let uri = format!("sip:{}", if config.policy.is_own_host(host) { host } else { "sbc.invalid" });
+    let uri = UriRef::parse(&uri).ok()?;
     registrar.callee(tenant, method, number, &uri).ok().map(|(aor, _)| aor)
 }
 

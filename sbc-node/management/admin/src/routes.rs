@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hashbrown::HashMap;
-use sbc_core::registrar::KnownUsers;
+use sbc_core::contract::RegistrarConfig;
+use sbc_core::registrar::{KnownUsers, is_public_number};
 use sbc_core::routing::{
     Field, GroupConfig, Hop, Peer, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
     Schedule, UserMatch,
@@ -181,6 +182,68 @@ fn target(names: &PeerNames, hop: Hop, mut notes: Vec<String>) -> pb::RouteTarge
     }
 }
 
+/// The party whose call `route explain` follows.
+#[derive(Default)]
+struct Sender {
+    user: Option<UserId>,
+    /// That of the user, or of the call that a trunk transfers.
+    tenant: Option<String>,
+    /// A sentence about a tenant that the request does not name.
+    remark: Option<String>,
+}
+
+impl Sender {
+    fn of(
+        registrar: &RegistrarConfig,
+        is_phone: bool,
+        request: &pb::ExplainRouteRequest,
+    ) -> Result<Sender, Status> {
+        let RegistrarConfig { policy, users, .. } = registrar;
+        let pb::ExplainRouteRequest { called, caller, tenant, .. } = request;
+        let tenant = Some(tenant.to_ascii_lowercase()).filter(|tenant| !tenant.is_empty());
+        if let Some(tenant) = tenant.as_ref().filter(|it| !policy.tenants || !policy.serves(it)) {
+            return Err(Status::invalid_argument(format!("{tenant:?} is not a tenant here")));
+        }
+        if is_phone && !caller.is_empty() {
+            let name = match tenant.as_ref().filter(|_| !caller.contains('@')) {
+                Some(tenant) => Ok(format!("{caller}@{tenant}")),
+                None => policy.qualify(users, caller),
+            };
+            let user = UserId::new(name.map_err(|e| Status::invalid_argument(e.to_string()))?);
+            let own = policy.tenant_of(Some(&user)).map(str::to_owned);
+            if tenant.is_some() && tenant != own {
+                return Err(Status::invalid_argument(format!("{caller:?} is not of that tenant")));
+            }
+            return Ok(Sender { user: Some(user), tenant: own, remark: None });
+        }
+        // Only a tenant reaches an extension, so the routes of nobody's call would deny that it exists.
+        let is_open = tenant.is_none() && policy.tenants && !is_public_number(called);
+        let has_it = |domain: &&str| match called.split_once('@') {
+            Some((_, host)) => is_phone && host.eq_ignore_ascii_case(domain),
+            None => users.knows(&format!("{called}@{domain}")),
+        };
+        let mut holders = policy.domains.iter().map(|domain| &**domain).filter(has_it);
+        // A route's `tenant` matches the domain of the user, so a phone's call needs one.
+        let somebody = |tenant: &str| UserId::new(format!("anonymous@{tenant}"));
+        let Some(first) = holders.next().filter(|_| is_open) else {
+            let user = tenant.as_deref().filter(|_| is_phone).map(somebody);
+            return Ok(Sender { user, tenant, remark: None });
+        };
+        if !is_phone {
+            let remark = format!(
+                "{called} is an extension of {first}: name the tenant to follow a transfer of its call"
+            );
+            return Ok(Sender { remark: Some(remark), ..Sender::default() });
+        }
+        let remark = format!("no caller or tenant is named, so this is a call within {first}");
+        Ok(Sender {
+            user: Some(somebody(first)),
+            tenant: Some(first.to_owned()),
+            remark: Some(remark),
+        })
+    }
+}
+
 async fn explain(
     context: Arc<Context>,
     request: pb::ExplainRouteRequest,
@@ -190,29 +253,26 @@ async fn explain(
     let trunk = table.trunk_by_name(&request.trunk);
     let trunk = trunk.ok_or_else(|| Status::not_found(format!("no trunk {:?}", request.trunk)))?;
     let method = (!request.method.is_empty()).then(|| Method::new(&request.method));
-    // On a trunk for registered phones, the caller is a user.
-    let mut user = None;
-    let mut tenant = None;
-    if let Some(registrar) = &running.config.registrar
-        && trunk.config.users
-        && !request.caller.is_empty()
-    {
-        let name = registrar.policy.qualify(&registrar.users, &request.caller);
-        let name = name.map_err(|e| Status::invalid_argument(e.to_string()))?;
-        user = Some(UserId::new(name));
-        tenant = registrar.policy.tenant_of(user.as_ref());
-    }
     let registrar = running.config.registrar.as_ref();
+    let (called, host) = request.called.split_once('@').unwrap_or((&request.called, ""));
+    let Sender { user, tenant, remark } = match registrar {
+        Some(registrar) => Sender::of(registrar, trunk.config.users, &request)?,
+        None => Sender::default(),
+    };
+    let own_tenant = tenant.as_deref().filter(|_| trunk.config.users);
+    let is_served = registrar.is_some_and(|registrar| registrar.policy.serves(host));
     let query = RouteQuery {
         known_users: registrar.map(|own| KnownUsers { policy: &own.policy, users: &own.users }),
         method: method.as_ref(),
         event: Some(&*request.event).filter(|event| !event.is_empty()),
-        ruri_user: &request.called,
+        ruri_user: called,
         from_user: user.as_ref().map_or(&request.caller, UserId::name),
-        ruri_host: tenant.unwrap_or_default(),
+        ruri_host: own_tenant.filter(|_| !is_served).unwrap_or(host),
         user: user.as_ref(),
-        tenant,
-        to_user: &request.called,
+        tenant: own_tenant,
+        scope: tenant.as_deref(),
+        leaves_tenant: is_served && own_tenant.is_some_and(|own| !own.eq_ignore_ascii_case(host)),
+        to_user: called,
         foreign: Field::ALL,
         unix_s: if request.at_s == 0 { unix_ms() / 1_000 } else { request.at_s },
         ..RouteQuery::default()
@@ -226,7 +286,7 @@ async fn explain(
         target(&running.config.peer_names, hop, notes.unwrap_or_default())
     };
     Ok(pb::ExplainRouteReply {
-        steps: explanation.steps,
+        steps: remark.into_iter().chain(explanation.steps).collect(),
         route: explanation.route.as_deref().unwrap_or_default().to_owned(),
         targets: explanation.targets.into_iter().map(with_notes).collect(),
         status: status.into(),

@@ -235,6 +235,7 @@ fn explains_routes_by_the_tenant(hoster: &Hoster) {
         ("100 --from zq7-carrier --tenant zq7.example", "that is user 100@zq7.example"),
         ("200 --from zq7-carrier", "200 is an extension of zq7.example"),
         ("+49900123 --from zq7-phones --tenant a.example --caller 100", "refused: 403"),
+        ("+49900123 --from zq7-phones --tenant a.example", "refused: 403"),
         ("100 --from zq7-phones --tenant b.example", "is not a tenant"),
     ] {
         let (_, text) = hoster.node.ctl_text(&format!("route explain {call}"));

@@ -76,7 +76,7 @@ fn addresses(texts: &[String], domains: &[Box<str>]) -> Result<Vec<Box<str>>, St
         let served = domains.iter().any(|d| d.eq_ignore_ascii_case(host));
         match served && !user.is_empty() {
             true => Ok(format!("{user}@{}", host.to_ascii_lowercase()).into()),
-            false => Err(format!("\"{text}\" is not of a domain served")),
+            false => Err(format!("\"{text}\" is not of a domain served for this user")),
         }
     };
     texts.iter().map(full).collect()

@@ -150,6 +150,8 @@ pub struct RouteQuery<'a> {
     pub leaves_tenant: bool,
     /// The users of the registrar, if there is one.
     pub known_users: Option<KnownUsers<'a>>,
+    /// The tenant whose call a trunk transfers, and whose users it therefore names.
+    pub scope: Option<&'a str>,
     pub redirecting: Redirecting,
     /// Limits that the call has found full although this node's own calls do not fill them.
     pub full: &'a [FullLimit],

@@ -199,7 +199,8 @@ impl RouteMatch {
 
 fn names_user(query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
     let user = percent_decode(&numbers.ruri);
-    query.known_users.is_some_and(|known| known.has(query.tenant, &user, query.ruri_host))
+    let tenant = query.tenant.or(query.scope);
+    query.known_users.is_some_and(|known| known.has(tenant, &user, query.ruri_host))
 }
 
 /// Whether a name is in a list, without regard to case. An empty list stands for all names.

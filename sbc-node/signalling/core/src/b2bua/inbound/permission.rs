@@ -37,7 +37,8 @@ impl Originator {
         cx.env.ways.push(way);
         let config = cx.env.config.registrar.as_ref();
         let known_users = config.map(|own| KnownUsers { policy: &own.policy, users: &own.users });
-        let query = &RouteQuery { known_users, ..*query };
+        let scope = self.owner().outsider.as_ref().and_then(|outsider| outsider.tenant.as_deref());
+        let query = &RouteQuery { known_users, scope, ..*query };
         if let Err(refuse) = self.check_owner(cx, way, query, decision)
             && !cx.env.routing.table().is_emergency_call(self.trunk(), query)
         {
