@@ -313,15 +313,18 @@ impl Transcoder {
             }
             (_, _) => {}
         }
+        let filled = if was_pausing && encodes { codecs.filled_of(header, ticks) } else { 0 };
         self.samples.clear();
         if encodes || self.tones.is_some() {
             if let Err(error) = codecs.decoder.decode(payload, &mut self.samples) {
                 source.codecs = Some(codecs);
                 return Err(error);
             }
+            self.samples.drain(..self.samples.len() * filled as usize / ticks.max(1) as usize);
             self.listen(codecs.rate, out);
         }
-        codecs.advance(header, ticks);
+        let header = Header { timestamp: header.timestamp.wrapping_add(filled), ..header };
+        codecs.advance(header, ticks - filled);
         let is_last = ends_talkspurt(transcoding.from.codec, payload);
         match frame_bytes {
             _ if copies => self.copy(source, transcoding, header, payload, out),

@@ -25,6 +25,13 @@ impl Codecs {
         let behind = ticks_after(self.expected, header.timestamp.wrapping_add(ticks));
         (0..i64::from(NOISE_EVERY_FRAMES * self.frame_ticks())).contains(&behind)
     }
+
+    /// The ticks at the beginning of a packet that have been filled already. A packet of several frames
+    /// leaves its sender only after the last one, so the noise has run into it.
+    pub(super) fn filled_of(&self, header: Header, ticks: u32) -> u32 {
+        let filled = u32::try_from(ticks_after(self.expected, header.timestamp)).unwrap_or(0);
+        if filled < ticks { filled } else { 0 }
+    }
 }
 
 impl Transcoder {

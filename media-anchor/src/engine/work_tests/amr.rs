@@ -87,6 +87,36 @@ fn a_pause_of_the_sender_is_filled_with_noise_whenever_its_packets_come() {
 }
 
 #[test]
+fn speech_in_packets_of_several_frames_continues_the_noise_of_a_pause() {
+    if !has_libraries() {
+        return;
+    }
+    for (pause_frames, frames) in [(1, 4), (3, 4), (7, 4), (2, 2), (5, 3)] {
+        let mut call = Call::talking(transcoding(ALIGNED, PCMA), transcoding(PCMA, ALIGNED));
+        call.run(200);
+        let mut talker = call.talkers[0].take().unwrap();
+        call.send(Side::A, &rtp::build(talker.advance(), &NOISE));
+        talker.header.timestamp += (pause_frames - 1) * 160;
+        call.run(u64::from(pause_frames + frames - 1) * 20 + 10);
+        let header = talker.header;
+        let singles: Vec<Vec<u8>> = (0..frames).map(|_| talker.packet().unwrap()).collect();
+        // RFC 4867 §4.4.2: each entry of the table but the last has the bit F.
+        let mut payload = vec![0xf0];
+        payload.extend(singles[1..].iter().map(|packet| packet[13] | 0x80));
+        payload.push(singles[0][13]);
+        payload.extend(singles.iter().flat_map(|packet| &packet[14..]));
+        call.send(Side::A, &rtp::build(header, &payload));
+        let heard = call.heard(Side::B);
+        let mut next = headers(&heard)[0].timestamp;
+        for (header, samples) in heard.iter().map(|packet| Header::split(packet).unwrap()) {
+            assert_eq!(header.timestamp, next, "{frames} frames after {pause_frames}");
+            next += u32::try_from(samples.len()).unwrap();
+        }
+        assert_eq!(next - headers(&heard)[0].timestamp, (10 + pause_frames + frames) * 160);
+    }
+}
+
+#[test]
 fn the_noise_ends_if_the_sender_is_gone() {
     if !has_libraries() {
         return;
