@@ -168,7 +168,7 @@ pub enum UserspaceReason {
     /// The sides have different address families.
     Family,
     /// RTCP stays in userspace by configuration, or RTP and RTCP leave from different ports because
-    /// only one side uses rtcp-mux.
+    /// only one side uses rtcp-mux, or an endpoint gets our own reports.
     Rtcp,
     /// We encrypt or decrypt the packets, or answer connectivity checks (ICE).
     Transform,

@@ -31,6 +31,18 @@ pub(crate) struct Reception {
     away: Option<Away>,
 }
 
+/// The state of the current source, for a report block (§6.4.1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(crate) ssrc: u32,
+    /// The highest sequence number, with its cycles.
+    pub(crate) highest: u32,
+    pub(crate) received: u64,
+    pub(crate) lost: u64,
+    /// In timestamp units.
+    pub(crate) jitter: u32,
+}
+
 /// The last source that userspace saw before the kernel took over its packets.
 #[derive(Clone, Copy, Debug)]
 struct Away {
@@ -91,6 +103,17 @@ impl Reception {
     /// Packets expected minus packets received over all sources, at least 0 for each (§A.3).
     pub(crate) fn lost(&self) -> u64 {
         self.lost_before + self.lost_in_kernel + self.current.as_ref().map_or(0, Source::lost)
+    }
+
+    /// `None` while userspace sees no packets.
+    pub(crate) fn progress(&self) -> Option<Progress> {
+        self.current.as_ref().map(|source| Progress {
+            ssrc: source.ssrc,
+            highest: source.cycles.wrapping_add(source.max_seq.into()),
+            received: source.received,
+            lost: source.lost(),
+            jitter: source.jitter_q4 >> 4,
+        })
     }
 
     /// Interarrival jitter of the current source in microseconds (§A.8). 0 while the clock rate is

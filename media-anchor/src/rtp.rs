@@ -11,8 +11,8 @@ use media_crypto::srtp::GROWTH_MAX;
 use media_dsp::Header;
 use media_types::{AudioCodec, AudioFormat};
 
-const SENDER_REPORT: u8 = 200;
-const RECEIVER_REPORT: u8 = 201;
+pub(crate) const SENDER_REPORT: u8 = 200;
+pub(crate) const RECEIVER_REPORT: u8 = 201;
 const BLOCK: usize = 24;
 
 /// The fields of the fixed RTP header that statistics and latching need.

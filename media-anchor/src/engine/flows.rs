@@ -246,6 +246,9 @@ pub(super) fn wanted(
         // The kernel cannot remove feedback.
         Component::Rtcp if from.feedback && !to.feedback => return Err(UserspaceReason::Rtcp),
         Component::Rtcp if stream.is_renumbered() => return Err(UserspaceReason::Rtcp),
+        Component::Rtcp if stream.audio_work().is_some_and(Work::has_reporter) => {
+            return Err(UserspaceReason::Rtcp);
+        }
         Component::Rtcp => rtcp_source(now, from, config)?,
     };
     let endpoint = match id.component {

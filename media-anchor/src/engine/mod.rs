@@ -66,7 +66,8 @@ use std::time::{Duration, Instant};
 use hashbrown::{HashMap, HashSet};
 use media_crypto::dtls::Identity;
 use media_types::{
-    Digit, InterfaceId, Keys, Processing, Protection, Remote, Side, SourceCheckpoint, StreamKind,
+    Digit, InterfaceId, Keys, OwnRtcp, Processing, Protection, Remote, Side, SourceCheckpoint,
+    StreamKind,
 };
 use slab::Slab;
 
@@ -249,15 +250,16 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether the command may start work that no incoming datagram triggers: a handshake, a
-    /// prompt, a keepalive, a file, a fax or a DTMF digit.
+    /// prompt, a keepalive, reports, a file, a fax or a DTMF digit.
     pub(crate) fn begins(&self) -> bool {
         match self {
             Command::Protect { protect, .. } => {
                 matches!(protect.protection.keys, Keys::Dtls { .. })
             }
             Command::Process { process, .. } => {
-                let Processing { play, keepalive, tap, t38, .. } = &process.processing;
-                play.is_some() || keepalive.is_some() || tap.file.is_some() || t38.is_some()
+                let Processing { play, keepalive, rtcp, tap, t38, .. } = &process.processing;
+                let has_timer = play.is_some() || keepalive.is_some() || *rtcp != OwnRtcp::Never;
+                has_timer || tap.file.is_some() || t38.is_some()
             }
             Command::Digit { .. } => true,
             _ => false,

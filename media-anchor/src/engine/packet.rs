@@ -256,6 +256,7 @@ fn rtcp(
         return Verdict::Consumed;
     }
     if let Some(work) = &mut stream.work {
+        work.note_rtcp(now, at.side, packet);
         work.scale_reports(at.side, packet);
     }
     len = stream.describe_source(now, at.side, packet);

@@ -124,7 +124,9 @@ impl Engine {
             return false;
         };
         let id = session.id;
-        let flows = |work: &Work| (work.userspace_reason(), Side::BOTH.map(|side| work.tap(side)));
+        let flows = |work: &Work| {
+            (work.userspace_reason(), work.has_reporter(), Side::BOTH.map(|side| work.tap(side)))
+        };
         let before = flows(&work);
         let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
         let mut context = StreamContext { now, clock, slot, session, index, outputs, services };

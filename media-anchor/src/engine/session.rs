@@ -338,7 +338,7 @@ impl SideState {
         self.linked
     }
 
-    fn is_in_process(&self) -> bool {
+    pub(super) fn is_in_process(&self) -> bool {
         self.remote.is_some_and(|remote| remote.latch == Latch::Internal)
     }
 

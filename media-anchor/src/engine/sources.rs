@@ -97,15 +97,19 @@ impl Stream {
 
     /// Changes the RTCP of an endpoint into that of the source which the other one hears. Returns
     /// its new length.
-    #[expect(clippy::cast_possible_truncation, reason = "the counts of RTCP wrap around")]
     pub(super) fn describe_source(&self, now: Instant, from: Side, packet: &mut [u8]) -> usize {
         if !self.is_renumbered() {
             return packet.len();
         }
+        self.side(from.other()).source.describe(now, packet, self.relayed(from))
+    }
+
+    /// The packets of an endpoint that the other one has got.
+    #[expect(clippy::cast_possible_truncation, reason = "the counts of RTCP wrap around")]
+    pub(super) fn relayed(&self, from: Side) -> Relayed {
         let (packets, bytes) = self.cell.side(from).relayed();
         // RFC 3550 §6.4.1: the count of bytes leaves out the headers.
         let bytes = bytes.saturating_sub(packets * 12);
-        let relayed = Relayed { packets: packets as u32, bytes: bytes as u32 };
-        self.side(from.other()).source.describe(now, packet, relayed)
+        Relayed { packets: packets as u32, bytes: bytes as u32 }
     }
 }

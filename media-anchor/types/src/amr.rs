@@ -119,6 +119,26 @@ impl AmrFormat {
         self.allowed_modes().next_back().unwrap_or(0)
     }
 
+    /// The bit/s of payloads with one frame of the highest mode (RFC 4867 §4.3, §4.4).
+    pub fn payload_bps(self) -> u32 {
+        let frame_bits: &[u32] = match self.band {
+            AmrBand::Narrow => &[95, 103, 118, 134, 148, 159, 204, 244],
+            AmrBand::Wide => &[132, 177, 253, 285, 317, 365, 397, 461, 477],
+        };
+        let bits = frame_bits.get(usize::from(self.highest_mode())).copied().unwrap_or(0);
+        let header_bits = if self.is_octet_aligned { 16 } else { 10 };
+        (bits + header_bits).next_multiple_of(8) * 1_000 / u32::from(AmrFormat::FRAME_MS)
+    }
+
+    /// This format without the modes whose payloads exceed a bit rate. The lowest mode stays.
+    #[must_use]
+    pub fn up_to(mut self, payload_bps: u32) -> AmrFormat {
+        while self.payload_bps() > payload_bps && !self.modes.is_power_of_two() {
+            self.modes &= !(1 << self.highest_mode());
+        }
+        self
+    }
+
     /// This format without the modes that `other` excludes, unless that leaves none.
     pub fn within(self, other: AmrFormat) -> AmrFormat {
         match self.modes & other.modes {

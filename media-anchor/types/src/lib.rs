@@ -18,8 +18,8 @@ use serde::Deserialize;
 pub use amr::{AmrBand, AmrFormat};
 pub use error::MediaError;
 pub use processing::{
-    AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, PacketTime, Play, PlayMode, Processing, T38,
-    Transcoding,
+    AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, PacketTime, Play, PlayMode,
+    Processing, T38, Transcoding,
 };
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
 pub use quality::{FaxReport, Interval, Mos, Quality, Tally};

@@ -43,11 +43,15 @@ pub struct Processing {
     pub play: Option<Play>,
     /// The endpoint gets a packet of silence whenever it has got no RTP for this long.
     pub keepalive: Option<Duration>,
+    pub rtcp: OwnRtcp,
     /// The destinations for copies of the endpoint's audio.
     pub tap: Tap,
 }
 
 impl Processing {
+    /// The default of [`Processing::opus_bit_rate`].
+    pub const OPUS_BIT_RATE: u32 = 24_000;
+
     /// The packet time that the endpoint asks for and accepts.
     pub fn packet_time(&self) -> PacketTime {
         let asked = PacketTime::new(self.packet_ms, self.max_packet_ms);
@@ -59,6 +63,17 @@ impl Processing {
     pub fn own_packet_ms(&self) -> u16 {
         self.packet_time().own_ms()
     }
+}
+
+/// The times at which an endpoint gets RTCP of the relay's own, if the other side sends none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OwnRtcp {
+    #[default]
+    Never,
+    /// While the kernel relays no audio to the endpoint.
+    InUserspace,
+    /// The audio stays in userspace for that.
+    Always,
 }
 
 /// The lengths of packets for an endpoint, in multiples of 10 ms.

@@ -8,7 +8,6 @@ use opusic_sys as sys;
 use crate::packet::PayloadError;
 use crate::signal::Rate;
 
-const SPEECH_BIT_RATE: u32 = 24_000;
 /// libopus writes FEC only if it expects loss; with 10 % it writes none at 24 kbit/s.
 const EXPECTED_LOSS_PERCENT: i32 = 20;
 const CLOCK_HZ: i32 = 48_000;
@@ -141,7 +140,7 @@ impl Encoder {
                     (sys::OPUS_SET_SIGNAL_REQUEST, sys::OPUS_SIGNAL_VOICE),
                     (
                         sys::OPUS_SET_BITRATE_REQUEST,
-                        bit_rate.unwrap_or(SPEECH_BIT_RATE).cast_signed(),
+                        bit_rate.unwrap_or(media_types::Processing::OPUS_BIT_RATE).cast_signed(),
                     ),
                     (sys::OPUS_SET_COMPLEXITY_REQUEST, 0),
                     (sys::OPUS_SET_INBAND_FEC_REQUEST, i32::from(fec)),

@@ -73,9 +73,11 @@ enum Certainty {
 }
 
 impl Source {
-    /// Sets the clock of the endpoint's codec, and the random bits for a source that we begin.
-    pub(super) fn configure(&mut self, clock_hz: u32, seed: u64) {
-        self.pace.set_clock(clock_hz);
+    /// Sets the clock of the endpoint's codec if that is known, and the random bits for a source that we begin.
+    pub(super) fn configure(&mut self, clock_hz: Option<u32>, seed: u64) {
+        if let Some(clock_hz) = clock_hz {
+            self.pace.set_clock(clock_hz);
+        }
         self.seed = seed;
     }
 

@@ -4,9 +4,8 @@
 use std::time::Instant;
 
 use super::Source;
+use crate::rtp::{RECEIVER_REPORT, SENDER_REPORT};
 
-const SENDER_REPORT: u8 = 200;
-const RECEIVER_REPORT: u8 = 201;
 const BYE: u8 = 203;
 const TRANSPORT_FEEDBACK: u8 = 205;
 const PAYLOAD_FEEDBACK: u8 = 206;
@@ -22,7 +21,31 @@ pub(in crate::engine) struct Relayed {
     pub(in crate::engine) bytes: u32,
 }
 
+/// The state of a source for a sender report (RFC 3550 §6.4.1).
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct Sent {
+    /// The timestamp of the report's moment.
+    pub(in crate::engine) timestamp: u32,
+    pub(in crate::engine) packets: u32,
+    pub(in crate::engine) bytes: u32,
+}
+
 impl Source {
+    /// The SSRC that the endpoint hears, or will hear if our own packet is its first.
+    pub(in crate::engine) fn reporting_ssrc(&self, now: Instant) -> u32 {
+        self.next(now).ssrc
+    }
+
+    /// `None` before the first packet.
+    pub(in crate::engine) fn sent(&self, now: Instant, relayed: Relayed) -> Option<Sent> {
+        let (packets, bytes) = self.ours.as_ref().map_or((0, 0), |ours| ours.written);
+        Some(Sent {
+            timestamp: self.pace.at(self.last?, now).timestamp,
+            packets: relayed.packets.wrapping_add(packets),
+            bytes: relayed.bytes.wrapping_add(bytes),
+        })
+    }
+
     /// Changes a compound packet of the other side for the endpoint. Returns its new length.
     pub(in crate::engine) fn describe(
         &self,

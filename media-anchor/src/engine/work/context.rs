@@ -121,6 +121,19 @@ impl StreamContext<'_> {
         true
     }
 
+    /// Sends RTCP of our own. It flows on hold too (RFC 3264 §5.1).
+    pub(super) fn send_rtcp(&mut self, to: Side, mut data: Vec<u8>) -> Option<()> {
+        let side = self.stream()?.side_mut(to);
+        let to = side.rtcp_destination()?;
+        let (by, _) = side.sending_port(Component::Rtcp)?;
+        let len = data.len();
+        data.resize(len + GROWTH_MAX, 0);
+        let len = side.seal(Component::Rtcp, &mut data, len).ok()?;
+        data.truncate(len);
+        self.outputs.push_back(Output::Send { by, to, data: data.into() });
+        Some(())
+    }
+
     /// Encrypts a packet for an endpoint. Returns the port that it leaves from, and its destination.
     fn seal(
         &mut self,

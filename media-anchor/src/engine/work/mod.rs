@@ -9,6 +9,7 @@
 //! - `screen.rs`: the DTMF digits that only signalling gets
 //! - `inlet.rs`, `lane.rs`: the processing of an endpoint's packets
 //! - `outlet.rs`, `player.rs`, `dtmf.rs`, `keepalive.rs`: the media to an endpoint
+//! - `reporter.rs`: our own RTCP
 //! - `taps.rs`, `copy.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
 //! - `context.rs`: the session and the engine's outputs, as all of these see them
@@ -22,13 +23,14 @@ mod keepalive;
 mod lane;
 mod outlet;
 mod player;
+mod reporter;
 mod screen;
 mod taps;
 
 use std::time::Instant;
 
 use media_dsp::{DtmfEvent, Header, mode_request};
-use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, Processing, Side};
+use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, Processing, Side};
 
 use crate::events::Event;
 use crate::ids::slot;
@@ -42,6 +44,7 @@ use inlet::Inlet;
 use lane::Piece;
 pub(crate) use lane::{Done, Job};
 use outlet::Outlet;
+use reporter::Reporter;
 use screen::{Screen, Screened};
 use taps::Taps;
 
@@ -65,6 +68,7 @@ struct End {
     screen: Option<Box<Screen>>,
     inlet: Inlet,
     outlet: Outlet,
+    reporter: Option<Box<Reporter>>,
 }
 
 /// Whether an endpoint's audio is in no format that we know. It may be encrypted from end to end,
@@ -80,6 +84,7 @@ impl Work {
             screen: None,
             inlet: Inlet::default(),
             outlet: Outlet::new(seed),
+            reporter: None,
         };
         Work {
             ends: seed.map(end),
@@ -124,7 +129,8 @@ impl Work {
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         let deadlines = self.ends.iter().flat_map(|end| {
             let screen = end.screen.as_ref().and_then(|screen| screen.deadline(now));
-            [screen, end.inlet.deadline(), end.outlet.deadline()]
+            let report = end.reporter.as_ref().map(|reporter| reporter.deadline());
+            [screen, end.inlet.deadline(), end.outlet.deadline(), report]
         });
         deadlines.flatten().min()
     }
@@ -150,6 +156,11 @@ impl Work {
             end.inlet.taken_at.get_or_insert(context.now);
         }
         end.outlet.configure(context, side, &end.processing);
+        if end.processing.rtcp == OwnRtcp::Never {
+            end.reporter = None;
+        } else if end.reporter.is_none() {
+            end.reporter = Some(Box::new(Reporter::new(context.now, end.outlet.seed)));
+        }
         let collects = end.processing.dtmf_use == DtmfUse::Collect;
         match &mut end.screen {
             Some(screen) => screen.set_collecting(context.now, collects),
@@ -226,8 +237,10 @@ impl Work {
         let tapped = self.taps.has_copies() || (self.taps.has_file() && !kernel_copies);
         let screens =
             self.ends.iter().any(|end| end.screen.is_some()).then_some(UserspaceReason::Dtmf);
-        self.userspace_reason =
-            self.lasting.or(outlets).or(screens).or(tapped.then_some(UserspaceReason::Tap));
+        let reports = self.ends.iter().any(|end| end.processing.rtcp == OwnRtcp::Always);
+        let others =
+            tapped.then_some(UserspaceReason::Tap).or(reports.then_some(UserspaceReason::Rtcp));
+        self.userspace_reason = self.lasting.or(outlets).or(screens).or(others);
     }
 
     /// Takes a decrypted packet from the endpoint of a side.
@@ -321,12 +334,31 @@ impl Work {
         }
         for (side, end) in Side::BOTH.into_iter().zip(&mut self.ends) {
             end.outlet.pace(context, side, &end.processing, &self.taps);
+            if let Some(reporter) = &mut end.reporter {
+                reporter.pace(context, side);
+            }
         }
     }
 
     /// Writes a DTMF digit towards the endpoint of a side.
     pub(super) fn press(&mut self, context: &mut StreamContext, side: Side, digit: Digit) {
         self.ends[slot(side)].outlet.press(context, digit);
+    }
+
+    /// Whether an endpoint may get our own RTCP. That of the endpoints must then pass userspace.
+    pub(super) fn has_reporter(&self) -> bool {
+        self.ends.iter().any(|end| end.reporter.is_some())
+    }
+
+    /// Takes an RTCP packet from the endpoint of a side, which goes on to the other one.
+    pub(super) fn note_rtcp(&mut self, now: Instant, side: Side, packet: &[u8]) {
+        let (from, to) = self.pair(side);
+        if let Some(reporter) = &mut from.reporter {
+            reporter.hear(now, packet);
+        }
+        if let Some(reporter) = &mut to.reporter {
+            reporter.yield_to_other(now);
+        }
     }
 
     /// Adapts an RTCP packet from the endpoint of a side to the clock of the other side's codec.

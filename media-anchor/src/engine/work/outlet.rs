@@ -19,7 +19,7 @@ use crate::stats::DropReason;
 
 pub(super) struct Outlet {
     /// Random bits for the source, if it begins with our own packet.
-    seed: u64,
+    pub(super) seed: u64,
     player: Option<Box<Player>>,
     key_format: Option<DtmfFormat>,
     keys: Option<Box<DtmfSender>>,
@@ -77,8 +77,8 @@ impl Outlet {
         if self.keepalive.map(Keepalive::every) != to.keepalive {
             self.keepalive = to.keepalive.map(|every| Keepalive::new(context.now, every));
         }
-        if let (Some(format), Some(source)) = (to.formats.first(), context.source(side)) {
-            source.configure(format.codec.clock_hz(), self.seed);
+        if let Some(source) = context.source(side) {
+            source.configure(to.formats.first().map(|format| format.codec.clock_hz()), self.seed);
         }
     }
 

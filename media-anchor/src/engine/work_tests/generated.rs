@@ -1,7 +1,8 @@
 //! Services and changes of the phones in random order, on a faulty network. The strict receivers check
-//! the source all the time, and at the end each phone must hear the other one.
+//! the source all the time, the SBC's own RTCP must describe it, and at the end each phone must hear the
+//! other one.
 
-use media_types::{DtmfUse, PlayMode, Remote};
+use media_types::{DtmfUse, OwnRtcp, PlayMode, Remote};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -17,6 +18,8 @@ enum Step {
     Transcoding(AudioFormat),
     Gathering,
     Keepalive,
+    /// A gets the SBC's own RTCP until its next service, and at least one report is due.
+    Reports,
     Plain(Side),
     /// The phone stops sending, or begins again.
     Mute(Side),
@@ -101,6 +104,10 @@ impl Script {
                 let keepalive = Some(Duration::from_millis(200));
                 call.process(Side::A, Processing { keepalive, ..speaking(PCMA) });
             }
+            Step::Reports => {
+                call.process(Side::A, Processing { rtcp: OwnRtcp::Always, ..speaking(PCMA) });
+                self.await_report();
+            }
             Step::Plain(side) => call.process(side, speaking(PCMA)),
             Step::Mute(side) => {
                 std::mem::swap(&mut call.talkers[slot(side)], &mut self.muted[slot(side)]);
@@ -118,6 +125,28 @@ impl Script {
                     next_port(&mut self.call.addresses[slot(side)]);
                 }
             }
+        }
+    }
+
+    /// RFC 3550 §6.4.1: a report has the SSRC of the source that its receiver hears, and its time.
+    fn await_report(&mut self) {
+        self.call.reports[0].clear();
+        let began = self.call.bench.now;
+        while self.call.reports[0].is_empty() {
+            // A phone behind NAT is found only by its packets.
+            let is_lost = self.phones[0].is_behind_nat() && self.muted[0].is_some();
+            if self.call.bench.now - began > Duration::from_millis(6_100) {
+                return assert!(is_lost, "A gets no report");
+            }
+            self.run(1);
+        }
+        let report = &self.call.reports[0][0];
+        let Some(last) = self.call.heard[0].last() else { return };
+        let (last, _) = Header::split(last).unwrap();
+        assert_eq!(report.word(1), last.ssrc);
+        if report.is_of_sender() && self.call.talkers[1].is_some() {
+            let ahead = report.word(4).wrapping_sub(last.timestamp).cast_signed();
+            assert!(ahead.abs() < 8_000, "the report is {ahead} ticks ahead");
         }
     }
 
@@ -182,6 +211,7 @@ fn step() -> impl Strategy<Value = (Step, u32)> {
         5 => select(&[Announcement, Music, Digit, Gathering, Keepalive][..]),
         2 => select(&[PCMU, G722][..]).prop_map(Step::Transcoding),
         3 => side().prop_map(Step::Plain),
+        1 => Just(Step::Reports),
         1 => side().prop_map(Step::Mute),
         1 => (side(), 0..30u32).prop_map(|(side, lag)| Step::Move { side, lag }),
         1 => (side(), 0..30u32).prop_map(|(side, lag)| Step::Refresh { side, lag }),

@@ -10,6 +10,7 @@ mod keepalive;
 mod mos;
 mod network;
 mod receiver;
+mod reports;
 mod screen;
 mod source;
 mod taps;
@@ -23,6 +24,7 @@ use media_types::{AudioCodec, AudioFormat, EventFormat, Latch, Transcoding};
 
 use self::network::{Datagram, Faults, Network};
 use self::receiver::Receiver;
+use self::reports::Report;
 use super::tests::{Bench, endpoint, remote};
 use super::*;
 use crate::config::Config;
@@ -125,6 +127,8 @@ struct Call {
     /// The packets that each endpoint has received.
     heard: [Vec<Vec<u8>>; 2],
     receivers: [Receiver; 2],
+    /// The SBC's own RTCP for each endpoint.
+    reports: [Vec<Report>; 2],
     /// The paths from the talkers to the SBC, and the last packet that each has delivered.
     networks: [Network; 2],
     arrived: [Option<Header>; 2],
@@ -162,6 +166,7 @@ impl Call {
             talkers,
             heard,
             receivers,
+            reports: Default::default(),
             networks,
             arrived,
             kernel,
@@ -306,9 +311,13 @@ impl Call {
     fn collect(&mut self) {
         for side in Side::BOTH {
             let sent = self.bench.records.extract_if(.., |(_, to, _)| is_at(side, *to));
-            Vec::from_iter(sent)
-                .into_iter()
-                .for_each(|(_, to, packet)| self.hear(side, to, packet));
+            for (_, to, packet) in Vec::from_iter(sent) {
+                if rtp::classify(&packet) == rtp::Packet::Rtcp {
+                    self.reports[slot(side)].push(Report { at: self.bench.now, to, packet });
+                } else {
+                    self.hear(side, to, packet);
+                }
+            }
         }
         for change in std::mem::take(&mut self.bench.changes) {
             match change {

@@ -45,6 +45,10 @@ impl BandwidthUse {
         Arc::ptr_eq(&self.of_trunk, of_trunk)
     }
 
+    pub fn kbps(&self) -> u32 {
+        self.kbps
+    }
+
     /// The most that the leg can have under a limit. It may always keep its present use.
     pub fn room_kbps(&self, max_kbps: u32) -> u32 {
         let free = self.of_trunk.part_of(max_kbps).saturating_sub(self.of_trunk.here_kbps());

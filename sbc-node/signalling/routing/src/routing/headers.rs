@@ -18,6 +18,8 @@ pub enum HeaderRule {
     /// Names users. Crosses between trusted trunks (RFC 3325), or if both policies have its full
     /// name.
     Identity,
+    /// Authorises early media (RFC 5009). Crosses from a trusted trunk, or one that accepts its full name.
+    Network,
     /// Names the product. The SBC writes its own, unless both policies have the header's full name.
     Product,
     /// Crosses from a core that challenges phones to these phones.
@@ -33,10 +35,11 @@ pub enum HeaderRule {
 
 impl HeaderRule {
     /// All rules, in the order of the documentation.
-    pub const ALL: [HeaderRule; 9] = [
+    pub const ALL: [HeaderRule; 10] = [
         HeaderRule::Always,
         HeaderRule::Body,
         HeaderRule::Identity,
+        HeaderRule::Network,
         HeaderRule::Location,
         HeaderRule::Policy,
         HeaderRule::Product,
@@ -88,7 +91,6 @@ impl HeaderRule {
             | H::GeolocationError
             | H::InfoPackage
             | H::MinExpires
-            | H::PEarlyMedia
             | H::Priority
             | H::Privacy
             | H::Reason
@@ -117,6 +119,7 @@ impl HeaderRule {
             | H::RemotePartyId
             | H::Diversion
             | H::HistoryInfo => HeaderRule::Identity,
+            H::PEarlyMedia => HeaderRule::Network,
             H::UserAgent | H::Server => HeaderRule::Product,
             H::ProxyAuthenticate | H::WwwAuthenticate | H::AuthenticationInfo => {
                 HeaderRule::Challenge
@@ -151,6 +154,7 @@ impl HeaderRule {
             | HeaderRule::Credentials => false,
             HeaderRule::Always
             | HeaderRule::Identity
+            | HeaderRule::Network
             | HeaderRule::Product
             | HeaderRule::Location
             | HeaderRule::Policy => true,

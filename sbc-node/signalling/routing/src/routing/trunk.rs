@@ -25,6 +25,7 @@ use super::rates::{Deck, Price};
 use super::recording::RecordPolicy;
 use super::registration::{Account, RegisterConfig, Registration};
 use crate::net::{InterfaceId, ResolveQuery, Transport, WAITING_ROOM};
+use crate::sip::HeaderName;
 use crate::stir::Attestation;
 
 /// Identifies a trunk while the process runs: a trunk keeps its id across reloads, by name.
@@ -308,6 +309,11 @@ impl TrunkConfig {
                 *names = ["X-*", "User-to-User"].into_iter().map(Into::into).collect();
             }
         }
+    }
+
+    /// Whether the SBC believes a header by which networks speak to each other, if it comes from this trunk.
+    pub fn is_believed_for(&self, name: HeaderName) -> bool {
+        self.trusted || self.headers.accepts(name)
     }
 
     /// Whether a body of type `kind` (such as `application/isup`) may cross to or from the trunk.

@@ -351,7 +351,7 @@ impl Media<'_> {
     }
 
     /// The value of the attribute `name` of a format, behind its payload type.
-    fn format_attribute(&self, name: &str, payload: u8) -> Option<&str> {
+    pub(super) fn format_attribute(&self, name: &str, payload: u8) -> Option<&str> {
         self.lines().iter().find_map(|line| {
             if !line.is_attribute(name) {
                 return None;

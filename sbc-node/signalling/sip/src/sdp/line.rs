@@ -72,6 +72,11 @@ fn rank(kind: u8) -> usize {
     b"vosiuepcbtrzka".iter().position(|k| *k == kind).unwrap_or(usize::MAX)
 }
 
+/// The place for a further line of `kind`.
+pub(super) fn place_of(lines: &[Line<'_>], kind: u8) -> usize {
+    lines.iter().position(|l| rank(l.kind) > rank(kind)).unwrap_or(lines.len())
+}
+
 /// Replaces the first line of `kind` (drops further ones), or inserts it at its place.
 pub(super) fn set<'a>(lines: &mut Vec<Line<'a>>, line: Line<'a>) {
     let kind = line.kind;
@@ -89,7 +94,7 @@ pub(super) fn set<'a>(lines: &mut Vec<Line<'a>>, line: Line<'a>) {
             }
         }
         None => {
-            let at = lines.iter().position(|l| rank(l.kind) > rank(kind)).unwrap_or(lines.len());
+            let at = place_of(lines, kind);
             lines.insert(at, line);
         }
     }

@@ -75,7 +75,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    const ALL: [Direction; 4] =
+    pub const ALL: [Direction; 4] =
         [Direction::SendRecv, Direction::SendOnly, Direction::RecvOnly, Direction::Inactive];
 
     pub fn as_str(self) -> &'static str {

@@ -24,6 +24,7 @@ mod security;
 mod session;
 
 pub use address::{AddressClass, Connection, Origin, address_class, first_address};
+pub use bandwidth::{BandwidthBasis, Sizing};
 pub use codec::{Codec, CodecFilter, Format};
 pub use line::Line;
 pub use media::{Direction, Media, Protocol};

@@ -10,7 +10,7 @@ use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
 use crate::net::{ConnId, Flow, InterfaceId, Target, Transport};
 use crate::routing::{MediaSecurity, Trunk};
-use crate::sdp::first_address;
+use crate::sdp::{Direction, first_address};
 use crate::sip::{Message, Method};
 use crate::user_id::UserId;
 
@@ -27,6 +27,8 @@ pub(crate) struct Peer {
     /// The peer accepts another From in our requests (RFC 4916).
     pub(crate) from_change: bool,
     pub(crate) preconditions: PeerPreconditions,
+    /// Its last request by P-Early-Media.
+    pub(crate) early_media: Option<Direction>,
 }
 
 /// The knowledge of a peer's preconditions (RFC 3312).
@@ -61,6 +63,10 @@ impl Peer {
             | u32::from(self.record_aware) << 3
             | u32::from(self.from_change) << 4
             | (self.preconditions as u32) << 5
+            | self
+                .early_media
+                .map_or(0, |way| 4 | u32::from(way.sends()) << 1 | u32::from(way.receives()))
+                << 16
     }
 
     pub(crate) fn from_bits(allow: u32, bits: u32) -> Self {
@@ -72,6 +78,8 @@ impl Peer {
             record_aware: bits & 8 != 0,
             from_change: bits & 16 != 0,
             preconditions: PeerPreconditions::ALL[(bits >> 5 & 3) as usize],
+            early_media: (bits >> 16 & 4 != 0)
+                .then(|| Direction::new(bits >> 16 & 2 != 0, bits >> 16 & 1 != 0)),
         }
     }
 }

@@ -169,6 +169,8 @@ pub(crate) struct StreamSide {
     pub(crate) is_protected: bool,
     /// The relay continues the RTP source of another call or node for the side.
     pub(crate) continues_source: bool,
+    /// The relay has had the endpoint's formats, or another order that concerns its RTP.
+    pub(crate) was_read: bool,
     /// The relay's processing of the side's audio; `None` until the relay needs it.
     pub(crate) processing: Option<Box<Processing>>,
 }

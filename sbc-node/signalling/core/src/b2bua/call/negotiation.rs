@@ -9,7 +9,7 @@ use super::line_order::{reordered, swapped_place};
 use crate::contract::{KnownFormat, ReplicatedLeg, SdpHistory};
 use crate::media::{MAX_STREAMS, StreamKind};
 use crate::routing::TrunkConfig;
-use crate::sdp::{Codec, Direction, Media, Sdp};
+use crate::sdp::{BandwidthBasis, Codec, Direction, Media, Sdp};
 
 /// The jump of the version in our `o=` at a takeover: beyond any version that the other node may
 /// have sent without writing it.
@@ -304,6 +304,20 @@ impl Negotiation {
     /// Like [`Negotiation::draft`], for an SDP that we have written before. The `o=` line of an SDP
     /// that is not anchored stays that of its writer.
     pub(crate) fn redraft(&self, sdp: &mut Sdp<'_>) -> Bytes {
+        // It may have got other codecs.
+        if sdp.has_bandwidth()
+            && self.is_own(sdp)
+            && let Some(Ok(former)) = self.local().map(|text| Sdp::parse(text))
+        {
+            let source = Some(&former);
+            let is_ipv6 = self.ipv6 == Some(true);
+            sdp.state_bandwidth(BandwidthBasis {
+                source,
+                of_reader: None,
+                is_demanded: false,
+                is_ipv6,
+            });
+        }
         let text = sdp.to_bytes();
         let origin = sdp.origin().filter(|_| self.is_own(sdp));
         match origin.and_then(|origin| origin.address.parse().ok()) {

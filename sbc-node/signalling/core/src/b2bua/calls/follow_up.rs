@@ -82,6 +82,7 @@ impl Call {
         }
         self.bridge().follow_transfer(cx);
         self.bridge().place_media_if_due(cx);
+        self.media.gate_early_media(cx, &self.a, &self.phase);
         self.media.order_msrp(cx, &self.a, &self.phase);
         self.media.count_bandwidth(&self.a, &self.phase);
         self.follow_silence(cx);

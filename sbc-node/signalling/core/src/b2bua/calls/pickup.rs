@@ -24,6 +24,7 @@ use crate::b2bua::inbound::permission;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{body, identity, wire};
 use crate::b2bua::offer_answer::pickup::Offers;
+use crate::b2bua::offer_answer::preconditions::first_offer;
 use crate::b2bua::setup::answered::write_supported;
 use crate::b2bua::setup::pickup;
 use crate::b2bua::view::CallView;
@@ -133,7 +134,8 @@ fn connect(
     plan.check(cx).map_err(|failure| failure.status)?;
     let Phase::Setup(setup) = &call.phase else { return Err(PickupStep::GONE) };
     let of_picker = body::sdp(&picker.invite).ok_or(488u16)?;
-    let of_caller = body::sdp(setup.invite()).map(|sdp| call.media.offer_for_next(&call.a, sdp));
+    let of_caller = first_offer(setup.invite(), &call.a, None)
+        .map(|sdp| call.media.offer_for_next(&call.a, sdp));
     let offers = Offers::new((&call.a, of_caller), (&picker.leg, of_picker));
     let offers = offers.map_err(|refusal| refusal.status)?;
     let answers = call.media.match_offers(cx, (&call.a, &picker.leg), &offers);

@@ -11,7 +11,7 @@ use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::inbound::demands;
 use crate::b2bua::message::reason::cause;
-use crate::b2bua::message::{body, gate, hide, wire};
+use crate::b2bua::message::{body, early_media, gate, hide, wire};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::{EndCause, Written};
@@ -70,6 +70,7 @@ impl Bridge<'_> {
         let mut is_open = status < 200;
         if let Some(mut agent) = self.agent(to, exchange.fork) {
             agent.leg.confirm_hop();
+            early_media::read(message, &mut agent.leg.peer);
             // A request that our BYE has overtaken is of no use any more.
             let is_outdated = is_ending && status == 500;
             if !is_outdated && agent.retry(cx, &mut exchange.request, message, purpose) {

@@ -12,9 +12,8 @@ use crate::sip::{Builder, HeaderName, Message};
 /// The vector in a message from `trunk`, if the SBC believes it.
 pub(crate) fn received(message: &Message, trunk: &TrunkConfig) -> Option<ChargingVector> {
     let value = message.header(HeaderName::PChargingVector)?;
-    let is_believed = trunk.charging_vector.is_some()
-        || trunk.trusted
-        || trunk.headers.accepts(HeaderName::PChargingVector);
+    let is_believed =
+        trunk.charging_vector.is_some() || trunk.is_believed_for(HeaderName::PChargingVector);
     if is_believed { ChargingVector::parse(value) } else { None }
 }
 

@@ -80,6 +80,7 @@ impl<'a> Gate<'a> {
             // If the body has other parts too, these headers are written with them.
             HeaderRule::Body => !body::is_of_session(self.message),
             HeaderRule::Identity => self.is_trusted() || self.is_named(header),
+            HeaderRule::Network => self.from.is_believed_for(header.id),
             HeaderRule::Location => self.emergency || self.is_named(header),
             HeaderRule::Product | HeaderRule::Policy => self.is_named(header),
             HeaderRule::Challenge => challenges_pass(self.from, self.to),

@@ -6,6 +6,7 @@ pub(crate) mod body;
 pub(crate) mod charging_vector;
 pub(crate) mod dialect;
 pub(crate) mod dtmf_relay;
+pub(crate) mod early_media;
 pub(crate) mod emergency;
 pub(crate) mod gate;
 pub(crate) mod hide;

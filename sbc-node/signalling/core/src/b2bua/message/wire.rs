@@ -203,6 +203,7 @@ pub(crate) fn has_contact(method: &Method) -> bool {
 /// Reads the capabilities that a peer announces. The known methods are kept if a message has no
 /// Allow, and the known extensions are kept if a response has no Supported.
 pub(crate) fn read_peer(message: &Message, peer: &mut Peer) {
+    super::early_media::read(message, peer);
     if message.has(HeaderName::Allow) {
         peer.allow = message
             .values(HeaderName::Allow)

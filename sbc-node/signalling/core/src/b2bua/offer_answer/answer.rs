@@ -15,10 +15,12 @@ use super::passing::{
 };
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
-use super::{downgrade, dtmf, fax, formats, hold_music, preconditions, transcode};
+use super::transcode::Choice;
+use super::{
+    downgrade, dtmf, fax, formats, hold_music, preconditions, stated_bandwidth, transcode,
+};
 use crate::b2bua::call::{Leg, Negotiation, Offer, Review};
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::body;
 use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side, StreamKind};
 use crate::routing::Hold;
@@ -78,7 +80,8 @@ impl Media {
         if a.sdp.local().is_none() || a.sdp.is_stand_in() || self.is_renegotiating() {
             return;
         }
-        let Some(sdp) = body::sdp(invite).filter(|sdp| a.sdp.remote() != Some(sdp)) else { return };
+        let first = preconditions::first_offer(invite, a, Some(b));
+        let Some(sdp) = first.filter(|sdp| a.sdp.remote() != Some(sdp)) else { return };
         // The callee has this offer already, so its leg stays as it is.
         let reader = &mut b.clone();
         let passing = Passing { from: Side::A, role: Role::Offer, sdp: &sdp, writer: a, reader };
@@ -103,6 +106,7 @@ impl Media {
             sdp.set_attribute("record", indicated(state, p.sdp).as_str());
         }
         preconditions::adapt(sdp, p);
+        stated_bandwidth::state(sdp, Some(p.sdp), p.reader, p.reader.sdp.remote().map(|it| &**it));
         super::fixed::set_directions(sdp, p);
         self.write_msrp(cx, sdp, p);
         rewrite.direct = self.direct_endpoints(sdp, &rewrite, p);
@@ -261,7 +265,9 @@ impl Media {
             let is_further = p.writer.sdp.remote().is_some() && !self.is_renegotiating();
             let former = p.reader.sdp.local().filter(|_| is_further);
             let former = former.and_then(|text| Sdp::parse(text).ok());
-            transcode::answer(sdp, p, &rewrite.securities, transcodes, former.as_ref());
+            let admitted_kbps = self.admitted_kbps(p.from.other(), p.reader);
+            let choice = Choice { transcodes, former: former.as_ref(), admitted_kbps };
+            transcode::answer(sdp, p, &rewrite.securities, choice);
         } else if is_plain {
             return;
         }

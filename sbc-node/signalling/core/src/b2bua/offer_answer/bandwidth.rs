@@ -5,10 +5,11 @@ use super::encryption::LegSdp;
 use super::formats;
 use super::media::Media;
 use super::passing::{Refusal, not_acceptable};
+use super::streams::side_spec;
 use crate::b2bua::call::{CallBandwidth, Leg, Phase};
 use crate::media::{Side, StreamKind};
 use crate::routing::BandwidthUse;
-use crate::sdp::Sdp;
+use crate::sdp::{Sdp, Sizing};
 
 const REASON: &str = "Insufficient Bandwidth";
 /// The refusal of a first offer. Another trunk may have room for it.
@@ -36,6 +37,13 @@ impl Media {
         self.bandwidth.as_ref()?.full
     }
 
+    /// The bandwidth that the last offer has taken on the trunk of a leg; `None` without a limit.
+    pub(super) fn admitted_kbps(&self, side: Side, leg: &Leg) -> Option<u32> {
+        let mut uses = self.bandwidth.as_ref()?.uses.iter();
+        let (_, used) = uses.find(|(of, used)| *of == side && used.is_of(leg.trunk.bandwidth()))?;
+        Some(used.kbps())
+    }
+
     /// Narrows an offer to the room on the trunk of a leg, and takes that bandwidth.
     pub(super) fn admit_offer(
         &mut self,
@@ -51,8 +59,10 @@ impl Media {
         let refusal = if self.is_renegotiating() { not_acceptable(REASON) } else { NO_BANDWIDTH };
         let bandwidth = self.bandwidth.get_or_insert_default();
         bandwidth.basis = None;
+        let sizing = offer.sizing(side_spec(leg).ipv6);
         let is_admitted = bandwidth.use_of(side, leg).is_some_and(|used| {
-            narrow(offer, used.room_kbps(max_kbps)).is_some_and(|kbps| used.raise(kbps, max_kbps))
+            let kbps = narrow(offer, used.room_kbps(max_kbps), sizing);
+            kbps.is_some_and(|kbps| used.raise(kbps, max_kbps))
         });
         bandwidth.full = (!is_admitted).then_some(side);
         if is_admitted { Ok(()) } else { Err(refusal) }
@@ -96,7 +106,7 @@ impl Media {
 
 /// Removes the codecs and streams that need more than `room_kbps`, the audio last. Returns the bandwidth
 /// of the rest; `None` if the audio or every stream would go.
-fn narrow(offer: &mut Sdp<'_>, room_kbps: u32) -> Option<u32> {
+fn narrow(offer: &mut Sdp<'_>, room_kbps: u32, sizing: Sizing) -> Option<u32> {
     let mut streams: Vec<_> = offer.media_mut().iter_mut().filter(|m| m.port() != 0).collect();
     streams.sort_by_key(|media| media.kind() != StreamKind::Audio);
     let mut taken = 0;
@@ -106,9 +116,9 @@ fn narrow(offer: &mut Sdp<'_>, room_kbps: u32) -> Option<u32> {
         let (fitting, beyond): (Vec<_>, Vec<_>) = offered
             .media_codecs()
             .into_iter()
-            .partition(|codec| offered.kbps_with(Some(codec)) <= room_kbps);
+            .partition(|codec| offered.kbps_with(Some(codec), sizing) <= room_kbps);
         let is_audio = media.kind() == StreamKind::Audio;
-        let kbps = offered.kbps_with_any(&fitting);
+        let kbps = offered.kbps_with_any(&fitting, sizing);
         if is_audio && (fitting.is_empty() || kbps > room_kbps) {
             return None;
         } else if is_audio {
@@ -128,12 +138,14 @@ fn narrow(offer: &mut Sdp<'_>, room_kbps: u32) -> Option<u32> {
 /// The bandwidth of the session in force on a leg.
 fn agreed_kbps(leg: &Leg) -> u32 {
     let sdps = LegSdp::of(leg.sdp.in_force());
-    let count = sdps.ours().map_or(0, |sdp| sdp.media().len());
-    let streams = (0..count).filter_map(|index| sdps.stream(index));
+    let (Some(ours), Some(theirs)) = (sdps.ours(), sdps.theirs()) else { return 0 };
+    let sizings = [ours, theirs].map(|sdp| sdp.sizing(side_spec(leg).ipv6));
+    let streams = ours.media().iter().zip(theirs.media());
     let running = streams.filter(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0);
     running.fold(0, |sum, stream| {
         let codecs = formats::arriving(stream);
-        let [ours, theirs] = [stream.0, stream.1].map(|media| media.kbps_with_any(&codecs));
+        let ours = stream.0.kbps_with_any(&codecs, sizings[0]);
+        let theirs = stream.1.kbps_with_any(&codecs, sizings[1]);
         // Only offers are admitted, so no answer may fill a trunk with the figure that it states.
         let most = if stream.0.kind() == StreamKind::Audio { 2 } else { 1 };
         sum.saturating_add(ours.max(theirs).min(ours.min(theirs).saturating_mul(most)))

@@ -39,6 +39,8 @@ pub(crate) struct Media {
     /// `None` unless a trunk of the call has a limit.
     pub(super) bandwidth: Option<Box<CallBandwidth>>,
     pub(super) is_emergency: bool,
+    /// The relay drops the early media of sides A and B.
+    pub(super) muted: [bool; 2],
     /// The caller gets one early dialog: see `first_answer.rs`.
     pub(super) has_one_dialog: bool,
     pub(super) msrp: Option<Box<MsrpState>>,
@@ -64,6 +66,7 @@ impl Media {
             direct: DirectState::default(),
             bandwidth: None,
             is_emergency: false,
+            muted: [false; 2],
             has_one_dialog: false,
             msrp: None,
         }

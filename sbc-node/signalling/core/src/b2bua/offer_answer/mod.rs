@@ -11,6 +11,8 @@
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `downgrade.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
 //! | `preconditions.rs`, `bandwidth.rs` | QoS of RFC 3312 on each leg; admission by bandwidth |
+//! | `stated_bandwidth.rs` | the `b=` lines that we write and obey |
+//! | `early_gate.rs` | the directions in which media may flow before the answer |
 //! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
 //! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
 //! | `fixed.rs` | the session of a peer that takes no re-INVITE |
@@ -29,6 +31,7 @@ pub(super) mod demand;
 mod direct;
 mod downgrade;
 pub(super) mod dtmf;
+mod early_gate;
 pub(super) mod early_offer;
 pub(super) mod encryption;
 pub(super) mod fax;
@@ -47,11 +50,12 @@ pub(super) mod passing;
 pub(super) mod payload_types;
 mod peer_network;
 pub(super) mod pickup;
-mod preconditions;
+pub(super) mod preconditions;
 pub(super) mod processing;
 pub(super) mod release;
 mod review;
 mod rollback;
+mod stated_bandwidth;
 pub(super) mod streams;
 pub(super) mod transcode;
 pub(super) mod transfer;

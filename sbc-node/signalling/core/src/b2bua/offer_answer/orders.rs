@@ -3,11 +3,11 @@
 //! A live call, the node that stands by for it and the node that takes it over all call
 //! [`relay_orders`], so they cannot disagree. Default orders leave a stream in the kernel.
 
-use media_types::{DtmfUse, EventFormat, Processing};
+use media_types::{DtmfUse, EventFormat, OwnRtcp, Processing};
 use smallvec::SmallVec;
 
 use super::encryption::{self, LegSdp};
-use super::{fax, formats};
+use super::{fax, formats, stated_bandwidth};
 use crate::b2bua::call::Taps;
 use crate::media::{AudioCodec, Play, StreamKind, StreamOrders};
 use crate::routing::{AudioPolicy, DtmfMode};
@@ -21,6 +21,7 @@ pub(crate) struct AudioServices<'c> {
     pub(super) reads_audio: bool,
     /// An application uses DTMF, so each side gets it in its own form.
     pub(super) serves_dtmf: bool,
+    pub(super) is_answered: bool,
     pub(super) sides: [SideWishes<'c>; 2],
     pub(super) taps: Option<&'c Taps>,
 }
@@ -33,6 +34,8 @@ pub(super) struct SideWishes<'c> {
     pub(super) play: Option<Play>,
     /// Plays while the side is on hold and nothing else plays.
     pub(super) hold_music: Option<Play>,
+    /// The peer exchanges its media with this session of the relay.
+    pub(super) takes_rtcp: bool,
 }
 
 /// The orders for the first `streams` streams between legs A and B.
@@ -68,6 +71,10 @@ pub(crate) fn relay_orders(
                 policy.apply_to(side);
             }
         }
+        let [a, b] = &mut *sides;
+        stated_bandwidth::obey(&legs[0], index, a, b);
+        stated_bandwidth::obey(&legs[1], index, b, a);
+        add_rtcp(services, legs, index, sides);
         if let Some(taps) = services.taps.filter(|taps| taps.stream == index) {
             for (side, tap) in sides.iter_mut().zip(&taps.sides) {
                 side.tap = tap.clone();
@@ -92,15 +99,22 @@ fn served_stream(legs: &[LegSdp<'_>; 2], audio: &[[Processing; 2]]) -> Option<us
     })
 }
 
-/// The formats of both sides of an audio stream, and the conversions between them.
-fn audio([a, b]: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
+/// Whether a stream is audio, is not declined, and is not encrypted from end to end.
+fn is_readable_audio([a, b]: &[LegSdp<'_>; 2], index: usize) -> bool {
     let streams = [a.stream(index), b.stream(index)];
     let is_audio = streams.iter().flatten().any(|(ours, _)| ours.kind() == StreamKind::Audio);
     let is_declined =
         streams.iter().flatten().any(|(ours, theirs)| ours.port().min(theirs.port()) == 0);
-    if !is_audio || is_declined || encryption::is_end_to_end(a, b, index) {
+    is_audio && !is_declined && !encryption::is_end_to_end(a, b, index)
+}
+
+/// The formats of both sides of an audio stream, and the conversions between them.
+fn audio(legs: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
+    if !is_readable_audio(legs, index) {
         return Default::default();
     }
+    let [a, b] = legs;
+    let streams = [a.stream(index), b.stream(index)];
     let mut sides = [a, b].map(|leg| formats::endpoint(leg, index).unwrap_or_default());
     if let [Some(a), Some(b)] = streams {
         for (side, (from, to)) in sides.iter_mut().zip([(a, b), (b, a)]) {
@@ -158,6 +172,36 @@ fn add_dtmf(services: &AudioServices<'_>, events_differ: bool, sides: &mut [Proc
     if is_answered && (interworks || events_differ || sides.iter().any(is_used)) {
         for (side, policy) in sides.iter_mut().zip([a, b]) {
             side.dtmf_form = formats::dtmf_form(policy.dtmf, side);
+        }
+    }
+}
+
+/// The SBC is the end of a peer's media while it makes that media, and on hold, when nobody does
+/// (GSMA IR.92 §3.2.4, RFC 6263 §4.3).
+fn add_rtcp(
+    services: &AudioServices<'_>,
+    legs: &[LegSdp<'_>; 2],
+    index: usize,
+    sides: &mut [Processing; 2],
+) {
+    // T.38 has no RTCP.
+    let is_fax = sides.iter().any(|side| side.t38.is_some());
+    if is_fax || !is_readable_audio(legs, index) {
+        return;
+    }
+    let directions =
+        legs.iter().flat_map(|it| [it.our_direction(index), it.their_direction(index)]);
+    let is_held = services.is_answered && directions.flatten().any(|it| it != Direction::SendRecv);
+    let is_converted = sides.iter().any(|side| !side.convert.is_empty());
+    for ((side, wishes), leg) in sides.iter_mut().zip(&services.sides).zip(legs) {
+        let declines = leg.theirs().is_none_or(|sdp| sdp.declines_rtcp(index));
+        if declines || !wishes.takes_rtcp {
+            continue;
+        }
+        if wishes.policy.is_some_and(|policy| policy.needs_rtcp) {
+            side.rtcp = OwnRtcp::Always;
+        } else if is_held || is_converted || side.play.is_some() || side.keepalive.is_some() {
+            side.rtcp = OwnRtcp::InUserspace;
         }
     }
 }

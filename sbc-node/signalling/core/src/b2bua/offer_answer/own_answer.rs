@@ -8,7 +8,7 @@ use super::encryption::{self, LegSdp};
 use super::media::Media;
 use super::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
 use super::streams::{remote_of, side_spec};
-use super::{downgrade, fax, formats, msrp, preconditions, transcode};
+use super::{downgrade, fax, formats, msrp, preconditions, stated_bandwidth, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
@@ -31,7 +31,7 @@ impl Media {
         if let Some((media, offered)) =
             sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
         {
-            transcode::answer_with_own(media, offered, false);
+            transcode::answer_with_own(media, offered);
             transcode::answer_events(media, offered, a.trunk.config.audio.dtmf);
         }
         self.put_in_force(cx, Side::A, a, answer)
@@ -51,7 +51,7 @@ impl Media {
             sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
         {
             // The relay can play ringback only in a codec that it knows.
-            if !transcode::answer_with_own(media, offered, false)
+            if !transcode::answer_with_own(media, offered)
                 && let Some(first) = offered.media_codecs().first()
             {
                 media.remove_formats();
@@ -106,6 +106,7 @@ impl Media {
             sdp.set_attribute("record", state.as_str());
         }
         preconditions::complete(&mut sdp, leg, &asked);
+        stated_bandwidth::state(&mut sdp, None, leg, Some(offer));
         let body = write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp);
         leg.sdp.receive_offer(offer.clone());
         leg.sdp.send_answer(body.clone());

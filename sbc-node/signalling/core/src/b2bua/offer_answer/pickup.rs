@@ -223,7 +223,12 @@ fn fill(
             media.remove_formats();
             media.add_as(codec.payload, &theirs.format(codec));
         }
-        None if transcodes && transcode::answer_with_own(media, own, false) => {}
+        None if transcodes => {
+            let is_narrow = theirs.audio_codecs().into_iter().all(transcode::is_narrow);
+            let fits = |codec: &sdp::Codec<'_>| answer.asked.has_room_for(index, codec);
+            let policy = &leg.trunk.config.codecs;
+            transcode::answer_with_cheapest(media, own, is_narrow, policy, fits).then_some(())?;
+        }
         None => return None,
     }
     for event in theirs.events() {

@@ -1,10 +1,41 @@
 //! The preconditions (RFC 3312) in our SDP. They pass between legs that have them. Towards a leg that
 //! expects them, the SBC stands in for a side without them, which has nothing to reserve.
 
+use bytes::Bytes;
+
 use super::passing::{Passing, Role};
 use crate::b2bua::call::{Leg, PeerPreconditions};
+use crate::b2bua::message::body;
 use crate::media::StreamKind;
-use crate::sdp::{Media, Preconditions, Sdp};
+use crate::sdp::{Direction, Media, Preconditions, Sdp};
+use crate::sip::Message;
+
+/// The offer of the caller's INVITE for a new early dialog, which is with the SBC alone unless it has a leg
+/// `b`. A handset keeps its streams inactive until it has its bearer (3GPP TS 24.229 §6.1.2), and reports
+/// that only once. So the directions of its last offer count, unless it will report to `b` too.
+pub(crate) fn first_offer(invite: &Message, a: &Leg, b: Option<&Leg>) -> Option<Bytes> {
+    let first = body::sdp(invite)?;
+    let reports_again = a.peer.preconditions != PeerPreconditions::Met
+        && b.is_some_and(|b| b.peer.preconditions != PeerPreconditions::Lacking);
+    let last = a.sdp.remote().filter(|_| !reports_again && !a.sdp.is_stand_in());
+    last.and_then(|last| activated(&first, last)).or(Some(first))
+}
+
+/// `None` if no stream of `first` has waited for the directions that it has in `last`.
+fn activated(first: &[u8], last: &[u8]) -> Option<Bytes> {
+    let (first, last) = (Sdp::parse(first).ok()?, Sdp::parse(last).ok()?);
+    let mut offer = first.clone();
+    for (media, (was, is)) in offer.media_mut().iter_mut().zip(first.streams().zip(last.streams()))
+    {
+        let has_waited = media.preconditions().is_some_and(|table| !table.is_writer_ready());
+        let sends = was.direction.sends() || is.direction.sends();
+        let way = Direction::new(sends, was.direction.receives() || is.direction.receives());
+        if has_waited && is.active && way != was.direction {
+            media.set_direction(way);
+        }
+    }
+    (offer != first).then(|| offer.to_bytes())
+}
 
 /// Adds or removes the preconditions of an SDP for its reader.
 pub(super) fn adapt(sdp: &mut Sdp<'_>, p: &Passing<'_>) {

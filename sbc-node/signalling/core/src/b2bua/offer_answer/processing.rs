@@ -2,7 +2,7 @@
 //!
 //! `orders.rs` computes it from the SDP in force, the trunks and the call's services.
 
-use media_types::DtmfUse;
+use media_types::{DtmfUse, OwnRtcp};
 
 use super::encryption::LegSdp;
 use super::fax;
@@ -43,7 +43,7 @@ impl Media {
     /// has the endpoint's formats.
     pub(crate) fn may_renumber(&self) -> bool {
         let mut sides = self.streams.iter().flat_map(|stream| [&stream.a, &stream.b]);
-        sides.any(|side| side.continues_source || side.processing.is_some())
+        sides.any(|side| side.continues_source || side.was_read)
     }
 
     fn set_processing(&mut self, cx: &mut Cx<'_>, index: usize, side: Side, new: Processing) {
@@ -58,7 +58,12 @@ impl Media {
             return;
         }
         match cx.anchor.process(self.id, index, side, &new) {
-            Ok(()) => state.processing = Some(Box::new(new)),
+            Ok(()) => {
+                // Reports alone leave the packets as they are.
+                state.was_read |=
+                    Processing { rtcp: OwnRtcp::Never, ..new.clone() } != Processing::default();
+                state.processing = Some(Box::new(new));
+            }
             Err(_) => cx.env.stats.media_errors += 1,
         }
     }
@@ -85,6 +90,7 @@ impl Media {
             reads_audio,
             serves_dtmf: self.services.as_ref().is_some_and(|s| s.has_application)
                 && phase.up().is_some(),
+            is_answered: basis.is_answered,
             sides: [(Side::A, Some(a)), (Side::B, b)]
                 .map(|(side, leg)| wishes(self, phase, facts, (side, leg), was_two_way)),
             taps: self.taps.as_deref(),
@@ -132,7 +138,8 @@ fn wishes<'c>(
     // A call that was one-way from its beginning, as for paging, is not on hold.
     let may_be_held = phase.up().is_some() && was_two_way;
     let hold_music = if may_be_held { looped(&policy.hold_music) } else { None };
-    SideWishes { policy: Some(policy), dtmf_use, play, hold_music }
+    let takes_rtcp = !media.direct.is_on && !leg.sdp.is_stand_in();
+    SideWishes { policy: Some(policy), dtmf_use, play, hold_music, takes_rtcp }
 }
 
 /// Whether the relay may have to read the audio between two legs. The SBC then terminates

@@ -89,6 +89,7 @@ fn is_only_forwarded(side: &StreamSide) -> bool {
             && processing.dtmf_form == DtmfForm::Events
             && processing.dtmf_use == DtmfUse::Pass
             && processing.tap == Tap::default()
+            && processing.rtcp != media_types::OwnRtcp::Always
     };
     !side.is_protected && side.processing.as_deref().is_none_or(is_idle)
 }

@@ -125,8 +125,10 @@ impl Media {
             return Ok(());
         }
         let relearn = again || known.is_none_or(|k| k.rtp != remote.rtp || k.rtcp != remote.rtcp);
-        cx.anchor.remote(self.id, index, side, &remote, relearn)?;
-        state.side(side).remote = Some(remote);
+        cx.anchor.remote(self.id, index, side, &self.gated(side, remote), relearn)?;
+        if let Some(state) = self.streams.get_mut(index) {
+            state.side(side).remote = Some(remote);
+        }
         Ok(())
     }
 

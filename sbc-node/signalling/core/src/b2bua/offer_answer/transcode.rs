@@ -1,8 +1,8 @@
 //! Offers and answers between sides that may share no codec or no DTMF method.
 //!
 //! The codecs in the reader's `transcode` setting are appended to an offer. If the answer has no
-//! codec that the offerer supports, the offerer is answered with one of its own codecs instead, and
-//! the relay transcodes.
+//! codec that the offerer supports, the offerer is answered with the cheapest of its own codecs that
+//! loses no quality, and the relay transcodes.
 
 use std::borrow::Cow;
 
@@ -11,10 +11,11 @@ use smallvec::SmallVec;
 
 use super::formats::{self, codecs_in_force, is_audio};
 use super::passing::{Passing, Securities, apply_codecs, is_readable};
+use super::streams::side_spec;
 use crate::b2bua::call::Leg;
 use crate::media::AudioCodec;
-use crate::routing::DtmfMode;
-use crate::sdp::{Media, Sdp};
+use crate::routing::{CodecPolicy, DtmfMode};
+use crate::sdp::{Codec, Media, Sdp};
 
 /// The telephone-event clock rate that every phone supports.
 const USUAL_HZ: u32 = 8_000;
@@ -107,7 +108,7 @@ fn payload_type(
     known.chain(codec.static_payload_type()).chain(unused).find(|pt| !media.has_format(*pt))
 }
 
-fn is_narrow(codec: AudioCodec) -> bool {
+pub(super) fn is_narrow(codec: AudioCodec) -> bool {
     match codec {
         AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G729 => true,
         AudioCodec::G722 | AudioCodec::Opus => false,
@@ -148,23 +149,38 @@ pub(super) fn offer_events(sdp: &mut Sdp<'_>, reader: &Leg, securities: &Securit
     }
 }
 
-/// Leaves an answer with the codecs and telephone events that its reader has offered. With
-/// `transcodes`, the offer may have had codecs from the SBC. `former` is an earlier answer to that offer.
+/// The facts that decide about the codec of an answer.
+#[derive(Clone, Copy)]
+pub(super) struct Choice<'c> {
+    /// The offer may have had codecs from the SBC.
+    pub(super) transcodes: bool,
+    /// An earlier answer to that offer.
+    pub(super) former: Option<&'c Sdp<'c>>,
+    /// The bandwidth that the offer has got on the trunk of its maker.
+    pub(super) admitted_kbps: Option<u32>,
+}
+
+/// Leaves an answer with the codecs and telephone events that its reader has offered.
 pub(super) fn answer(
     sdp: &mut Sdp<'_>,
     p: &Passing<'_>,
     securities: &Securities,
-    transcodes: bool,
-    former: Option<&Sdp<'_>>,
+    choice: Choice<'_>,
 ) {
-    let Some(Ok(mut asked)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return };
-    apply_codecs(&mut asked, &p.reader.trunk.config.codecs);
-    for (index, (media, asked)) in sdp.media_mut().iter_mut().zip(asked.media()).enumerate() {
+    let Some(Ok(mut offer)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return };
+    let policy = &p.reader.trunk.config.codecs;
+    apply_codecs(&mut offer, policy);
+    let sizing = offer.sizing(side_spec(p.reader).ipv6);
+    for (index, (media, asked)) in sdp.media_mut().iter_mut().zip(offer.media()).enumerate() {
         if !is_audio(media) || !is_readable(media, securities, index) {
             continue;
         }
-        let former = former.and_then(|former| former.media().get(index));
-        let is_transcoded = transcodes && answer_codecs(media, asked, former);
+        let former = choice.former.and_then(|former| former.media().get(index));
+        let fits = |codec: &Codec<'_>| {
+            let is_admitted = |kbps| asked.kbps_with(Some(codec), sizing) <= kbps;
+            offer.has_room_for(index, codec) && choice.admitted_kbps.is_none_or(is_admitted)
+        };
+        let is_transcoded = choice.transcodes && answer_codecs(media, asked, former, policy, fits);
         if is_transcoded || translates_dtmf(p.writer, p.reader) {
             answer_events(media, asked, p.reader.trunk.config.audio.dtmf);
         }
@@ -172,8 +188,14 @@ pub(super) fn answer(
 }
 
 /// Removes the codecs that we have added from an answered stream. If no other one is left, answers
-/// with the first codec of the offer that the SBC can transcode, and returns `true`.
-fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>, former: Option<&Media<'_>>) -> bool {
+/// with a codec of the offer that the SBC can transcode, and returns `true`.
+fn answer_codecs(
+    media: &mut Media<'_>,
+    asked: &Media<'_>,
+    former: Option<&Media<'_>>,
+    policy: &CodecPolicy,
+    fits: impl Fn(&Codec<'_>) -> bool,
+) -> bool {
     let offered = asked.media_codecs();
     let answered = media.media_codecs();
     let foreign = answered.iter().filter(|codec| !offered.iter().any(|o| o.is_same(codec)));
@@ -190,18 +212,54 @@ fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>, former: Option<&Media
     if !kept.is_empty() {
         formats::retain(&mut asked, &kept);
     }
-    answer_with_own(media, &asked, is_narrow(theirs))
+    answer_with_cheapest(media, &asked, is_narrow(theirs), policy, fits)
 }
 
-/// Replaces all formats of `media` by the first codec of `asked` that the SBC has. Returns `false` if
-/// there is none.
-pub(super) fn answer_with_own(media: &mut Media<'_>, asked: &Media<'_>, narrow: bool) -> bool {
+/// The order in which codecs are chosen opposite another one: the best audio of the pair first, and then
+/// the lowest cost. G.711 carries all that a narrowband codec has, and G.729 and AMR compress it once more.
+fn rank(codec: AudioCodec, is_other_narrow: bool) -> u8 {
+    match codec {
+        AudioCodec::Pcmu | AudioCodec::Pcma if is_other_narrow => 0,
+        AudioCodec::G722 => 1,
+        AudioCodec::Opus => 2,
+        AudioCodec::Amr(_) if !is_other_narrow && !is_narrow(codec) => 3,
+        AudioCodec::Pcmu | AudioCodec::Pcma => 4,
+        AudioCodec::G729 | AudioCodec::Amr(_) => 5,
+    }
+}
+
+/// Replaces all formats of `media` by the codec of `asked` that the SBC transcodes best, unless the
+/// bandwidth or the trunk's `prefer` says otherwise. Returns `false` if there is none.
+pub(super) fn answer_with_cheapest(
+    media: &mut Media<'_>,
+    asked: &Media<'_>,
+    is_other_narrow: bool,
+    policy: &CodecPolicy,
+    fits: impl Fn(&Codec<'_>) -> bool,
+) -> bool {
+    let offered = asked.media_codecs();
+    let own = offered.iter().filter_map(|format| Some((format, format.audio_codec()?)));
+    let best = own.min_by_key(|(format, codec)| {
+        (!fits(format), policy.rank(codec.name(), format.clock_hz), rank(*codec, is_other_narrow))
+    });
+    let Some((format, codec)) = best else { return false };
+    set_codec(media, format.payload, codec, is_other_narrow);
+    true
+}
+
+/// Replaces all formats of `media` by the first codec of `asked` that the SBC has, for audio that the SBC
+/// plays itself. Returns `false` if there is none.
+pub(super) fn answer_with_own(media: &mut Media<'_>, asked: &Media<'_>) -> bool {
     let offered = asked.media_codecs();
     let own = offered.iter().find_map(|codec| Some((codec.payload, codec.audio_codec()?)));
     let Some((payload_type, codec)) = own else { return false };
+    set_codec(media, payload_type, codec, false);
+    true
+}
+
+fn set_codec(media: &mut Media<'_>, payload_type: u8, codec: AudioCodec, narrow: bool) {
     media.remove_formats();
     media.add_codec(payload_type, codec, parameters(codec, narrow).as_deref());
-    true
 }
 
 /// Answers the telephone events of `asked` whatever the other side has, if the offerer takes them.

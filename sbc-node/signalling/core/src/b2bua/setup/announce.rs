@@ -11,7 +11,8 @@ use bytes::Bytes;
 
 use crate::b2bua::call::{CallTimer, FinalRefusal, PendingRefusal};
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::{body, wire};
+use crate::b2bua::message::{early_media, wire};
+use crate::b2bua::offer_answer::preconditions::first_offer;
 use crate::b2bua::parts::Responder;
 use crate::media::{Play, PlayMode, Side};
 use crate::routing::Trunk;
@@ -101,7 +102,7 @@ impl Responder<'_> {
         if setup.has_one_dialog && self.a.sdp.is_agreed() {
             return self.media.first_answer_alone(cx, self.a);
         }
-        let offer = body::sdp(setup.invite())?;
+        let offer = first_offer(setup.invite(), self.a, None)?;
         self.media.answer_alone(cx, self.a, &offer).ok()
     }
 
@@ -110,9 +111,10 @@ impl Responder<'_> {
         let setup = &*self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, 183, "", Some(tag));
         wire::write_dialog(cx, &mut out, setup.invite(), self.a);
-        // Networks of the IMS pass early media only with this header (RFC 5009).
-        if setup.invite().has(HeaderName::PEarlyMedia) {
-            out.header(HeaderName::PEarlyMedia, "sendonly");
+        // A caller that only gets a dialog for its reservation has to make its own ringback later.
+        let is_reserving = setup.attempts().any(|attempt| attempt.awaits_caller);
+        if !is_reserving || self.a.trunk.config.audio.ringback.is_some() {
+            early_media::authorise_own(&mut out, setup.invite(), self.a, None);
         }
         // RFC 3312 §11: the caller reports its reservation by UPDATE, after a reliable answer.
         let has_preconditions = self.a.peer.preconditions.are_expected() && self.a.peer.rel100;

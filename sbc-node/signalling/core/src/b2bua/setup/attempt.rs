@@ -20,6 +20,7 @@ use crate::b2bua::offer_answer::bandwidth::NO_BANDWIDTH;
 use crate::b2bua::offer_answer::demand::may_demand_srtp;
 use crate::b2bua::offer_answer::early_offer::{offers_early, our_offer};
 use crate::b2bua::offer_answer::passing::{Passing, Role};
+use crate::b2bua::offer_answer::preconditions::first_offer;
 use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, CdrAttempt, ResolveError};
 use crate::grounds::LimitReached;
@@ -482,7 +483,7 @@ pub(crate) fn offer(
     a: &mut Leg,
     b: &mut Leg,
 ) -> Result<Option<Bytes>, Box<Failure>> {
-    let (role, sdp) = match body::sdp(invite) {
+    let (role, sdp) = match first_offer(invite, a, Some(b)) {
         Some(sdp) => (Role::Offer, media.offer_for_next(a, sdp)),
         None if offers_early(cx, b) => {
             (Role::OurOffer, our_offer([&a.trunk.config.codecs, &b.trunk.config.codecs]).into())

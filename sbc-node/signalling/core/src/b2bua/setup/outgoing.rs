@@ -13,7 +13,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::dialect::write_caller;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{body, charging_vector, identity, refer_to, secure, wire};
+use crate::b2bua::message::{body, charging_vector, early_media, identity, refer_to, secure, wire};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Host, Target};
@@ -144,6 +144,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
     if returns && !to.numbers.is_apart {
         out.remove(HeaderName::ReferredBy).copy(message, HeaderName::ReferredBy);
     }
+    early_media::write_support(&mut out, message, from, config);
     charging_vector::write_request(&mut out, config, invite.vector);
     for (name, value) in &config.headers.set {
         let id = HeaderName::from_bytes(name.as_bytes());

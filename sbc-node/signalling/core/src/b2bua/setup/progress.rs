@@ -10,7 +10,7 @@ use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{body, charging_vector, wire};
+use crate::b2bua::message::{body, charging_vector, early_media, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::offer_answer::passing::{Passing, Role};
 use crate::b2bua::parts::Responder;
@@ -225,6 +225,13 @@ impl Responder<'_> {
         let mut out = self.begin_response(cx, status, &tag, &early.leg);
         if self.cross(cx, &mut out, message, &early.leg).is_none() {
             return;
+        }
+        let invite = self.setup.invite();
+        let has_ringback = self.a.trunk.config.audio.ringback.is_some();
+        if status == 180 && has_ringback && self.a.sdp.local().is_some() {
+            early_media::authorise_own(&mut out, invite, self.a, Some(&early.leg));
+        } else {
+            early_media::authorise(&mut out, invite, self.a, &early.leg, message);
         }
         let a_rseq = self.respond(cx, status, out, sdp.as_deref(), reliably.then_some(&tag));
         let rseq = rseq.filter(|_| is_for_prack);

@@ -118,6 +118,26 @@ fn a_target_without_preconditions_rings_only_when_the_caller_has_reserved() {
 }
 
 #[test]
+fn an_offer_that_was_inactive_for_its_reservation_is_active_for_each_target() {
+    let mut settings = with_mode(PreconditionMode::Never);
+    settings.two.preconditions = PreconditionMode::Never;
+    let mut w = settings.begin();
+    w.a_invites(&format!("P-Early-Media: supported\n{}a=inactive\n", unreserved()));
+    let early = own_answer(&mut w);
+    assert!(body(&early).contains("a=inactive") && !early.has(HeaderName::PEarlyMedia));
+    w.a_sends(&early, "UPDATE", 103, &mobile(Who::A, "sendrecv", "sendrecv"));
+    w.expect(Who::A, "200");
+    let first = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &first, 503, "b", "");
+    let second = w.expect(Who::C, "INVITE");
+    assert!([&first, &second].iter().all(|invite| body(invite).contains("a=sendrecv")));
+    w.answer(Who::C, &second, 200, "c", &audio(Who::B, "8", ""));
+    assert!(!body(&w.expect(Who::A, "200")).contains("a=inactive"));
+    let caller = w.anchor.side(0, crate::media::Side::A).remote.unwrap();
+    assert!(caller.sends && caller.receives);
+}
+
+#[test]
 fn a_caller_may_report_its_reservation_in_the_prack_or_in_the_invite() {
     let mut w = with_mode(PreconditionMode::Never).begin();
     w.a_invites(&unreserved());
