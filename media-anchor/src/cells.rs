@@ -219,7 +219,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const REASONS: [UserspaceReason; 19] = [
+const REASONS: [UserspaceReason; 20] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -239,6 +239,7 @@ const REASONS: [UserspaceReason; 19] = [
     UserspaceReason::Tap,
     UserspaceReason::Renumber,
     UserspaceReason::Keepalive,
+    UserspaceReason::InProcess,
 ];
 const KERNEL: u8 = 255;
 

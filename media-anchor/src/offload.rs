@@ -189,6 +189,8 @@ pub enum UserspaceReason {
     Keepalive,
     /// The other end is another session of this node, reached through the host's own network.
     Internal,
+    /// One end is a bot or a queue. Its packets come by loopback, where the kernel relay does not see them.
+    InProcess,
     /// The flow was requested, or will be when its session has settled.
     Pending,
     /// There is no route or no usable device.
@@ -218,6 +220,7 @@ impl UserspaceReason {
             UserspaceReason::Renumber => "renumbering",
             UserspaceReason::Keepalive => "keepalive",
             UserspaceReason::Internal => "another call here",
+            UserspaceReason::InProcess => "bot or queue",
             UserspaceReason::Pending => "pending",
             UserspaceReason::NoRoute => "no route",
             UserspaceReason::Full => "kernel table full",

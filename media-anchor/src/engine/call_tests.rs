@@ -154,6 +154,15 @@ fn media_of_another_local_session_stays_out_of_the_kernel() {
     assert_eq!(bench.packet_from(Side::A, stranger), Verdict::Drop(DropReason::Source));
 }
 
+#[test]
+fn media_of_a_bot_stays_out_of_the_kernel() {
+    let mut bench = Bench::call(Latch::Auto);
+    bench.signal(Side::B, &remote(endpoint(Side::B), Latch::Internal));
+    bench.talk();
+    bench.pass(1_000);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::InProcess); 2]);
+}
+
 /// RTCP of a gateway that sends from other ports than it receives on. RFC 3605 names the latter.
 #[test]
 fn reports_go_where_sdp_says_and_come_from_the_same_host() {

@@ -235,6 +235,9 @@ pub(super) fn wanted(
     if let Some(userspace_reason) = stream.audio_work().and_then(Work::userspace_reason) {
         return Err(userspace_reason);
     }
+    if from.is_in_process() || to.is_in_process() {
+        return Err(UserspaceReason::InProcess);
+    }
     if from.is_internal() || to.is_internal() {
         return Err(UserspaceReason::Internal);
     }

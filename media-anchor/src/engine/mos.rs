@@ -46,6 +46,8 @@ impl Stream {
     ) -> bool {
         let from = self.side_mut(side);
         if from.flow(Component::Rtp).is_installed() {
+            // The kernel has the numbers of this flow, but a packet that it passes up is no silence.
+            self.cell.side(side).meter.hear(unix_ms, is_comfort_noise(header.payload_type, len));
             return false;
         }
         let jumped = from.reception.packet(now, header);
