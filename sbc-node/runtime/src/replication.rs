@@ -416,6 +416,7 @@ impl Replication {
             hints: core.hint_key,
             stats: Arc::clone(&self.followed),
             live: Mutex::default(),
+            shown_calls: Mutex::default(),
         };
         tokio::spawn(supervised("state of users", users.run()));
         let link = Link {

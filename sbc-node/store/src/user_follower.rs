@@ -38,6 +38,9 @@ pub struct UserFollower {
     pub hints: HintKey,
     pub stats: Arc<FollowerStats>,
     pub live: Mutex<Live>,
+    /// The rows whose calls the shards show, with their values. Such a row may be deleted before this node
+    /// has noticed that its writer is gone.
+    pub shown_calls: Mutex<BTreeMap<ItemKey, Arc<[u8]>>>,
 }
 
 /// The nodes that are up, and those that hold the floating addresses.
@@ -115,9 +118,7 @@ impl UserFollower {
             follower.items.clone().on_change(prefix, move |change| match change {
                 ItemChange::Put { name, value } => follower.give(&name, &value, Scope::All),
                 ItemChange::All(rows) => rereads.add(prefix, Scope::All, rows),
-                // The end of a state was written as a row before, and the shards detect expiry
-                // themselves.
-                ItemChange::Removed { .. } => {}
+                ItemChange::Removed { name } => follower.removed(&name),
             });
         }
         let follow_nodes = async {
@@ -141,7 +142,9 @@ impl UserFollower {
     /// Gives the shards the rows that have to be read again, as fast as they take them. Never returns.
     async fn reread(&self, rereads: &Rereads) {
         loop {
-            let (scope, rows) = rereads.next().await;
+            let (scope, mut rows) = rereads.next().await;
+            // A list does not tell which rows have been deleted.
+            rows.extend(self.shown_calls.lock().clone());
             for batch in rows.chunks(BATCH) {
                 for (name, listed) in batch {
                     self.give(name, listed, scope);
@@ -164,6 +167,15 @@ impl UserFollower {
         changed
     }
 
+    /// Ends the calls of a deleted row. The end of any other state was written as a row before, and the shards
+    /// detect expiry themselves.
+    fn removed(&self, name: &ItemKey) {
+        let shown = self.shown_calls.lock().get(name).cloned();
+        if let Some(value) = shown {
+            self.give(name, &value, Scope::All);
+        }
+    }
+
     /// Gives the present value of a row to the shard that owns its user. `earlier` is a value that it had.
     fn give(&self, name: &ItemKey, earlier: &[u8], scope: Scope) {
         // Two tasks call this. The lock keeps an older value of a row from passing a newer one.
@@ -183,8 +195,8 @@ impl UserFollower {
         if (writer, decoded.boot) == own {
             return;
         }
-        // An earlier run of this node is gone as well.
-        let gone = writer == own.0 || !live.nodes.contains(&writer);
+        // An earlier run of this node is gone as well, and so is the writer of a row that an heir has deleted.
+        let gone = writer == own.0 || !live.nodes.contains(&writer) || present.is_none();
         if scope == Scope::OfGone && !gone {
             return;
         }
@@ -195,9 +207,17 @@ impl UserFollower {
         }
         let aor = Arc::clone(&decoded.row.aor);
         let heir = writer == own.0 || live.heir(&aor) == Some(own.0);
-        if are_stale_calls && heir {
+        if are_stale_calls && heir && present.is_some() {
             // No other node deletes this row. The shards keep its calls for a moment.
             self.items.delete(&name.0);
+        }
+        if let Value::Calls(calls) = &decoded.row.value {
+            let mut shown = self.shown_calls.lock();
+            if gone || calls.is_empty() {
+                shown.remove(name);
+            } else {
+                shown.insert(name.clone(), value.into());
+            }
         }
         let written = Written { row: decoded.row, node: decoded.node, orphan: gone && heir, gone };
         let shard = self.delivery.shard_of(self.hints.hash(aor.to_ascii_lowercase().as_bytes()).0);
@@ -208,7 +228,72 @@ impl UserFollower {
 
 #[cfg(test)]
 mod tests {
+    use sbc_core::presence::{CallPhase, Row, UserCall};
+    use sbc_edge::shard::command::Command;
+    use sbc_edge::shard::queue::mailbox;
+
     use super::*;
+    use crate::lone_member::LoneMember;
+
+    async fn until(holds: impl Fn() -> bool) {
+        let waiting = async {
+            while !holds() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("a commit");
+    }
+
+    /// The heir of a dead node deletes its row, and so does a node that has restarted at once.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn calls_end_with_their_row_although_their_node_still_counts_as_up() {
+        let member = LoneMember::start().await;
+        let (shard, mailbox) = mailbox().unwrap();
+        let live = Live { nodes: [member.handle.id(), NodeId(77)].into(), ..Live::default() };
+        let follower = UserFollower {
+            handle: member.handle.clone(),
+            items: ClusterItems::new(member.handle.clone()),
+            delivery: Arc::new(Delivery::new(vec![shard])),
+            names: Arc::default(),
+            hints: HintKey::new(7),
+            stats: Arc::default(),
+            live: Mutex::new(live),
+            shown_calls: Mutex::default(),
+        };
+        let is_gone = || {
+            let Command::Input(Input::PresenceUpdate { update, .. }) = mailbox.next_command()?
+            else {
+                panic!("another command");
+            };
+            let PresenceUpdate::Written(written) = *update else { panic!("another update") };
+            Some(written.gone)
+        };
+        let call = UserCall {
+            id: "1b".into(),
+            phase: CallPhase::Confirmed,
+            initiator: false,
+            call_id: "c".into(),
+            local_tag: "l".into(),
+            remote_tag: "r".into(),
+            party_name: "".into(),
+            party: "".into(),
+        };
+        let row = Row { aor: "701@example.com".into(), value: Value::Calls(vec![call]), ttl: None };
+        let row = user_rows::encode(&row, (77, 1), &follower.names, RowClock::of(&member.handle));
+        let name = ItemKey(row.key.into());
+
+        follower.items.put(&name.0, None, row.value.clone());
+        until(|| follower.items.get(&name.0).is_some()).await;
+        follower.give(&name, &row.value, Scope::All);
+        assert_eq!(is_gone(), Some(false));
+
+        follower.items.delete(&name.0);
+        until(|| follower.items.get(&name.0).is_none()).await;
+        follower.removed(&name);
+        assert_eq!(is_gone(), Some(true));
+        follower.removed(&name);
+        assert_eq!(is_gone(), None);
+    }
 
     #[test]
     fn one_live_node_looks_after_each_user() {
