@@ -68,5 +68,5 @@ fn users_and_their_settings_are_shared_and_survive_a_restart_of_all_nodes() {
     }
     everywhere(&shared, "the users after the restart", has_all);
     let carol = listed(shared.node(2), "carol").expect("carol");
-    assert_eq!(carol["algorithms"].as_array().map(Vec::len), Some(2), "with her password: {carol}");
+    assert_eq!(carol["algorithms"], serde_json::json!(["MD5"]), "with her password: {carol}");
 }

@@ -57,6 +57,13 @@ fn users_are_added_changed_and_removed_while_the_node_runs() {
     assert_eq!(ctl_with_input(&node, &add, "pw\n").0, 0);
     let text = std::fs::read_to_string(&file).unwrap();
     assert!(text.starts_with("zoe example.com md5=") && !text.contains("sha256"), "{text}");
+    // A further user must not change the challenges of the others.
+    let add = format!("users add yan --file {file} --realm example.com");
+    for words in [&*add, "users add bob --algorithms md5", "users add carol", "users passwd bob"] {
+        assert_eq!(ctl_with_input(&node, words, "pw\n").0, 0, "{words}");
+    }
+    assert!(!std::fs::read_to_string(&file).unwrap().contains("sha256"));
+    assert_eq!(node.ctl("users list")["algorithms"], serde_json::json!(["MD5"]));
     node.stop();
 }
 

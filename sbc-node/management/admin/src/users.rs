@@ -149,7 +149,10 @@ fn list_among(
                 .map(|s| shown_settings(&s)),
         }
     });
+    let auth = registrar.policy.auth.as_ref().filter(|_| !users.is_empty());
+    let offered = auth.iter().flat_map(|auth| &auth.algorithms);
     Ok(pb::ListUsersReply {
+        algorithms: offered.map(|algorithm| algorithm.as_str().to_owned()).collect(),
         realm: source.realm.clone().unwrap_or_default(),
         total,
         users: shown.collect(),

@@ -4,7 +4,7 @@ mod import;
 mod sheet;
 
 use std::io::{BufRead, IsTerminal};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
@@ -185,9 +185,9 @@ pub(super) struct How {
     /// Realm of a file's users; a node knows its own.
     #[arg(long, requires = "file")]
     realm: Option<String>,
-    /// The algorithms to make HA1 for. Some phones (libre 1.1) fail where SHA-256 is offered at
-    /// all.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Hash::Md5, Hash::Sha256])]
+    /// The algorithms to make HA1 for: by default those of the other users, and both for the first.
+    /// A further one is offered to all phones, and some (libre 1.1) fail at SHA-256.
+    #[arg(long, value_enum, value_delimiter = ',')]
     algorithms: Vec<Hash>,
 }
 
@@ -195,6 +195,24 @@ pub(super) struct How {
 enum Hash {
     Md5,
     Sha256,
+}
+
+impl How {
+    /// The HA1 values for MD5 and SHA-256. `offered` are the algorithms of the other users.
+    fn ha1(
+        &self,
+        offered: &[Hash],
+        name: &str,
+        realm: &str,
+        password: &str,
+    ) -> (Option<String>, Option<String>) {
+        let chosen = if self.algorithms.is_empty() { offered } else { &self.algorithms };
+        let of = |hash, algorithm: Algorithm| {
+            let is_chosen = chosen.is_empty() || chosen.contains(&hash);
+            is_chosen.then(|| algorithm.ha1(name, realm, password))
+        };
+        (of(Hash::Md5, Algorithm::Md5), of(Hash::Sha256, Algorithm::Sha256))
+    }
 }
 
 impl Users {
@@ -217,15 +235,15 @@ pub(super) fn local(command: &Users, json: bool) -> Option<Done> {
     let changed = |edit| change(file, &edit, |_| Ok(())).map_err(|e| refused(&e));
     Some(match command {
         Users::Add { name, how, addresses, aliases, caller_id } => {
-            user(name, how, how.realm.as_deref()).and_then(|row| {
+            Realms::of_file(file, how).and_then(|realms| user(name, how, &realms)).and_then(|row| {
                 let (addresses, aliases) = (addresses.clone(), aliases.clone());
                 let caller_id = caller_id.clone();
                 changed(Edit::Add(Row { addresses, aliases, caller_id, ..row }))
             })
         }
-        Users::Passwd { name, how } => {
-            user(name, how, how.realm.as_deref()).and_then(|row| changed(Edit::Passwd(row)))
-        }
+        Users::Passwd { name, how } => Realms::of_file(file, how)
+            .and_then(|realms| user(name, how, &realms))
+            .and_then(|row| changed(Edit::Passwd(row))),
         Users::Remove { name, .. } => changed(Edit::Remove(name.clone())),
         Users::List { filter, limit, .. } => list_file(file, filter, *limit, json),
         Users::Set { .. } => return None,
@@ -249,13 +267,12 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
             })
         }
         Users::Add { name, how, addresses, aliases, caller_id } => {
-            let (name, realm) = Realms::of(&mut client).await?.named(&name)?;
-            let row = user(&name, &how, Some(&realm))?;
+            let row = user(&name, &how, &Realms::of(&mut client).await?)?;
             put(&mut client, Row { addresses, aliases, caller_id, ..row }, true, json).await
         }
         Users::Passwd { name, how } => {
-            let (name, realm) = Realms::of(&mut client).await?.named(&name)?;
-            put(&mut client, user(&name, &how, Some(&realm))?, false, json).await
+            let row = user(&name, &how, &Realms::of(&mut client).await?)?;
+            put(&mut client, row, false, json).await
         }
         Users::Set { user, details, settings } => {
             let Some(change) = details.request(&user) else {
@@ -296,21 +313,39 @@ async fn export(channel: Channel) -> Done {
     sheet::print(&rows)
 }
 
-/// The realms of a node's users.
+/// The realms of the users of a node or a file.
 struct Realms {
     own: String,
     /// Each domain has its own realm; empty if they share one.
     tenants: Vec<String>,
+    /// The algorithms of their challenges.
+    offered: Vec<Hash>,
 }
 
 impl Realms {
     async fn of(client: &mut UsersClient<Channel>) -> Result<Realms, Failure> {
         let request = pb::ListUsersRequest { limit: 1, ..Default::default() };
         let reply = client.list(request).await?.into_inner();
-        match reply.realm.is_empty() {
-            true => Err(refused(&"`auth` is off, so the registrar has no users to edit")),
-            false => Ok(Realms { own: reply.realm, tenants: reply.tenants }),
+        if reply.realm.is_empty() {
+            return Err(refused(&"`auth` is off, so the registrar has no users to edit"));
         }
+        let offered = reply.algorithms.iter().filter_map(|word| match word.as_str() {
+            "MD5" | "MD5-sess" => Some(Hash::Md5),
+            "SHA-256" | "SHA-256-sess" => Some(Hash::Sha256),
+            _ => None,
+        });
+        Ok(Realms { offered: offered.collect(), own: reply.realm, tenants: reply.tenants })
+    }
+
+    fn of_file(file: &Path, how: &How) -> Result<Realms, Failure> {
+        let own = how.realm.clone().ok_or_else(|| refused(&"--file needs --realm"))?;
+        // The change reports a file that cannot be read.
+        let text = std::fs::read(file).ok().and_then(|bytes| Text::of(bytes).ok());
+        let known = text.map(|text| rows(&text).0).unwrap_or_default();
+        let mut offered = Vec::new();
+        offered.extend(known.iter().any(|(_, row)| row.md5.is_some()).then_some(Hash::Md5));
+        offered.extend(known.iter().any(|(_, row)| row.sha256.is_some()).then_some(Hash::Sha256));
+        Ok(Realms { own, tenants: Vec::new(), offered })
     }
 
     /// The name of a user and its realm.
@@ -409,19 +444,10 @@ fn refused(why: &impl ToString) -> Failure {
 }
 
 /// Asks for a password, and returns the user with its HA1 values.
-fn user(name: &str, how: &How, realm: Option<&str>) -> Result<Row, Failure> {
-    let realm = realm.ok_or_else(|| refused(&"--file needs --realm"))?;
-    let password = password(name)?;
-    let ha1 = |hash, algorithm: Algorithm| {
-        how.algorithms.contains(&hash).then(|| algorithm.ha1(name, realm, password.expose()))
-    };
-    let row = Row {
-        name: name.to_owned(),
-        realm: realm.to_owned(),
-        md5: ha1(Hash::Md5, Algorithm::Md5),
-        sha256: ha1(Hash::Sha256, Algorithm::Sha256),
-        ..Row::default()
-    };
+fn user(name: &str, how: &How, realms: &Realms) -> Result<Row, Failure> {
+    let (name, realm) = realms.named(name)?;
+    let (md5, sha256) = how.ha1(&realms.offered, &name, &realm, password(&name)?.expose());
+    let row = Row { name, realm, md5, sha256, ..Row::default() };
     row.check().map_err(|e| refused(&e))?;
     Ok(row)
 }
@@ -508,7 +534,7 @@ fn list(reply: &pb::ListUsersReply, place: &str) {
 }
 
 /// A file as a list, for `--file`.
-fn list_file(file: &PathBuf, filter: &str, limit: u32, json: bool) -> Done {
+fn list_file(file: &Path, filter: &str, limit: u32, json: bool) -> Done {
     let text = std::fs::read(file).map_err(|e| e.to_string()).and_then(Text::of);
     let text = text.map_err(|e| refused(&format!("{}: {e}", file.display())))?;
     let (rows, faults) = rows(&text);

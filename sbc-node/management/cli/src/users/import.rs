@@ -6,11 +6,10 @@ use sbc_lists::users::{self, Row};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_client::UsersClient;
 use sbc_routing::registrar::UserSettings;
-use sbc_sip::digest::Algorithm;
 use tonic::transport::Channel;
 use tonic::{Code, Response};
 
-use super::{Hash, How, NOT_IN_PLACE, Realms, refused, request, sheet};
+use super::{How, NOT_IN_PLACE, Realms, refused, request, sheet};
 use crate::Failure;
 use crate::change::{dry_run_mark, planned, show_change};
 use crate::run::{Done, show};
@@ -31,8 +30,7 @@ pub(crate) struct Import {
 
 impl Import {
     pub(super) fn to_file(&self, file: &Path, json: bool) -> Done {
-        let own = self.how.realm.clone().ok_or_else(|| refused(&"--file needs --realm"))?;
-        let rows = self.rows(&Realms { own, tenants: Vec::new() })?;
+        let rows = self.rows(&Realms::of_file(file, &self.how)?)?;
         let write = match (self.dry_run, self.replace) {
             (true, _) => users::plan_import,
             (false, true) => users::put,
@@ -77,10 +75,7 @@ impl Import {
     /// Reads the users of the table. Fails if any row is invalid.
     fn rows(&self, realms: &Realms) -> Result<Vec<Row>, Failure> {
         let ha1 = |name: &str, realm: &str, password: &str| {
-            let of = |hash, algorithm: Algorithm| {
-                self.how.algorithms.contains(&hash).then(|| algorithm.ha1(name, realm, password))
-            };
-            (of(Hash::Md5, Algorithm::Md5), of(Hash::Sha256, Algorithm::Sha256))
+            self.how.ha1(&realms.offered, name, realm, password)
         };
         Ok(crate::sheet::load(&self.table, |text| sheet::rows(text, realms, &ha1))?.rows)
     }

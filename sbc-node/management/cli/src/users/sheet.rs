@@ -241,14 +241,15 @@ mod tests {
         let ha1 = |name: &str, _: &str, password: &str| {
             (Some(format!("{name}{password}").repeat(16)), None)
         };
-        let realms = Realms { own: "example.com".to_owned(), tenants: Vec::new() };
+        let realms =
+            Realms { own: "example.com".to_owned(), tenants: Vec::new(), offered: Vec::new() };
         rows(&text, &realms, &ha1).map_err(|faults| faults.lines().collect())
     }
 
     #[test]
     fn the_tenant_of_a_user_stands_in_its_name_or_in_a_column() {
         let tenants = vec!["a.example".to_owned(), "b.example".to_owned()];
-        let realms = Realms { own: "a.example".to_owned(), tenants };
+        let realms = Realms { own: "a.example".to_owned(), tenants, offered: Vec::new() };
         for (name, realm, expected) in [
             ("201@B.example", "", "201 of b.example"),
             ("201", "b.example", "201 of b.example"),

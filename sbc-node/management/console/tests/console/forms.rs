@@ -125,7 +125,14 @@ async fn a_user_gets_the_algorithms_of_the_others_and_keeps_its_default_addresse
             ..Default::default()
         };
         let users = vec![user("100"), user("10")];
-        Ok(pb::ListUsersReply { realm: "r".into(), total: 2, users, ..Default::default() })
+        let algorithms = vec!["MD5".to_owned()];
+        Ok(pb::ListUsersReply {
+            realm: "r".into(),
+            total: 2,
+            users,
+            algorithms,
+            ..Default::default()
+        })
     });
     site.node(0).on("Users/Import", |request: pb::ImportUsersRequest| {
         let user = &request.users[0];

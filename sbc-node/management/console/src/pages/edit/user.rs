@@ -8,7 +8,6 @@ use tonic::Status;
 use super::field::{Field, Kind, NAME, Values};
 use super::{Original, Refusal, SAVE_WITHIN, Subject};
 use crate::ask::{Ask, rpc};
-use crate::show::pager::PAGE_ROWS;
 
 pub(crate) struct User;
 
@@ -82,7 +81,7 @@ async fn find(ask: &Ask, name: &str) -> Result<pb::UserEntry, Status> {
 
 /// The realms, and some users.
 async fn first_users(ask: &Ask) -> Result<pb::ListUsersReply, Status> {
-    let request = pb::ListUsersRequest { limit: PAGE_ROWS, ..Default::default() };
+    let request = pb::ListUsersRequest { limit: 1, ..Default::default() };
     let reply = ask.read(rpc!(UsersClient.list(request))).await?;
     if reply.realm.is_empty() {
         return Err(Status::failed_precondition(
@@ -133,7 +132,7 @@ fn settings_of(typed: &Values) -> Result<pb::SetUserRequest, Refusal> {
 
 /// A user with only its name, realm and HA1 values.
 ///
-/// It gets the algorithms that other users have. A further one would change the challenges of all,
+/// It gets the algorithms that challenges offer. A further one would change the challenges of all,
 /// and some phones fail where SHA-256 is offered.
 async fn credentials(ask: &Ask, typed: &Values) -> Result<pb::PutUserRequest, Refusal> {
     let known = first_users(ask).await?;
@@ -148,9 +147,9 @@ async fn credentials(ask: &Ask, typed: &Values) -> Result<pb::PutUserRequest, Re
         let names = known.tenants.join(" or NAME@");
         return Err(Refusal::Field(NAME, format!("name the user with its domain: NAME@{names}")));
     };
-    let used: Vec<&str> =
-        known.users.iter().flat_map(|user| &user.algorithms).map(|a| &**a).collect();
-    let ha1 = |word, algorithm: Algorithm| match used.is_empty() || used.contains(&word) {
+    let is_offered = |word| known.algorithms.iter().any(|offered| offered == word);
+    let is_free = !is_offered("MD5") && !is_offered("SHA-256");
+    let ha1 = |word, algorithm: Algorithm| match is_free || is_offered(word) {
         true => algorithm.ha1(name, realm, typed.exact("password")),
         false => String::new(),
     };

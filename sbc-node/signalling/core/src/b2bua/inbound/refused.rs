@@ -90,7 +90,7 @@ pub(crate) fn request(
     });
 }
 
-/// Reports a call that was challenged although no phone has registered from its source. A carrier
+/// Reports a call that was challenged although this node knows of no phone at its source. A carrier
 /// cannot answer the challenge, and does not retry.
 pub(crate) fn challenged(cx: &mut Cx<'_>, flow: &Flow, message: &Message, data: Option<&Bytes>) {
     let tries =
@@ -102,9 +102,9 @@ pub(crate) fn challenged(cx: &mut Cx<'_>, flow: &Flow, message: &Message, data: 
     report(cx, flow, message, &Answered { status: 407, data }, |cx| {
         let phones = users_trunk(cx, flow).map_or("", |trunk| trunk.name());
         format!(
-            "it was asked for a password, as a phone of the trunk {phones}: no other trunk of its \
-             interface has this source, and no phone has registered from it. If it is a carrier or a \
-             PBX, add it to the `sources` of its trunk"
+            "it was asked for a password, as a phone of the trunk {phones}, and has not answered. If it \
+             is a carrier or a PBX, add it to the `sources` of its trunk. A phone may lack a password, \
+             or fail at a challenge that offers SHA-256"
         )
     });
 }
