@@ -25,7 +25,7 @@ use sbc_health::saved::{self, SavedHealth};
 use sbc_health::traffic::{Condition, TrunkRules};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
-use sbc_record::peers::without_addresses;
+use sbc_record::peers::{PeerKind, without_addresses};
 use sbc_store::members;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
@@ -172,12 +172,23 @@ impl Monitor {
     pub fn trunk_health(&self, trunk: &Trunk) -> TrunkHealth {
         let answers = trunk.status().peers.iter().any(|(_, health)| *health == PeerHealth::Up);
         let condition = self.health.lock().traffic.condition(unix_ms(), trunk.name());
+        // A gateway has an alarm if its last attempt has failed. That to a centre connects by itself, and
+        // that to a bot for each call.
+        let kind =
+            self.reports.running.load().config.peer_names.gateway(trunk.name()).map(|it| it.kind);
+        let has_worked = match kind {
+            Some(PeerKind::Centre) => true,
+            Some(PeerKind::Bot) => {
+                trunk.calls() > 0 || self.health.lock().traffic.is_in_use(unix_ms(), trunk.name())
+            }
+            Some(PeerKind::Queue | PeerKind::Slot) | None => false,
+        };
         match condition {
             _ if !trunk.is_up() => TrunkHealth::Down,
             _ if self.gateway_problem(trunk).is_some() => TrunkHealth::Failing,
             Condition::Failing => TrunkHealth::Failing,
             Condition::Working => TrunkHealth::Up,
-            Condition::Unknown if answers => TrunkHealth::Up,
+            Condition::Unknown if answers || has_worked => TrunkHealth::Up,
             Condition::Unknown => TrunkHealth::Unknown,
         }
     }

@@ -178,6 +178,8 @@ fn no_view_shows_the_placeholder_of_a_bot_a_centre_or_a_queue() {
     for (name, text) in [
         ("trunks list", &*survey),
         ("trunks list", &format!("{closed} (down: ")),
+        ("trunks list", &format!("ws://{open}/assistant (up)")),
+        ("status", "in use for bots and queues"),
         ("calls list", "waiting"),
         ("calls show", &format!("ws://{open}/assistant")),
         ("calls show", "in queue 600@example.com"),
@@ -204,6 +206,7 @@ fn no_view_shows_the_placeholder_of_a_bot_a_centre_or_a_queue() {
         };
         assert_eq!(view.lines().find(is_wrong), None, "{name}");
     }
+    assert!(!node.ctl_text("trunks list").1.contains("example.com"), "phones have no peer");
     let (_, page) = views.iter().find(|(name, _)| name.starts_with("/trunks/survey")).unwrap();
     assert!(!page.contains("Probe now"));
     assert_ne!(node.ctl_text(&format!("trunks disable {WAITING_ROOM_TRUNK}")).0, 0);

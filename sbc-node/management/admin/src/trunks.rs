@@ -41,6 +41,10 @@ fn status(context: &Context, trunk: &sbc_core::routing::Trunk) -> pb::TrunkStatu
             shown.problem = why.to_owned();
         }
     }
+    // The peer of the phones' trunk only stands for the registrar's domain.
+    if trunk.config.users {
+        status.peers.clear();
+    }
     status.max_calls_per_second = trunk.config.limits.max_cps.unwrap_or(0.0);
     context.monitor.describe(trunk, &mut status);
     if let Some(gateway) = running.config.peer_names.gateway(trunk.name()) {

@@ -3,6 +3,7 @@
 use sbc_files::names;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
+use sbc_record::peers::INTERNAL_HOST;
 use serde::Serialize;
 
 use super::Failure;
@@ -98,7 +99,11 @@ fn print_load(load: &pb::NodeLoad) {
         println!("  disk          {free} of {all} MiB free for {}", disk.contents.join(", "));
     }
     for pb::MediaPortUse { interface, address, pairs, used_pairs } in &load.media_ports {
-        println!("  port pairs    {used_pairs} of {pairs} in use on {interface} ({address})");
+        let place = match address.as_str() {
+            INTERNAL_HOST => "for bots and queues".to_owned(),
+            address => format!("on {interface} ({address})"),
+        };
+        println!("  port pairs    {used_pairs} of {pairs} in use {place}");
     }
 }
 
@@ -326,7 +331,8 @@ pub(super) fn media(reply: &pb::ListMediaReply) {
     for p in &reply.ports {
         let (used, total, occupied) =
             (p.used.to_string(), p.total.to_string(), p.occupied.to_string());
-        ports.add_row([&p.interface, &p.address, &used, &total, &occupied]);
+        let interface = if p.address == INTERNAL_HOST { "(bots, queues)" } else { &p.interface };
+        ports.add_row([interface, &p.address, &used, &total, &occupied]);
     }
     ports.print();
 }

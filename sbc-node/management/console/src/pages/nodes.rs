@@ -10,6 +10,7 @@ use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::takeover_client::TakeoverClient;
 use sbc_proto::words::{MemberRole, MemberState};
+use sbc_record::peers::INTERNAL_HOST;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
@@ -320,7 +321,10 @@ fn resources(status: Option<&pb::StatusReply>) -> Table {
         table.row([text("Disk"), Usage::disk(disk).show(), purpose]);
     }
     for ports in &load.media_ports {
-        let purpose = text(&ports.interface).detail(code(&ports.address));
+        let purpose = match ports.address.as_str() {
+            INTERNAL_HOST => text("bots and queues"),
+            address => text(&ports.interface).detail(code(address)),
+        };
         table.row([text("Media ports"), Usage::ports(ports).show(), purpose]);
     }
     table

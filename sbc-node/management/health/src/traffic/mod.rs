@@ -135,6 +135,12 @@ impl Traffic {
         if is_working { Condition::Working } else { Condition::Unknown }
     }
 
+    /// Whether a call to the trunk has ended recently, however it went.
+    pub fn is_in_use(&self, now_ms: u64, trunk: &str) -> bool {
+        let calls = self.0.get(trunk).map(|trunk| trunk.check(CallCheck::CallsTo));
+        calls.is_some_and(|calls| calls.has_call_within(now_ms, UP_FOR_MS))
+    }
+
     pub fn usual_asr(&self, trunk: &str) -> Option<f64> {
         let trunk = self.0.get(trunk)?;
         trunk.asr.usual(&trunk.thresholds)
