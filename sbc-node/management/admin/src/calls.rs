@@ -237,8 +237,7 @@ async fn explain(
     };
     match found {
         Some((_, Found::Record(record))) => {
-            let alarms = std::future::ready(context.monitor.entries());
-            let call = peers::shown_call(&context, &record, move |_| alarms).await;
+            let call = peers::shown_call(&context, &record).await;
             reply.internal_peers = call.as_ref().map(peers::of_call).unwrap_or_default();
             reply.record = record;
         }

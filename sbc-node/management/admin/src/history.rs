@@ -232,11 +232,7 @@ pub(crate) async fn call(
     for call in reply.summary.iter_mut().chain(&mut reply.linked) {
         peers::name_past_call(&names, call);
     }
-    let node = Arc::clone(&context);
-    let past_alarms = move |request: pb::AlarmsRequest| async move {
-        alarms(node, request).await.unwrap_or_default().alarms
-    };
-    let call = peers::shown_call(&context, &reply.record, past_alarms).await;
+    let call = peers::shown_call(&context, &reply.record).await;
     if let Some((call, summary)) = call.zip(reply.summary.as_mut())
         && !call.internal_peers().is_empty()
     {
@@ -340,7 +336,7 @@ async fn trunks(
     Ok(reply)
 }
 
-async fn alarms(
+pub(crate) async fn alarms(
     context: Arc<Context>,
     request: pb::AlarmsRequest,
 ) -> Result<pb::AlarmsReply, Status> {
