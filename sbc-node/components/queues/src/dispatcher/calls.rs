@@ -120,6 +120,8 @@ impl Dispatcher {
     }
 
     fn put_call(&mut self, call: CallRef, local: LocalCall) {
+        debug_assert!(!self.ended.contains_key(&call), "{call:?} is over, and goes on");
+        debug_assert!(!self.calls.contains_key(&call), "{call:?} keeps its former agents");
         for agent in local.agents() {
             self.engagements.entry(agent.clone()).or_default().insert(call);
             self.dirty.insert(RowKey::Agent(agent.clone()));

@@ -50,6 +50,7 @@ impl Dispatcher {
     }
 
     fn write(&mut self, key: RowKey, write: Write, open: OpenWrite) {
+        debug_assert!(!self.open.contains_key(&key), "{key:?} has two open writes");
         let expected = self.table.value(&key).cloned();
         self.out.push_back(Output::Write(write));
         self.open.insert(key, OpenWrite { expected, ..open });
