@@ -18,5 +18,5 @@ pub mod ports;
 pub mod proc;
 mod wait;
 
-pub use noise::noise;
+pub use noise::{damaged, noise};
 pub use wait::{PATIENCE, again, eventually, until, wait_for};

@@ -1,4 +1,4 @@
-//! Bytes that cannot be compressed, for tests that must fill a log or a link.
+//! Bytes for tests: those that cannot be compressed, which fill a log or a link, and damaged messages.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -10,4 +10,15 @@ pub fn noise(seed: u64, bytes: usize) -> Vec<u8> {
         hasher.finish().to_le_bytes()
     };
     (0..).flat_map(word).take(bytes).collect()
+}
+
+/// A message with a new byte at each of these places, and cut short at `cut`. The places wrap around.
+pub fn damaged(original: &[u8], changes: &[(u16, u8)], cut: Option<u16>) -> Vec<u8> {
+    let place = |at: u16| usize::from(at) % original.len();
+    let mut bytes = original.to_vec();
+    for (at, byte) in changes {
+        bytes[place(*at)] = *byte;
+    }
+    bytes.truncate(cut.map_or(original.len(), place));
+    bytes
 }

@@ -24,7 +24,7 @@ pub fn fuzz_msrp(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::sample::Index;
+    use sbc_kit::damaged;
 
     use super::*;
 
@@ -32,23 +32,14 @@ mod tests {
         b"MSRP a786 SEND\r\nTo-Path: msrp://h/s;tcp\r\nFrom-Path: msrp://h/t;tcp\r\n\
         Byte-Range: 1-2/2\r\n\r\nhi\r\n-------a786$\r\nMSRP b1 200\r\nTo-Path: x\r\n-------b1$\r\n";
 
-    fn changed(original: &[u8], changes: &[(Index, u8)], cut: Option<Index>) -> Vec<u8> {
-        let mut bytes = original.to_vec();
-        for (at, byte) in changes {
-            *at.get_mut(&mut bytes) = *byte;
-        }
-        bytes.truncate(cut.map_or(bytes.len(), |cut| cut.index(bytes.len())));
-        bytes
-    }
-
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4_000))]
         #[test]
         fn no_change_of_a_message_panics(
-            changes in prop::collection::vec((any::<Index>(), prop_oneof![any::<u8>(), 0..14_u8]), 0..5),
-            cut in any::<Option<Index>>(),
+            changes in prop::collection::vec((any::<u16>(), prop_oneof![any::<u8>(), 0..14_u8]), 0..5),
+            cut in any::<Option<u16>>(),
         ) {
-            fuzz_msrp(&changed(CHUNK, &changes, cut));
+            fuzz_msrp(&damaged(CHUNK, &changes, cut));
         }
     }
 }

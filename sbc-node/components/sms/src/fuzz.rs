@@ -30,7 +30,7 @@ pub fn fuzz_sms(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::sample::Index;
+    use sbc_kit::damaged;
 
     use super::*;
 
@@ -42,15 +42,6 @@ mod tests {
         Call-ID: c\r\nCSeq: 1 MESSAGE\r\nContent-Type: message/cpim\r\n\r\n\
         i.Disposition-Notification: x\r\n\r\nContent-Type: text/plain\r\n\r\nhi";
 
-    fn changed(original: &[u8], changes: &[(Index, u8)], cut: Option<Index>) -> Vec<u8> {
-        let mut bytes = original.to_vec();
-        for (at, byte) in changes {
-            *at.get_mut(&mut bytes) = *byte;
-        }
-        bytes.truncate(cut.map_or(bytes.len(), |cut| cut.index(bytes.len())));
-        bytes
-    }
-
     #[test]
     fn the_sample_of_smpp_is_valid() {
         assert!(pdu::decode(PART).is_some());
@@ -60,11 +51,11 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(4_000))]
         #[test]
         fn no_change_of_a_message_panics(
-            changes in prop::collection::vec((any::<Index>(), prop_oneof![any::<u8>(), 0..14_u8]), 0..5),
-            cut in any::<Option<Index>>(),
+            changes in prop::collection::vec((any::<u16>(), prop_oneof![any::<u8>(), 0..14_u8]), 0..5),
+            cut in any::<Option<u16>>(),
         ) {
-            fuzz_sms(&changed(PART, &changes, cut));
-            fuzz_sms(&changed(CPIM, &changes, cut));
+            fuzz_sms(&damaged(PART, &changes, cut));
+            fuzz_sms(&damaged(CPIM, &changes, cut));
         }
     }
 }
