@@ -181,7 +181,6 @@ impl Handle {
             stream,
             kind,
             side,
-            interface: address.interface,
             rtp: new.rtp,
             dscp: address.dscp.of(kind),
             taken: new.taken,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use media_dsp::Header;
-use media_types::{InterfaceId, Renumbering, Side, StreamKind};
+use media_types::{Renumbering, Side, StreamKind};
 
 use crate::ids::{Component, SessionId};
 
@@ -61,10 +61,6 @@ pub struct Flow {
     pub arrives: Tuple,
     /// The relayed packet: our local address on the other side → its endpoint.
     pub leaves: Tuple,
-    /// The media interface of the received packet. It determines the device to hook.
-    pub ingress: InterfaceId,
-    /// The media interface of the relayed packet.
-    pub egress: InterfaceId,
     /// DSCP of the relayed packet (0..=63); `None` stands for 0.
     pub dscp: Option<u8>,
     /// The flow is recorded: its RTP packets are copied under this number, which is not 0. Set only

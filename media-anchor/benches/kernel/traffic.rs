@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use media_anchor::offload::{Flow, FlowChange, FlowId, FlowOutcome, Offload, Tuple};
-use media_anchor::{Component, InterfaceId, SessionId, Side, StreamKind};
+use media_anchor::{Component, SessionId, Side, StreamKind};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
 use crate::netns::{MAC_A, MAC_SA, Net, Ns};
@@ -64,8 +64,6 @@ pub(crate) fn flow(n: usize) -> Flow {
         kind: StreamKind::Audio,
         arrives: Tuple { src: at(A, port(10_000, n)), dst: at(SA, port(20_000, n)) },
         leaves: Tuple { src: at(SB, port(30_000, n)), dst: at(B, port(40_000, n)) },
-        ingress: InterfaceId(0),
-        egress: InterfaceId(0),
         dscp: Some(46),
         tap: None,
         renumbering: None,

@@ -16,7 +16,6 @@ const BYTES_MAX: usize = 1_280;
 const UNKNOWN_MAX: usize = 8;
 
 pub const BINDING_REQUEST: u16 = 0x0001;
-pub const BINDING_INDICATION: u16 = 0x0011;
 pub const BINDING_SUCCESS: u16 = 0x0101;
 pub const BINDING_ERROR: u16 = 0x0111;
 

@@ -284,8 +284,6 @@ pub(super) fn wanted(
         kind: stream.kind,
         arrives: Tuple { src, dst: entry },
         leaves: Tuple { src: local, dst: endpoint },
-        ingress: bound.interface,
-        egress: egress.interface,
         dscp: egress.dscp,
         tap,
         renumbering,

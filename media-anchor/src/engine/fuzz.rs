@@ -9,8 +9,8 @@ use media_crypto::srtp::GROWTH_MAX;
 use media_crypto::{Fingerprint, Role, fuzz, stun};
 use media_dsp::Header;
 use media_types::{
-    AudioCodec, AudioFormat, DtmfForm, DtmfUse, EventFormat, Ice, InterfaceId, Keys, Latch,
-    Processing, Protection, RecordingFile, Remote, Side, StreamKind, Tap, Transcoding,
+    AudioCodec, AudioFormat, DtmfForm, DtmfUse, EventFormat, Ice, Keys, Latch, Processing,
+    Protection, RecordingFile, Remote, Side, StreamKind, Tap, Transcoding,
 };
 
 use super::{At, Bound, Command, Engine, Output, Process, Protect, TICK, Verdict};
@@ -28,7 +28,6 @@ fn call(now: Instant, prepare: impl FnOnce(&mut Engine)) -> Engine {
     engine.command(now, Command::Open { id: ID, shard: 0, timeout: None });
     for (side, port) in [(Side::A, 10_000), (Side::B, 20_000)] {
         let bound = Bound {
-            interface: InterfaceId(0),
             rtp: SocketAddr::from(([192, 0, 2, 9], port)),
             dscp: None,
             rtp_token: port.into(),

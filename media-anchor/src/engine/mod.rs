@@ -66,8 +66,7 @@ use std::time::{Duration, Instant};
 use hashbrown::{HashMap, HashSet};
 use media_crypto::dtls::Identity;
 use media_types::{
-    Digit, InterfaceId, Keys, OwnRtcp, Processing, Protection, Remote, Side, SourceCheckpoint,
-    StreamKind,
+    Digit, Keys, OwnRtcp, Processing, Protection, Remote, Side, SourceCheckpoint, StreamKind,
 };
 use slab::Slab;
 
@@ -112,7 +111,6 @@ pub(crate) struct At {
 /// A port pair that the handle has opened for a side.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bound {
-    pub(crate) interface: InterfaceId,
     /// The local address of RTP. RTCP uses the next port.
     pub(crate) rtp: SocketAddr,
     pub(crate) dscp: Option<u8>,

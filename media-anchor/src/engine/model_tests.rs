@@ -176,13 +176,7 @@ impl World {
         let host = if side == Side::A { 1 } else { 2 };
         let rtp = SocketAddr::from(([192, 0, 2, host], 10_000 + n * 2));
         let token = if side == Side::A { 10 } else { 20 };
-        let bound = Bound {
-            interface: InterfaceId(0),
-            rtp,
-            dscp: None,
-            rtp_token: token,
-            rtcp_token: Some(token + 1),
-        };
+        let bound = Bound { rtp, dscp: None, rtp_token: token, rtcp_token: Some(token + 1) };
         let Some(cell) = self.cells.last().cloned() else { return };
         let kind = StreamKind::Audio;
         let command = Command::Bind { id: ID, stream: 0, kind, side, bound, cell };

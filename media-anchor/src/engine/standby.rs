@@ -75,7 +75,6 @@ pub(crate) fn standby_flows(
 fn bound(stream: &StandbyStream, side: &StandbySide, addresses: &Addresses) -> Option<Bound> {
     let (_, address) = addresses.find(side.spec).ok()?;
     Some(Bound {
-        interface: address.interface,
         rtp: SocketAddr::new(address.addr.local, side.port),
         dscp: address.dscp.of(stream.kind),
         rtp_token: 0,

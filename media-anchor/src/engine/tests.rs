@@ -120,13 +120,7 @@ impl Bench {
     }
 
     pub(super) fn bind_as(&mut self, kind: StreamKind, side: Side, rtp: SocketAddr, token: Token) {
-        let bound = Bound {
-            interface: InterfaceId(if side == Side::A { 0 } else { 1 }),
-            rtp,
-            dscp: Some(46),
-            rtp_token: token,
-            rtcp_token: Some(token + 1),
-        };
+        let bound = Bound { rtp, dscp: Some(46), rtp_token: token, rtcp_token: Some(token + 1) };
         let cell = self.cell.clone();
         self.command(Command::Bind { id: ID, stream: 0, kind, side, bound, cell });
     }
@@ -257,19 +251,17 @@ fn both_directions_go_to_the_kernel_together_once_settled() {
     bench.pass(200);
     assert_eq!(bench.changes, [], "not before it has settled");
     bench.pass(200);
-    let flow = |from: Side, ingress, egress| Flow {
+    let flow = |from: Side| Flow {
         id: flow_id(from),
         kind: StreamKind::Audio,
         arrives: Tuple { src: endpoint(from), dst: local(from) },
         leaves: Tuple { src: local(from.other()), dst: endpoint(from.other()) },
-        ingress: InterfaceId(ingress),
-        egress: InterfaceId(egress),
         dscp: Some(46),
         tap: None,
         renumbering: None,
         leaves_rtcp: false,
     };
-    let wanted = [flow(Side::A, 0, 1), flow(Side::B, 1, 0)].map(FlowChange::Install);
+    let wanted = Side::BOTH.map(flow).map(FlowChange::Install);
     assert_eq!(bench.changes, wanted);
     bench.outcome(FlowOutcome::Installed(flow_id(Side::A)));
     assert_eq!(bench.paths(), [Path::Kernel, Path::Userspace(UserspaceReason::Pending)]);

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use media_types::{InterfaceId, Side, StreamKind};
+use media_types::{Side, StreamKind};
 use nix::errno::Errno;
 use parking_lot::{Mutex, MutexGuard};
 use proptest::prelude::*;
@@ -196,8 +196,6 @@ fn flow(n: u16) -> Flow {
         kind: StreamKind::Audio,
         arrives: Tuple { src: at([10, 0, 0, 2], 10_000 + n), dst: at([10, 0, 0, 1], 20_000 + n) },
         leaves: Tuple { src: at([10, 1, 0, 1], 30_000 + n), dst: at([10, 1, 0, 2], 40_000 + n) },
-        ingress: InterfaceId(0),
-        egress: InterfaceId(1),
         dscp: None,
         tap: None,
         renumbering: None,

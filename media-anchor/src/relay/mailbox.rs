@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use media_sockets::Waker;
-use media_types::{InterfaceId, Side, StreamKind};
+use media_types::{Side, StreamKind};
 use parking_lot::Mutex;
 
 use crate::cells::StreamCell;
@@ -51,7 +51,6 @@ pub(crate) struct NewSide {
     pub(crate) stream: u8,
     pub(crate) kind: StreamKind,
     pub(crate) side: Side,
-    pub(crate) interface: InterfaceId,
     pub(crate) rtp: SocketAddr,
     pub(crate) dscp: Option<u8>,
     /// The port is that of a call of another node.

@@ -401,8 +401,7 @@ impl Relay {
         };
         let Some(rtp_token) = self.watch(port(Component::Rtp, rtp, new.rtp)) else { return };
         let rtcp_token = self.watch(port(Component::Rtcp, rtcp, rtcp_of(new.rtp)));
-        let bound =
-            Bound { interface: new.interface, rtp: new.rtp, dscp: new.dscp, rtp_token, rtcp_token };
+        let bound = Bound { rtp: new.rtp, dscp: new.dscp, rtp_token, rtcp_token };
         self.engine.command(
             now,
             Command::Bind {

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
-use media_types::{InterfaceId, Latch, Remote, Side, StreamKind};
+use media_types::{Latch, Remote, Side, StreamKind};
 
 use super::*;
 use crate::address::Addresses;
@@ -36,7 +36,6 @@ fn open(id: u64, ports: [UdpSocket; 2], cell: &Arc<StreamCell>) -> [Message; 3] 
         stream,
         kind: StreamKind::Audio,
         side,
-        interface: InterfaceId(0),
         rtp: rtp_addr,
         dscp: None,
         taken: false,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use media_anchor::kernel::{KernelConfig, KernelMode, Report, open};
 use media_anchor::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload, Tuple};
-use media_anchor::{Component, InterfaceId, SessionId, Side, StreamKind};
+use media_anchor::{Component, SessionId, Side, StreamKind};
 use sbc_kit::again;
 
 use crate::netns::Net;
@@ -47,8 +47,6 @@ pub(crate) fn flow(
         kind: StreamKind::Audio,
         arrives: Tuple { src: arrives.0, dst: arrives.1 },
         leaves: Tuple { src: leaves.0, dst: leaves.1 },
-        ingress: InterfaceId(0),
-        egress: InterfaceId(0),
         dscp: Some(46),
         tap: None,
         renumbering: None,

@@ -54,8 +54,7 @@ impl Call {
     pub(super) fn add_recorder(&mut self) {
         let (id, stream, side) = (self.bench.id(), 8, Side::B);
         let rtp = SocketAddr::from(([192, 0, 2, 2], 10_002));
-        let bound =
-            Bound { interface: InterfaceId(1), rtp, dscp: None, rtp_token: 80, rtcp_token: None };
+        let bound = Bound { rtp, dscp: None, rtp_token: 80, rtcp_token: None };
         let (kind, cell) = (StreamKind::Audio, Arc::default());
         self.bench.command(Command::Bind { id, stream, kind, side, bound, cell });
         let remote = Remote { sends: false, ..remote(RECORDER, Latch::Off) };

@@ -206,7 +206,7 @@ fn file_config(
         presence,
         users,
         lookup: lookup::lookup(cx, file),
-        transport: transport(cx, &file.transport, &sip_limits),
+        transport: transport(cx, &file.transport),
         sip_limits,
         stun: stun::convert(cx, file),
         media,

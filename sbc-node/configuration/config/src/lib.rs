@@ -413,8 +413,6 @@ pub struct TransportConfig {
     /// Maximum number of bytes of unfinished messages, on all connections of the node together.
     pub unfinished_bytes: usize,
     pub write_queue_bytes: usize,
-    /// Largest message on a stream: head and body limits of `[sip]` together.
-    pub message_bytes_max: usize,
 }
 
 /// `[log]`.

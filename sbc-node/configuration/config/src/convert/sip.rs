@@ -70,11 +70,7 @@ pub(super) fn calls(
     }
 }
 
-pub(super) fn transport(
-    cx: &mut Context<'_>,
-    t: &raw::Transport,
-    limits: &sbc_core::sip::Limits,
-) -> TransportConfig {
+pub(super) fn transport(cx: &mut Context<'_>, t: &raw::Transport) -> TransportConfig {
     let seconds = |span: Option<Span>, default| span.map_or(Duration::from_secs(default), |s| s.0);
     TransportConfig {
         udp_buffer_bytes: cx.bounded(t.udp_buffer_bytes.as_ref(), 8 << 20, 65_536..=1_073_741_824),
@@ -104,7 +100,6 @@ pub(super) fn transport(
             .map_or(Some(Duration::from_secs(30)), |s| s.0),
         unfinished_bytes: cx.bounded(t.unfinished_bytes.as_ref(), 64 << 20, 65_536..=1 << 40),
         write_queue_bytes: cx.bounded(t.write_queue_bytes.as_ref(), 1 << 20, 65_536..=1 << 30),
-        message_bytes_max: limits.head_bytes_max + limits.body_bytes_max,
     }
 }
 

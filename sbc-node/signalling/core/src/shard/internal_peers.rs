@@ -21,11 +21,6 @@ pub struct InternalCall {
 }
 
 impl Core {
-    /// The call in which the dialog of a leg or a recorder has this local tag.
-    pub fn call_of(&self, tag: &str) -> Option<CallId> {
-        self.env.dialogs.call_of(tag)
-    }
-
     /// The calling party for the accounting record of a call from `trunk`, by the CDR's `user` and the user
     /// part of its From.
     pub fn calling_party(&self, trunk: &str, user: Option<&UserId>, from: &str) -> Payer {

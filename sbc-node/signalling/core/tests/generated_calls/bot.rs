@@ -98,7 +98,7 @@ impl Gateway {
         self.drain(now, None)
     }
 
-    pub(crate) fn receive(&mut self, now: Instant, core: &Core, message: &Message) -> Checked {
+    pub(crate) fn receive(&mut self, now: Instant, message: &Message) -> Checked {
         let parsed = sip::parse(message.to_string().into(), &Limits::default()).expect("SIP");
         let call_id = message.value("Call-ID");
         if let Some(call) = self.calls.iter_mut().find(|call| call.call_id == call_id) {
@@ -107,9 +107,9 @@ impl Gateway {
             return Ok(());
         } else if message.method() != "INVITE" {
             self.outbox.push(message.response(200, "bot"));
-        } else if let Some(id) = core.call_of(parsed.from_tag()) {
+        } else {
             self.orders.push(ComponentOrder::WatchDialog(parsed.from_tag().into()));
-            match Session::invited(now, self.setup(id.to_string()), &parsed) {
+            match Session::invited(now, self.setup(call_id.to_owned()), &parsed) {
                 Ok(session) => self.add(call_id, session),
                 Err((status, _)) => self.outbox.push(message.response(status, "bot")),
             }

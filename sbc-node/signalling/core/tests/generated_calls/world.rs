@@ -343,9 +343,7 @@ impl World {
             }
             (true, true) => self.input(Input::Here { flow: node::flow_of_bot(), data: data() }),
             (false, false) => self.peers[*party].receive(message),
-            (false, true) => {
-                self.with_gateway(|gateway, now, core| gateway.receive(now, core, message))
-            }
+            (false, true) => self.with_gateway(|gateway, now, _| gateway.receive(now, message)),
         }
     }
 

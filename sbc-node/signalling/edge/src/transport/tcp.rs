@@ -121,10 +121,6 @@ impl Tcp {
         self.sweep_at
     }
 
-    pub fn connections(&self) -> usize {
-        self.conns.len()
-    }
-
     /// Whether nothing is waiting to be written.
     pub fn idle(&self) -> bool {
         self.conns.values().all(Conn::is_idle)

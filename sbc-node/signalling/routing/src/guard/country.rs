@@ -95,11 +95,6 @@ impl Countries {
         };
         code("country").or_else(|| code("registered_country"))
     }
-
-    /// The build time of the file, in seconds of Unix time.
-    pub fn built_s(&self) -> u64 {
-        self.built_s
-    }
 }
 
 #[cfg(test)]
@@ -124,7 +119,7 @@ mod tests {
         assert_eq!(of("198.51.100.128"), None);
         assert_eq!(of("2001:db8::9").as_deref(), Some("JP"));
         assert_eq!(of("10.0.0.1"), None);
-        assert_eq!(countries.built_s(), 1_700_000_000);
+        assert_eq!(countries.built_s, 1_700_000_000);
     }
 
     #[test]

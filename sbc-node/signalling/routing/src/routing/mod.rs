@@ -117,7 +117,6 @@ pub struct RouteQuery<'a> {
     pub from_user: &'a str,
     pub from_host: &'a str,
     pub to_user: &'a str,
-    pub to_host: &'a str,
     /// User part of the first P-Asserted-Identity, if any (RFC 3325).
     pub pai_user: Option<&'a str>,
     /// The routing number of the called number, if that is ported.

@@ -273,7 +273,6 @@ fn read<'m>(message: &'m Message, trunk: &Trunk, unix_s: u64) -> Result<RouteQue
         from_user: from.user().unwrap_or(""),
         from_host: from.host(),
         to_user: called(to),
-        to_host: to.host(),
         pai_user: pai.and_then(|p| p.user()),
         // `rn` may be a parameter of the number or of the whole URI.
         routing_number: ruri.number_params().get("rn").or_else(|| ruri.params().get("rn")),
