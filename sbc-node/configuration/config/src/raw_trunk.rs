@@ -193,8 +193,8 @@ pub(super) struct Trunk {
     /// In an answered call, it gets a packet of silence whenever it has got no RTP for this long:
     /// from 1 s to 5 min ([media.md](media.md#rtp-keepalive)). Default: none.
     pub(super) rtp_keepalive: Option<Spanned<Span>>,
-    /// It gets RTCP from the SBC whenever the other side sends none, and not only while the SBC transcodes
-    /// or plays to it ([audio-rules.md](audio-rules.md#rtcp)). Default: `false`.
+    /// It gets RTCP from the SBC whenever the other side sends none, and not only on hold and while the
+    /// SBC transcodes or plays ([audio-rules.md](audio-rules.md#rtcp)). Default: `false`.
     #[serde(default)]
     pub(super) rtcp_reports: bool,
     /// SDP to it always states the bandwidth of audio, by `b=AS`, `b=RS` and `b=RR`

@@ -55,10 +55,6 @@ pub(crate) fn configure(trunk: &mut TrunkConfig, party: &Party) {
     }
 }
 
-fn begins_call(message: &Message) -> bool {
-    message.status().is_none() && message.method() == "INVITE" && message.tag("To").is_none()
-}
-
 /// A message as its peer writes it.
 pub(crate) fn written(party: &Party, message: &Message) -> Message {
     let mut text = message.to_string();
@@ -67,7 +63,7 @@ pub(crate) fn written(party: &Party, message: &Message) -> Message {
             text = text.replace(&format!("{start}sip:70"), &format!("{start}sip:070"));
         }
     }
-    if party.has(Feature::TrunkDialledInTo) && begins_call(message) {
+    if party.has(Feature::TrunkDialledInTo) && message.begins_call() {
         let (_, rest) = text.split_once('@').expect("a user in the Request-URI");
         text = format!("INVITE sip:{ACCOUNT}@{rest}");
     }
@@ -107,9 +103,9 @@ pub(crate) fn check(party: &Party, message: &Message) -> Checked {
         let is_marked = |uri: &str| !uri.contains("70") || uri.contains(";user=phone");
         let mut uris = ["From", "To"].into_iter().filter_map(|name| message.uri_of(name));
         let are_marked = is_marked(message.uri()) && uris.all(is_marked);
-        ensure!(are_marked || !begins_call(message), "a number lacks user=phone");
+        ensure!(are_marked || !message.begins_call(), "a number lacks user=phone");
     }
-    if party.has(Feature::TrunkAccountInFrom) && begins_call(message) {
+    if party.has(Feature::TrunkAccountInFrom) && message.begins_call() {
         let has_account = message.value("From").contains(&format!("<sip:{ACCOUNT}@"));
         ensure!(has_account, "From lacks the account");
         ensure!(message.value("P-Preferred-Identity").contains("70"), "the caller is not named");

@@ -9,6 +9,7 @@
 //! | `bot.rs`, `bot_steps.rs` | the gateway to bots as a party, and the steps of its calls |
 //! | `failover.rs`, `one_dialog.rs`, `new_contact.rs`, `transports.rs` | targets that fail, callers like browsers, a phone that registers again, TCP and TLS |
 //! | `dialects.rs`, `no_reinvite.rs` | peers that are untidy, have a dialect, or take no re-INVITE |
+//! | `mobile.rs`, `early_media.rs`, `charging_vector.rs`, `bandwidth.rs`, `media_end.rs` | mobile networks: their headers, `b=AS`, our RTCP and our choice of a codec |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -19,17 +20,22 @@
 //! `CALL_SEED=n` plays one call and prints its ladder. `CALL_SEEDS=n` plays n calls on all cores, from
 //! `CALL_FIRST_SEED` on, and prints the counts of all pairings.
 
+mod bandwidth;
 mod bot;
 mod bot_steps;
+mod charging_vector;
 mod coverage;
 mod dialects;
 mod dialog;
+mod early_media;
 mod failover;
 mod fault;
 mod found;
 mod ladders;
 mod media;
+mod media_end;
 mod message;
+mod mobile;
 mod monitor;
 mod new_contact;
 mod no_reinvite;
@@ -67,6 +73,7 @@ const CRASH_SEEDS: u64 = 400;
 const TRANSPORT_SEEDS: u64 = 100;
 const DIALECT_SEEDS: u64 = 100;
 const NO_REINVITE_SEEDS: u64 = 200;
+const MOBILE_SEEDS: u64 = 200;
 const BOT_SEEDS: u64 = 200;
 const INTERCONNECT_SEEDS: u64 = 400;
 
@@ -228,6 +235,15 @@ fn generated_calls_need_no_reinvite_for_peers_that_take_none() {
         return replay(no_reinvite::script, seed);
     }
     play_all(no_reinvite::script, variable("CALL_SEEDS").unwrap_or(NO_REINVITE_SEEDS));
+}
+
+#[test]
+fn generated_calls_among_mobile_networks_keep_their_rules() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(mobile::script, seed);
+    }
+    play_all(mobile::script, variable("CALL_SEEDS").unwrap_or(MOBILE_SEEDS));
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

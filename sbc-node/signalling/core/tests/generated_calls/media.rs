@@ -91,8 +91,8 @@ pub(crate) struct Media {
 /// One stream of a peer, with the relay's side of it.
 pub(crate) struct End<'a> {
     leg: Leg,
-    party: &'a Party,
-    stream: Agreed<'a>,
+    pub(crate) party: &'a Party,
+    pub(crate) stream: Agreed<'a>,
     pub(crate) place: Place,
     pub(crate) port: Port<'a>,
     /// The keys with which the peer sends and receives.
@@ -184,6 +184,8 @@ impl Media {
             let (from, to) = (self.main_end(world, sender)?, self.main_end(world, receiver)?);
             from.check_joined(&to)?;
             check_sources(world, receiver)?;
+            let is_direct = world.relay.find(to.stream.sbc.address).is_none();
+            crate::media_end::check_reports(&to, &from, is_direct)?;
             if from.stream.own.kind == Kind::Image || to.stream.own.kind == Kind::Image {
                 from.check_fax(&to)?;
                 continue;
@@ -306,6 +308,7 @@ impl Media {
         }
         let from = self.main_end(world, callee)?;
         from.check_joined(&to)?;
+        crate::early_media::check_gate(&to, &from)?;
         if from.party.has(Feature::OnlyListens) {
             return Ok(());
         }

@@ -95,6 +95,10 @@ impl Message {
         values.any(|(_, value)| value.split(',').any(|listed| listed.trim() == item))
     }
 
+    pub(crate) fn begins_call(&self) -> bool {
+        self.status().is_none() && self.method() == "INVITE" && self.tag("To").is_none()
+    }
+
     pub(crate) fn supports(&self, option: &str) -> bool {
         self.lists("Supported", option) || self.lists("Require", option)
     }

@@ -173,6 +173,7 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
     }
     crate::dialects::configure(&mut trunk, party);
     crate::no_reinvite::configure(&mut trunk, party);
+    crate::mobile::configure(&mut trunk, party);
     if party.has(Feature::Bot) {
         trunk.interface = BOT_INTERFACE;
         trunk.lead_to_bot(peer_address(BOT), relay::audio_codec(party.codecs[0]));

@@ -156,7 +156,15 @@ impl Peer {
                 dialog.hang_up(&mut self.txn);
                 Ok(())
             }
-            ("PRACK", 200..) => dialog.pracked(&mut self.txn, &request, response),
+            ("PRACK", 200..) => {
+                dialog.pracked(&mut self.txn, &request, response)?;
+                let has_bearer = !dialog.session.awaits_bearer;
+                let invite = self.find(request.value("Call-ID"), request.tag("From"), None);
+                if let Some(invite) = invite.filter(|_| has_bearer) {
+                    self.dialogs[invite].session.activate();
+                }
+                Ok(())
+            }
             ("INFO", 300..) if dialog.state != State::Ended => {
                 fail!("an INFO is refused", "{}", response.title())
             }

@@ -352,6 +352,13 @@ impl Stage {
             ensure!(!must, "a call fails", "{status:?}");
             return Ok(Ending::CallOver);
         };
+        if step.action == Action::Call && step.lost.is_none() {
+            let (a, b) = (
+                self.media.main_end(&self.world, legs.0),
+                self.media.main_end(&self.world, legs.1),
+            );
+            crate::media_end::check_choice(&a?, &b?)?;
+        }
         self.begin(legs.into());
         Ok(ending)
     }

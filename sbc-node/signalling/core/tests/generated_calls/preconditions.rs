@@ -15,6 +15,7 @@ pub(crate) fn demand(party: &Party, session: &mut Session, invite: &mut Message)
     if party.has_preconditions() {
         session.qos = Some(Qos::default());
         let is_required = party.has(Feature::RequiresPreconditions);
+        session.awaits_bearer = is_required && party.has(Feature::InactiveUntilReady);
         invite.add(if is_required { "Require" } else { "Supported" }, TAG);
     }
 }
@@ -36,6 +37,7 @@ pub(crate) fn reserve(session: &mut Session) -> bool {
         return false;
     };
     *own = Qos { local: true, remote: of_sbc.local };
+    session.activate();
     !of_sbc.remote
 }
 

@@ -80,6 +80,14 @@ pub(crate) enum Feature {
     Preconditions,
     /// Puts them into Require, and answers 421 to an offer without them.
     RequiresPreconditions,
+    /// Offers `a=inactive` until it has the resources that it requires.
+    InactiveUntilReady,
+    /// Sends P-Early-Media.
+    AsksForEarlyMedia,
+    /// Sends P-Charging-Vector.
+    SendsVector,
+    /// Has `b=AS` in its SDP.
+    StatesBandwidth,
     /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
     Registers,
     /// Has `transport=udp` in its Contact, whatever its trunk has.
@@ -124,6 +132,10 @@ pub(crate) enum Feature {
     /// The peer writes a 0 before each number.
     TrunkNationalNumbers,
     TrunkNoReinvite,
+    TrunkGatesEarlyMedia,
+    TrunkWritesVector,
+    TrunkStatesBandwidth,
+    TrunkRtcpReports,
     /// The trunk is in the one zone of `direct-media`.
     TrunkDirectMedia,
 }

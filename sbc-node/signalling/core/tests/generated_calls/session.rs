@@ -156,6 +156,8 @@ pub(crate) struct Session {
     pub(crate) turns: usize,
     /// The status for the next SDP, if the session has preconditions.
     pub(crate) qos: Option<Qos>,
+    /// The peer's offers are inactive until [`Session::activate`].
+    pub(crate) awaits_bearer: bool,
 }
 
 impl Session {
@@ -180,6 +182,7 @@ impl Session {
             shown: Vec::new(),
             turns: 0,
             qos: None,
+            awaits_bearer: false,
         }
     }
 
@@ -213,6 +216,22 @@ impl Session {
     /// The status of the preconditions in the SBC's SDP in force.
     pub(crate) fn qos_of_sbc(&self) -> Option<Qos> {
         self.streams().find_map(|stream| stream.sbc.qos)
+    }
+
+    /// The peer has its bearer. That holds for all its early dialogs, and so for the offer of its INVITE.
+    pub(crate) fn activate(&mut self) {
+        if !std::mem::take(&mut self.awaits_bearer) {
+            return;
+        }
+        let sends = self.wants_to_send();
+        let own = self
+            .in_force
+            .iter_mut()
+            .map(|(own, _)| own)
+            .chain(self.open.iter_mut().map(|(own, _)| own));
+        for stream in own.flat_map(|sdp| &mut sdp.streams) {
+            (stream.sends, stream.receives) = (sends, true);
+        }
     }
 
     pub(crate) fn has_open_offer(&self) -> bool {
@@ -312,8 +331,8 @@ impl Session {
         wishes: Wishes,
     ) -> Stream {
         let mut stream = Stream::new(kind, self.address(index, wishes), protocol);
-        stream.receives = !wishes.holds;
-        stream.sends = wishes.sends(&self.party);
+        stream.receives = !wishes.holds && !self.awaits_bearer;
+        stream.sends = wishes.sends(&self.party) && !self.awaits_bearer;
         for codec in codecs {
             let known = self.numbers.iter().find(|(at, f)| *at == index && f.codec == *codec);
             let own = || self.own_format(index, *codec, &stream.formats);

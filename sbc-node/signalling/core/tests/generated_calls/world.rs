@@ -251,6 +251,7 @@ impl World {
         let checked = checked.and(transports::check(&self.parties[party], &dest));
         let checked = checked.and(crate::dialects::check(&self.parties[party], &message));
         let checked = checked.and(crate::no_reinvite::check(&self.parties[party], &message));
+        let checked = checked.and(crate::mobile::check(&self.parties, party, &message));
         self.send(party, false, message)?;
         checked
     }
@@ -339,6 +340,7 @@ impl World {
         match (is_for_sbc, *party == BOT && self.gateway.is_some()) {
             (true, false) => {
                 let message = crate::dialects::written(&self.parties[*party], message);
+                let message = crate::mobile::written(&self.parties[*party], message);
                 self.input(transports::arrival(*party, &self.parties[*party], &message))
             }
             (true, true) => self.input(Input::Here { flow: node::flow_of_bot(), data: data() }),
