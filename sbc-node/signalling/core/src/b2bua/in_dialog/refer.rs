@@ -24,7 +24,7 @@ use crate::media::Side;
 use crate::registrar::is_public_number;
 use crate::routing::{Transfers, Trunk, TrunkConfig};
 use crate::sip::value::FromValue;
-use crate::sip::{HeaderName, Message, NameAddr, UriRef};
+use crate::sip::{HeaderName, Message, Method, NameAddr, UriRef};
 use crate::transaction::ServerId;
 
 /// REFERs of one call that are remembered for their NOTIFYs.

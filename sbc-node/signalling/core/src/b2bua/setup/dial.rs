@@ -28,7 +28,7 @@ use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{Flow, Listener, Transport};
 use crate::registrar::{AmbiguousUser, UserSettings};
-use crate::routing::{Permit, Plan, Trunk};
+use crate::routing::{Permit, Plan};
 use crate::script::Vars;
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, UriRef, escape_user,
