@@ -3,6 +3,7 @@
 //! Prost types stay in this module. A record of a newer version or a damaged one is an error that
 //! names the faulty part; it never becomes an incomplete call.
 
+mod billing;
 mod charging_vector;
 mod early;
 mod lost;
@@ -18,7 +19,6 @@ pub(crate) use transport::{transport_in, transport_out};
 mod source;
 mod tally;
 
-use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
 
@@ -157,7 +157,7 @@ fn decode<T: Deref<Target = Vec<u8>>>(
 
 fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
     let nas = address_in(&call.nas, "address for RADIUS")?.map(|nas| nas.ip());
-    let billing = Billing { nas, ..take_billing(&mut call) };
+    let billing = Billing { nas, ..billing::take_from(&mut call) };
     Ok(ReplicatedCall {
         id: CallId(call.id),
         shard_hash: call.shard_hash,
@@ -178,31 +178,6 @@ fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
         written_ms: Some(call.written_ms).filter(|ms| *ms != 0),
         clock_offset_ms: call.clock_offset_ms,
     })
-}
-
-/// The billing data without the address for RADIUS, which may be malformed.
-fn take_billing(call: &mut wire::Call) -> Billing {
-    let name = |name: &str| (!name.is_empty()).then(|| name.into());
-    Billing {
-        source: None,
-        route: call.route.as_str().into(),
-        number: call.number.as_str().into(),
-        user: name(&call.user),
-        user_trunk: call.user_trunk.take().map(Into::into),
-        called_user: name(&call.called_user),
-        is_picked_up: call.picked_up(),
-        is_withheld: call.withheld(),
-        has_left_tenant: call.left_tenant(),
-        transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
-        fields: take(&mut call.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
-        nas: None,
-        takeovers: take(&mut call.takeovers_ms),
-        silent_since_ms: call.silent_since_ms,
-        contacts: Box::default(),
-        queue: call.queue.take().map(queue::from_wire),
-        sms: None,
-        vector: call.vector.take().map(charging_vector::from_wire),
-    }
 }
 
 fn answer_in(answer: wire::Answer) -> Result<ReplicatedAnswer, RecordError> {

@@ -8,7 +8,7 @@ use sbc_core::sip::value::FromValue;
 use sbc_core::sip::{NameAddr, reason_phrase};
 use sbc_proto::record::v1 as wire;
 
-use super::{address_in, take_billing};
+use super::{address_in, billing};
 
 const REASON: &str = "SIP;cause=500;text=\"the call could not be continued\"";
 
@@ -33,7 +33,7 @@ pub fn clock_of(row: &[u8]) -> (u64, Option<i64>) {
 /// not protobuf at all leaves only the call's id.
 pub fn cdr_of_lost(call: CallId, row: &[u8], at: LostAt, now_ms: u64) -> Cdr {
     let mut record = wire::Call::decode(row).unwrap_or_default();
-    let mut billing = take_billing(&mut record);
+    let mut billing = billing::take_from(&mut record);
     billing.nas = address_in(&record.nas, "address for RADIUS").ok().flatten().map(|nas| nas.ip());
     // It makes the node look for another node's CDR first.
     billing.takeovers.push(now_ms);

@@ -11,7 +11,7 @@
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `downgrade.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
 //! | `preconditions.rs`, `bandwidth.rs` | QoS of RFC 3312 on each leg; admission by bandwidth |
-//! | `stated_bandwidth.rs` | the `b=` lines that we write and obey |
+//! | `stated_bandwidth.rs`, `bit_rates.rs` | the `b=` lines that we write and obey |
 //! | `early_gate.rs` | the directions in which media may flow before the answer |
 //! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
 //! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
@@ -27,6 +27,7 @@ mod align;
 mod amend;
 pub(super) mod answer;
 pub(super) mod bandwidth;
+mod bit_rates;
 pub(super) mod demand;
 mod direct;
 mod downgrade;

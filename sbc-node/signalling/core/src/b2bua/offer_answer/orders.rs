@@ -7,7 +7,7 @@ use media_types::{DtmfUse, EventFormat, OwnRtcp, Processing};
 use smallvec::SmallVec;
 
 use super::encryption::{self, LegSdp};
-use super::{fax, formats, stated_bandwidth};
+use super::{bit_rates, fax, formats};
 use crate::b2bua::call::Taps;
 use crate::media::{AudioCodec, Play, StreamKind, StreamOrders};
 use crate::routing::{AudioPolicy, DtmfMode};
@@ -72,8 +72,8 @@ pub(crate) fn relay_orders(
             }
         }
         let [a, b] = &mut *sides;
-        stated_bandwidth::obey(&legs[0], index, a, b);
-        stated_bandwidth::obey(&legs[1], index, b, a);
+        bit_rates::obey(&legs[0], index, a, b);
+        bit_rates::obey(&legs[1], index, b, a);
         add_rtcp(services, legs, index, sides);
         if let Some(taps) = services.taps.filter(|taps| taps.stream == index) {
             for (side, tap) in sides.iter_mut().zip(&taps.sides) {

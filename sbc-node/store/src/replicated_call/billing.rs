@@ -1,0 +1,34 @@
+//! The data for the CDR in the record of a call.
+
+use std::mem::take;
+
+use sbc_core::call_id::CallId;
+use sbc_core::contract::Billing;
+use sbc_proto::record::v1 as wire;
+
+use super::{charging_vector, queue};
+
+/// The billing data without the address for RADIUS, which may be malformed.
+pub(super) fn take_from(call: &mut wire::Call) -> Billing {
+    let name = |name: &str| (!name.is_empty()).then(|| name.into());
+    Billing {
+        source: None,
+        route: call.route.as_str().into(),
+        number: call.number.as_str().into(),
+        user: name(&call.user),
+        user_trunk: call.user_trunk.take().map(Into::into),
+        called_user: name(&call.called_user),
+        is_picked_up: call.picked_up(),
+        is_withheld: call.withheld(),
+        has_left_tenant: call.left_tenant(),
+        transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
+        fields: take(&mut call.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
+        nas: None,
+        takeovers: take(&mut call.takeovers_ms),
+        silent_since_ms: call.silent_since_ms,
+        contacts: Box::default(),
+        queue: call.queue.take().map(queue::from_wire),
+        sms: None,
+        vector: call.vector.take().map(charging_vector::from_wire),
+    }
+}
