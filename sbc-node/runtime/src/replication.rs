@@ -259,6 +259,7 @@ pub fn connect(
     let store = ClusterStore::new(Parts {
         ended: ended.clone(),
         nas: node.find::<Arc<Sinks>>().map(|sinks| sinks.nas_address()).unwrap_or_default(),
+        node_name: Arc::from(&*node.config.node.name),
         items: items.clone(),
         stats,
         reservations: ask.clone(),

@@ -59,6 +59,7 @@ pub struct ClusterStore {
     reservations: mpsc::Sender<shares::Input>,
     ended: EndedCalls,
     nas: NasAddress,
+    node_name: Arc<str>,
     items: ClusterItems,
     bindings: Arc<BindingWriter>,
     /// Whether all media is anchored at floating addresses.
@@ -79,6 +80,7 @@ pub struct Parts {
     pub ended: EndedCalls,
     /// The address of this node in RADIUS.
     pub nas: NasAddress,
+    pub node_name: Arc<str>,
     /// Small records about phones.
     pub items: ClusterItems,
     pub stats: Arc<StoreStats>,
@@ -97,6 +99,7 @@ impl ClusterStore {
             reservations,
             ended,
             nas,
+            node_name,
             items,
             stats,
         } = parts;
@@ -116,6 +119,7 @@ impl ClusterStore {
             reservations,
             ended,
             nas,
+            node_name,
             items,
             bindings,
             media_floats: AtomicBool::new(false),
@@ -224,6 +228,9 @@ impl Store for ClusterStore {
             Record::Call(mut call) => {
                 if call.early.is_none() && call.billing.nas.is_none() {
                     call.billing.nas = self.nas.load().as_deref().copied();
+                }
+                if call.early.is_none() && call.billing.first_node.is_none() {
+                    call.billing.first_node = Some(Arc::clone(&self.node_name));
                 }
                 let (command, bytes) = put(&self.handle, &call);
                 let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
@@ -464,6 +471,7 @@ mod tests {
             reservations: mpsc::channel(1).0,
             ended: settler.expect("a settler").0,
             nas: Arc::default(),
+            node_name: "n1".into(),
             items: ClusterItems::new(handle.clone()),
             stats: Arc::default(),
         });

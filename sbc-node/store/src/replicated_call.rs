@@ -124,6 +124,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
         takeovers_ms: call.billing.takeovers.clone(),
         silent_since_ms: call.billing.silent_since_ms,
         nas: address_out(call.billing.nas.map(|ip| (ip, 0).into())),
+        first_node: call.billing.first_node.as_deref().unwrap_or_default().to_owned(),
         written_ms: call.written_ms.unwrap_or(0),
         clock_offset_ms: call.clock_offset_ms,
         side_a: side::to_wire(&call.sides[0]),
@@ -678,6 +679,7 @@ pub(crate) mod tests {
                     transfer_of: transfer_of.map(CallId),
                     fields: [("account".into(), "7".into())].into(),
                     nas,
+                    first_node: nas.map(|_| "n1".into()),
                 },
             }
         }

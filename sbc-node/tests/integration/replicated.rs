@@ -127,6 +127,7 @@ async fn a_user_who_logs_off_during_a_burst_is_deleted_after_it() {
     };
     let store = ClusterStore::new(Parts {
         nas: Arc::default(),
+        node_name: "n1".into(),
         handle: handle.clone(),
         delivery,
         holders: Arc::default(),

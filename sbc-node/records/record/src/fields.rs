@@ -145,6 +145,8 @@ macro_rules! cdr_fields {
                 /// With `icid`, the networks that the INVITE has crossed: `alpha.1,beta.2`. Absent if it names none.
                 [billing] transit_ioi: Option<String>
                     = IfAny(cdr.billing.vector.as_ref().and_then(|it| it.transit_ioi.as_deref())),
+                /// The name of the node that answered the call. Absent unless the call was taken over.
+                [routing] first_node: Option<String> = IfAny(cdr.billing.first_node.as_deref()),
                 /// Makes this the [record of an SMS](sms-rules.md#records). Absent for calls.
                 [texts] sms: Option<Sms> = IfAny(cdr.billing.sms.as_ref()),
             }

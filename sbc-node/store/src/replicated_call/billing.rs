@@ -24,6 +24,7 @@ pub(super) fn take_from(call: &mut wire::Call) -> Billing {
         transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
         fields: take(&mut call.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
         nas: None,
+        first_node: (!call.first_node.is_empty()).then(|| call.first_node.as_str().into()),
         takeovers: take(&mut call.takeovers_ms),
         silent_since_ms: call.silent_since_ms,
         contacts: Box::default(),

@@ -130,6 +130,7 @@ prop_compose! {
         cdr.billing.silent_since_ms = cdr.answered_ms;
         cdr.billing.transfer_of = Some(cdr.call);
         cdr.billing.nas = cdr.a.media;
+        cdr.billing.first_node = Some("n0".into());
         cdr.billing.vector = sbc_core::charging_vector::ChargingVector::parse("icid-value=1;orig-ioi=a;term-ioi=b;transit-ioi=t.1").map(Into::into);
         let contact = |tried: &CdrAttempt| sbc_core::contract::CdrContact { trunk: tried.peer.map(|_| tried.trunk.clone()), uri: text.clone() };
         cdr.billing.contacts = attempts.iter().map(contact).collect();

@@ -175,6 +175,7 @@ fn with_every_field() -> Cdr {
         transfer_of: Some(CallId(0xabc)),
         fields: [("account".into(), "7".into()), (AWKWARD.into(), AWKWARD.into())].into(),
         nas: "10.0.0.9".parse().ok(),
+        first_node: Some("n0".into()),
         takeovers: vec![3_000, 4_000],
         silent_since_ms: Some(4_500),
         contacts: [contact(Some("alpha".into())), contact(None)].into(),

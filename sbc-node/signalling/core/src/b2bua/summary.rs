@@ -1,6 +1,7 @@
 //! Snapshots of calls, as `sbcctl calls` shows them.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::call::{Leg, Phase, Trying};
 use super::offer_answer::answer::codecs_of;
@@ -9,6 +10,7 @@ use super::offer_answer::formats;
 use super::offer_answer::streams::note_transcodings;
 use super::view::CallView;
 use crate::call_id::CallId;
+use crate::charging_vector::ChargingVector;
 use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
 use crate::queues::{QueueOutcome, QueueVisit};
@@ -59,6 +61,9 @@ pub struct CallSummary {
     pub called_user: Option<String>,
     /// Address of the node that answered the call, if this one has taken it over.
     pub nas: Option<IpAddr>,
+    /// The name of that node.
+    pub first_node: Option<Arc<str>>,
+    pub vector: Option<Arc<ChargingVector>>,
     /// Unix milliseconds.
     pub started_ms: u64,
     pub answered_ms: Option<u64>,
@@ -107,6 +112,8 @@ impl CallSummary {
             user: call.facts.billing().user.as_deref().map(str::to_owned),
             called_user: call.facts.billing().called_user.as_deref().map(str::to_owned),
             nas: call.facts.billing().nas,
+            first_node: call.facts.billing().first_node.clone(),
+            vector: call.facts.billing().vector.clone(),
             started_ms: call.facts.started_ms(),
             answered_ms: call.facts.answered_ms(),
             is_silent: call.facts.billing().silent_since_ms.is_some(),

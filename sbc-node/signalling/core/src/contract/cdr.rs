@@ -249,6 +249,8 @@ pub struct Billing {
     pub fields: Vars,
     /// Address of the node that answered the call, if this one has taken it over.
     pub nas: Option<IpAddr>,
+    /// The name of that node.
+    pub first_node: Option<Arc<str>>,
     /// The times at which other nodes took the call over, in Unix milliseconds; the first
     /// [`TAKEOVERS_MAX`].
     pub takeovers: Vec<u64>,

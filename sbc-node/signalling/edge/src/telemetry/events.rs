@@ -304,7 +304,8 @@ impl EventHub {
         self.publish("call.answered", || {
             let to = cdr.b.as_ref().map_or("", |b| &b.trunk);
             let parties = (&*cdr.from, &*cdr.dialled);
-            (cdr.call.to_string(), answered(parties, (&cdr.a.trunk, to), &cdr.billing))
+            let invite = (&*cdr.a.call_id, cdr.started_ms);
+            (cdr.call.to_string(), answered(invite, parties, (&cdr.a.trunk, to), &cdr.billing))
         });
     }
 
@@ -329,7 +330,8 @@ impl EventHub {
             let from =
                 call.a.dialog.remote.trim_start_matches(|c| c != '<').trim_matches(['<', '>']);
             let trunks = (&*call.a.trunk, &*call.b.trunk);
-            (call.id.to_string(), answered((from, &call.dialled), trunks, &call.billing))
+            let invite = (&*call.a.dialog.call_id, call.started_ms);
+            (call.id.to_string(), answered(invite, (from, &call.dialled), trunks, &call.billing))
         });
     }
 
@@ -365,6 +367,7 @@ impl EventHub {
 
 /// The details of a call that was answered.
 fn answered(
+    (call_id, started_ms): (&str, u64),
     (from, dialled): (&str, &str),
     (a, b): (&str, &str),
     billing: &Billing,
@@ -375,7 +378,19 @@ fn answered(
         ("dialled", sbc_core::redact::uri(dialled).into_owned()),
         ("trunk-a", a.to_owned()),
         ("trunk-b", b.to_owned()),
+        ("call-id", call_id.to_owned()),
+        ("started-ms", started_ms.to_string()),
     ];
+    if let Some(vector) = &billing.vector {
+        let values = [
+            ("icid", Some(&*vector.icid)),
+            ("orig-ioi", vector.orig_ioi.as_deref()),
+            ("term-ioi", vector.term_ioi.as_deref()),
+            ("transit-ioi", vector.transit_ioi.as_deref()),
+        ];
+        let known = values.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned())));
+        details.extend(known);
+    }
     details.extend(users(billing));
     details.extend(billing.queue.as_ref().map(|visit| ("queue", visit.queue.to_string())));
     details.extend(billing.transfer_of.map(|call| ("transfer-of", call.to_string())));

@@ -203,6 +203,7 @@ impl Call {
                 source: None,
                 user_trunk: billing.user_trunk.clone().or(own_trunk),
                 nas: None,
+                first_node: None,
                 takeovers: Vec::new(),
                 silent_since_ms: None,
                 ..billing
