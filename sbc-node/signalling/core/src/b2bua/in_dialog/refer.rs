@@ -148,6 +148,7 @@ impl Bridge<'_> {
         else {
             return cx.bug("a REFER was taken by a call that is not up");
         };
+        let is_prepaid = owner.prepaid_account().is_some();
         let referrer = Originator::of_owner(cx, owner);
         let referral = referrer.confine(cx, referral);
         let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
@@ -176,6 +177,8 @@ impl Bridge<'_> {
             Transfers::Pass if to.sdp.is_fixed() && !allows(to, &Method::Refer) => {
                 return self.carry_out(cx, side, &pending, referral);
             }
+            // The other side would make a call that has no credit, and that the SBC cannot end.
+            Transfers::Pass if is_prepaid => return self.carry_out(cx, side, &pending, referral),
             Transfers::Pass => {}
         }
         let Some(uri) = target else { return self.answer(cx, side, &pending, 400, &[]) };

@@ -633,7 +633,8 @@ fn may_refer(
     sender: &Sender,
     referral: &Referral,
 ) -> Result<(), Refuse> {
-    if sender.trunk.config.transfers == Transfers::Refuse {
+    // The receiver would make a call that has no credit.
+    if sender.trunk.config.transfers == Transfers::Refuse || sender.trunk.config.is_prepaid {
         return Err(Refuse::new(403, ""));
     }
     let value = message.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();

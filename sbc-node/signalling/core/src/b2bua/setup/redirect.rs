@@ -134,10 +134,12 @@ impl Dialer<'_> {
         let Some(attempt) = self.setup.attempt(number) else {
             return Failure::answered(status, message);
         };
-        // A caller of another tenant would call the contact in its own tenant, and at its own cost.
+        // A caller of another tenant would call the contact in its own tenant, and at its own cost. The
+        // forwarding of a prepaid party would cost it no credit.
         let is_confined = attempt.leg.as_ref().is_some_and(|leg| {
             leg.trunk.config.redirects == Redirects::Pass
-                && tenancy::are_apart(cx, self.account.a.user.as_ref(), leg.user.as_ref())
+                && (leg.trunk.config.is_prepaid
+                    || tenancy::are_apart(cx, self.account.a.user.as_ref(), leg.user.as_ref()))
         });
         if self.setup.search.redirections.member_ring.is_some() {
             return Failure::answered(486, message);
