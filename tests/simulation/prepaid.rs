@@ -1,7 +1,8 @@
 //! A charging server without limits, and the checks that no second is charged twice.
 //!
-//! The carrier pays for its calls, and the PBX for its transfers. The server recognises a repetition by its
-//! number. It loses some requests and some answers, but none of the first ones of a session.
+//! The carrier pays for its calls, and the PBX for its transfers. The server charges every report that
+//! reaches it, also a repeated one. It is slow with some answers, sends some requests back, and loses others or
+//! their answers, but none of the first ones of a session.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,38 +10,44 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_diameter::{CreditAnswer, CreditRequest, CreditStep, OnRequest, SUCCESS};
+use sbc_diameter::{
+    CreditAnswer, CreditRequest, CreditStep, Failure, OnRequest, PeerState, PeerStatus, SUCCESS,
+    UNKNOWN_SESSION_ID,
+};
 use sbc_prepaid::{Connect, Server};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::clock::{self, Dice, ms, now};
+use crate::clock::{Dice, ms};
 use crate::report::{Kind, Mark};
 use crate::world::World;
 
 const QUOTA_S: u64 = 2;
-const ANSWER_WITHIN: Duration = ms(700);
+const TIMEOUT_MS: u64 = 500;
+/// The time of a slow answer, and of the loss of a connection.
+const LATE: Duration = ms(700);
 
 thread_local! {
     /// The server of this thread's run.
     static LEDGER: RefCell<Ledger> = const {
-        RefCell::new(Ledger { sessions: BTreeMap::new(), faults: Vec::new(), dice: Dice(0) })
+        RefCell::new(Ledger { sessions: BTreeMap::new(), dice: Dice(0) })
     };
 }
 
 struct Ledger {
     sessions: BTreeMap<String, Session>,
-    faults: Vec<String>,
     dice: Dice,
 }
 
 #[derive(Debug)]
 struct Session {
     call: String,
-    began: Duration,
-    /// The step and the used time of each request.
+    /// The step and the used time of each request that the server has taken.
     requests: Vec<(CreditStep, u64)>,
-    repetitions: u64,
+    is_open: bool,
+    /// The time of the requests that were lost on their way, which no node can know.
+    lost_s: u64,
+    has_slow_answer: bool,
 }
 
 impl Session {
@@ -48,15 +55,22 @@ impl Session {
         self.requests.iter().map(|(_, used_s)| used_s).sum()
     }
 
-    fn is_closed(&self) -> bool {
-        self.requests.last().is_some_and(|(step, _)| *step == CreditStep::Termination)
+    fn serve(&mut self, request: &CreditRequest) -> CreditAnswer {
+        if request.step != CreditStep::Initial && !self.is_open {
+            return CreditAnswer { result: UNKNOWN_SESSION_ID, ..CreditAnswer::default() };
+        }
+        self.requests.push((request.step, request.used_s));
+        self.is_open = request.step != CreditStep::Termination;
+        let server = "ocs.test".to_owned();
+        CreditAnswer { result: SUCCESS, server, granted_s: request.requested, ..<_>::default() }
     }
 }
 
 pub(crate) fn configuration() -> String {
     format!(
         "[prepaid]\nquota = \"{QUOTA_S}s\"\non-failure = \"continue\"\n[prepaid.diameter]\n\
-         peers = [\"10.9.0.1:3868\"]\norigin-realm = \"sbc.test\"\ndestination-realm = \"ocs.test\"\n"
+         peers = [\"10.9.0.1:3868\"]\norigin-realm = \"sbc.test\"\ndestination-realm = \"ocs.test\"\n\
+         timeout = \"{TIMEOUT_MS}ms\"\n"
     )
 }
 
@@ -69,35 +83,35 @@ pub(crate) fn connect() -> Connect {
 }
 
 impl Ledger {
-    fn serve(&mut self, request: &CreditRequest) -> CreditAnswer {
-        let true_now = now() + clock::skipped();
-        let session = self.sessions.entry(request.session.clone()).or_insert_with(|| Session {
+    /// The end of a request, and the time until then.
+    fn take(&mut self, request: &CreditRequest) -> (Result<CreditAnswer, Failure>, Duration) {
+        // A session that a node begins again has the same books.
+        let name: Vec<_> = request.session.split(';').skip(1).take(2).collect();
+        let session = self.sessions.entry(name.join(";")).or_insert_with(|| Session {
             call: request.call.call.clone(),
-            began: true_now,
             requests: Vec::new(),
-            repetitions: 0,
+            is_open: false,
+            lost_s: 0,
+            has_slow_answer: false,
         });
-        let content = (request.step, request.used_s);
-        let is_sound = match session.requests.get(request.number as usize) {
-            Some(known) if *known == content => {
-                session.repetitions += 1;
-                true
+        let is_unlucky = request.number > 0 && self.dice.percent(12);
+        let lost = Err(Failure::Lost(String::new()));
+        match is_unlucky.then(|| self.dice.pick(&[0, 1, 2, 3])) {
+            Some(0) => (Err(Failure::NotTaken(String::new())), self.dice.ms(0..30)),
+            Some(1) => {
+                session.lost_s += request.used_s;
+                (lost, LATE)
             }
-            // A node that has missed the whole life of its row may begin it again.
-            _ if session.is_closed() => return CreditAnswer { result: 5002, ..Default::default() },
-            Some(_) => false,
-            None => {
-                session.requests.push(content);
-                session.requests.len() == request.number as usize + 1
+            Some(2) => {
+                session.serve(request);
+                (lost, LATE)
             }
-        };
-        if !is_sound {
-            self.faults.push(format!("{request:?} does not follow in {session:?}"));
+            Some(_) => {
+                session.has_slow_answer = true;
+                (Ok(session.serve(request)), LATE)
+            }
+            None => (Ok(session.serve(request)), self.dice.ms(0..30)),
         }
-        if session.charged_s() > (true_now - session.began).as_secs() + 2 {
-            self.faults.push(format!("{session:?} has used more time than has passed"));
-        }
-        CreditAnswer { result: SUCCESS, granted_s: request.requested_s, ..CreditAnswer::default() }
     }
 }
 
@@ -113,18 +127,11 @@ impl Server for Connection {
     fn credit<'a>(
         &'a self,
         request: &'a CreditRequest,
-    ) -> Pending<'a, Result<CreditAnswer, String>> {
-        let (answer, takes) = LEDGER.with_borrow_mut(|ledger| {
-            let is_lost = request.number > 0 && ledger.dice.percent(6);
-            let answer = (!is_lost || ledger.dice.percent(50)).then(|| ledger.serve(request));
-            match is_lost {
-                true => (None, ANSWER_WITHIN),
-                false => (answer, ledger.dice.ms(0..30)),
-            }
-        });
+    ) -> Pending<'a, Result<CreditAnswer, Failure>> {
+        let (answer, takes) = LEDGER.with_borrow_mut(|ledger| ledger.take(request));
         Box::pin(async move {
             sleep(takes).await;
-            answer.ok_or_else(|| "no answer".to_owned())
+            answer
         })
     }
 
@@ -132,8 +139,8 @@ impl Server for Connection {
         Vec::new()
     }
 
-    fn is_connected(&self) -> bool {
-        true
+    fn peers(&self) -> Vec<PeerStatus> {
+        vec![PeerStatus { state: PeerState::Open, ..PeerStatus::default() }]
     }
 }
 
@@ -148,21 +155,16 @@ fn cdrs_of<'c>(call: &str, all: &'c [Value]) -> Vec<&'c Value> {
 impl World {
     /// Compares the sum that each session has been charged with the CDRs of its call.
     pub(crate) fn check_charges(&mut self, cdrs: &[Value]) {
-        let (sessions, faults) = LEDGER.with_borrow_mut(|ledger| {
-            (std::mem::take(&mut ledger.sessions), std::mem::take(&mut ledger.faults))
-        });
-        for fault in faults {
-            self.report.violation(Kind::ChargedTwice, None, &fault);
-        }
+        let sessions = LEDGER.with_borrow_mut(|ledger| std::mem::take(&mut ledger.sessions));
         let is_gentle = self.plan.is_gentle();
         for session in sessions.values() {
             let own = cdrs_of(&session.call, cdrs);
             let talked_ms: u64 = own.iter().filter_map(|cdr| cdr["duration_ms"].as_u64()).sum();
-            let charged_s = session.charged_s();
-            let is_true = session.is_closed() && charged_s.abs_diff(talked_ms.div_ceil(1_000)) <= 1;
+            let (charged_s, talked_s) = (session.charged_s(), talked_ms.div_ceil(1_000));
+            let is_true = !session.is_open && (charged_s + session.lost_s).abs_diff(talked_s) <= 1;
             let text = format!("{charged_s} s are charged for {talked_ms} ms in {session:?}");
-            // A call whose end no living node has seen costs its last grant.
-            if !own.is_empty() && charged_s > talked_ms.div_ceil(1_000) + QUOTA_S + 1 {
+            // The CDRs of a transferred leg lack the moment between its calls.
+            if !own.is_empty() && charged_s > talked_s + 1 {
                 self.report.violation(Kind::ChargedTwice, None, &text);
             } else if is_gentle && !is_true {
                 self.report.violation(Kind::WrongCharge, None, &text);
@@ -178,8 +180,8 @@ impl World {
             } else {
                 self.report.mark(Mark::ChargeOfFault);
             }
-            if session.repetitions > 0 {
-                self.report.mark(Mark::RepeatedCreditRequest);
+            if session.has_slow_answer {
+                self.report.mark(Mark::SlowCreditAnswer);
             }
         }
     }

@@ -133,12 +133,12 @@ pub(crate) enum Mark {
     TrueChargeAfterMove,
     /// A fault has taken the end of a session, or a part of its time.
     ChargeOfFault,
-    RepeatedCreditRequest,
+    SlowCreditAnswer,
 }
 
 impl Mark {
     pub(crate) const OF_PREPAID: [Mark; 3] =
-        [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::RepeatedCreditRequest];
+        [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::SlowCreditAnswer];
     pub(crate) const OF_QUEUES: [Mark; 3] =
         [Mark::Served, Mark::ServedAfterMove, Mark::CallerGivesUp];
     pub(crate) const ALL: [Mark; 43] = [

@@ -1,6 +1,8 @@
 //! The calls that the core of this node has reported, and the one of them that a session pays for.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
 
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{CallEnd, ChargedCall, WallClock};
@@ -23,6 +25,8 @@ pub(crate) struct Call {
     clock: WallClock,
     /// It has ended here, and another node has taken one of its sessions. So it may have gone on there.
     pub(crate) is_overruled: bool,
+    /// The keys of its sessions that this node has finished. A late write may bring such a row back.
+    settled: Vec<Arc<str>>,
 }
 
 impl Call {
@@ -37,6 +41,18 @@ impl Call {
         ];
         times.into_iter().flatten().for_each(|at| *at = at.saturating_add_signed(step_ms));
         report
+    }
+
+    pub(crate) fn reported_at(&self) -> Instant {
+        self.clock.at
+    }
+
+    pub(crate) fn has_settled(&self, key: &Arc<str>) -> bool {
+        self.settled.contains(key)
+    }
+
+    pub(crate) fn has_moved(&self) -> bool {
+        self.report.end.is_some_and(|end| end.has_moved)
     }
 
     pub(crate) fn is_here(&self) -> bool {
@@ -61,7 +77,8 @@ impl Calls {
         let tags = report.answered.iter().flat_map(|(_, tags)| tags);
         let mut links: Vec<Link> = tags.cloned().map(Link::Leg).collect();
         self.by_leg.set(&id, links.clone());
-        self.all.insert(id, Call { id, report, clock, is_overruled: false });
+        let settled = self.all.remove(&id).map(|call| call.settled).unwrap_or_default();
+        self.all.insert(id, Call { id, report, clock, is_overruled: false, settled });
         links.push(Link::Call(id));
         links
     }
@@ -89,6 +106,16 @@ impl Calls {
         }
     }
 
+    /// This node has charged all that the row with this key could charge.
+    pub(crate) fn settle(&mut self, key: &Arc<str>, session: &Session) {
+        let id = self.of(session).map(|call| call.id);
+        if let Some(call) = id.and_then(|id| self.all.get_mut(&id))
+            && !call.has_settled(key)
+        {
+            call.settled.push(Arc::clone(key));
+        }
+    }
+
     pub(crate) fn has_ended(&self, id: CallId) -> bool {
         self.all.get(&id).is_some_and(|call| !call.is_here())
     }
@@ -100,7 +127,7 @@ impl Calls {
 
     /// The shards have ended, so no report will come for the calls that are left. Another node may take them over.
     pub(crate) fn stop(&mut self, now: WallClock) {
-        let end = Some(CallEnd { at_ms: now.unix_ms, may_go_on: false });
+        let end = Some(CallEnd { at_ms: now.unix_ms, ..CallEnd::default() });
         for call in self.all.values_mut().filter(|call| call.is_here()) {
             call.report = ChargedCall { end, ..call.report(now) };
             call.clock = now;

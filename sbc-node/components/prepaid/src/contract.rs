@@ -4,32 +4,39 @@ use sbc_config::interconnect::PrepaidConfig;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Charge;
 use sbc_core::contract::{ChargedCall, ResolveId, WallClock};
-use sbc_diameter::{CreditAnswer, CreditRequest, ServerRequest};
+use sbc_diameter::{CreditAnswer, CreditRequest, Failure, PeerStatus, ServerRequest};
+use sbc_runtime::text_credit::{TextCharge, TextDebit};
 use sbc_store::table::{RowNews, Write};
 
 /// Names a question of the core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ticket {
-    pub(crate) shard: usize,
-    pub(crate) id: ResolveId,
+pub struct Ticket {
+    pub shard: usize,
+    pub id: ResolveId,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Input {
-    /// `None` drops all sessions of this node.
+pub enum Input {
+    /// Its Origin-Host is that of this node. `None` drops all sessions of this node.
     Configure(Option<PrepaidConfig>),
+    /// In the order in which they get new sessions.
+    Peers(Vec<PeerStatus>),
     /// The core asks for credit. The random number makes the Session-Id unique. Reports of the call follow.
     Credit(Ticket, Charge, u32),
     /// The core gives that credit back.
     CreditUnused(Ticket, Charge),
+    /// Pays for a text. The random number names the question, and makes the Session-Id unique.
+    Debit(u64, Box<TextCharge>),
+    /// Gives back the parts of this debit. The number is random.
+    Refund(u64, Box<TextDebit>),
     /// A report of the core, and the clock of its times.
     Call(CallId, ChargedCall, WallClock),
     Rows(RowNews),
-    /// The end of an [`Output::Request`]; `None` if no server has answered.
+    /// The end of an [`Output::Request`], however late.
     Answer {
         session: String,
         number: u32,
-        answer: Option<CreditAnswer>,
+        answer: Result<CreditAnswer, Failure>,
     },
     /// A request of the server about the session with this id.
     Server(String, ServerRequest),
@@ -38,16 +45,18 @@ pub(crate) enum Input {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Output {
+pub enum Output {
     Write(Write),
     Request(Box<CreditRequest>),
     /// The error is the status that refuses the call.
     Reply(Ticket, Result<(), u16>),
     NoCredit(CallId),
+    /// The reply to an [`Input::Debit`].
+    Paid(u64, Result<Option<Box<TextDebit>>, u16>),
 }
 
 /// This node's copy of the cluster's state. No method waits.
-pub(crate) trait Cluster {
+pub trait Cluster {
     /// Whether this node can be sure that no other one has taken over from it.
     fn has_lease(&self) -> bool;
 

@@ -12,17 +12,17 @@ use sbc_base::samples;
 use sbc_base::supervisor::supervised;
 use sbc_cluster::{Handle, Tables};
 use sbc_config::Config;
-use sbc_config::interconnect::PrepaidConfig;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::{Question, Reply};
 use sbc_core::contract::{
     ChargedCall, ComponentOrder, Event, Input as ShardInput, WallClock, WatchReport,
 };
-use sbc_diameter::{CreditRequest, SUCCESS};
+use sbc_diameter::{CreditRequest, Failure, PeerConfig, PeerState, SUCCESS};
 use sbc_edge::shard::shards::Shards;
 use sbc_policy::services::PendingQuestion;
 use sbc_runtime::driver::{Driver, Inbox, Pace, TURN, clock};
 use sbc_runtime::ports::{Port, WatchedCalls};
+use sbc_runtime::text_credit::TextCredit;
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
 use sbc_store::table::Row;
@@ -34,6 +34,7 @@ use crate::charger::Charger;
 use crate::contract::{Cluster, Input, Output, Ticket};
 use crate::server::{Connect, Server, diameter};
 use crate::session::{NOT_APPLICABLE, Session};
+use crate::texts::Texts;
 
 const STOP_WITHIN: Duration = Duration::from_secs(2);
 /// The questions and the requests of the server that may wait for a turn. The sessions bound its answers.
@@ -43,7 +44,8 @@ const INBOX_MAX: usize = 200_000;
 pub struct Prepaid {
     charger: Mutex<Charger>,
     calls: WatchedCalls<(ChargedCall, WallClock)>,
-    inbox: Inbox<Input>,
+    inbox: Arc<Inbox<Input>>,
+    texts: Arc<Texts>,
     connect: Connect,
     /// The server in force, and the task that keeps its connections.
     running: Mutex<Option<(Arc<Configured>, JoinSet<()>)>>,
@@ -55,7 +57,8 @@ pub struct Prepaid {
 }
 
 struct Configured {
-    config: PrepaidConfig,
+    /// With the Origin-Host of this node.
+    peers: PeerConfig,
     server: Arc<dyn Server>,
     /// The reason why a connected peer has not answered the last request.
     failure: Mutex<Option<String>>,
@@ -69,10 +72,14 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let cluster = node.member.clone();
     let id = cluster.as_ref().map_or(0, |cluster| cluster.id().0);
     let connect: Connect = node.take().unwrap_or_else(|_| Box::new(diameter) as Connect);
+    let inbox = Arc::new(Inbox::new(INBOX_MAX));
+    let texts = Arc::new(Texts::new(Arc::clone(&inbox)));
+    node.put(Arc::clone(&texts) as Arc<dyn TextCredit>);
     let prepaid: Arc<Prepaid> = node.add_with_metrics(Prepaid {
         charger: Mutex::new(Charger::new(id, clock(cluster.as_ref()))),
         calls: WatchedCalls::default(),
-        inbox: Inbox::new(INBOX_MAX),
+        inbox,
+        texts,
         connect,
         running: Mutex::default(),
         counts: Default::default(),
@@ -100,10 +107,9 @@ impl Prepaid {
         self.running.lock().as_ref().map(|(configured, _)| Arc::clone(configured))
     }
 
-    fn activate(self: Arc<Self>, configured: Option<Arc<Configured>>) {
-        let config = configured.as_ref().map(|it| it.config.clone());
+    fn change_server(self: &Arc<Self>, configured: Option<Arc<Configured>>) {
         *self.running.lock() = configured.map(|configured| {
-            let (prepaid, server) = (Arc::clone(&self), Arc::clone(&configured.server));
+            let (prepaid, server) = (Arc::clone(self), Arc::clone(&configured.server));
             let connections = async move {
                 let on_request = |session: &str, request| {
                     let is_known = prepaid.charger.lock().has_session(session);
@@ -118,7 +124,6 @@ impl Prepaid {
             task.spawn_on(supervised("charging system", connections), &self.runtime);
             (configured, task)
         });
-        self.inbox.push(Input::Configure(config));
     }
 
     async fn run(self: Arc<Self>) {
@@ -141,12 +146,13 @@ impl Prepaid {
 
     fn turn(&self, feed: &mut Feed, pace: Pace) -> Vec<Output> {
         let mut charger = self.charger.lock();
+        let peers = self.configured().map(|it| it.server.peers()).unwrap_or_default();
         // The reports are taken last, so that they have all that has happened before a stop.
         let others = self.inbox.take();
         let calls = self.calls.take().into_iter();
         let calls = calls.map(|(id, (report, clock))| Input::Call(id, report, clock));
         let rows = (pace != Pace::Idle).then(|| Input::Rows(feed.news()));
-        let inputs = rows.into_iter().chain(calls).chain(others);
+        let inputs = rows.into_iter().chain([Input::Peers(peers)]).chain(calls).chain(others);
         // The clock is read after the reports, so that none of them lies in the future.
         charger.handle(clock(self.cluster.as_ref()), feed, inputs);
         std::iter::from_fn(|| charger.poll()).collect()
@@ -159,6 +165,7 @@ impl Prepaid {
             Output::Reply(Ticket { shard, id }, result) => {
                 driver.give(shard, ShardInput::Answered { id, reply: Reply::Credited(result) });
             }
+            Output::Paid(id, payment) => self.texts.reply(id, payment),
             Output::NoCredit(call) => {
                 if let Some(shard) = self.calls.shard_of(call) {
                     driver.order(shard, ComponentOrder::NoCredit(call));
@@ -168,19 +175,22 @@ impl Prepaid {
     }
 
     async fn send(self: Arc<Self>, request: Box<CreditRequest>) {
-        let mut answer = None;
+        let mut answer = Err(Failure::NotTaken(String::new()));
         if let Some(configured) = self.configured() {
-            let result = configured.server.credit(&request).await;
+            answer = configured.server.credit(&request).await;
             let [granted, refused, unanswered] = &self.counts;
-            let count = match &result {
+            let count = match &answer {
                 Ok(answer) if matches!(answer.result, SUCCESS | NOT_APPLICABLE) => granted,
                 Ok(_) => refused,
                 Err(_) => unanswered,
             };
             count.fetch_add(1, Ordering::Relaxed);
-            *configured.failure.lock() =
-                result.as_ref().err().filter(|_| configured.server.is_connected()).cloned();
-            answer = result.ok();
+            // A peer without a connection has its own fault, which ends when it is back.
+            let failure = answer.as_ref().err().filter(|_| {
+                let mut peers = configured.server.peers().into_iter();
+                peers.any(|peer| peer.name == request.peer && peer.state == PeerState::Open)
+            });
+            *configured.failure.lock() = failure.map(|failure| failure.reason().to_owned());
         }
         self.inbox.push(Input::Answer { session: request.session, number: request.number, answer });
     }
@@ -240,16 +250,24 @@ impl Component for Prepaid {
     }
 
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let config = new.interconnect.prepaid.as_ref();
-        if config == self.configured().as_ref().map(|known| &known.config) {
-            return Ok(Box::new(|| ()));
+        let mut config = new.interconnect.prepaid.clone();
+        if let Some(config) = &mut config {
+            config.peers.origin_host = config.peers.host_of(&new.node.name);
         }
+        // The connections stay if their settings do, and with them the answers that are under way.
+        let peers = config.as_ref().map(|config| &config.peers);
+        let are_new = peers != self.configured().as_ref().map(|known| &known.peers);
         let mut configured = None;
-        if let Some(config) = config.cloned() {
-            let server = (self.connect)(&config.peers, &new.node.name)?;
-            configured = Some(Arc::new(Configured { config, server, failure: Mutex::default() }));
+        if let Some(peers) = peers.filter(|_| are_new).cloned() {
+            let server = (self.connect)(&peers, &new.node.name)?;
+            configured = Some(Arc::new(Configured { peers, server, failure: Mutex::default() }));
         }
-        Ok(Box::new(move || self.activate(configured)))
+        Ok(Box::new(move || {
+            if are_new {
+                self.change_server(configured);
+            }
+            self.inbox.push(Input::Configure(config));
+        }))
     }
 
     fn alarms(&self) -> Vec<Alarm> {
@@ -280,7 +298,9 @@ impl Source for Prepaid {
         if self.configured().is_none() {
             return;
         }
-        for (result, count) in ["granted", "refused", "unanswered"].into_iter().zip(&self.counts) {
+        let mut counts = self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+        counts[2] += self.charger.lock().unsent();
+        for (result, count) in ["granted", "refused", "unanswered"].into_iter().zip(counts) {
             samples! { out;
                 /// Credit-Control-Requests of `[prepaid]`.
                 counter "sbc_credit_requests" {result} = count;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use sbc_diameter::{Application, Client, CreditAnswer, CreditRequest, OnRequest, PeerConfig};
+use sbc_diameter::{
+    Application, Client, CreditAnswer, CreditRequest, Failure, OnRequest, PeerConfig, PeerStatus,
+};
 
 /// Makes the server of a configuration, for the node with this name. It does not connect yet.
 pub type Connect =
@@ -13,16 +15,17 @@ pub trait Server: Send + Sync {
     /// Keeps the connections, as long as it is polled.
     fn run<'a>(&'a self, on_request: OnRequest<'a>) -> BoxFuture<'a, ()>;
 
-    /// Ends within a bounded time. The error is the reason why no server has answered.
+    /// Sends the request once, and ends within a bounded time.
     fn credit<'a>(
         &'a self,
         request: &'a CreditRequest,
-    ) -> BoxFuture<'a, Result<CreditAnswer, String>>;
+    ) -> BoxFuture<'a, Result<CreditAnswer, Failure>>;
 
-    /// One sentence for each peer without a connection.
+    /// One sentence for each peer that has no connection, or is slow.
     fn faults(&self) -> Vec<String>;
 
-    fn is_connected(&self) -> bool;
+    /// In the order in which they get new sessions.
+    fn peers(&self) -> Vec<PeerStatus>;
 }
 
 pub(crate) fn diameter(peers: &PeerConfig, node: &str) -> anyhow::Result<Arc<dyn Server>> {
@@ -37,7 +40,7 @@ impl Server for Client {
     fn credit<'a>(
         &'a self,
         request: &'a CreditRequest,
-    ) -> BoxFuture<'a, Result<CreditAnswer, String>> {
+    ) -> BoxFuture<'a, Result<CreditAnswer, Failure>> {
         Box::pin(Client::credit(self, request))
     }
 
@@ -45,7 +48,7 @@ impl Server for Client {
         Client::faults(self)
     }
 
-    fn is_connected(&self) -> bool {
-        self.connected() > 0
+    fn peers(&self) -> Vec<PeerStatus> {
+        Client::peers(self)
     }
 }

@@ -1,21 +1,36 @@
-//! The credit session of a call, without I/O. It is also the row that another node continues.
+//! The credit session of a call or a text, without I/O. It is also the row that another node continues.
 //!
-//! A request is opened in the row before it is sent. So the next node repeats it under the same number,
-//! and the server counts no second twice.
+//! A request that is [opened](Session::open) ends in one of three ways: it has an [answer](Session::take_answer),
+//! it is [withdrawn](Session::withdraw) because no server has taken it, or it is [lost](Session::lose).
 
-use sbc_config::interconnect::PrepaidConfig;
-use sbc_core::consult::Charge;
-use sbc_core::sip::bare_user;
-use sbc_diameter::{CallInformation, CreditAnswer, CreditRequest, CreditStep, SUCCESS};
+use std::time::Duration;
+
+use sbc_config::interconnect::{OnFailure, PrepaidConfig};
+use sbc_diameter::{
+    CallInformation, Cause, CreditAnswer, CreditRequest, CreditStep, SUCCESS, UNKNOWN_SESSION_ID,
+};
+use sbc_runtime::text_credit::TextDebit;
 use sbc_store::table::{JsonRow, Kind, item_kinds};
 use serde::{Deserialize, Serialize};
+
+use crate::parties::{Parties, Text, is_default};
+use crate::route::{Home, Route};
 
 /// The account need not pay for this call (RFC 4006 §9.1).
 pub(crate) const NOT_APPLICABLE: u32 = 4011;
 /// Credit is renewed so long before it runs out, or after half of it.
 const RENEW_BEFORE_S: u64 = 5;
-/// The time that it may take to end a call without credit.
+/// The time that it may take to end a call without credit, or to ask a second server.
 const ENDING_S: u64 = 2;
+/// The times in a row that a server may have forgotten a session.
+const FORGOTTEN_MAX: u8 = 3;
+
+/// The key of the row of a Session-Id. The host is left out, because the name of an item is short, and so is
+/// the count of restarts.
+pub(crate) fn key_of(id: &str) -> &str {
+    let rest = id.split_once(';').map_or(id, |(_, rest)| rest);
+    rest.match_indices(';').nth(1).and_then(|(at, _)| rest.get(..at)).unwrap_or(rest)
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -37,7 +52,7 @@ pub(crate) struct Session {
     number: u32,
     /// The step and the used time of a request without an answer.
     open: Option<(Step, u64)>,
-    /// These count from the answer of the call.
+    /// These count from the answer of the call. The time of a lost request counts as reported.
     reported_s: u64,
     granted_s: u64,
     renew_s: u64,
@@ -46,57 +61,100 @@ pub(crate) struct Session {
     is_aborted: bool,
     /// The server has closed the session.
     is_closed: bool,
+    /// No server has a session with this id.
+    #[serde(skip_serializing_if = "is_default")]
+    needs_initial: bool,
+    /// The peer by which the server was reached.
+    #[serde(skip_serializing_if = "is_default")]
+    peer: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    may_fail_over: bool,
+    /// The server's failure handling, which replaces `on-failure`.
+    #[serde(skip_serializing_if = "is_default")]
+    continues: Option<bool>,
+    /// The requests that were opened, also the withdrawn ones. So a row never has the same bytes again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) attempts: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    restarts: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    forgotten: u8,
+    /// The talk time that the call is known to have had, while its end is not sure.
+    #[serde(skip_serializing_if = "is_default")]
+    lasted_ms: u64,
+    /// The call is being ended because no further credit has come.
+    #[serde(skip_serializing_if = "is_default")]
+    is_cut: bool,
+    /// The final response to a call that was not answered.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) status: u16,
+    #[serde(skip_serializing_if = "is_default")]
+    text: Option<Text>,
 }
 
 impl JsonRow for Session {
     const KIND: &'static Kind = &item_kinds::CREDIT_SESSIONS;
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Parties {
-    /// The id of the call that has asked for credit.
-    pub(crate) call: String,
-    pub(crate) trunk: String,
-    pub(crate) user: String,
-    /// The verified number of the party that pays.
-    pub(crate) caller: String,
-    pub(crate) called: String,
-    /// A party may pay twice for a call that comes back to it, and that it forwards.
-    pub(crate) is_forwarder: bool,
-}
-
-impl Parties {
-    pub(crate) fn of(charge: &Charge) -> Parties {
-        let number = |user: &str| bare_user(user, false).chars().take(128).collect::<String>();
-        Parties {
-            call: charge.id.to_string(),
-            trunk: charge.trunk.to_string(),
-            user: charge.payer.user.as_ref().map(ToString::to_string).unwrap_or_default(),
-            caller: number(charge.payer.number.as_deref().unwrap_or("")),
-            called: number(&charge.called),
-            is_forwarder: charge.is_forwarder,
-        }
-    }
-
-    /// Whether both are paid by one party for one call.
-    pub(crate) fn has_payer_of(&self, other: &Parties) -> bool {
-        (&self.call, &self.trunk, &self.user, self.is_forwarder)
-            == (&other.call, &other.trunk, &other.user, other.is_forwarder)
-    }
-}
-
+/// An earlier release cannot read the last two, and so leaves their rows alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Step {
     Initial,
     Update,
     Termination,
+    Debit,
+    Refund,
 }
 
 impl Session {
-    /// A session whose initial request is open.
     pub(crate) fn new(id: String, owner: u64, call: u64, parties: Parties) -> Session {
-        Session { id, owner, call, parties, open: Some((Step::Initial, 0)), ..Session::default() }
+        Session { id, owner, call, parties, needs_initial: true, ..Session::default() }
+    }
+
+    /// A text has no call to follow, so its session has ended from the start.
+    pub(crate) fn of_text(id: String, owner: u64, parties: Parties, parts: u32) -> Session {
+        let text = Some(Text { parts, ..Text::default() });
+        Session { id, owner, parties, text, ended_ms: Some(0), ..Session::default() }
+    }
+
+    pub(crate) fn of_refund(id: String, owner: u64, debit: TextDebit) -> Session {
+        let session = Session::of_text(id, owner, Parties::of_debit(&debit), debit.parts);
+        let TextDebit { parts, server, peer, refund_information, .. } = debit;
+        let text = Some(Text { parts, is_paid: true, refund_information });
+        Session { text, server: Some(server), peer: Some(peer), ..session }
+    }
+
+    /// Hands the payment of a text over to its gateway, which then decides on a refund.
+    pub(crate) fn take_debit(&mut self) -> Option<TextDebit> {
+        let text = self.text.as_ref().filter(|text| text.is_paid)?.clone();
+        self.is_closed = true;
+        let Parties { call, trunk, user, caller, called, .. } = self.parties.clone();
+        Some(TextDebit {
+            id: call,
+            trunk,
+            user,
+            caller,
+            called,
+            parts: text.parts,
+            server: self.server.clone().unwrap_or_default(),
+            peer: self.peer.clone().unwrap_or_default(),
+            refund_information: text.refund_information,
+        })
+    }
+
+    /// The session for the rest of a call whose row another node has closed without knowing of the call.
+    pub(crate) fn resumed(self, id: String) -> Session {
+        let reported_s = self.reported_s.max(self.lasted_ms.div_ceil(1_000));
+        Session {
+            answered: self.answered,
+            silent_since_ms: self.silent_since_ms,
+            clock_offset_ms: self.clock_offset_ms,
+            continues: self.continues,
+            reported_s,
+            granted_s: reported_s,
+            renew_s: reported_s,
+            ..Session::new(id, self.owner, self.call, self.parties)
+        }
     }
 
     /// The call has ended at this time. Later reports change nothing.
@@ -108,10 +166,14 @@ impl Session {
         self.ended_ms
     }
 
-    /// The call has ended on a node that is gone: by now, and not later than its credit.
-    pub(crate) fn end_unseen(&mut self, now_ms: u64) {
-        let answered_ms = self.answered.as_ref().map_or(now_ms, |(at, _)| *at);
-        self.end(now_ms.min(answered_ms + self.granted_s * 1_000));
+    /// The call has lasted until this time at least.
+    pub(crate) fn note_alive(&mut self, at_ms: u64) {
+        self.lasted_ms = self.lasted_ms.max(self.talked_ms(at_ms));
+    }
+
+    /// No living node has seen the end of the call, so it costs only the time that it is known to have had.
+    pub(crate) fn end_unseen(&mut self) {
+        self.end(self.answered.as_ref().map_or(0, |(at, _)| at + self.lasted_ms));
     }
 
     /// Follows the call: it is silent since an outage that began at this time, or is not silent.
@@ -173,253 +235,241 @@ impl Session {
         self.answered.as_ref().map_or(0, |(at, _)| until_ms.saturating_sub(*at))
     }
 
-    /// Whether the call must end. With `is_failing`, no further credit can be expected.
-    pub(crate) fn is_spent(&self, now_ms: u64, is_failing: bool) -> bool {
+    /// The time that a call which has ended costs in all.
+    fn billable_s(&self) -> u64 {
+        let talked_s = self.talked_ms(0).div_ceil(1_000);
+        // The call ends a moment after its last credit, which must not overdraw the account.
+        let is_cut = (self.is_final || self.is_cut) && !self.is_aborted;
+        if is_cut && talked_s <= self.granted_s + ENDING_S {
+            return talked_s.min(self.granted_s);
+        }
+        talked_s
+    }
+
+    /// Whether the call goes on without credit while no server answers.
+    pub(crate) fn continues(&self, config: &PrepaidConfig) -> bool {
+        self.continues.unwrap_or(config.on_failure == OnFailure::Continue)
+    }
+
+    /// The time between the renewal of the credit and its end, if that renewal is due.
+    pub(crate) fn renewal_margin(&self, now_ms: u64) -> Option<Duration> {
+        let is_low = self.answered.is_some() && self.talked_ms(now_ms) >= self.renew_s * 1_000;
+        let margin = Duration::from_secs(self.granted_s.saturating_sub(self.renew_s));
+        (is_low && !self.is_final).then_some(margin)
+    }
+
+    /// Whether the call must end now, which it notes. With `gives_up`, no further credit is awaited.
+    pub(crate) fn cut(&mut self, now_ms: u64, gives_up: bool) -> bool {
         let is_used_up = self.talked_ms(now_ms) >= self.granted_s * 1_000;
-        is_used_up && (self.is_final || is_failing) && self.ended_ms.is_none()
+        let is_spent = is_used_up && (self.is_final || gives_up) && self.ended_ms.is_none();
+        self.is_cut |= is_spent && gives_up;
+        is_spent
     }
 
     /// Whether the server needs no further request.
     pub(crate) fn is_over(&self) -> bool {
-        self.is_closed && (self.ended_ms.is_some() || !self.is_final)
+        if self.is_closed {
+            return self.ended_ms.is_some() || !self.is_final;
+        }
+        let has_nothing_to_settle = match &self.text {
+            Some(text) => !text.is_paid,
+            None => self.needs_initial && self.billable_s() <= self.reported_s,
+        };
+        has_nothing_to_settle && self.ended_ms.is_some() && self.open.is_none()
     }
 
-    /// The number of the open request.
-    pub(crate) fn open_number(&self) -> Option<u32> {
-        self.open.map(|_| self.number)
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Whether a call waits for the credit that the open request renews.
+    pub(crate) fn is_renewing(&self) -> bool {
+        matches!(self.open, Some((Step::Update, _))) && self.ended_ms.is_none()
+    }
+
+    /// Whether this request is the open one.
+    pub(crate) fn awaits(&self, id: &str, number: u32) -> bool {
+        self.open.is_some() && self.id == id && self.number == number
     }
 
     /// Whether both would send the same request.
     pub(crate) fn has_request_of(&self, other: &Session) -> bool {
-        (self.number, self.open) == (other.number, other.open)
+        (self.attempts, self.open) == (other.attempts, other.open)
     }
 
-    /// The next time at which [`Session::advance`] or [`Session::is_spent`] has another result.
-    pub(crate) fn due_ms(&self, is_failing: bool) -> Option<u64> {
+    /// The next time at which a request may be due, or the credit ends.
+    pub(crate) fn due_ms(&self, now_ms: u64) -> Option<u64> {
         let at = |talked_s: u64| {
             let at_ms = self.answered.as_ref()?.0.saturating_add(talked_s * 1_000);
             self.silent_since_ms.is_none_or(|since_ms| at_ms <= since_ms).then_some(at_ms)
         };
-        let may_ask = self.open.is_none() && !self.is_closed;
-        let times = [
-            at(self.renew_s).filter(|_| may_ask && !self.is_final),
-            self.valid_until_ms.filter(|_| may_ask),
-            at(self.granted_s).filter(|_| self.is_final || is_failing),
-        ];
-        times.into_iter().flatten().min().filter(|_| self.ended_ms.is_none())
+        let times = [at(self.renew_s), self.valid_until_ms, at(self.granted_s)];
+        let next_ms = times.into_iter().flatten().filter(|at_ms| *at_ms > now_ms).min();
+        next_ms.filter(|_| self.ended_ms.is_none())
     }
 
-    /// Opens the request that is due, if none is open.
-    pub(crate) fn advance(&mut self, now_ms: u64) {
+    /// The request that is due, with the time of the call that it brings the reports up to.
+    fn due_request(&self, now_ms: u64) -> Option<(Step, u64)> {
         if self.open.is_some() || self.is_closed {
-            return;
+            return None;
         }
-        let talked_ms = self.talked_ms(now_ms);
-        let is_low = self.answered.is_some() && talked_ms >= self.renew_s * 1_000 && !self.is_final;
-        let (step, talked_s) = if self.ended_ms.is_some() {
-            // The call ends a moment after its last credit, which must not overdraw the account.
-            let talked_s = talked_ms.div_ceil(1_000);
-            let is_cut = self.is_final && !self.is_aborted && talked_s <= self.granted_s + ENDING_S;
-            (Step::Termination, if is_cut { talked_s.min(self.granted_s) } else { talked_s })
-        } else if is_low || self.valid_until_ms.is_some_and(|until| now_ms >= until) {
-            (Step::Update, talked_ms / 1_000)
-        } else {
-            return;
-        };
-        self.number += 1;
+        let has_expired = self.valid_until_ms.is_some_and(|until_ms| now_ms >= until_ms);
+        match &self.text {
+            Some(text) if text.is_paid => Some((Step::Refund, 0)),
+            Some(_) => Some((Step::Debit, 0)),
+            None if self.needs_initial => Some((Step::Initial, 0)),
+            None if self.ended_ms.is_some() => Some((Step::Termination, self.billable_s())),
+            None if has_expired || self.renewal_margin(now_ms).is_some() => {
+                Some((Step::Update, self.talked_ms(now_ms) / 1_000))
+            }
+            None => None,
+        }
+    }
+
+    pub(crate) fn has_due_request(&self, now_ms: u64) -> bool {
+        self.due_request(now_ms).is_some()
+    }
+
+    pub(crate) fn home(&self) -> Home<'_> {
+        // A session whose first request was lost only returns to that peer if it has nothing to report.
+        let is_in_use = self.ended_ms.is_none() || self.answered.is_some();
+        let is_unbound = self.needs_initial || (self.server.is_none() && is_in_use);
+        let may_move = self.may_fail_over || is_unbound || self.text.is_some();
+        Home { server: self.server.as_deref(), peer: self.peer.as_deref(), may_move }
+    }
+
+    /// Opens the request that is due.
+    pub(crate) fn open(&mut self, now_ms: u64, route: &Route) {
+        let Some((step, talked_s)) = self.due_request(now_ms) else { return };
+        match step {
+            Step::Initial => self.peer = Some(route.peer.clone()),
+            Step::Update | Step::Termination => self.number += 1,
+            Step::Debit | Step::Refund => {}
+        }
+        self.attempts += 1;
         self.open = Some((step, talked_s.saturating_sub(self.reported_s)));
     }
 
     /// The open request.
-    pub(crate) fn request(
-        &self,
-        config: &PrepaidConfig,
-        is_repeated: bool,
-    ) -> Option<CreditRequest> {
+    pub(crate) fn request(&self, config: &PrepaidConfig, route: &Route) -> Option<CreditRequest> {
         let (step, used_s) = self.open?;
-        let Parties { call, trunk, user, caller, called, .. } = self.parties.clone();
+        let answered_ms = self.answered.as_ref().map(|(at, _)| *at);
+        let ended_ms = self.ended_ms.filter(|_| step == Step::Termination);
+        let cause = match (answered_ms, self.status) {
+            (Some(_), _) => Cause::Status(200),
+            (None, status @ 300..) => Cause::Status(status),
+            (None, _) => Cause::NotSetUp,
+        };
+        let text = self.text.as_ref();
         Some(CreditRequest {
             session: self.id.clone(),
             step: match step {
                 Step::Initial => CreditStep::Initial,
                 Step::Update => CreditStep::Update,
                 Step::Termination => CreditStep::Termination,
+                Step::Debit => CreditStep::Debit,
+                Step::Refund => CreditStep::Refund,
             },
             number: self.number,
-            is_repeated,
-            server: self.server.clone(),
-            rating_group: config.rating_group,
-            requested_s: config.quota_s,
+            peer: route.peer.clone(),
+            server: route.server.clone(),
+            rating_group: text.map_or(config.rating_group, |_| config.text_rating_group),
+            requested: text.map_or(config.quota_s, |text| text.parts),
             used_s,
+            is_aborted: self.is_aborted,
+            refund_information: text.map(|it| it.refund_information.clone()).unwrap_or_default(),
             call: CallInformation {
-                call,
-                user,
-                caller,
-                called,
-                trunks: [trunk, String::new()],
-                answered_s: self.answered.as_ref().map(|(at, _)| at / 1_000),
-                ..CallInformation::default()
+                times_ms: [None, answered_ms, answered_ms.and(ended_ms)],
+                cause: ended_ms.map(|_| cause),
+                ..self.parties.information()
             },
         })
     }
 
-    /// Takes the answer to the open request.
-    pub(crate) fn take_answer(&mut self, now_ms: u64, answer: &CreditAnswer) {
+    /// No server has taken the open request, so a later one reports its time.
+    pub(crate) fn withdraw(&mut self) {
+        match self.open.take() {
+            Some((Step::Initial, _)) => self.peer = None,
+            Some((Step::Update | Step::Termination, _)) => self.number -= 1,
+            Some((Step::Debit | Step::Refund, _)) | None => {}
+        }
+    }
+
+    /// A server may have taken the open request, so its time is never reported again. A termination is still
+    /// followed by another, which frees the credit.
+    pub(crate) fn lose(&mut self) {
         let Some((step, used_s)) = self.open.take() else { return };
-        let granted_s = if answer.result == SUCCESS { u64::from(answer.granted_s) } else { 0 };
-        self.server = Some(answer.server.clone());
         self.reported_s += used_s;
-        // RFC 4006 §5.3: a new grant replaces the rest of the former one.
-        self.granted_s = self.reported_s + granted_s;
-        self.renew_s = self.granted_s - RENEW_BEFORE_S.min(granted_s / 2);
-        let validity_s = answer.validity_s.filter(|_| granted_s > 0);
-        self.valid_until_ms = validity_s.map(|valid_s| now_ms + u64::from(valid_s.max(1)) * 1_000);
-        self.is_final = answer.result != NOT_APPLICABLE && (answer.is_final || granted_s == 0);
+        self.needs_initial = false;
+        self.is_closed = matches!(step, Step::Debit | Step::Refund);
+    }
+
+    /// Takes the answer to the open request, which has gone by this route.
+    pub(crate) fn take_answer(
+        &mut self,
+        now_ms: u64,
+        config: &PrepaidConfig,
+        route: &Route,
+        answer: &CreditAnswer,
+    ) {
+        let Some((step, used_s)) = self.open.take() else { return };
+        // An error may come from an agent.
+        if answer.result == SUCCESS {
+            self.server = Some(answer.server.clone());
+            self.peer = Some(route.peer.clone());
+        }
+        self.may_fail_over = answer.may_fail_over.unwrap_or(self.may_fail_over);
+        self.continues = answer.continues.or(self.continues);
+        if let Some(text) = &mut self.text {
+            text.is_paid = step == Step::Debit && answer.result == SUCCESS;
+            text.refund_information.clone_from(&answer.refund_information);
+            self.is_closed = !text.is_paid;
+            // RFC 4006 §6: each event is a session of its own.
+            return self.rename(config);
+        }
+        // A server that has restarted has not charged this time, so a new session reports it.
+        let is_forgotten = answer.result == UNKNOWN_SESSION_ID && step != Step::Initial;
+        if is_forgotten && !self.is_aborted && self.forgotten < FORGOTTEN_MAX {
+            return self.restart(config);
+        }
+        self.reported_s += used_s;
+        self.needs_initial = false;
+        if step == Step::Update {
+            self.forgotten = 0;
+        }
+        self.take_grant(now_ms, config, answer);
         // RFC 4006 §7: a server keeps no session whose first request has failed.
         self.is_closed = step == Step::Termination
             || answer.result == NOT_APPLICABLE
             || (step == Step::Initial && answer.result != SUCCESS);
-        debug_assert!(self.reported_s <= self.renew_s && self.renew_s <= self.granted_s);
+    }
+
+    fn take_grant(&mut self, now_ms: u64, config: &PrepaidConfig, answer: &CreditAnswer) {
+        let granted_s = if answer.result == SUCCESS { u64::from(answer.granted_s) } else { 0 };
+        // RFC 4006 §5.3: a new grant replaces the rest of the former one.
+        self.granted_s = self.reported_s + granted_s;
+        let margin_s = RENEW_BEFORE_S.max(config.peers.timeout.as_secs().saturating_add(ENDING_S));
+        self.renew_s = self.granted_s - margin_s.min(granted_s / 2);
+        let validity_s = answer.validity_s.filter(|_| granted_s > 0);
+        self.valid_until_ms = validity_s.map(|valid_s| now_ms + u64::from(valid_s.max(1)) * 1_000);
+        self.is_final = answer.result != NOT_APPLICABLE && (answer.is_final || granted_s == 0);
         if self.is_aborted {
             self.abort();
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use sbc_store::table::Row;
-
-    use super::*;
-
-    fn granting(granted_s: u32) -> CreditAnswer {
-        CreditAnswer { result: SUCCESS, granted_s, ..CreditAnswer::default() }
+    fn restart(&mut self, config: &PrepaidConfig) {
+        self.rename(config);
+        self.forgotten += 1;
+        self.needs_initial = true;
+        self.number = 0;
+        self.server = None;
+        self.peer = None;
     }
 
-    /// A call that is answered at 10 s, after this first answer of the server.
-    fn answered(first: &CreditAnswer) -> Session {
-        let mut session = Session::new("id".to_owned(), 1, 7, Parties::default());
-        session.take_answer(0, first);
-        session.answered = Some((10_000, "tag".to_owned()));
-        session
-    }
-
-    fn due(session: &mut Session, now_ms: u64) -> Option<(CreditStep, u32, u64)> {
-        session.advance(now_ms);
-        session
-            .request(&crate::tests::config(), false)
-            .map(|request| (request.step, request.number, request.used_s))
-    }
-
-    #[test]
-    fn the_reports_add_up_to_the_call_and_another_node_repeats_an_open_one() {
-        let mut session = answered(&granting(60));
-        assert_eq!(due(&mut session, 64_900), None);
-        assert_eq!(due(&mut session, 65_200), Some((CreditStep::Update, 1, 55)));
-        let mut session: Session = Row::decode(&session.encode()).unwrap();
-        assert_eq!(due(&mut session, 71_000), Some((CreditStep::Update, 1, 55)));
-        assert!(!session.is_spent(71_000, false) && session.is_spent(71_000, true));
-        session.take_answer(71_000, &granting(60));
-        session.end(80_100);
-        assert_eq!(due(&mut session, 90_000), Some((CreditStep::Termination, 2, 16)));
-        session.take_answer(90_000, &granting(0));
-        assert!(session.is_over());
-    }
-
-    #[test]
-    fn a_row_has_the_bytes_that_other_releases_read() {
-        let row = r#"{"id":"id","owner":1,"call":7,"parties":{"call":"","trunk":"","user":"","caller":"","called":"","is_forwarder":false},"answered":[10000,"tag"],"ended_ms":null,"silent_since_ms":null,"clock_offset_ms":null,"server":"","number":1,"open":["Update",55],"reported_s":0,"granted_s":60,"renew_s":55,"valid_until_ms":null,"is_final":false,"is_aborted":false,"is_closed":false}"#;
-        let mut session = answered(&granting(60));
-        session.advance(65_000);
-        assert_eq!(session.encode(), row);
-    }
-
-    #[test]
-    fn rfc4006_5_6_the_last_credit_is_used_up_and_not_overdrawn() {
-        let mut session = answered(&CreditAnswer { is_final: true, ..granting(8) });
-        assert_eq!(due(&mut session, 17_900), None);
-        assert!(!session.is_spent(17_900, false) && session.is_spent(18_000, false));
-        session.end(18_200);
-        assert_eq!(due(&mut session, 19_000), Some((CreditStep::Termination, 1, 8)));
-    }
-
-    #[test]
-    fn a_refused_update_ends_the_call_and_a_free_one_ends_only_the_session() {
-        for (result, is_spent) in [(4012, true), (5002, true), (NOT_APPLICABLE, false)] {
-            let mut session = answered(&granting(10));
-            due(&mut session, 15_000);
-            session.take_answer(15_000, &CreditAnswer { result, ..granting(60) });
-            assert_eq!((session.is_spent(15_000, false), session.is_over()), (is_spent, !is_spent));
-        }
-    }
-
-    #[test]
-    fn rfc4006_8_33_credit_is_renewed_when_its_validity_ends_also_while_the_call_rings() {
-        let mut session = Session::new("id".to_owned(), 1, 7, Parties::default());
-        session.take_answer(1_000, &CreditAnswer { validity_s: Some(20), ..granting(60) });
-        assert_eq!(due(&mut session, 20_999), None);
-        assert_eq!(due(&mut session, 21_000), Some((CreditStep::Update, 1, 0)));
-    }
-
-    #[test]
-    fn the_time_of_an_outage_is_reported_also_if_the_account_is_empty_then() {
-        let mut session = answered(&granting(60));
-        due(&mut session, 65_000);
-        session.take_answer(610_000, &CreditAnswer { result: 4012, ..granting(0) });
-        session.end(610_000);
-        assert_eq!(due(&mut session, 610_000), Some((CreditStep::Termination, 2, 545)));
-    }
-
-    #[test]
-    fn a_late_grant_does_not_undo_an_abort_and_a_jump_of_the_clock_costs_nothing() {
-        let mut session = answered(&granting(60));
-        due(&mut session, 65_000);
-        session.abort();
-        session.take_answer(65_000, &granting(60));
-        assert!(session.is_spent(65_000, false));
-        session.shift(3_600_000);
-        session.end(3_666_000);
-        assert_eq!(due(&mut session, 3_666_000), Some((CreditStep::Termination, 2, 1)));
-    }
-
-    #[test]
-    fn a_call_that_is_silent_after_an_outage_is_reported_until_the_outage() {
-        let mut session = answered(&granting(60));
-        for now_ms in [3_600_000, 3_610_000] {
-            session.note_silence(Some(14_000), now_ms);
-            assert_eq!(due(&mut session, now_ms), None);
-        }
-        session.end(3_610_000);
-        assert_eq!(due(&mut session, 3_611_000), Some((CreditStep::Termination, 1, 4)));
-    }
-
-    #[test]
-    fn rfc4006_5_3_a_call_that_outlasts_an_outage_has_used_no_more_than_its_grant() {
-        for (back_ms, used_s) in [(30_000, None), (3_600_000, Some(60))] {
-            let mut session = answered(&granting(60));
-            session.note_silence(Some(14_000), back_ms);
-            session.note_silence(None, back_ms);
-            assert_eq!(due(&mut session, back_ms).map(|(.., used_s)| used_s), used_s);
-            session.take_answer(back_ms, &granting(60));
-            session.end(back_ms + 7_000);
-            let rest_s = if used_s.is_some() { 7 } else { 27 };
-            assert_eq!(due(&mut session, back_ms + 7_000).map(|(.., used_s)| used_s), Some(rest_s));
-        }
-    }
-
-    #[test]
-    fn a_node_with_another_time_of_day_goes_on_with_the_same_talk_time() {
-        let mut session = answered(&granting(60));
-        session.take_clock(Some(-500));
-        session.take_clock(Some(7_199_500));
-        session.end(7_215_000);
-        assert_eq!(due(&mut session, 7_215_000), Some((CreditStep::Termination, 1, 5)));
-    }
-
-    #[test]
-    fn a_call_that_nobody_saw_end_costs_at_most_its_credit() {
-        let mut session = answered(&granting(60));
-        session.end_unseen(3_600_000);
-        assert_eq!(due(&mut session, 3_600_000), Some((CreditStep::Termination, 1, 60)));
+    /// Takes a new Session-Id for the same row.
+    fn rename(&mut self, config: &PrepaidConfig) {
+        self.restarts += 1;
+        self.id = format!("{};{};{}", config.peers.origin_host, key_of(&self.id), self.restarts);
     }
 }

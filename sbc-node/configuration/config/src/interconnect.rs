@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_base::secret::Secret;
-use sbc_diameter::PeerConfig;
+use sbc_diameter::{PeerConfig, TlsConfig};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -31,6 +31,8 @@ pub struct PrepaidConfig {
     pub quota_s: u32,
     pub rating_group: Option<u32>,
     pub on_failure: OnFailure,
+    pub charges_texts: bool,
+    pub text_rating_group: Option<u32>,
 }
 
 /// The fate of prepaid calls while the charging system does not answer (RFC 4006 §5.7).
@@ -138,7 +140,7 @@ pub struct MsrpConfig {
 
 /// `[prepaid.diameter]`
 ///
-/// The Diameter peers, over TCP. `diameter` of a [sink](#cdrsink) has the same keys.
+/// The Diameter peers, over TCP or TLS. `diameter` of a [sink](#cdrsink) has the same keys.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Diameter {
@@ -153,8 +155,20 @@ pub(super) struct Diameter {
     destination_realm: Option<Spanned<String>>,
     /// Service-Context-Id. Default: `"32260@3gpp.org"`.
     service_context: Option<String>,
-    /// The wait for the answer of one peer. Default: `"3s"`.
+    /// After this time an answer is [slow](charging-rules.md#slow-and-lost-answers). It is still taken for ten
+    /// times as long. Default: `"3s"`.
     timeout: Option<Spanned<Span>>,
+    /// The connections begin with TLS, usually at port 5868. A peer's certificate must name its HOST. Default:
+    /// `false`.
+    #[serde(default)]
+    tls: bool,
+    /// PEM file of authorities for the peers' certificates. Default: the system's.
+    ca: Option<Spanned<PathBuf>>,
+    /// PEM file with the node's certificate and its chain, for peers that ask for one. Each new connection reads
+    /// it again. Default: none.
+    certificate: Option<Spanned<PathBuf>>,
+    /// PEM file with its private key.
+    key: Option<Spanned<PathBuf>>,
 }
 
 /// `[prepaid]`
@@ -171,9 +185,14 @@ pub(super) struct Prepaid {
     /// Sent as Rating-Group. Default: none.
     rating_group: Option<u32>,
     /// If it does not answer, `"terminate"` refuses new calls with 503 and ends others when their credit is
-    /// used up. `"continue"` lets both go on. Default: `"terminate"`.
+    /// used up. `"continue"` lets both go on. The server's Credit-Control-Failure-Handling replaces it for a
+    /// session. Default: `"terminate"`.
     #[serde(default)]
     on_failure: OnFailure,
+    /// An [SMS](charging-rules.md#texts) of a `prepaid` trunk needs credit too. Default: `true`.
+    texts: Option<bool>,
+    /// Sent as Rating-Group for an SMS. Default: none.
+    text_rating_group: Option<u32>,
 }
 
 /// `[trunk.smpp]`
@@ -256,6 +275,8 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> InterconnectCon
             quota_s: u32::try_from(quota.as_secs()).unwrap_or(u32::MAX).max(1),
             rating_group: raw.rating_group,
             on_failure: raw.on_failure,
+            charges_texts: raw.texts.unwrap_or(true),
+            text_rating_group: raw.text_rating_group,
         }
     });
     let msrp = file.msrp.as_ref().map(|raw| {
@@ -290,7 +311,35 @@ pub(super) fn diameter(cx: &mut Context<'_>, raw: &Spanned<Diameter>, role: &str
         destination_realm: text(&raw.destination_realm).unwrap_or_else(|| realm.clone()),
         service_context: raw.service_context.clone().unwrap_or_else(|| "32260@3gpp.org".to_owned()),
         timeout: cx.span(raw.timeout.as_ref(), Duration::from_secs(3)),
+        tls: diameter_tls(cx, raw),
     }
+}
+
+fn diameter_tls(cx: &mut Context<'_>, raw: &Diameter) -> Option<TlsConfig> {
+    if !raw.tls {
+        if let Some(path) = [&raw.ca, &raw.certificate, &raw.key].into_iter().flatten().next() {
+            cx.problem(path.span(), "ca, certificate and key are for peers with tls = true");
+        }
+        return None;
+    }
+    let identity = match (&raw.certificate, &raw.key) {
+        (Some(certificate), Some(key)) => {
+            let files = (cx.path(certificate.get_ref()), cx.path(key.get_ref()));
+            if let Err(error) = sbc_files::tls::certificates(&files.0) {
+                cx.problem(certificate.span(), error.to_string());
+            }
+            if let Err(error) = sbc_files::tls::key(&files.1) {
+                cx.problem(key.span(), error.to_string());
+            }
+            Some(files)
+        }
+        (Some(alone), None) | (None, Some(alone)) => {
+            cx.problem(alone.span(), "certificate and key need each other");
+            None
+        }
+        (None, None) => None,
+    };
+    Some(TlsConfig { ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)), identity })
 }
 
 fn is_host(text: &str) -> bool {

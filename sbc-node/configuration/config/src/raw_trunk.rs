@@ -257,7 +257,8 @@ pub(super) struct Trunk {
     /// Media between two of its phones behind one NAT does not pass the SBC. Default: `false`.
     #[serde(default)]
     pub(super) direct_media_behind_nat: bool,
-    /// Its calls need credit from [`[prepaid]`](#prepaid), also those that it forwards or transfers.
+    /// Its calls need credit from [`[prepaid]`](#prepaid), also those that it forwards or transfers, and so
+    /// do its SMS. Its REFER and its 3xx never pass to the other side.
     /// Default: `false`.
     #[serde(default)]
     pub(super) prepaid: bool,

@@ -1,314 +1,160 @@
-//! The connections to the peers, and the failover of requests between them (RFC 6733 §5).
+//! The requests of a client, and the failover of accounting records between its peers (RFC 6733 §5.5.4).
+//!
+//! A request for credit goes once to the peer that it names, because a server may charge a repetition again.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicU32;
 
-use anyhow::{Context as _, bail, ensure};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use sbc_base::backoff::Backoff;
 use sbc_files::time::unix_ms;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
-use crate::charging::{self, VENDOR_3GPP};
-use crate::message::{
-    ACCT_APPLICATION_ID, AUTH_APPLICATION_ID, Avps, Code, ERROR, HEADER_BYTES, Message,
-    ORIGIN_HOST, ORIGIN_REALM, PRODUCT_NAME, PROXIABLE, REPEATED, REQUEST, RESULT_CODE, SESSION_ID,
-};
+use crate::charging;
+use crate::message::{Message, REPEATED};
+use crate::peer::{Local, Peer};
 use crate::{
-    AccountingRecord, Application, CreditAnswer, CreditRequest, OnRequest, PeerConfig, SUCCESS,
-    ServerRequest,
+    AccountingRecord, Application, CreditAnswer, CreditRequest, Failure, OnRequest, PeerConfig,
+    PeerState, PeerStatus, RecordType,
 };
 
-const CAPABILITIES_EXCHANGE: u32 = 257;
-const RE_AUTH: u32 = 258;
-const ABORT_SESSION: u32 = 274;
-const DEVICE_WATCHDOG: u32 = 280;
-const DISCONNECT_PEER: u32 = 282;
-const HOST_IP_ADDRESS: Code = Code(0, 257);
-const SUPPORTED_VENDOR_ID: Code = Code(0, 265);
-const VENDOR_ID: Code = Code(0, 266);
-const COMMAND_UNSUPPORTED: u32 = 3001;
-const UNKNOWN_SESSION_ID: u32 = 5002;
-
-/// The interval of the watchdog (RFC 3539 §3.4.1).
-const WATCHDOG: Duration = Duration::from_secs(30);
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-const RECONNECT: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
-/// The requests that may wait for one peer's answer.
-const PENDING_MAX: usize = 4_096;
+/// The lost records whose identifiers are kept. At this bound all are forgotten.
+const LOST_MAX: usize = 65_536;
 
 pub struct Client {
-    config: PeerConfig,
-    application: Application,
+    local: Local,
     peers: Vec<Peer>,
-    next_id: AtomicU32,
-    has_connected: Notify,
-}
-
-#[derive(Default)]
-struct Peer {
-    name: String,
-    state: Mutex<PeerState>,
-    /// A request has had no answer, so the watchdog need not wait for its turn.
-    is_suspect: Notify,
-}
-
-#[derive(Default)]
-struct PeerState {
-    /// `None` without a connection.
-    outgoing: Option<mpsc::Sender<Vec<u8>>>,
-    pending: HashMap<u32, oneshot::Sender<Message>>,
-    /// The reason why there is no connection; `None` before the first attempt has ended.
-    fault: Option<String>,
+    /// The End-to-End Identifiers of records that a server may have, by call and number.
+    lost: Mutex<HashMap<(String, u32), u32>>,
 }
 
 impl Client {
     /// A client without connections. [`Client::run`] opens them.
     ///
     /// # Errors
-    /// Only in a build without Diameter.
+    /// The files for TLS cannot be used.
     pub fn new(
         config: &PeerConfig,
         node: &str,
         application: Application,
     ) -> anyhow::Result<Client> {
-        let peer = |(host, port): &(String, u16)| Peer {
-            name: format!("{host}:{port}"),
-            ..Peer::default()
-        };
+        if let Some(tls) = &config.tls {
+            tls.client()?;
+        }
         // RFC 6733 §3: an End-to-End Identifier must not come again soon after a restart.
         let first_id = u32::try_from((unix_ms() << 10) % (1 << 32)).unwrap_or(0);
-        Ok(Client {
-            peers: config.peers.iter().map(peer).collect(),
-            config: PeerConfig {
-                origin_host: config.origin_host.replace("{node}", node),
-                ..config.clone()
-            },
+        let local = Local {
+            config: config.clone(),
+            host: config.host_of(node),
             application,
             next_id: AtomicU32::new(first_id),
             has_connected: Notify::new(),
-        })
+        };
+        let peers = config.peers.iter().map(Peer::new).collect();
+        Ok(Client { local, peers, lost: Mutex::default() })
     }
 
     /// Keeps a connection to each peer, as long as it is polled.
     pub async fn run(&self, on_request: OnRequest<'_>) {
-        let peers = self.peers.iter().zip(&self.config.peers);
-        join_all(peers.map(|(peer, address)| self.keep(peer, address, on_request))).await;
+        join_all(self.peers.iter().map(|peer| peer.keep(&self.local, on_request))).await;
     }
 
-    /// Sends an Accounting-Request, and returns its Result-Code.
+    /// The peers in the order in which they get new sessions.
+    pub fn peers(&self) -> Vec<PeerStatus> {
+        self.in_order().map(Peer::status).collect()
+    }
+
+    /// One sentence for each peer that has no connection, or does not answer in time.
+    pub fn faults(&self) -> Vec<String> {
+        self.peers.iter().filter_map(|peer| peer.fault(&self.local)).collect()
+    }
+
+    /// Ends within the [patience](PeerConfig::patience) of the configuration.
+    ///
+    /// # Errors
+    /// No server has answered.
+    pub async fn credit(&self, request: &CreditRequest) -> Result<CreditAnswer, Failure> {
+        let Some(peer) = self.peers.iter().find(|peer| peer.name == request.peer) else {
+            return Err(Failure::NotTaken(format!("{} is not a peer any more", request.peer)));
+        };
+        let Local { config, host, .. } = &self.local;
+        let mut message = charging::credit(config, host, request, unix_ms() / 1_000);
+        message.end_to_end = self.local.next_id();
+        let answer = self.ask(peer, message).await?;
+        charging::credit_answer(&answer.avps)
+            .ok_or_else(|| Failure::Lost(peer.named("the answer is malformed")))
+    }
+
+    /// Sends an Accounting-Request to one peer after the other, and returns the Result-Code of the server.
     ///
     /// # Errors
     /// The reason why no server has answered.
     pub async fn account(&self, record: &AccountingRecord) -> Result<u32, String> {
-        let answer = self.request(charging::accounting(&self.config, record)).await?;
-        answer.avps.result().ok_or_else(|| "the answer has no Result-Code".to_owned())
-    }
-
-    /// # Errors
-    /// The reason why no server has answered.
-    pub async fn credit(&self, request: &CreditRequest) -> Result<CreditAnswer, String> {
-        let answer =
-            self.request(charging::credit(&self.config, request, unix_ms() / 1_000)).await?;
-        charging::credit_answer(&answer.avps).ok_or_else(|| "the answer is malformed".to_owned())
-    }
-
-    /// One sentence for each peer without a connection.
-    pub fn faults(&self) -> Vec<String> {
-        let fault =
-            |peer: &Peer| Some(format!("{}: {}", peer.name, peer.state.lock().fault.as_ref()?));
-        self.peers.iter().filter_map(fault).collect()
-    }
-
-    /// The number of peers that have a connection.
-    pub fn connected(&self) -> usize {
-        self.peers.iter().filter(|peer| peer.state.lock().outgoing.is_some()).count()
-    }
-
-    /// Sends a request to one peer after the other, until one of them brings the server's answer.
-    async fn request(&self, mut request: Message) -> Result<Message, String> {
         self.wait_for_first_connection().await;
-        request.end_to_end = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let name = (record.call.call.clone(), record.number);
+        let mut request = charging::accounting(&self.local.config, &self.local.host, record);
+        // RFC 6733 §3: a repetition has the T flag, and the identifier of the first request.
+        let former_id = self.lost.lock().remove(&name);
+        request.flags |= if former_id.is_some() { REPEATED } else { 0 };
+        request.end_to_end = former_id.unwrap_or_else(|| self.local.next_id());
+        let is_open = |peer: &&Peer| peer.status().state == PeerState::Open;
+        let open: Vec<&Peer> = self.in_order().filter(is_open).collect();
         let mut fault = None;
-        for peer in self.peers.iter().filter(|peer| peer.state.lock().outgoing.is_some()) {
-            let why = match self.exchange(peer, request.clone()).await {
-                // RFC 6733 §7.1.3: such an error is the peer's, and another one may do better.
-                Ok(answer) => match answer.avps.result() {
-                    Some(code @ 3000..=3999) => format!("answered {code}"),
-                    Some(_) | None => return Ok(answer),
-                },
-                Err(error) => {
-                    peer.is_suspect.notify_one();
-                    error.to_string()
+        for (at, peer) in open.iter().enumerate() {
+            let result = tokio::select! {
+                result = self.ask(peer, request.clone()) => result,
+                () = peer.has_gone_silent.notified(), if at + 1 < open.len() => {
+                    Err(Failure::Lost(peer.named("it does not answer the watchdog")))
                 }
             };
-            fault = Some(format!("{}: {why}", peer.name));
-            request.flags |= REPEATED;
+            match result {
+                Ok(answer) => {
+                    return answer.avps.result().ok_or_else(|| peer.named("no Result-Code"));
+                }
+                Err(Failure::NotTaken(why)) => fault = Some(why),
+                Err(Failure::Lost(why)) => {
+                    request.flags |= REPEATED;
+                    fault = Some(why);
+                }
+            }
+        }
+        // An interim record is never repeated.
+        if request.flags & REPEATED != 0 && record.kind != RecordType::Interim {
+            let mut lost = self.lost.lock();
+            if lost.len() >= LOST_MAX {
+                lost.clear();
+            }
+            lost.insert(name, request.end_to_end);
         }
         Err(fault.or_else(|| self.faults().pop()).unwrap_or_else(|| "no peer answers".to_owned()))
     }
 
-    /// A call that comes right after a start or a reload must not fail because the client is new.
+    /// The peers as configured, but the slow ones last.
+    fn in_order(&self) -> impl Iterator<Item = &Peer> {
+        let (slow, others): (Vec<_>, Vec<_>) = self.peers.iter().partition(|peer| peer.is_slow());
+        others.into_iter().chain(slow)
+    }
+
+    async fn ask(&self, peer: &Peer, request: Message) -> Result<Message, Failure> {
+        match peer.exchange(&self.local, request).await {
+            // RFC 6733 §7.1.3: such an error is the peer's, and another one may do better.
+            Ok(answer) => match answer.avps.result() {
+                Some(code @ 3000..=3999) => {
+                    Err(Failure::NotTaken(peer.named(&format!("answered {code}"))))
+                }
+                Some(_) | None => Ok(answer),
+            },
+            Err(Failure::NotTaken(why)) => Err(Failure::NotTaken(peer.named(&why))),
+            Err(Failure::Lost(why)) => Err(Failure::Lost(peer.named(&why))),
+        }
+    }
+
+    /// A record that comes right after a start or a reload must not fail because the client is new.
     async fn wait_for_first_connection(&self) {
-        let connected = self.has_connected.notified();
-        let is_new = |peer: &Peer| {
-            let state = peer.state.lock();
-            state.outgoing.is_none() && state.fault.is_none()
-        };
-        if self.peers.iter().all(is_new) {
-            let _ = timeout(self.config.timeout, connected).await;
+        let connected = self.local.has_connected.notified();
+        if self.peers.iter().all(|peer| peer.status().state == PeerState::New) {
+            let _ = timeout(self.local.config.timeout, connected).await;
         }
     }
-
-    async fn exchange(&self, peer: &Peer, mut request: Message) -> anyhow::Result<Message> {
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        request.hop_by_hop = id;
-        let (sender, answer) = oneshot::channel();
-        {
-            let mut state = peer.state.lock();
-            if state.pending.len() >= PENDING_MAX {
-                state.pending.retain(|_, waiter| !waiter.is_closed());
-            }
-            let outgoing = state.outgoing.as_ref().context("the connection has ended")?;
-            let has_room = state.pending.len() < PENDING_MAX;
-            ensure!(
-                has_room && outgoing.try_send(request.encode()).is_ok(),
-                "too many requests wait"
-            );
-            state.pending.insert(id, sender);
-        }
-        let answer = timeout(self.config.timeout, answer).await;
-        peer.state.lock().pending.remove(&id);
-        let answer =
-            answer.ok().with_context(|| format!("no answer within {:?}", self.config.timeout))?;
-        answer.ok().context("the connection has ended")
-    }
-
-    async fn keep(&self, peer: &Peer, (host, port): &(String, u16), on_request: OnRequest<'_>) {
-        let mut pause = RECONNECT.first;
-        loop {
-            let error = match timeout(CONNECT_WITHIN, self.connect(host, *port)).await {
-                Ok(Ok(stream)) => {
-                    pause = RECONNECT.first;
-                    let Err(error) = self.serve(peer, stream, on_request).await;
-                    format!("{error:#}")
-                }
-                Ok(Err(error)) => format!("{error:#}"),
-                Err(_) => format!("no connection within {CONNECT_WITHIN:?}"),
-            };
-            *peer.state.lock() = PeerState { fault: Some(error), ..PeerState::default() };
-            sleep(pause).await;
-            pause = RECONNECT.after(pause);
-        }
-    }
-
-    /// Opens a connection, and exchanges the capabilities (RFC 6733 §5.3).
-    async fn connect(
-        &self,
-        host: &str,
-        port: u16,
-    ) -> anyhow::Result<(OwnedReadHalf, OwnedWriteHalf)> {
-        let stream: TcpStream = sbc_stream::tcp(host, port).await?;
-        let application = match self.application {
-            Application::Accounting => ACCT_APPLICATION_ID,
-            Application::CreditControl => AUTH_APPLICATION_ID,
-        };
-        let mut request = self.to_peer(CAPABILITIES_EXCHANGE);
-        request.avps = request
-            .avps
-            .address(HOST_IP_ADDRESS, stream.local_addr()?.ip())
-            .number(VENDOR_ID, 0)
-            .text(PRODUCT_NAME, "sbc")
-            .number(SUPPORTED_VENDOR_ID, VENDOR_3GPP)
-            .number(application, self.application as u32);
-        let (mut reader, mut writer) = stream.into_split();
-        writer.write_all(&request.encode()).await?;
-        let answer = read(&mut reader).await?;
-        match answer.avps.result().filter(|_| answer.command == CAPABILITIES_EXCHANGE) {
-            Some(SUCCESS) => Ok((reader, writer)),
-            Some(code) => bail!("it refuses {} with {code}", self.config.origin_host),
-            None => bail!("it does not exchange capabilities"),
-        }
-    }
-
-    async fn serve(
-        &self,
-        peer: &Peer,
-        (mut reader, mut writer): (OwnedReadHalf, OwnedWriteHalf),
-        on_request: OnRequest<'_>,
-    ) -> anyhow::Result<Infallible> {
-        let (outgoing, mut queue) = mpsc::channel::<Vec<u8>>(PENDING_MAX);
-        *peer.state.lock() = PeerState { outgoing: Some(outgoing.clone()), ..PeerState::default() };
-        self.has_connected.notify_waiters();
-        let reading = async {
-            loop {
-                let message = read(&mut reader).await?;
-                if message.flags & REQUEST != 0 {
-                    outgoing.send(self.answer(&message, on_request).encode()).await?;
-                } else if let Some(waiter) = peer.state.lock().pending.remove(&message.hop_by_hop) {
-                    let _ = waiter.send(message);
-                }
-            }
-        };
-        let writing = async {
-            loop {
-                writer.write_all(&queue.recv().await.unwrap_or_default()).await?;
-            }
-        };
-        let watching = async {
-            loop {
-                let _ = timeout(WATCHDOG, peer.is_suspect.notified()).await;
-                self.exchange(peer, self.to_peer(DEVICE_WATCHDOG)).await.context("watchdog")?;
-            }
-        };
-        tokio::select! {
-            end = reading => end,
-            end = writing => end,
-            end = watching => end,
-        }
-    }
-
-    /// A request for the peer itself.
-    fn to_peer(&self, command: u32) -> Message {
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let avps = self.signed(Avps::default());
-        Message { flags: REQUEST, command, application: 0, hop_by_hop: id, end_to_end: id, avps }
-    }
-
-    fn signed(&self, avps: Avps) -> Avps {
-        avps.text(ORIGIN_HOST, &self.config.origin_host)
-            .text(ORIGIN_REALM, &self.config.origin_realm)
-    }
-
-    fn answer(&self, request: &Message, on_request: OnRequest<'_>) -> Message {
-        let session = request.avps.find_text(SESSION_ID).unwrap_or("");
-        let about = |kind| if on_request(session, kind) { SUCCESS } else { UNKNOWN_SESSION_ID };
-        let result = match request.command {
-            // RFC 6733 §5.4: the peer closes the connection when it has the answer.
-            DEVICE_WATCHDOG | DISCONNECT_PEER => SUCCESS,
-            ABORT_SESSION => about(ServerRequest::Abort),
-            RE_AUTH => about(ServerRequest::Reauthorise),
-            _ => COMMAND_UNSUPPORTED,
-        };
-        let avps =
-            self.signed(Avps::default().text(SESSION_ID, session).number(RESULT_CODE, result));
-        let error = if result == COMMAND_UNSUPPORTED { ERROR } else { 0 };
-        Message { flags: request.flags & PROXIABLE | error, avps, ..*request }
-    }
-}
-
-async fn read(reader: &mut OwnedReadHalf) -> anyhow::Result<Message> {
-    let mut bytes = vec![0; HEADER_BYTES];
-    reader.read_exact(&mut bytes).await.context("the connection has ended")?;
-    bytes.resize(Message::length(&bytes).context("it does not speak Diameter")?, 0);
-    let body = bytes.get_mut(HEADER_BYTES..).unwrap_or_default();
-    reader.read_exact(body).await.context("the connection has ended")?;
-    Message::decode(&bytes).context("it does not speak Diameter")
 }

@@ -1,6 +1,7 @@
 //! A Diameter client for charging (RFC 6733): Rf for CDRs, and Ro for prepaid calls (RFC 4006, 3GPP TS 32.299).
 //!
-//! `message.rs` is the encoding, `charging.rs` the content of the requests, and `client.rs` the connections.
+//! `message.rs` is the encoding, `charging.rs` the content of the requests, `peer.rs` a connection, and
+//! `client.rs` the requests on these.
 //! The crate `diameter` is not used: it always links OpenSSL, and subtracts from the length of an AVP
 //! without checking it.
 
@@ -12,15 +13,20 @@ mod client;
 pub mod fuzz;
 #[cfg(feature = "full")]
 mod message;
+#[cfg(feature = "full")]
+mod peer;
 #[cfg(all(test, feature = "full"))]
 mod tests;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 pub use client::Client;
 
 /// The Result-Code of success.
 pub const SUCCESS: u32 = 2001;
+/// The Result-Code for a request about a session that the receiver does not have.
+pub const UNKNOWN_SESSION_ID: u32 = 5002;
 
 /// The peers of a client, and its names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +38,68 @@ pub struct PeerConfig {
     pub origin_realm: String,
     pub destination_realm: String,
     pub service_context: String,
-    /// The wait for one peer's answer.
+    /// An answer is slow after this time.
     pub timeout: Duration,
+    pub tls: Option<TlsConfig>,
+}
+
+impl PeerConfig {
+    /// The Origin-Host of the node with this name.
+    pub fn host_of(&self, node: &str) -> String {
+        self.origin_host.replace("{node}", node)
+    }
+
+    /// The wait for a slow answer, after which its request counts as lost.
+    pub fn patience(&self) -> Duration {
+        self.timeout.saturating_mul(10)
+    }
+}
+
+/// TLS from the first byte of a connection (RFC 6733 §13). The files are read for each connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsConfig {
+    /// `None` for the authorities of the system.
+    pub ca: Option<PathBuf>,
+    /// The node's certificate and its key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+}
+
+/// A peer, as the choice of a request's way needs it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// `HOST:PORT`, as configured.
+    pub name: String,
+    /// Its Origin-Host; empty until it has been connected.
+    pub host: String,
+    /// It has called itself a relay agent (RFC 6733 §2.4).
+    pub is_relay: bool,
+    pub state: PeerState,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerState {
+    /// The first attempt to connect has not ended.
+    #[default]
+    New,
+    Open,
+    /// It has no connection, is about to close it, or does not answer the watchdog.
+    Down,
+}
+
+/// The end of a request that no server has answered, with the reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It has not left, or a peer has sent it back (RFC 6733 §7.1.3).
+    NotTaken(String),
+    /// A server may have acted on it.
+    Lost(String),
+}
+
+impl Failure {
+    pub fn reason(&self) -> &str {
+        let (Failure::NotTaken(reason) | Failure::Lost(reason)) = self;
+        reason
+    }
 }
 
 /// The Diameter application of a client.
@@ -57,10 +123,34 @@ pub struct CallInformation {
     pub called: String,
     /// Those of the caller and of the callee.
     pub trunks: [String; 2],
-    pub started_s: Option<u64>,
-    pub answered_s: Option<u64>,
-    /// The final response to the INVITE, once the call has ended.
-    pub status: Option<u16>,
+    pub vector: Vector,
+    /// The call enters the operator's network, or reaches one of its users.
+    pub is_terminating: bool,
+    /// The times of the INVITE, the answer and the end, in Unix milliseconds.
+    pub times_ms: [Option<u64>; 3],
+    /// Set once the call has ended.
+    pub cause: Option<Cause>,
+}
+
+/// The values of a call's P-Charging-Vector. Without an ICID, the id of the call serves as one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Vector {
+    pub icid: String,
+    pub orig_ioi: String,
+    pub term_ioi: String,
+    pub transit_ioi: String,
+}
+
+/// The way in which a call has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// By this final response to its INVITE, or in good order after a 2xx.
+    Status(u16),
+    /// It has not come about, and no response says why.
+    NotSetUp,
+    /// A side or its media has vanished.
+    Broken,
+    InternalError,
 }
 
 /// Accounting-Record-Type.
@@ -75,19 +165,23 @@ pub enum RecordType {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountingRecord {
     pub kind: RecordType,
-    /// With the call, it lets the server recognise a repetition.
+    /// The node that has answered the call. All records of a call name it in their Session-Id.
+    pub first_node: String,
+    /// With the Session-Id, it lets the server recognise a repetition.
     pub number: u32,
     pub at_s: u64,
     pub duration_s: u64,
     pub call: CallInformation,
 }
 
-/// CC-Request-Type.
+/// The three requests of a call's session, and the two events of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CreditStep {
-    Initial = 1,
-    Update = 2,
-    Termination = 3,
+    Initial,
+    Update,
+    Termination,
+    Debit,
+    Refund,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,14 +189,19 @@ pub struct CreditRequest {
     pub session: String,
     pub step: CreditStep,
     pub number: u32,
-    /// The server may have got it before.
-    pub is_repeated: bool,
-    /// The server that has the session, once it has answered.
+    /// The name of the peer that gets it.
+    pub peer: String,
+    /// Destination-Host.
     pub server: Option<String>,
     pub rating_group: Option<u32>,
-    pub requested_s: u32,
+    /// The seconds of a call, or the parts of a text.
+    pub requested: u32,
     /// The time since the last request.
     pub used_s: u64,
+    /// The server has ended the session.
+    pub is_aborted: bool,
+    /// For a refund, that of the debit's answer.
+    pub refund_information: Vec<u8>,
     pub call: CallInformation,
 }
 
@@ -115,6 +214,11 @@ pub struct CreditAnswer {
     pub validity_s: Option<u32>,
     /// No more credit will follow.
     pub is_final: bool,
+    /// CC-Session-Failover: whether another server can continue the session.
+    pub may_fail_over: Option<bool>,
+    /// Credit-Control-Failure-Handling: whether the call goes on while no server answers.
+    pub continues: Option<bool>,
+    pub refund_information: Vec<u8>,
 }
 
 /// A request of the server about a credit session.

@@ -19,6 +19,8 @@ const UNIX_EPOCH_S: u64 = 2_208_988_800;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Code(pub(crate) u32, pub(crate) u32);
 
+pub(crate) const VENDOR_3GPP: u32 = 10_415;
+
 pub(crate) const SESSION_ID: Code = Code(0, 263);
 pub(crate) const ORIGIN_HOST: Code = Code(0, 264);
 pub(crate) const ORIGIN_REALM: Code = Code(0, 296);
@@ -26,8 +28,14 @@ pub(crate) const RESULT_CODE: Code = Code(0, 268);
 pub(crate) const AUTH_APPLICATION_ID: Code = Code(0, 258);
 pub(crate) const ACCT_APPLICATION_ID: Code = Code(0, 259);
 pub(crate) const PRODUCT_NAME: Code = Code(0, 269);
+pub(crate) const ACCT_SESSION_TIME: Code = Code(0, 46);
+pub(crate) const TRANSIT_IOI_LIST: Code = Code(VENDOR_3GPP, 2701);
 const EXPERIMENTAL_RESULT: Code = Code(0, 297);
 const EXPERIMENTAL_RESULT_CODE: Code = Code(0, 298);
+
+/// The AVPs without the M bit. Product-Name must not have it (RFC 6733 §4.5). A strict server would refuse a
+/// request for the others: the ACR of TS 32.299 lacks the second, and its earlier releases the third.
+const MAY_BE_IGNORED: [Code; 3] = [PRODUCT_NAME, ACCT_SESSION_TIME, TRANSIT_IOI_LIST];
 
 /// A sequence of AVPs in their encoding: the body of a message, or the value of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,8 +45,7 @@ impl Avps {
     #[must_use]
     pub(crate) fn bytes(mut self, Code(vendor, code): Code, value: &[u8]) -> Avps {
         let (flag, header) = if vendor == 0 { (0, 8) } else { (HAS_VENDOR, 12) };
-        // RFC 6733 §4.5: of the AVPs that this client sends, only Product-Name must not have the bit.
-        let is_mandatory = Code(vendor, code) != PRODUCT_NAME;
+        let is_mandatory = !MAY_BE_IGNORED.contains(&Code(vendor, code));
         self.0.extend(code.to_be_bytes());
         self.0.extend(with_length(
             flag | if is_mandatory { MANDATORY } else { 0 },
@@ -114,6 +121,11 @@ impl Avps {
 
     pub(crate) fn find_group(&self, code: Code) -> Option<Avps> {
         self.find(code).map(|value| Avps(value.to_vec()))
+    }
+
+    /// `None` also for a text that is too long for a name.
+    pub(crate) fn origin_host(&self) -> Option<&str> {
+        self.find_text(ORIGIN_HOST).filter(|host| host.len() <= 255)
     }
 
     /// The Result-Code, or the code of a vendor's result.

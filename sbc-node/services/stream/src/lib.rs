@@ -6,7 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -33,6 +34,18 @@ pub struct Tls(Arc<ClientConfig>);
 impl Tls {
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Tls, rustls::Error> {
         Ok(Tls(Arc::new(sbc_files::tls::anonymous_client(authorities)?)))
+    }
+
+    /// The same client, which shows this certificate to a server that asks for one.
+    pub fn showing(
+        self,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Tls, rustls::Error> {
+        let mut config = Arc::unwrap_or_clone(self.0);
+        let own = CertifiedKey::from_der(chain, key, config.crypto_provider())?;
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+        Ok(Tls(Arc::new(config)))
     }
 
     pub async fn secure(&self, stream: Stream, host: &str) -> io::Result<Stream> {

@@ -81,7 +81,16 @@ pub struct Charge {
     pub is_forwarder: bool,
     /// User part of the Request-URI.
     pub called: Box<str>,
-    /// The call's P-Charging-Vector at the time of a [`Question::Credit`]; `None` in other questions.
+    /// Set only in a [`Question::Credit`].
+    pub description: Option<Box<CallDescription>>,
+}
+
+/// The values by which an operator finds a prepaid call in other records. They do not change its price.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallDescription {
+    /// That of leg A.
+    pub call_id: Box<str>,
+    pub outgoing_trunk: Arc<str>,
     pub vector: Option<Arc<ChargingVector>>,
 }
 

@@ -1,17 +1,34 @@
 //! A session of this node, with the part of its state that no other node needs.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use sbc_base::backoff::Backoff;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::WallClock;
 
 use crate::calls::{Calls, step_ms};
 use crate::contract::Ticket;
+use crate::route::Route;
 use crate::session::Session;
+
+/// The pause after a request has failed on every route.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 
 pub(super) struct Entry {
     pub(super) session: Session,
     pub(super) exchange: Exchange,
+    /// Set until the party that has asked for the session has its reply. The session has no row before that.
+    pub(super) question: Option<Question>,
+    /// The routes that have failed since the last answer or pause.
+    pub(super) tried: Vec<Route>,
+    pauses: u32,
+    pub(super) paused_until: Option<Instant>,
+    /// The end of the wait for credit that is due. The call then ends with its grant.
+    pub(super) waits_until: Option<Instant>,
+    /// A takeover or a lost lease may have delayed the next renewal.
+    pub(super) is_behind: bool,
+    /// It was read from a row, and not begun by this node.
+    pub(super) is_claimed: bool,
     /// Its row has named this node as the owner.
     pub(super) has_row: bool,
     /// The time at which this node stops trying the last report.
@@ -21,33 +38,65 @@ pub(super) struct Entry {
 }
 
 /// The state of the session's open request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Exchange {
-    /// There is none, or no server has got it.
     None,
-    /// The first request is under way, and the core waits for its result.
-    Initial(Ticket),
-    /// It is due, and a server may have got it before, perhaps from another node.
-    Unsure,
+    /// It waits until the row has it.
+    Opened(Route),
     Sent {
-        has_failed: bool,
-    },
-    /// It has had no answer.
-    Failed {
-        again_at: Instant,
+        route: Route,
+        slow_at: Instant,
     },
 }
 
-impl Exchange {
-    /// Whether the last request that has ended has had no answer.
-    pub(super) fn is_failing(self) -> bool {
-        matches!(self, Exchange::Failed { .. } | Exchange::Sent { has_failed: true })
-    }
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Question {
+    pub(super) asker: Asker,
+    pub(super) asked_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Asker {
+    Core(Ticket),
+    Gateway(u64),
 }
 
 impl Entry {
-    pub(super) fn new(session: Session, exchange: Exchange, clock: WallClock) -> Entry {
-        Entry { session, exchange, has_row: false, gives_up_at: None, clock }
+    pub(super) fn new(session: Session, clock: WallClock) -> Entry {
+        Entry {
+            session,
+            exchange: Exchange::None,
+            question: None,
+            tried: Vec::new(),
+            pauses: 0,
+            paused_until: None,
+            waits_until: None,
+            is_behind: false,
+            is_claimed: false,
+            has_row: false,
+            gives_up_at: None,
+            clock,
+        }
+    }
+
+    /// Every route has failed.
+    pub(super) fn pause(&mut self, now: Instant) {
+        self.tried.clear();
+        self.paused_until = Some(now + RETRY.nth(self.pauses));
+        self.pauses = self.pauses.saturating_add(1);
+    }
+
+    /// A server has answered.
+    pub(super) fn end_failures(&mut self) {
+        self.tried.clear();
+        self.pauses = 0;
+        self.waits_until = None;
+    }
+
+    /// The node cannot renew the credit now, so the wait for it begins again later.
+    pub(super) fn fall_behind(&mut self) {
+        self.is_behind = true;
+        self.waits_until = None;
     }
 
     /// Must be called before the session gets a time.
@@ -64,10 +113,12 @@ impl Entry {
         if session.ended_ms().is_some() {
             return;
         }
-        if session.answered.is_none() {
-            let call = calls.get(CallId(session.call));
-            let answered = call.and_then(|call| call.report(now).answered);
-            session.answered = answered.map(|(at_ms, [_, b])| (at_ms, b.to_string()));
+        if session.answered.is_none()
+            && let Some(report) = calls.get(CallId(session.call)).map(|call| call.report(now))
+            && let Some((at_ms, [_, b])) = report.answered
+        {
+            session.answered = Some((at_ms, b.to_string()));
+            session.parties.describe(report.outgoing_trunk.as_deref(), report.vector.as_deref());
         }
         let Some(call) = calls.of(session) else { return };
         let report = call.report(now);

@@ -4,27 +4,27 @@
 //! stop, or the end of the configuration, looks at all of them.
 
 mod entry;
+mod question;
+mod request;
 mod visit;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sbc_config::interconnect::{OnFailure, PrepaidConfig};
+use sbc_config::interconnect::PrepaidConfig;
 use sbc_core::call_id::CallId;
-use sbc_core::consult::Charge;
 use sbc_core::contract::WallClock;
-use sbc_diameter::{CreditAnswer, SUCCESS, ServerRequest};
-use sbc_store::table::{Row, RowNews, Table};
+use sbc_diameter::{PeerStatus, ServerRequest};
+use sbc_store::table::{RowNews, Table};
 
-use crate::calls::Calls;
-use crate::contract::{Cluster, Input, Output, Ticket};
+use crate::calls::{Call, Calls};
+use crate::contract::{Cluster, Input, Output};
 use crate::index::{Index, Link};
-use crate::session::{NOT_APPLICABLE, Parties, Session};
+use crate::parties::Parties;
+use crate::session::{Session, key_of};
 use entry::{Entry, Exchange};
 
-/// The pause before a request without an answer is repeated.
-const RETRY: Duration = Duration::from_secs(2);
 /// The pause before the next look at something that no input announces.
 const AGAIN: Duration = Duration::from_millis(250);
 /// The time that the core gets, after a lease has come back, to report which calls were silent or have moved.
@@ -34,11 +34,6 @@ const ENDED_CALL_STAYS: Duration = Duration::from_secs(10);
 
 /// The key of a session's row.
 type Key = Arc<str>;
-
-/// The realm is left out, because the name of an item is short.
-fn key_of(session_id: &str) -> &str {
-    session_id.split_once(';').map_or(session_id, |(_, rest)| rest)
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lease {
@@ -50,13 +45,16 @@ enum Lease {
 
 /// Call [`handle`](Charger::handle), drain [`poll`](Charger::poll), and call `handle` again at the
 /// [`deadline`](Charger::deadline) or when the cluster's state changes.
-pub(crate) struct Charger {
+pub struct Charger {
     node: u64,
     config: Option<PrepaidConfig>,
+    peers: Vec<PeerStatus>,
     /// The sessions of all nodes.
     rows: Table<Session>,
     /// The sessions of this node, which may be ahead of their rows.
     own: BTreeMap<Key, Entry>,
+    /// The sessions whose rows another node has taken while their calls were here, each with that time.
+    taken: BTreeMap<Key, (Instant, Entry)>,
     /// All sessions by their call, their leg and their owner.
     sessions: Index<Key>,
     calls: Calls,
@@ -64,9 +62,10 @@ pub(crate) struct Charger {
     ended: VecDeque<(Instant, CallId)>,
     /// The sessions with an open write.
     writing: BTreeSet<Key>,
-    /// The sessions for the next visits: at once, when the lease is held, and at a time.
+    /// The sessions for the next visits: at once, when the lease is held, when a peer changes, and at a time.
     due: BTreeSet<Key>,
     parked: BTreeSet<Key>,
+    unrouted: BTreeSet<Key>,
     timers: BTreeSet<(Instant, Key)>,
     timer_of: BTreeMap<Key, Instant>,
     /// The sessions that wait to see whether their calls go on somewhere, since the record was first missed.
@@ -75,24 +74,29 @@ pub(crate) struct Charger {
     live_nodes: Vec<u64>,
     now: WallClock,
     out: VecDeque<Output>,
+    random: u32,
+    unsent: u64,
     /// The visits of sessions so far.
     #[cfg(test)]
     pub(crate) visits: u64,
 }
 
 impl Charger {
-    pub(crate) fn new(node: u64, now: WallClock) -> Charger {
+    pub fn new(node: u64, now: WallClock) -> Charger {
         Charger {
             node,
             config: None,
+            peers: Vec::new(),
             rows: Table::default(),
             own: BTreeMap::new(),
+            taken: BTreeMap::new(),
             sessions: Index::default(),
             calls: Calls::default(),
             ended: VecDeque::new(),
             writing: BTreeSet::new(),
             due: BTreeSet::new(),
             parked: BTreeSet::new(),
+            unrouted: BTreeSet::new(),
             timers: BTreeSet::new(),
             timer_of: BTreeMap::new(),
             absent_since: BTreeMap::new(),
@@ -100,12 +104,14 @@ impl Charger {
             live_nodes: Vec::new(),
             now,
             out: VecDeque::new(),
+            random: u32::try_from((now.unix_ms ^ node) % (1 << 32)).unwrap_or(0),
+            unsent: 0,
             #[cfg(test)]
             visits: 0,
         }
     }
 
-    pub(crate) fn handle(
+    pub fn handle(
         &mut self,
         now: WallClock,
         cluster: &dyn Cluster,
@@ -126,14 +132,15 @@ impl Charger {
         debug_assert!(self.absent_since.len() <= self.timers.len());
     }
 
-    pub(crate) fn poll(&mut self) -> Option<Output> {
+    pub fn poll(&mut self) -> Option<Output> {
         self.out.pop_front()
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        let lease = (!self.parked.is_empty()).then(|| self.now.at + AGAIN);
+    pub fn deadline(&self) -> Option<Instant> {
+        let is_polling = !self.parked.is_empty() || !self.unrouted.is_empty();
+        let poll = is_polling.then(|| self.now.at + AGAIN);
         let timer = self.timers.first().map(|(at, _)| *at);
-        [lease, timer, self.ended.front().map(|(at, _)| *at)].into_iter().flatten().min()
+        [poll, timer, self.ended.front().map(|(at, _)| *at)].into_iter().flatten().min()
     }
 
     /// The number of this node's sessions.
@@ -142,7 +149,7 @@ impl Charger {
     }
 
     pub(crate) fn has_session(&self, id: &str) -> bool {
-        self.own.contains_key(key_of(id))
+        self.own.get(key_of(id)).is_some_and(|entry| entry.session.id == id)
     }
 
     /// Whether no node has a session.
@@ -155,13 +162,22 @@ impl Charger {
         !self.calls.is_empty()
     }
 
+    /// The questions for which no peer was open.
+    pub(crate) fn unsent(&self) -> u64 {
+        self.unsent
+    }
+
     /// Whether a node that stops has reported all calls that it can.
     pub(crate) fn has_reported_all(&self) -> bool {
         let is_owed = |(key, entry): (&Key, &Entry)| {
+            let call = self.calls.of(&entry.session);
+            let may_end = self.absent_since.contains_key(key) && !call.is_some_and(Call::has_moved);
             let has_ended = entry.session.ended_ms().is_some()
-                || self.absent_since.contains_key(key)
-                || self.calls.of(&entry.session).is_some_and(|call| call.was_last_here());
-            has_ended && !matches!(entry.exchange, Exchange::Failed { .. })
+                || may_end
+                || call.is_some_and(Call::was_last_here);
+            let is_stuck = entry.paused_until.is_some() || self.unrouted.contains(key);
+            (has_ended || entry.exchange != Exchange::None || self.writing.contains(key))
+                && !is_stuck
         };
         self.lease == Lease::Lost || !self.own.iter().any(is_owed)
     }
@@ -186,7 +202,15 @@ impl Charger {
     fn take(&mut self, input: Input) {
         match input {
             Input::Configure(config) => self.configure(config),
-            Input::Credit(ticket, charge, random) => self.authorise(ticket, &charge, random),
+            Input::Peers(peers) => {
+                if peers != self.peers {
+                    self.peers = peers;
+                    self.due.extend(std::mem::take(&mut self.unrouted));
+                }
+            }
+            Input::Credit(ticket, charge, random) => self.ask_for_call(ticket, &charge, random),
+            Input::Debit(random, text) => self.ask_for_text(random, &text),
+            Input::Refund(random, debit) => self.refund(random, *debit),
             Input::CreditUnused(ticket, charge) => {
                 self.end_unused(charge.id, &Parties::of(&charge));
                 self.out.push_back(Output::Reply(ticket, Ok(())));
@@ -199,7 +223,7 @@ impl Charger {
             }
             Input::Rows(news) => self.take_rows(&news),
             Input::Answer { session, number, answer } => {
-                self.take_answer(&key_of(&session).into(), number, answer.as_ref());
+                self.take_answer(&session, number, answer);
             }
             Input::Server(session, request) => {
                 let Some(entry) = self.own.get_mut(key_of(&session)) else { return };
@@ -212,11 +236,7 @@ impl Charger {
             }
             Input::Stop => {
                 self.calls.stop(self.now);
-                for entry in self.own.values_mut() {
-                    if matches!(entry.exchange, Exchange::Failed { .. }) {
-                        entry.exchange = Exchange::Unsure;
-                    }
-                }
+                self.own.values_mut().for_each(|entry| entry.paused_until = None);
                 self.mark(Link::Owner(self.node));
             }
         }
@@ -236,83 +256,6 @@ impl Charger {
         }
     }
 
-    /// The reply about credit that no server has decided on.
-    fn without_answer(&self) -> Result<(), u16> {
-        match self.config.as_ref().map(|config| config.on_failure) {
-            Some(OnFailure::Continue) => Ok(()),
-            Some(OnFailure::Terminate) | None => Err(503),
-        }
-    }
-
-    /// Begins a session. It gets its row when the server has accepted it.
-    fn authorise(&mut self, ticket: Ticket, charge: &Charge, random: u32) {
-        let Some(config) = self.config.as_ref().filter(|_| self.own.len() < Session::KIND.rows_max)
-        else {
-            return self.out.push_back(Output::Reply(ticket, self.without_answer()));
-        };
-        let id = format!("{};{};{random}", config.peers.origin_realm, charge.id);
-        let key = Key::from(key_of(&id));
-        let session = Session::new(id, self.node, charge.id.0, Parties::of(charge));
-        self.out.extend(session.request(config, false).map(Box::new).map(Output::Request));
-        self.own.insert(key.clone(), Entry::new(session, Exchange::Initial(ticket), self.now));
-        self.due.insert(key);
-    }
-
-    fn take_answer(&mut self, key: &Key, number: u32, answer: Option<&CreditAnswer>) {
-        // The session may have gone to another node and come back meanwhile.
-        let is_awaited = |entry: &&mut Entry| entry.session.open_number() == Some(number);
-        let Some(entry) = self.own.get_mut(key).filter(is_awaited) else { return };
-        self.due.insert(key.clone());
-        entry.follow_clock(self.now);
-        if let Exchange::Initial(ticket) = entry.exchange {
-            return self.take_first_answer(key, ticket, answer);
-        }
-        entry.exchange = match answer {
-            Some(answer) => {
-                entry.session.take_answer(self.now.unix_ms, answer);
-                Exchange::None
-            }
-            None => Exchange::Failed { again_at: self.now.at + RETRY },
-        };
-    }
-
-    fn take_first_answer(&mut self, key: &Key, ticket: Ticket, answer: Option<&CreditAnswer>) {
-        let Some(Entry { mut session, .. }) = self.own.remove(key) else { return };
-        let Some(answer) = answer else {
-            return self.out.push_back(Output::Reply(ticket, self.without_answer()));
-        };
-        let reply = match answer.result {
-            SUCCESS if answer.granted_s > 0 => Ok(()),
-            NOT_APPLICABLE => Ok(()),
-            // DIAMETER_CREDIT_LIMIT_REACHED
-            SUCCESS | 4012 => Err(402),
-            _ => Err(403),
-        };
-        self.out.push_back(Output::Reply(ticket, reply));
-        // A party pays only for its last target.
-        self.end_unused(CallId(session.call), &session.parties);
-        if answer.result == SUCCESS {
-            session.take_clock(self.now.offset_ms);
-            session.take_answer(self.now.unix_ms, answer);
-            if reply.is_err() {
-                session.end(0);
-            }
-            self.own.insert(key.clone(), Entry::new(session, Exchange::None, self.now));
-        }
-    }
-
-    /// Ends this payer's earlier sessions for the call, with no time used.
-    fn end_unused(&mut self, call: CallId, payer: &Parties) {
-        for key in self.sessions.find(Link::Call(call)) {
-            let Some(entry) = self.own.get_mut(key) else { continue };
-            let is_new = matches!(entry.exchange, Exchange::Initial(_));
-            if !is_new && entry.session.parties.has_payer_of(payer) {
-                entry.session.end(0);
-                self.due.insert(key.clone());
-            }
-        }
-    }
-
     fn take_rows(&mut self, news: &RowNews) {
         let mut changed: BTreeSet<Key> = self.rows.take(news).into_keys().map(Key::from).collect();
         for (name, is_applied) in &news.written {
@@ -326,16 +269,36 @@ impl Charger {
             }
         }
         for key in changed {
-            let is_ours = || self.rows.get(&key).is_some_and(|row| row.owner == self.node);
-            if self.own.contains_key(&key)
-                && !is_ours()
-                && let Some(lost) = self.own.remove(&key)
-                && lost.has_row
-                && !lost.session.is_over()
-            {
-                self.calls.overrule(CallId(lost.session.call));
+            if self.own.contains_key(&key) {
+                self.check_ownership(&key);
             }
             self.due.insert(key);
+        }
+    }
+
+    /// Drops a session of this node whose row has gone on without it.
+    fn check_ownership(&mut self, key: &Key) {
+        let row = self.rows.get(key).filter(|row| row.owner == self.node);
+        // The node's last process may have written more than this one had read when it claimed the row.
+        let is_current =
+            |entry: &Entry| row.as_ref().is_some_and(|row| row.attempts <= entry.session.attempts);
+        if self.own.get(key).is_some_and(is_current) {
+            return;
+        }
+        let Some(mut lost) = self.own.remove(key) else { return };
+        if lost.session.is_over() || row.is_some() || self.config.is_none() {
+            return;
+        }
+        if lost.has_row {
+            self.calls.overrule(CallId(lost.session.call));
+        }
+        let is_here = self.calls.of(&lost.session).is_some_and(Call::is_here);
+        if is_here && lost.session.ended_ms().is_none() && (lost.has_row || !lost.is_claimed) {
+            match lost.exchange {
+                Exchange::None | Exchange::Opened(_) => lost.session.withdraw(),
+                Exchange::Sent { .. } => lost.session.lose(),
+            }
+            self.taken.insert(key.clone(), (self.now.at, lost));
         }
     }
 
@@ -355,7 +318,11 @@ impl Charger {
             if !self.calls.has_ended(id) {
                 continue;
             }
-            let is_waiting = |key: &Key| self.own.contains_key(key) || self.parked.contains(key);
+            let is_waiting = |key: &Key| {
+                self.own.contains_key(key)
+                    || self.parked.contains(key)
+                    || self.timer_of.contains_key(key)
+            };
             if self.sessions.find(Link::Call(id)).any(is_waiting) {
                 self.ended.push_back((self.now.at + ENDED_CALL_STAYS, id));
             } else {

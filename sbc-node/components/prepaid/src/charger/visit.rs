@@ -3,20 +3,22 @@
 
 use std::time::{Duration, Instant};
 
-use sbc_config::interconnect::OnFailure;
 use sbc_core::call_id::CallId;
 use sbc_store::table::Row;
 
-use super::entry::{Entry, Exchange};
+use super::entry::Entry;
 use super::{AGAIN, Charger, Key, Lease};
 use crate::calls::Call;
 use crate::contract::{Cluster, Output};
 use crate::index::Link;
 use crate::session::Session;
 
-/// A leg that a transfer moves belongs to no call for a moment, and a call that moves may have no record yet. If it
-/// ends soon after the move, its last node needs this time to claim the row.
+/// A leg that a transfer moves belongs to no call for a moment.
 const ABSENT_MAX: Duration = Duration::from_secs(1);
+/// The node that has seen the end of a call gets this time to claim its row, which is more than a write may take.
+const UNSEEN_AFTER: Duration = Duration::from_secs(6);
+/// The time that a living owner gets to close its open request, when its call has come here.
+const HAND_OVER: Duration = Duration::from_secs(3);
 /// The last report of a call is given up after this time.
 const LAST_REPORT: Duration = Duration::from_secs(3_600);
 
@@ -33,10 +35,13 @@ impl Charger {
         }
         self.set_timer(key, None);
         self.parked.remove(key);
+        self.unrouted.remove(key);
         let row = self.rows.get(key);
+        self.follow_taken(key, row.as_ref());
         let entry = self.own.remove(key).or_else(|| self.claim(cluster, key, row.as_ref()?));
         let entry = entry.and_then(|entry| self.advance(cluster, key, entry, row.as_ref()));
-        let session = entry.as_ref().map(|entry| &entry.session).or(row.as_ref());
+        let taken = self.taken.get(key).map(|(_, entry)| entry);
+        let session = entry.as_ref().or(taken).map(|entry| &entry.session).or(row.as_ref());
         self.sessions.set(key, session.map(links_of).unwrap_or_default());
         let has_ended = session.is_none_or(|session| session.ended_ms().is_some());
         let is_here = session.and_then(|session| self.calls.of(session)).is_some_and(Call::is_here);
@@ -44,16 +49,8 @@ impl Charger {
             self.absent_since.remove(key);
         }
         if let Some(entry) = entry {
-            debug_assert!(entry.session.ended_ms().is_none() || self.will_be_visited(key, &entry));
             self.own.insert(key.clone(), entry);
         }
-    }
-
-    fn will_be_visited(&self, key: &Key, entry: &Entry) -> bool {
-        matches!(entry.exchange, Exchange::Initial(_) | Exchange::Sent { .. })
-            || self.timer_of.contains_key(key)
-            || self.writing.contains(key)
-            || self.parked.contains(key)
     }
 
     /// Whether this node may act. If not, the session is visited again when it may.
@@ -64,35 +61,71 @@ impl Charger {
         self.lease == Lease::Held
     }
 
+    /// Begins a new session for a call that has stayed here while another node has closed its row. That node has
+    /// taken the call for gone, and has reported no time of its own.
+    fn follow_taken(&mut self, key: &Key, row: Option<&Session>) {
+        let Some((since, _)) = self.taken.get(key) else { return };
+        // The core may have yet to report that the call has moved.
+        let sure_at = *since + ABSENT_MAX;
+        if row.is_some_and(|row| row.ended_ms().is_none()) {
+            self.taken.remove(key);
+        } else if self.now.at < sure_at {
+            self.set_timer(key, Some(sure_at));
+        } else if self.holds_lease_for(key)
+            && let Some((_, mut former)) = self.taken.remove(key)
+            && self.calls.of(&former.session).is_some_and(Call::was_last_here)
+        {
+            former.follow_clock(self.now);
+            self.calls.settle(key, &former.session);
+            let id = self.next_session_id(former.session.call);
+            let mut entry = Entry::new(former.session.resumed(id), self.now);
+            entry.fall_behind();
+            self.add(entry);
+        }
+    }
+
     /// Takes a row whose call has come here, or has ended with its node. The first write makes that known.
     fn claim(&mut self, cluster: &dyn Cluster, key: &Key, row: &Session) -> Option<Entry> {
-        self.config.as_ref()?;
-        let call = self.calls.of(row);
-        let is_known = call.is_some_and(|call| !call.is_overruled);
+        if self.config.is_none() || self.taken.contains_key(key) {
+            return None;
+        }
+        let call = self.calls.of(row).filter(|call| !call.has_settled(key));
+        let is_known = call.is_some_and(|call| !call.is_overruled && !call.has_moved());
         let has_come = call.is_some_and(Call::was_last_here) && row.ended_ms().is_none();
+        // Only the owner can learn whether a server has taken its open request.
+        let closed_by = call.filter(|_| row.is_open()).map(|call| call.reported_at() + HAND_OVER);
         let has_owner = row.owner != self.node && self.live_nodes.contains(&row.owner);
         if (has_owner && !has_come) || !self.holds_lease_for(key) {
             return None;
         }
-        let mut gone_at = self.now.at;
-        if !has_come && row.ended_ms().is_none() {
-            // A node that takes the call over will claim the row.
-            let gone = self.gone_at(cluster, key, CallId(row.call));
-            gone_at = gone.inspect_err(|at| self.set_timer(key, Some(*at))).ok()?;
+        if has_owner && closed_by.is_some_and(|at| self.now.at < at) {
+            self.set_timer(key, closed_by);
+            return None;
+        }
+        // A node that takes the call over will claim the row.
+        let absent_for = if is_known { ABSENT_MAX } else { UNSEEN_AFTER };
+        if !has_come
+            && row.ended_ms().is_none()
+            && let Some(look_at) = self.may_go_on(cluster, key, CallId(row.call), absent_for)
+        {
+            self.set_timer(key, Some(look_at));
+            return None;
         }
         let mut session = row.clone();
         session.owner = self.node;
+        session.lose();
         session.take_clock(self.now.offset_ms);
         let answered_ms = session.answered.as_ref().map_or(0, |(at_ms, _)| *at_ms);
         if let Some(since_ms) = cluster.unserved_since(answered_ms) {
             session.note_silence(Some(since_ms), self.now.unix_ms);
         }
         if !is_known {
-            session.end_unseen(self.now.unix_ms(gone_at));
+            session.end_unseen();
         }
-        let is_open = session.open_number().is_some();
-        let exchange = if is_open { Exchange::Unsure } else { Exchange::None };
-        Some(Entry::new(session, exchange, self.now))
+        let mut entry = Entry::new(session, self.now);
+        entry.is_claimed = true;
+        entry.fall_behind();
+        Some(entry)
     }
 
     /// Does all that is due for a session of this node. `None` if the node is done with it.
@@ -103,44 +136,53 @@ impl Charger {
         mut entry: Entry,
         row: Option<&Session>,
     ) -> Option<Entry> {
-        if matches!(entry.exchange, Exchange::Initial(_)) {
+        entry.follow_clock(self.now);
+        let look_at = self.follow_question(key, &mut entry);
+        if entry.question.is_some() {
+            self.set_timer(key, look_at);
             return Some(entry);
         }
         entry.has_row |= row.is_some_and(|row| row.owner == self.node);
-        entry.follow_clock(self.now);
         entry.follow_call(&self.calls, self.now);
         if !self.holds_lease_for(key) {
+            entry.fall_behind();
             return Some(entry);
         }
-        let look_at = self.follow_end(cluster, key, &mut entry);
+        // The write that makes a row may be applied again later, so it has neither an end nor time to report.
+        let look_at = row.and_then(|_| self.follow_end(cluster, key, &mut entry));
         let is_given_up = entry.gives_up_at.is_some_and(|at| at <= self.now.at);
         if entry.session.is_over() || is_given_up || self.config.is_none() {
+            self.calls.settle(key, &entry.session);
             self.write(key, None);
             return self.writing.contains(key).then_some(entry);
         }
-        let credit_at = self.follow_credit(&mut entry);
+        let slow_at = self.follow_request(&mut entry, row);
+        // Nobody knows for how long a call that has left goes on.
+        let is_here = self.calls.of(&entry.session).is_some_and(Call::is_here);
+        let is_followed = is_here || entry.session.ended_ms().is_some();
+        let may_open = is_followed && row.is_some();
+        let retry_at = if may_open { self.open_request(key, &mut entry) } else { None };
+        let credit_at = if is_here { self.follow_credit(&mut entry) } else { None };
         self.write(key, Some(&entry.session));
-        let retry_at = self.send(&mut entry, row);
-        self.set_timer(key, [look_at, credit_at, retry_at].into_iter().flatten().min());
+        let times = [look_at, slow_at, retry_at, credit_at, entry.gives_up_at];
+        self.set_timer(key, times.into_iter().flatten().min());
         Some(entry)
     }
 
-    /// The time since which no node has had a call. The error is the time of the next look, until that is sure.
-    fn gone_at(
+    /// The time of the next look at a call, until no node has had it for this time.
+    fn may_go_on(
         &mut self,
         cluster: &dyn Cluster,
         key: &Key,
         call: CallId,
-    ) -> Result<Instant, Instant> {
+        absent_for: Duration,
+    ) -> Option<Instant> {
         if cluster.has_call(call) {
             self.absent_since.remove(key);
-            return Err(self.now.at + ABSENT_MAX);
+            return Some(self.now.at + ABSENT_MAX);
         }
         let since = *self.absent_since.entry(key.clone()).or_insert(self.now.at);
-        if self.now.at < since + ABSENT_MAX {
-            return Err(since + ABSENT_MAX);
-        }
-        Ok(since)
+        Some(since + absent_for).filter(|sure_at| self.now.at < *sure_at)
     }
 
     /// Ends the session of a call that has gone on nowhere. Returns the time of the next look, until that is known.
@@ -150,42 +192,52 @@ impl Charger {
         key: &Key,
         entry: &mut Entry,
     ) -> Option<Instant> {
-        if entry.session.ended_ms().is_none() {
-            let end = self.calls.of(&entry.session)?.report(self.now).end?;
-            let call = CallId(entry.session.call);
-            if end.may_go_on {
-                if let Err(look_at) = self.gone_at(cluster, key, call) {
-                    return Some(look_at);
-                }
-            } else if cluster.has_call(call) {
+        let session = &mut entry.session;
+        if session.ended_ms().is_none() {
+            let end = self.calls.of(session)?.report(self.now).end?;
+            let call = CallId(session.call);
+            let look_at = if end.has_moved {
+                self.may_go_on(cluster, key, call, UNSEEN_AFTER)
+            } else if end.may_go_on {
+                self.may_go_on(cluster, key, call, ABSENT_MAX)
+            } else {
                 // The record is about to be deleted, unless another node has overruled the end.
-                return Some(self.now.at + AGAIN);
+                session.note_alive(end.at_ms);
+                cluster.has_call(call).then(|| self.now.at + AGAIN)
+            };
+            if look_at.is_some() {
+                return look_at;
             }
-            entry.session.end(end.at_ms);
+            session.status = end.status;
+            match end.has_moved {
+                true => session.end_unseen(),
+                false => session.end(end.at_ms),
+            }
         }
         entry.gives_up_at.get_or_insert(self.now.at + LAST_REPORT);
         None
     }
 
-    /// Opens the request that is due, and ends a call without credit. Returns the time at which to do it again.
+    /// Ends a call without credit. Returns the time at which to look again.
     fn follow_credit(&mut self, entry: &mut Entry) -> Option<Instant> {
-        let Entry { session, exchange, .. } = entry;
-        // Nobody knows for how long a call that has left goes on.
-        let is_here = self.calls.of(session).is_some_and(Call::is_here);
-        if !is_here && session.ended_ms().is_none() {
-            return None;
-        }
+        let config = self.config.as_ref()?;
         let now_ms = self.now.unix_ms;
-        session.advance(now_ms);
-        let gives_up =
-            exchange.is_failing() && self.config.as_ref()?.on_failure == OnFailure::Terminate;
-        if session.is_spent(now_ms, gives_up) {
+        let session = &mut entry.session;
+        if let Some(margin) = session.renewal_margin(now_ms) {
+            // A renewal that could not begin in time still gets its chance.
+            let is_late = entry.is_behind || margin.is_zero();
+            let wait =
+                if is_late { config.peers.timeout } else { margin.min(config.peers.timeout) };
+            entry.waits_until.get_or_insert(self.now.at + wait);
+        }
+        let waits_until = entry.waits_until.filter(|_| !session.continues(config));
+        if session.cut(now_ms, waits_until.is_some_and(|at| at <= self.now.at)) {
             self.out.push_back(Output::NoCredit(CallId(session.call)));
             return Some(self.now.at + 4 * AGAIN);
         }
-        let due_ms = session.due_ms(gives_up)?;
-        debug_assert!(due_ms > now_ms, "{session:?} has work at {now_ms}");
-        Some(self.now.at + Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)))
+        let due_at =
+            session.due_ms(now_ms).map(|ms| self.now.at + Duration::from_millis(ms - now_ms));
+        due_at.into_iter().chain(waits_until.filter(|at| self.now.at < *at)).min()
     }
 
     /// Brings the row up to date, unless an earlier write is open.
@@ -195,20 +247,5 @@ impl Charger {
         {
             self.out.push_back(Output::Write(self.rows.swap(key, session)));
         }
-    }
-
-    /// Sends the open request once the row has it. Returns the time of a repetition that has to wait.
-    fn send(&mut self, entry: &mut Entry, row: Option<&Session>) -> Option<Instant> {
-        let is_repeated = match entry.exchange {
-            Exchange::None => false,
-            Exchange::Failed { again_at } if self.now.at < again_at => return Some(again_at),
-            Exchange::Unsure | Exchange::Failed { .. } => true,
-            Exchange::Initial(_) | Exchange::Sent { .. } => return None,
-        };
-        row.filter(|row| row.owner == self.node && row.has_request_of(&entry.session))?;
-        let request = entry.session.request(self.config.as_ref()?, is_repeated)?;
-        entry.exchange = Exchange::Sent { has_failed: entry.exchange.is_failing() };
-        self.out.push_back(Output::Request(Box::new(request)));
-        None
     }
 }

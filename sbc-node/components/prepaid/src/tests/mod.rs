@@ -1,5 +1,7 @@
-//! One charger with its rows in memory. `simulation.rs` has several under faults.
+//! One charger with its rows in memory. `simulation` has several under faults.
 
+mod servers;
+mod session;
 mod simulation;
 
 use std::collections::BTreeSet;
@@ -9,17 +11,22 @@ use sbc_config::interconnect::{OnFailure, PrepaidConfig};
 use sbc_core::call_id::CallId;
 use sbc_core::consult::{Charge, Payer};
 use sbc_core::contract::{CallEnd, ChargedCall, ResolveId, WallClock};
-use sbc_diameter::{CreditAnswer, CreditRequest, CreditStep, PeerConfig, SUCCESS, ServerRequest};
+use sbc_diameter::{
+    CreditAnswer, CreditRequest, CreditStep, Failure, PeerConfig, PeerState, PeerStatus, SUCCESS,
+    ServerRequest,
+};
 use sbc_store::table::{Memory, Write};
 
 use crate::charger::Charger;
 use crate::contract::{Cluster, Input, Output, Ticket};
-use crate::session::{Parties, Session};
+use crate::parties::Parties;
+use crate::route::Route;
+use crate::session::Session;
 use CreditStep::{Initial, Termination, Update};
 
 const BEGIN_MS: u64 = 1_800_000_000_000;
 
-pub(crate) fn config() -> PrepaidConfig {
+fn config() -> PrepaidConfig {
     let peers = PeerConfig {
         peers: Vec::new(),
         origin_host: "node".to_owned(),
@@ -27,8 +34,33 @@ pub(crate) fn config() -> PrepaidConfig {
         destination_realm: "realm".to_owned(),
         service_context: String::new(),
         timeout: Duration::from_secs(3),
+        tls: None,
     };
-    PrepaidConfig { peers, quota_s: 60, rating_group: None, on_failure: OnFailure::Terminate }
+    PrepaidConfig {
+        peers,
+        quota_s: 60,
+        rating_group: None,
+        on_failure: OnFailure::Terminate,
+        charges_texts: true,
+        text_rating_group: Some(9),
+    }
+}
+
+/// The peers, which are the servers themselves.
+const SERVERS: [&str; 2] = ["one", "two"];
+
+fn peers(are_open: [bool; 2]) -> Input {
+    let status = |(name, is_open): (&str, bool)| PeerStatus {
+        name: name.to_owned(),
+        host: name.to_owned(),
+        is_relay: false,
+        state: if is_open { PeerState::Open } else { PeerState::Down },
+    };
+    Input::Peers(SERVERS.into_iter().zip(are_open).map(status).collect())
+}
+
+fn route() -> Route {
+    Route { peer: "one".to_owned(), server: None }
 }
 
 fn charge(call: u64) -> Charge {
@@ -39,12 +71,17 @@ fn charge(call: u64) -> Charge {
         payer: Payer::default(),
         is_forwarder: false,
         called,
-        vector: None,
+        description: None,
     }
 }
 
 fn ticket(call: u64) -> Ticket {
     Ticket { shard: 0, id: ResolveId(call) }
+}
+
+fn answer_to(request: &CreditRequest, answer: Result<CreditAnswer, Failure>) -> Input {
+    let answer = answer.map(|answer| CreditAnswer { server: request.peer.clone(), ..answer });
+    Input::Answer { session: request.session.clone(), number: request.number, answer }
 }
 
 #[derive(Default)]
@@ -72,7 +109,7 @@ impl Cluster for View {
     }
 }
 
-/// Node 1 of the nodes 1 and 2, and a server that answers at once.
+/// Node 1 of the nodes 1 and 2, and the first of two servers. That answers at once, unless it has no answer.
 struct Bench {
     charger: Charger,
     now: WallClock,
@@ -98,7 +135,7 @@ impl Bench {
             for_core: Vec::new(),
             writes: 0,
         };
-        bench.give([Input::Configure(Some(config()))]);
+        bench.give([Input::Configure(Some(config())), peers([true, false])]);
         bench
     }
 
@@ -115,11 +152,12 @@ impl Bench {
                         self.memory.write(0, write);
                     }
                     Output::Request(request) => {
-                        let (session, number) = (request.session.clone(), request.number);
-                        inputs.push(Input::Answer { session, number, answer: self.answer.clone() });
+                        inputs.extend(self.answer.clone().map(|it| answer_to(&request, Ok(it))));
                         self.requests.push(*request);
                     }
-                    Output::Reply(..) | Output::NoCredit(_) => self.for_core.push(output),
+                    Output::Reply(..) | Output::NoCredit(_) | Output::Paid(..) => {
+                        self.for_core.push(output)
+                    }
                 }
             }
             if inputs.is_empty() && writes == self.writes {
@@ -149,7 +187,8 @@ impl Bench {
     }
 
     fn ended(&self, up: &ChargedCall, may_go_on: bool) -> ChargedCall {
-        ChargedCall { end: Some(CallEnd { at_ms: self.now.unix_ms, may_go_on }), ..up.clone() }
+        let end = CallEnd { at_ms: self.now.unix_ms, may_go_on, ..CallEnd::default() };
+        ChargedCall { end: Some(end), ..up.clone() }
     }
 
     fn begin(&mut self, call: u64) -> ChargedCall {
@@ -163,7 +202,9 @@ impl Bench {
     fn begin_elsewhere(&mut self, call: u64) {
         let key = format!("{};0", CallId(call));
         let mut session = Session::new(format!("realm;{key}"), 2, call, Parties::default());
-        session.take_answer(self.now.unix_ms, self.answer.as_ref().unwrap());
+        session.open(0, &route());
+        let answer = CreditAnswer { server: "one".to_owned(), ..self.answer.clone().unwrap() };
+        session.take_answer(self.now.unix_ms, &config(), &route(), &answer);
         session.answered = Some((self.now.unix_ms, format!("b{call}")));
         self.memory.write(0, Write::put(&key, &session, None));
     }
@@ -209,8 +250,9 @@ fn the_first_answer_decides_the_status_of_a_call() {
     ] {
         let mut b = Bench { answer, ..Bench::new() };
         b.give([Input::Configure(Some(PrepaidConfig { on_failure, ..config() }))]);
-        b.give([Input::Credit(ticket(7), charge(7), 0)]);
+        b.give([peers([b.answer.is_some(), false]), Input::Credit(ticket(7), charge(7), 0)]);
         assert_eq!(b.for_core, [Output::Reply(ticket(7), reply)]);
+        b.report(7, &b.ended(&ChargedCall::default(), false));
         assert!(b.charger.is_idle());
     }
 }
@@ -252,8 +294,7 @@ fn a_call_ends_with_its_credit_if_the_server_is_silent_or_withdraws_it() {
     assert_eq!(b.for_core.len(), 1);
     b.wait(1);
     assert_eq!(b.for_core.last(), Some(&Output::NoCredit(CallId(7))));
-    let repeated: Vec<bool> = b.requests.iter().map(|request| request.is_repeated).collect();
-    assert_eq!(repeated, [false, false, true, true]);
+    assert_eq!(b.sent(), [(Initial, 0), (Update, 55)]);
 
     let mut b = Bench::new();
     b.begin(7);
@@ -271,13 +312,13 @@ fn a_node_reports_the_calls_of_one_that_is_down_unless_they_go_on() {
     assert_eq!(b.charger.sessions(), 0);
     b.view.live_nodes.pop();
     b.give([]);
-    b.wait(2_000);
-    assert_eq!(b.sent(), [(Termination, 3)]);
+    b.wait(6_000);
+    assert_eq!(b.sent(), [(Termination, 0)]);
     b.report(8, &up);
     b.wait(4_000);
     b.view.records.clear();
     b.report(8, &b.ended(&up, false));
-    assert_eq!(b.sent(), [(Termination, 9)]);
+    assert_eq!(b.sent(), [(Termination, 13)]);
 }
 
 #[test]
@@ -313,6 +354,7 @@ fn a_stop_tries_a_failed_report_once_more() {
     let answer = b.answer.take();
     b.wait(4_000);
     b.report(7, &b.ended(&up, false));
+    b.give([answer_to(&b.requests[1], Err(Failure::NotTaken(String::new())))]);
     b.answer = answer;
     b.give([Input::Stop]);
     assert_eq!(b.sent(), [(Initial, 0), (Termination, 4), (Termination, 4)]);

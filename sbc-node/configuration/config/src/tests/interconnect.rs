@@ -94,6 +94,8 @@ fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
         (with_sink(&DIAMETER.replace(":3868", "")), "a server is \"HOST:PORT\""),
         (with_sink(&DIAMETER.replace("\"ocs.example:3868\"", "")), "peers has 1 to 8 entries"),
         (with_sink(&DIAMETER.replace("example.net", "a realm")), "is a domain name"),
+        (with_sink(&DIAMETER.replace(" }", ", ca = \"a\" }")), "for peers with tls = true"),
+        (with_sink(&DIAMETER.replace(" }", ", tls = true, key = \"a\" }")), "need each other"),
         (with_centre(&format!("{SMPP}\nprepaid = true")), "needs the section [prepaid]"),
         (with_centre(&SMPP.replace("hush", &"hush".repeat(17))), "password has at most 64"),
         (with_centre(&SMPP.replace(" }", ", window = 0 }")), "0 is not in 1 to 100"),

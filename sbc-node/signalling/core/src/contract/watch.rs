@@ -32,6 +32,8 @@ pub struct ChargedCall {
     pub answered: Option<(u64, [Arc<str>; 2])>,
     /// The start of an outage after which the call has shown no life.
     pub silent_since_ms: Option<u64>,
+    /// The trunk of leg B, once the call is up.
+    pub outgoing_trunk: Option<Arc<str>>,
     /// It has the IOI of the callee's network once that has responded.
     pub vector: Option<Arc<ChargingVector>>,
     /// Set in the last report.
@@ -39,11 +41,15 @@ pub struct ChargedCall {
 }
 
 /// The end of a call on this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallEnd {
     pub at_ms: u64,
     /// Another node may carry the call on, or another call one of its legs.
     pub may_go_on: bool,
+    /// The call has left for another node. It may have ended there before `at_ms`.
+    pub has_moved: bool,
+    /// The final response to its INVITE.
+    pub status: u16,
 }
 
 /// An order of a component. One for a call or a dialog goes to the shard that has reported it.

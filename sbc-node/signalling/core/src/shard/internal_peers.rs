@@ -28,6 +28,15 @@ impl Core {
         Accounts { table: self.env.routing.table(), registrar }.of_record(trunk, user, from)
     }
 
+    /// Whether a call between these trunks enters the operator's network, or reaches one of its users.
+    pub fn is_terminating(&self, [from, to]: [&str; 2]) -> bool {
+        let depth = |name: &str| {
+            let trunk = self.env.routing.table().trunk_of_call(name);
+            trunk.map_or((false, false), |trunk| (trunk.config.users, trunk.config.trusted))
+        };
+        depth(to) > depth(from)
+    }
+
     /// `None` if the configuration has no internal interface.
     pub fn name_internal_call(&mut self) -> Option<InternalCall> {
         let mut interfaces = self.env.config.interfaces.iter();

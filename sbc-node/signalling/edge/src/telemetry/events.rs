@@ -427,7 +427,7 @@ mod tests {
     #[test]
     fn an_answered_call_is_reported_without_the_secrets_of_its_uris() {
         let parties = ("sip:a:pw@h", "sip:b@h;pn-prid=token");
-        let details = answered(parties, ("in", "out"), &Billing::default());
+        let details = answered(("id", 0), parties, ("in", "out"), &Billing::default());
         assert_eq!((&*details[0].1, &*details[1].1), ("sip:a:xx@h", "sip:b@h;pn-prid=xxxxx"));
     }
 

@@ -26,6 +26,7 @@ pub struct RfConfig {
 
 pub(super) struct Rf {
     pub(super) client: Client,
+    node: String,
     /// The reason why the last unconfirmed record has failed.
     pub(super) failure: Mutex<String>,
     /// Set before the first record. The shards know who has a number.
@@ -35,16 +36,18 @@ pub(super) struct Rf {
 impl Rf {
     pub(super) fn new(config: &RfConfig, node: &str) -> anyhow::Result<Rf> {
         let client = Client::new(&config.peers, node, Application::Accounting)?;
-        Ok(Rf { client, failure: Mutex::default(), shards: OnceLock::new() })
+        Ok(Rf { client, node: node.to_owned(), failure: Mutex::default(), shards: OnceLock::new() })
     }
 
-    /// `None` if no shard answers.
-    async fn calling_party(&self, report: &Report) -> Option<Payer> {
-        let (trunk, from) = (report.trunks[0].clone(), report.caller.clone());
+    /// The calling party, and whether the call is a terminating one. `None` if no shard answers.
+    async fn describe(&self, report: &Report) -> Option<(Payer, bool)> {
+        let ([a, b], from) = (report.trunks.clone(), report.caller.clone());
         let user = (!report.user.is_empty()).then(|| UserId::new(report.user.as_str()));
         self.shards
             .get()?
-            .ask_any(move |core, _, _| core.calling_party(&trunk, user.as_ref(), &from))
+            .ask_any(move |core, _, _| {
+                (core.calling_party(&a, user.as_ref(), &from), core.is_terminating([&a, &b]))
+            })
             .await
     }
 
@@ -53,8 +56,8 @@ impl Rf {
         report: Report,
         interim: Option<Duration>,
     ) -> Result<(), Unconfirmed> {
-        let result = match self.calling_party(&report).await {
-            Some(party) => self.client.account(&record(report, party, interim)).await,
+        let result = match self.describe(&report).await {
+            Some(about) => self.client.account(&record(report, &self.node, about, interim)).await,
             None => Err("the signalling threads do not answer".to_owned()),
         };
         let (unconfirmed, why) = match result {
@@ -70,28 +73,34 @@ impl Rf {
 }
 
 /// The number of a record follows from the call's age, so every node gives it the same one.
-fn record(report: Report, party: Payer, interim: Option<Duration>) -> AccountingRecord {
-    let [started_s, answered_s, _] = report.times_ms.map(|at| at.map(|ms| ms / 1_000));
+fn record(
+    report: Report,
+    node: &str,
+    (party, is_terminating): (Payer, bool),
+    interim: Option<Duration>,
+) -> AccountingRecord {
+    let [_, answered_ms, _] = report.times_ms;
     let interims = interim.map_or(0, |every| report.seconds / every.as_secs().max(1) + 1);
     let interims = u32::try_from(interims).unwrap_or(u32::MAX - 1);
     let (kind, number) = match report.status {
         Status::Start => (RecordType::Start, 0),
         Status::Interim => (RecordType::Interim, interims),
-        Status::Stop if answered_s.is_none() => (RecordType::Event, 0),
+        Status::Stop if answered_ms.is_none() => (RecordType::Event, 0),
         Status::Stop => (RecordType::Stop, interims + 1),
     };
-    let Report { session, call_id, called, trunks, response, .. } = report;
-    let status = response.map(|(status, _)| status);
     let call = CallInformation {
-        call: session,
-        call_id,
+        call: report.session,
+        call_id: report.call_id,
         user: party.user.map(|user| user.to_string()).unwrap_or_default(),
         caller: party.number.unwrap_or_default(),
-        called,
-        trunks,
-        started_s,
-        answered_s,
-        status,
+        called: report.called,
+        trunks: report.trunks,
+        vector: report.vector,
+        is_terminating,
+        times_ms: report.times_ms,
+        cause: report.ending,
     };
-    AccountingRecord { kind, number, at_s: report.at_s, duration_s: report.seconds, call }
+    let first_node = report.first_node.unwrap_or_else(|| node.to_owned());
+    let (at_s, duration_s) = (report.at_s, report.seconds);
+    AccountingRecord { kind, first_node, number, at_s, duration_s, call }
 }

@@ -56,7 +56,7 @@ pub struct AccountingConfig {
 
 enum Protocol {
     Radius(Exchange),
-    Diameter(Rf),
+    Diameter(Box<Rf>),
 }
 
 /// A client of the accounting servers.
@@ -98,7 +98,7 @@ impl TargetConfig for AccountingConfig {
 impl TargetConfig for RfConfig {
     fn open(&self, opening: Opening<'_>) -> anyhow::Result<Arc<dyn Target>> {
         Ok(Arc::new(Accountant {
-            protocol: Protocol::Diameter(Rf::new(self, opening.node)?),
+            protocol: Protocol::Diameter(Box::new(Rf::new(self, opening.node)?)),
             interim: self.interim,
             unanswered: self.unanswered,
             starts: Arc::clone(opening.starts),

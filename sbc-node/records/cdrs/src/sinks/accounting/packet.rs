@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use md5::{Digest as _, Md5};
+use sbc_diameter::{Cause, Vector};
 use sbc_files::time::Utc;
 
 const HEADER: usize = 20;
@@ -98,6 +99,10 @@ pub(super) struct Report {
     /// Stop.
     pub response: Option<(u16, String)>,
     pub q850: u8,
+    /// These three are for Diameter. Without a first node, this one has answered the call.
+    pub first_node: Option<String>,
+    pub vector: Vector,
+    pub ending: Option<Cause>,
 }
 
 impl Report {

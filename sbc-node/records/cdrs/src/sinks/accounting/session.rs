@@ -2,6 +2,7 @@
 
 use sbc_core::b2bua::{CallState, CallSummary};
 use sbc_core::sip::value::{FromValue as _, Reason};
+use sbc_diameter::{Cause, Vector};
 use sbc_edge::telemetry::events::LiveEvent;
 use sbc_files::names::user_part;
 use sbc_files::time::unix_ms;
@@ -26,7 +27,9 @@ pub(super) fn begun(event: &LiveEvent) -> Report {
         called: user_part(detail("dialled")).to_owned(),
         at_s: event.at_ms / 1_000,
         trunks: [detail("trunk-a").to_owned(), detail("trunk-b").to_owned()],
-        times_ms: [None, Some(event.at_ms), None],
+        call_id: detail("call-id").to_owned(),
+        times_ms: [detail("started-ms").parse().ok(), Some(event.at_ms), None],
+        vector: vector(["icid", "orig-ioi", "term-ioi", "transit-ioi"].map(|it| Some(detail(it)))),
         ..Report::default()
     }
 }
@@ -37,6 +40,9 @@ pub(super) fn ongoing(call: &CallSummary, now_ms: u64) -> Option<Report> {
         return None;
     }
     let since_ms = now_ms.saturating_sub(call.answered_ms?);
+    let values = call.vector.as_deref().map(|it| {
+        [Some(&*it.icid), it.orig_ioi.as_deref(), it.term_ioi.as_deref(), it.transit_ioi.as_deref()]
+    });
     Some(Report {
         status: Status::Interim,
         session: call.id.to_string(),
@@ -50,6 +56,8 @@ pub(super) fn ongoing(call: &CallSummary, now_ms: u64) -> Option<Report> {
             .map(|side| side.leg.trunk.to_string()),
         call_id: call.a.leg.call_id.clone(),
         times_ms: [Some(call.started_ms), call.answered_ms, None],
+        first_node: call.first_node.as_deref().map(str::to_owned),
+        vector: vector(values.unwrap_or_default()),
         ..Report::default()
     })
 }
@@ -65,6 +73,7 @@ pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
         (sent().map(|sent| sent.bytes).sum(), sent().map(|sent| sent.packets).sum())
     };
     let ended_ms = record.ended.map_or_else(unix_ms, |ended| ended.0);
+    let values = [&record.icid, &record.orig_ioi, &record.term_ioi, &record.transit_ioi];
     Some(Report {
         status: Status::Stop,
         session: record.call.clone(),
@@ -96,7 +105,31 @@ pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
         times_ms: [record.started.map(|at| at.0), record.answered.map(|at| at.0), Some(ended_ms)],
         response: Some((record.status, record.reason.clone())),
         q850: said(record.end_reason.as_deref()).unwrap_or_else(|| q850(record.status)),
+        first_node: Some(record.first_node.as_ref().unwrap_or(&record.node).clone()),
+        vector: vector(values.map(Option::as_deref)),
+        ending: Some(ending(record)),
     })
+}
+
+fn vector(values: [Option<&str>; 4]) -> Vector {
+    let [icid, orig_ioi, term_ioi, transit_ioi] = values.map(|it| it.unwrap_or("").to_owned());
+    Vector { icid, orig_ioi, term_ioi, transit_ioi }
+}
+
+fn ending(record: &CallRecord) -> Cause {
+    match &record.cause {
+        _ if !record.is_answered() => Cause::Status(record.status),
+        _ if record.silent_after_outage => Cause::InternalError,
+        Some(EndCause::Crash | EndCause::InternalError) => Cause::InternalError,
+        Some(
+            EndCause::PeerGone
+            | EndCause::BotLost
+            | EndCause::MediaTimeout
+            | EndCause::SessionExpired
+            | EndCause::NoAck,
+        ) => Cause::Broken,
+        _ => Cause::Status(record.status),
+    }
 }
 
 /// The cause that a peer gave in `Reason` (RFC 3326).
@@ -146,6 +179,21 @@ mod tests {
         let stop = ended(&record, true).unwrap();
         assert_eq!((stop.seconds, stop.q850), (0, 17));
         assert_eq!(stop.response, Some((486, "Busy Here".to_owned())));
+    }
+
+    #[test]
+    fn a_stop_names_the_node_of_the_answer_and_tells_a_broken_call_from_a_normal_end() {
+        let mut record =
+            json!({"answered": "2026-12-21T10:00:00.000Z", "status": 200, "node": "n2"});
+        let stop = ended(&record, false).unwrap();
+        assert_eq!(
+            (stop.first_node.unwrap(), stop.ending),
+            ("n2".into(), Some(Cause::Status(200)))
+        );
+        record["first_node"] = "n1".into();
+        record["cause"] = "media-timeout".into();
+        let stop = ended(&record, false).unwrap();
+        assert_eq!((stop.first_node.unwrap(), stop.ending), ("n1".into(), Some(Cause::Broken)));
     }
 
     #[test]

@@ -105,6 +105,10 @@ impl Facts {
         &self.attempts
     }
 
+    pub(crate) fn status(&self) -> u16 {
+        self.status
+    }
+
     pub(crate) fn end_reason(&self) -> Option<&str> {
         self.end_reason.as_deref()
     }

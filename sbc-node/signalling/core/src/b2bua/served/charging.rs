@@ -20,11 +20,14 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     let state = ChargedCall {
         answered: call.facts.answered_ms().zip(tags).or_else(|| known.as_ref()?.answered.clone()),
         silent_since_ms: call.facts.billing().silent_since_ms,
+        outgoing_trunk: b.map(|b| b.trunk.name().clone()),
         vector: call.facts.billing().vector.clone(),
         end: is_ending.then(|| CallEnd {
             at_ms: call.facts.billed_until_ms(cx.unix_ms()),
             may_go_on: call.may_have_moved(cx)
                 || call.facts.ended_by() == Some(EndedBy::Sbc(EndCause::Transferred)),
+            has_moved: call.facts.ended_by().is_none(),
+            status: call.facts.status(),
         }),
     };
     if known.as_ref() == Some(&state) {

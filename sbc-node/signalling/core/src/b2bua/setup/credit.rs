@@ -9,7 +9,7 @@ use crate::accounts::{Accounts, claimed_numbers};
 use crate::b2bua::call::{CallerId, Diverted, FinalRefusal, Leg, Redirections, Search};
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::parts::Dialer;
-use crate::consult::{Charge, Payer, Question};
+use crate::consult::{CallDescription, Charge, Payer, Question};
 use crate::contract::{EndCause, EndedBy};
 use crate::rules::{Draft, Name, Part};
 use crate::sip::{Lines, Message};
@@ -21,9 +21,13 @@ impl Dialer<'_> {
         let Some((mut question, is_of_caller)) = self.next_credit_question(cx) else {
             return false;
         };
-        // The vector changes with the target, and credit that was granted stays valid.
+        // The description changes with the target, and credit that was granted stays valid.
         if let Question::Credit(charge) = &mut question {
-            charge.vector.clone_from(&self.account.facts.billing().vector);
+            charge.description = Some(Box::new(CallDescription {
+                call_id: Box::from(&*self.account.a.dialog.call_id),
+                outgoing_trunk: b.trunk.name().clone(),
+                vector: self.account.facts.billing().vector.clone(),
+            }));
         }
         if let Some(attempt) = self.setup.attempt_mut(number) {
             attempt.addresses.push(b.hop.target);
@@ -56,7 +60,7 @@ impl Dialer<'_> {
             payer,
             is_forwarder,
             called,
-            vector: None,
+            description: None,
         };
         let Search { redirections, invite, .. } = &setup.search;
         let is_forwarded =

@@ -10,7 +10,7 @@ use crate::consult::{Charge, Payer, Question, Reply};
 use crate::contract::{
     CallEnd, ChargedCall, ComponentOrder, EndCause, EndedBy, Input, WatchReport,
 };
-use crate::routing::{Assignment, Field, Transfers, Translation};
+use crate::routing::{Assignment, Field, Redirects, Transfers, Translation};
 use crate::user_id::UserId;
 
 fn prepaid_caller() -> World {
@@ -57,13 +57,15 @@ fn a_call_asks_once_for_all_its_targets_and_ends_when_its_credit_does() {
     let [(_, up)] = &reported(&mut w)[..] else { panic!("one report of the answer") };
     let (answered_ms, [_, b]) = up.answered.clone().unwrap();
     assert_eq!(&*b, invite.from_tag());
+    assert_eq!(&*subject.description.as_ref().unwrap().outgoing_trunk, "one");
+    assert_eq!(up.outgoing_trunk.as_deref(), Some("two"));
 
     w.ms(70);
     w.order(ComponentOrder::NoCredit(subject.id));
     w.expect(Who::A, "BYE");
     w.expect(Who::C, "BYE");
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::NoCredit));
-    let end = Some(CallEnd { at_ms: answered_ms + 70, may_go_on: false });
+    let end = Some(CallEnd { at_ms: answered_ms + 70, status: 200, ..CallEnd::default() });
     assert_eq!(reported(&mut w), [(subject.id, ChargedCall { end, ..up.clone() })]);
 }
 
@@ -109,6 +111,45 @@ fn a_transferor_pays_for_its_target_and_the_leg_that_it_has_called_is_still_foun
     assert_eq!(&*last[&second.id].answered.as_ref().unwrap().1[0], invite.from_tag());
 }
 
+#[test]
+fn a_refer_of_a_prepaid_trunk_never_reaches_the_other_side() {
+    let mut w = prepaid_caller();
+    w.a_invites(&sdp(SDP_A));
+    credit(&mut w, Ok(()));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "b", &sdp(SDP_B));
+    let ok = w.a_confirms();
+    w.a_sends(&ok, "REFER", 102, "Refer-To: <sip:+49900123@10.0.0.9>\n");
+    assert_eq!(&*credit(&mut w, Err(402)).called, "+49900123");
+    w.nothing(Who::B);
+
+    let mut w = prepaid_caller();
+    let invite = invite_text(&mut w, "Refer-To: <sip:+49900123@10.0.0.9>\n");
+    w.says(Who::A, &invite.replace("INVITE", "REFER"));
+    w.expect(Who::A, "403");
+    w.nothing(Who::B);
+}
+
+#[test]
+fn a_redirection_by_a_prepaid_trunk_never_reaches_the_caller() {
+    let mut settings = Settings::new();
+    settings.one.is_prepaid = true;
+    settings.one.redirects = Redirects::Pass;
+    let mut w = settings.begin();
+    w.a_invites(&sdp(SDP_A));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 302, "b", TO_PREMIUM);
+    assert_eq!(&*credit(&mut w, Err(402)).trunk, "one");
+    w.expect(Who::A, "480");
+}
+
+#[test]
+fn a_call_is_terminating_if_it_goes_further_into_the_network() {
+    let h = prepaid_phones();
+    let ways = [["two", "pbx"], ["two", "one"], ["pbx", "one"], ["one", "two"], ["one", "one"]];
+    assert_eq!(ways.map(|way| h.w.core.is_terminating(way)), [true, true, true, false, false]);
+}
+
 const TO_PREMIUM: &str = "Contact: <sip:+49900123@10.0.0.9>\n";
 
 #[test]
@@ -142,7 +183,7 @@ fn a_trunk_pays_for_its_redirection_unless_the_call_goes_back_to_its_route() {
         w.expect(who, "ACK");
     }
     let (id, question) = w.questions.pop_front().unwrap();
-    assert_eq!(question, Question::CreditUnused(paid));
+    assert_eq!(question, Question::CreditUnused(Charge { description: None, ..paid }));
     w.input(Input::Answered { id, reply: Reply::Credited(Ok(())) });
     assert!(w.expect(Who::C, "INVITE").request_uri().unwrap().user() == Some("+4930123"));
 }

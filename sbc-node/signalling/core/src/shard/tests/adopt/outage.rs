@@ -70,7 +70,8 @@ fn a_silent_call_ends_at_the_outage_whatever_clears_it() {
         let reports = crate::shard::tests::prepaid::reported(&mut w);
         let [(_, came), (_, ended)] = &reports[..] else { panic!("{reports:?}") };
         assert_eq!((came.silent_since_ms, came.end), (Some(OUTAGE_MS), None));
-        assert_eq!(ended.end, Some(CallEnd { at_ms: OUTAGE_MS, may_go_on: false }));
+        let CallEnd { at_ms, may_go_on, has_moved, .. } = ended.end.unwrap();
+        assert_eq!((at_ms, may_go_on, has_moved), (OUTAGE_MS, false, false));
     }
 }
 

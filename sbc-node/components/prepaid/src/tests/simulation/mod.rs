@@ -1,8 +1,10 @@
-//! Three chargers, their rows and a charging server under faults. A seed stands for one run, and takes
+//! Three chargers, their rows and two charging servers under faults. A seed stands for one run, and takes
 //! milliseconds, because the cores and the log are stand-ins. `tests/simulation` has the real ones.
 //!
-//! No run may charge a second twice or leave a session behind. A call is charged exactly, unless a fault has struck
-//! its node before the row could say what that node knew.
+//! No run may charge more than was talked, or leave a row behind. `books.rs` has the servers, and the only ways in
+//! which a call may cost less.
+
+mod books;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,6 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use sbc_store::table::RowNews;
 
 use super::*;
+use books::{Account, Report, Server, Trouble};
 
 const USUAL_SEEDS: u64 = 300;
 const TICK_MS: u64 = 50;
@@ -19,7 +22,8 @@ const CALLS: u64 = 6;
 /// The times after the start of a fault at which a node loses its lease, and is declared down.
 const LEASE_MS: u64 = 1_000;
 const DOWN_MS: u64 = 1_500;
-const ANSWER_WITHIN_MS: u64 = 3_000;
+/// A node is troubled for this time after a fault, in which others may still act on it.
+const TROUBLED_MS: u64 = 8_000;
 const WRITE_WITHIN_MS: u64 = 5_000;
 
 /// Splitmix64, which gives a seed the same run in every release.
@@ -54,8 +58,7 @@ enum Fault {
     /// The shards end, and the process 2 s later.
     Stop,
     ClockStep,
-    /// Requests and answers are late or lost.
-    BadServer,
+    OfServer(Trouble),
 }
 
 use Fault::*;
@@ -63,10 +66,11 @@ use Fault::*;
 enum Event {
     Strike(Fault, usize),
     Cure(usize),
-    Apply(Write, Option<(usize, u32)>),
+    /// With its writer, and whether that still waits.
+    Apply(Write, (usize, u32), bool),
     TimeOut(String, (usize, u32)),
-    Request(Box<CreditRequest>, Option<(usize, u32)>),
-    Deliver(Box<Input>, (usize, u32)),
+    Serve(Box<Report>),
+    Answer(Box<Report>, Result<CreditAnswer, Failure>),
     DeleteRecord(CallId),
 }
 
@@ -82,6 +86,16 @@ struct Node {
     taken: Vec<(CallId, ChargedCall)>,
     wall_error_ms: u64,
     lease_from_ms: u64,
+    troubled_until_ms: u64,
+    /// The servers that it takes for open.
+    peers: Option<[bool; 2]>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Final,
+    Transferred,
+    Moved,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,20 +114,15 @@ struct Call {
     phase: Phase,
     next_ms: u64,
     answered_ms: Option<u64>,
-    /// Also unknown if its node may have died with the only knowledge of it.
     ended_ms: Option<u64>,
-    /// No fault excuses a charge that is not exact.
-    is_exact: bool,
     has_moved: bool,
-    /// The server's side: the account, and each request with its answer.
-    balance_s: u64,
-    charged_s: u64,
-    history: Vec<(CreditStep, u64, CreditAnswer)>,
+    account: Account,
 }
 
-impl Call {
-    fn is_closed(&self) -> bool {
-        self.history.last().is_some_and(|(step, ..)| *step == Termination)
+impl End {
+    fn at(self, clock: WallClock) -> CallEnd {
+        let (may_go_on, has_moved) = (self != End::Final, self == End::Moved);
+        CallEnd { at_ms: clock.unix_ms, may_go_on, has_moved, status: 0 }
     }
 }
 
@@ -128,7 +137,11 @@ struct World {
     log: Memory,
     view: View,
     config: PrepaidConfig,
-    bad_server_until_ms: u64,
+    servers: [Server; 2],
+    /// The failover and the failure handling that the servers announce.
+    terms: CreditAnswer,
+    /// The process that has last written each row.
+    writers: BTreeMap<String, (usize, u32)>,
     marks: BTreeMap<&'static str, u64>,
 }
 
@@ -137,6 +150,11 @@ impl World {
         let mut dice = Dice(seed);
         let on_failure = dice.pick(&[OnFailure::Terminate, OnFailure::Continue]);
         let config = PrepaidConfig { quota_s: dice.pick(&[2, 4, 10]), on_failure, ..config() };
+        let terms = CreditAnswer {
+            may_fail_over: dice.pick(&[None, Some(true)]),
+            continues: dice.pick(&[None, None, Some(false), Some(true)]),
+            ..CreditAnswer::default()
+        };
         let call = |number| Call {
             id: CallId(number),
             node: dice.pick(&[0, 0, 1, 2]),
@@ -144,11 +162,8 @@ impl World {
             next_ms: dice.of(0..8_000),
             answered_ms: None,
             ended_ms: None,
-            is_exact: true,
             has_moved: false,
-            balance_s: dice.pick(&[5, 1_000, 1_000]),
-            charged_s: 0,
-            history: Vec::new(),
+            account: Account::with(dice.pick(&[5, 1_000, 1_000])),
         };
         let mut world = World {
             calls: (0..CALLS).map(call).collect(),
@@ -161,7 +176,9 @@ impl World {
             log: Memory::default(),
             view: View::default(),
             config,
-            bad_server_until_ms: 0,
+            servers: Default::default(),
+            terms,
+            writers: BTreeMap::new(),
             marks: BTreeMap::new(),
         };
         for node in 0..NODES {
@@ -169,12 +186,15 @@ impl World {
             let started = world.started(node, 0, wall_error_ms);
             world.nodes.push(started);
         }
-        for _ in 0..world.dice.of(1..6) {
-            let fault = world
-                .dice
-                .pick(&[Kill, Kill, Stall, Cut, SlowLog, Drain, Stop, ClockStep, BadServer]);
+        for _ in 0..world.dice.of(0..5) {
+            let fault = world.dice.pick(&[Kill, Kill, Stall, Cut, SlowLog, Drain, Stop, ClockStep]);
             let (after_ms, node) = (world.dice.of(0..16_000), world.dice.pick(&[0, 0, 1, 2]));
             world.schedule(after_ms, Event::Strike(fault, node));
+        }
+        for _ in 0..world.dice.of(0..4) {
+            let fault = OfServer(world.dice.pick(&Trouble::ALL));
+            let (after_ms, server) = (world.dice.of(0..16_000), world.dice.pick(&[0, 0, 1]));
+            world.schedule(after_ms, Event::Strike(fault, server));
         }
         world
     }
@@ -190,6 +210,8 @@ impl World {
             taken: Vec::new(),
             wall_error_ms,
             lease_from_ms: 0,
+            troubled_until_ms: 0,
+            peers: None,
         }
     }
 
@@ -231,6 +253,7 @@ impl World {
             self.view.live_nodes = live.map(|node| node as u64).collect();
             (0..self.calls.len()).for_each(|call| self.advance(call));
             (0..NODES).for_each(|node| self.turn(node));
+            (0..self.calls.len()).for_each(|call| self.expose(call));
         }
         (0..self.calls.len()).for_each(|call| self.judge(call));
     }
@@ -245,11 +268,17 @@ impl World {
         match event {
             Event::Strike(fault, node) => self.strike(fault, node),
             Event::Cure(node) => self.cure(node),
-            Event::Apply(write, writer) => {
+            Event::Apply(write, writer, is_awaited) => {
+                let (name, former) = (write.name.clone(), write.terms.clone());
                 self.log.write(0, write);
                 let RowNews { changes, written, .. } = self.log.news(0);
+                if !changes.is_empty()
+                    && let Some(last) = self.writers.insert(name, writer).filter(|it| *it != writer)
+                {
+                    self.note_claim(last.0, &former);
+                }
                 self.nodes.iter_mut().for_each(|node| node.news.changes.extend(changes.clone()));
-                if let Some(node) = writer.and_then(|writer| self.process(writer)) {
+                if let Some(node) = self.process(writer).filter(|_| is_awaited) {
                     node.news.written.extend(written);
                 }
             }
@@ -258,19 +287,8 @@ impl World {
                     node.news.written.push((name, false));
                 }
             }
-            Event::Request(request, sender) => {
-                let answer = Some(self.serve(&request));
-                let input =
-                    Input::Answer { session: request.session, number: request.number, answer };
-                if let Some(sender) = sender {
-                    self.happen(Event::Deliver(Box::new(input), sender));
-                }
-            }
-            Event::Deliver(input, to) => {
-                if let Some(node) = self.process(to) {
-                    node.inputs.push(*input);
-                }
-            }
+            Event::Serve(report) => self.serve(report),
+            Event::Answer(report, answer) => self.answer(&report, answer),
             Event::DeleteRecord(call) => _ = self.view.records.remove(&call),
         }
     }
@@ -282,7 +300,7 @@ impl World {
     fn strike(&mut self, fault: Fault, node: usize) {
         let lasts_ms = self.dice.pick(&[300, 1_200, 2_500, 9_000]);
         match fault {
-            BadServer => self.bad_server_until_ms = self.now_ms + lasts_ms,
+            OfServer(trouble) => self.trouble(node, trouble, lasts_ms),
             _ if self.nodes[node].fault.is_some() => {}
             ClockStep => self.nodes[node].wall_error_ms = self.dice.pick(&[0, 300_000, 3_600_000]),
             Drain => (0..self.calls.len()).for_each(|call| self.take_over(call, node)),
@@ -291,7 +309,6 @@ impl World {
                 self.nodes[node].inputs.push(Input::Stop);
                 self.schedule(2_000, Event::Cure(node));
                 for call in self.calls.iter_mut().filter(|call| call.node == node) {
-                    call.is_exact &= call.phase != Phase::Asking;
                     let is_live = !matches!(call.phase, Phase::Planned | Phase::Over);
                     if is_live && !self.view.records.contains(&call.id) {
                         call.phase = Phase::Over;
@@ -302,34 +319,30 @@ impl World {
             Kill | Stall | Cut | SlowLog => {
                 self.nodes[node].fault = Some((fault, self.now_ms, self.now_ms + lasts_ms));
                 self.schedule(lasts_ms, Event::Cure(node));
-                (0..self.calls.len()).for_each(|call| self.endanger(call, node, fault));
+                for call in self.calls.iter_mut().filter(|call| call.node == node) {
+                    let is_live = !matches!(call.phase, Phase::Planned | Phase::Over);
+                    if fault == Kill && is_live && !self.view.records.contains(&call.id) {
+                        call.phase = Phase::Over;
+                        call.ended_ms = Some(self.now_ms);
+                    }
+                }
             }
         }
     }
 
-    /// A fault strikes a node, which may be the only one to know something about a call.
-    fn endanger(&mut self, number: usize, node: usize, fault: Fault) {
-        let prefix = format!("credit/call/{};", CallId(number as u64));
-        let has_row = self.log.rows().any(|(name, _)| name.starts_with(&prefix));
-        let call = &mut self.calls[number];
-        if call.node != node || call.phase == Phase::Planned || call.is_closed() {
-            return;
-        }
-        let has_record = self.view.records.contains(&call.id);
-        // The row of a transferred call may still name the former one.
-        let is_safe = has_row && has_record && call.phase != Phase::Over && call.id.0 < CALLS;
-        call.is_exact &= is_safe && fault != SlowLog;
-        if fault == Kill && !has_record {
-            call.phase = Phase::Over;
-        }
+    fn is_troubled(&self, node: usize) -> bool {
+        self.nodes[node].fault.is_some() || self.now_ms < self.nodes[node].troubled_until_ms
     }
 
     fn cure(&mut self, node: usize) {
+        let troubled_until_ms = self.now_ms + TROUBLED_MS;
+        self.nodes[node].troubled_until_ms = troubled_until_ms;
         if self.has(node, &[Kill, Stop]) {
             (0..self.calls.len()).for_each(|call| self.take_over(call, node));
             let Node { life, wall_error_ms, .. } = self.nodes[node];
             self.nodes[node] = Node {
                 lease_from_ms: self.now_ms + 200,
+                troubled_until_ms,
                 ..self.started(node, life + 1, wall_error_ms)
             };
             // No other node could take these over.
@@ -347,7 +360,7 @@ impl World {
         self.nodes[node].fault = None;
         let clock = self.clock(self.nodes[node].wall_error_ms);
         let Node { taken, inputs, .. } = &mut self.nodes[node];
-        let end = Some(CallEnd { at_ms: clock.unix_ms, may_go_on: true });
+        let end = Some(End::Moved.at(clock));
         inputs.extend(
             taken.drain(..).map(|(id, it)| Input::Call(id, ChargedCall { end, ..it }, clock)),
         );
@@ -359,8 +372,9 @@ impl World {
         let is_sound = |to: &usize| *to != from && self.nodes[*to].fault.is_none();
         let may_move = node == from && phase != Phase::Over && self.view.records.contains(&id);
         let Some(to) = (0..NODES).find(is_sound).filter(|_| may_move) else { return };
+        self.note_move(number);
         match self.nodes[from].fault {
-            None => self.report(number, Some(true)),
+            None => self.report(number, Some(End::Moved)),
             Some(_) => {
                 let state = self.state(number);
                 self.nodes[from].taken.push((id, state));
@@ -381,11 +395,11 @@ impl World {
         ChargedCall { answered, ..ChargedCall::default() }
     }
 
-    /// The core reports a call; with `may_go_on` for the last time.
-    fn report(&mut self, number: usize, may_go_on: Option<bool>) {
+    /// The core reports a call; with an end for the last time.
+    fn report(&mut self, number: usize, end: Option<End>) {
         let Call { id, node, .. } = self.calls[number];
         let clock = self.clock(self.nodes[node].wall_error_ms);
-        let end = may_go_on.map(|may_go_on| CallEnd { at_ms: clock.unix_ms, may_go_on });
+        let end = end.map(|end| end.at(clock));
         let report = ChargedCall { end, ..self.state(number) };
         self.nodes[node].inputs.push(Input::Call(id, report, clock));
     }
@@ -412,7 +426,7 @@ impl World {
                 self.report(number, None);
             }
             Phase::Up if id.0 < CALLS && self.dice.percent(20) => {
-                self.report(number, Some(true));
+                self.report(number, Some(End::Transferred));
                 self.calls[number].id = CallId(id.0 + CALLS);
                 self.view.records.insert(CallId(id.0 + CALLS));
                 self.schedule(TICK_MS, Event::DeleteRecord(id));
@@ -424,7 +438,7 @@ impl World {
     }
 
     fn end(&mut self, number: usize) {
-        self.report(number, Some(false));
+        self.report(number, Some(End::Final));
         let call = &mut self.calls[number];
         call.phase = Phase::Over;
         call.ended_ms = Some(self.now_ms);
@@ -440,7 +454,11 @@ impl World {
         self.view.lacks_lease =
             self.is_away(node, LEASE_MS) || self.now_ms < self.nodes[node].lease_from_ms;
         let is_cut = self.has(node, &[Cut]);
-        let Node { charger, inputs, news, .. } = &mut self.nodes[node];
+        let are_open = self.servers.each_ref().map(|server| server.is_open(self.now_ms));
+        let Node { charger, inputs, news, peers: known, .. } = &mut self.nodes[node];
+        if known.replace(are_open) != Some(are_open) {
+            inputs.insert(0, peers(are_open));
+        }
         let rows = (!is_cut).then(|| Input::Rows(std::mem::take(news)));
         charger.handle(clock, &self.view, rows.into_iter().chain(inputs.drain(..)));
         while let Some(output) = self.nodes[node].charger.poll() {
@@ -458,33 +476,16 @@ impl World {
                     Some(_) | None => self.dice.of(0..80),
                 };
                 if takes_ms < WRITE_WITHIN_MS {
-                    return self.schedule(takes_ms, Event::Apply(write, Some(process)));
+                    return self.schedule(takes_ms, Event::Apply(write, process, true));
                 }
                 self.schedule(WRITE_WITHIN_MS, Event::TimeOut(write.name.clone(), process));
                 if self.dice.percent(50) {
                     self.mark("late write");
-                    self.schedule(takes_ms, Event::Apply(write, None));
+                    self.schedule(takes_ms, Event::Apply(write, process, false));
                 }
             }
-            Output::Request(request) => {
-                let is_bad = self.now_ms < self.bad_server_until_ms;
-                let takes_ms = self.dice.of(0..if is_bad { 6_000 } else { 80 });
-                if takes_ms < ANSWER_WITHIN_MS {
-                    return self.schedule(takes_ms, Event::Request(request, Some(process)));
-                }
-                let (session, number) = (request.session.clone(), request.number);
-                let call = call_of(&request);
-                let failure = Box::new(Input::Answer { session, number, answer: None });
-                self.schedule(ANSWER_WITHIN_MS, Event::Deliver(failure, process));
-                if self.dice.percent(60) {
-                    let takes_ms = self.dice.of(0..takes_ms);
-                    self.schedule(takes_ms, Event::Request(request, None));
-                }
-                // Nobody continues a session whose first request has had no answer.
-                if number == 0 {
-                    self.calls[call].is_exact = false;
-                }
-            }
+            Output::Request(request) => self.send(*request, process),
+            Output::Paid(..) => unreachable!("no text is sent"),
             Output::Reply(..) | Output::NoCredit(_) if self.has(node, &[Stop]) => {}
             Output::Reply(Ticket { id: ResolveId(id), .. }, reply) => {
                 let number = usize::try_from(id).unwrap();
@@ -502,59 +503,12 @@ impl World {
                     && !self.has(node, &[Cut])
                 {
                     self.mark("no credit");
+                    self.calls[number].account.is_cut = true;
                     self.end(number);
                 }
             }
         }
     }
-
-    /// The server recognises a repetition by its number (RFC 4006 §5.7), and takes nothing after a termination.
-    fn serve(&mut self, request: &CreditRequest) -> CreditAnswer {
-        let call = &mut self.calls[call_of(request)];
-        if let Some((step, used_s, answer)) = call.history.get(request.number as usize).cloned() {
-            // A node that has missed the whole life of its row may begin it again.
-            let is_same = (step, used_s) == (request.step, request.used_s);
-            assert!(is_same || (call.is_closed() && !call.is_exact), "{request:?} in {call:?}");
-            self.mark("repetition");
-            return answer;
-        }
-        if call.is_closed() {
-            assert!(!call.is_exact, "{request:?} after the end of {call:?}");
-            return CreditAnswer { result: 5002, ..CreditAnswer::default() };
-        }
-        assert_eq!(request.number as usize, call.history.len(), "{call:?}");
-        call.charged_s += request.used_s;
-        let until_ms = call.ended_ms.filter(|_| call.is_exact).unwrap_or(self.now_ms);
-        let talked_ms = call.answered_ms.map_or(0, |at_ms| until_ms - at_ms);
-        assert!(call.charged_s <= talked_ms.div_ceil(1_000), "a second is charged twice: {call:?}");
-        let left_s = u32::try_from(call.balance_s.saturating_sub(call.charged_s)).unwrap();
-        let answer = CreditAnswer {
-            result: SUCCESS,
-            granted_s: left_s.min(request.requested_s),
-            is_final: left_s <= request.requested_s,
-            ..CreditAnswer::default()
-        };
-        call.history.push((request.step, request.used_s, answer.clone()));
-        answer
-    }
-
-    fn judge(&mut self, number: usize) {
-        let call = &self.calls[number];
-        if !call.is_exact {
-            return self.mark("excused");
-        }
-        assert!(call.is_closed(), "a session is never reported: {call:?}");
-        let talked_ms = call.answered_ms.zip(call.ended_ms).map_or(0, |(from, to)| to - from);
-        let talked_s = talked_ms.div_ceil(1_000);
-        // The moment that it takes to end a call does not overdraw its account.
-        let is_cut = call.charged_s >= call.balance_s && talked_s <= call.charged_s + 2;
-        assert!(call.charged_s == talked_s || is_cut, "{talked_s} s were talked in {call:?}");
-        self.mark(if call.has_moved { "exact after a move" } else { "exact" });
-    }
-}
-
-fn call_of(request: &CreditRequest) -> usize {
-    (0..CALLS).position(|number| CallId(number).to_string() == request.call.call).unwrap()
 }
 
 fn variable(name: &str) -> Option<u64> {
@@ -563,7 +517,7 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn calls_survive_faults_and_no_second_is_charged_twice() {
+fn the_sum_that_is_charged_is_the_time_that_was_talked() {
     let first = variable("SEED").or(variable("FIRST_SEED")).unwrap_or(0);
     let count = variable("SEED").map(|_| 1).or(variable("SEEDS")).unwrap_or(USUAL_SEEDS);
     let mut marks: BTreeMap<&str, u64> = BTreeMap::new();
@@ -580,7 +534,8 @@ fn calls_survive_faults_and_no_second_is_charged_twice() {
     println!("{count} seeds of prepaid calls: {marks:?}");
     assert!(broken.is_empty(), "{broken:?}");
     if count >= USUAL_SEEDS {
-        assert_eq!(marks.len(), 6, "a situation is never reached");
-        assert!(marks["exact"] + marks["exact after a move"] > 3 * marks["excused"]);
+        assert_eq!(marks.len(), 10, "a situation is never reached");
+        let short = marks["short by a lost report"] + marks["short by an unseen end"];
+        assert!(marks["exact"] + marks["exact after a move"] > 20 * short);
     }
 }
