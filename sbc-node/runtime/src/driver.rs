@@ -19,12 +19,11 @@ use tokio::time::{sleep, sleep_until};
 
 /// The shortest time between two turns, so that a busy node handles many changes in one.
 pub const TURN: Duration = Duration::from_millis(4);
-/// The pause of a node that waits for the cluster's clock.
-const CLOCK_AGAIN: Duration = Duration::from_millis(50);
 /// The inputs that may wait for room in the queue of one shard. Further ones are dropped.
 const BACKLOG_MAX: usize = 1_000_000;
 
-/// Reads the clocks. The offset is missing only on a member that has never had a lease.
+/// Reads the clocks. The offset is missing only on a member that has never had a lease. A machine whose rows
+/// keep the offset with their times runs meanwhile, because such a node may take calls.
 pub fn clock(cluster: Option<&Handle>) -> WallClock {
     let at = Instant::now();
     match cluster.map(|cluster| cluster.clock().now()) {
@@ -85,8 +84,8 @@ pub enum Pace {
     Urgent,
 }
 
-/// The state of the task that runs a machine. Call [`Driver::begin_turn`], give the machine its inputs, carry
-/// out its outputs, and [`Driver::wait`].
+/// The state of the task that runs a machine. In each turn, give the machine its inputs, carry out its
+/// outputs, and [`Driver::wait`].
 pub struct Driver {
     pub feed: Feed,
     shards: Arc<Shards>,
@@ -104,16 +103,8 @@ impl Driver {
         &self.shards
     }
 
-    /// Returns the time of the turn. A member first waits for the cluster's clock: its own may be hours off,
-    /// and its times would stay in the rows.
-    pub async fn begin_turn(&mut self) -> WallClock {
-        loop {
-            let now = clock(self.feed.cluster());
-            if now.offset_ms.is_some() {
-                return now;
-            }
-            sleep(CLOCK_AGAIN).await;
-        }
+    pub fn now(&self) -> WallClock {
+        clock(self.feed.cluster())
     }
 
     /// Gives a shard an input, after all earlier ones. It never waits, so that the full queue of one shard does

@@ -132,7 +132,6 @@ impl Prepaid {
         // A node that has never had the section does not follow the log.
         let mut pace = Pace::Idle;
         loop {
-            driver.begin_turn().await;
             if self.running.lock().is_some() {
                 pace = Pace::Batched;
             }
@@ -279,10 +278,6 @@ impl Component for Prepaid {
 
     /// Reports the calls that no other node will carry on.
     fn stop(&self, runtime: &Runtime) {
-        // Without the cluster's clock there has been no turn, and so no session.
-        if clock(self.cluster.as_ref()).offset_ms.is_none() {
-            return;
-        }
         self.inbox.push(Input::Stop);
         let reported = async {
             while !self.has_reported_all() {

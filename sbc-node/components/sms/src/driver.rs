@@ -104,7 +104,7 @@ impl Task {
 
     /// Returns when the settings have changed, and the gateway has stopped.
     async fn run_gateway(&mut self, settings: &Arc<Settings>, former: Option<Gateway>) -> Gateway {
-        let now = self.driver.begin_turn().await;
+        let now = self.driver.now();
         let mut gateway =
             Gateway::new(settings.config.clone(), self.driver.feed.node(), now, rand::random());
         if let Some(former) = former {
@@ -115,7 +115,7 @@ impl Task {
         let mut is_stopping = false;
         let mut inputs = Vec::new();
         loop {
-            let now = self.driver.begin_turn().await;
+            let now = self.driver.now();
             inputs.insert(0, Input::Rows(self.driver.feed.news()));
             let standing = Standing {
                 live_nodes: self.driver.feed.live_nodes(),

@@ -27,6 +27,8 @@ use crate::driver::{Driver, Inbox, Pace, TURN, clock};
 use crate::ports::{Port, WatchedCalls};
 
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The pause of a node that waits for the cluster's clock.
+const CLOCK_AGAIN: Duration = Duration::from_millis(50);
 /// The wishes of agents that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
 
@@ -172,8 +174,12 @@ impl Queues {
         let feed = Feed::new(self.cluster.clone(), sbc_queues::KINDS);
         let mut driver = Driver::new(feed, Arc::clone(&self.shards));
         let mut next_sweep = Instant::now();
+        // The rows have times of the cluster's clock, and the node's own may be hours off.
+        while self.shared_ms().is_none() {
+            sleep(CLOCK_AGAIN).await;
+        }
         loop {
-            let now = driver.begin_turn().await;
+            let now = driver.now();
             let (outputs, wait) = self.turn(&mut driver.feed, &mut next_sweep);
             for output in outputs {
                 self.carry_out(&mut driver, output);
