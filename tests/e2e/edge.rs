@@ -84,6 +84,11 @@ impl Edge {
         Edge::configured(masquerade, &format!("{CONFIG}{more}"))
     }
 
+    /// Starts the network and the node with another configuration.
+    pub(crate) fn edited(masquerade: &str, edit: impl FnOnce(&str) -> String) -> Edge {
+        Edge::configured(masquerade, &edit(CONFIG))
+    }
+
     /// Starts the node behind a NAT, which forwards signalling from `10.1.0.1` but no media ports:
     ///
     /// ```text

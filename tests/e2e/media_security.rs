@@ -4,14 +4,38 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::message::response;
+use sbc_kit::phone::Phone as Socket;
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::can_make_namespaces;
+use sbc_tests::net::socket_in;
 
 use super::edge::{Edge, chromium, tone};
 use super::encrypted_failover::wait_hears;
 
 const LONG: Duration = Duration::from_secs(60);
+
+const CARRIER_BEFORE_BOB: &str = r#"[[sound]]
+name = "ring"
+tones = "600/5000"
+
+[[trunk]]
+name = "carrier"
+interface = "access"
+peers = "10.1.0.10:5090"
+outbound-only = true
+
+[[group]]
+name = "carrier-first"
+trunks = ["carrier", "phones"]
+
+[[route]]
+source = "phones"
+ruri = "bob"
+target = "carrier-first"
+
+"#;
 
 /// A phone with `mediaenc` outside and a plain one inside call each other and hear each other.
 fn encrypted_outside(test: &str, setting: &str, mediaenc: &str) {
@@ -57,14 +81,20 @@ fn a_phone_with_dtls_calls_a_plain_one() {
 }
 
 /// Alice has a browser, Bob a plain phone. Each calls the other: Alice with SIP.js, Bob while she uses
-/// JsSIP.
+/// JsSIP. SIP.js plays early media, and so takes only one early dialog. It hears our ringback in Opus while a
+/// carrier rings, and after the failure of that carrier Bob, who has only PCMA.
 #[test]
 fn a_browser_and_a_plain_phone_call_each_other() {
     if !can_make_namespaces("browser calls") {
         return;
     }
     let Some(place) = chromium() else { return };
-    let edge = Edge::new("masquerade");
+    let edge = Edge::edited("masquerade", |config| {
+        let phones = "name = \"phones\"\n";
+        let config = config.replace(phones, &format!("{phones}ringback = \"ring\"\n"));
+        config.replace("[[route]]", &format!("{CARRIER_BEFORE_BOB}[[route]]"))
+    });
+    let carrier = Socket::new(socket_in(&edge.net.ns("out"), "10.1.0.10:5090"));
     let tone = format!("PHONE_TONE={}", tone(edge.dir.path(), 440));
     let bob = |dial, quit_after_s| Phone {
         user: "bob",
@@ -80,8 +110,11 @@ fn a_browser_and_a_plain_phone_call_each_other() {
     let domain = "PHONE_DOMAIN=10.1.0.1";
     let call = ["PHONE_CALL=bob", "PHONE_STACK=sipjs", domain, &tone];
     let mut alice = edge.browser(&place, "home", "alice-calls", &call, &["alice", "secret"]);
+    let (invite, sbc) = carrier.expect("INVITE ", LONG);
+    carrier.send(sbc, &response(&invite, "180 Ringing", "carrier").end());
+    alice.wait_output("hears 600 Hz", LONG);
+    carrier.send(sbc, &response(&invite, "503 Service Unavailable", "carrier").end());
     alice.wait_output("call answered", LONG);
-    alice.wait_output("media connected", LONG);
     alice.wait_output("hears 1000 Hz", LONG);
     phone.proc.signal(Signal::SIGTERM);
     phone.proc.wait(LONG);

@@ -120,6 +120,12 @@ function jssip() {
 }
 
 async function sipjs(Web) {
+  // Early media or the answer brings the connection.
+  let connection;
+  const followOnce = () => {
+    const now = phone.session.sessionDescriptionHandler.peerConnection;
+    if (now !== connection) follow(connection = now);
+  };
   const phone = new Web.SimpleUser(options.url, {
     aor: aor(options.user),
     media: { constraints: media },
@@ -132,7 +138,7 @@ async function sipjs(Web) {
       onCallReceived: () => phone.answer(),
       onCallAnswered: () => {
         tell('call answered');
-        follow(phone.session.sessionDescriptionHandler.peerConnection);
+        followOnce();
       },
       onCallHangup: () => tell('call ended'),
       onRegistered: () => tell('registered'),
@@ -143,7 +149,8 @@ async function sipjs(Web) {
   obey(() => phone.unregister().then(() => phone.disconnect()));
   await phone.connect();
   await phone.register();
-  if (options.callee) await phone.call(aor(options.callee));
+  const requestDelegate = { onProgress: ({ message }) => message.body && followOnce() };
+  if (options.callee) await phone.call(aor(options.callee), { earlyMedia: true }, { requestDelegate });
 }
 
 const common = `const { tell, aor, media, follow, obey } = (${helpers})();`;

@@ -262,6 +262,35 @@ fn nothing_falls_back_to_plain_media() {
     }
 }
 
+#[test]
+fn no_offer_or_answer_takes_the_encryption_off_a_session() {
+    let plain = format!("{HEAD}m=audio 50000 RTP/AVP 8\n");
+    let encrypted_call = |setting| {
+        let mut w = world(None, setting);
+        let invite = call(&mut w, &sdes(KEY));
+        let call = answered(&mut w, invite, &sdes(OTHER_KEY));
+        (w, call)
+    };
+    for setting in [None, Some(EndToEnd), Some(Sdes)] {
+        let (mut w, call) = encrypted_call(setting);
+        w.b_sends(&call.invite, "bobtag", "INVITE", 1, &sdp(&plain));
+        w.expect(Who::B, "488");
+        w.nothing(Who::A);
+
+        // The offer in a 2xx, and the answer to the caller's offer, can only be refused by ending the call.
+        for offer in [String::new(), sdp(&sdes(KEY).replace("50000", "50002"))] {
+            let (mut w, call) = encrypted_call(setting);
+            w.a_sends(&call.ok, "INVITE", 102, &offer);
+            let reinvite = w.expect(Who::B, "INVITE");
+            w.answer(Who::B, &reinvite, 200, "", &sdp(&plain));
+            w.expect(Who::A, "488");
+        }
+    }
+    let (mut w, call) = encrypted_call(Some(Optional));
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &sdp(&plain));
+    w.expect(Who::A, "INVITE");
+}
+
 /// Teams, Webex and others renumber the lines of their answers.
 #[test]
 fn the_suite_of_an_answer_selects_the_srtp_key_if_its_tag_does_not() {

@@ -1,4 +1,4 @@
-//! A dialog that has TLS keeps it: every way in which a peer names a next hop, with every form of a URI,
+//! A dialog keeps TLS, and the TCP or SCTP of its trunk: every way in which a peer names a next hop, with every form of a URI,
 //! on every transport.
 
 use std::net::SocketAddr;
@@ -92,6 +92,9 @@ impl Scene {
     fn new(mut settings: Settings, transport: Transport) -> Scene {
         if settings.pbx.record.is_none() && !settings.one.users {
             settings.one.peers.insert(0, peer_at(transport, 5081));
+            if matches!(transport, Transport::Tcp | Transport::Sctp) {
+                settings.one.peers.iter_mut().for_each(|peer| peer.transport = Some(transport));
+            }
         }
         let mut w = settings.begin();
         let mut config = (*w.config).clone();
@@ -121,7 +124,9 @@ impl Scene {
     /// The DNS prefers UDP. For a dialog it even offers that to a query for TLS.
     fn resolve(&mut self) {
         while let Some((id, _)) = self.w.resolves.pop_front() {
-            let wants_tls = self.w.queries.iter().any(|(asked, query)| *asked == id && query.sips);
+            let query = self.w.queries.iter().find(|(asked, _)| *asked == id).map(|(_, it)| it);
+            let wants_tls = query.is_some_and(|query| query.sips);
+            let named = query.and_then(|query| query.transport).filter(|_| !wants_tls);
             let is_first = !self.w.seen.contains_key(&Who::B);
             let at = |transport: Transport| {
                 let addr = SocketAddr::new(Who::B.addr().ip(), transport.default_port());
@@ -129,7 +134,7 @@ impl Scene {
             };
             let mut found = Vec::new();
             found.extend((!wants_tls || !is_first).then(|| at(Transport::Udp)));
-            found.extend(wants_tls.then(|| at(Transport::Tls)));
+            found.extend(wants_tls.then_some(Transport::Tls).or(named).map(at));
             self.w.input(Input::Resolved { id, result: Ok(found) });
         }
     }
@@ -317,7 +322,25 @@ fn rfc3261_26_2_no_uri_of_a_peer_takes_a_dialog_off_tls() {
 }
 
 #[test]
-fn a_request_goes_to_the_port_at_which_its_peer_takes_tls() {
+fn no_uri_of_a_peer_takes_a_dialog_from_the_tcp_or_sctp_of_its_trunk_to_udp() {
+    use UriSource::{Callee, Caller, EarlyDialog, Notifier, Takeover, TargetRefresh};
+    for transport in [Transport::Tcp, Transport::Sctp] {
+        let sources = [Callee, EarlyDialog, Caller, TargetRefresh, Takeover, Notifier];
+        for (first, source) in sources.into_iter().enumerate() {
+            // Each way gets a fifth of the forms.
+            for (n, uri) in uris().iter().enumerate().skip(first).step_by(5) {
+                let (s, method) = play(source, transport, uri, n.is_multiple_of(2));
+                let what = format!("{transport} {source:?} {uri} {n}\n{}", s.w.ladder);
+                let mut to_b = s.w.sent_by.iter().filter(|(who, _)| *who == Who::B);
+                assert!(to_b.all(|(_, by)| *by == transport || by.is_secure()), "{what}");
+                assert!(matches!(source, Takeover) || s.has_got(&method), "{what}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_request_goes_to_the_port_at_which_its_peer_takes_its_transport() {
     use Transport::{Sctp, Tcp, Tls, Udp};
     for (transport, source, uri, by, port) in [
         (Tls, UriSource::Callee, "sip:192.0.2.1", Tls, 5081),
@@ -332,11 +355,13 @@ fn a_request_goes_to_the_port_at_which_its_peer_takes_tls() {
         (Tls, UriSource::LostConnection, "sip:192.0.2.1:5060;transport=udp", Tls, 5061),
         (Tls, UriSource::Takeover, "sip:edge.example", Tls, 5061),
         (Tls, UriSource::Registration, "sip:192.0.2.1:5060", Tls, 5061),
-        // A dialog without TLS goes where its peer says.
+        (Tcp, UriSource::Callee, "sip:edge.example", Tcp, 5081),
+        (Sctp, UriSource::Callee, "sip:192.0.2.1", Sctp, 5081),
+        (Tcp, UriSource::Callee, "sip:192.0.2.1:5071;transport=udp", Tcp, 5071),
+        (Tcp, UriSource::Callee, "sip:192.0.2.1;transport=tls", Tls, 5061),
+        // A dialog over UDP goes where its peer says.
         (Udp, UriSource::Callee, "sip:192.0.2.1;transport=tls", Tls, 5061),
         (Udp, UriSource::Callee, "sip:192.0.2.1;transport=tcp", Tcp, 5060),
-        (Tcp, UriSource::Callee, "sip:edge.example", Udp, 5060),
-        (Sctp, UriSource::Callee, "sip:192.0.2.1", Sctp, 5060),
     ] {
         let (s, method) = play(source, transport, uri, false);
         let what = format!("{transport} {source:?} {uri}\n{}", s.w.ladder);

@@ -200,3 +200,25 @@ fn an_app_that_moves_while_it_calls_gets_the_answer() {
         w.expect(Who::C, "INVITE sip:bob@10.9.9.2");
     }
 }
+
+#[test]
+fn a_phone_that_changes_its_contact_on_the_same_flow_rings_once() {
+    let contacts = [
+        "<sip:bob@192.168.1.20:5060;ob>",
+        "<sip:bob@192.0.2.1:5060;ob>",
+        "<sip:bob@192.0.2.1;rinstance=2>",
+        "<sip:bob-2@192.0.2.1:5060>",
+    ];
+    for (former, new) in contacts.iter().flat_map(|former| contacts.map(|new| (former, new))) {
+        let mut w = with_push().begin();
+        let instance = ";+sip.instance=\"<urn:uuid:00000000-0000-4000-8000-000000000010>\"";
+        send_register_by(&mut w, Who::B.flow(), 1, &format!("{former}{instance}"));
+        call(&mut w);
+        let invite = w.all(Who::B).pop().unwrap();
+        w.answer(Who::B, &invite, 180, "bobtag", "");
+        send_register_by(&mut w, Who::B.flow(), 2, &format!("{new}{instance}"));
+        w.expect(Who::B, "200");
+        settle(&mut w);
+        w.nothing(Who::B);
+    }
+}
