@@ -38,7 +38,8 @@ fn complete_trunk<'a>(trunk: &mut DeTable<'a>, platforms: &DeTable<'a>) {
         trunk.get("outbound-only").and_then(|value| value.get_ref().as_bool()) == Some(true);
     for (key, value) in keys {
         let name: &str = key.get_ref();
-        if !trunk.contains_key(name) && !(is_outbound_only && name == "sources") {
+        let applies = !is_outbound_only || name != "sources";
+        if applies && !trunk.contains_key(name) {
             let key = Spanned::new(span.clone(), key.get_ref().clone());
             trunk.insert(key, placed(value.get_ref(), &span));
         }
