@@ -87,6 +87,7 @@ kinds! {
     /// - `bot TRUNK:` …: the last attempt to connect to the [bot](bots.md) has failed
     /// - `message centre NAME:` …: the node cannot bind to the [SMSC](sms.md#in-a-cluster) of this
     ///   trunk; messages wait
+    /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms-rules.md#storage), and refuses texts
     /// - `msrp:` …: the node cannot listen for an [MSRP](mobile.md#msrp) stream, or cannot connect
     ///   to its peer
     Service = "service", "SbcAlarm";

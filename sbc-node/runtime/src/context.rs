@@ -45,6 +45,7 @@ use crate::recordings::Recordings;
 use crate::reload::Reloader;
 use crate::replication::Replication;
 use crate::switches::Switches;
+use crate::texts::WaitingTexts;
 use crate::users::Users;
 use crate::versions::Follower;
 use crate::versions::queue::{ChangeError, ChangeOptions, ChangeQueue, ChangeResult};
@@ -98,6 +99,8 @@ pub struct Context {
     pub border: Arc<Border>,
     /// `None` in a build without bots.
     pub bots: Option<Arc<dyn BotGateway>>,
+    /// `None` in a build without SMS.
+    pub texts: Option<Arc<dyn WaitingTexts>>,
     pub queues: Arc<Queues>,
     pub metrics: Metrics,
     pub call_metrics: Arc<CallMetrics>,
@@ -141,6 +144,7 @@ impl Context {
             rows: node.find(),
             border: node.get()?,
             bots: node.find(),
+            texts: node.find(),
             queues: node.get()?,
             running: node.get()?,
             call_metrics: node.get()?,

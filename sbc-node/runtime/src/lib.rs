@@ -50,6 +50,7 @@ pub mod sources;
 mod standby;
 pub mod switches;
 pub mod text_credit;
+pub mod texts;
 pub mod users;
 pub mod versions;
 

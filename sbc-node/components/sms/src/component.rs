@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
@@ -15,37 +17,52 @@ use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::net::Flow;
-use sbc_edge::shard::shards::Shards;
+use sbc_history::PersonalNumber;
 use sbc_runtime::ports::{PeerKind, Port};
+use sbc_runtime::texts::WaitingTexts;
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
+use sbc_store::local_rows::LocalRows;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::contract::{Fates, Input, Origin, Status};
-use crate::driver::{Centre, Settings};
+use crate::driver::{Centre, NodeParts, Settings};
+use crate::erasure;
 use crate::folders::ALL_KINDS;
+use crate::session::LEAVE_WITHIN;
 
-const STOP_WITHIN: Duration = Duration::from_secs(1);
+/// The time for the last writes of a stop, and for its `unbind`.
+const STOP_WITHIN: Duration = Duration::from_secs(3);
+const FILE: &str = "sms.redb";
 
 struct Sms {
     cluster: Option<Handle>,
-    shards: Arc<Shards>,
+    /// The file of a node without a cluster; `None` if it has no folder for one.
+    file: Option<PathBuf>,
+    /// The rows of such a node, once it has needed them.
+    local: Mutex<Option<LocalRows>>,
+    node: NodeParts,
     runtime: tokio::runtime::Handle,
-    /// By the gateway's address. A centre that is removed stays, with the rows of a node without a cluster.
+    /// By the gateway's address. The task of a removed centre stays.
     centres: Mutex<BTreeMap<SocketAddr, Centre>>,
 }
 
 /// # Errors
 /// The CA of a centre cannot be read.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let parts =
+        NodeParts { shards: Arc::clone(&node.shards), cdrs: node.get()?, credit: node.find() };
     let sms: Arc<Sms> = node.add_with_metrics(Sms {
         cluster: node.member.clone(),
-        shards: Arc::clone(&node.shards),
+        file: node.config.state_file(FILE),
+        local: Mutex::default(),
+        node: parts,
         runtime: tokio::runtime::Handle::current(),
         centres: Mutex::default(),
     });
     Arc::clone(&sms).prepare(&node.config, &node.config)?();
+    node.put::<Arc<dyn WaitingTexts>>(sms.clone());
     node.add_port(sms);
     Ok(())
 }
@@ -62,13 +79,29 @@ impl Sms {
         settings.with_context(|| format!("smpp of trunk \"{}\"", config.trunk))
     }
 
-    fn activate(&self, all: &[Arc<Settings>]) {
+    fn feed(&self) -> std::io::Result<Feed> {
+        if self.cluster.is_some() {
+            return Ok(Feed::new(self.cluster.clone(), ALL_KINDS));
+        }
+        let mut local = self.local.lock();
+        if let Some(rows) = local.clone() {
+            return Ok(Feed::local(rows));
+        }
+        if self.file.is_none() {
+            tracing::warn!(
+                "a restart loses waiting SMS: the node has no [history], [cluster] or CDR file"
+            );
+        }
+        Ok(Feed::local(local.insert(LocalRows::start(self.file.clone())?).clone()))
+    }
+
+    /// `all` has a feed for each centre, in case it is new.
+    fn activate(&self, all: Vec<(Arc<Settings>, Feed)>) {
         let mut centres = self.centres.lock();
-        for settings in all {
-            centres.entry(settings.config.peer).or_insert_with(|| {
-                let feed = Feed::new(self.cluster.clone(), ALL_KINDS);
-                Centre::spawn(feed, Arc::clone(&self.shards), &self.runtime)
-            });
+        let (all, feeds): (Vec<_>, Vec<_>) = all.into_iter().unzip();
+        for (settings, feed) in all.iter().zip(feeds) {
+            let spawn = || Centre::spawn(feed, self.node.clone(), &self.runtime);
+            centres.entry(settings.config.peer).or_insert_with(spawn);
         }
         for (peer, centre) in centres.iter() {
             let new = all.iter().find(|it| it.config.peer == *peer);
@@ -104,28 +137,46 @@ impl Port for Sms {
 
 impl Component for Sms {
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let all = new.interconnect.centres.iter().map(|config| self.settings(config));
+        let all = new.interconnect.centres.iter().map(|it| Ok((self.settings(it)?, self.feed()?)));
         let all = all.collect::<anyhow::Result<Vec<_>>>()?;
-        Ok(Box::new(move || self.activate(&all)))
+        Ok(Box::new(move || self.activate(all)))
     }
 
     fn alarms(&self) -> Vec<Alarm> {
         let alarm = |(trunk, status): (Arc<str>, Status)| {
             Some(Alarm::new(AlarmKind::Service, format!("message centre {trunk}"), &status.fault?))
         };
-        self.statuses().into_iter().filter_map(alarm).collect()
+        let of_file = self.local.lock().as_ref().and_then(LocalRows::fault);
+        let of_file = of_file.map(|why| Alarm::new(AlarmKind::Service, "file of SMS", why));
+        self.statuses().into_iter().filter_map(alarm).chain(of_file).collect()
     }
 
-    /// Ends the binds, so that other nodes need not wait until this one is declared down.
+    /// Ends the binds in good order, so that no text leaves twice and other nodes need not wait.
     fn stop(&self, runtime: &Runtime) {
-        self.activate(&[]);
+        let is_bound = self.statuses().iter().any(|(_, status)| status.is_bound);
+        let wait = STOP_WITHIN + if is_bound { LEAVE_WITHIN } else { Duration::ZERO };
+        self.activate(Vec::new());
         let all: Vec<_> = self.centres.lock().values().map(|it| it.status.clone()).collect();
         let stopped = async {
             for mut status in all {
                 let _ = status.wait_for(Option::is_none).await;
             }
         };
-        let _ = runtime.block_on(async { timeout(STOP_WITHIN, stopped).await });
+        let _ = runtime.block_on(async { timeout(wait, stopped).await });
+    }
+}
+
+impl WaitingTexts for Sms {
+    fn erase(&self, number: PersonalNumber, dry_run: bool) -> BoxFuture<'_, Result<u64, String>> {
+        Box::pin(async move {
+            let has_file = self.file.as_ref().is_some_and(|file| file.exists());
+            if self.cluster.is_none() && !has_file && self.local.lock().is_none() {
+                return Ok(0);
+            }
+            let feed = self.feed().map_err(|error| error.to_string())?;
+            let count = erasure::erase(feed, &number, dry_run).await?;
+            self.local.lock().as_ref().and_then(LocalRows::fault).map_or(Ok(count), Err)
+        })
     }
 }
 

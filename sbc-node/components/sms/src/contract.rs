@@ -3,9 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
-use sbc_core::contract::RETURN_PATH_HEADER;
+use sbc_config::interconnect::CentreConfig;
+use sbc_core::contract::{Cdr, RETURN_PATH_HEADER};
 use sbc_core::net::{Flow, INTERNAL};
 use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
+use sbc_runtime::text_credit::{TextCharge, TextDebit};
 use sbc_table::{RowNews, Write};
 
 use crate::letter::Incoming;
@@ -26,17 +28,30 @@ pub struct Origin {
     pub flow: Flow,
 }
 
+/// A connection to the centre.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Line {
+    /// That of the transceiver or the transmitter.
+    Main,
+    Receiver,
+}
+
 #[derive(Debug)]
 pub enum Input {
     Rows(RowNews),
     /// A request or a response of the core.
     Sip(Origin, Bytes),
-    /// These three belong to the last [`Output::Connect`]. None comes after [`Output::Close`].
-    Connected,
-    Received(Bytes),
-    /// The connection has failed or ended, for this reason.
+    /// These three belong to the last [`Output::Connect`] of a line. None comes after [`Output::Close`].
+    Connected(Line),
+    Received(Line, Bytes),
+    /// A connection has failed or ended, for this reason.
     Closed(String),
-    /// Gives up the bind for good, so that other nodes need not wait until this one is declared down.
+    /// The answer to the [`Output::Debit`] with this name. The error is a SIP status.
+    Debited(String, Result<Option<TextDebit>, u16>),
+    /// Ends the bind in good order, and binds again by these settings.
+    Configure(Box<CentreConfig>),
+    /// Ends the bind in good order and for good, so that other nodes need not wait until this one is declared
+    /// down.
     Stop,
 }
 
@@ -47,10 +62,16 @@ pub enum Output {
     Response(Origin, Bytes),
     /// It may be lost too.
     Request(Request),
-    Connect,
-    Send(Bytes),
-    /// Ends the connection after the bytes that were sent.
+    Connect(Line),
+    Send(Line, Bytes),
+    /// Ends all connections after the bytes that were sent.
     Close,
+    /// It must be answered.
+    Debit(String, TextCharge),
+    /// The price of so many parts.
+    Refund(TextDebit, u32),
+    /// After a takeover it may come again, with the same id.
+    Record(Box<Cdr>),
 }
 
 /// A MESSAGE for the routes of the trunk, or a receipt for its sender.

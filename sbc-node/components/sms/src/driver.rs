@@ -1,24 +1,30 @@
-//! Runs the gateway of one centre in a task, and its connection in another.
+//! Runs the gateway of one centre in a task, and each of its connections in another.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt as _;
+use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::stream::FuturesUnordered;
 use sbc_base::supervisor::supervised;
+use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::{Events, Handle};
 use sbc_config::interconnect::CentreConfig;
 use sbc_edge::shard::shards::Shards;
 use sbc_runtime::driver::{Driver, Pace};
 use sbc_runtime::ports::{flow_of, name_call, send_to_core};
+use sbc_runtime::text_credit::TextCredit;
 use sbc_store::feed::Feed;
 use sbc_stream::{Stream, Tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use crate::contract::{Input, Origin, Output, Request, Standing, Status};
+use crate::contract::{Input, Line, Origin, Output, Request, Standing, Status};
 use crate::gateway::Gateway;
 use crate::link::ANSWER_WITHIN;
 
@@ -52,30 +58,62 @@ pub(crate) struct Centre {
     pub(crate) status: watch::Receiver<Option<Status>>,
 }
 
+/// The parts of the node that all gateways use.
+#[derive(Clone)]
+pub(crate) struct NodeParts {
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) cdrs: CdrSink,
+    pub(crate) credit: Option<Arc<dyn TextCredit>>,
+}
+
 struct Task {
     driver: Driver,
+    node: NodeParts,
     settings: watch::Receiver<Option<Arc<Settings>>>,
     inbox: mpsc::Receiver<Input>,
     status: watch::Sender<Option<Status>>,
-    connection: Option<(mpsc::Sender<Bytes>, mpsc::Receiver<Input>)>,
+    connections: Connections,
+    /// The gateway bounds them by the room in its folder.
+    debits: FuturesUnordered<BoxFuture<'static, Input>>,
+}
+
+/// The ends of the tasks of one session's connections. Dropping it ends them.
+struct Connections {
+    unsent: BTreeMap<Line, mpsc::Sender<Bytes>>,
+    received: (mpsc::Sender<Input>, mpsc::Receiver<Input>),
+}
+
+impl Connections {
+    fn new() -> Connections {
+        Connections { unsent: BTreeMap::new(), received: mpsc::channel(PIECES_MAX) }
+    }
+
+    fn open(&mut self, settings: Arc<Settings>, line: Line) {
+        let (unsent, own_unsent) = mpsc::channel(PIECES_MAX);
+        self.unsent.insert(line, unsent);
+        let received = self.received.0.clone();
+        tokio::spawn(async move {
+            if let Err(error) = run_connection(&settings, line, own_unsent, &received).await {
+                let _ = received.send(Input::Closed(format!("{error:#}"))).await;
+            }
+        });
+    }
 }
 
 impl Centre {
     /// Starts the task of a centre that has no settings yet.
-    pub(crate) fn spawn(
-        feed: Feed,
-        shards: Arc<Shards>,
-        runtime: &tokio::runtime::Handle,
-    ) -> Centre {
+    pub(crate) fn spawn(feed: Feed, node: NodeParts, runtime: &tokio::runtime::Handle) -> Centre {
         let (settings, own_settings) = watch::channel(None);
         let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
         let (own_status, status) = watch::channel(None);
         let task = Task {
-            driver: Driver::new(feed, shards),
+            driver: Driver::new(feed, Arc::clone(&node.shards)),
+            node,
             settings: own_settings,
             inbox: own_inbox,
             status: own_status,
-            connection: None,
+            connections: Connections::new(),
+            debits: FuturesUnordered::new(),
         };
         runtime.spawn(supervised("message centre", task.run()));
         Centre { settings, inbox, status }
@@ -84,15 +122,13 @@ impl Centre {
 
 impl Task {
     async fn run(mut self) {
-        let mut former = None;
         loop {
             let settings = self.settings.borrow_and_update().clone();
             if let Some(settings) = settings {
-                former = Some(self.run_gateway(&settings, former.take()).await);
+                self.run_gateway(settings).await;
                 self.status.send_replace(None);
                 continue;
             }
-            former = None;
             // The last messages for a removed centre must not wait until it returns.
             while self.inbox.try_recv().is_ok() {}
             if self.settings.changed().await.is_err() {
@@ -102,17 +138,13 @@ impl Task {
         }
     }
 
-    /// Returns when the settings have changed, and the gateway has stopped.
-    async fn run_gateway(&mut self, settings: &Arc<Settings>, former: Option<Gateway>) -> Gateway {
+    /// Returns when the centre is removed, and its gateway has stopped.
+    async fn run_gateway(&mut self, mut settings: Arc<Settings>) {
         let now = self.driver.now();
         let mut gateway =
             Gateway::new(settings.config.clone(), self.driver.feed.node(), now, rand::random());
-        if let Some(former) = former {
-            gateway.inherit(former);
-        }
         let mut events = self.driver.feed.cluster().map(Handle::subscribe);
         self.driver.feed.rewind();
-        let mut is_stopping = false;
         let mut inputs = Vec::new();
         loop {
             let now = self.driver.now();
@@ -123,14 +155,14 @@ impl Task {
             };
             gateway.handle(now, &standing, inputs.drain(..));
             while let Some(output) = gateway.poll() {
-                inputs.extend(self.carry_out(settings, output));
+                inputs.extend(self.carry_out(&settings, output));
             }
             self.status.send_replace(Some(gateway.status()));
             if gateway.is_stopped() {
-                return gateway;
+                return;
             }
             if inputs.is_empty() {
-                self.wait(&gateway, &mut inputs, events.as_mut(), &mut is_stopping).await;
+                self.wait(&gateway, &mut inputs, events.as_mut(), &mut settings).await;
             }
         }
     }
@@ -140,21 +172,22 @@ impl Task {
         gateway: &Gateway,
         inputs: &mut Vec<Input>,
         events: Option<&mut Events>,
-        is_stopping: &mut bool,
+        settings: &mut Arc<Settings>,
     ) {
-        let connection = self.connection.as_mut().map(|(_, received)| received);
         let input = async {
             tokio::select! {
-                Ok(()) = self.settings.changed(), if !*is_stopping => {
-                    *is_stopping = true;
-                    inputs.push(Input::Stop);
-                }
-                // The next gateway gets the messages that come during a stop.
-                1.. = self.inbox.recv_many(inputs, INBOX_MAX), if !*is_stopping => {}
-                Some(input) = async { connection?.recv().await } => inputs.push(input),
+                Ok(()) = self.settings.changed() => match self.settings.borrow().clone() {
+                    Some(new) => {
+                        inputs.push(Input::Configure(Box::new(new.config.clone())));
+                        *settings = new;
+                    }
+                    None => inputs.push(Input::Stop),
+                },
+                1.. = self.inbox.recv_many(inputs, INBOX_MAX) => {}
+                Some(input) = self.connections.received.1.recv() => inputs.push(input),
+                Some(input) = self.debits.next() => inputs.push(input),
                 // The lease ends and returns with an event.
                 Some(_) = async { events?.next().await } => {}
-                else => pending::<()>().await,
             }
         };
         let pace = if gateway.is_writing() { Pace::Urgent } else { Pace::Batched };
@@ -165,28 +198,26 @@ impl Task {
         match output {
             Output::Write(write) => self.driver.feed.write(write),
             Output::Response(Origin { shard, flow }, data) => {
-                send_to_core(self.driver.shards(), shard, flow, data);
+                send_to_core(&self.node.shards, shard, flow, data);
             }
             Output::Request(request) => {
-                drop(tokio::spawn(send_request(Arc::clone(self.driver.shards()), request)))
+                drop(tokio::spawn(send_request(Arc::clone(&self.node.shards), request)))
             }
-            Output::Connect => {
-                let (unsent, own_unsent) = mpsc::channel(PIECES_MAX);
-                let (own_received, received) = mpsc::channel(PIECES_MAX);
-                self.connection = Some((unsent, received));
-                let settings = Arc::clone(settings);
-                tokio::spawn(async move {
-                    if let Err(error) = run_connection(&settings, own_unsent, &own_received).await {
-                        let _ = own_received.send(Input::Closed(format!("{error:#}"))).await;
-                    }
-                });
-            }
-            Output::Send(data) => {
-                let sent = self.connection.as_ref()?.0.try_send(data);
+            Output::Connect(line) => self.connections.open(Arc::clone(settings), line),
+            Output::Send(line, data) => {
+                let sent = self.connections.unsent.get(&line)?.try_send(data);
                 return matches!(sent, Err(mpsc::error::TrySendError::Full(_)))
                     .then(|| Input::Closed(STUCK.to_owned()));
             }
-            Output::Close => self.connection = None,
+            Output::Close => self.connections = Connections::new(),
+            Output::Debit(name, charge) => match &self.node.credit {
+                Some(credit) => self
+                    .debits
+                    .push(credit.debit(charge).map(|it| Input::Debited(name, it)).boxed()),
+                None => return Some(Input::Debited(name, Err(503))),
+            },
+            Output::Refund(debit, parts) => self.node.credit.as_ref()?.refund(debit, parts),
+            Output::Record(cdr) => self.node.cdrs.push(&cdr),
         }
         None
     }
@@ -202,11 +233,12 @@ async fn send_request(shards: Arc<Shards>, request: Request) {
 /// Returns without an error when the gateway has closed the connection.
 async fn run_connection(
     settings: &Settings,
+    line: Line,
     mut unsent: mpsc::Receiver<Bytes>,
     received: &mpsc::Sender<Input>,
 ) -> anyhow::Result<()> {
     let stream = timeout(CONNECT_WITHIN, connect(settings)).await.context("no connection")??;
-    let _ = received.send(Input::Connected).await;
+    let _ = received.send(Input::Connected(line)).await;
     let (mut reader, mut writer) = tokio::io::split(stream);
     let writing = async {
         while let Some(data) = unsent.recv().await {
@@ -221,7 +253,7 @@ async fn run_connection(
             if reader.read_buf(&mut data).await.context(ENDED)? == 0 {
                 bail!(ENDED);
             }
-            let _ = received.send(Input::Received(data.freeze())).await;
+            let _ = received.send(Input::Received(line, data.freeze())).await;
         }
     };
     tokio::select! {

@@ -1,6 +1,6 @@
 //! The rows of one message centre, and all else that the parts of its gateway share.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rand::SeedableRng as _;
@@ -15,10 +15,15 @@ use crate::contract::{Fates, Output};
 use crate::letter::{Incoming, Outgoing, Submitted};
 use crate::matching::Base;
 use crate::receipt::{Receipt, Tally};
-use crate::turns::Turns;
+use crate::turns::{Turns, recipient};
 use crate::writes::{Batch, Writes};
 
-/// The time for which a row waits for the centre, its user or a receipt.
+/// The holder ends the wait of a text long before. This removes only the texts of a centre that is gone.
+pub(crate) const WAITING_TTL: Option<Duration> = Some(Duration::from_secs(30 * 24 * 3_600));
+/// The last places of a folder are kept for the shares that have fewer than [`FEW`] messages in it.
+const RESERVE: usize = 2_000;
+const FEW: usize = 100;
+/// The time for which a row waits for a receipt or a part.
 pub(crate) const ROW_TTL: Option<Duration> = Some(Duration::from_secs(3 * 24 * 3_600));
 
 macro_rules! rows {
@@ -35,6 +40,7 @@ rows! {
     Incoming => SMS_INCOMING,
     Report => SMS_REPORTS,
     Parts => SMS_PARTS,
+    Joined => SMS_JOINED,
     Submitted => SMS_SUBMITTED,
     Closed => SMS_CLOSED,
     Tally => SMS_TALLIES,
@@ -62,16 +68,36 @@ pub(crate) struct Report(pub(crate) Incoming);
 pub(crate) struct Closed(pub(crate) Submitted);
 
 /// A long message that lacks parts.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Parts {
     pub(crate) from: String,
     pub(crate) to: String,
+    /// The time of the last part.
     pub(crate) since_ms: u64,
     /// The offset of the clock of that time. Earlier releases wrote none.
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) coding: u8,
     pub(crate) total: u8,
     pub(crate) by_number: BTreeMap<u8, Vec<u8>>,
+    /// The numbers in the order of their arrival, each with the milliseconds from then to `since_ms`.
+    pub(crate) arrivals: Vec<(u8, u64)>,
+    /// A first part that either replaces the one in `by_number`, or begins the next text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_first: Option<Vec<u8>>,
+}
+
+/// The fingerprints of the parts that were last delivered under the key of a [`Parts`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Joined(pub(crate) VecDeque<u64>);
+
+/// The failures of a text at this centre, as far as this node has seen them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tries {
+    pub(crate) errors: u32,
+    pub(crate) full_queues: u32,
+    /// The connections that have ended before the response.
+    pub(crate) losses: u32,
 }
 
 /// A folder of messages that wait for their turn.
@@ -86,10 +112,25 @@ impl<R: Row> Queue<R> {
         Queue { rows: Table::within(folder), turns: Turns::default() }
     }
 
-    fn take(&mut self, news: &RowNews) {
-        for key in self.rows.take(news).keys() {
-            self.turns.note(key, self.rows.value(key).is_some());
+    /// Whether a share may add a message, beside some that are being written.
+    pub(crate) fn has_room(&self, share: &str, unwritten: usize) -> bool {
+        match self.rows.room().saturating_sub(unwritten) {
+            0 => false,
+            1..=RESERVE => self.turns.count(share) < FEW,
+            _ => true,
         }
+    }
+
+    /// Returns the keys that have changed.
+    fn take(&mut self, news: &RowNews, share: fn(&Table<R>, &str) -> String) -> Vec<String> {
+        let keys = Vec::from_iter(self.rows.take(news).into_keys());
+        for key in &keys {
+            match self.rows.value(key) {
+                Some(_) => self.turns.add(key, || share(&self.rows, key)),
+                None => self.turns.remove(key),
+            }
+        }
+        keys
     }
 }
 
@@ -128,6 +169,7 @@ pub(crate) struct Folders {
     pub(crate) config: CentreConfig,
     pub(crate) node: u64,
     pub(crate) now: WallClock,
+    pub(crate) live_nodes: Vec<u64>,
     pub(crate) rng: StdRng,
     pub(crate) fates: Fates,
     pub(crate) writes: Writes<Step>,
@@ -138,15 +180,20 @@ pub(crate) struct Folders {
     pub(crate) holders: Table<Holder>,
     pub(crate) bases: Table<Bases>,
     pub(crate) outgoing: Queue<Outgoing>,
+    /// By the keys of `outgoing`.
+    pub(crate) tries: BTreeMap<String, Tries>,
+    /// The keys of the outgoing texts of each other centre.
+    elsewhere: BTreeMap<String, BTreeSet<String>>,
     pub(crate) incoming: Queue<Incoming>,
     pub(crate) reports: Queue<Report>,
     pub(crate) parts: Table<Parts>,
+    pub(crate) joined: Table<Joined>,
     /// Messages that wait for their receipt, by the centre's id.
     pub(crate) submitted: Table<Submitted>,
     pub(crate) closed: Table<Closed>,
     /// Long messages of which only some parts have had their receipt.
     pub(crate) tallies: Table<Tally>,
-    /// Receipts of the centre that fit several messages.
+    /// Receipts of the centre that fit several messages, or have come long before a response.
     pub(crate) unmatched: Table<Receipt>,
     serial: u32,
 }
@@ -167,6 +214,7 @@ impl Folders {
             config,
             node,
             now,
+            live_nodes: Vec::new(),
             rng: StdRng::seed_from_u64(seed),
             fates: Fates::default(),
             writes: Writes::new(),
@@ -175,9 +223,12 @@ impl Folders {
             holders: Table::default(),
             bases: Table::default(),
             outgoing: Queue::within(folder),
+            tries: BTreeMap::new(),
+            elsewhere: BTreeMap::new(),
             incoming: Queue::within(folder),
             reports: Queue::within(folder),
             parts: Table::within(folder),
+            joined: Table::within(folder),
             submitted: Table::within(folder),
             closed: Table::within(folder),
             tallies: Table::within(folder),
@@ -189,9 +240,16 @@ impl Folders {
     pub(crate) fn take(&mut self, news: &RowNews) {
         self.holders.take(news);
         self.bases.take(news);
-        self.outgoing.take(news);
-        self.incoming.take(news);
-        self.reports.take(news);
+        let of_sender = |rows: &Table<Outgoing>, key: &str| {
+            rows.get(key).map(|message| message.share().to_owned()).unwrap_or_default()
+        };
+        for key in self.outgoing.take(news, of_sender) {
+            self.tries.remove(&key);
+        }
+        self.count_elsewhere(news);
+        self.incoming.take(news, |_, key| recipient(key).to_owned());
+        self.reports.take(news, |_, key| recipient(key).to_owned());
+        self.joined.take(news);
         self.parts.take(news);
         self.submitted.take(news);
         self.closed.take(news);
@@ -200,6 +258,35 @@ impl Folders {
         for (name, is_applied) in &news.written {
             self.writes.written(name, *is_applied);
         }
+    }
+
+    fn count_elsewhere(&mut self, news: &RowNews) {
+        if news.are_all {
+            self.elsewhere.clear();
+        }
+        for (name, value) in &news.changes {
+            let place = SMS_OUTGOING.key(name.as_bytes()).and_then(|rest| rest.split_once('/'));
+            let Some((centre, key)) = place.filter(|(centre, _)| *centre != self.centre) else {
+                continue;
+            };
+            let keys = self.elsewhere.entry(centre.to_owned()).or_default();
+            match value {
+                Some(_) => keys.insert(key.to_owned()),
+                None => keys.remove(key),
+            };
+        }
+    }
+
+    /// Whether a live node is bound to a centre.
+    pub(crate) fn is_bound(&self, centre: &str) -> bool {
+        let is_live = |node| node == self.node || self.live_nodes.contains(&node);
+        self.holders.get(centre).is_some_and(|holder| holder.is_bound && is_live(holder.node))
+    }
+
+    /// Whether another centre can take over a text now.
+    pub(crate) fn is_open(&self, centre: &str) -> bool {
+        let waiting = self.elsewhere.get(centre).map_or(0, BTreeSet::len);
+        centre != self.centre && self.is_bound(centre) && waiting + RESERVE < SMS_OUTGOING.rows_max
     }
 
     pub(crate) fn begin(&mut self, step: Step, write: Write) {

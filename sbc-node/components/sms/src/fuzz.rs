@@ -1,29 +1,31 @@
 //! The properties that hold for any bytes from a peer.
 
 use bytes::Bytes;
-use rusmpp::Pdu;
+use sbc_config::interconnect::Alphabet;
+use sbc_core::contract::{TEXT_SENDER_HEADER, TextSender};
 use sbc_core::sip::{Limits, parse};
 
 use crate::letter::Outgoing;
-use crate::pdu::{self, Delivery};
+use crate::pdu::{self, Delivery, Piece};
 use crate::{matching, text};
 
 /// No PDU of a centre and no MESSAGE makes the gateway panic, and the place of a part is possible.
 pub fn fuzz_sms(data: &[u8]) {
-    if let Some(Pdu::DeliverSm(message)) = pdu::decode(data).as_ref().and_then(|it| it.pdu()) {
-        match pdu::delivery(message) {
-            Some(Delivery::Text { coding, place, data, .. }) => {
+    for id in [pdu::DELIVER_SM, pdu::DATA_SM] {
+        match pdu::delivery(id, data) {
+            Some(Delivery::Text(Piece { coding, place, data, .. })) => {
                 assert!(place.is_none_or(|place| (1..=place.total).contains(&place.number)));
-                text::decode(coding, &data);
+                text::decode(coding, Alphabet::Gsm, &data);
             }
             Some(Delivery::Receipt(receipt)) => {
                 assert!(receipt.ids.iter().flatten().any(|id| !matching::readings(id).is_empty()));
             }
-            Some(Delivery::Progress) | None => {}
+            Some(Delivery::Nothing) | None => {}
         }
     }
     if let Ok(request) = parse(Bytes::copy_from_slice(data), &Limits::default()) {
-        let _ = Outgoing::of(&request);
+        let sender = request.other(TEXT_SENDER_HEADER).and_then(TextSender::parse);
+        let _ = Outgoing::of(&request, sender.as_ref(), Alphabet::Gsm);
     }
 }
 
@@ -34,17 +36,16 @@ mod tests {
 
     use super::*;
 
-    const PART: &[u8] =
-        b"\0\0\0\x05\0\0\0\0\0\0\0\x01\0\x01\x01491\0\x01\x01492\0\x40\0\0\0\0\0\0\x08\0\
+    const PART: &[u8] = b"\0\x01\x01491\0\x01\x01492\0\x40\0\0\0\0\0\0\x08\0\
         \x08\x05\0\x03\x07\x02\x01\0a\x02\x0c\0\x02\0\x07\0\x1e\0\x03ab\0\x04\x24\0\x02\0\0";
     const CPIM: &[u8] =
         b"MESSAGE sip:+491@h SIP/2.0\r\nVia: SIP/2.0/UDP h\r\nFrom: <sip:2@h>\r\nTo: <sip:1@h>\r\n\
-        Call-ID: c\r\nCSeq: 1 MESSAGE\r\nContent-Type: message/cpim\r\n\r\n\
+        Call-ID: c\r\nCSeq: 1 MESSAGE\r\nText-Sender: t:u:::c:true:true:u:1:a:2:3:b:2:3\r\nContent-Type: message/cpim\r\n\r\n\
         i.Disposition-Notification: x\r\n\r\nContent-Type: text/plain\r\n\r\nhi";
 
     #[test]
     fn the_sample_of_smpp_is_valid() {
-        assert!(pdu::decode(PART).is_some());
+        assert!(pdu::delivery(pdu::DELIVER_SM, PART).is_some());
     }
 
     proptest! {

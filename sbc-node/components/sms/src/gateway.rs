@@ -5,20 +5,27 @@ use std::time::{Duration, Instant};
 use sbc_base::backoff::Backoff;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::contract::WallClock;
+use sbc_core::sip::{Limits, parse};
 
 use crate::contract::{Input, Output, Standing, Status};
 use crate::folders::{Folders, Holder, Step};
+use crate::intake::Intake;
 use crate::link::Fault;
 use crate::phones::Phones;
 use crate::session::Session;
 
 const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// A silent phone must not keep other nodes from the centre.
+const CLEAR_WITHIN: Duration = Duration::from_secs(5);
+/// The next holder sends every message again that a phone has not answered by then.
+const PHONES_WITHIN: Duration = Duration::from_secs(1);
 
 /// Call [`Gateway::handle`] with all inputs that have come, and with none once [`Gateway::deadline`] has passed
-/// or the [`Standing`] has changed. The first call must have all rows. Then drain [`Gateway::poll`].
+/// or the [`Standing`] has changed. Then drain [`Gateway::poll`].
 pub struct Gateway {
     folders: Folders,
+    intake: Intake,
     phones: Phones,
     role: Role,
     /// The pause after the next fault.
@@ -33,15 +40,22 @@ enum Role {
         until: Instant,
     },
     Claiming,
-    Connecting {
-        since: Instant,
-    },
-    Connected {
+    Holding {
         since: Instant,
         session: Box<Session>,
+        was_bound: bool,
     },
-    /// The connection has ended. The bind is released when its last writes have ended too.
-    Leaving,
+    /// The centre cannot be reached. The holder does the work that needs none.
+    Clearing {
+        until: Instant,
+        session: Box<Session>,
+    },
+    /// The session has ended. The next role begins when its last writes have ended too, and when the phones have
+    /// answered or `until` has passed.
+    Leaving {
+        until: Instant,
+        needs_clearing: bool,
+    },
     /// The row of the holder is being deleted: another node may be able to reach the centre.
     Releasing,
 }
@@ -51,6 +65,7 @@ impl Gateway {
     pub fn new(config: CentreConfig, node: u64, now: WallClock, seed: u64) -> Gateway {
         Gateway {
             folders: Folders::new(config, node, now, seed),
+            intake: Intake::default(),
             phones: Phones::default(),
             role: Role::Standby,
             pause: RECONNECT.first,
@@ -66,6 +81,7 @@ impl Gateway {
         inputs: impl IntoIterator<Item = Input>,
     ) {
         self.folders.now = now;
+        self.folders.live_nodes.clone_from(&standing.live_nodes);
         for input in inputs {
             self.take(input);
         }
@@ -75,34 +91,39 @@ impl Gateway {
             }
             self.hold_bind(standing);
             self.in_session(Session::work);
-            // The work may have ended the connection.
-            self.hold_bind(standing);
-            let is_bound = self.is_bound();
-            self.phones.work(&mut self.folders, is_bound);
-            if !self.folders.writes.has_ends() {
+            let is_sender = self.is_sender();
+            self.phones.work(&mut self.folders, is_sender);
+            if !self.end_finished_session() && !self.folders.writes.has_ends() {
                 break;
             }
         }
-        self.flush();
+        if let Role::Holding { session, .. } = &mut self.role {
+            session.flush(&mut self.folders);
+        }
         debug_assert!(!self.is_bound() || standing.has_lease, "it submits without a lease");
         debug_assert!(self.deadline().is_none_or(|at| at > now.at), "a timer has not been handled");
     }
 
     pub fn poll(&mut self) -> Option<Output> {
-        self.folders.out.pop_front().or_else(|| self.folders.writes.poll().map(Output::Write))
+        let Folders { out, writes, .. } = &mut self.folders;
+        out.pop_front()
+            .or_else(|| writes.poll_refund().map(|(debit, parts)| Output::Refund(debit, parts)))
+            .or_else(|| writes.poll().map(Output::Write))
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        let of_role = match &self.role {
-            Role::Paused { until } => Some(*until),
-            Role::Connected { session, .. } => Some(session.deadline(&self.folders)),
-            Role::Standby
-            | Role::Claiming
-            | Role::Connecting { .. }
-            | Role::Leaving
-            | Role::Releasing => None,
+        let (of_role, session) = match &self.role {
+            Role::Paused { until } => (Some(*until), None),
+            Role::Holding { session, .. } => (None, Some(session)),
+            Role::Clearing { until, session } => (Some(*until), Some(session)),
+            Role::Leaving { until, .. } => {
+                (Some(*until).filter(|at| *at > self.folders.now.at), None)
+            }
+            Role::Standby | Role::Claiming | Role::Releasing => (None, None),
         };
-        of_role.into_iter().chain(self.phones.deadline(&self.folders, self.is_bound())).min()
+        let of_session = session.and_then(|session| session.deadline(&self.folders));
+        let of_phones = self.phones.deadline(&self.folders, self.is_sender());
+        [of_role, of_session, of_phones].into_iter().flatten().min()
     }
 
     pub fn status(&self) -> Status {
@@ -119,40 +140,70 @@ impl Gateway {
     /// Whether it has done all that [`Input::Stop`] asks for, and no write is open.
     pub fn is_stopped(&self) -> bool {
         let is_free = matches!(self.role, Role::Standby | Role::Paused { .. });
-        self.is_stopping && is_free && !self.is_writing()
+        self.is_stopping && is_free && !self.is_writing() && self.intake.is_idle()
     }
 
     pub fn is_writing(&self) -> bool {
         self.folders.writes.steps().next().is_some()
     }
 
-    /// Recognises the retransmissions of the MESSAGEs that the gateway of the former settings has answered.
-    pub fn inherit(&mut self, former: Gateway) {
-        self.phones.inherit(former.phones);
+    fn is_bound(&self) -> bool {
+        matches!(&self.role, Role::Holding { session, .. } if session.is_bound())
     }
 
-    fn is_bound(&self) -> bool {
-        matches!(&self.role, Role::Connected { session, .. } if session.is_bound())
+    /// Whether this node sends the messages for users.
+    fn is_sender(&self) -> bool {
+        match &self.role {
+            Role::Holding { session, .. } => session.is_bound() && !session.is_leaving(),
+            Role::Clearing { .. } => true,
+            Role::Standby
+            | Role::Paused { .. }
+            | Role::Claiming
+            | Role::Leaving { .. }
+            | Role::Releasing => false,
+        }
     }
 
     fn take(&mut self, input: Input) {
         match input {
             Input::Rows(news) => self.folders.take(&news),
-            Input::Sip(origin, data) => self.phones.receive(&mut self.folders, origin, data),
-            Input::Connected => {
-                let Role::Connecting { since } = self.role else { return };
-                self.role =
-                    Role::Connected { since, session: Box::new(Session::begin(&mut self.folders)) };
+            Input::Sip(origin, data) => match parse(data, &Limits::NONE) {
+                Ok(it) if it.is_request() => self.intake.receive(&mut self.folders, origin, &it),
+                Ok(response) => self.phones.take_response(&mut self.folders, &response),
+                Err(_) => {}
+            },
+            Input::Debited(branch, result) => {
+                self.intake.debited(&mut self.folders, branch, result)
             }
-            Input::Received(data) => {
-                let was_bound = self.is_bound();
-                self.in_session(|session, folders| session.receive(folders, &data));
-                if self.is_bound() && !was_bound {
+            Input::Connected(line) => {
+                if let Role::Holding { session, .. } = &mut self.role {
+                    session.connected(&self.folders, line);
+                }
+            }
+            Input::Received(line, data) => {
+                self.in_session(|session, folders| session.receive(folders, line, &data));
+                if let Role::Holding { session, was_bound, .. } = &mut self.role
+                    && session.is_bound()
+                    && !std::mem::replace(was_bound, true)
+                {
                     self.fault = None;
                     self.claim(true);
                 }
             }
             Input::Closed(why) => self.fail(&Fault::Connection(why)),
+            Input::Configure(config) => {
+                self.folders.config = *config;
+                self.pause = CLAIM_AGAIN_AFTER;
+                match &mut self.role {
+                    Role::Holding { session, .. } => session.leave(self.folders.now.at),
+                    Role::Paused { .. } => self.role = Role::Standby,
+                    Role::Standby
+                    | Role::Claiming
+                    | Role::Clearing { .. }
+                    | Role::Leaving { .. }
+                    | Role::Releasing => {}
+                }
+            }
             Input::Stop => self.is_stopping = true,
         }
     }
@@ -160,7 +211,10 @@ impl Gateway {
     fn end(&mut self, step: Step, is_written: bool) {
         match step {
             Step::Holder => self.end_of_holder_write(is_written),
-            Step::Accept(branch) => self.phones.accepted(&mut self.folders, branch, is_written),
+            // RFC 3428 §7: a gateway answers 202.
+            Step::Accept(branch) => {
+                self.intake.answer(&mut self.folders, branch, if is_written { 202 } else { 503 })
+            }
             Step::Finish(folder, key) => {
                 self.phones.finished(&mut self.folders, folder, &key, is_written)
             }
@@ -175,101 +229,151 @@ impl Gateway {
         let now = self.folders.now.at;
         match self.role {
             Role::Claiming if is_written => {
-                self.role = Role::Connecting { since: now };
-                self.folders.out.push_back(Output::Connect);
+                let session = Box::new(Session::connect(&mut self.folders));
+                self.role = Role::Holding { since: now, session, was_bound: false };
             }
             Role::Claiming => self.role = Role::Paused { until: now + CLAIM_AGAIN_AFTER },
             Role::Releasing => self.rest(),
-            // Its `is_bound` only ends the alarms of other nodes.
-            Role::Connected { .. } | Role::Leaving => {}
-            Role::Standby | Role::Paused { .. } | Role::Connecting { .. } => {
+            // Its `is_bound` only informs other nodes and centres.
+            Role::Holding { .. } | Role::Leaving { .. } => {}
+            Role::Standby | Role::Paused { .. } | Role::Clearing { .. } => {
                 debug_assert!(false, "a write of the holder's row has outlasted its role");
             }
         }
     }
 
+    fn is_holder(&self) -> bool {
+        let Folders { holders, centre, node, .. } = &self.folders;
+        holders.get(centre).is_some_and(|holder| holder.node == *node)
+    }
+
     fn hold_bind(&mut self, standing: &Standing) {
-        let holder = self.folders.holders.get(&self.folders.centre);
-        let is_ours = holder.as_ref().is_some_and(|holder| holder.node == self.folders.node);
-        if matches!(self.role, Role::Paused { until } if until <= self.folders.now.at) {
-            self.role = Role::Standby;
-        }
-        if self.is_stopping {
-            self.close();
-        }
-        if !standing.has_lease || !is_ours {
+        let now = self.folders.now.at;
+        let may_work = standing.has_lease && self.is_holder();
+        if !may_work {
             self.fail(&Fault::Deposed);
             // The next holder may have finished these texts, and a write would bring one back.
             self.folders.writes.refuse(|step| matches!(step, Step::Submit(_) | Step::Desk));
         }
-        let is_of_bind = |step: &Step| matches!(step, Step::Holder | Step::Submit(_) | Step::Desk);
-        match self.role {
-            Role::Standby if standing.has_lease && !self.is_stopping => {
-                match holder.filter(|it| !is_ours && standing.live_nodes.contains(&it.node)) {
-                    Some(other) => drop(self.fault.take_if(|_| other.is_bound)),
-                    None => {
-                        self.role = Role::Claiming;
-                        self.claim(false);
-                    }
-                }
+        if matches!(self.role, Role::Paused { until } if until <= now) {
+            self.role = Role::Standby;
+        }
+        let is_leaving_done = self.is_leaving_done();
+        match &mut self.role {
+            Role::Standby if standing.has_lease && !self.is_stopping => self.try_claim(),
+            Role::Holding { session, .. } if self.is_stopping => session.leave(now),
+            Role::Leaving { .. } if !is_leaving_done => {}
+            Role::Leaving { needs_clearing: true, .. } if may_work && !self.is_stopping => {
+                let session = Box::new(Session::without_connections(&mut self.folders));
+                self.role = Role::Clearing { until: now + CLEAR_WITHIN, session };
             }
-            Role::Leaving if self.folders.writes.steps().any(is_of_bind) => {}
-            Role::Leaving if is_ours => {
-                self.role = Role::Releasing;
-                self.folders
-                    .begin(Step::Holder, self.folders.holders.swap(&self.folders.centre, None));
-            }
-            Role::Leaving => self.rest(),
+            Role::Leaving { .. } => self.release(standing),
             Role::Standby
             | Role::Paused { .. }
             | Role::Claiming
-            | Role::Connecting { .. }
-            | Role::Connected { .. }
+            | Role::Holding { .. }
+            | Role::Clearing { .. }
             | Role::Releasing => {}
+        }
+    }
+
+    /// Whether a session has ended, with all its writes.
+    fn is_leaving_done(&self) -> bool {
+        let Role::Leaving { until, .. } = self.role else { return false };
+        let is_late = until <= self.folders.now.at;
+        let holds_up = |step: &Step| match step {
+            Step::Holder | Step::Submit(_) | Step::Desk => true,
+            Step::Finish(..) => !is_late,
+            Step::Accept(_) => false,
+        };
+        (is_late || self.phones.is_idle()) && !self.folders.writes.steps().any(holds_up)
+    }
+
+    /// Ends a session that has done its work. Returns whether the next role can begin.
+    fn end_finished_session(&mut self) -> bool {
+        let is_finished = match &self.role {
+            Role::Holding { session, .. } => session.is_over(&self.folders),
+            Role::Clearing { until, session } => {
+                let is_done = session.is_over(&self.folders) && self.phones.is_idle();
+                // The deletion of a message lets the next one for its user go.
+                (is_done && !self.is_writing()) || self.is_stopping || *until <= self.folders.now.at
+            }
+            Role::Standby
+            | Role::Paused { .. }
+            | Role::Claiming
+            | Role::Leaving { .. }
+            | Role::Releasing => false,
+        };
+        if is_finished {
+            self.close();
+        }
+        self.is_leaving_done()
+    }
+
+    fn try_claim(&mut self) {
+        let Folders { holders, centre, node, live_nodes, .. } = &self.folders;
+        match holders.get(centre).filter(|it| it.node != *node && live_nodes.contains(&it.node)) {
+            Some(other) => drop(self.fault.take_if(|_| other.is_bound)),
+            None => {
+                self.role = Role::Claiming;
+                self.claim(false);
+            }
         }
     }
 
     /// Writes this node into the row of the holder, unless another live node has taken that.
     fn claim(&mut self, is_bound: bool) {
-        let Folders { holders, centre, node, .. } = &self.folders;
-        if is_bound && holders.get(centre).is_none_or(|holder| holder.node != *node) {
+        if is_bound && !self.is_holder() {
             return;
         }
+        let Folders { holders, centre, node, .. } = &self.folders;
         let write = holders.swap(centre, Some(&Holder { node: *node, is_bound }));
         self.folders.begin(Step::Holder, write);
     }
 
+    fn release(&mut self, standing: &Standing) {
+        // A node that stops without a majority would wait for the write in vain.
+        if !self.is_holder() || (self.is_stopping && !standing.has_lease) {
+            return self.rest();
+        }
+        self.role = Role::Releasing;
+        self.folders.begin(Step::Holder, self.folders.holders.swap(&self.folders.centre, None));
+    }
+
     fn rest(&mut self) {
         self.role = Role::Paused { until: self.folders.now.at + self.pause };
-        self.pause = RECONNECT.after(self.pause);
+        self.pause = RECONNECT.after(self.pause).max(RECONNECT.first);
     }
 
     fn in_session(&mut self, act: impl FnOnce(&mut Session, &mut Folders) -> Result<(), Fault>) {
-        if let Role::Connected { session, .. } = &mut self.role
+        if let Role::Holding { session, .. } | Role::Clearing { session, .. } = &mut self.role
             && let Err(fault) = act(session, &mut self.folders)
         {
             self.fail(&fault);
         }
     }
 
-    fn flush(&mut self) {
-        if let Role::Connected { session, .. } = &mut self.role {
-            self.folders.out.extend(session.poll_bytes().map(Output::Send));
-        }
-    }
-
-    /// Ends the connection, and returns whether there was one.
+    /// Ends the session, if there is one. Returns whether that has cost a bind which was still wanted.
     fn close(&mut self) -> bool {
-        let (Role::Connecting { since } | Role::Connected { since, .. }) = self.role else {
-            return false;
-        };
-        if self.folders.now.at - since > RECONNECT.max {
-            self.pause = RECONNECT.first;
+        let until = self.folders.now.at + PHONES_WITHIN;
+        match std::mem::replace(&mut self.role, Role::Leaving { until, needs_clearing: false }) {
+            Role::Holding { since, session, was_bound } => {
+                let is_wanted = !session.is_leaving();
+                if is_wanted && self.folders.now.at - since > RECONNECT.max {
+                    self.pause = RECONNECT.first;
+                }
+                session.close(&mut self.folders);
+                self.role = Role::Leaving { until, needs_clearing: is_wanted && !was_bound };
+                return is_wanted;
+            }
+            Role::Clearing { session, .. } => session.close(&mut self.folders),
+            role @ (Role::Standby
+            | Role::Paused { .. }
+            | Role::Claiming
+            | Role::Leaving { .. }
+            | Role::Releasing) => self.role = role,
         }
-        self.flush();
-        self.folders.out.push_back(Output::Close);
-        self.role = Role::Leaving;
-        true
+        false
     }
 
     fn fail(&mut self, fault: &Fault) {

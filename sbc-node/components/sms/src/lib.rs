@@ -1,7 +1,7 @@
 //! The gateway to message centres. To the core it is the peer of a trunk, on the internal interface.
 //!
 //! ```text
-//! any node:    MESSAGE ─▶ row ─▶ 202
+//! any node:    MESSAGE ─▶ credit ─▶ row ─▶ 202
 //! the holder:  row ─▶ submit_sm          deliver_sm ─▶ row ─▶ deliver_sm_resp
 //!                                                      row ─▶ MESSAGE, by the routes of the trunk
 //! ```
@@ -11,19 +11,25 @@
 
 mod component;
 mod contract;
+mod desk;
 mod driver;
+mod erasure;
 mod folders;
 pub mod fuzz;
 mod gateway;
+mod intake;
 mod letter;
 mod link;
 mod matching;
 mod parts;
 mod pdu;
 mod phones;
+mod quota;
 mod receipt;
+mod record;
 mod reports;
 mod session;
+mod submits;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -31,5 +37,5 @@ mod turns;
 mod writes;
 
 pub use component::assemble;
-pub use contract::{Fates, Input, Origin, Output, Request, Standing, Status};
+pub use contract::{Fates, Input, Line, Origin, Output, Request, Standing, Status};
 pub use gateway::Gateway;

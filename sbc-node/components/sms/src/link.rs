@@ -1,20 +1,22 @@
-//! SMPP on one connection: its frames, the requests that wait for their responses, and `enquire_link`.
+//! SMPP on one connection: its bind, its frames, and the requests that wait for their responses.
+//!
+//! SMPP cannot mark a repetition. So a `submit_sm` is sent again only if the connection is dead. Once the centre
+//! has answered a later request, it has also read that one.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use rusmpp::pdus::DeliverSmResp;
-use rusmpp::{Command, CommandStatus, Pdu};
+use rusmpp::CommandStatus;
 
-use crate::pdu::{self, Delivery};
+use crate::pdu::{self, Delivery, IS_RESPONSE};
 
+/// The wait for a response while no `submit_sm` may hold it up.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const ENQUIRE_EVERY: Duration = Duration::from_secs(30);
+const UNBIND_WITHIN: Duration = Duration::from_secs(1);
 /// A header, and a `message_payload` of the largest size with its other fields.
 const PDU_BYTES: std::ops::RangeInclusive<usize> = 16..=68 * 1024;
-const IS_RESPONSE: u32 = 1 << 31;
-const DELIVER_SM: u32 = 5;
 
 /// The reason why a connection is of no further use.
 #[derive(Debug, thiserror::Error)]
@@ -23,60 +25,121 @@ pub(crate) enum Fault {
     Connection(String),
     #[error("it does not speak SMPP")]
     NotSmpp,
-    #[error("no response within {ANSWER_WITHIN:?}")]
-    Silent,
+    #[error("no response within {0:?}")]
+    Silent(Duration),
     #[error("it has ended the bind")]
     Unbound,
-    #[error("the account does not fit SMPP")]
-    Account,
     #[error("it refuses the bind with {0:?}")]
     Refused(CommandStatus),
     #[error("it has forgotten the bind")]
     Forgotten,
-    #[error("the cluster has not confirmed a write")]
+    #[error("a write was not confirmed")]
     Unwritten,
     #[error("no majority confirms this node as the holder")]
     Deposed,
 }
 
-/// `R` names a request for its owner.
-pub(crate) struct Link<R> {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Connecting,
+    Binding,
+    Bound { enquire_at: Instant },
+    Unbinding { until: Instant },
+    Over,
+}
+
+/// `S` names a `submit_sm` for its owner.
+pub(crate) struct Link<S> {
+    phase: Phase,
     received: BytesMut,
     unsent: BytesMut,
-    /// The deadline of each request by its sequence number. An `enquire_link` has no owner.
-    pending: BTreeMap<u32, (Instant, Option<R>)>,
+    /// In the order in which they were sent.
+    pending: VecDeque<Pending<S>>,
     sequence: u32,
-    enquire_at: Instant,
+    answered_at: Instant,
+    response_timeout: Duration,
+    /// No response is waited for beyond this time.
+    last_wait: Option<Instant>,
 }
 
-pub(crate) enum Event<R> {
-    /// With the id of a submitted message.
-    Response(R, CommandStatus, Option<String>),
-    /// A message of the centre, with the sequence number for [`Link::acknowledge`].
-    Delivery(u32, Delivery),
+struct Pending<S> {
+    sequence: u32,
+    id: u32,
+    sent: Instant,
+    /// The centre has answered a later request.
+    is_read: bool,
+    submit: Option<S>,
 }
 
-impl<R> Link<R> {
-    pub(crate) fn new(now: Instant) -> Link<R> {
+/// A message of the centre that waits for [`Link::acknowledge`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    id: u32,
+    sequence: u32,
+}
+
+pub(crate) enum Event<S> {
+    /// With the id of the message.
+    Response(S, CommandStatus, String),
+    Delivery(Ticket, Delivery),
+}
+
+impl<S> Link<S> {
+    pub(crate) fn new(now: Instant, response_timeout: Duration) -> Link<S> {
         Link {
+            phase: Phase::Connecting,
             received: BytesMut::new(),
             unsent: BytesMut::new(),
-            pending: BTreeMap::new(),
+            pending: VecDeque::new(),
             sequence: 0,
-            enquire_at: now + ENQUIRE_EVERY,
+            answered_at: now,
+            response_timeout,
+            last_wait: None,
         }
     }
 
-    pub(crate) fn request(&mut self, now: Instant, pdu: Pdu, owner: Option<R>) {
-        // SMPP 3.4 §5.1.4
-        self.sequence = self.sequence % 0x7fff_ffff + 1;
-        self.pending.insert(self.sequence, (now + ANSWER_WITHIN, owner));
-        self.write(CommandStatus::EsmeRok, self.sequence, pdu);
+    pub(crate) fn phase(&self) -> Phase {
+        self.phase
     }
 
-    /// Responds to a `deliver_sm`.
-    pub(crate) fn acknowledge(&mut self, sequence: u32, status: CommandStatus) {
-        self.write(status, sequence, DeliverSmResp::default().into());
+    pub(crate) fn bind(&mut self, now: Instant, id: u32, body: &[u8]) {
+        self.phase = Phase::Binding;
+        self.request(now, id, body, None);
+    }
+
+    pub(crate) fn submit(&mut self, now: Instant, body: &[u8], submit: S) {
+        // If the response is slow, an `enquire_link` shows in time whether the connection lives.
+        self.enquire_by(now + self.response_timeout / 2);
+        self.request(now, pdu::SUBMIT_SM, body, Some(submit));
+    }
+
+    /// Ends the wait for the open responses by this time.
+    pub(crate) fn hurry(&mut self, now: Instant, until: Instant) {
+        self.last_wait = Some(until);
+        if self.submits().next().is_some() {
+            self.enquire_by(now);
+        }
+    }
+
+    /// SMPP 3.4 §4.2. A centre may count a bind that was only dropped, and refuse the next one.
+    pub(crate) fn unbind(&mut self, now: Instant) {
+        match self.phase {
+            Phase::Bound { .. } => {
+                self.phase = Phase::Unbinding { until: now + UNBIND_WITHIN };
+                self.request(now, pdu::UNBIND, &[], None);
+            }
+            Phase::Connecting | Phase::Binding => self.phase = Phase::Over,
+            Phase::Unbinding { .. } | Phase::Over => {}
+        }
+    }
+
+    /// The submits without a response.
+    pub(crate) fn submits(&self) -> impl Iterator<Item = &S> {
+        self.pending.iter().filter_map(|pending| pending.submit.as_ref())
+    }
+
+    pub(crate) fn acknowledge(&mut self, Ticket { id, sequence }: Ticket, status: CommandStatus) {
+        self.write(id | IS_RESPONSE, status, sequence, b"\0");
     }
 
     pub(crate) fn receive(&mut self, data: &[u8]) {
@@ -84,7 +147,7 @@ impl<R> Link<R> {
     }
 
     /// Reads the bytes that have come, up to the next PDU that it cannot answer itself.
-    pub(crate) fn poll_event(&mut self) -> Result<Option<Event<R>>, Fault> {
+    pub(crate) fn poll_event(&mut self, now: Instant) -> Result<Option<Event<S>>, Fault> {
         while let Some(head) = self.received.first_chunk() {
             let length = u32::from_be_bytes(*head) as usize;
             if !PDU_BYTES.contains(&length) {
@@ -93,8 +156,8 @@ impl<R> Link<R> {
             if self.received.len() < length {
                 break;
             }
-            let frame = self.received.split_to(length).split_off(4);
-            if let Some(event) = self.read(&frame)? {
+            let frame = self.received.split_to(length);
+            if let Some(event) = self.read(now, &frame)? {
                 return Ok(Some(event));
             }
         }
@@ -105,53 +168,125 @@ impl<R> Link<R> {
         (!self.unsent.is_empty()).then(|| self.unsent.split().freeze())
     }
 
-    /// Asks regularly whether the centre is still there.
-    pub(crate) fn tick(&mut self, now: Instant) -> Result<(), Fault> {
-        if self.pending.values().any(|(until, _)| *until <= now) {
-            return Err(Fault::Silent);
+    /// Asks regularly whether the centre is still there. Returns the submits that it has read and will not answer.
+    pub(crate) fn tick(&mut self, now: Instant) -> Result<Vec<S>, Fault> {
+        match self.phase {
+            Phase::Unbinding { until } if until <= now => self.phase = Phase::Over,
+            Phase::Bound { enquire_at } if enquire_at <= now => {
+                self.phase = Phase::Bound { enquire_at: now + ENQUIRE_EVERY };
+                self.request(now, pdu::ENQUIRE_LINK, &[], None);
+            }
+            Phase::Connecting
+            | Phase::Binding
+            | Phase::Bound { .. }
+            | Phase::Unbinding { .. }
+            | Phase::Over => {}
         }
-        if self.enquire_at <= now {
-            self.enquire_at = now + ENQUIRE_EVERY;
-            self.request(now, Pdu::EnquireLink, None);
+        if let Some((_, wait)) = self.dead_at().filter(|(at, _)| *at <= now) {
+            return Err(Fault::Silent(wait));
         }
-        Ok(())
+        let mut unanswered = Vec::new();
+        while self.given_up_at().is_some_and(|at| at <= now) {
+            unanswered.extend(self.pending.pop_front().and_then(|pending| pending.submit));
+        }
+        Ok(unanswered)
     }
 
-    pub(crate) fn deadline(&self) -> Instant {
-        self.pending.values().map(|(until, _)| *until).fold(self.enquire_at, Instant::min)
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let of_phase = match self.phase {
+            Phase::Bound { enquire_at: at } | Phase::Unbinding { until: at } => Some(at),
+            Phase::Connecting | Phase::Binding | Phase::Over => None,
+        };
+        [of_phase, self.dead_at().map(|(at, _)| at), self.given_up_at()].into_iter().flatten().min()
     }
 
-    fn write(&mut self, status: CommandStatus, sequence: u32, pdu: Pdu) {
-        self.unsent.extend_from_slice(&pdu::encode(&Command::new(status, sequence, pdu)));
+    /// The end of the wait for the oldest request, if the centre has read that.
+    fn given_up_at(&self) -> Option<Instant> {
+        let oldest = self.pending.front().filter(|oldest| oldest.is_read)?;
+        Some(self.capped(oldest.sent + self.response_timeout))
     }
 
-    fn read(&mut self, frame: &[u8]) -> Result<Option<Event<R>>, Fault> {
-        // The header is read here, so that a PDU with a malformed body gets its response too.
-        let mut words = frame.as_chunks().0.iter().copied().map(u32::from_be_bytes);
-        let [id, status, sequence] = std::array::from_fn(|_| words.next().unwrap_or(0));
-        match pdu::decode(frame).as_ref().and_then(Command::pdu) {
-            pdu if id & IS_RESPONSE != 0 => {
-                let id = match pdu {
-                    Some(Pdu::SubmitSmResp(it)) => Some(it.message_id().as_str().to_owned()),
-                    Some(_) | None => None,
-                };
-                let owner = self.pending.remove(&sequence).and_then(|(_, owner)| owner);
-                return Ok(owner.map(|owner| Event::Response(owner, status.into(), id)));
+    /// The time at which the connection counts as dead, and the silence before it. A centre may handle one
+    /// request after another, so each response begins the wait again.
+    fn dead_at(&self) -> Option<(Instant, Duration)> {
+        let mut unread = self.pending.iter().filter(|pending| !pending.is_read).peekable();
+        let since = unread.peek()?.sent.max(self.answered_at);
+        match unread.any(|pending| pending.submit.is_some()) {
+            true => Some((self.capped(since + self.response_timeout), self.response_timeout)),
+            false => Some((since + ANSWER_WITHIN, ANSWER_WITHIN)),
+        }
+    }
+
+    fn capped(&self, at: Instant) -> Instant {
+        self.last_wait.map_or(at, |last| at.min(last))
+    }
+
+    fn enquire_by(&mut self, at: Instant) {
+        if let Phase::Bound { enquire_at } = &mut self.phase {
+            *enquire_at = at.min(*enquire_at);
+        }
+    }
+
+    fn request(&mut self, now: Instant, id: u32, body: &[u8], submit: Option<S>) {
+        // SMPP 3.4 §5.1.4
+        self.sequence = self.sequence % 0x7fff_ffff + 1;
+        let sequence = self.sequence;
+        self.pending.push_back(Pending { sequence, id, sent: now, is_read: false, submit });
+        self.write(id, CommandStatus::EsmeRok, sequence, body);
+    }
+
+    fn write(&mut self, id: u32, status: CommandStatus, sequence: u32, body: &[u8]) {
+        self.unsent.extend_from_slice(&pdu::frame(id, status.into(), sequence, body));
+    }
+
+    fn read(&mut self, now: Instant, frame: &[u8]) -> Result<Option<Event<S>>, Fault> {
+        let (head, body) = frame.split_first_chunk::<16>().ok_or(Fault::NotSmpp)?;
+        let mut words = head.as_chunks().0.iter().copied().map(u32::from_be_bytes);
+        let [_, id, status, sequence] = std::array::from_fn(|_| words.next().unwrap_or(0));
+        let ticket = Ticket { id, sequence };
+        match id {
+            pdu::GENERIC_NACK if status == 0 => {
+                return self.take_response(now, sequence, CommandStatus::EsmeRunknownerr, &[]);
             }
-            Some(Pdu::DeliverSm(message)) if let Some(delivery) = pdu::delivery(message) => {
-                return Ok(Some(Event::Delivery(sequence, delivery)));
+            IS_RESPONSE.. => return self.take_response(now, sequence, status.into(), body),
+            pdu::DELIVER_SM | pdu::DATA_SM => match pdu::delivery(id, body) {
+                Some(delivery) => return Ok(Some(Event::Delivery(ticket, delivery))),
+                None => self.acknowledge(ticket, CommandStatus::EsmeRxPAppn),
+            },
+            pdu::ENQUIRE_LINK => {
+                self.write(id | IS_RESPONSE, CommandStatus::EsmeRok, sequence, &[])
             }
-            _ if id == DELIVER_SM => self.acknowledge(sequence, CommandStatus::EsmeRxPAppn),
-            Some(Pdu::EnquireLink) => {
-                self.write(CommandStatus::EsmeRok, sequence, Pdu::EnquireLinkResp)
-            }
-            Some(Pdu::Unbind) => {
-                self.write(CommandStatus::EsmeRok, sequence, Pdu::UnbindResp);
+            pdu::UNBIND => {
+                self.write(id | IS_RESPONSE, CommandStatus::EsmeRok, sequence, &[]);
+                self.phase = Phase::Over;
                 return Err(Fault::Unbound);
             }
-            Some(Pdu::AlertNotification(_)) => {}
-            Some(_) | None => self.write(CommandStatus::EsmeRinvcmdid, sequence, Pdu::GenericNack),
+            pdu::ALERT_NOTIFICATION => {}
+            _ => self.write(pdu::GENERIC_NACK, CommandStatus::EsmeRinvcmdid, sequence, &[]),
         }
         Ok(None)
+    }
+
+    fn take_response(
+        &mut self,
+        now: Instant,
+        sequence: u32,
+        status: CommandStatus,
+        body: &[u8],
+    ) -> Result<Option<Event<S>>, Fault> {
+        let place = self.pending.iter().position(|pending| pending.sequence == sequence);
+        let Some(place) = place else { return Ok(None) };
+        self.answered_at = now;
+        self.pending.iter_mut().take(place).for_each(|earlier| earlier.is_read = true);
+        let Some(Pending { id, submit, .. }) = self.pending.remove(place) else { return Ok(None) };
+        if id == pdu::UNBIND {
+            self.phase = Phase::Over;
+        } else if self.phase == Phase::Binding {
+            if status != CommandStatus::EsmeRok {
+                return Err(Fault::Refused(status));
+            }
+            self.phase = Phase::Bound { enquire_at: now + ENQUIRE_EVERY };
+        }
+        Ok(submit.map(|submit| Event::Response(submit, status, pdu::c_string(body))))
     }
 }

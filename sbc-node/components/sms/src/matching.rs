@@ -80,6 +80,10 @@ pub(crate) fn choose(
         let names = |party: &str| receipt.addresses.iter().any(|it| is_same_number(it, party));
         (names(&candidate.submitted.message.to), names(&candidate.submitted.message.from))
     };
+    // An id that no row has must not find another sender's text by a base that the centre does not use.
+    if receipt.addresses.iter().any(|it| it.len() >= COMMON_DIGITS_MIN) {
+        candidates.retain(|it| it.base == Base::Same || Some(it.base) == usual || fit(it).0);
+    }
     let best = candidates.iter().map(fit).max();
     candidates.retain(|candidate| Some(fit(candidate)) == best);
     let is_proof = candidates.len() == 1 && readings(id).len() > 1;

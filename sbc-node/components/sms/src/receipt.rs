@@ -16,6 +16,17 @@ pub(crate) struct Receipt {
     pub(crate) addresses: [String; 2],
     /// It has come like a text, so any mobile phone may have written it.
     pub(crate) is_unmarked: bool,
+    /// The state and the error in the centre's words, for the record.
+    pub(crate) said: String,
+}
+
+/// The end of a text, or of some of its parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PartOutcome {
+    Delivered,
+    Failed,
+    /// The centre has not responded, so no receipt can name it.
+    Unknown,
 }
 
 impl Receipt {
@@ -28,7 +39,12 @@ impl Receipt {
             None => outcome_of_word(fields.value("stat")?)?,
         };
         let ids = [id, fields.value("id")].map(|id| id.filter(|id| !id.is_empty()).map(bounded_id));
-        ids.iter().any(Option::is_some).then(|| Receipt { ids, is_delivered, ..Receipt::default() })
+        let word = fields.value("stat").map(str::to_ascii_uppercase);
+        let word = word.or_else(|| Some(format!("state {}", state?)));
+        let error = fields.value("err").map(|error| format!("err:{error}"));
+        let said = bounded_id(&Vec::from_iter(word.into_iter().chain(error)).join(" "));
+        let has_id = ids.iter().any(Option::is_some);
+        has_id.then(|| Receipt { ids, is_delivered, said, ..Receipt::default() })
     }
 
     /// Whether a text has the form of appendix B.
@@ -96,28 +112,19 @@ pub(crate) struct Share {
     pub(crate) total: usize,
 }
 
-/// The row of a text of which only some parts have a final state.
+/// The parts of a text that have their final state, while others lack it. Each receipt has a row of its own,
+/// so that a late write of a former holder undoes none.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Tally {
-    closed: BTreeSet<usize>,
-    has_failed: bool,
+    pub(crate) closed: BTreeSet<usize>,
+    pub(crate) has_failed: bool,
 }
 
 impl Tally {
-    /// Takes the final state of some parts. Returns that of the text, if they have decided it: the first
-    /// failure does, or the last delivery.
-    pub(crate) fn take(&mut self, share: &Share, is_delivered: bool) -> Option<bool> {
-        self.closed.extend(&share.numbers);
-        if self.has_failed {
-            return None;
-        }
-        self.has_failed = !is_delivered;
-        (self.has_failed || self.is_complete(share)).then_some(is_delivered)
-    }
-
-    pub(crate) fn is_complete(&self, share: &Share) -> bool {
-        self.closed.len() >= share.total
+    pub(crate) fn add(&mut self, other: &Tally) {
+        self.closed.extend(&other.closed);
+        self.has_failed |= other.has_failed;
     }
 }
 

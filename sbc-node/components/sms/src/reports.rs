@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use sbc_config::interconnect::Receipts;
+use sbc_core::contract::TextFate;
 
-use crate::folders::{Closed, Folders, ROW_TTL, Report, Verdict, add};
+use crate::folders::{Closed, Folders, ROW_TTL, Report, Verdict, WAITING_TTL, add};
 use crate::letter::{Outgoing, Submitted};
 use crate::matching::{self, Base, Candidate, Choice};
-use crate::receipt::{Receipt, Share};
+use crate::receipt::{PartOutcome, Receipt, Share, Tally};
 use crate::writes::Batch;
 
 /// A centre may repeat a receipt for this long. The repetition must not be taken for that of another message.
@@ -32,20 +33,28 @@ impl Folders {
         }
         let id = id.to_ascii_lowercase();
         let submitted = Submitted { message: message.shortened(), id, share: Some(share) };
-        // A text without its receipt is better than one that is submitted again.
+        // Without room, the text leaves without a receipt.
         if self.submitted.has_room_for(&key) {
-            batch.attempt(self.submitted.put(&key, &submitted, ROW_TTL));
+            batch.push(self.submitted.put(&key, &submitted, ROW_TTL));
         }
     }
 
     pub(crate) fn take_receipt(&mut self, batch: &mut Batch, receipt: &Receipt) -> Verdict {
-        self.apply(batch, receipt).unwrap_or_else(|| {
-            let key = self.next_key("");
-            add(batch, &self.unmatched, &key, receipt)
-        })
+        self.apply(batch, receipt).unwrap_or_else(|| self.park_receipt(batch, receipt).1)
     }
 
-    /// Tries a receipt again that has fitted several messages.
+    /// Keeps a receipt whose message is not known yet. Returns its key.
+    pub(crate) fn park_receipt(
+        &mut self,
+        batch: &mut Batch,
+        receipt: &Receipt,
+    ) -> (String, Verdict) {
+        let key = self.next_key("");
+        let verdict = add(batch, &self.unmatched, &key, receipt);
+        (key, verdict)
+    }
+
+    /// Tries a parked receipt again.
     pub(crate) fn retry_receipt(&mut self, batch: &mut Batch, key: &str) {
         let Some(receipt) = self.unmatched.get(key) else { return };
         if self.apply(batch, &receipt) == Some(Verdict::Stored) {
@@ -68,7 +77,7 @@ impl Folders {
                     if is_proof && usual.replace(candidate.base) != Some(candidate.base) {
                         batch.attempt(self.bases.put(&self.centre, &bases, ROW_TTL));
                     }
-                    return Some(self.close(batch, *candidate, receipt.is_delivered));
+                    return Some(self.close(batch, *candidate, receipt));
                 }
             }
         }
@@ -83,67 +92,101 @@ impl Folders {
         matching::readings(id).into_iter().filter_map(candidate).collect()
     }
 
-    fn close(&mut self, batch: &mut Batch, candidate: Candidate, is_delivered: bool) -> Verdict {
+    fn close(&mut self, batch: &mut Batch, candidate: Candidate, receipt: &Receipt) -> Verdict {
         let Candidate { key: Some(key), submitted, .. } = candidate else { return Verdict::Stored };
-        let verdict =
-            self.settle(batch, &submitted.message, submitted.share.as_ref(), is_delivered);
-        if verdict != Verdict::Stored {
-            return verdict;
+        let Submitted { message, id, share } = submitted;
+        let share = share.unwrap_or_else(|| Share {
+            text: format!("id {key}"),
+            numbers: [1].into(),
+            total: 1,
+        });
+        let (outcome, fate) = match receipt.is_delivered {
+            true => (PartOutcome::Delivered, TextFate::Delivered),
+            false => (PartOutcome::Failed, TextFate::Undelivered),
+        };
+        if !self.reports.has_room(&message.receipt_share(), 0) && self.is_wanted(&message, outcome)
+        {
+            return Verdict::Later;
         }
+        let new_parts = share.numbers.difference(&self.tally(&share.text).0.closed).count();
+        if self.settle(batch, &message, &share, outcome) {
+            let said = (!receipt.is_delivered).then(|| receipt.said.clone());
+            self.record_receipt(&share.text, &message, fate, said);
+        }
+        let Outgoing { from, to, debit, .. } = message;
         if key.len() <= SHORT_ID_MAX && self.closed.has_room_for(&key) {
-            let Outgoing { from, to, .. } = submitted.message;
             let message = Outgoing { from, to, ..Outgoing::default() };
-            let closed = Closed(Submitted { message, id: submitted.id, share: None });
+            let closed = Closed(Submitted { message, id, share: None });
             batch.attempt(self.closed.put(&key, &closed, CLOSED_TTL));
         }
         // A centre that gives all parts one id may have taken a further part meanwhile.
         batch.attempt(self.submitted.swap(&key, None));
+        batch.refund(debit.as_ref(), if receipt.is_delivered { 0 } else { new_parts });
         Verdict::Stored
     }
 
-    /// Takes the final state of some parts of a message; without `share`, of all.
+    /// The sum of the rows of a text, and their keys.
+    fn tally(&self, text: &str) -> (Tally, Vec<String>) {
+        let first = format!("{text} #");
+        let keys = self.tallies.keys_from(&first).take_while(|key| key.starts_with(&first));
+        let keys: Vec<String> = keys.map(str::to_owned).collect();
+        let mut sum = Tally::default();
+        keys.iter().filter_map(|key| self.tallies.get(key)).for_each(|row| sum.add(&row));
+        (sum, keys)
+    }
+
+    /// Takes the final state of some parts of a message. Returns whether that has decided the whole text: the
+    /// first failure does, or the last delivery.
     pub(crate) fn settle(
         &mut self,
         batch: &mut Batch,
         message: &Outgoing,
-        share: Option<&Share>,
-        is_delivered: bool,
-    ) -> Verdict {
-        let Some(share) = share else { return self.report(batch, message, is_delivered) };
-        let known = self.tallies.get(&share.text);
-        let is_known = known.is_some();
-        let mut tally = known.unwrap_or_default();
-        if let Some(is_delivered) = tally.take(share, is_delivered)
-            && self.report(batch, message, is_delivered) != Verdict::Stored
-        {
-            return Verdict::Later;
+        share: &Share,
+        outcome: PartOutcome,
+    ) -> bool {
+        let own =
+            Tally { closed: share.numbers.clone(), has_failed: outcome != PartOutcome::Delivered };
+        let (mut sum, keys) = self.tally(&share.text);
+        let was_decided = sum.has_failed;
+        sum.add(&own);
+        let is_complete = sum.closed.len() >= share.total;
+        let is_decided = !was_decided && (own.has_failed || is_complete);
+        if is_decided {
+            self.report(batch, message, outcome);
         }
-        if !tally.is_complete(share) {
+        if is_complete {
+            keys.iter().for_each(|key| batch.push(self.tallies.delete(key)));
+        } else {
+            let numbers = Vec::from_iter(own.closed.iter().map(usize::to_string)).join(",");
+            let key =
+                format!("{} #{numbers}{}", share.text, if own.has_failed { "-" } else { "+" });
             // Without room, the text gets no report of its delivery.
-            add(batch, &self.tallies, &share.text, &tally);
-        } else if is_known {
-            batch.push(self.tallies.delete(&share.text));
+            add(batch, &self.tallies, &key, &own);
         }
-        Verdict::Stored
+        is_decided
     }
 
-    /// Gives the sender of a message its receipt, if it gets one.
-    fn report(&mut self, batch: &mut Batch, message: &Outgoing, is_delivered: bool) -> Verdict {
-        match is_delivered {
-            true => self.fates.delivered += 1,
-            false => self.fates.failed += 1,
-        }
-        let is_wanted = match self.config.receipts {
+    fn is_wanted(&self, message: &Outgoing, outcome: PartOutcome) -> bool {
+        let is_configured = match self.config.receipts {
             Receipts::Off => false,
-            Receipts::Failures => !is_delivered,
+            Receipts::Failures => outcome != PartOutcome::Delivered,
             Receipts::All => true,
         };
-        match message.receipt(is_delivered, self.now.unix_ms, self.rng.next_u64()) {
-            Some(receipt) if is_wanted || message.imdn.is_some() => {
-                let key = self.next_key(&receipt.queue());
-                add(batch, &self.reports.rows, &key, &Report(receipt))
-            }
-            Some(_) | None => Verdict::Stored,
+        is_configured || message.imdn.is_some()
+    }
+
+    /// Gives the sender of a message its receipt, if it gets one and the folder has room.
+    fn report(&mut self, batch: &mut Batch, message: &Outgoing, outcome: PartOutcome) {
+        match outcome {
+            PartOutcome::Delivered => self.fates.delivered += 1,
+            PartOutcome::Failed | PartOutcome::Unknown => self.fates.failed += 1,
+        }
+        let receipt = message.receipt(outcome, self.now.unix_ms, self.rng.next_u64());
+        let Some(receipt) = receipt.filter(|_| self.is_wanted(message, outcome)) else { return };
+        let share = message.receipt_share();
+        if self.reports.has_room(&share, 0) {
+            let key = self.next_key(&share);
+            batch.push(self.reports.rows.put(&key, &Report(receipt), WAITING_TTL));
         }
     }
 }

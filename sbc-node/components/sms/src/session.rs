@@ -1,174 +1,139 @@
-//! The holder's work on one connection: it binds, submits messages, and stores those of the centre.
+//! The holder's work on its connections: it binds, submits messages, and passes those of the centre to the desk.
 //!
-//! Submits run side by side, because each is for another text. All else is done at the *desk*, one task
-//! after the writes of the last, so that a text is joined and reported once.
+//! Submits run side by side, because each is for another text. A session without connections does what needs no
+//! centre: it moves texts to other centres, and reports those that have waited too long.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use rusmpp::{CommandStatus, Pdu};
-use sbc_config::interconnect::Receipts;
+use rusmpp::CommandStatus;
+use sbc_config::interconnect::BindMode;
 
-use crate::folders::{Folders, Parts, ROW_TTL, Step, Verdict};
-use crate::letter::Outgoing;
-use crate::link::{Event, Fault, Link};
-use crate::pdu::{self, Delivery};
-use crate::receipt::Share;
-use crate::text;
-use crate::writes::Batch;
+use crate::contract::{Line, Output};
+use crate::desk::{Desk, Done};
+use crate::folders::Folders;
+use crate::link::{Event, Fault, Link, Phase};
+use crate::pdu;
+use crate::submits::{Part, Setback, Turn};
 
-/// The messages under way to the centre. Most centres allow 10.
-const SUBMITS_MAX: usize = 8;
-/// The messages of the centre that wait for the desk. It has to repeat further ones.
-const DELIVERIES_MAX: usize = 256;
-/// An older message is not submitted, and its sender learns that.
-const SUBMIT_WITHIN_MS: u64 = 24 * 3_600_000;
-const THROTTLED_FOR: Duration = Duration::from_secs(1);
-const QUEUE_FULL_FOR: Duration = Duration::from_secs(30);
-/// The interval of the search for overdue parts, and for receipts that can be matched now.
-const SWEEP_EVERY: Duration = Duration::from_secs(10);
+/// The wait for open responses before an `unbind`.
+pub(crate) const LEAVE_WITHIN: Duration = Duration::from_secs(25);
+/// A timer that is late by less does not lower the rate.
+const TIMER_SLACK: Duration = Duration::from_millis(10);
+/// The texts that a session without connections handles at once.
+const MOVES_MAX: usize = 64;
+/// Longer than such a session lasts.
+const UNTIL_NEXT_SESSION: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Session {
-    link: Link<Request>,
-    bind: Bind,
-    /// The number of submits so far.
-    submits: u64,
-    /// The keys of the submits whose ids may not be in the rows yet, each with its number.
-    unsettled: BTreeMap<String, u64>,
-    desk: Option<Task>,
-    chores: VecDeque<Chore>,
-    deliveries: VecDeque<Arrival>,
-    /// Chores and deliveries take turns, so that a backlog of either holds up neither.
-    prefers_delivery: bool,
-    sweep_at: Instant,
-}
-
-#[derive(PartialEq, Eq)]
-enum Bind {
-    Due,
-    Sent,
-    Accepted,
-}
-
-enum Request {
-    Bind,
-    Submit(Box<Part>),
-}
-
-/// The next part of a message.
-struct Part {
-    key: String,
-    message: Outgoing,
-    /// The number of all its parts.
-    total: usize,
-}
-
-struct Arrival {
-    sequence: u32,
-    delivery: Delivery,
-    /// The submits before it. A receipt may come sooner than their responses.
-    submits: u64,
-}
-
-enum Chore {
-    /// Reports the parts of a message that the centre will never have.
-    GiveUp(Box<Part>),
-    Join(String),
-    RetryReceipt(String),
-}
-
-/// The task whose writes are under way.
-enum Task {
-    /// `bases` is the row of that name as it was before.
-    Store {
-        sequence: u32,
-        verdict: Verdict,
-        bases: Option<Bytes>,
-    },
-    GiveUp(String),
-    /// The next sweep repeats it if it fails.
-    Sweep,
-}
-
-impl Part {
-    /// This part and those after it, up to the one with the number `last`.
-    fn share(&self, last: usize) -> Share {
-        Share {
-            text: self.key.clone(),
-            numbers: (self.message.parts_sent + 1..=last).collect(),
-            total: self.total.saturating_sub(self.message.parts_unwatched.unwrap_or(0)),
-        }
-    }
-
-    fn wants_receipt(&self, folders: &Folders) -> bool {
-        self.message.imdn.is_some() || folders.config.receipts != Receipts::Off
-    }
-
-    fn pdu(&self, (coding, parts): &(u8, Vec<Vec<u8>>), wants_receipt: bool) -> Option<Pdu> {
-        let Outgoing { from, to, reference, parts_sent, .. } = &self.message;
-        let data = parts.get(*parts_sent)?;
-        let (total, number) = (u8::try_from(self.total).ok()?, u8::try_from(parts_sent + 1).ok()?);
-        let header = (total > 1).then(|| text::header(*reference, total, number));
-        pdu::submit((from, to), *coding, (header, data), wants_receipt)
-    }
+    links: BTreeMap<Line, Link<Box<Part>>>,
+    desk: Desk,
+    /// The rate allows no submit before this time.
+    submit_at: Instant,
+    is_leaving: bool,
 }
 
 impl Session {
-    pub(crate) fn begin(folders: &mut Folders) -> Session {
+    pub(crate) fn without_connections(folders: &mut Folders) -> Session {
         let now = folders.now.at;
         folders.outgoing.turns.release_all();
-        Session {
-            link: Link::new(now),
-            bind: Bind::Due,
-            submits: 0,
-            unsettled: BTreeMap::new(),
-            desk: None,
-            chores: VecDeque::new(),
-            deliveries: VecDeque::new(),
-            prefers_delivery: false,
-            sweep_at: now + SWEEP_EVERY,
+        Session { links: BTreeMap::new(), desk: Desk::new(now), submit_at: now, is_leaving: false }
+    }
+
+    pub(crate) fn connect(folders: &mut Folders) -> Session {
+        let mut session = Session::without_connections(folders);
+        let receiver = (folders.config.bind == BindMode::Separate).then_some(Line::Receiver);
+        for line in [Line::Main].into_iter().chain(receiver) {
+            session.links.insert(line, Link::new(folders.now.at, folders.config.response_timeout));
+            folders.out.push_back(Output::Connect(line));
+        }
+        session
+    }
+
+    pub(crate) fn connected(&mut self, folders: &Folders, line: Line) {
+        let id = match (line, folders.config.bind) {
+            (Line::Main, BindMode::Transceiver) => pdu::BIND_TRANSCEIVER,
+            (Line::Main, BindMode::Separate | BindMode::Transmitter) => pdu::BIND_TRANSMITTER,
+            (Line::Receiver, _) => pdu::BIND_RECEIVER,
+        };
+        if let Some(link) = self.links.get_mut(&line).filter(|it| it.phase() == Phase::Connecting) {
+            link.bind(folders.now.at, id, &pdu::bind(&folders.config));
         }
     }
 
     pub(crate) fn is_bound(&self) -> bool {
-        self.bind == Bind::Accepted
+        let is_bound = |link: &Link<_>| matches!(link.phase(), Phase::Bound { .. });
+        !self.links.is_empty() && self.links.values().all(is_bound)
     }
 
-    pub(crate) fn poll_bytes(&mut self) -> Option<Bytes> {
-        self.link.poll_bytes()
+    /// Submits no more, waits for the open responses and writes, and unbinds.
+    pub(crate) fn leave(&mut self, now: Instant) {
+        if !std::mem::replace(&mut self.is_leaving, true) {
+            self.links.values_mut().for_each(|link| link.hurry(now, now + LEAVE_WITHIN));
+        }
     }
 
-    pub(crate) fn deadline(&self, folders: &Folders) -> Instant {
-        let needs_sweep = !folders.parts.is_empty() || !folders.unmatched.is_empty();
-        let of_work = [folders.outgoing.turns.deadline(), needs_sweep.then_some(self.sweep_at)];
-        of_work
-            .into_iter()
-            .flatten()
-            .filter(|_| self.is_bound())
-            .fold(self.link.deadline(), Instant::min)
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving
     }
 
-    pub(crate) fn receive(&mut self, folders: &mut Folders, data: &[u8]) -> Result<(), Fault> {
-        self.link.receive(data);
-        while let Some(event) = self.link.poll_event()? {
+    /// Whether it has no work, and no connection that is of use.
+    pub(crate) fn is_over(&self, folders: &Folders) -> bool {
+        self.is_idle(folders) && self.links.values().all(|link| link.phase() == Phase::Over)
+    }
+
+    /// Ends it, whatever is open.
+    pub(crate) fn close(mut self, folders: &mut Folders) {
+        for link in self.links.values_mut() {
+            link.submits().for_each(|part| folders.take_loss(part));
+            link.unbind(folders.now.at);
+        }
+        self.flush(folders);
+        folders.out.extend((!self.links.is_empty()).then_some(Output::Close));
+    }
+
+    pub(crate) fn flush(&mut self, folders: &mut Folders) {
+        for (line, link) in &mut self.links {
+            folders.out.extend(link.poll_bytes().map(|bytes| Output::Send(*line, bytes)));
+        }
+    }
+
+    pub(crate) fn deadline(&self, folders: &Folders) -> Option<Instant> {
+        let of_rate = Some(self.submit_at).filter(|at| *at > folders.now.at);
+        let of_sweep = self.desk.sweep_deadline(folders).filter(|_| self.takes_work());
+        let own = [folders.outgoing.turns.deadline(), self.desk.deadline(), of_rate, of_sweep];
+        self.links.values().map(Link::deadline).chain(own).flatten().min()
+    }
+
+    pub(crate) fn receive(
+        &mut self,
+        folders: &mut Folders,
+        line: Line,
+        data: &[u8],
+    ) -> Result<(), Fault> {
+        let now = folders.now.at;
+        let Some(link) = self.links.get_mut(&line) else { return Ok(()) };
+        link.receive(data);
+        while let Some(event) = link.poll_event(now)? {
             match event {
-                Event::Response(Request::Bind, CommandStatus::EsmeRok, _) => {
-                    self.bind = Bind::Accepted
+                Event::Response(part, CommandStatus::EsmeRok, id) => {
+                    folders.take_success(*part, &id)
                 }
-                Event::Response(Request::Bind, status, _) => return Err(Fault::Refused(status)),
-                Event::Response(Request::Submit(part), status, id) => {
-                    self.take_response(folders, part, status, id)?;
+                Event::Response(_, CommandStatus::EsmeRinvbndsts, _) => {
+                    return Err(Fault::Forgotten);
                 }
-                Event::Delivery(sequence, _) if self.deliveries.len() >= DELIVERIES_MAX => {
-                    self.link.acknowledge(sequence, CommandStatus::EsmeRxTAppn);
+                Event::Response(part, status, _) => {
+                    self.desk.note_settled(&part.key);
+                    if let Some(setback) = folders.take_refusal(part, status) {
+                        self.desk.add_setback(setback);
+                    }
                 }
-                Event::Delivery(sequence, delivery) => {
-                    self.deliveries.push_back(Arrival {
-                        sequence,
-                        delivery,
-                        submits: self.submits,
-                    });
+                // The centre repeats it on the next bind.
+                Event::Delivery(..) if self.is_leaving && !folders.outgoing.turns.is_busy() => {}
+                Event::Delivery(ticket, delivery) => {
+                    if !self.desk.add_arrival(now, (line, ticket), delivery) {
+                        link.acknowledge(ticket, CommandStatus::EsmeRxTAppn);
+                    }
                 }
             }
         }
@@ -178,204 +143,89 @@ impl Session {
     /// Begins all that is due. Call it only while this node is the holder and has its lease.
     pub(crate) fn work(&mut self, folders: &mut Folders) -> Result<(), Fault> {
         let now = folders.now.at;
-        self.link.tick(now)?;
-        if self.bind == Bind::Due {
-            self.bind = Bind::Sent;
-            self.link.request(
-                now,
-                pdu::bind(&folders.config).ok_or(Fault::Account)?,
-                Some(Request::Bind),
-            );
-        }
-        if self.is_bound() {
-            while let Some(key) = folders.outgoing.turns.next(now, SUBMITS_MAX) {
-                self.submit(folders, key);
-            }
-            self.sweep(folders);
-        }
-        if self.desk.is_none() {
-            let mut batch = Batch::default();
-            self.desk = self.next_task(folders, &mut batch);
-            if self.desk.is_some() {
-                folders.writes.begin(Step::Desk, batch);
+        for link in self.links.values_mut() {
+            for part in link.tick(now)? {
+                self.desk.note_settled(&part.key);
+                self.desk.add_setback(Setback::Unconfirmed(part));
             }
         }
-        debug_assert!(self.unsettled.len() <= SUBMITS_MAX, "the window is exceeded");
+        while let Some(key) =
+            folders.outgoing.turns.next(now, self.window(folders.config.window, now))
+        {
+            self.take_turn(folders, key);
+        }
+        if self.takes_work() {
+            self.desk.sweep(folders);
+        }
+        self.desk.work(folders);
+        if self.is_leaving && self.is_idle(folders) {
+            self.links.values_mut().for_each(|link| link.unbind(now));
+        }
         Ok(())
     }
 
-    /// Takes the end of a [`Step::Submit`].
+    /// Takes the end of a `Step::Submit`.
     pub(crate) fn settled(
         &mut self,
         folders: &mut Folders,
         key: &str,
         is_written: bool,
     ) -> Result<(), Fault> {
-        self.unsettled.remove(key);
+        self.desk.note_settled(key);
         folders.outgoing.turns.release(key);
-        if is_written { Ok(()) } else { Err(Fault::Unwritten) }
+        let is_gone = folders.outgoing.rows.value(key).is_none();
+        if is_written || is_gone { Ok(()) } else { Err(Fault::Unwritten) }
     }
 
-    /// Takes the end of a [`Step::Desk`].
+    /// Takes the end of a `Step::Desk`.
     pub(crate) fn end_task(
         &mut self,
         folders: &mut Folders,
         is_written: bool,
     ) -> Result<(), Fault> {
-        debug_assert!(self.desk.is_some(), "the end of a task of another session");
-        match self.desk.take() {
-            Some(Task::Store { sequence, verdict, bases }) => {
-                // The centre repeats every message that is not acknowledged.
-                let status = match verdict {
-                    Verdict::Stored if is_written => CommandStatus::EsmeRok,
-                    Verdict::Stored | Verdict::Later => CommandStatus::EsmeRxTAppn,
-                    Verdict::Never => CommandStatus::EsmeRxPAppn,
-                };
-                self.link.acknowledge(sequence, status);
-                if folders.bases.value(&folders.centre) != bases.as_ref() {
-                    self.retry_receipts(folders);
+        match self.desk.end_task(folders, is_written) {
+            Some(Done::Settled(key)) => return self.settled(folders, &key, is_written),
+            Some(Done::Acknowledge((line, ticket), status)) => {
+                if let Some(link) = self.links.get_mut(&line) {
+                    link.acknowledge(ticket, status);
                 }
             }
-            Some(Task::GiveUp(key)) => return self.settled(folders, &key, is_written),
-            Some(Task::Sweep) | None => {}
+            None => {}
         }
         Ok(())
     }
 
-    fn submit(&mut self, folders: &mut Folders, key: String) {
-        let Some(mut message) = folders.outgoing.rows.get(&key) else {
-            return discard(folders, key);
-        };
-        message.parts_unwatched.get_or_insert(message.parts_sent);
-        let split = text::split(&message.text);
-        let part = Box::new(Part { key, message, total: split.1.len() });
-        if folders.age_ms(&part.key).is_some_and(|age_ms| age_ms > SUBMIT_WITHIN_MS) {
-            return self.chores.push_back(Chore::GiveUp(part));
-        }
-        let Some(pdu) = part.pdu(&split, part.wants_receipt(folders)) else {
-            return discard(folders, part.key);
-        };
-        self.submits += 1;
-        self.unsettled.insert(part.key.clone(), self.submits);
-        self.link.request(folders.now.at, pdu, Some(Request::Submit(part)));
+    fn is_idle(&self, folders: &Folders) -> bool {
+        self.desk.is_idle() && !folders.outgoing.turns.is_busy()
     }
 
-    fn take_response(
-        &mut self,
-        folders: &mut Folders,
-        part: Box<Part>,
-        status: CommandStatus,
-        id: Option<String>,
-    ) -> Result<(), Fault> {
-        if status != CommandStatus::EsmeRok {
-            self.unsettled.remove(&part.key);
+    fn takes_work(&self) -> bool {
+        !self.is_leaving && (self.links.is_empty() || self.is_bound())
+    }
+
+    /// The texts that may be under way now.
+    fn window(&self, configured: usize, now: Instant) -> usize {
+        if !self.takes_work() || now < self.submit_at {
+            return 0;
         }
+        if self.links.is_empty() { MOVES_MAX } else { configured }
+    }
+
+    fn take_turn(&mut self, folders: &mut Folders, key: String) {
         let now = folders.now.at;
-        match status {
-            CommandStatus::EsmeRok => note_submitted(folders, *part, id),
-            // The full queue is usually that of one recipient.
-            CommandStatus::EsmeRmsgqful => {
-                folders.outgoing.turns.pause(&part.key, now + QUEUE_FULL_FOR)
+        let link = self.links.get_mut(&Line::Main);
+        match (folders.take_turn(key, link.is_some()), link) {
+            (Turn::Submit(part, body), Some(link)) => {
+                let due = if now - self.submit_at < TIMER_SLACK { self.submit_at } else { now };
+                self.submit_at = due + folders.config.spacing;
+                self.desk.note_submit(part.key.clone());
+                link.submit(now, &body, part);
             }
-            CommandStatus::EsmeRthrottled => {
-                folders.outgoing.turns.release_at(&part.key, now + THROTTLED_FOR)
+            (Turn::Submit(part, _), None) => {
+                folders.outgoing.turns.pause(&part.key, now + UNTIL_NEXT_SESSION);
             }
-            CommandStatus::EsmeRinvbndsts => return Err(Fault::Forgotten),
-            status => {
-                tracing::info!(trunk = %folders.config.trunk, ?status, "a message centre refuses a message");
-                self.chores.push_back(Chore::GiveUp(part));
-            }
-        }
-        Ok(())
-    }
-
-    fn sweep(&mut self, folders: &Folders) {
-        if folders.now.at < self.sweep_at {
-            return;
-        }
-        self.sweep_at = folders.now.at + SWEEP_EVERY;
-        // The chores of the last sweep may still wait.
-        if self.chores.iter().all(|chore| matches!(chore, Chore::GiveUp(_))) {
-            self.retry_receipts(folders);
-            self.chores.extend(folders.overdue_parts().map(|key| Chore::Join(key.to_owned())));
+            (Turn::Setback(setback), _) => self.desk.add_setback(setback),
+            (Turn::Written, _) => {}
         }
     }
-
-    fn retry_receipts(&mut self, folders: &Folders) {
-        self.chores.retain(|chore| !matches!(chore, Chore::RetryReceipt(_)));
-        self.chores
-            .extend(folders.unmatched.keys_from("").map(|key| Chore::RetryReceipt(key.to_owned())));
-    }
-
-    fn next_task(&mut self, folders: &mut Folders, batch: &mut Batch) -> Option<Task> {
-        if (self.prefers_delivery || self.chores.is_empty())
-            && let Some(task) = self.take_delivery(folders, batch)
-        {
-            self.prefers_delivery = false;
-            return Some(task);
-        }
-        let chore = self.chores.pop_front()?;
-        self.prefers_delivery = true;
-        Some(do_chore(folders, batch, chore))
-    }
-
-    fn take_delivery(&mut self, folders: &mut Folders, batch: &mut Batch) -> Option<Task> {
-        let is_early = |it: &Arrival| self.unsettled.values().any(|number| *number <= it.submits);
-        let Arrival { sequence, delivery, .. } = self
-            .deliveries
-            .pop_front_if(|it| !(matches!(it.delivery, Delivery::Receipt(_)) && is_early(it)))?;
-        let bases = folders.bases.value(&folders.centre).cloned();
-        let verdict = match delivery {
-            Delivery::Progress => Verdict::Stored,
-            Delivery::Receipt(receipt) => folders.take_receipt(batch, &receipt),
-            Delivery::Text { from, to, coding, place, data } => folders.take_text(
-                batch,
-                Parts { from, to, coding, ..Parts::default() },
-                place,
-                data,
-            ),
-        };
-        Some(Task::Store { sequence, verdict, bases })
-    }
-}
-
-/// Deletes a row that is not a message which can be sent.
-fn discard(folders: &mut Folders, key: String) {
-    let write = folders.outgoing.rows.delete(&key);
-    folders.begin(Step::Submit(key), write);
-}
-
-/// The centre has taken a part under this id.
-fn note_submitted(folders: &mut Folders, part: Part, id: Option<String>) {
-    let mut batch = Batch::default();
-    let parts_sent = part.message.parts_sent + 1;
-    if let Some(id) = id.filter(|id| part.wants_receipt(folders) && !id.is_empty()) {
-        folders.await_receipt(&mut batch, &part.message, &id, part.share(parts_sent));
-    }
-    let Part { key, message, total } = part;
-    if parts_sent < total {
-        batch.push(folders.outgoing.rows.put(&key, &Outgoing { parts_sent, ..message }, ROW_TTL));
-    } else {
-        folders.fates.submitted += 1;
-        batch.push(folders.outgoing.rows.delete(&key));
-    }
-    folders.writes.begin(Step::Submit(key), batch);
-}
-
-fn do_chore(folders: &mut Folders, batch: &mut Batch, chore: Chore) -> Task {
-    match chore {
-        Chore::GiveUp(part) => {
-            // Without room for its report, the message must still leave the window.
-            folders.settle(batch, &part.message.shortened(), Some(&part.share(part.total)), false);
-            batch.push(folders.outgoing.rows.delete(&part.key));
-            return Task::GiveUp(part.key);
-        }
-        Chore::Join(key) => {
-            if let Some(parts) = folders.parts.get(&key) {
-                folders.join(batch, &key, parts);
-            }
-        }
-        Chore::RetryReceipt(key) => folders.retry_receipt(batch, &key),
-    }
-    Task::Sweep
 }

@@ -1,5 +1,7 @@
 //! The text of a short message: its alphabets (3GPP TS 23.038) and its parts (TS 23.040 §9.2.3.24.1).
 
+use sbc_config::interconnect::Alphabet;
+
 /// `data_coding` for the default alphabet, with one character in each octet.
 pub(crate) const GSM: u8 = 0;
 pub(crate) const UCS2: u8 = 8;
@@ -32,23 +34,42 @@ pub(crate) struct Place {
 }
 
 /// The `data_coding` of a text and its parts, without their headers. No character is cut in two.
-pub(crate) fn split(text: &str) -> (u8, Vec<Vec<u8>>) {
-    let in_gsm: Option<Vec<Vec<u8>>> = text.chars().map(gsm_code).collect();
-    let in_ucs2 =
-        |c: char| c.encode_utf16(&mut [0; 2]).iter().flat_map(|u| u.to_be_bytes()).collect();
-    let (coding, codes, alone_max, part_max) = match in_gsm {
+pub(crate) fn split(text: &str, alphabet: Alphabet) -> (u8, Vec<Vec<u8>>) {
+    let in_default: Option<Vec<_>> = text.chars().map(|c| default_code(c, alphabet)).collect();
+    let in_ucs2 = |c: char| {
+        let code = c.encode_utf16(&mut [0; 2]).iter().flat_map(|u| u.to_be_bytes()).collect();
+        (code, 2 * c.len_utf16())
+    };
+    let (coding, codes, alone_max, part_max) = match in_default {
         Some(codes) => (GSM, codes, 160, 153),
         None => (UCS2, text.chars().map(in_ucs2).collect(), 140, 134),
     };
-    let is_short = codes.iter().map(Vec::len).sum::<usize>() <= alone_max;
+    let is_short = codes.iter().map(|(_, width)| width).sum::<usize>() <= alone_max;
     let mut parts = vec![Vec::new()];
-    for code in codes {
-        match parts.last_mut().filter(|part| is_short || part.len() + code.len() <= part_max) {
+    let mut used = 0;
+    for (code, width) in codes {
+        used += width;
+        match parts.last_mut().filter(|_| is_short || used <= part_max) {
             Some(part) => part.extend(code),
-            None => parts.push(code),
+            None => {
+                parts.push(code);
+                used = width;
+            }
         }
     }
     (coding, parts)
+}
+
+/// A character in the centre's alphabet, and its septets. The centre converts every alphabet to that of GSM.
+fn default_code(c: char, alphabet: Alphabet) -> Option<(Vec<u8>, usize)> {
+    let gsm = gsm_code(c)?;
+    let septets = gsm.len();
+    let code = match alphabet {
+        Alphabet::Gsm => gsm,
+        Alphabet::Latin1 => vec![u8::try_from(c).ok()?],
+        Alphabet::Ascii => vec![u8::try_from(c).ok().filter(u8::is_ascii)?],
+    };
+    Some((code, septets))
 }
 
 fn gsm_code(c: char) -> Option<Vec<u8>> {
@@ -59,10 +80,12 @@ fn gsm_code(c: char) -> Option<Vec<u8>> {
 }
 
 /// The text of a message; `None` if it is binary or in an unknown alphabet.
-pub(crate) fn decode(coding: u8, data: &[u8]) -> Option<String> {
+pub(crate) fn decode(coding: u8, alphabet: Alphabet, data: &[u8]) -> Option<String> {
     match coding {
+        // No code of GSM is above 0x7f.
+        GSM if alphabet != Alphabet::Gsm || !data.is_ascii() => Some(from_latin1(data)),
         // SMPP 3.4 §5.2.19: IA5 and Latin-1.
-        1 | 3 => Some(data.iter().copied().map(char::from).collect()),
+        1 | 3 => Some(from_latin1(data)),
         // With a message class, or an indication of waiting messages.
         GSM | 0x10..=0x13 | 0xc0..=0xdf | 0xf0..=0xf3 => Some(from_gsm(data)),
         UCS2 | 0x18..=0x1b | 0xe0..=0xef => {
@@ -72,6 +95,10 @@ pub(crate) fn decode(coding: u8, data: &[u8]) -> Option<String> {
         }
         _ => None,
     }
+}
+
+pub(crate) fn from_latin1(data: &[u8]) -> String {
+    data.iter().copied().map(char::from).collect()
 }
 
 fn from_gsm(data: &[u8]) -> String {
@@ -124,15 +151,28 @@ mod tests {
     use super::*;
 
     fn lengths(text: &str) -> (u8, Vec<usize>) {
-        let (coding, parts) = split(text);
+        let (coding, parts) = split(text, Alphabet::Gsm);
         (coding, parts.iter().map(Vec::len).collect())
     }
 
     #[test]
     fn a_text_takes_the_default_alphabet_if_it_fits() {
         assert_eq!(ALPHABET.chars().count(), 128);
-        assert_eq!(split("@Aà€"), (GSM, vec![vec![0, 0x41, 0x7f, 0x1b, 0x65]]));
-        assert_eq!(split("ж😀"), (UCS2, vec![vec![0x04, 0x36, 0xd8, 0x3d, 0xde, 0x00]]));
+        assert_eq!(split("@Aà€", Alphabet::Gsm), (GSM, vec![vec![0, 0x41, 0x7f, 0x1b, 0x65]]));
+        assert_eq!(
+            split("ж😀", Alphabet::Gsm),
+            (UCS2, vec![vec![0x04, 0x36, 0xd8, 0x3d, 0xde, 0x00]])
+        );
+    }
+
+    #[test]
+    fn smpp34_5_2_19_the_default_alphabet_is_that_of_the_centre() {
+        assert_eq!(split("@_ü", Alphabet::Latin1), (GSM, vec![b"@_\xfc".to_vec()]));
+        assert_eq!(split("€", Alphabet::Latin1).0, UCS2);
+        assert_eq!(split("ü", Alphabet::Ascii).0, UCS2);
+        assert_eq!(split(&"{".repeat(81), Alphabet::Ascii).1.len(), 2);
+        assert_eq!(decode(GSM, Alphabet::Ascii, b"a@b").unwrap(), "a@b");
+        assert_eq!(decode(GSM, Alphabet::Gsm, b"\xfc@b").unwrap(), "ü@b");
     }
 
     #[test]
@@ -154,10 +194,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_part_can_be_read_alone(text in "[a-z€{Δж😀\\x1b]{0,400}|[a-z€{Δ]{0,400}") {
-            let (coding, parts) = split(&text);
-            let read: Option<String> = parts.iter().map(|part| decode(coding, part)).collect();
-            prop_assert_eq!(read, Some(text));
+        fn each_part_can_be_read_alone(text in "[a-z€{Δж😀\\x1b]{0,400}|[a-z€{Δ]{0,400}|[a-z{@ü]{0,400}") {
+            for alphabet in [Alphabet::Gsm, Alphabet::Latin1, Alphabet::Ascii] {
+                let (coding, parts) = split(&text, alphabet);
+                let read: Option<String> = parts.iter().map(|it| decode(coding, alphabet, it)).collect();
+                prop_assert_eq!(read.as_ref(), Some(&text));
+            }
         }
     }
 }

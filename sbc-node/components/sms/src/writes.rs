@@ -3,24 +3,46 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sbc_runtime::text_credit::TextDebit;
 use sbc_table::Write;
 
-/// The writes of one step, each with whether the step fails with it.
+/// A payment, and the number of its parts that are to be given back.
+pub(crate) type Refund = (TextDebit, u32);
+
+/// The writes of one step.
 #[derive(Debug, Default)]
-pub(crate) struct Batch(VecDeque<(Write, bool)>);
+pub(crate) struct Batch(VecDeque<Entry>);
+
+#[derive(Debug)]
+struct Entry {
+    write: Write,
+    /// The step fails with it.
+    is_needed: bool,
+    refund: Option<Refund>,
+}
 
 impl Batch {
     pub(crate) fn of(write: Write) -> Batch {
-        Batch([(write, true)].into())
+        let mut batch = Batch::default();
+        batch.push(write);
+        batch
     }
 
     pub(crate) fn push(&mut self, write: Write) {
-        self.0.push_back((write, true));
+        self.0.push_back(Entry { write, is_needed: true, refund: None });
     }
 
     /// The step goes on even if this write fails.
     pub(crate) fn attempt(&mut self, write: Write) {
-        self.0.push_back((write, false));
+        self.0.push_back(Entry { write, is_needed: false, refund: None });
+    }
+
+    /// Gives parts of a payment back once the last write is applied. That write must remove the payment by
+    /// compare-and-set, so that only one node does.
+    pub(crate) fn refund(&mut self, debit: Option<&TextDebit>, parts: usize) {
+        let (Some(last), Some(debit)) = (self.0.back_mut(), debit) else { return };
+        let parts = u32::try_from(parts).unwrap_or(u32::MAX).min(debit.parts);
+        last.refund = (parts > 0).then(|| (debit.clone(), parts));
     }
 }
 
@@ -31,15 +53,23 @@ pub(crate) struct Writes<S> {
     by_name: BTreeMap<String, VecDeque<(S, Batch)>>,
     due: VecDeque<Write>,
     ended: VecDeque<(S, bool)>,
+    refunds: VecDeque<Refund>,
 }
 
 impl<S> Writes<S> {
     pub(crate) fn new() -> Writes<S> {
-        Writes { by_name: BTreeMap::new(), due: VecDeque::new(), ended: VecDeque::new() }
+        Writes {
+            by_name: BTreeMap::new(),
+            due: VecDeque::new(),
+            ended: VecDeque::new(),
+            refunds: VecDeque::new(),
+        }
     }
 
     pub(crate) fn begin(&mut self, step: S, batch: Batch) {
-        let Some((write, _)) = batch.0.front() else { return self.ended.push_back((step, true)) };
+        let Some(Entry { write, .. }) = batch.0.front() else {
+            return self.ended.push_back((step, true));
+        };
         let steps = self.by_name.entry(write.name.clone()).or_default();
         if steps.is_empty() {
             self.due.push_back(write.clone());
@@ -52,10 +82,11 @@ impl<S> Writes<S> {
         let Some(steps) = self.by_name.get_mut(name) else { return };
         let Some((step, mut batch)) = steps.pop_front() else { return };
         match steps.front().and_then(|(_, next)| next.0.front()) {
-            Some((write, _)) => self.due.push_back(write.clone()),
+            Some(Entry { write, .. }) => self.due.push_back(write.clone()),
             None => drop(self.by_name.remove(name)),
         }
-        let is_needed = batch.0.pop_front().is_some_and(|(_, is_needed)| is_needed);
+        let Some(Entry { is_needed, refund, .. }) = batch.0.pop_front() else { return };
+        self.refunds.extend(refund.filter(|_| is_applied));
         if is_applied || !is_needed {
             self.begin(step, batch);
         } else {
@@ -80,6 +111,10 @@ impl<S> Writes<S> {
 
     pub(crate) fn poll(&mut self) -> Option<Write> {
         self.due.pop_front()
+    }
+
+    pub(crate) fn poll_refund(&mut self) -> Option<Refund> {
+        self.refunds.pop_front()
     }
 
     /// A step that has ended, and whether the rows have all that it needs.

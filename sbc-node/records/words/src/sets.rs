@@ -22,7 +22,7 @@ words! {
     TextFate -> &'static str {
         /// The centre has taken all its parts.
         Submitted = "submitted" => "the message centre has taken the text",
-        /// The centre has read its last part, and has not responded. It may have sent it.
+        /// The centre has not responded to a part, and may have sent it.
         Unconfirmed = "unconfirmed" => "the message centre has not confirmed the text",
         /// The centre has refused a part for good, or again and again.
         Refused = "refused" => "the message centre has refused the text",

@@ -1,168 +1,14 @@
-//! One gateway between a scripted centre and the rows in memory.
+//! The rows, the order and the timers of one gateway.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use rusmpp::pdus::{BindTransceiverResp, DeliverSm, SubmitSmResp};
-use rusmpp::types::OctetString;
+use rusmpp::pdus::{BindTransceiverResp, DeliverSm};
 use rusmpp::{Command, CommandStatus, Pdu};
-use sbc_core::contract::WallClock;
-use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
-use sbc_core::sip::{self, Limits, parse};
-use sbc_table::{Memory, RowNews, Terms, Write};
+use sbc_table::{RowNews, Terms, Write};
 
-use super::{MOBILE, config, start};
-use crate::{Gateway, Input, Origin, Output, Standing, pdu};
-
-struct Alone {
-    gateway: Gateway,
-    now: WallClock,
-    memory: Memory,
-    /// Each row that was written, as its name and its value.
-    stored: Vec<String>,
-    is_connected: bool,
-    fails_writes: bool,
-    sent: Vec<Command>,
-    responses: Vec<u16>,
-    requests: Vec<Bytes>,
-}
-
-impl Alone {
-    fn new() -> Alone {
-        let now = start();
-        let (memory, stored, sent, responses, requests) = Default::default();
-        let gateway = Gateway::new(config(), 2, now, 1);
-        let mut alone = Alone {
-            gateway,
-            now,
-            memory,
-            stored,
-            is_connected: false,
-            fails_writes: false,
-            sent,
-            responses,
-            requests,
-        };
-        alone.run(None);
-        alone
-    }
-
-    fn bound() -> Alone {
-        let mut alone = Alone::new();
-        alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
-        alone
-    }
-
-    fn run(&mut self, input: Option<Input>) {
-        let standing = Standing { has_lease: true, live_nodes: Vec::new() };
-        let mut inputs = Vec::from_iter(input);
-        loop {
-            self.gateway.handle(self.now, &standing, inputs.drain(..));
-            while let Some(output) = self.gateway.poll() {
-                inputs.extend(self.carry_out(output));
-            }
-            let news = self.memory.news(0);
-            inputs.extend((!news.is_empty()).then_some(Input::Rows(news)));
-            if inputs.is_empty() {
-                return;
-            }
-        }
-    }
-
-    fn carry_out(&mut self, output: Output) -> Option<Input> {
-        match output {
-            Output::Write(write) if self.fails_writes => {
-                return Some(Input::Rows(RowNews {
-                    written: vec![(write.name, false)],
-                    ..RowNews::default()
-                }));
-            }
-            Output::Write(write) => {
-                let value = write.value.as_deref().map(String::from_utf8_lossy);
-                self.stored.extend(value.map(|value| format!("{} = {value}", write.name)));
-                self.memory.write(0, write);
-            }
-            Output::Response(_, data) => {
-                self.responses.extend(parse(data, &Limits::NONE).unwrap().status())
-            }
-            Output::Request(request) => self.requests.push(request.encode("c")),
-            Output::Connect => {
-                self.is_connected = true;
-                return Some(Input::Connected);
-            }
-            Output::Send(mut data) => {
-                while let Some(head) = data.first_chunk() {
-                    let frame = data.split_to(u32::from_be_bytes(*head) as usize);
-                    self.sent.push(pdu::decode(&frame[4..]).unwrap());
-                }
-            }
-            Output::Close => self.is_connected = false,
-        }
-        None
-    }
-
-    fn pass_s(&mut self, seconds: u64) {
-        self.now.at += Duration::from_secs(seconds);
-        self.now.unix_ms += seconds * 1_000;
-        self.run(None);
-    }
-
-    fn sip(&mut self, data: Bytes) {
-        let flow = Flow {
-            interface: InterfaceId(0),
-            transport: Transport::Udp,
-            local: INTERNAL,
-            remote: config().peer,
-            conn: None,
-        };
-        self.run(Some(Input::Sip(Origin { shard: 0, flow }, data)));
-    }
-
-    fn write(&mut self, branch: usize, to: &str, text: &str) {
-        let request = format!(
-            "MESSAGE sip:{to}@h SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK{branch}\r\n\
-             From: <sip:+4930@h>;tag=1\r\nTo: <sip:{to}@h>\r\nCall-ID: c\r\nCSeq: 1 MESSAGE\r\n\
-             Content-Type: text/plain\r\n\r\n{text}"
-        );
-        self.sip(request.into());
-    }
-
-    /// Answers the oldest PDU of the gateway.
-    fn answer(&mut self, status: CommandStatus, pdu: Pdu) {
-        let sequence = self.sent.remove(0).sequence_number();
-        self.run(Some(Input::Received(pdu::encode(&Command::new(status, sequence, pdu)).into())));
-    }
-
-    fn take(&mut self, id: &str) {
-        let response = SubmitSmResp::builder().message_id(id.parse().unwrap()).build();
-        self.answer(CommandStatus::EsmeRok, response.into());
-    }
-
-    /// Sends a `deliver_sm`, one byte at a time.
-    fn deliver(&mut self, class: u8, data: &[u8]) {
-        let message = DeliverSm::builder()
-            .source_addr(MOBILE.parse().unwrap())
-            .destination_addr("+4930".parse().unwrap())
-            .esm_class(class.into())
-            .short_message(OctetString::from_vec(data.into()).unwrap());
-        for byte in
-            pdu::encode(&Command::new(CommandStatus::EsmeRok, 7, Pdu::from(message.build())))
-        {
-            self.run(Some(Input::Received(vec![byte].into())));
-        }
-    }
-
-    /// Answers the gateway's requests, and returns their bodies.
-    fn read(&mut self, status: u16) -> Vec<String> {
-        let mut bodies = Vec::new();
-        while !self.requests.is_empty() {
-            let request = parse(self.requests.remove(0), &Limits::NONE).unwrap();
-            bodies.push(String::from_utf8_lossy(request.body()).into_owned());
-            self.sip(sip::response(&request, status, "", Some("t"), None).finish());
-        }
-        bodies
-    }
-}
+use super::MOBILE;
+use super::alone::{Alone, encode};
+use crate::{Input, Line};
 
 #[test]
 fn the_rows_keep_their_names_and_bytes() {
@@ -173,7 +19,7 @@ fn the_rows_keep_their_names_and_bytes() {
     alone.sent.clear();
     alone.deliver(4, b"id:10 stat:UNDELIV");
     alone.deliver(0x40, b"\x05\0\x03\x07\x02\x01a");
-    alone.deliver(0, b"hi");
+    alone.deliver(0x40, b"\x05\0\x03\x07\x02\x02b");
     let (_, rest) = alone.stored[2].split_once(r#""reference":"#).unwrap();
     let reference = rest.split(',').next().unwrap();
     let stored = alone.stored.join("\n").replace(&format!(r#"e":{reference},"p"#), r#"e":R,"p"#);
@@ -229,7 +75,7 @@ fn a_text_that_has_waited_a_day_fails_and_a_long_one_gets_gaps_after_ten_minutes
     alone.pass_s(10);
     alone.answer(CommandStatus::EsmeRok, BindTransceiverResp::default().into());
     assert_eq!(alone.read(200), ["Not delivered", "a…"]);
-    assert_eq!(alone.memory.rows().count(), 1, "only the holder");
+    assert_eq!(alone.memory.rows().count(), 2, "the holder, and the fingerprint of the part");
 }
 
 #[test]
@@ -330,7 +176,7 @@ fn overdue_texts_do_not_hold_up_those_of_the_centre() {
     let bound = Command::new(CommandStatus::EsmeRok, 1, BindTransceiverResp::default());
     let text = DeliverSm::builder().esm_class(0_u8.into()).build();
     let text = Command::new(CommandStatus::EsmeRok, 7, text);
-    alone.run(Some(Input::Received([pdu::encode(&bound), pdu::encode(&text)].concat().into())));
+    alone.run(Some(Input::Received(Line::Main, [encode(&bound), encode(&text)].concat().into())));
     let before = alone.stored.iter().take_while(|row| !row.starts_with("sms/in/"));
     assert_eq!(before.filter(|row| row.starts_with("sms/receipts/")).count(), 1);
 }

@@ -1,6 +1,9 @@
 //! A gateway on a node alone, and the rows of receipts. The simulation has several gateways under faults.
 
+mod alone;
+mod centres;
 mod gateway;
+mod owners;
 mod receipts;
 
 use std::time::Instant;

@@ -5,7 +5,7 @@ use sbc_table::{Memory, Write};
 use super::{MOBILE, config, start};
 use crate::folders::{Folders, Step, Verdict};
 use crate::letter::Outgoing;
-use crate::receipt::{Receipt, Share};
+use crate::receipt::{PartOutcome, Receipt, Share};
 use crate::writes::Batch;
 
 struct Centre {
@@ -55,7 +55,7 @@ fn submit(centre: &mut Centre, ids: &str, to: &str) {
 fn reports(centre: &mut Centre, id: &str, is_delivered: bool) -> Vec<String> {
     let ids = [None, Some(id.to_owned())];
     let addresses = ["015100001".to_owned(), String::new()];
-    let receipt = Receipt { ids, is_delivered, addresses, is_unmarked: false };
+    let receipt = Receipt { ids, is_delivered, addresses, ..Receipt::default() };
     assert_eq!(
         centre.step(|folders, batch| folders.take_receipt(batch, &receipt)),
         Verdict::Stored
@@ -122,6 +122,13 @@ fn the_recipient_and_the_form_of_an_id_decide_between_messages() {
 }
 
 #[test]
+fn an_unknown_id_does_not_find_the_text_for_another_recipient_by_another_base() {
+    let centre = &mut Centre::new();
+    submit(centre, "a", "+4915100002");
+    assert_eq!(reports(centre, "10", false), NONE);
+}
+
+#[test]
 fn a_long_text_is_delivered_with_its_last_part_and_fails_with_its_first() {
     for (states, wanted) in [
         ([true, true, true], ["", "", "Delivered: long"]),
@@ -144,8 +151,9 @@ fn a_text_whose_second_part_is_refused_fails_once() {
     let centre = &mut Centre::new();
     let long = message("long", MOBILE);
     centre.await_receipt(&long, "x", share("t", &[1], 3));
-    centre
-        .step(|folders, batch| folders.settle(batch, &long, Some(&share("t", &[2, 3], 3)), false));
+    centre.step(|folders, batch| {
+        folders.settle(batch, &long, &share("t", &[2, 3], 3), PartOutcome::Failed)
+    });
     assert_eq!(take_reports(centre), ["Not delivered: long"]);
     assert_eq!(reports(centre, "x", false), NONE);
 }

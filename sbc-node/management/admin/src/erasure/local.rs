@@ -99,6 +99,12 @@ pub(super) async fn erase_history(
     if !is_complete {
         report.problems.push("has a shard that did not answer in time".to_owned());
     }
+    if let Some(texts) = &context.texts {
+        match texts.erase(number.clone(), request.dry_run).await {
+            Ok(count) => report.messages += count,
+            Err(why) => report.problems.push(format!("cannot delete waiting SMS: {why}")),
+        }
+    }
     if !request.dry_run
         && let Err(why) = erase_message_items(&context, &number).await
     {

@@ -4,7 +4,7 @@
 //!
 //! 1. Find the calls. One node may have the CDR of a call, and another its messages or recordings.
 //! 2. Delete their recordings.
-//! 3. Erase the history and the stored messages.
+//! 3. Erase the history, the stored messages and the waiting SMS.
 //!
 //! Each step may be repeated, so the remedy for every failure is to run the erasure again. No error
 //! and no log line has the number.

@@ -179,7 +179,7 @@ pub(crate) fn admit(
 }
 
 /// Counts a text for a message centre in the rates of its owner and its number.
-pub(crate) fn admit_text(cx: &Cx<'_>, owner: &Owner, plan: &Plan) -> Result<(), Refuse> {
+pub(crate) fn limit_text(cx: &Cx<'_>, owner: &Owner, plan: &Plan) -> Result<(), Refuse> {
     if plan.emergency {
         return Ok(());
     }

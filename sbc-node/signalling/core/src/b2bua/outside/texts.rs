@@ -28,7 +28,7 @@ pub(super) fn admit(
     if request.method() != Some(&Method::Message) || centres.peek().is_none() {
         return Ok(None);
     }
-    permission::admit_text(cx, by.owner(), plan)?;
+    permission::limit_text(cx, by.owner(), plan)?;
     let way = |hop: &Hop| TextWay {
         centre: hop.peer().host.to_string(),
         from: hop.numbers.from.clone(),

@@ -1,0 +1,105 @@
+//! The CDRs of texts. The id of one follows from its key, so a record that two holders write counts once.
+
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{Billing, Cdr, CdrLeg, CdrText, EndCause, EndedBy, TextFate, Written};
+use sbc_core::sip::{escape_user, reason_phrase};
+use sbc_edge::cluster::keys::lookup;
+
+use crate::contract::Output;
+use crate::folders::Folders;
+use crate::letter::{Outgoing, Owner};
+
+pub(crate) fn id_of(key: &str) -> CallId {
+    CallId(lookup(key))
+}
+
+impl Folders {
+    /// Records that a text has left this gateway, with the parts that it has sent.
+    pub(crate) fn record_sent(
+        &mut self,
+        key: &str,
+        message: &Outgoing,
+        fate: TextFate,
+        said: Option<String>,
+    ) {
+        let parts = u32::try_from(message.parts_sent).unwrap_or(u32::MAX);
+        let cdr =
+            self.cdr_of_outgoing(key, message, CdrText { fate, parts, said, receipt_of: None });
+        self.out.push_back(Output::Record(Box::new(cdr)));
+    }
+
+    pub(crate) fn record_receipt(
+        &mut self,
+        key: &str,
+        message: &Outgoing,
+        fate: TextFate,
+        said: Option<String>,
+    ) {
+        let text = CdrText { fate, parts: 0, said, receipt_of: Some(id_of(key)) };
+        let call = id_of(&format!("{key} receipt"));
+        let cdr = Cdr { call, ..self.cdr_of_outgoing(key, message, text) };
+        self.out.push_back(Output::Record(Box::new(cdr)));
+    }
+
+    /// Records the end of a text from the centre.
+    pub(crate) fn record_came(
+        &mut self,
+        key: &str,
+        parties: [&str; 2],
+        fate: TextFate,
+        said: Option<String>,
+    ) {
+        let mut cdr = self.cdr(key, parties, CdrText { fate, parts: 0, said, receipt_of: None });
+        cdr.a.trunk = self.config.trunk.clone();
+        self.out.push_back(Output::Record(Box::new(cdr)));
+    }
+
+    fn cdr_of_outgoing(&self, key: &str, message: &Outgoing, text: CdrText) -> Cdr {
+        let Owner { trunk, user, route, call_id, .. } = message.owner.clone().unwrap_or_default();
+        let mut cdr = self.cdr(key, [&message.from, &message.to], text);
+        cdr.a = CdrLeg { trunk: trunk.into(), call_id, ..CdrLeg::default() };
+        cdr.b = Some(CdrLeg { trunk: self.config.trunk.clone(), ..CdrLeg::default() });
+        cdr.billing.user = (!user.is_empty()).then(|| user.into());
+        cdr.billing.route = route.into();
+        cdr
+    }
+
+    fn cdr(&self, key: &str, [from, to]: [&str; 2], text: CdrText) -> Cdr {
+        let uri = |user: &str| format!("sip:{}@sms.invalid", escape_user(user));
+        let (status, ended_by) = match text.fate {
+            TextFate::Submitted => (202, EndedBy::Caller),
+            TextFate::Delivered | TextFate::Received => (200, EndedBy::Caller),
+            TextFate::NoCredit => (402, EndedBy::Sbc(EndCause::NoCredit)),
+            TextFate::Expired => (408, EndedBy::Sbc(EndCause::SetupTimeout)),
+            TextFate::Refused | TextFate::Dropped => (403, EndedBy::Callee),
+            TextFate::Undelivered => (480, EndedBy::Callee),
+            TextFate::Unconfirmed => (504, EndedBy::Callee),
+        };
+        Cdr {
+            call: id_of(key),
+            started_ms: self.now.unix_ms.saturating_sub(self.age_ms(key).unwrap_or(0)),
+            ringing_ms: None,
+            answered_ms: None,
+            ended_ms: self.now.unix_ms,
+            dialled: uri(to),
+            from: uri(from),
+            to: uri(to),
+            from_name: String::new(),
+            a: CdrLeg::default(),
+            b: None,
+            attempts: Vec::new(),
+            status,
+            reason: reason_phrase(status).to_owned(),
+            ended_by,
+            end_reason: None,
+            codecs: Vec::new(),
+            media: Vec::new(),
+            recordings: Vec::new(),
+            replicated: false,
+            written: Written::Never,
+            billing: Billing { number: to.into(), sms: Some(Box::new(text)), ..Billing::default() },
+            refused: None,
+            bot: None,
+        }
+    }
+}
