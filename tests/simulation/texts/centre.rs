@@ -1,30 +1,38 @@
 //! A message centre that speaks SMPP 3.4. It repeats each of its messages until that is acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use super::ledger::{Fate, Ledger, numbers_in, part_of};
+use super::ledger::{Fate, Ledger, Mark, numbers_in, part_of};
 use crate::clock::Dice;
 
+const BIND_RECEIVER: u32 = 1;
 const SUBMIT_SM: u32 = 4;
 const DELIVER_SM: u32 = 5;
+const UNBIND: u32 = 6;
 const BIND_TRANSCEIVER: u32 = 9;
 const IS_RESPONSE: u32 = 1 << 31;
 const ESME_RINVDSTADR: u32 = 0x0b;
 const ESME_RMSGQFUL: u32 = 0x14;
 const ESME_RTHROTTLED: u32 = 0x58;
+/// ESME_RSYSERR, ESME_RSUBMITFAIL and ESME_RX_T_APPN.
+const PASSING_ERRORS: [u32; 3] = [0x08, 0x45, 0x64];
 const IS_RECEIPT: u8 = 0x04;
 const HAS_HEADER: u8 = 0x40;
 
 #[derive(Default)]
 pub(super) struct Centre {
-    /// The connections with a bind. The newest gets the centre's messages.
+    index: usize,
+    pub(super) down_until: Duration,
+    pub(super) slow_until: Duration,
+    pub(super) failing_until: Duration,
+    /// The connections that may receive. The newest gets the centre's messages.
     pub(super) bound: BTreeSet<u64>,
     /// The bodies of the `deliver_sm` that are not acknowledged, by their sequence number, and the
     /// connection that has got each.
     waiting: BTreeMap<u32, (Vec<u8>, Option<u64>)>,
     sequence: u32,
-    /// The text of each id.
-    ids: Vec<usize>,
+    ids: usize,
 }
 
 fn pdu(id: u32, status: u32, sequence: u32, body: &[u8]) -> Vec<u8> {
@@ -42,12 +50,12 @@ pub(super) fn frames(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 impl Centre {
-    pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty()
+    pub(super) fn new(index: usize) -> Centre {
+        Centre { index, ..Centre::default() }
     }
 
-    pub(super) fn text_of(&self, id: &str) -> usize {
-        self.ids[id.trim_start_matches('m').parse::<usize>().expect("an id")]
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
     }
 
     /// A mobile phone writes a text. Its parts come in any order.
@@ -76,23 +84,32 @@ impl Centre {
         bytes
     }
 
-    /// Returns the response.
+    /// Returns the response, and the time that the centre holds it back.
     pub(super) fn receive(
         &mut self,
         connection: u64,
         request: &[u8],
-        (ledger, has_faults): (&mut Ledger, bool),
+        (ledger, now): (&mut Ledger, Duration),
         dice: &mut Dice,
-    ) -> Option<Vec<u8>> {
+    ) -> Option<(Vec<u8>, Duration)> {
         let [id, status, sequence] = [1, 2, 3].map(|index| word(request, index));
         let (status, body) = match id {
-            BIND_TRANSCEIVER => {
+            BIND_TRANSCEIVER | BIND_RECEIVER => {
                 self.bound.insert(connection);
                 (0, "centre\0".to_owned())
             }
+            UNBIND => {
+                ledger.mark(Mark::Unbound);
+                self.bound.remove(&connection);
+                (0, String::new())
+            }
+            SUBMIT_SM if now < self.failing_until => {
+                ledger.mark(Mark::PassingError);
+                (dice.pick(&PASSING_ERRORS), "\0".to_owned())
+            }
             SUBMIT_SM if dice.percent(8) => (ESME_RTHROTTLED, "\0".to_owned()),
             SUBMIT_SM if dice.percent(1) => (ESME_RMSGQFUL, "\0".to_owned()),
-            SUBMIT_SM => self.submit(request, ledger, has_faults),
+            SUBMIT_SM => self.submit(request, ledger),
             _ if id == DELIVER_SM | IS_RESPONSE => {
                 let (body, _) = self.waiting.remove(&sequence)?;
                 self.waiting.extend((status != 0).then_some((sequence, (body, None))));
@@ -100,10 +117,12 @@ impl Centre {
             }
             _ => (0, String::new()),
         };
-        Some(pdu(id | IS_RESPONSE, status, sequence, body.as_bytes()))
+        let is_slow = id == SUBMIT_SM && now < self.slow_until;
+        let delay = if is_slow { dice.ms(1_000..90_000) } else { Duration::ZERO };
+        Some((pdu(id | IS_RESPONSE, status, sequence, body.as_bytes()), delay))
     }
 
-    fn submit(&mut self, request: &[u8], ledger: &mut Ledger, has_faults: bool) -> (u32, String) {
+    fn submit(&mut self, request: &[u8], ledger: &mut Ledger) -> (u32, String) {
         let at = request.iter().rposition(|byte| *byte == b'#').expect("a text");
         let (text, number) = numbers_in(str::from_utf8(&request[at..]).expect("ASCII"));
         let sent = &ledger.sent[text];
@@ -112,9 +131,9 @@ impl Centre {
             Fate::Undeliverable if number == sent.parts => "UNDELIV",
             Fate::Delivered | Fate::Undeliverable | Fate::Refused => "DELIVRD",
         };
-        ledger.take(text, number, has_faults);
-        let id = format!("m{}", self.ids.len());
-        self.ids.push(text);
+        ledger.take(self.index, text, number);
+        let id = format!("m{}", self.ids);
+        self.ids += 1;
         self.add(IS_RECEIPT, format!("id:{id} done date:2701010000 stat:{state}").as_bytes());
         (0, format!("{id}\0"))
     }

@@ -1,8 +1,10 @@
 //! All that the phones and the centre have seen of each text, and the checks of it.
 //!
-//! A text has a number, with which each of its parts begins. It may arrive twice after a fault, as the manual says.
+//! A text has a number, with which each of its parts begins. It may arrive twice after a harsh fault, as the manual says.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use sbc_core::contract::{Cdr, TextFate};
 
 /// A situation that some run must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,10 +19,20 @@ pub(super) enum Mark {
     LateWrite,
     AllRowsAgain,
     RunWithoutFaults,
+    GentleRun,
+    NextTarget,
+    Moved,
+    PassingError,
+    SlowResponse,
+    Unconfirmed,
+    Expired,
+    Refunded,
+    Unbound,
+    RestartedAloneWithTexts,
 }
 
 impl Mark {
-    pub(super) const ALL: [Mark; 10] = [
+    pub(super) const ALL: [Mark; 20] = [
         Mark::Accepted,
         Mark::Unavailable,
         Mark::Received,
@@ -31,7 +43,27 @@ impl Mark {
         Mark::LateWrite,
         Mark::AllRowsAgain,
         Mark::RunWithoutFaults,
+        Mark::GentleRun,
+        Mark::NextTarget,
+        Mark::Moved,
+        Mark::PassingError,
+        Mark::SlowResponse,
+        Mark::Unconfirmed,
+        Mark::Expired,
+        Mark::Refunded,
+        Mark::Unbound,
+        Mark::RestartedAloneWithTexts,
     ];
+}
+
+/// The worst fault of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Weather {
+    #[default]
+    Calm,
+    /// Nodes stop in good order, and centres are slow or fail.
+    Gentle,
+    Harsh,
 }
 
 /// The octets of a part of a long text.
@@ -56,10 +88,12 @@ pub(super) struct Sent {
     pub(super) is_accepted: bool,
     /// The numbers of the parts in the order in which the centre has taken them.
     pub(super) taken: Vec<usize>,
-    /// Whether each report has called it delivered.
-    pub(super) reports: Vec<bool>,
-    /// The row with the id of a part was not written, or a late write has replaced its tally.
-    pub(super) may_lack_report: bool,
+    /// The first words of each report.
+    reports: Vec<String>,
+    /// The fate and the parts to bill of each record, except those of receipts.
+    records: Vec<(TextFate, usize)>,
+    pub(super) paid: usize,
+    pub(super) refunded: usize,
 }
 
 /// A text from the centre to a phone.
@@ -72,10 +106,15 @@ pub(super) struct Came {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
+    pub(super) weather: Weather,
+    pub(super) harsh_faults: usize,
+    pub(super) has_slow_centre: bool,
+    /// The texts have a short `validity`.
+    pub(super) may_expire: bool,
     pub(super) sent: Vec<Sent>,
     pub(super) came: Vec<Came>,
-    /// The highest number of a text that the centre has begun to take, for each recipient.
-    newest: BTreeMap<usize, usize>,
+    /// The highest number of a text that the centre has begun to take, for each centre and recipient.
+    newest: BTreeMap<(usize, usize), usize>,
     pub(super) marks: BTreeMap<Mark, u64>,
     pub(super) violations: Vec<String>,
 }
@@ -101,6 +140,16 @@ pub(super) fn recipient_of(text: usize) -> usize {
     text % 3
 }
 
+impl Sent {
+    pub(super) fn new(parts: usize, fate: Fate) -> Sent {
+        Sent { parts, fate, ..Sent::default() }
+    }
+
+    fn is_doubled(&self) -> bool {
+        self.taken.len() > BTreeSet::from_iter(&self.taken).len() || self.reports.len() > 1
+    }
+}
+
 impl Ledger {
     pub(super) fn mark(&mut self, mark: Mark) {
         *self.marks.entry(mark).or_default() += 1;
@@ -111,18 +160,18 @@ impl Ledger {
     }
 
     /// The centre has taken a part. Without faults, the texts for one recipient keep their order.
-    pub(super) fn take(&mut self, text: usize, number: usize, has_faults: bool) {
+    pub(super) fn take(&mut self, centre: usize, text: usize, number: usize) {
         self.sent[text].taken.push(number);
-        let newest = self.newest.insert(recipient_of(text), text);
-        if !has_faults && newest > Some(text) {
+        let newest = self.newest.insert((centre, recipient_of(text)), text);
+        if self.weather == Weather::Calm && newest > Some(text) {
             self.violation(format!("text {text} was overtaken"));
         }
     }
 
-    /// The log does not fence a write of a former holder. The name of a tally ends with its recipient.
-    pub(super) fn overwrite_tally(&mut self, name: &str) {
-        for (text, sent) in self.sent.iter_mut().enumerate() {
-            sent.may_lack_report |= name.ends_with(&recipient_of(text).to_string());
+    pub(super) fn record(&mut self, cdr: &Cdr) {
+        let sms = cdr.billing.sms.as_ref().expect("the record of a text");
+        if let (Ok(text), None) = (cdr.a.call_id.parse::<usize>(), sms.receipt_of) {
+            self.sent[text].records.push((sms.fate, sms.parts as usize));
         }
     }
 
@@ -133,40 +182,72 @@ impl Ledger {
             self.violation(format!("the report of text {text} goes to {return_path:?}"));
         }
         match body.split_once(": #") {
-            Some((word, _)) => self.sent[text].reports.push(word == "Delivered"),
+            Some((word, _)) => self.sent[text].reports.push(word.to_owned()),
             None => self.came[text].bodies.push(body.to_owned()),
         }
     }
 
+    /// The harms that a text to a centre has met.
+    fn harms_of(&self, sent: &Sent) -> Vec<&'static str> {
+        let is_harsh = self.weather == Weather::Harsh;
+        let taken = BTreeSet::from_iter(&sent.taken).len();
+        let due = sent.parts - usize::from(sent.fate == Fate::Refused);
+        let has_report = |words: &str| sent.reports.iter().any(|it| it == words);
+        let has_record = |fate| sent.records.iter().any(|(it, _)| *it == fate);
+        let is_unconfirmed = has_report("Not confirmed") || has_record(TextFate::Unconfirmed);
+        let has_expired = has_record(TextFate::Expired);
+        let is_given_up =
+            has_report("Not confirmed") || (has_expired && has_report("Not delivered"));
+        let has_arrived = sent.fate == Fate::Delivered && taken == sent.parts;
+        // A lost response hides that the centre has taken a part, which may then expire.
+        let is_false = (has_report("Delivered") && !has_arrived)
+            || (has_report("Not delivered") && has_arrived && !(is_harsh && has_expired));
+        let arrived = taken - usize::from(sent.fate == Fate::Undeliverable && taken == sent.parts);
+        let is_exact = sent.is_accepted && !is_harsh && !is_unconfirmed;
+        let is_billed = matches!(sent.records[..], [(_, parts)] if parts == taken);
+        let checks = [
+            (sent.is_accepted && taken < due && !is_given_up, "to the centre is lost"),
+            (sent.is_accepted && sent.reports.is_empty(), "is not reported"),
+            (sent.is_accepted && sent.records.is_empty(), "has no record"),
+            (is_false, "has a false report"),
+            (has_expired && !self.may_expire, "has expired too soon"),
+            (
+                is_unconfirmed && !self.has_slow_centre && self.harsh_faults < 3,
+                "is given up too soon",
+            ),
+            (self.weather == Weather::Calm && !sent.is_accepted, "is refused without a fault"),
+            (!is_harsh && sent.is_doubled(), "is doubled without a harsh fault"),
+            (is_exact && !is_billed, "has a wrong record"),
+            (is_exact && sent.paid != sent.refunded + arrived, "has a wrong price"),
+        ];
+        checks.into_iter().filter_map(|(has_failed, harm)| has_failed.then_some(harm)).collect()
+    }
+
     /// Call it when all has come to rest.
-    pub(super) fn judge(&mut self, has_faults: bool) {
+    pub(super) fn judge(&mut self) {
         let mut harms = Vec::new();
-        let mut marks = Vec::from_iter((!has_faults).then_some(Mark::RunWithoutFaults));
+        let mut marks = Vec::from_iter(match self.weather {
+            Weather::Calm => Some(Mark::RunWithoutFaults),
+            Weather::Gentle => Some(Mark::GentleRun),
+            Weather::Harsh => None,
+        });
         for (text, sent) in self.sent.iter().enumerate() {
-            let due = sent.parts - usize::from(sent.fate == Fate::Refused);
-            let taken: BTreeSet<_> = sent.taken.iter().collect();
-            let is_delivered = sent.fate == Fate::Delivered;
-            let needs_report =
-                sent.is_accepted && (sent.fate == Fate::Refused || !sent.may_lack_report);
-            let is_doubled = sent.taken.len() > taken.len() || sent.reports.len() > 1;
-            let checks = [
-                (sent.is_accepted && taken.len() < due, "to the centre is lost"),
-                (needs_report && sent.reports.is_empty(), "is not reported"),
-                (sent.reports.contains(&!is_delivered), "has a false report"),
-                (!has_faults && !sent.is_accepted, "is refused without a fault"),
-                (!has_faults && is_doubled, "is doubled without a fault"),
-            ];
-            let failed = checks.into_iter().filter(|(has_failed, _)| *has_failed);
-            harms.extend(failed.map(|(_, harm)| format!("text {text} {harm}: {sent:?}")));
-            marks.extend(is_doubled.then_some(Mark::Doubled));
+            harms
+                .extend(self.harms_of(sent).iter().map(|it| format!("text {text} {it}: {sent:?}")));
+            marks.extend(sent.is_doubled().then_some(Mark::Doubled));
             marks.extend(sent.reports.first().map(|_| Mark::Reported));
+            marks.extend((sent.refunded > 0).then_some(Mark::Refunded));
+            for (fate, _) in &sent.records {
+                marks.extend((*fate == TextFate::Unconfirmed).then_some(Mark::Unconfirmed));
+                marks.extend((*fate == TextFate::Expired).then_some(Mark::Expired));
+            }
         }
         for (text, came) in self.came.iter().enumerate() {
             let whole: String = (1..=came.parts).map(|number| part_of(text, number)).collect();
             if !came.bodies.contains(&whole) {
                 harms.push(format!("text {text} from the centre is lost: {came:?}"));
-            } else if !has_faults && came.bodies.len() > 1 {
-                harms.push(format!("text {text} from the centre is doubled without a fault"));
+            } else if self.weather != Weather::Harsh && came.bodies.len() > 1 {
+                harms.push(format!("text {text} from the centre is doubled without a harsh fault"));
             }
             marks.push(Mark::Received);
         }

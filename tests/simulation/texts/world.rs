@@ -2,55 +2,35 @@
 //!
 //! The log keeps to what the cluster promises. A node learns of entries late, and its own writes stay in their
 //! order. A write without an answer may be applied or not. A lease ends before its node is declared down.
+//! The disk of a node without a cluster is such a log too: a kill may lose the writes that it has not confirmed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_config::interconnect::{CentreConfig, Receipts};
-use sbc_core::contract::WallClock;
+use sbc_config::interconnect::CentreConfig;
+use sbc_core::consult::Payer;
+use sbc_core::contract::{RETURN_PATH_HEADER, TEXT_SENDER_HEADER, TextSender, TextWay, WallClock};
 use sbc_core::net::{Flow, INTERNAL, InterfaceId, Transport};
 use sbc_core::sip::{self, Limits, parse};
-use sbc_sms::{Gateway, Input, Origin, Output, Standing};
+use sbc_runtime::text_credit::TextDebit;
+use sbc_sms::{Gateway, Input, Line, Origin, Output, Standing};
 use sbc_store::feed::WRITE_WITHIN;
 use sbc_store::table::{Memory, RowNews, Write};
 
 use super::centre::{self, Centre};
-use super::ledger::{Came, Fate, Ledger, Mark, Sent, body_of, recipient_of};
+use super::ledger::{Ledger, Mark, body_of, recipient_of};
+use super::plan::{Act, Bug, Fault, Plan};
 use crate::clock::{Dice, ms};
 
 const LEASE: Duration = ms(600);
 const DOWN_AFTER: Duration = ms(1_000);
-/// The time in which texts are written and faults begin.
-const LOAD_MS: u64 = 3_000;
 /// A run that has not come to rest by then is stuck. It is longer than the wait for missing parts.
 const END: Duration = ms(1_500_000);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Bug {
-    ConfirmsLostWrites,
-    EndlessLease,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    Kill,
-    KillAll,
-    Stop,
-    /// From the other nodes, but not from the centre.
-    Cut,
-    Stall,
-    LostConnection,
-    /// The connection takes bytes, and passes none.
-    DeadConnection,
-    CentreDown,
-}
-
 #[derive(Debug)]
 enum Event {
-    Text(usize),
-    TextOfMobile(usize),
-    Fault(Fault),
+    Act(Act),
     Start(usize),
     Heal(usize),
     /// The lease or the timer of a node may have ended, or the log has grown.
@@ -60,14 +40,18 @@ enum Event {
     Commit(usize),
     /// For one run of a node.
     Written(usize, u64, String, bool),
-    Response(usize, u64, Bytes),
+    Answer(usize, u64, Input),
     ToNode(u64, Input),
     ToCentre(u64, Option<Bytes>),
-    CentreSends,
+    CentreSends(usize),
+    SlowResponse(u64, Bytes),
 }
 
+/// The gateway of one machine to one centre. The faults of a machine strike all its gateways.
 #[derive(Default)]
 struct Node {
+    machine: usize,
+    centre: usize,
     gateway: Option<Gateway>,
     run: u64,
     inputs: Vec<Input>,
@@ -86,12 +70,14 @@ struct Node {
     /// The members that are up, as it has last heard.
     live_nodes: Vec<u64>,
     turn_at: Option<Duration>,
-    connection: Option<u64>,
+    connections: BTreeMap<Line, u64>,
     clock_error_ms: u64,
 }
 
 /// A connection, until the centre has noticed its end.
 struct Connection {
+    centre: usize,
+    line: Line,
     is_dead: bool,
     /// The last arrivals at the node and at the centre. Later bytes do not overtake them.
     arrivals: [Duration; 2],
@@ -101,7 +87,8 @@ pub(super) struct World {
     dice: Dice,
     bug: Option<Bug>,
     tells_story: bool,
-    has_faults: bool,
+    is_alone: bool,
+    configs: Vec<CentreConfig>,
     origin: Instant,
     now: Duration,
     events: BTreeMap<(Duration, u64), Event>,
@@ -110,106 +97,54 @@ pub(super) struct World {
     rows: Memory,
     log: Vec<(String, Option<Bytes>)>,
     connections: BTreeMap<u64, Connection>,
-    centre: Centre,
-    centre_down_until: Duration,
-    last_holder: Option<usize>,
+    centres: Vec<Centre>,
+    /// By centre.
+    last_holders: BTreeMap<usize, usize>,
     ledger: Ledger,
-}
-
-fn config() -> CentreConfig {
-    CentreConfig {
-        peer: ([127, 128, 0, 1], 5060).into(),
-        receipts: Receipts::All,
-        ..CentreConfig::new("sms", ("smsc".to_owned(), 2775))
-    }
 }
 
 fn of_core(data: Bytes) -> Input {
     let (interface, transport) = (InterfaceId(0), Transport::Udp);
-    let flow = Flow { interface, transport, local: INTERNAL, remote: config().peer, conn: None };
+    let flow = Flow { interface, transport, local: INTERNAL, remote: INTERNAL, conn: None };
     Input::Sip(Origin { shard: 0, flow }, data)
 }
 
 /// Any node may claim the bind, and accept a text of which no part is sent.
 fn is_put_of_holder(write: &Write) -> bool {
     let value = write.value.as_deref().map(String::from_utf8_lossy);
-    let is_new_text = |value: &str| value.contains(r#""parts_unwatched":null"#);
+    let is_new_text =
+        |value: &str| value.contains(r#""parts_unwatched":null"#) && !value.contains("moves");
     !write.name.starts_with("sms/bind/") && value.is_some_and(|value| !is_new_text(&value))
 }
 
 impl World {
     pub(super) fn new(seed: u64, bug: Option<Bug>, tells_story: bool) -> World {
         let mut dice = Dice(seed);
-        let faults = dice.pick(&[0, 1, 2, 2, 3, 3, 4, 4]);
-        let nodes = (0..dice.pick(&[2, 3, 3, 4])).map(|_| Node::default()).collect();
+        let Plan { machines, centres, acts, ledger } = Plan::draw(&mut dice, bug);
+        let count = centres.len();
+        let node =
+            |index| Node { machine: index / count, centre: index % count, ..Node::default() };
         let mut world = World {
             dice,
             bug,
             tells_story,
-            has_faults: faults > 0,
+            is_alone: machines == 1,
+            configs: centres,
             origin: Instant::now(),
             now: Duration::ZERO,
             events: BTreeMap::new(),
             serial: 0,
-            nodes,
+            nodes: (0..machines * count).map(node).collect(),
             rows: Memory::default(),
             log: Vec::new(),
             connections: BTreeMap::new(),
-            centre: Centre::default(),
-            centre_down_until: Duration::ZERO,
-            last_holder: None,
-            ledger: Ledger::default(),
+            centres: (0..count).map(Centre::new).collect(),
+            last_holders: BTreeMap::new(),
+            ledger,
         };
-        world.plan(faults);
+        (0..world.nodes.len()).for_each(|node| world.at(Duration::ZERO, Event::Start(node)));
+        acts.into_iter().for_each(|(at, act)| world.at(at, Event::Act(act)));
         world
-    }
-
-    /// Most faults strike just after a text, while its steps are under way.
-    fn plan(&mut self, faults: usize) {
-        use Fault::*;
-        (0..self.nodes.len()).for_each(|node| self.at(Duration::ZERO, Event::Start(node)));
-        let mut times = Vec::new();
-        for text in 0..4 {
-            let fate = self.dice.pick(&[
-                Fate::Delivered,
-                Fate::Delivered,
-                Fate::Undeliverable,
-                Fate::Refused,
-            ]);
-            self.ledger.sent.push(Sent {
-                parts: self.dice.pick(&[1, 1, 2, 3]),
-                fate,
-                ..Sent::default()
-            });
-            // The clocks of the nodes differ by less than the time between two texts for one recipient.
-            times.push(times.last().copied().unwrap_or(ms(100)) + self.dice.ms(20..LOAD_MS / 8));
-            self.at(times[text], Event::Text(text));
-        }
-        for text in 0..2 {
-            self.ledger.came.push(Came { parts: self.dice.pick(&[1, 2, 3]), ..Came::default() });
-            let at = self.dice.ms(0..LOAD_MS);
-            times.push(at);
-            self.at(at, Event::TextOfMobile(text));
-        }
-        for _ in 0..faults {
-            let kinds = [
-                Kill,
-                Kill,
-                KillAll,
-                Stop,
-                Cut,
-                Cut,
-                Stall,
-                LostConnection,
-                DeadConnection,
-                CentreDown,
-            ];
-            // The planted bugs show only on a node that is cut off.
-            let fault = if self.bug.is_some() { Cut } else { self.dice.pick(&kinds) };
-            let within_ms = self.dice.pick(&[40, 40, 150, 3_000]);
-            let at = self.dice.pick(&times) + self.dice.ms(0..within_ms);
-            self.at(at, Event::Fault(fault));
-        }
     }
 
     pub(super) fn run(mut self) -> Ledger {
@@ -228,17 +163,18 @@ impl World {
             let rows: Vec<_> = self.rows.rows().map(|(name, _)| name).collect();
             self.ledger.violation(format!("it never comes to rest: {rows:?}"));
         }
-        self.ledger.judge(self.has_faults);
+        self.ledger.judge();
         self.ledger
     }
 
     /// Rows that wait for a receipt may stay, as may the parts that the centre has repeated.
     fn is_at_rest(&self) -> bool {
         let waits = |name: &str| {
-            ["sms/out/", "sms/in/", "sms/receipts/"].iter().any(|it| name.starts_with(it))
+            ["sms/out/", "sms/in/", "sms/receipts/", "sms/unmatched/"]
+                .iter()
+                .any(|it| name.starts_with(it))
         };
-        self.centre.is_idle()
-            && !self.centre.bound.is_empty()
+        self.centres.iter().all(|centre| centre.is_idle() && !centre.bound.is_empty())
             && self.events.values().all(|event| matches!(event, Event::Turn(_)))
             && !self.rows.rows().any(|(name, _)| waits(name))
     }
@@ -261,12 +197,16 @@ impl World {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Text(text) => self.write(text),
-            Event::TextOfMobile(text) => {
-                self.centre.write(text, self.ledger.came[text].parts, &mut self.dice);
-                self.handle(Event::CentreSends);
+            Event::Act(Act::Text(text)) => {
+                let machine = self.dice.index(self.nodes.len() / self.centres.len());
+                self.write(machine * self.centres.len(), text);
             }
-            Event::Fault(fault) => self.strike(fault),
+            Event::Act(Act::TextOfMobile(text)) => {
+                let centre = self.dice.index(self.centres.len());
+                self.centres[centre].write(text, self.ledger.came[text].parts, &mut self.dice);
+                self.handle(Event::CentreSends(centre));
+            }
+            Event::Act(Act::Fault(fault)) => self.strike(fault),
             Event::Start(node) => self.start(node),
             Event::Heal(node) => {
                 self.nodes[node].is_cut = false;
@@ -289,65 +229,74 @@ impl World {
                 self.nodes[node].written.push((name, is_applied));
                 self.turn(node);
             }
-            Event::Response(node, run, data) if self.nodes[node].run == run => {
-                self.give(node, of_core(data))
+            Event::Answer(node, run, input) if self.nodes[node].run == run => {
+                self.give(node, input)
             }
-            Event::Written(..) | Event::Response(..) => {}
+            Event::Written(..) | Event::Answer(..) => {}
             Event::ToNode(connection, input) => {
-                if let Some(node) =
-                    self.nodes.iter().position(|it| it.connection == Some(connection))
-                {
+                let has_it = |node: &Node| node.connections.values().any(|it| *it == connection);
+                if let Some(node) = self.nodes.iter().position(has_it) {
                     self.give(node, input);
                 }
             }
             Event::ToCentre(connection, Some(data)) => self.at_centre(connection, &data),
             Event::ToCentre(connection, None) => self.end_connection(connection),
-            Event::CentreSends => {
-                let data = self.centre.due();
-                if let Some(connection) =
-                    self.centre.bound.last().copied().filter(|_| !data.is_empty())
-                {
-                    self.send_to_node(connection, Input::Received(data.into()));
+            Event::CentreSends(centre) => {
+                let data = self.centres[centre].due();
+                if let Some(connection) = self.centres[centre].bound.last().copied() {
+                    self.send_to_node(connection, data.into());
                 }
+            }
+            Event::SlowResponse(connection, data) => {
+                self.ledger.mark(Mark::SlowResponse);
+                self.send_to_node(connection, data);
             }
         }
     }
 
-    fn write(&mut self, text: usize) {
-        let to = format!("+491510{}", recipient_of(text));
+    /// Plays the core, whose route has all centres in their order.
+    fn write(&mut self, node: usize, text: usize) {
+        let (from, to) = ("+4930100".to_owned(), format!("+491510{}", recipient_of(text)));
+        let way = |centre: &CentreConfig| TextWay {
+            centre: centre.peer.ip().to_string(),
+            from: from.clone(),
+            to: to.clone(),
+        };
+        let sender = TextSender {
+            user: format!("{}@h", recipient_of(text)),
+            call_id: text.to_string(),
+            payer: Some(Payer::default()),
+            has_next: self.nodes[node].centre + 1 < self.centres.len(),
+            ways: self.configs.iter().map(way).collect(),
+            ..TextSender::default()
+        };
         let request = format!(
-            "MESSAGE sip:{to}@h SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK{text}\r\nFrom: <sip:+4930100@h>;tag=1\r\n\
-             To: <sip:{to}@h>\r\nCall-ID: {text}\r\nCSeq: 1 MESSAGE\r\n{}: phones:{text}\r\n\
-             Content-Type: text/plain\r\n\r\n{}",
-            sbc_core::contract::RETURN_PATH_HEADER,
+            "MESSAGE sip:{to}@h SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG4bK{text}\r\nFrom: <sip:{from}@h>;tag=1\r\n\
+             To: <sip:{to}@h>\r\nCall-ID: {text}\r\nCSeq: 1 MESSAGE\r\n{RETURN_PATH_HEADER}: phones:{text}\r\n\
+             {TEXT_SENDER_HEADER}: {sender}\r\nContent-Type: text/plain\r\n\r\n{}",
             body_of(text, self.ledger.sent[text].parts)
         );
-        let node = self.dice.index(self.nodes.len());
         self.give(node, of_core(request.into()));
     }
 
     fn strike(&mut self, fault: Fault) {
-        let holder = self.nodes.iter().position(|node| node.connection.is_some());
+        let centre = if self.dice.percent(70) { 0 } else { self.centres.len() - 1 };
+        let holder =
+            self.nodes.iter().position(|it| it.centre == centre && !it.connections.is_empty());
         let any = self.dice.index(self.nodes.len());
         let node = holder.filter(|_| self.dice.percent(80)).unwrap_or(any);
-        let longest_ms = self.dice.pick(&[500, 3_000, 12_000]);
+        let is_of_centre = matches!(fault, Fault::CentreDown | Fault::FailingCentre);
+        let longest_ms = self.dice.pick(&[500, 3_000, if is_of_centre { 120_000 } else { 12_000 }]);
         let end = self.now + self.dice.ms(50..longest_ms);
-        let connection = self.nodes[node].connection;
-        self.tell(format_args!("strikes node {node} until {end:?}"));
+        let connection = self.nodes[node].connections.values().next().copied();
+        let machine = self.nodes[node].machine;
+        self.tell(format_args!("strikes node {node} or centre {centre} until {end:?}"));
+        for index in 0..self.nodes.len() {
+            if self.nodes[index].machine == machine || fault == Fault::KillAll {
+                self.strike_node(index, fault, end);
+            }
+        }
         match fault {
-            Fault::Kill => self.kill(node, end),
-            Fault::KillAll => (0..self.nodes.len()).for_each(|node| self.kill(node, end)),
-            Fault::Stop => self.give(node, Input::Stop),
-            Fault::Cut => {
-                self.nodes[node].is_cut = true;
-                self.go_away(node);
-                self.at(end, Event::Heal(node));
-            }
-            Fault::Stall => {
-                self.nodes[node].stalled_until = end;
-                self.go_away(node);
-                self.at(end, Event::Heal(node));
-            }
             Fault::LostConnection => connection.into_iter().for_each(|it| self.reset(it)),
             Fault::DeadConnection => {
                 if let Some(connection) = connection.and_then(|it| self.connections.get_mut(&it)) {
@@ -355,19 +304,52 @@ impl World {
                 }
             }
             Fault::CentreDown => {
-                self.centre_down_until = end;
-                Vec::from_iter(self.connections.keys().copied())
-                    .into_iter()
-                    .for_each(|it| self.reset(it));
+                self.centres[centre].down_until = end;
+                let own = self.connections.iter().filter(|(_, it)| it.centre == centre);
+                Vec::from_iter(own.map(|(id, _)| *id)).into_iter().for_each(|it| self.reset(it));
             }
+            Fault::SlowCentre => self.centres[centre].slow_until = end,
+            Fault::FailingCentre => self.centres[centre].failing_until = end,
+            _ => {}
+        }
+    }
+
+    fn strike_node(&mut self, index: usize, fault: Fault, end: Duration) {
+        match fault {
+            Fault::Kill | Fault::KillAll => self.kill(index, end),
+            Fault::Stop => self.give(index, Input::Stop),
+            Fault::Reload => {
+                let config = self.configs[self.nodes[index].centre].clone();
+                self.give(index, Input::Configure(Box::new(config)));
+            }
+            Fault::Cut | Fault::Stall => {
+                match fault {
+                    Fault::Cut => self.nodes[index].is_cut = true,
+                    _ => self.nodes[index].stalled_until = end,
+                }
+                if !self.is_alone {
+                    self.go_away(index);
+                }
+                self.at(end, Event::Heal(index));
+            }
+            _ => {}
         }
     }
 
     fn start(&mut self, index: usize) {
         self.nodes[index].clock_error_ms = self.dice.next() % 20;
-        let gateway = Gateway::new(config(), index as u64, self.clock(index), self.dice.next());
+        let Node { machine, centre, run, .. } = self.nodes[index];
+        if self.is_alone && run > 0 && self.has_outgoing_rows() {
+            self.ledger.mark(Mark::RestartedAloneWithTexts);
+        }
+        let config = self.configs[centre].clone();
+        let gateway = Gateway::new(config, machine as u64, self.clock(index), self.dice.next());
         self.nodes[index].gateway = Some(gateway);
         self.come_back(index);
+    }
+
+    fn has_outgoing_rows(&self) -> bool {
+        self.rows.rows().any(|(name, _)| name.starts_with("sms/out/"))
     }
 
     fn kill(&mut self, index: usize, until: Duration) {
@@ -380,12 +362,10 @@ impl World {
         node.inputs.clear();
         node.written.clear();
         node.late.clear();
-        if let Some(connection) = node.connection.take() {
-            if self.rows.rows().any(|(name, _)| name.starts_with("sms/out/")) {
-                self.ledger.mark(Mark::KilledWithSubmits);
-            }
-            self.send_to_centre(connection, None);
+        if !node.connections.is_empty() && self.has_outgoing_rows() {
+            self.ledger.mark(Mark::KilledWithSubmits);
         }
+        self.close(index);
         self.go_away(index);
         self.at(until, Event::Start(index));
     }
@@ -413,9 +393,6 @@ impl World {
         }
         for write in std::mem::take(&mut self.nodes[index].late) {
             self.ledger.mark(Mark::LateWrite);
-            if write.name.starts_with("sms/tallies/") {
-                self.ledger.overwrite_tally(&write.name);
-            }
             self.apply(write);
         }
         self.wake_all();
@@ -441,7 +418,7 @@ impl World {
     /// A node that does not hold the bind may lag further, which also makes a seed cheaper.
     fn wake_all(&mut self) {
         for index in 0..self.nodes.len() {
-            let lag_ms = if self.nodes[index].connection.is_some() { 8 } else { 200 };
+            let lag_ms = if self.nodes[index].connections.is_empty() { 200 } else { 8 };
             let at = self.now + self.dice.ms(0..lag_ms);
             self.wake(index, at);
         }
@@ -460,10 +437,6 @@ impl World {
         if self.nodes[index].absent_since.is_none() {
             let is_applied = self.apply(write);
             return self.within(0..4, Event::Written(index, run, name, is_applied));
-        }
-        if let Some((_, id)) = name.strip_prefix("sms/submitted/").and_then(|it| it.split_once('/'))
-        {
-            self.ledger.sent[self.centre.text_of(id)].may_lack_report |= write.value.is_some();
         }
         match self.dice.index(3) {
             0 if self.nodes[index].late.is_empty() => _ = self.apply(write),
@@ -500,7 +473,8 @@ impl World {
             }
         }
         node.applied = Some(self.log.len());
-        let live = (0..).zip(&self.nodes).filter(|(_, node)| !node.is_down).map(|(id, _)| id);
+        let live = self.nodes.iter().filter(|node| !node.is_down && !self.is_alone);
+        let live = live.map(|node| node.machine as u64);
         self.nodes[index].live_nodes = live.collect();
         news
     }
@@ -542,6 +516,11 @@ impl World {
         let run = self.nodes[index].run;
         match output {
             Output::Write(write) => {
+                let is_text = write.name.starts_with("sms/out/") && write.value.is_some();
+                let centre = self.configs[self.nodes[index].centre].peer.ip().to_string();
+                if is_text && !write.name.contains(&centre) {
+                    self.ledger.mark(Mark::Moved);
+                }
                 self.nodes[index].writes.push_back((write, run, self.now + WRITE_WITHIN));
                 self.within(1..10, Event::Commit(index));
             }
@@ -551,46 +530,70 @@ impl World {
                 let is_accepted = response.status() == Some(202);
                 self.ledger.sent[text].is_accepted = is_accepted;
                 self.ledger.mark(if is_accepted { Mark::Accepted } else { Mark::Unavailable });
+                if !is_accepted && self.nodes[index].centre + 1 < self.centres.len() {
+                    self.ledger.mark(Mark::NextTarget);
+                    self.write(index + 1, text);
+                }
             }
             Output::Request(request) => {
                 let request = parse(request.encode("c"), &Limits::NONE).expect("a request");
                 let status = if self.dice.percent(3) { 486 } else { 200 };
                 if status == 200 {
                     let body = str::from_utf8(request.body()).expect("a text");
-                    self.ledger.read(body, request.other(sbc_core::contract::RETURN_PATH_HEADER));
+                    self.ledger.read(body, request.other(RETURN_PATH_HEADER));
                 }
                 let response = sip::response(&request, status, "", Some("phone"), None).finish();
-                self.within(1..40, Event::Response(index, run, response));
+                self.within(1..40, Event::Answer(index, run, of_core(response)));
             }
-            Output::Connect => self.connect(index),
-            Output::Send(data) => {
-                let connection = self.nodes[index].connection.expect("a connection");
-                self.send_to_centre(connection, Some(data));
+            Output::Connect(line) => self.connect(index, line),
+            Output::Send(line, data) => {
+                self.send_to_centre(self.nodes[index].connections[&line], Some(data))
             }
-            Output::Close => {
-                let connection = self.nodes[index].connection.take().expect("a connection");
-                self.send_to_centre(connection, None);
+            Output::Close => self.close(index),
+            Output::Debit(branch, charge) => {
+                let text = branch.trim_start_matches("z9hG4bK");
+                self.ledger.sent[text.parse::<usize>().expect("a number")].paid +=
+                    charge.parts as usize;
+                let debit =
+                    TextDebit { id: text.to_owned(), parts: charge.parts, ..TextDebit::default() };
+                self.within(
+                    1..15,
+                    Event::Answer(index, run, Input::Debited(branch, Ok(Some(debit)))),
+                );
             }
+            Output::Refund(debit, parts) => {
+                self.ledger.sent[debit.id.parse::<usize>().expect("a number")].refunded +=
+                    parts as usize;
+            }
+            Output::Record(cdr) => self.ledger.record(&cdr),
         }
     }
 
-    fn connect(&mut self, node: usize) {
+    fn connect(&mut self, node: usize, line: Line) {
         self.serial += 1;
-        let id = self.serial;
-        assert_eq!(self.nodes[node].connection.replace(id), None, "two connections");
-        if self.now < self.centre_down_until {
+        let (id, centre) = (self.serial, self.nodes[node].centre);
+        assert_eq!(self.nodes[node].connections.insert(line, id), None, "two connections");
+        if self.now < self.centres[centre].down_until {
             return self.within(1..5, Event::ToNode(id, Input::Closed("refused".to_owned())));
         }
-        if self.last_holder.replace(node).is_some_and(|last| last != node) {
+        if self.last_holders.insert(centre, node).is_some_and(|last| last != node) {
             self.ledger.mark(Mark::NewHolder);
         }
-        self.connections.insert(id, Connection { is_dead: false, arrivals: [self.now; 2] });
-        self.send_to_node(id, Input::Connected);
+        self.connections
+            .insert(id, Connection { centre, line, is_dead: false, arrivals: [self.now; 2] });
+        self.send(id, 0, Event::ToNode(id, Input::Connected(line)));
     }
 
-    fn send_to_node(&mut self, id: u64, input: Input) {
-        if self.connections.get(&id).is_some_and(|connection| !connection.is_dead) {
-            self.send(id, 0, Event::ToNode(id, input));
+    fn close(&mut self, node: usize) {
+        for connection in std::mem::take(&mut self.nodes[node].connections).into_values() {
+            self.send_to_centre(connection, None);
+        }
+    }
+
+    fn send_to_node(&mut self, id: u64, data: Bytes) {
+        let connection = self.connections.get(&id).filter(|it| !it.is_dead && !data.is_empty());
+        if let Some(line) = connection.map(|connection| connection.line) {
+            self.send(id, 0, Event::ToNode(id, Input::Received(line, data)));
         }
     }
 
@@ -610,22 +613,24 @@ impl World {
     }
 
     fn at_centre(&mut self, connection: u64, data: &[u8]) {
-        if !self.connections.contains_key(&connection) {
-            return;
-        }
+        let Some(centre) = self.connections.get(&connection).map(|it| it.centre) else { return };
         let mut responses = Vec::new();
         for request in centre::frames(data) {
-            let ledger = (&mut self.ledger, self.has_faults);
-            responses.extend(self.centre.receive(connection, request, ledger, &mut self.dice));
+            let ledger = (&mut self.ledger, self.now);
+            match self.centres[centre].receive(connection, request, ledger, &mut self.dice) {
+                Some((response, Duration::ZERO)) => responses.extend(response),
+                Some((response, delay)) => {
+                    self.at(self.now + delay, Event::SlowResponse(connection, response.into()))
+                }
+                None => {}
+            }
         }
         // A receipt may overtake the response.
         match self.dice.percent(20) {
-            true => self.handle(Event::CentreSends),
-            false => self.within(0..100, Event::CentreSends),
+            true => self.handle(Event::CentreSends(centre)),
+            false => self.within(0..100, Event::CentreSends(centre)),
         }
-        if !responses.is_empty() {
-            self.send_to_node(connection, Input::Received(responses.concat().into()));
-        }
+        self.send_to_node(connection, responses.into());
     }
 
     fn reset(&mut self, connection: u64) {
@@ -634,8 +639,8 @@ impl World {
     }
 
     fn end_connection(&mut self, connection: u64) {
-        self.connections.remove(&connection);
-        self.centre.bound.remove(&connection);
-        self.within(0..100, Event::CentreSends);
+        let Some(Connection { centre, .. }) = self.connections.remove(&connection) else { return };
+        self.centres[centre].bound.remove(&connection);
+        self.within(0..100, Event::CentreSends(centre));
     }
 }
