@@ -70,6 +70,9 @@ impl Processing {
 pub enum OwnRtcp {
     #[default]
     Never,
+    /// Like `InUserspace`, but the reports end soon after the endpoint's last audio. So it still notices
+    /// that the other side is gone.
+    WithAudio,
     /// While the kernel relays no audio to the endpoint.
     InUserspace,
     /// The audio stays in userspace for that.

@@ -335,7 +335,7 @@ impl Work {
         for (side, end) in Side::BOTH.into_iter().zip(&mut self.ends) {
             end.outlet.pace(context, side, &end.processing, &self.taps);
             if let Some(reporter) = &mut end.reporter {
-                reporter.pace(context, side);
+                reporter.pace(context, side, end.processing.rtcp);
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use media_types::{Side, StreamKind};
+use media_types::{OwnRtcp, Side, StreamKind};
 
 use super::super::session::Stream;
 use super::context::StreamContext;
@@ -15,6 +15,8 @@ use crate::rtp::{self, RECEIVER_REPORT, SENDER_REPORT};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The other side has stopped reporting after this time, because its intervals vary by a half (§6.3.1).
 const OTHER_SILENT_AFTER: Duration = Duration::from_secs(8);
+/// Reports go on for this long after the last audio: the five intervals of §6.3.5.
+const AUDIO_TIMEOUT: Duration = Duration::from_secs(25);
 /// The seconds from 1900, where the time of NTP begins, to 1970.
 const NTP_UNIX_OFFSET_S: u64 = 2_208_988_800;
 const SOURCE_DESCRIPTION: u8 = 202;
@@ -52,7 +54,7 @@ impl Reporter {
     }
 
     /// Sends a report to the endpoint of a side, if one is due.
-    pub(super) fn pace(&mut self, context: &mut StreamContext, side: Side) {
+    pub(super) fn pace(&mut self, context: &mut StreamContext, side: Side, when: OwnRtcp) {
         let now = context.now;
         if now < self.due {
             return;
@@ -64,6 +66,11 @@ impl Reporter {
         let Some(stream) = context.stream().filter(|stream| is_reportable(stream, side)) else {
             return;
         };
+        let has_audio =
+            stream.side(side).source.sent_at().is_some_and(|at| now < at + AUDIO_TIMEOUT);
+        if when == OwnRtcp::WithAudio && !has_audio {
+            return;
+        }
         let packet = self.report((now, unix_ms), stream, side);
         if let Some(stamp) = rtp::sender_stamp(&packet) {
             stream.side_mut(side).round_trip.get_or_insert_default().report(now, stamp);

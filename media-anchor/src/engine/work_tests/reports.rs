@@ -102,6 +102,18 @@ fn a_call_on_hold_gets_reports_while_the_other_side_sends_none() {
 }
 
 #[test]
+fn the_reports_of_a_transcoded_leg_end_when_the_other_side_is_gone() {
+    let a = Processing { rtcp: OwnRtcp::WithAudio, ..transcoding(PCMU, PCMA) };
+    let mut call = Call::talking(a, transcoding(PCMA, PCMU));
+    call.run(1_000);
+    call.talkers = [None, None];
+    call.run(25_000);
+    assert!(std::mem::take(&mut call.reports[0]).len() >= 4);
+    call.run(20_000);
+    assert!(call.reports[0].is_empty());
+}
+
+#[test]
 fn only_reports_that_are_always_due_keep_audio_from_the_kernel() {
     let mut call = Call::talking(reporting(speaking(PCMA)), speaking(PCMA));
     call.run(10_000);

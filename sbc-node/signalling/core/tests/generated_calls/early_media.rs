@@ -44,9 +44,9 @@ pub(crate) fn check(parties: &[Party], to: usize, message: &Message) -> Checked 
 
 /// Nobody pays before the answer, so a caller is heard only if a trusted callee asks for that.
 pub(crate) fn check_gate(caller: &End<'_>, callee: &End<'_>) -> Checked {
-    let is_gated =
-        caller.party.has_any(&[Feature::AsksForEarlyMedia, Feature::TrunkGatesEarlyMedia])
-            || callee.party.has(Feature::TrunkGatesEarlyMedia);
+    let parties = [caller.party, callee.party];
+    let is_gated = parties.iter().any(|party| party.has(Feature::TrunkGatesEarlyMedia))
+        || parties.iter().all(|party| party.has(Feature::AsksForEarlyMedia));
     let is_open = caller.port.remote.is_some_and(|remote| remote.sends);
     if is_gated && !may_authorise(callee.party) {
         ensure!(!is_open, "a caller talks before the answer");

@@ -49,15 +49,15 @@ pub(crate) fn of_caller(
     Some(ChargingVector { term_ioi: own_ioi(cx, a), ..vector })
 }
 
-/// The vector for our INVITE on leg `b`, if its trunk gets one. `of_caller` is that of the call's beginning.
+/// The vector of a call that goes on by leg `b`. `of_caller` is that of the call's beginning.
 pub(crate) fn for_target(
     cx: &Cx<'_>,
     call: CallId,
     of_caller: Option<ChargingVector>,
     b: &Leg,
-) -> Option<ChargingVector> {
-    let policy = b.trunk.config.charging_vector.as_ref()?;
+) -> ChargingVector {
     let mut vector = of_caller.unwrap_or_else(|| generated(call));
+    let Some(policy) = &b.trunk.config.charging_vector else { return vector };
     let own = own_ioi(cx, b);
     if vector.orig_ioi.is_none() {
         vector.orig_ioi = own;
@@ -66,7 +66,7 @@ pub(crate) fn for_target(
     {
         vector.add_transit(name);
     }
-    Some(vector)
+    vector
 }
 
 /// Notes the network that a response of the trunk `from` names. `is_other`: the last response was from

@@ -40,10 +40,11 @@ fn authorised(b: &Leg) -> Direction {
     }
 }
 
-/// The directions in which the relay lets media through before the answer.
+/// The directions in which the relay lets media through before the answer. Many phones and carriers say
+/// `supported` in each INVITE, and still send digits to a callee that prompts without knowing the header.
 pub(crate) fn allowed(invite: &Message, a: &Leg, b: &Leg) -> Direction {
-    let is_gated =
-        is_expected(invite, &a.trunk.config) || b.trunk.config.early_media == EarlyMedia::Gated;
+    let is_gated = [a, b].iter().any(|leg| leg.trunk.config.early_media == EarlyMedia::Gated)
+        || (b.peer.early_media.is_some() && invite.has(NAME));
     if is_gated { authorised(b) } else { Direction::SendRecv }
 }
 
@@ -64,6 +65,13 @@ pub(crate) fn authorise_own(out: &mut Builder, invite: &Message, a: &Leg, b: Opt
     if is_expected(invite, &a.trunk.config) {
         let way = Direction::new(true, b.is_some_and(|b| authorised(b).receives()));
         out.remove(NAME).header(NAME, way.as_str());
+    }
+}
+
+/// A PSAP may speak and listen before its answer, whatever its trunk is.
+pub(crate) fn authorise_emergency(out: &mut Builder, invite: &Message, a: &Leg) {
+    if is_expected(invite, &a.trunk.config) {
+        out.remove(NAME).header(NAME, Direction::SendRecv.as_str());
     }
 }
 

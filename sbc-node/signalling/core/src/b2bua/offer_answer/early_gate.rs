@@ -27,10 +27,11 @@ impl Media {
         }
     }
 
-    /// `None` unless targets ring. A transferee gets no early media anyway.
+    /// `None` unless targets ring. A transferee gets no early media anyway, and no emergency call is gated.
     fn allowed_early(&self, a: &Leg, phase: &Phase) -> Option<Direction> {
         let Phase::Setup(setup) = phase else { return None };
-        let trying = setup.trying().filter(|_| setup.referred.is_none())?;
+        let trying =
+            setup.trying().filter(|_| setup.referred.is_none() && !setup.is_emergency())?;
         let b = trying.fork(self.fork).map(|fork| &fork.leg).or_else(|| trying.leg())?;
         Some(early_media::allowed(setup.invite(), a, b))
     }

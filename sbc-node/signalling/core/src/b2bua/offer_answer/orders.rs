@@ -200,8 +200,10 @@ fn add_rtcp(
         }
         if wishes.policy.is_some_and(|policy| policy.needs_rtcp) {
             side.rtcp = OwnRtcp::Always;
-        } else if is_held || is_converted || side.play.is_some() || side.keepalive.is_some() {
+        } else if is_held || side.play.is_some() || side.keepalive.is_some() {
             side.rtcp = OwnRtcp::InUserspace;
+        } else if is_converted {
+            side.rtcp = OwnRtcp::WithAudio;
         }
     }
 }

@@ -99,7 +99,8 @@ impl Dialer<'_> {
 
     /// Gives the call its P-Charging-Vector for the new leg `b`, before the question about its credit.
     fn make_vector(&mut self, cx: &Cx<'_>, b: &Leg) {
-        if b.trunk.config.charging_vector.is_none() {
+        if b.trunk.config.charging_vector.is_none() && self.account.facts.billing().vector.is_none()
+        {
             return;
         }
         let call = self.account.key.id;
@@ -108,9 +109,8 @@ impl Dialer<'_> {
             Some(_) => None,
             None => charging_vector::of_caller(cx, call, self.account.a, self.setup.invite()),
         };
-        if let Some(vector) = charging_vector::for_target(cx, call, of_caller, b) {
-            self.account.facts.vector_changed(vector);
-        }
+        let vector = charging_vector::for_target(cx, call, of_caller, b);
+        self.account.facts.vector_changed(vector);
     }
 
     /// Notes the network of the callee, as a response to the INVITE of an attempt names it.
@@ -289,6 +289,7 @@ impl Dialer<'_> {
         }
         let offer = leg.sdp.local().cloned();
         let leg = leg.clone();
+        self.make_vector(cx, &leg);
         self.invite(cx, number, leg, offer);
         true
     }

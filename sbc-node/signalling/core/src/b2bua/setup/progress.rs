@@ -228,7 +228,9 @@ impl Responder<'_> {
         }
         let invite = self.setup.invite();
         let has_ringback = self.a.trunk.config.audio.ringback.is_some();
-        if status == 180 && has_ringback && self.a.sdp.local().is_some() {
+        if self.setup.is_emergency() && sdp.is_some() {
+            early_media::authorise_emergency(&mut out, invite, self.a);
+        } else if status == 180 && has_ringback && self.a.sdp.local().is_some() {
             early_media::authorise_own(&mut out, invite, self.a, Some(&early.leg));
         } else {
             early_media::authorise(&mut out, invite, self.a, &early.leg, message);

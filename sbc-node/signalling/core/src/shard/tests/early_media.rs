@@ -37,10 +37,11 @@ fn only_a_trusted_callee_lets_the_caller_talk_before_the_answer() {
     for (of_caller, (is_trusted, mode), of_callee, passed, flows) in [
         ("", (false, Pass), "", "", [true, true]),
         ("", (false, Pass), "sendrecv", "", [true, true]),
-        ("supported", (false, Pass), "", "sendonly", [false, true]),
+        ("supported", (false, Pass), "", "sendonly", [true, true]),
+        ("supported", (false, Gated), "", "sendonly", [false, true]),
         ("supported", (false, Pass), "sendrecv", "sendonly", [false, true]),
         ("supported", (false, Pass), "recvonly, gated", "inactive", [false, false]),
-        ("supported, sendrecv", (true, Pass), "", "sendonly", [false, true]),
+        ("supported, sendrecv", (true, Gated), "sendonly", "sendonly", [false, true]),
         ("supported", (true, Pass), "SendRecv, gated", "SendRecv, gated", [true, true]),
         ("supported", (true, Pass), "inactive", "inactive", [false, false]),
         ("supported", (true, Gated), "", "", [false, true]),
@@ -67,7 +68,9 @@ fn only_a_trusted_callee_lets_the_caller_talk_before_the_answer() {
 
 #[test]
 fn a_request_in_an_update_counts_only_from_the_trusted_callee() {
-    let mut w = settings(true, EarlyMedia::Gated).begin();
+    let mut settings = settings(true, EarlyMedia::Pass);
+    settings.pbx.early_media = EarlyMedia::Gated;
+    let mut w = settings.begin();
     let invite = w.a_calls(&format!("{RELIABLE}{}{}", header("supported"), audio(Who::A, "8", "")));
     let reliable = format!("{RELIABLE}Require: 100rel\nRSeq: 1\n{}", header("inactive"));
     w.answer(Who::B, &invite, 183, "b", &(reliable + &audio(Who::B, "8", "")));
@@ -102,4 +105,15 @@ fn ringback_is_authorised_in_the_dialog_of_a_callee_that_sends_no_media() {
     w.answer(Who::B, &invite, 180, "b", &header("inactive"));
     assert_eq!(request(&w.expect(Who::A, "180")), "sendonly");
     assert!(processing(&w, Side::A).play.is_some());
+}
+
+#[test]
+fn an_emergency_call_is_heard_in_both_directions_before_the_answer() {
+    let mut w = settings(false, EarlyMedia::Gated).begin();
+    let invite =
+        super::basic::invite_text(&mut w, &(header("supported") + &audio(Who::A, "8", "")));
+    w.says(Who::A, &invite.replacen("sip:+4930123@10.0.0.9", "urn:service:sos", 1));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 183, "b", &audio(Who::B, "8", ""));
+    assert_eq!((&*request(&w.expect(Who::A, "183")), heard(&w)), ("sendrecv", [true, true]));
 }

@@ -1,7 +1,7 @@
 //! The SBC as the end of a leg's media: the codec that it chooses, the bandwidth that it states and obeys,
 //! and its own RTCP.
 
-use media_types::OwnRtcp::{self, Always, InUserspace, Never};
+use media_types::OwnRtcp::{self, Always, InUserspace, Never, WithAudio};
 
 use super::audio::*;
 use super::basic::UpCall;
@@ -111,7 +111,7 @@ fn the_encoder_keeps_to_the_bandwidth_of_its_receiver_also_after_a_takeover() {
 fn a_transcoded_leg_gets_rtcp_unless_it_declines_that() {
     let mut w = transcoding(Pcma).begin();
     transcoded(&mut w, "18", "", "b=RS:0\nb=RR:0\n");
-    assert_eq!(reports(&w), [InUserspace, Never]);
+    assert_eq!(reports(&w), [WithAudio, Never]);
     assert_eq!(reports(&take_over(transcoding(Pcma), w.records.last().unwrap())), reports(&w));
 }
 
