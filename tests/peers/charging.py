@@ -1,8 +1,9 @@
 """A charging server of python-diameter, for Rf and Ro. It writes each request as a line of JSON.
 
-It asks an account above 1,000 s for a report, and then aborts its session.
+It asks an account above 1,000 s for a report, and then aborts its session. It charges a repeated request again,
+and lets its sessions fail over.
 
-usage: charging.py ADDRESS PORT NUMBER=SECONDS...
+usage: charging.py NAME ADDRESS PORT NUMBER=SECONDS...
 """
 
 import json
@@ -17,9 +18,8 @@ from diameter.node import Node
 from diameter.node.application import SimpleThreadingApplication
 
 GRANT_S = 4
-balances = {number: int(seconds) for number, seconds in (arg.split("=") for arg in sys.argv[3:])}
-# The answer to a repeated request is that to the first one (RFC 4006 §5.1).
-grants = {}
+HOST = f"{sys.argv[1]}.billing.example"
+balances = {number: int(seconds) for number, seconds in (arg.split("=") for arg in sys.argv[4:])}
 lock = threading.Lock()
 
 
@@ -46,7 +46,7 @@ def interfere(app, request):
     """Sends Re-Auth after the first request of a session, and Abort-Session after the second."""
     own = AbortSessionRequest() if request.cc_request_number else ReAuthRequest()
     own.session_id = request.session_id
-    own.origin_host, own.origin_realm = b"ocs.billing.example", b"billing.example"
+    own.origin_host, own.origin_realm = HOST.encode(), b"billing.example"
     own.destination_host, own.destination_realm = request.origin_host, request.origin_realm
     own.auth_application_id = constants.APP_DIAMETER_CREDIT_CONTROL_APPLICATION
     own.re_auth_request_type = 0
@@ -58,19 +58,17 @@ def interfere(app, request):
 def credit(app, request):
     number = request.subscription_id[-1].subscription_id_data
     used = sum(unit.cc_time for unit in request.multiple_services_credit_control[0].used_service_unit)
-    key = (request.session_id, request.cc_request_number)
     with lock:
-        if key not in grants:
-            if number in balances:
-                balances[number] -= used
-            grants[key] = balances.get(number)
-            print(json.dumps(dict(flat(request.avps), used=used, left=grants[key]), default=str))
-        left = grants[key]
+        if number in balances:
+            balances[number] -= used
+        left = balances.get(number)
+        print(json.dumps(dict(flat(request.avps), used=used, left=left), default=str))
     is_last = request.cc_request_type == 3
     result = 5030 if left is None else 4012 if left <= 0 and not is_last else 2001
     answer = app.generate_answer(request, result_code=result)
     answer.cc_request_type = request.cc_request_type
     answer.cc_request_number = request.cc_request_number
+    answer.cc_session_failover = constants.E_CC_SESSION_FAILOVER_FAILOVER_SUPPORTED
     if result == 2001 and not is_last:
         is_rich = left > 1_000
         if is_rich:
@@ -83,7 +81,7 @@ def credit(app, request):
     return answer
 
 
-node = Node("ocs.billing.example", "billing.example", ip_addresses=[sys.argv[1]], tcp_port=int(sys.argv[2]))
+node = Node(HOST, "billing.example", ip_addresses=[sys.argv[2]], tcp_port=int(sys.argv[3]))
 agent = node.add_peer("aaa://agent.billing.example", "billing.example")
 node.add_application(
     SimpleThreadingApplication(

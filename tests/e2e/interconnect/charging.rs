@@ -1,48 +1,59 @@
 //! Diameter Rf and Ro against the codec and the node of python-diameter.
 //!
 //! ```text
-//! three nodes ─ freeDiameter as a relay agent ─ tests/peers/charging.py
+//! three nodes ─ TLS ─ freeDiameter as a relay agent ─ tests/peers/charging.py
 //! ```
 
 use std::path::Path;
 
-use sbc_kit::command::{in_namespace, run};
+use sbc_kit::certificates::{Authority, for_names};
+use sbc_kit::command::in_namespace;
 use sbc_kit::message::{header, status};
+use sbc_tests::bed::{Bed, V4};
 use sbc_tests::proc::Proc;
 use sbc_tests::three::{LONG, Plan, Three};
 use sbc_tests::wait_for;
 use serde_json::Value;
 
+use super::one_node::PREPAID;
 use super::peer::{Peer, audio, call};
-use super::{kill_holder, python_peer, reports, wait_alarm, with_keys};
+use super::{kill_holder, python_peer, python_peer_in, reports, wait_alarm, with_keys};
 
 const AGENT: &str = "/usr/bin/freeDiameterd";
-const PEERS: &str = r#"{ peers = "10.2.0.10:3868", origin-realm = "sbc.example", destination-realm = "billing.example" }"#;
 
-fn with_charging(_: &Path, config: String) -> String {
+fn with_charging(dir: &Path, config: String) -> String {
+    if !dir.join("billing.pem").exists() {
+        let authority = Authority::named("billing");
+        authority.write(&dir.join("billing.pem"));
+        authority.issue(&for_names(&["agent.billing.example", "10.2.0.10"])).write(dir, "agent");
+        // The agent compares a certificate with the Origin-Host.
+        authority.issue(&for_names(&["*.sbc.example"])).write(dir, "client");
+    }
+    let at = dir.display();
+    let peers = format!(
+        "{{ peers = '10.2.0.10:5868', origin-realm = 'sbc.example', destination-realm = 'billing.example', \
+         tls = true, ca = '{at}/billing.pem', certificate = '{at}/client.pem', key = '{at}/client.key' }}"
+    );
     let config = with_keys(&config, "outside", "prepaid = true\ntrusted = true");
     format!(
-        "{config}\n[prepaid]\ndiameter = {PEERS}\n\n\
-         [[cdr.sink]]\nname = \"rf\"\ndiameter = {PEERS}\ninterim = \"2s\"\nunanswered = true\n"
+        "{config}\n[prepaid]\ndiameter = {peers}\n\n\
+         [[cdr.sink]]\nname = \"rf\"\ndiameter = {peers}\ninterim = \"2s\"\nunanswered = true\n"
     )
 }
 
 fn start_agent(three: &Three) -> Proc {
     let dir = three.dir.path();
     let at = dir.display();
-    // It needs a certificate even without TLS.
-    let request = "req -x509 -newkey rsa:2048 -nodes -keyout agent.key -out agent.pem -subj /CN=agent.billing.example";
-    run(std::process::Command::new("openssl").args(request.split(' ')).current_dir(dir));
     let config = format!(
-        r#"Identity = "agent.billing.example"; Realm = "billing.example"; Port = 3868; SecPort = 0;
+        r#"Identity = "agent.billing.example"; Realm = "billing.example"; Port = 3868; SecPort = 5868;
         No_SCTP; No_IPv6; ListenOn = "10.2.0.10"; TcTimer = 1;
-        TLS_Cred = "{at}/agent.pem", "{at}/agent.key"; TLS_CA = "{at}/agent.pem";
+        TLS_Cred = "{at}/agent.pem", "{at}/agent.key"; TLS_CA = "{at}/billing.pem";
         LoadExtension = "/usr/lib/freeDiameter/acl_wl.fdx" : "{at}/clients.conf";
         ConnectPeer = "ocs.billing.example" {{ ConnectTo = "10.2.0.10"; Port = 3870; No_TLS; }};
         "#
     );
     std::fs::write(dir.join("agent.conf"), config).expect("a file");
-    std::fs::write(dir.join("clients.conf"), "ALLOW_IPSEC *.sbc.example\n").expect("a file");
+    std::fs::write(dir.join("clients.conf"), "*.sbc.example\n").expect("a file");
     let mut command = in_namespace(&three.net.ns("in"), "stdbuf");
     let agent =
         Proc::spawn(command.args(["-oL", AGENT, "-c"]).arg(dir.join("agent.conf")), dir, "agent");
@@ -62,7 +73,7 @@ fn requests(server: &Proc, call: &Value, avp: &str, last: u64) -> Vec<Value> {
 fn wait_connected(three: &Three) {
     for node in three.nodes.iter().flatten() {
         wait_for("connections to the agent", LONG, || {
-            (!node.ctl_text("status").1.contains("3868")).then_some(())
+            (!node.ctl_text("status").1.contains("5868")).then_some(())
         });
     }
 }
@@ -89,14 +100,14 @@ fn a_prepaid_call_is_charged_once_over_a_kill_and_its_cdr_outlasts_the_agent() {
         )
     };
     let first = three.holder();
-    wait_alarm(three.node(first), "prepaid", "10.2.0.10:3868: Connection refused");
+    wait_alarm(three.node(first), "prepaid", "10.2.0.10:5868: Connection refused");
     assert_eq!(refusal(&mut caller, "+491"), Some(503));
     wait_alarm(three.node(first), "cdr sink rf", "CDRs wait");
 
     let server = python_peer(
         &three,
         "charging.py",
-        &["10.2.0.10", "3870", "491=16", "492=0", "493=100", "495=9999"],
+        &["ocs", "10.2.0.10", "3870", "491=16", "492=0", "493=100", "495=9999"],
     );
     let _agent = start_agent(&three);
     wait_connected(&three);
@@ -138,6 +149,9 @@ fn a_prepaid_call_is_charged_once_over_a_kill_and_its_cdr_outlasts_the_agent() {
         (&stop["Session-Id"], &stop["Acct-Session-Time"]),
         (&start["Session-Id"], &cdr["billable_s"])
     );
+    let first_host = start["Origin-Host"].as_str().expect("a name");
+    assert!(stop["Session-Id"].as_str().is_some_and(|id| id.starts_with(first_host)), "{stop}");
+    assert_eq!(start["User-Session-Id"], cdr["a"]["call_id"]);
     assert_eq!(stop["Calling-Party-Address"], "tel:+491");
     assert_eq!(stop["Outgoing-Trunk-Group-ID"], "inside");
 
@@ -157,4 +171,42 @@ fn a_prepaid_call_is_charged_once_over_a_kill_and_its_cdr_outlasts_the_agent() {
     wait_for("no session", LONG, || {
         (three.node(survivor).metric("sbc_credit_sessions", "") == 0).then_some(())
     });
+}
+
+#[test]
+fn a_session_moves_to_the_second_server_when_the_first_dies() {
+    if !super::can_run(AGENT) {
+        return;
+    }
+    let bed = Bed::prepared(V4, "udp", |_, config| {
+        let both = PREPAID.replace("\"10.2.0.10:3868\"", "['10.2.0.10:3868', '10.2.0.10:3869']");
+        with_keys(&config, "outside", "prepaid = true\ntrusted = true") + &both
+    });
+    let [first, second] = [("one", "3868"), ("two", "3869")].map(|(name, port)| {
+        let dir = bed.dir.path().join(name);
+        std::fs::create_dir(&dir).expect("a folder");
+        python_peer_in(&bed.net.ns("in"), &dir, "charging.py", &[name, "10.2.0.10", port, "491=99"])
+    });
+    wait_for("the connections to the servers", LONG, || {
+        (!bed.node().ctl_text("status").1.contains("10.2.0.10:386")).then_some(())
+    });
+    let caller = Peer::new(&bed.net.ns("out"), "10.1.0.10:5060", "203.0.113.5:5060");
+    let mut caller = Peer { user: "+491", ..caller };
+    let mut callee = Peer::new(&bed.net.ns("in"), "10.2.0.10:5060", "10.2.0.1:5060");
+    call((&mut caller, &audio("10.1.0.10")), "1000", (&mut callee, &audio("10.2.0.10")));
+    let until_type = |server: &Proc, kind: u64| {
+        wait_for(&format!("a request of type {kind}"), LONG, || {
+            Some(reports(server)).filter(|all| all.iter().any(|it| it["CC-Request-Type"] == kind))
+        })
+    };
+    let before = until_type(&first, 2);
+    drop(first);
+    until_type(&second, 2);
+    caller.hang_up(&mut callee);
+
+    let after = until_type(&second, 3);
+    assert_eq!(before[0]["Session-Id"], after[0]["Session-Id"]);
+    assert!(after[0]["Destination-Host"].is_null(), "{after:?}");
+    let used_s: u64 = before.iter().chain(&after).filter_map(|it| it["used"].as_u64()).sum();
+    assert_eq!(bed.node().wait_cdrs(1)[0]["billable_s"], used_s);
 }

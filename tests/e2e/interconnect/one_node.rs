@@ -12,7 +12,7 @@ use super::peer::{Peer, audio, body, call};
 use super::{can_run, python_peer_in, reports, with_keys};
 
 /// The charging server knows only the name of the agent that stands before it in the other test.
-const PREPAID: &str = r#"
+pub(super) const PREPAID: &str = r#"
 [prepaid.diameter]
 peers = "10.2.0.10:3868"
 origin-host = "agent.billing.example"
@@ -66,7 +66,7 @@ fn a_prepaid_call_ends_with_its_credit_and_the_next_one_gets_402() {
     let bed = Bed::prepared(V4, "udp", |_, config| {
         with_keys(&config, "outside", "prepaid = true\ntrusted = true") + PREPAID
     });
-    let server = server(&bed, "charging.py", &["10.2.0.10", "3868", "491=2"]);
+    let server = server(&bed, "charging.py", &["ocs", "10.2.0.10", "3868", "491=2"]);
     wait_for("the connection to the server", LONG, || {
         (!bed.node().ctl_text("status").1.contains("3868")).then_some(())
     });
