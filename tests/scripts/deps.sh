@@ -37,7 +37,7 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
     python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind)
-interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika
+interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv
     freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip)
 # Another build than Debian's will do, and conflicts with its package.
 npm=()
@@ -192,6 +192,11 @@ charging_and_sms() {
     python_peer diameter --no-deps python-diameter==0.9.0 && python_peer smpp --no-deps smpp.pdu3==0.6 gsm0338==1.1.0
 }
 
+# Jasmin passes no receipt on in 0.11.1, or with txredisapi 1.4.12.
+jasmin() {
+    python_tools jasmin jasmin==0.11.0 txredisapi==1.4.7
+}
+
 # Debian 12 has no package of Asterisk, but sid has.
 asterisk() {
     [ -x /usr/sbin/asterisk ] && return
@@ -285,6 +290,7 @@ interconnect)
     nextest
     web_phones
     charging_and_sms
+    jasmin
     ;;
 kubernetes)
     nextest
@@ -305,6 +311,7 @@ all)
     for_tests kubernetes
     for_tests api_tools
     for_tests bot_tools
+    for_tests jasmin
     for_tests conda seaweedfs seaweedfs=4.18
     ;;
 bench)

@@ -20,7 +20,7 @@ origin-realm = "billing.example"
 destination-realm = "billing.example"
 "#;
 
-const SMS: &str = r#"
+pub(super) const SMS: &str = r#"
 [[trunk]]
 name = "phones"
 interface = "access"
@@ -54,7 +54,7 @@ fn server(bed: &Bed, script: &str, args: &[&str]) -> Proc {
     python_peer_in(&bed.net.ns("in"), bed.dir.path(), script, args)
 }
 
-fn outside(bed: &Bed, port: u16) -> Peer {
+pub(super) fn outside(bed: &Bed, port: u16) -> Peer {
     Peer::new(&bed.net.ns("out"), &format!("10.1.0.10:{port}"), "203.0.113.5:5060")
 }
 
@@ -97,6 +97,16 @@ fn a_text_reaches_the_message_centre_and_its_echo_the_phone() {
     let dir = bed.dir.path();
     Authority::named("centres").issue(&for_names(&["10.2.0.10"])).write(dir, "centre");
     let [pem, key] = ["pem", "key"].map(|kind| format!("{}/centre.{kind}", dir.display()));
+    // The text leaves from another port, so that the wait for the 202 cannot swallow the echo.
+    let mut sender = outside(&bed, 5070);
+    let mut write = |to: &str, text: &str| {
+        sender.address(to);
+        let message = sender.request("MESSAGE").header("Content-Type", "text/plain").body(text);
+        assert_eq!(status(&sender.ask(&message)), Some(202));
+    };
+    write("+491510002", "for a person who is then erased");
+    assert!(dir.join("sbc/sms.redb").exists());
+    bed.node().order("erase +491510002");
     let centre = server(&bed, "message_centre.py", &["10.2.0.10", "2775", "3550", &pem, &key]);
 
     let mut phone = outside(&bed, 5072);
@@ -105,16 +115,15 @@ fn a_text_reaches_the_message_centre_and_its_echo_the_phone() {
     let register = register.replacen(&format!("sip:{}@", phone.user), "sip:", 1);
     assert_eq!(status(&phone.ask(&register)), Some(200));
 
-    // The text leaves from another port, so that the wait for the 202 cannot swallow the echo.
-    let mut sender = outside(&bed, 5070);
     let text = "Grüße für 5 €";
-    sender.address("+491510001");
-    let message = sender.request("MESSAGE").header("Content-Type", "text/plain").body(text);
-    assert_eq!(status(&sender.ask(&message)), Some(202));
+    write("+491510001", text);
 
     let echo = phone.accept("MESSAGE", "");
     assert!(header(&echo, "From").contains("sip:+491510001@"), "{echo}");
     assert_eq!(body(&echo), text);
     let submitted = json!({ "to": "491510001", "text": text, "parts": 1, "ucs2": false });
-    assert!(reports(&centre).contains(&submitted), "{}", centre.output());
+    let texts = Vec::from_iter(reports(&centre).into_iter().filter(|it| it["bind"].is_null()));
+    assert_eq!(texts, [submitted]);
+    let cdr = &bed.node().wait_cdrs(1)[0];
+    assert_eq!([&cdr["called_number"], &cdr["sms"]["fate"]], ["+491510001", "submitted"]);
 }

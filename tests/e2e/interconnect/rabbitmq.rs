@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::codecs::lines::Call;
 
-const RABBITMQ: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
+pub(super) const RABBITMQ: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 const URL: &str = "amqp://sbc:a%2Fpassword@10.2.0.10/phone";
 
 /// The CDRs go by TLS. The first broker for events does not exist, and two sinks cannot work.
@@ -56,7 +56,8 @@ fn prepare(dir: &Path) {
     }
 }
 
-fn start_broker(ns: &str, dir: &Path) -> Proc {
+/// `dir` has its `rabbitmq.conf`.
+pub(super) fn start_broker(ns: &str, dir: &Path) -> Proc {
     let at = dir.display();
     // Otherwise the script would stay as the parent of the broker.
     let command = format!(

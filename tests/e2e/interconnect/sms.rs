@@ -1,15 +1,19 @@
-//! SMS through `tests/peers/message_centre.py`, which sends each text back.
+//! SMS through `tests/peers/message_centre.py`, which sends each text back, and through Jasmin in front of it.
 
 use std::path::Path;
 
 use sbc_kit::certificates::{Authority, for_names};
+use sbc_kit::command::in_namespace;
 use sbc_kit::message::{header, status};
+use sbc_tests::bed::{Bed, V4};
+use sbc_tests::proc::Proc;
 use sbc_tests::three::{LONG, Plan, Three};
 use sbc_tests::wait_for;
 use serde_json::{Value, json};
 
 use super::peer::{Peer, body};
-use super::{python_peer, reports, wait_alarm};
+use super::rabbitmq::{RABBITMQ, start_broker};
+use super::{one_node, python_peer, python_peer_in, reports, wait_alarm};
 
 const SMS: &str = r#"
 [[trunk]]
@@ -131,4 +135,53 @@ fn texts_pass_in_both_directions_and_another_node_takes_the_bind_over() {
         json!({ "to": "491510002", "text": cyrillic, "parts": 2, "ucs2": true }),
     ];
     assert_eq!(texts, submitted);
+}
+
+#[test]
+fn jasmin_carries_texts_and_receipts_on_separate_binds() {
+    let root = sbc_tests::root();
+    let python = root.join("target/jasmin/bin/python");
+    let redis = Path::new("/usr/bin/redis-server");
+    let tools = [python.clone(), root.join("target/pypi/smpp"), redis.into(), RABBITMQ.into()];
+    if !tools.iter().all(|tool| super::can_run(&tool.to_string_lossy())) {
+        return;
+    }
+    let bed = Bed::prepared(V4, "udp", |_, config| {
+        let keys = r#""secret", bind = "separate", receipts = "all", validity = "1h""#;
+        config.replace("10.1.0.10", "10.1.0.9") + &one_node::SMS.replace("\"secret\"", keys)
+    });
+    let (ns, dir) = (bed.net.ns("in"), bed.dir.path());
+    std::fs::write(dir.join("rabbitmq.conf"), "log.console = true\n").expect("rabbitmq.conf");
+    let _redis = Proc::start(&ns, dir, "redis", redis, &["--save".to_owned(), String::new()]);
+    let _broker = start_broker(&ns, dir);
+    Authority::named("centres").issue(&for_names(&["10.2.0.10"])).write(dir, "centre");
+    let [pem, key] = ["pem", "key"].map(|kind| format!("{}/centre.{kind}", dir.display()));
+    let carrier =
+        python_peer_in(&ns, dir, "message_centre.py", &["127.0.0.1", "2776", "3550", &pem, &key]);
+    let mut command = in_namespace(&ns, &python);
+    command.arg("-u").arg(root.join("tests/peers/jasmin_centre.py")).arg(dir);
+    let jasmin = Proc::spawn(command.args(["127.0.0.1", "2776"]), dir, "jasmin");
+    jasmin.wait_output("ready", LONG);
+    wait_for("both binds", LONG, || (bed.node().sum("sbc_sms_bound") == 1.0).then_some(()));
+
+    let mut sender = one_node::outside(&bed, 5070);
+    let mut phone = one_node::outside(&bed, 5072);
+    register(&mut phone);
+    let text = "Grüße an info@example.com, 5 €";
+    assert_eq!(write(&mut sender, "+491510001", text), Some(202));
+    let mut bodies = [(); 2].map(|()| read(&mut phone).1);
+    bodies.sort();
+    assert_eq!(bodies, [format!("Delivered: {text}"), text.to_owned()]);
+    assert_eq!(write(&mut sender, "+49151404", "unreachable"), Some(202));
+    assert_eq!(read(&mut phone), ("+49151404".to_owned(), "Not delivered: unreachable".to_owned()));
+    let long = "Привет 😀 ".repeat(12);
+    assert_eq!(write(&mut sender, "+491510002", &long), Some(202));
+    assert_eq!(read(&mut phone), ("+491510002".to_owned(), long.clone()));
+    let whole = json!({ "to": "491510002", "text": long, "parts": 2, "ucs2": true });
+    assert!(reports(&carrier).contains(&whole), "{}", carrier.output());
+
+    let cdrs = bed.node().wait_cdrs(7);
+    let fates = ["submitted", "delivered", "undelivered", "received"]
+        .map(|fate| cdrs.iter().filter(|cdr| cdr["sms"]["fate"] == fate).count());
+    assert_eq!(fates, [3, 1, 1, 2]);
 }
