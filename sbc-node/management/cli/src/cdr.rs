@@ -14,7 +14,7 @@ use super::run::Done;
 use super::{Failure, terminal};
 
 /// The columns of the CSV. A dot leads into an object. New ones go to the end.
-const COLUMNS: [&str; 33] = [
+const COLUMNS: [&str; 36] = [
     "call",
     "node",
     "started",
@@ -48,6 +48,9 @@ const COLUMNS: [&str; 33] = [
     "transfer_of",
     "codecs",
     "fields",
+    "sms.fate",
+    "sms.parts",
+    "sms.receipt_of",
 ];
 
 #[derive(Subcommand)]
@@ -140,7 +143,7 @@ mod tests {
     fn a_row_has_the_fields_of_its_columns() {
         let record = json!({"call": "c1", "node": "a,\"b\"", "a": {"trunk": "pbx"}, "b": null});
         let line = sheet::lines([row(&record.to_string(), CdrFormat::Csv).unwrap()]);
-        let wanted = format!("c1,\"a,\"\"b\"\"\"{}pbx{}\n", ",".repeat(18), ",".repeat(13));
+        let wanted = format!("c1,\"a,\"\"b\"\"\"{}pbx{}\n", ",".repeat(18), ",".repeat(16));
         assert_eq!(line, wanted);
     }
 

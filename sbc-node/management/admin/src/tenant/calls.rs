@@ -39,6 +39,7 @@ const FIELDS: &[&str] = &[
 const MEDIA_FIELDS: &[&str] =
     &["packets", "bytes", "dropped", "lost", "jitter_us", "mos", "mos_worst", "encryption"];
 const QUEUE_FIELDS: &[&str] = &["name", "wait_ms", "agent", "outcome"];
+const SMS_FIELDS: &[&str] = &["fate", "parts", "receipt_of"];
 const RECORDING_FIELDS: &[&str] = &["file", "from", "to", "gaps", "digest", "cause", "failure"];
 
 /// RFC 3323 §4.1.1.3
@@ -320,6 +321,10 @@ impl Tenant {
         }
         if is_own(&whole["queue"]["name"]) {
             shown["queue"] = only(&whole["queue"], QUEUE_FIELDS);
+        }
+        if record.sms.is_some() {
+            shown["sms"] = only(&whole["sms"], SMS_FIELDS);
+            shown["hangup"] = whole["hangup"].clone();
         }
         if !share.is_shared {
             let parts = items(&whole["recordings"]).map(|part| only(part, RECORDING_FIELDS));
