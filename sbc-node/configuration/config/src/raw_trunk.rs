@@ -210,7 +210,7 @@ pub(super) struct Trunk {
     #[serde(default)]
     pub(super) early_offer: bool,
     /// Its callers get [one early dialog](media-rules.md#one-early-dialog) and one SDP answer, however many
-    /// targets ring. Default: only on WebSocket, and with `media-security = "dtls"`.
+    /// targets ring. Default: only on WebSocket, with `media-security = "dtls"`, and with `reinvite = false`.
     pub(super) one_early_dialog: Option<bool>,
     /// REFER from it: `"pass"` gives it to the other side, `"carry-out"` lets the SBC call the
     /// transfer target itself, `"refuse"` answers 403. See [trunks.md](trunks.md#transfers).

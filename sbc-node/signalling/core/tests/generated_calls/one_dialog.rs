@@ -7,7 +7,7 @@ use crate::session::Scheme;
 
 pub(crate) fn is_wanted(party: &Party) -> bool {
     let has_dtls = party.has(Feature::TrunkSecurity) && Scheme::preferred_by(party) == Scheme::Dtls;
-    has_dtls || party.has(Feature::TrunkOneDialog)
+    has_dtls || party.has_any(&[Feature::TrunkOneDialog, Feature::TrunkNoReinvite])
 }
 
 /// Each call of such a peer has one dialog with one answer.

@@ -38,10 +38,11 @@ pub(crate) fn counts_events_by_codec(leg: &Leg) -> bool {
     to_offer(leg) == Some(MediaSecurity::Dtls)
 }
 
-/// Whether a caller cannot take a second early dialog. A browser's offer has only one answer (RFC 8829 §3.8).
+/// Whether a caller cannot take a second early dialog. A browser's offer has only one answer (RFC 8829 §3.8),
+/// and a peer that takes no re-INVITE could not be corrected after a second one.
 pub(crate) fn needs_one_dialog(leg: &Leg) -> bool {
     let setting = leg.trunk.config.one_early_dialog;
-    setting.unwrap_or_else(|| to_offer(leg) == Some(MediaSecurity::Dtls))
+    setting.unwrap_or_else(|| leg.sdp.is_fixed() || to_offer(leg) == Some(MediaSecurity::Dtls))
 }
 
 /// Whether we answer an offer on a leg with an SDES key. SRTP keys in an offer of plain RTP

@@ -15,8 +15,7 @@ use super::encryption::{self, LegSdp};
 use super::formats::{self, is_audio};
 use super::in_dialog::keep_declined;
 use super::media::Media;
-use super::streams::remote_of;
-use crate::b2bua::call::{Leg, Negotiation, Review, StreamState};
+use crate::b2bua::call::{Leg, Negotiation, Review};
 use crate::b2bua::env::Cx;
 use crate::media::Side;
 use crate::sdp::Sdp;
@@ -82,14 +81,7 @@ impl Media {
         a.sdp.return_to(known);
         self.protect_again(cx, a, Some(b));
         // The caller may have moved its media since the offer that the target has got.
-        let sdps = LegSdp::new(&a.sdp);
-        for (index, stream) in sdps.theirs()?.streams().enumerate() {
-            if stream.active && self.streams.get(index).is_some_and(StreamState::is_running) {
-                let remote = remote_of(&stream, a, sdps.has_checks(index));
-                let result = self.set_remote(cx, index, Side::A, remote, false);
-                cx.env.stats.media_errors += u64::from(result.is_err());
-            }
-        }
+        self.return_to_remotes(cx, Side::A, a);
         a.sdp.local().cloned()
     }
 

@@ -93,16 +93,7 @@ impl Negotiator<'_> {
     pub(crate) fn return_to_fixed(&mut self, cx: &mut Cx<'_>, side: Side) {
         self.media.protect_again(cx, self.a, self.b.as_deref());
         let Some((media, leg, _)) = self.sides(side) else { return };
-        let sdps = LegSdp::new(&leg.sdp);
-        for (index, stream) in sdps.theirs().into_iter().flat_map(Sdp::streams).enumerate() {
-            if !stream.active || !media.streams.get(index).is_some_and(StreamState::is_running) {
-                continue;
-            }
-            let remote = remote_of(&stream, leg, sdps.has_checks(index));
-            if media.set_remote(cx, index, side, remote, false).is_err() {
-                cx.env.stats.media_errors += 1;
-            }
-        }
+        media.return_to_remotes(cx, side, leg);
     }
 }
 

@@ -198,6 +198,19 @@ impl Media {
         }
     }
 
+    /// Gives the relay the addresses in the peer's SDP again, after a session that never reached the peer.
+    pub(super) fn return_to_remotes(&mut self, cx: &mut Cx<'_>, side: Side, leg: &Leg) {
+        let sdps = LegSdp::new(&leg.sdp);
+        for (index, stream) in sdps.theirs().into_iter().flat_map(|sdp| sdp.streams()).enumerate() {
+            if stream.active && self.streams.get(index).is_some_and(StreamState::is_running) {
+                let remote = remote_of(&stream, leg, sdps.has_checks(index));
+                if self.set_remote(cx, index, side, remote, false).is_err() {
+                    cx.env.stats.media_errors += 1;
+                }
+            }
+        }
+    }
+
     /// Protects side A of a call without a leg B. The caller may hear ringback or an announcement.
     fn protect_caller(&mut self, cx: &mut Cx<'_>, a: &Leg) -> Result<(), Refusal> {
         let legs = [a.sdp.in_force(), (None, None)].map(LegSdp::of);
