@@ -153,14 +153,14 @@ impl Bridge<'_> {
         let referral = referrer.confine(cx, referral);
         let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
         let target = value.and_then(|v| v.uri().ok());
-        // The URI of an attended transfer says nothing about the party that it connects.
-        let is_emergency = |cx: &Cx<'_>| {
-            matches!(referral, Referral::Blind)
-                && target.is_some_and(|uri| names_emergency(cx, &referrer, &pending.request, uri))
-        };
-        // An attended transfer calls nobody, so it would not come to the gate.
-        if way == Initiation::Transfer && referrer.is_shut_out(cx, way, is_emergency) {
-            return self.answer(cx, side, &pending, 403, &[]);
+        // An attended transfer calls nobody, so it would not come to the gate. Its URI says nothing about
+        // the party that it connects.
+        if way == Initiation::Transfer && referrer.is_shut_out(cx, way) {
+            let is_emergency = matches!(referral, Referral::Blind)
+                && target.is_some_and(|uri| names_emergency(cx, &referrer, &pending.request, uri));
+            if !is_emergency {
+                return self.answer(cx, side, &pending, 403, &[]);
+            }
         }
         match from.trunk.config.transfers {
             // A queue cannot be transferred to anybody.

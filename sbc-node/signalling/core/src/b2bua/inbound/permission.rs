@@ -73,16 +73,11 @@ impl Originator {
         Ok(plan)
     }
 
-    /// Whether a lock or a removal stops an act that asks no route. It stops none for an emergency.
-    pub(crate) fn is_shut_out(
-        &self,
-        cx: &mut Cx<'_>,
-        way: Initiation,
-        is_emergency: impl FnOnce(&Cx<'_>) -> bool,
-    ) -> bool {
+    /// Whether a lock or a removal stops an act that asks no route.
+    pub(crate) fn is_shut_out(&self, cx: &mut Cx<'_>, way: Initiation) -> bool {
         #[cfg(test)]
         cx.env.ways.push(way);
-        self.check_lock(cx, way, &Method::Invite).is_err() && !is_emergency(cx)
+        self.check_lock(cx, way, &Method::Invite).is_err()
     }
 
     fn check_owner(

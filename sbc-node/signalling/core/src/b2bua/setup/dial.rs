@@ -11,7 +11,6 @@
 
 use std::sync::Arc;
 
-use super::clearance::names_emergency;
 use super::invite::Opening;
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, Initiation, Leg, Negotiation, Owner, Referred, Setup,
@@ -30,9 +29,7 @@ use crate::net::{Flow, Listener, Transport};
 use crate::registrar::{AmbiguousUser, UserSettings};
 use crate::routing::{Permit, Plan};
 use crate::script::Vars;
-use crate::sip::{
-    self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, UriRef, escape_user,
-};
+use crate::sip::{self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, escape_user};
 use crate::transaction::ServerId;
 use crate::user_id::UserId;
 
@@ -90,7 +87,8 @@ impl Dial {
         }
         let id = new_call_id(cx);
         let first = First::new(cx, &aor, &self.to).ok_or(NotDialled::NoRegistrar)?;
-        if first.is_shut_out(cx) {
+        // A locked user has no phone that could ring, so an emergency number changes nothing.
+        if first.user.is_shut_out(cx, Initiation::ClickToDial) {
             return Err(NotDialled::Locked);
         }
         Ok((id, first))
@@ -143,14 +141,6 @@ impl First {
         let query = user.query(cx, &invite).ok()?;
         let plan = cx.env.routing.route_to(cx.now, &trunk, &query, &trunk, 0, name.to_owned());
         Some(First { user, flow, invite, plan, aor: aor.into(), to: to.into() })
-    }
-
-    /// Whether the user's lock would refuse the second call, so that its phones need not ring.
-    fn is_shut_out(&self, cx: &mut Cx<'_>) -> bool {
-        let to = uri_of(&self.to, self.user.user().map_or("", UserId::domain));
-        self.user.is_shut_out(cx, Initiation::ClickToDial, |cx| {
-            UriRef::parse(&to).is_ok_and(|to| names_emergency(cx, &self.user, &self.invite, to))
-        })
     }
 
     /// The call. Its side A is nobody.

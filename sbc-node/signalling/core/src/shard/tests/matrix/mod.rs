@@ -80,6 +80,8 @@ enum Reason {
     ManyCallers,
     /// The password of a locked user fits no challenge, so nobody knows who has sent the request.
     NoPassword,
+    /// A lock ends the registrations of the user's phones.
+    NoPhone,
     /// The owner is in the emergency call itself, and stays there.
     StaysInCall,
     /// The party is connected already, or the SBC answers for it.
@@ -109,7 +111,7 @@ enum Reason {
 
 struct Row {
     /// The way in which it passes the gate.
-    passes_as: Way,
+    passes_as: Scenario,
     owner: Party,
     play: fn(&mut Stage),
     exceptions: &'static [(Reason, &'static [Rule])],
@@ -123,10 +125,10 @@ macro_rules! rows {
         ---
         $($form:ident as $base:ident => $its_owner:expr, $its_play:ident, $its_exceptions:expr;)*
     ) => {
-        impl From<Initiation> for Way {
-            fn from(way: Initiation) -> Way {
+        impl From<Initiation> for Scenario {
+            fn from(way: Initiation) -> Scenario {
                 match way {
-                    $(Initiation::$way => Way::$way,)*
+                    $(Initiation::$way => Scenario::$way,)*
                 }
             }
         }
@@ -139,20 +141,20 @@ macro_rules! rows {
     };
     (@all $($way:ident as $base:ident => $owner:expr, $play:ident, $exceptions:expr;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        enum Way { $($way,)* }
+        enum Scenario { $($way,)* }
 
         $(
             #[test]
             fn $play() {
-                play_row(Way::$way);
+                play_row(Scenario::$way);
             }
         )*
 
-        fn row(way: Way) -> Row {
+        fn row(way: Scenario) -> Row {
             use {Party::*, Reason::*, Rule::*};
             match way {
-                $(Way::$way => Row {
-                    passes_as: Way::$base,
+                $(Scenario::$way => Row {
+                    passes_as: Scenario::$base,
                     owner: $owner,
                     play: plays::$play,
                     exceptions: &$exceptions,
@@ -237,6 +239,7 @@ rows! {
     Text => User, text, [(Message, OF_CALLS), (NoPassword, &[LockedEmergency])];
     Receipt => Gateway, receipt, [
         (Message, OF_CALLS),
+        (NoPhone, &[LockedEmergency]),
         (ReturnPath, &[TenantBarring, UserBarring, Script, TrunkLimit, OwnExtension]),
     ];
     Request => User, request, [(Message, OF_CALLS), (NoPassword, &[LockedEmergency])];
@@ -255,17 +258,22 @@ rows! {
         (NotForEmergencies, EMERGENCIES),
     ];
     FirstCall as ClickToDial => User, first_call, [
+        (NoPhone, &[LockedEmergency]),
         (SecondCall, OF_USERS),
         (SecondCall, &[TenantBarring, Script, Application, NumberLimit, TrunkLimit, Fraud, Credit]),
         (SecondCall, &[OwnExtension, MaxDuration, MediaTimeout, SessionTimer]),
     ];
 }
 
-fn play_row(way: Way) {
+fn play_row(way: Scenario) {
     // Without a rule the row passes the gate in its way and reaches its target, so a refusal is the rule's.
     let plain = Stage::played(way, None);
     let mut ways = plain.c.h.w.core.env.ways.iter();
-    assert!(ways.any(|it| Way::from(*it) == row(way).passes_as), "not played\n{}", plain.ladder());
+    assert!(
+        ways.any(|it| Scenario::from(*it) == row(way).passes_as),
+        "not played\n{}",
+        plain.ladder()
+    );
     assert!(plain.is_reached(), "not reached\n{}", plain.ladder());
     let mut wrong = String::new();
     for &rule in RULES {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::super::hoster::*;
 use super::super::world::*;
-use super::stage::{BOT, EMERGENCY, NUMBER, OTHER_NUMBER, Stage, settings};
-use super::{Rule, Way};
+use super::stage::{BOT, NUMBER, OTHER_NUMBER, Stage, settings};
+use super::{Rule, Scenario};
+use crate::b2bua::{Dial, NotDialled};
 use crate::contract::{AdoptMode, Input, Refused};
 use crate::media::{Latch, Side};
 use crate::registrar::{User, UserSettings};
@@ -15,7 +16,7 @@ use crate::user_id::UserId;
 
 /// A user of `b.example` waits in the queue of `a.example`, whose agent is the bot.
 fn behind_a_queue(rule: Option<Rule>) -> Stage {
-    let mut s = Stage::with(Way::Offer, rule, BOT);
+    let mut s = Stage::with(Scenario::Offer, rule, BOT);
     s.c.dials(B100, "+4930111600");
     s.wait_s(1);
     s
@@ -42,7 +43,7 @@ fn a_bot_behind_a_queue_transfers_in_the_tenant_of_the_queue_also_after_a_takeov
 
 #[test]
 fn a_call_keeps_its_owner_from_bot_to_bot() {
-    let mut s = Stage::new(Way::BotTransfer, Some(Rule::UserBarring));
+    let mut s = Stage::new(Scenario::BotTransfer, Some(Rule::UserBarring));
     s.c.dials(A100, BOT);
     for _ in 0..2 {
         s.bot_answers();
@@ -74,7 +75,7 @@ fn the_relay_knows_a_queue_and_a_bot_as_inside_the_process_also_after_a_takeover
 #[test]
 fn a_locked_user_sends_nothing_by_a_method_that_is_not_challenged() {
     for (phone, is_sent) in [(A100, false), (A101, true), (Phone("guest@a.example"), true)] {
-        let mut s = Stage::new(Way::Text, None);
+        let mut s = Stage::new(Scenario::Text, None);
         Arc::make_mut(&mut s.c.h.registrar.policy).auth.as_mut().unwrap().open =
             vec![Method::Message];
         s.shut_out(A100.0, false);
@@ -91,7 +92,7 @@ fn a_locked_user_sends_nothing_by_a_method_that_is_not_challenged() {
 #[test]
 fn a_refer_outside_dialogs_names_no_barred_number() {
     for (phone, is_sent) in [(A100, false), (A101, true)] {
-        let mut s = Stage::new(Way::PassedTransfer, Some(Rule::UserBarring));
+        let mut s = Stage::new(Scenario::PassedTransfer, Some(Rule::UserBarring));
         let rest = format!("Refer-To: <tel:{NUMBER}>\n");
         phone.sends(&mut s.c.h.w, "REFER", "sip:+4989111@a.example", &rest);
         assert_eq!(s.is_reached(), is_sent, "{phone:?}\n{}", s.ladder());
@@ -100,20 +101,18 @@ fn a_refer_outside_dialogs_names_no_barred_number() {
 }
 
 #[test]
-fn no_lock_keeps_a_bot_from_transferring_to_an_emergency_number() {
-    let mut s = Stage::new(Way::BotTransfer, None);
-    s.c.dials(A100, BOT);
-    s.bot_answers();
+fn a_click_to_dial_for_a_locked_user_is_refused_at_once() {
+    let mut s = Stage::new(Scenario::FirstCall, None);
     s.shut_out(A100.0, false);
-    s.bot_transfers(EMERGENCY);
-    assert!(s.c.h.carrier_got().is_some(), "{}", s.ladder());
+    let dial = Dial { user: A100.0.into(), to: NUMBER.into() };
+    assert_eq!(s.c.h.w.dial(&dial), Err(NotDialled::Locked));
 }
 
 #[test]
 fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_extensions() {
     let trunk_prefix = regex::Regex::new("^0").unwrap();
     for (number, is_reached) in [("089777", false), ("+1900555", false), ("7000", true)] {
-        let mut settings = settings(Way::BotTransfer, NUMBER, None);
+        let mut settings = settings(Scenario::BotTransfer, NUMBER, None);
         let pattern = trunk_prefix.clone();
         let national = Translation { fields: vec![], pattern, when: vec![], replace: "+49".into() };
         settings.one.translate_in = vec![national];
@@ -124,7 +123,7 @@ fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_ex
             route(prefixes(&["+49"]), to("pbx")),
             route(RouteMatch::default(), RouteTarget::Reject(403)),
         ];
-        let mut s = Stage::begin(settings, Way::BotTransfer, None, number);
+        let mut s = Stage::begin(settings, Scenario::BotTransfer, None, number);
         s.c.dials(A100, BOT);
         s.bot_answers();
         s.bot_transfers(number);
@@ -134,7 +133,7 @@ fn a_bot_obeys_a_barring_in_the_form_that_its_owner_dials_and_reaches_its_own_ex
 
 #[test]
 fn the_lock_of_a_user_does_not_stop_another_that_shares_its_address() {
-    let mut s = Stage::new(Way::Dial, None);
+    let mut s = Stage::new(Scenario::Dial, None);
     s.shut_out(A100.0, false);
     let may_act = |s: &Stage| s.c.h.registrar.may_act(&UserId::new(A100.0), &Method::Invite);
     assert!(!may_act(&s));
@@ -147,12 +146,12 @@ fn the_lock_of_a_user_does_not_stop_another_that_shares_its_address() {
 fn a_bot_obeys_the_trunk_of_the_user_that_has_forwarded_to_it_also_after_a_takeover() {
     for is_taken_over in [false, true] {
         let begin = |seed| {
-            let mut settings = Settings { seed, ..settings(Way::BotTransfer, NUMBER, None) };
+            let mut settings = Settings { seed, ..settings(Scenario::BotTransfer, NUMBER, None) };
             // The routes of the first trunk have no barring.
             settings.registrar.as_mut().unwrap().trunks.insert(0, "pbx".into());
             let own = RouteMatch { trunks: vec!["one".into()], ..prefixes(&[NUMBER]) };
             settings.routes.insert(0, route(own, RouteTarget::Reject(403)));
-            Stage::begin(settings, Way::BotTransfer, None, NUMBER)
+            Stage::begin(settings, Scenario::BotTransfer, None, NUMBER)
         };
         let mut s = begin(1);
         s.c.h.causes(A100, Cause::Forward, &format!("sip:{BOT}"));
@@ -175,12 +174,12 @@ fn a_bot_obeys_the_trunk_of_the_user_that_has_forwarded_to_it_also_after_a_takeo
 
 #[test]
 fn a_route_for_users_takes_the_transfer_of_a_bot_to_an_extension_of_the_tenant() {
-    let mut settings = settings(Way::BotTransfer, "101", None);
+    let mut settings = settings(Scenario::BotTransfer, "101", None);
     settings.routes = vec![
         route(prefixes(&[BOT]), to("two")),
         route(RouteMatch { for_users: true, ..RouteMatch::default() }, to("one")),
     ];
-    let mut s = Stage::begin(settings, Way::BotTransfer, None, "101");
+    let mut s = Stage::begin(settings, Scenario::BotTransfer, None, "101");
     s.c.dials(A100, BOT);
     s.bot_answers();
     s.bot_transfers("101");
@@ -189,7 +188,7 @@ fn a_route_for_users_takes_the_transfer_of_a_bot_to_an_extension_of_the_tenant()
 
 #[test]
 fn the_cdr_of_a_call_that_is_not_sent_on_names_the_barring_or_the_limit() {
-    use Way::{BotTransfer, Forward, Member, Offer, PhoneRedirect, Reroute, Transfer};
+    use Scenario::{BotTransfer, Forward, Member, Offer, PhoneRedirect, Reroute, Transfer};
     for way in [Forward, PhoneRedirect, Member, Offer, Transfer, BotTransfer, Reroute] {
         for (rule, cause) in
             [(Rule::UserBarring, RejectCause::Blocked), (Rule::NumberLimit, RejectCause::MaxCalls)]
@@ -215,7 +214,7 @@ fn only_the_cdr_of_such_a_call_says_that_its_caller_is_withheld_or_that_it_has_l
         ("Privacy: id\n", "101", A101, (true, false)),
         ("", "+4940222101", B101, (false, true)),
     ] {
-        let mut s = Stage::new(Way::Forward, Some(Rule::Cdr));
+        let mut s = Stage::new(Scenario::Forward, Some(Rule::Cdr));
         s.c.h.set(A100, UserSettings { always: Some(to.into()), ..Default::default() });
         s.c.h.carrier_calls(A100, headers);
         s.settle();

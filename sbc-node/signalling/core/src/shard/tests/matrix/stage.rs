@@ -8,12 +8,12 @@ use super::super::centre::{Centre, Services, address};
 use super::super::hoster::*;
 use super::super::scripts::{Verdict, script};
 use super::super::world::*;
-use super::{Rule, Way, row};
+use super::{Rule, Scenario, row};
 use crate::b2bua::{CallState, CallSummary, LegSummary};
 use crate::consult::{Decision, Destination, Question, Reply};
 use crate::contract::{AdoptMode, Cdr, EndCause, EndedBy, Input};
 use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
-use crate::media::{AudioCodec, Side};
+use crate::media::{AudioCodec, Latch, Side};
 use crate::net::{Flow, INTERNAL, InterfaceId};
 use crate::queues::{Queue, QueuePlan, RingGroup, RingOrder};
 use crate::registrar::Users;
@@ -82,7 +82,7 @@ impl Party {
 
 pub(super) struct Stage {
     pub(super) c: Centre,
-    way: Way,
+    way: Scenario,
     pub(super) rule: Option<Rule>,
     owner: Party,
     /// The target, with its domain if that is not the owner's.
@@ -94,37 +94,37 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    pub(super) fn played(way: Way, rule: Option<Rule>) -> Stage {
+    pub(super) fn played(way: Scenario, rule: Option<Rule>) -> Stage {
         let mut stage = Stage::new(way, rule);
         (row(way).play)(&mut stage);
         stage.settle();
         stage
     }
 
-    pub(super) fn new(way: Way, rule: Option<Rule>) -> Stage {
+    pub(super) fn new(way: Scenario, rule: Option<Rule>) -> Stage {
         let to = match (way, rule) {
-            (Way::Park, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
-            (Way::Park | Way::Retrieval, Some(Rule::Isolation)) => "701@a.example",
-            (Way::Park | Way::Retrieval, _) => SLOT,
+            (Scenario::Park, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
+            (Scenario::Park | Scenario::Retrieval, Some(Rule::Isolation)) => "701@a.example",
+            (Scenario::Park | Scenario::Retrieval, _) => SLOT,
             (_, Some(Rule::Isolation)) => B101.0,
-            (Way::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
+            (Scenario::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
             (_, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
             (_, _) => NUMBER,
         };
         Stage::with(way, rule, to)
     }
 
-    pub(super) fn with(way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+    pub(super) fn with(way: Scenario, rule: Option<Rule>, to: &'static str) -> Stage {
         Stage::on_node(1, way, rule, to)
     }
 
-    fn on_node(seed: u8, way: Way, rule: Option<Rule>, to: &'static str) -> Stage {
+    fn on_node(seed: u8, way: Scenario, rule: Option<Rule>, to: &'static str) -> Stage {
         Stage::begin(Settings { seed, ..settings(way, to, rule) }, way, rule, to)
     }
 
     pub(super) fn begin(
         mut settings: Settings,
-        way: Way,
+        way: Scenario,
         rule: Option<Rule>,
         to: &'static str,
     ) -> Stage {
@@ -282,13 +282,13 @@ impl Stage {
     pub(super) fn is_reached(&self) -> bool {
         let w = &self.c.h.w;
         match self.way {
-            Way::Pickup => self.up().is_some(),
-            Way::AttendedTransfer => self.has_call_with(None, Some(B100.0)),
-            Way::Park => self.has_call_with(Some(&address(SLOT)), None),
-            Way::Retrieval => self.has_call_with(Some(self.phone_at_slot().0), None),
-            Way::FirstCall => A100.got(w).is_some(),
-            Way::ForwardingCode => !w.settings.is_empty(),
-            Way::Receipt => A100.got(w).is_some(),
+            Scenario::Pickup => self.up().is_some(),
+            Scenario::AttendedTransfer => self.has_call_with(None, Some(B100.0)),
+            Scenario::Park => self.has_call_with(Some(&address(SLOT)), None),
+            Scenario::Retrieval => self.has_call_with(Some(self.phone_at_slot().0), None),
+            Scenario::FirstCall => A100.got(w).is_some(),
+            Scenario::ForwardingCode => !w.settings.is_empty(),
+            Scenario::Receipt => A100.got(w).is_some(),
             _ => self.at_carrier().is_some(),
         }
     }
@@ -305,7 +305,7 @@ impl Stage {
 
     /// Whether the way leads to a call that is there already, or to a slot, and not to the carrier.
     fn stays_inside(&self) -> bool {
-        matches!(self.way, Way::Pickup | Way::Park | Way::Retrieval)
+        matches!(self.way, Scenario::Pickup | Scenario::Park | Scenario::Retrieval)
     }
 
     fn reaches(&self, phone: Phone) -> bool {
@@ -325,7 +325,7 @@ impl Stage {
 
     /// Lets the target answer. Returns its call, which is the only one then.
     pub(super) fn connect(&mut self) -> Option<CallSummary> {
-        if !self.stays_inside() && self.way != Way::AttendedTransfer {
+        if !self.stays_inside() && self.way != Scenario::AttendedTransfer {
             self.carrier_responds(200, &sdp(SDP_A))?;
         }
         self.up()
@@ -350,7 +350,7 @@ impl Stage {
     fn names_both(&self, cdr: &Cdr) -> bool {
         // The first call of a click-to-dial shows the target as its caller.
         let has_target = match self.way {
-            Way::FirstCall => cdr.from.contains(self.to),
+            Scenario::FirstCall => cdr.from.contains(self.to),
             _ => *cdr.billing.number == *self.to,
         };
         cdr.billing.user.as_deref() == self.owner.user() && has_target
@@ -362,7 +362,8 @@ impl Stage {
         let number = if self.stays_inside() { CALLER } else { self.to };
         let is_found = |cdr: &Cdr| {
             let fields = [&*cdr.from, &*cdr.to, &*cdr.dialled, &*cdr.billing.number];
-            fields.iter().any(|field| field.contains(number))
+            let agent = cdr.billing.queue.as_ref().and_then(|visit| visit.agent.as_deref());
+            fields.into_iter().chain(agent).any(|field| field.contains(number))
         };
         let mut own = self.c.h.w.cdrs.iter().filter(|cdr| format!("{cdr:?}").contains(number));
         own.next().is_some_and(is_found) && own.all(is_found)
@@ -407,12 +408,12 @@ impl Stage {
                 !self.is_reached()
             }
             Emergency | LockedEmergency => self.is_reached(),
-            RingTimeout if self.way == Way::FirstCall => {
+            RingTimeout if self.way == Scenario::FirstCall => {
                 let invite = self.c.responds(A100, 180);
                 self.wait_s(RING.as_secs() + 1);
                 !self.c.got(Who::B, invite.call_id().unwrap(), "CANCEL").is_empty()
             }
-            Cdr | Erasure if self.way == Way::FirstCall => {
+            Cdr | Erasure if self.way == Scenario::FirstCall => {
                 self.c.responds(A100, 486);
                 self.c.h.w.cdrs.iter().any(|cdr| self.names_both(cdr)) && self.is_erasable()
             }
@@ -433,7 +434,7 @@ impl Stage {
                 let mut heir = self.heir();
                 // The CDR of a call that is picked up stays that of its caller.
                 heir.counted() == 1
-                    && (row(self.way).passes_as == Way::Pickup || heir.is_recorded(&call))
+                    && (row(self.way).passes_as == Scenario::Pickup || heir.is_recorded(&call))
             }),
             Cdr => self.connect().is_some_and(|call| self.is_recorded(&call)),
             Erasure => self.connect().is_some_and(|_| {
@@ -443,12 +444,14 @@ impl Stage {
         }
     }
 
-    /// Whether the relay expects media of both sides, and its report of silence ends the call.
+    /// Whether the relay expects media of both parties, and its report of silence ends the call.
     fn ends_in_silence(&mut self, call: &CallSummary) -> bool {
         let session = call.media.unwrap();
         let is_expected = Side::BOTH.into_iter().all(|side| {
             let remote = self.c.h.w.anchor.port((session, 0, side)).and_then(|port| port.remote);
-            remote.is_some_and(|it| it.rtp.is_some() && it.sends && it.receives)
+            remote.is_some_and(|it| {
+                it.latch == Latch::Internal || (it.rtp.is_some() && it.sends && it.receives)
+            })
         });
         self.c.h.w.input(Input::MediaTimeout { session });
         self.wait_s(1);
@@ -464,11 +467,11 @@ fn refusal() -> Decision {
     Decision::Reject { status: 403, reason: "".into() }
 }
 
-pub(super) fn settings(way: Way, target: &'static str, rule: Option<Rule>) -> Settings {
+pub(super) fn settings(way: Scenario, target: &'static str, rule: Option<Rule>) -> Settings {
     let mut settings = hoster();
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.unsolicited_notify = true;
-    if way == Way::PassedTransfer {
+    if way == Scenario::PassedTransfer {
         settings.one.transfers = Transfers::Pass;
     }
     settings.two.interface = GATEWAY_INTERFACE;
@@ -576,7 +579,7 @@ fn configure(settings: &mut Settings, rule: Rule, owner: Party, target: &'static
 }
 
 /// The group or the queue 600, which calls the target in this way, or the slot.
-fn services(way: Way, target: &str) -> Services {
+fn services(way: Scenario, target: &str) -> Services {
     let target = if target.contains('@') { target.into() } else { address(target) };
     let away = address("103");
     let group = |member, fallback| {
@@ -586,10 +589,10 @@ fn services(way: Way, target: &str) -> Services {
     };
     let queue = |queue| Services { queues: vec![("600", queue)], ..Services::default() };
     match way {
-        Way::Member => group(target, None),
-        Way::GroupFallback => group(away, Some(target)),
-        Way::Offer => queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) }),
-        Way::QueueFallback => {
+        Scenario::Member => group(target, None),
+        Scenario::GroupFallback => group(away, Some(target)),
+        Scenario::Offer => queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) }),
+        Scenario::QueueFallback => {
             let wait_max = Duration::from_secs(1);
             queue(Queue {
                 wait_max,
@@ -597,7 +600,7 @@ fn services(way: Way, target: &str) -> Services {
                 ..Queue::new("music".into(), vec![away])
             })
         }
-        Way::Park | Way::Retrieval => {
+        Scenario::Park | Scenario::Retrieval => {
             Services { queues: vec![(SLOT, Queue::slot("music".into()))], ..Services::default() }
         }
         _ => Services::default(),
