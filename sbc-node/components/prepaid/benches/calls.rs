@@ -89,7 +89,9 @@ impl Node {
                         inputs.push(Input::Answer { session, number, answer });
                     }
                     Output::Reply(_, reply) => assert_eq!(reply, Ok(())),
-                    Output::NoCredit(_) | Output::Paid(..) => panic!("{output:?}"),
+                    Output::NoCredit(_) | Output::Paid(..) | Output::Unsettled(..) => {
+                        panic!("{output:?}")
+                    }
                 }
             }
         }

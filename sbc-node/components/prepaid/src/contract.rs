@@ -51,6 +51,8 @@ pub enum Output {
     /// The error is the status that refuses the call.
     Reply(Ticket, Result<(), u16>),
     NoCredit(CallId),
+    /// The call or the text with this id may be charged wrongly, for this reason.
+    Unsettled(String, &'static str),
     /// The reply to an [`Input::Debit`].
     Paid(u64, Result<Option<Box<TextDebit>>, u16>),
 }

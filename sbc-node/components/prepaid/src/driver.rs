@@ -51,6 +51,7 @@ pub struct Prepaid {
     running: Mutex<Option<(Arc<Configured>, JoinSet<()>)>>,
     /// Requests that were granted, that were refused, and that had no answer.
     counts: [AtomicU64; 3],
+    unsettled: AtomicU64,
     shards: Arc<Shards>,
     cluster: Option<Handle>,
     runtime: tokio::runtime::Handle,
@@ -83,6 +84,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         connect,
         running: Mutex::default(),
         counts: Default::default(),
+        unsettled: AtomicU64::new(0),
         shards: Arc::clone(&node.shards),
         cluster,
         runtime: tokio::runtime::Handle::current(),
@@ -163,6 +165,10 @@ impl Prepaid {
             Output::Request(request) => _ = tokio::spawn(Arc::clone(self).send(request)),
             Output::Reply(Ticket { shard, id }, result) => {
                 driver.give(shard, ShardInput::Answered { id, reply: Reply::Credited(result) });
+            }
+            Output::Unsettled(call, reason) => {
+                self.unsettled.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(%call, reason, "compare the charge of a call or text with its CDR");
             }
             Output::Paid(id, payment) => self.texts.reply(id, payment),
             Output::NoCredit(call) => {
@@ -302,6 +308,9 @@ impl Source for Prepaid {
             }
         }
         samples! { out;
+            /// Times that a prepaid call or text may have been [charged wrongly](charging-rules.md#charges-in-doubt).
+            /// The log names each.
+            counter "sbc_credit_doubts" = &self.unsettled;
             /// Credit sessions of prepaid calls on this node.
             gauge "sbc_credit_sessions" = self.charger.lock().sessions();
         }

@@ -113,5 +113,7 @@ pub(crate) struct Text {
     pub(crate) parts: u32,
     /// The server has debited it, so the next request gives the price back.
     pub(crate) is_paid: bool,
+    /// It has left without an answer, so its debit is still owed, and stays.
+    pub(crate) is_sent: bool,
     pub(crate) refund_information: Vec<u8>,
 }

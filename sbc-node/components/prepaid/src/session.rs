@@ -18,6 +18,7 @@ use crate::route::{Home, Route};
 
 /// The account need not pay for this call (RFC 4006 §9.1).
 pub(crate) const NOT_APPLICABLE: u32 = 4011;
+pub(crate) const CREDIT_LIMIT_REACHED: u32 = 4012;
 /// Credit is renewed so long before it runs out, or after half of it.
 const RENEW_BEFORE_S: u64 = 5;
 /// The time that it may take to end a call without credit, or to ask a second server.
@@ -96,7 +97,6 @@ impl JsonRow for Session {
     const KIND: &'static Kind = &item_kinds::CREDIT_SESSIONS;
 }
 
-/// An earlier release cannot read the last two, and so leaves their rows alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Step {
     Initial,
@@ -120,13 +120,15 @@ impl Session {
     pub(crate) fn of_refund(id: String, owner: u64, debit: TextDebit) -> Session {
         let session = Session::of_text(id, owner, Parties::of_debit(&debit), debit.parts);
         let TextDebit { parts, server, peer, refund_information, .. } = debit;
-        let text = Some(Text { parts, is_paid: true, refund_information });
+        let text = Some(Text { parts, is_paid: true, is_sent: false, refund_information });
         Session { text, server: Some(server), peer: Some(peer), ..session }
     }
 
-    /// Hands the payment of a text over to its gateway, which then decides on a refund.
-    pub(crate) fn take_debit(&mut self) -> Option<TextDebit> {
-        let text = self.text.as_ref().filter(|text| text.is_paid)?.clone();
+    /// Lets a text leave. Its payment goes to the gateway, which then decides on a refund.
+    pub(crate) fn release_text(&mut self) -> Option<TextDebit> {
+        let text = self.text.as_mut()?;
+        text.is_sent = true;
+        let text = Some(text.clone()).filter(|text| text.is_paid)?;
         self.is_closed = true;
         let Parties { call, trunk, user, caller, called, .. } = self.parties.clone();
         Some(TextDebit {
@@ -272,7 +274,7 @@ impl Session {
             return self.ended_ms.is_some() || !self.is_final;
         }
         let has_nothing_to_settle = match &self.text {
-            Some(text) => !text.is_paid,
+            Some(text) => !text.is_paid && !text.is_sent,
             None => self.needs_initial && self.billable_s() <= self.reported_s,
         };
         has_nothing_to_settle && self.ended_ms.is_some() && self.open.is_none()
@@ -404,6 +406,46 @@ impl Session {
         self.is_closed = matches!(step, Step::Debit | Step::Refund);
     }
 
+    /// Continues the row of another process, whose open request may have been sent.
+    pub(crate) fn take_over(&mut self, owner: u64) {
+        self.owner = owner;
+        self.lose();
+        // A late write may have brought back the row of a text that is debited.
+        self.is_closed |= self.text.as_ref().is_some_and(|text| text.is_sent);
+    }
+
+    /// Whether the open request moves money.
+    pub(crate) fn has_stake(&self) -> bool {
+        matches!(self.open, Some((Step::Debit | Step::Refund, _) | (_, 1..)))
+    }
+
+    /// Whether this answer to the open request leaves time or a text unpaid, or a refund undone.
+    pub(crate) fn is_left_open_by(&self, answer: &CreditAnswer, now_ms: u64) -> bool {
+        let is_settled = match self.open {
+            None => true,
+            Some((Step::Initial, _)) => {
+                answer.is_of_service || self.talked_ms(now_ms) <= self.reported_s * 1_000
+            }
+            Some((Step::Debit, _)) => self.text.as_ref().is_none_or(|text| !text.is_sent),
+            Some((Step::Refund, _)) => false,
+            // RFC 4006 §7: a server debits the used time also if it grants no more.
+            Some((Step::Update | Step::Termination, used_s)) => {
+                let is_reported_again = answer.result == UNKNOWN_SESSION_ID && self.may_restart();
+                used_s == 0 || answer.result == CREDIT_LIMIT_REACHED || is_reported_again
+            }
+        };
+        !is_settled && !matches!(answer.result, SUCCESS | NOT_APPLICABLE)
+    }
+
+    fn may_restart(&self) -> bool {
+        !self.is_aborted && self.forgotten < FORGOTTEN_MAX
+    }
+
+    /// The parts of a text.
+    pub(crate) fn parts(&self) -> Option<u32> {
+        self.text.as_ref().map(|text| text.parts)
+    }
+
     /// Takes the answer to the open request, which has gone by this route.
     pub(crate) fn take_answer(
         &mut self,
@@ -414,14 +456,18 @@ impl Session {
     ) {
         let Some((step, used_s)) = self.open.take() else { return };
         // An error may come from an agent.
-        if answer.result == SUCCESS {
+        let has_session = answer.result == SUCCESS || answer.is_of_service;
+        if has_session {
             self.server = Some(answer.server.clone());
             self.peer = Some(route.peer.clone());
         }
         self.may_fail_over = answer.may_fail_over.unwrap_or(self.may_fail_over);
         self.continues = answer.continues.or(self.continues);
         if let Some(text) = &mut self.text {
-            text.is_paid = step == Step::Debit && answer.result == SUCCESS;
+            let debited = answer.granted_parts.and_then(|parts| u32::try_from(parts).ok());
+            text.parts = text.parts.min(debited.unwrap_or(u32::MAX));
+            let is_debited = step == Step::Debit && answer.result == SUCCESS && text.parts > 0;
+            text.is_paid = is_debited && !text.is_sent;
             text.refund_information.clone_from(&answer.refund_information);
             self.is_closed = !text.is_paid;
             // RFC 4006 §6: each event is a session of its own.
@@ -429,7 +475,7 @@ impl Session {
         }
         // A server that has restarted has not charged this time, so a new session reports it.
         let is_forgotten = answer.result == UNKNOWN_SESSION_ID && step != Step::Initial;
-        if is_forgotten && !self.is_aborted && self.forgotten < FORGOTTEN_MAX {
+        if is_forgotten && self.may_restart() {
             return self.restart(config);
         }
         self.reported_s += used_s;
@@ -440,8 +486,10 @@ impl Session {
         self.take_grant(now_ms, config, answer);
         // RFC 4006 §7: a server keeps no session whose first request has failed.
         self.is_closed = step == Step::Termination
-            || answer.result == NOT_APPLICABLE
-            || (step == Step::Initial && answer.result != SUCCESS);
+            || (!has_session && (step == Step::Initial || answer.result == NOT_APPLICABLE));
+        if answer.result == NOT_APPLICABLE && !self.is_closed {
+            self.end_unseen();
+        }
     }
 
     fn take_grant(&mut self, now_ms: u64, config: &PrepaidConfig, answer: &CreditAnswer) {

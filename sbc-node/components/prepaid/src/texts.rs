@@ -65,7 +65,8 @@ impl TextCredit for Texts {
 
     fn refund(&self, debit: TextDebit, parts: u32) {
         let parts = parts.min(debit.parts);
-        if parts > 0 && self.inbox.has_room() {
+        // Each refund follows a debit, which has had room.
+        if parts > 0 {
             self.inbox.push(Input::Refund(rand::random(), Box::new(TextDebit { parts, ..debit })));
         }
     }

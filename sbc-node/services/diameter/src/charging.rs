@@ -187,12 +187,15 @@ pub(crate) fn credit_answer(avps: &Avps) -> Option<CreditAnswer> {
     let of_request = avps.result()?;
     let group = avps.find_group(MULTIPLE_SERVICES_CREDIT_CONTROL);
     let service = group.as_ref().unwrap_or(avps);
-    let granted = service.find_group(GRANTED_SERVICE_UNIT);
+    let granted = service.find_group(GRANTED_SERVICE_UNIT).unwrap_or_default();
+    let parts = granted.find(CC_SERVICE_SPECIFIC_UNITS).and_then(|it| it.try_into().ok());
     let refund = service.find(REFUND_INFORMATION).filter(|it| it.len() <= REFUND_BYTES_MAX);
     Some(CreditAnswer {
         result: service.result().filter(|_| of_request == SUCCESS).unwrap_or(of_request),
+        is_of_service: of_request == SUCCESS,
         server: avps.origin_host()?.to_owned(),
-        granted_s: granted.and_then(|units| units.find_number(CC_TIME)).unwrap_or(0),
+        granted_s: granted.find_number(CC_TIME).unwrap_or(0),
+        granted_parts: parts.map(u64::from_be_bytes),
         validity_s: service.find_number(VALIDITY_TIME),
         is_final: service.find(FINAL_UNIT_INDICATION).is_some(),
         may_fail_over: avps.find_number(CC_SESSION_FAILOVER).map(|it| it == FAILOVER_SUPPORTED),

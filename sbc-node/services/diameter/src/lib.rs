@@ -209,8 +209,12 @@ pub struct CreditRequest {
 pub struct CreditAnswer {
     /// That of the service if it has one and the request has succeeded, otherwise that of the request.
     pub result: u32,
+    /// The request has succeeded, so the server has a session whatever it says of the service.
+    pub is_of_service: bool,
     pub server: String,
     pub granted_s: u32,
+    /// The parts of a text that were debited, if the server says so.
+    pub granted_parts: Option<u64>,
     pub validity_s: Option<u32>,
     /// No more credit will follow.
     pub is_final: bool,

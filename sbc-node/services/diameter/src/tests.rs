@@ -48,7 +48,8 @@ fn rfc4006_5_1_2_the_result_of_the_service_counts_if_the_request_has_succeeded()
     let answer = charging::credit_answer(&grant()).unwrap();
     assert_eq!((answer.result, answer.granted_s, answer.is_final), (SUCCESS, 30, true));
     let refused = result(SUCCESS).group(MULTIPLE_SERVICES_CREDIT_CONTROL, &result(4012));
-    assert_eq!(charging::credit_answer(&refused).unwrap().result, 4012);
+    let refused = charging::credit_answer(&refused).unwrap();
+    assert_eq!((refused.result, refused.is_of_service), (4012, true));
     let unknown = result(5030).group(MULTIPLE_SERVICES_CREDIT_CONTROL, &result(SUCCESS));
     assert_eq!(charging::credit_answer(&unknown).unwrap().result, 5030);
     let single = result(SUCCESS).group(GRANTED_SERVICE_UNIT, &Avps::default().number(CC_TIME, 9));

@@ -17,9 +17,7 @@ use super::{Charger, Key};
 use crate::contract::{Output, Ticket};
 use crate::index::Link;
 use crate::parties::Parties;
-use crate::session::{NOT_APPLICABLE, Session, key_of};
-
-const CREDIT_LIMIT_REACHED: u32 = 4012;
+use crate::session::{CREDIT_LIMIT_REACHED, NOT_APPLICABLE, Session, key_of};
 
 impl Charger {
     pub(super) fn ask_for_call(&mut self, ticket: Ticket, charge: &Charge, random: u32) {
@@ -39,10 +37,11 @@ impl Charger {
     }
 
     pub(super) fn refund(&mut self, random: u64, debit: TextDebit) {
-        if self.has_room() {
-            let session = Session::of_refund(self.session_id("text", random), self.node, debit);
-            self.add(Entry::new(session, self.now));
+        let session = Session::of_refund(self.session_id("text", random), self.node, debit);
+        if !self.has_room() {
+            return self.note_unsettled(&session, "its refund has found no room");
         }
+        self.add(Entry::new(session, self.now));
     }
 
     fn ask(&mut self, asker: Asker, mut session: Session) {
@@ -132,16 +131,21 @@ impl Charger {
         }
     }
 
-    /// A call that goes on without an answer keeps its session, and is reported when a server is back.
+    /// A call or a text that goes on without an answer keeps its session, and is charged when a server is back.
     fn reply_without_answer(&mut self, entry: &mut Entry) {
         self.settle_question(entry, self.without_answer());
     }
 
-    /// Replies by the answer that the session has just taken.
-    pub(super) fn reply_with(&mut self, entry: &mut Entry, answer: &CreditAnswer) {
-        let is_text = matches!(entry.question, Some(Question { asker: Asker::Gateway(_), .. }));
+    /// Replies by the answer that the session has just taken. A text has asked for so many parts.
+    pub(super) fn reply_with(
+        &mut self,
+        entry: &mut Entry,
+        answer: &CreditAnswer,
+        parts: Option<u32>,
+    ) {
+        let is_enough = parts.map_or(answer.granted_s > 0, |_| entry.session.parts() == parts);
         let result = match answer.result {
-            SUCCESS if is_text || answer.granted_s > 0 => Ok(()),
+            SUCCESS if is_enough => Ok(()),
             NOT_APPLICABLE => Ok(()),
             SUCCESS | CREDIT_LIMIT_REACHED => Err(402),
             _ => Err(403),
@@ -160,7 +164,7 @@ impl Charger {
             session.status = status;
             session.end(0);
         }
-        self.reply(asker, result.map(|()| session.take_debit()));
+        self.reply(asker, result.map(|()| session.release_text()));
     }
 
     fn reply(&mut self, asker: Asker, result: Result<Option<TextDebit>, u16>) {

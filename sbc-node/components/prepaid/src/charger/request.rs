@@ -52,6 +52,7 @@ impl Charger {
                 let tried = [&entry.tried[..], &[route]].concat();
                 let session = &mut entry.session;
                 if session.is_renewing() && session.home().route(&self.peers, &tried).is_some() {
+                    self.note_loss(session);
                     session.lose();
                     entry.tried = tried;
                     entry.exchange = Exchange::None;
@@ -59,6 +60,17 @@ impl Charger {
             }
         }
         None
+    }
+
+    /// The open request of a session is about to count as lost.
+    pub(super) fn note_loss(&mut self, session: &Session) {
+        if session.has_stake() {
+            self.note_unsettled(session, "a request about it has had no answer");
+        }
+    }
+
+    pub(super) fn note_unsettled(&mut self, session: &Session, reason: &'static str) {
+        self.out.push_back(Output::Unsettled(session.parties.call.clone(), reason));
     }
 
     fn is_open(&self, route: &Route) -> bool {
@@ -100,18 +112,23 @@ impl Charger {
         route: Route,
         answer: Result<CreditAnswer, Failure>,
     ) {
+        if answer.as_ref().is_ok_and(|it| entry.session.is_left_open_by(it, self.now.unix_ms)) {
+            self.note_unsettled(&entry.session, "the server has refused a request about it");
+        }
+        let parts = entry.session.parts();
         match (answer, &self.config) {
             (Ok(answer), Some(config)) => {
                 entry.is_behind &= !entry.session.is_renewing();
                 entry.session.take_answer(self.now.unix_ms, config, &route, &answer);
                 entry.end_failures();
-                self.reply_with(entry, &answer);
+                self.reply_with(entry, &answer, parts);
             }
             (Err(Failure::NotTaken(_)), _) => {
                 entry.session.withdraw();
                 entry.tried.push(route);
             }
             (Err(Failure::Lost(_)), _) | (Ok(_), None) => {
+                self.note_loss(&entry.session);
                 entry.session.lose();
                 entry.tried.push(route);
                 self.stop_waiting(entry);

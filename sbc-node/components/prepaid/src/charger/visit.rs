@@ -112,15 +112,15 @@ impl Charger {
             return None;
         }
         let mut session = row.clone();
-        session.owner = self.node;
-        session.lose();
+        self.note_loss(&session);
+        session.take_over(self.node);
         session.take_clock(self.now.offset_ms);
         let answered_ms = session.answered.as_ref().map_or(0, |(at_ms, _)| *at_ms);
         if let Some(since_ms) = cluster.unserved_since(answered_ms) {
             session.note_silence(Some(since_ms), self.now.unix_ms);
         }
         if !is_known {
-            session.end_unseen();
+            self.end_unseen(&mut session);
         }
         let mut entry = Entry::new(session, self.now);
         entry.is_claimed = true;
@@ -152,6 +152,9 @@ impl Charger {
         let look_at = row.and_then(|_| self.follow_end(cluster, key, &mut entry));
         let is_given_up = entry.gives_up_at.is_some_and(|at| at <= self.now.at);
         if entry.session.is_over() || is_given_up || self.config.is_none() {
+            if is_given_up && !entry.session.is_over() && !self.writing.contains(key) {
+                self.note_unsettled(&entry.session, "no server has answered for an hour");
+            }
             self.calls.settle(key, &entry.session);
             self.write(key, None);
             return self.writing.contains(key).then_some(entry);
@@ -167,6 +170,13 @@ impl Charger {
         let times = [look_at, slow_at, retry_at, credit_at, entry.gives_up_at];
         self.set_timer(key, times.into_iter().flatten().min());
         Some(entry)
+    }
+
+    fn end_unseen(&mut self, session: &mut Session) {
+        if session.answered.is_some() && session.ended_ms().is_none() {
+            self.note_unsettled(session, "no living node has seen its end");
+        }
+        session.end_unseen();
     }
 
     /// The time of the next look at a call, until no node has had it for this time.
@@ -210,7 +220,7 @@ impl Charger {
             }
             session.status = end.status;
             match end.has_moved {
-                true => session.end_unseen(),
+                true => self.end_unseen(session),
                 false => session.end(end.at_ms),
             }
         }

@@ -120,6 +120,7 @@ struct Bench {
     /// The replies and orders for the core.
     for_core: Vec<Output>,
     writes: usize,
+    doubts: usize,
 }
 
 impl Bench {
@@ -134,6 +135,7 @@ impl Bench {
             requests: Vec::new(),
             for_core: Vec::new(),
             writes: 0,
+            doubts: 0,
         };
         bench.give([Input::Configure(Some(config())), peers([true, false])]);
         bench
@@ -155,6 +157,7 @@ impl Bench {
                         inputs.extend(self.answer.clone().map(|it| answer_to(&request, Ok(it))));
                         self.requests.push(*request);
                     }
+                    Output::Unsettled(..) => self.doubts += 1,
                     Output::Reply(..) | Output::NoCredit(_) | Output::Paid(..) => {
                         self.for_core.push(output)
                     }

@@ -42,7 +42,7 @@ fn a_slow_answer_is_taken_and_nothing_is_repeated() {
     b.wait(20_000);
     b.end_request(Ok(grant));
     assert_eq!(b.sent(), [(Initial, 0), (Update, 55), (Termination, 15)]);
-    assert!(!b.is_cut() && b.charger.is_idle());
+    assert!(!b.is_cut() && b.charger.is_idle() && b.doubts == 0);
 }
 
 #[test]
@@ -122,6 +122,7 @@ fn a_renewal_that_is_slow_moves_on_without_its_time() {
     b.wait(10_000);
     assert!(!b.is_cut());
     assert_eq!(b.ways(), ["one> 0", "one>one 55", "two> 3"]);
+    assert_eq!(b.doubts, 1);
 }
 
 #[test]
@@ -169,4 +170,45 @@ fn a_text_without_credit_is_refused_and_a_late_debit_is_given_back() {
     assert_ne!(b.requests[0].session, b.requests[1].session);
     assert_eq!(b.sent(), [(Debit, 0), (Refund, 0)]);
     assert!(b.charger.is_idle());
+}
+
+#[test]
+fn a_text_that_leaves_without_an_answer_is_debited_later_and_not_refunded() {
+    for is_open in [true, false] {
+        let mut b = Bench::new();
+        let grant = b.answer.take();
+        let config = PrepaidConfig { on_failure: OnFailure::Continue, ..config() };
+        b.give([Input::Configure(Some(config)), peers([is_open, false])]);
+        b.pay_for_text();
+        b.wait(5_000);
+        assert_eq!(b.for_core, [Output::Paid(1, Ok(None))]);
+        b.give([peers([true, false])]);
+        b.end_request(Ok(grant.unwrap()));
+        assert_eq!(b.sent(), [(Debit, 0)]);
+        assert!(b.charger.is_idle());
+    }
+}
+
+#[test]
+fn a_text_of_which_only_a_part_is_debited_is_refused_and_a_refused_refund_is_noted() {
+    let mut b = Bench::new();
+    let grant = b.answer.take().unwrap();
+    b.pay_for_text();
+    b.end_request(Ok(CreditAnswer { granted_parts: Some(1), ..grant.clone() }));
+    assert_eq!(b.for_core, [Output::Paid(1, Err(402))]);
+    assert_eq!((b.requests[1].step, b.requests[1].requested), (Refund, 1));
+    b.end_request(Ok(CreditAnswer { result: 5012, ..grant }));
+    assert!(b.charger.is_idle() && b.doubts == 1);
+}
+
+#[test]
+fn rfc4006_5_1_2_a_session_whose_service_is_refused_or_free_is_closed() {
+    for (result, reply) in [(4012, Err(402)), (4011, Ok(()))] {
+        let answer = Some(CreditAnswer { result, is_of_service: true, ..CreditAnswer::default() });
+        let mut b = Bench { answer, ..Bench::new() };
+        b.begin(7);
+        b.wait(5_000);
+        assert_eq!(b.for_core, [Output::Reply(ticket(7), reply)]);
+        assert_eq!(b.sent(), [(Initial, 0), (Termination, 0)]);
+    }
 }

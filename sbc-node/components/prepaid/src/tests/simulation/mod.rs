@@ -485,6 +485,7 @@ impl World {
                 }
             }
             Output::Request(request) => self.send(*request, process),
+            Output::Unsettled(..) => {}
             Output::Paid(..) => unreachable!("no text is sent"),
             Output::Reply(..) | Output::NoCredit(_) if self.has(node, &[Stop]) => {}
             Output::Reply(Ticket { id: ResolveId(id), .. }, reply) => {
