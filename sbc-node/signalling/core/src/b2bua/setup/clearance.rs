@@ -271,6 +271,12 @@ fn plan(
         _ if contact.way.is_transfer() && (!number.is_empty() || trunk.id != contact.from.id) => {
             return routed;
         }
+        // A route for numbers does not apply to such a URI, but one that blocks the party does.
+        Err(refuse)
+            if refuse.about.barred.is_some() && refuse.cause == Some(RejectCause::Blocked) =>
+        {
+            return Err(refuse);
+        }
         // A redirection does not reach numbers that its user may not call.
         Err(refuse) if !contact.way.is_transfer() && refuse.cause != Some(RejectCause::NoTrunk) => {
             return Err(refuse);

@@ -85,6 +85,12 @@ pub(super) fn forwarding_code(s: &mut Stage) {
     s.arm();
     let uri = s.uri().replace("sip:", "sip:*21*").replace('@', "%23@");
     A100.calls(&mut s.c.h.w, &uri);
+    if s.rule == Some(Rule::Isolation)
+        && let Some((_, settings)) = s.c.h.w.settings.last().cloned()
+    {
+        s.c.h.set(A100, settings);
+        s.c.h.carrier_calls(A100, "");
+    }
 }
 
 pub(super) fn phone_redirect(s: &mut Stage) {
