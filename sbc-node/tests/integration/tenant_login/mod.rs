@@ -238,7 +238,7 @@ fn explains_routes_by_the_tenant(hoster: &Hoster) {
         ("+49900123 --from zq7-phones --tenant a.example", "refused: 403"),
         ("100 --from zq7-phones --tenant b.example", "is not a tenant"),
     ] {
-        let (_, text) = hoster.node.ctl_text(&format!("route explain {call}"));
+        let (_, text) = ctl_with_input(&hoster.node, &format!("route explain {call}"), "");
         assert!(text.contains(expected), "{call}: {text}");
     }
 }

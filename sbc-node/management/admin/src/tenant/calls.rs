@@ -294,7 +294,11 @@ impl Tenant {
     pub(crate) fn record(&self, line: &str) -> Option<String> {
         let record = CallRecord::parse(line)?;
         let share = self.share_of_record(&record)?;
-        let whole: Value = serde_json::from_str(line).ok()?;
+        let mut whole: Value = serde_json::from_str(line).ok()?;
+        // The rules that have refused a forwarding may be another tenant's.
+        if share.is_shared && !record.attempts.is_empty() {
+            whole.as_object_mut()?.remove("refusal");
+        }
         let is_own = |user: &Value| user.as_str().is_some_and(|user| self.has(user));
         let mut shown = only(&whole, FIELDS);
         shown["from"] = json!(share.from);

@@ -7,6 +7,7 @@ mod queue;
 mod text;
 
 use sbc_base::printable;
+use sbc_cdr_words::read::AttemptCause;
 use sbc_files::names;
 use sbc_files::time::Utc;
 
@@ -84,7 +85,10 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
         let by = record.user.as_ref().map(|user| format!(", for the user {user}"));
         story.more(format!("It was a transfer of call {former}{}.", by.unwrap_or_default()));
     } else if let Some(user) = &record.user {
-        story.more(format!("The caller was the registered user {user}."));
+        story.more(match was_forwarded(record) {
+            true => format!("{user} sent the call on to its last target."),
+            false => format!("The caller was the registered user {user}."),
+        });
     }
     if let Some(route) = &record.route {
         story.more(match &record.called_number {
@@ -136,6 +140,12 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
         media(record, &mut story);
     }
     story.0
+}
+
+/// Whether a target was tried after a user or a group had forwarded the call.
+fn was_forwarded(record: &ShownCall) -> bool {
+    let mut earlier = record.attempts.iter().rev().skip(1);
+    earlier.any(|attempt| attempt.cause == Some(AttemptCause::Forwarded))
 }
 
 struct Story(Vec<Step>);
@@ -310,6 +320,18 @@ mod tests {
         assert!(story.contains("x.example called 112, from trunk pbx.\n"), "{story}");
         let end = "Refused here: no route fits the call. The caller got 404 Not Found.\n";
         assert!(story.ends_with(end), "{story}");
+    }
+
+    #[test]
+    fn the_user_of_a_forwarded_or_transferred_call_is_not_called_its_caller() {
+        let attempts = json!([{ "status": 480, "cause": "forwarded" }, { "status": 200 }]);
+        for (record, line) in [
+            (json!({ "user": "1@a", "attempts": attempts }), "1@a sent the call on"),
+            (json!({ "user": "1@a", "transfer_of": "7" }), "transfer of call 7, for the user 1@a"),
+            (json!({ "user": "1@a" }), "The caller was the registered user 1@a"),
+        ] {
+            assert!(describe(&record).contains(line), "{}", describe(&record));
+        }
     }
 
     #[test]

@@ -43,7 +43,8 @@ fn explain(record: &ShownCall, refusal: &RejectCause) -> Option<(String, String)
         ),
         RejectCause::NoRoute if is_sent_on(record) => (
             format!("No route of {caller} leads to {number}{detail}."),
-            "`sbcctl route explain` with `--caller` or `--tenant` shows why each route does not fit."
+            "`sbcctl route explain` with `--caller` or `--tenant` shows why each route does not fit. A user of \
+             another tenant is reached only by its public number."
                 .to_owned(),
         ),
         RejectCause::NoRoute => (
