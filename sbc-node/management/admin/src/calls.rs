@@ -237,7 +237,8 @@ async fn explain(
     };
     match found {
         Some((_, Found::Record(record))) => {
-            let call = peers::shown_call(&context, &record).await;
+            let alarms = std::future::ready(context.monitor.entries());
+            let call = peers::shown_call(&context, &record, move |_| alarms).await;
             reply.internal_peers = call.as_ref().map(peers::of_call).unwrap_or_default();
             reply.record = record;
         }

@@ -232,7 +232,11 @@ pub(crate) async fn call(
     for call in reply.summary.iter_mut().chain(&mut reply.linked) {
         peers::name_past_call(&names, call);
     }
-    let call = peers::shown_call(&context, &reply.record).await;
+    let node = Arc::clone(&context);
+    let past_alarms = move |request: pb::AlarmsRequest| async move {
+        alarms(node, request).await.unwrap_or_default().alarms
+    };
+    let call = peers::shown_call(&context, &reply.record, past_alarms).await;
     if let Some((call, summary)) = call.zip(reply.summary.as_mut())
         && !call.internal_peers().is_empty()
     {
@@ -336,7 +340,7 @@ async fn trunks(
     Ok(reply)
 }
 
-pub(crate) async fn alarms(
+async fn alarms(
     context: Arc<Context>,
     request: pb::AlarmsRequest,
 ) -> Result<pb::AlarmsReply, Status> {

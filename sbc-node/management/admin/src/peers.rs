@@ -69,7 +69,11 @@ pub(crate) fn name_event(names: &PeerNames, event: &mut pb::TraceEvent) {
 }
 
 /// A past call with the names of its internal peers, and with the alarm of each that has refused it.
-pub(crate) async fn shown_call(context: &Arc<Context>, record: &str) -> Option<ShownCall> {
+pub(crate) async fn shown_call<F: Future<Output = Vec<pb::AlarmEntry>>>(
+    context: &Context,
+    record: &str,
+    alarms: impl FnOnce(pb::AlarmsRequest) -> F,
+) -> Option<ShownCall> {
     let record = CallRecord::parse(record)?;
     let call = ShownCall::new(record.clone(), &names(context));
     let has_refused = |peer: &InternalPeer| {
@@ -85,8 +89,7 @@ pub(crate) async fn shown_call(context: &Arc<Context>, record: &str) -> Option<S
         ..pb::AlarmsRequest::default()
     };
     let (from_ms, to_ms) = (request.from_ms, request.to_ms);
-    let mut alarms =
-        crate::history::alarms(Arc::clone(context), request).await.unwrap_or_default().alarms;
+    let mut alarms = alarms(request).await;
     alarms.retain(|it| it.began_ms < to_ms && (it.ended_ms == 0 || it.ended_ms >= from_ms));
     let mut names = PeerNames::default();
     for peer in call.internal_peers() {
