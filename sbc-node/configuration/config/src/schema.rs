@@ -356,7 +356,7 @@ mod tests {
             ("group/properties/order", "round-robin caller least-calls quality price"),
             ("guard.limit/properties/by", "all interface source trunk aor prefix"),
             ("guard.limit/properties/over", "silence unavailable forbidden"),
-            ("trunk.translate-in/properties/fields/anyOf/0", "ruri from to pai"),
+            ("trunk.translate-in/properties/fields/anyOf/0", "ruri from to pai diversion refer-to"),
             ("lookup/properties/use", "caller-name portability enum"),
         ] {
             let choice = schema.pointer(&format!("/$defs/{key}/anyOf/0/enum")).expect(key);

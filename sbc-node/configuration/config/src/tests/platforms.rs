@@ -46,7 +46,8 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
     assert!(!whatsapp.takes_reinvites && whatsapp.dialect.from_user == Some(OwnUser::Account));
     assert_eq!(whatsapp.session_timer.mode, SessionTimerMode::Off);
     let mobile = &good(&file("mobile", "peers = \"tls://192.0.2.77\"")).routing.trunks[1];
-    assert_eq!((mobile.dialect.user_phone, mobile.audio.transcode.len()), (Some(true), 2));
+    // Each band of AMR has two payload formats.
+    assert_eq!((mobile.dialect.user_phone, mobile.audio.transcode.len()), (Some(true), 4));
     // A further customer shares the sources of the first, and needs no name of the interface.
     let customer = file("teams", "outbound-only = true\ncontact-host = \"b.example\"");
     assert!(

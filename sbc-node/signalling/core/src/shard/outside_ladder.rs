@@ -24,7 +24,7 @@ pub(super) fn report(
     // All messages with one Call-ID form one ladder.
     let mut hasher = DefaultHasher::new();
     message.call_id().unwrap_or("").hash(&mut hasher);
-    let sighting = Sighting::new(now, direction, way, message.as_bytes().clone());
+    let sighting = Sighting::new(now, direction, way, message.as_written().clone());
     env.trace_outside(CallId(hasher.finish()), sighting);
 }
 

@@ -71,7 +71,7 @@ impl Received {
 fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, message: Message) {
     if let Some(shard) = shard_of_moved_dialog(cx, &message) {
         cx.env.wiretap.take_back(&message);
-        let data = message.as_bytes().clone();
+        let data = message.as_written().clone();
         let input = match cx.env.node.is_sent_here {
             true => Input::Here { flow, data },
             false => Input::Message { flow, data },

@@ -57,7 +57,7 @@ fn repaired(message: &Message) -> Option<Message> {
         done = begin + header.value.len();
     }
     copy.extend_from_slice(data.get(done..)?);
-    parse(copy.into(), &Limits::NONE).ok()
+    parse(copy.into(), &Limits::NONE).ok()?.in_place_of(message)
 }
 
 fn is_tidy_name(address: &NameAddr<'_>) -> bool {

@@ -23,6 +23,8 @@ pub(super) enum Start {
 
 pub(super) struct Inner {
     data: Bytes,
+    /// The sender's text, if `data` is a repaired copy of it.
+    unrepaired: Option<Bytes>,
     head_end: usize,
     body_end: usize,
     start: Start,
@@ -137,7 +139,18 @@ impl Message {
         let via = head.hop(&index);
         let from = head.address(&index, HeaderName::From);
         let to = head.address(&index, HeaderName::To);
-        Message(Arc::new(Inner { data, head_end, body_end, start, index, from, to, via }))
+        let unrepaired = None;
+        Message(Arc::new(Inner {
+            data,
+            unrepaired,
+            head_end,
+            body_end,
+            start,
+            index,
+            from,
+            to,
+            via,
+        }))
     }
 }
 
@@ -495,6 +508,17 @@ impl Message {
     /// The whole message as parsed (unfolded where it was folded).
     pub fn as_bytes(&self) -> &Bytes {
         &self.0.data
+    }
+
+    /// Like [`Message::as_bytes`], but with the display names as their sender has written them.
+    pub fn as_written(&self) -> &Bytes {
+        self.0.unrepaired.as_ref().unwrap_or(&self.0.data)
+    }
+
+    /// Marks a message that has no clone yet as the repaired copy of another.
+    pub(super) fn in_place_of(mut self, original: &Message) -> Option<Message> {
+        Arc::get_mut(&mut self.0)?.unrepaired = Some(original.as_written().clone());
+        Some(self)
     }
 }
 

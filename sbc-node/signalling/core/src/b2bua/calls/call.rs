@@ -11,6 +11,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
+use crate::b2bua::message::dialect;
 use crate::b2bua::offer_answer::Media;
 use crate::b2bua::parts::{Bridge, Dialer, FixedPhase, Responder};
 use crate::b2bua::setup::invite::Opening;
@@ -205,6 +206,18 @@ impl Call {
     /// A side begins with this identity: in a new call, after a takeover, or by a transfer.
     pub(super) fn party_joined(&mut self, side: Side, identity: ConnectedIdentity) {
         self.identities[slot(side)] = identity;
+    }
+
+    /// Remembers the caller's name for a transfer, if the From of the answered leg `b` has an account.
+    pub(super) fn note_caller_behind_account(&mut self, b: &Leg) {
+        let to = &b.trunk.config;
+        let Some(setup) = self.phase.setup_mut().filter(|_| to.dialect.from_user.is_some()) else {
+            return;
+        };
+        let hop = setup.search.plan.targets.iter().find(|hop| hop.trunk.id == b.trunk.id);
+        let name = hop.and_then(|hop| dialect::caller_behind(&b.dialog.local, to, &hop.numbers));
+        let shown = &mut self.identities[slot(Side::A)].shown;
+        *shown = shown.take().or(name);
     }
 
     /// The call counts for further limits.

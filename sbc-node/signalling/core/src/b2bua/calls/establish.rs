@@ -16,6 +16,7 @@ impl Call {
     /// Holds the 2xx back until the dialog is replicated, if that is configured.
     pub(super) fn commit(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
         self.facts.answered(cx.unix_ms());
+        self.note_caller_behind_account(&b);
         let Some(wait) = cx.env.config.calls.commit_wait else {
             self.facts.answer_released(false);
             self.relay_ok(cx, b, answered);
@@ -107,6 +108,7 @@ impl Call {
     pub(super) fn accept_target(&mut self, cx: &mut Cx<'_>) {
         let held = self.phase.setup_mut().and_then(|setup| setup.release(Awaited::Transferee));
         let Some(held) = held else { return };
+        self.note_caller_behind_account(&held.b);
         self.has_answered(cx, held.b, held.answered.status);
         if let Some(mut b) = self.agent(Side::B) {
             match held.answered.picker {

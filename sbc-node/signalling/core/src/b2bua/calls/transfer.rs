@@ -153,7 +153,8 @@ impl Call {
         cx.env.dialogs.begun(self.a.dialog.local_tag.clone(), self.key(), Side::A, 0);
         // The leg was admitted when its call began, so no limit refuses it now.
         self.admitted(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
-        self.party_joined(Side::A, identity);
+        let shown = self.view().identity(Side::A).shown.clone();
+        self.party_joined(Side::A, ConnectedIdentity { shown, ..identity });
         self.joined(cx, by, [JoinOffer::First(former), JoinOffer::Accepted], handed.recording);
     }
 

@@ -197,7 +197,7 @@ impl Env {
         way: Destination,
         message: &Message,
     ) {
-        let sighting = Sighting::new(now, direction, way, message.as_bytes().clone());
+        let sighting = Sighting::new(now, direction, way, message.as_written().clone());
         self.wiretap.observe(message, sighting, |tag| self.dialogs.traced(tag));
     }
 
@@ -501,7 +501,7 @@ impl Cx<'_> {
 
     pub(crate) fn find_node(&mut self, wanted: MessageOwner, flow: Flow, message: &Message) {
         self.env.wiretap.take_back(message);
-        let data = message.as_bytes().clone();
+        let data = message.as_written().clone();
         self.env.out.push_back(Output::FindNode { wanted, flow, data });
     }
 

@@ -185,7 +185,8 @@ impl Wiretap {
         // that was refused without a transaction.
         if !is_seen {
             self.take_back(invite);
-            let sighting = Sighting::new(now, Direction::Received, way, invite.as_bytes().clone());
+            let sighting =
+                Sighting::new(now, Direction::Received, way, invite.as_written().clone());
             self.report(Some(traced), keys, sighting);
         }
     }
@@ -358,7 +359,7 @@ mod tests {
     }
 
     fn receive(tap: &mut Wiretap, now: Instant, message: &Message) {
-        let sighting = Sighting::new(now, Direction::Received, way(), message.as_bytes().clone());
+        let sighting = Sighting::new(now, Direction::Received, way(), message.as_written().clone());
         tap.observe(message, sighting, |_| None);
         tap.expire(now);
     }

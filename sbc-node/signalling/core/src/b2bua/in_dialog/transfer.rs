@@ -38,9 +38,9 @@ use crate::b2bua::call::{
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::public_number_of;
 use crate::b2bua::inbound::permission::{first_trunk, trunk_of_payer};
-use crate::b2bua::message::numbers::translated_uri;
+use crate::b2bua::message::numbers::{inner_name, translated_uri};
 use crate::b2bua::message::reason::EndHeaders;
-use crate::b2bua::message::{hide, secure, wire};
+use crate::b2bua::message::{dialect, hide, secure, wire};
 use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::takeover::hand_over::is_in_transit;
@@ -198,9 +198,13 @@ impl Bridge<'_> {
         // The transferor's dialog still has the former name, unless it accepts another From.
         let from = self.view().identity(side.other()).shown.as_deref();
         let from = from.unwrap_or(&transferor.dialog.local);
+        let from = match dialect::is_account(from, &transferor.trunk.config) {
+            true => transferee.dialog.remote.to_string(),
+            false => inner_name(from, &transferor.trunk.config).unwrap_or_else(|| from.to_owned()),
+        };
         let target = referral.target(cx, &transferor.trunk, uri);
         let refer = Some((&pending.request, uri));
-        let invite = self.referred_invite(cx, side, from, refer, target, forwards)?;
+        let invite = self.referred_invite(cx, side, &from, refer, target, forwards)?;
         let replaced = match referral {
             Referral::Attended(replaced) if !is_replaceable(cx, &replaced) => return None,
             Referral::Attended(replaced) | Referral::Ringing(replaced) => Some(replaced),

@@ -3,8 +3,9 @@
 use super::identity;
 use crate::b2bua::env::names::contact_at;
 use crate::net::{Host, Listener};
-use crate::routing::{Numbers, TrunkConfig, is_dialable};
+use crate::routing::{Numbers, OwnUser, TrunkConfig, is_dialable};
 use crate::rules::{Draft, Name};
+use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef, bare_user, push_escaped};
 
 /// Our Contact towards a trunk. `own_uri` is our address in the dialog, or empty outside one.
@@ -77,6 +78,25 @@ pub(crate) fn write_caller(
     let name = request.from().ok().filter(|_| !is_withheld && !numbers.is_apart);
     let name = name.map_or("", |from| from.display_raw);
     out.remove(header).header(header, NameAddr::new(name, &uri, params));
+}
+
+/// Whether our name in a dialog with a trunk is an account, and so names no party.
+pub(crate) fn is_account(name: &str, to: &TrunkConfig) -> bool {
+    let Some(own) = &to.dialect.from_user else { return false };
+    let uri = NameAddr::from_value(name).ok().and_then(|name| name.uri().ok());
+    let user = uri.and_then(|uri| Some(bare_user(uri.user()?, uri.is_phone())));
+    *own != OwnUser::Number && user.is_some_and(|user| *user == *to.own_user(own, &user))
+}
+
+/// The From that a callee would have got without the account in it. `from` is the one that it has got.
+pub(crate) fn caller_behind(from: &str, to: &TrunkConfig, numbers: &Numbers) -> Option<Box<str>> {
+    let name = NameAddr::from_value(from).ok()?;
+    if identity::ANONYMOUS.split(' ').next() == Some(name.display_raw) {
+        return Some(identity::ANONYMOUS.into());
+    }
+    let host = Host::Name(name.uri().ok()?.host().into());
+    let uri = number_uri(to, &numbers.from, &host);
+    Some(NameAddr::new(name.display_raw, &uri, "").to_string().into())
 }
 
 /// Puts the dialled number into the Request-URI, if the trunk has it in another header.

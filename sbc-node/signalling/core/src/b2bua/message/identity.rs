@@ -39,7 +39,11 @@ impl ConnectedIdentity {
 
     /// Whether the side has withheld its identity. `other` is the leg of the other side.
     pub(crate) fn is_private(&self, other: Option<&Leg>) -> bool {
-        self.private || other.is_some_and(|leg| *leg.dialog.local == *ANONYMOUS)
+        let is_hidden_from = |leg: &Leg| match leg.trunk.config.dialect.from_user {
+            Some(_) if self.shown.as_deref() == Some(ANONYMOUS) => true,
+            Some(_) | None => *leg.dialog.local == *ANONYMOUS,
+        };
+        self.private || other.is_some_and(is_hidden_from)
     }
 }
 

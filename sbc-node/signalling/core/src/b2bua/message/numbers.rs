@@ -4,6 +4,7 @@
 use crate::routing::Numbers;
 use crate::routing::{Field, Translation, TrunkConfig, translate_number};
 use crate::rules::{Draft, Name};
+use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, bare_user};
 
 const NAMES: [(Field, Name); 4] = [
@@ -83,6 +84,13 @@ pub(crate) fn translated_uri(
         text.push_str(uri.as_str().split_once('@')?.1);
     }
     Some(text)
+}
+
+/// A caller as the peer of a trunk knows it, with its number in the SBC's form; `None` if it stays as it is.
+pub(crate) fn inner_name(known: &str, trunk: &TrunkConfig) -> Option<String> {
+    let name = NameAddr::from_value(known).ok()?;
+    let uri = translated_uri(name.uri().ok()?, Field::From, [&trunk.translate_in, &[]])?;
+    Some(NameAddr::new(name.display_raw, &uri, "").to_string())
 }
 
 /// The user part of a name in the format of the other trunk, translated as in a new call.

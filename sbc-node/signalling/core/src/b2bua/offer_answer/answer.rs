@@ -107,7 +107,7 @@ impl Media {
         }
         preconditions::adapt(sdp, p);
         stated_bandwidth::state(sdp, Some(p.sdp), p.reader, p.reader.sdp.remote().map(|it| &**it));
-        super::fixed::set_directions(sdp, p);
+        super::directions::set_directions(sdp, p);
         self.write_msrp(cx, sdp, p);
         rewrite.direct = self.direct_endpoints(sdp, &rewrite, p);
         let body = write(sdp, &rewrite, p.reader.trunk.config.hold, &p.reader.sdp);

@@ -11,11 +11,12 @@
 use bytes::Bytes;
 
 use super::answer::write;
+use super::directions::answering;
 use super::dtmf::Stream;
 use super::encryption::{self, LegSdp};
 use super::in_dialog::{Negotiator, keep_declined};
 use super::media::Media;
-use super::passing::{NO_COMMON_CODEC, Passing, Refusal, Rewrite, Role, Securities};
+use super::passing::{NO_COMMON_CODEC, Refusal, Rewrite, Securities};
 use super::passing::{apply_codecs, not_acceptable};
 use super::streams::remote_of;
 use super::transfer::{audio_place, set_codecs};
@@ -26,33 +27,9 @@ use crate::media::{Remote, Side, StreamKind};
 use crate::routing::Hold;
 use crate::sdp::{self, Codec, Direction, Format, Sdp, Security};
 
-/// The part of a direction that an answer to `asked` may have (RFC 3264 §6.1).
-fn answering(way: Direction, asked: Direction) -> Direction {
-    Direction::new(way.sends() && asked.receives(), way.receives() && asked.sends())
-}
-
 /// The direction in which the peer of a leg has agreed to use a stream.
 fn agreed_direction(leg: &LegSdp<'_>, index: usize) -> Option<Direction> {
     Some(answering(leg.their_direction(index)?, leg.our_direction(index)?))
-}
-
-/// Keeps a hold of the other side out of a fixed session, because nothing could take it back.
-pub(super) fn set_directions(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
-    if !p.reader.sdp.is_fixed() && !p.writer.sdp.is_fixed() {
-        return;
-    }
-    let offer = p.reader.sdp.remote().filter(|_| p.role == Role::Answer);
-    let offer = offer.and_then(|text| Sdp::parse(text).ok());
-    for index in 0..sdp.media().len() {
-        let stream = sdp.stream(index).filter(|stream| stream.active && stream.protocol.is_rtp());
-        let Some(written) = stream.map(|stream| stream.direction) else { continue };
-        let asked = offer.as_ref().and_then(|offer| offer.stream(index));
-        let way = if p.reader.sdp.is_fixed() { Direction::SendRecv } else { written };
-        let way = asked.map_or(way, |asked| answering(way, asked.direction));
-        if let Some(media) = sdp.media_mut().get_mut(index).filter(|_| way != written) {
-            media.set_direction(way);
-        }
-    }
 }
 
 impl Negotiator<'_> {

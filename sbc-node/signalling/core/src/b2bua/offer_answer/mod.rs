@@ -15,7 +15,7 @@
 //! | `early_gate.rs` | the directions in which media may flow before the answer |
 //! | `direct.rs`, `release.rs` | media that goes from peer to peer; the re-INVITEs that begin and end that |
 //! | `msrp.rs` | streams of text and files: their SDP, and the orders for their relay |
-//! | `fixed.rs` | the session of a peer that takes no re-INVITE |
+//! | `fixed.rs`, `directions.rs` | the session of a peer that takes no re-INVITE |
 //! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
@@ -30,6 +30,7 @@ pub(super) mod bandwidth;
 mod bit_rates;
 pub(super) mod demand;
 mod direct;
+mod directions;
 mod downgrade;
 pub(super) mod dtmf;
 mod early_gate;

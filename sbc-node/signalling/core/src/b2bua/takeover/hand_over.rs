@@ -82,7 +82,7 @@ fn strands(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     }
     let group = cx.group_of_flow(flow);
     let Some(wait) = wait_in_transit(cx, group, flow, message) else { return false };
-    let data = message.as_bytes().clone();
+    let data = message.as_written().clone();
     // A stall can keep a connection from being reset. Its peer then repeats nothing, and waits on.
     let (until, until_connected) = (cx.now + wait, cx.now + cx.env.txn.config().timers.f);
     cx.env.node.groups.strand(group, StrandedRequest { flow: *flow, data, until, until_connected });
@@ -116,7 +116,7 @@ pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
         // A flow of another node cannot be passed on to a third one.
         let conn = if cx.env.node.is_sent_here { None } else { flow.conn };
         let call_id = message.call_id().unwrap_or("");
-        if cx.env.node.groups.park(call_id, Flow { conn, ..*flow }, message.as_bytes()) {
+        if cx.env.node.groups.park(call_id, Flow { conn, ..*flow }, message.as_written()) {
             return true;
         }
     }
@@ -133,7 +133,7 @@ fn leaves_to_next_holder(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
     // The caller's retransmissions would reach the next holder too, but each lost one doubles its
     // wait (RFC 3261 §17.1.1.2).
     if is_new_call && cx.group_state(flow) == GroupState::Leaving && !cx.env.node.is_sent_here {
-        let (data, until) = (message.as_bytes().clone(), cx.now + STRANDED_WAIT);
+        let (data, until) = (message.as_written().clone(), cx.now + STRANDED_WAIT);
         let group = cx.group_of_flow(flow);
         cx.env.node.groups.postpone(group, PostponedInvite { flow: *flow, data, until });
     }

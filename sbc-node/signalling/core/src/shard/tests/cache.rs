@@ -10,8 +10,9 @@ use crate::net::{Target, Transport};
 use crate::registrar::{AorState, BindingRecord, ReplicatedBinding, UpstreamMode, UpstreamPolicy};
 use crate::sip::{HeaderName, Message};
 
-const CONTACT: &str = "Contact: <sip:bob@192.0.2.1:5060;line=7>\nExpires: 60\n";
-const CHALLENGE: &str = "WWW-Authenticate: Digest realm=\"core\", nonce=\"n1\", qop=\"auth\"\n";
+pub(super) const CONTACT: &str = "Contact: <sip:bob@192.0.2.1:5060;line=7>\nExpires: 60\n";
+pub(super) const CHALLENGE: &str =
+    "WWW-Authenticate: Digest realm=\"core\", nonce=\"n1\", qop=\"auth\"\n";
 const CREDENTIALS: &str = "Authorization: Digest username=\"bob\", realm=\"core\", nonce=\"n1\", uri=\"sip:example.com\", response=\"0\"\n";
 
 fn cached(mode: UpstreamMode) -> World {
@@ -794,29 +795,4 @@ fn a_round_through_many_users_of_other_nodes_leaves_the_shard_time_for_others() 
     w.ms(100);
     resolve(&mut w);
     assert_eq!(contact_of(&w.expect(Who::A, "REGISTER")), contact_of(&first));
-}
-
-#[test]
-fn a_request_of_the_core_that_overtakes_its_answer_waits_for_it() {
-    for status in [200, 401] {
-        let mut settings = cache_settings(UpstreamMode::Contact, None);
-        settings.pbx.route_options = true;
-        let mut w = settings.begin();
-        register(&mut w, Who::B, 1, CONTACT);
-        resolve(&mut w);
-        let upstream = w.expect(Who::A, "REGISTER");
-        let uri = upstream.contact().unwrap().unwrap().uri_str;
-        let options = invite_text(&mut w, "").replace("INVITE", "OPTIONS");
-        let (_, rest) = options.split_once('\n').unwrap();
-        w.says(Who::A, &format!("OPTIONS {uri} SIP/2.0\n{rest}"));
-        w.nothing(Who::A);
-        if status == 200 {
-            grant(&mut w, &upstream, 3600);
-            w.expect(Who::B, "200");
-            w.expect(Who::B, "OPTIONS");
-        } else {
-            w.answer(Who::A, &upstream, status, "core", CHALLENGE);
-            w.expect(Who::A, "480");
-        }
-    }
 }

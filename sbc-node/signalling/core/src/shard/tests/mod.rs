@@ -60,6 +60,7 @@ mod one_dialog;
 mod operator;
 mod outside_routes;
 mod outsiders;
+mod overtaking;
 mod park;
 mod phones;
 mod phones_pbx;

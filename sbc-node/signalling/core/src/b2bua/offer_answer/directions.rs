@@ -1,0 +1,28 @@
+//! The directions of streams in a call with a fixed session (`fixed.rs`).
+
+use super::passing::{Passing, Role};
+use crate::sdp::{Direction, Sdp};
+
+/// The part of a direction that an answer to `asked` may have (RFC 3264 §6.1).
+pub(super) fn answering(way: Direction, asked: Direction) -> Direction {
+    Direction::new(way.sends() && asked.receives(), way.receives() && asked.sends())
+}
+
+/// Keeps a hold of the other side out of a fixed session, because nothing could take it back.
+pub(super) fn set_directions(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
+    if !p.reader.sdp.is_fixed() && !p.writer.sdp.is_fixed() {
+        return;
+    }
+    let offer = p.reader.sdp.remote().filter(|_| p.role == Role::Answer);
+    let offer = offer.and_then(|text| Sdp::parse(text).ok());
+    for index in 0..sdp.media().len() {
+        let stream = sdp.stream(index).filter(|stream| stream.active && stream.protocol.is_rtp());
+        let Some(written) = stream.map(|stream| stream.direction) else { continue };
+        let asked = offer.as_ref().and_then(|offer| offer.stream(index));
+        let way = if p.reader.sdp.is_fixed() { Direction::SendRecv } else { written };
+        let way = asked.map_or(way, |asked| answering(way, asked.direction));
+        if let Some(media) = sdp.media_mut().get_mut(index).filter(|_| way != written) {
+            media.set_direction(way);
+        }
+    }
+}
