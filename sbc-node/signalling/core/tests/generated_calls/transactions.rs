@@ -5,6 +5,8 @@ use crate::message::Message;
 
 const T1_MS: u64 = 500;
 const T2_MS: u64 = 4_000;
+/// Timer B ends with a provisional response (RFC 3261 §17.1.1.2). This is longer than the SBC lets a phone ring.
+const RINGING_MAX_MS: u64 = 200_000;
 
 /// The message that ends the retransmissions of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +116,9 @@ impl Transactions {
         let pending = self.pending.iter_mut().find(|pending| pending.awaited == awaited)?;
         if response.method() == "INVITE" {
             pending.repeat_at = None;
+            if pending.message.tag("To").is_none() {
+                pending.gives_up_at = self.now + RINGING_MAX_MS;
+            }
         }
         Some(pending.message.clone())
     }

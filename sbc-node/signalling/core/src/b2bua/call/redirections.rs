@@ -35,7 +35,7 @@ pub(crate) struct Search {
     pub(crate) redirections: Redirections,
     /// A target was left out because it is not reached over TLS (`secure.rs`).
     pub(crate) insecure: bool,
-    /// The number that has rung in vain, and that no further carrier is asked for.
+    /// The number that has rung in vain, and that no further carrier is asked for. A takeover forgets it.
     pub(crate) rung: Option<Box<str>>,
     /// Routes whose application was asked, and whose recording policy has yet to be applied.
     pub(crate) controlled_routes: Vec<Arc<str>>,

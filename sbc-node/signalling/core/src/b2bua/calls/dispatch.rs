@@ -559,7 +559,9 @@ impl Call {
                 bye::accept(self, cx, (side, &pending), |call, cx| call.bye(cx, dialog, &pending));
             }
             Method::Prack => self.bridge().prack(cx, dialog, pending),
-            Method::Update if self.phase.is_own_early_dialog(&pending.request) => {
+            Method::Update
+                if side == Side::A && self.phase.is_own_early_dialog(&pending.request) =>
+            {
                 self.bridge().update_own_dialog(cx, &pending);
             }
             Method::Options if !gone => answer_options(cx, self.view().recipient(side), &pending),

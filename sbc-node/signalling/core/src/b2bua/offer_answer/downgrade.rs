@@ -1,35 +1,40 @@
 //! No SDP of a peer takes the encryption off a session that has it.
 
+use super::demand::answers_with_key;
 use super::formats::is_audio;
 use super::passing::{Refusal, not_acceptable};
 use crate::b2bua::call::Leg;
 use crate::routing::MediaSecurity;
-use crate::sdp::{Scheme, Sdp, Security};
+use crate::sdp::{Scheme, Sdp};
 
-/// Refuses a further offer or answer of a peer that would take the encryption off its audio. Every SDP that
-/// changes a session passes here.
+/// Refuses a further offer or answer of a peer that would take the encryption off a stream, or move its audio
+/// to a line without it. Every SDP that changes a session passes here.
 pub(super) fn check(leg: &Leg, new: &Sdp<'_>) -> Result<(), Refusal> {
     let is_optional = leg.trunk.config.media_security == Some(MediaSecurity::Optional);
     if is_optional || !leg.sdp.is_agreed() {
         return Ok(());
     }
-    let mut streams = audio_securities(new).peekable();
-    let is_plain = streams.peek().is_some()
-        && streams.all(|(_, it)| it.scheme == Scheme::Plain && it.keys.is_empty());
-    if !is_plain {
+    let is_plain = |index: usize| {
+        new.security(index)
+            .is_some_and(|it| it.scheme == Scheme::Plain && !answers_with_key(leg, &it))
+    };
+    if !(0..new.media().len()).any(is_plain) {
         return Ok(());
     }
     let (Some(ours), Some(theirs)) = leg.sdp.in_force() else { return Ok(()) };
     let (Ok(ours), Ok(theirs)) = (Sdp::parse(ours), Sdp::parse(theirs)) else { return Ok(()) };
-    let is_encrypted = audio_securities(&theirs).any(|(index, security)| {
-        let own = ours.security(index).filter(|_| ours.media().get(index).is_some_and(is_audio));
-        security.scheme != Scheme::Plain && own.is_some_and(|own| own.scheme == security.scheme)
-    });
-    if is_encrypted { Err(not_acceptable("Encryption Must Stay")) } else { Ok(()) }
+    let was_encrypted = |index: usize| {
+        let both = ours.security(index).zip(theirs.security(index));
+        both.is_some_and(|(own, peers)| peers.scheme != Scheme::Plain && own.scheme == peers.scheme)
+    };
+    let loses_stream = (0..new.media().len()).any(|index| is_plain(index) && was_encrypted(index));
+    let loses_audio = audio_lines(new).next().is_some()
+        && audio_lines(new).all(is_plain)
+        && audio_lines(&theirs).any(was_encrypted);
+    if loses_stream || loses_audio { Err(not_acceptable("Encryption Must Stay")) } else { Ok(()) }
 }
 
-/// The protection of each audio stream that is not declined, with its place.
-fn audio_securities(sdp: &Sdp<'_>) -> impl Iterator<Item = (usize, Security)> {
-    let audio = sdp.media().iter().enumerate().filter(|(_, media)| is_audio(media));
-    audio.map(|(index, _)| (index, sdp.security(index).unwrap_or_default()))
+/// The places of the audio streams that are not declined.
+fn audio_lines(sdp: &Sdp<'_>) -> impl Iterator<Item = usize> {
+    sdp.media().iter().enumerate().filter(|(_, media)| is_audio(media)).map(|(index, _)| index)
 }

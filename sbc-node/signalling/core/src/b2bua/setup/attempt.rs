@@ -405,7 +405,8 @@ impl Dialer<'_> {
         trying.note_unreached(&failure, !attempt.forks.is_empty());
         trying.over |= fails_over || failure.message.is_none() || status == 503;
         failure.trunk = Some(hop.trunk.clone());
-        let has_rung = !is_member && attempt.has_rung_in_vain(cx.now, hop, &failure);
+        let may_ring_again = is_member || search.plan.emergency;
+        let has_rung = !may_ring_again && attempt.has_rung_in_vain(cx.now, hop, &failure);
         if has_rung {
             search.rung = Some(ringing::called_number(&search.invite, hop).into());
             // The faults of earlier carriers would make the caller try again.

@@ -29,6 +29,10 @@ impl Setup {
             self.has_one_dialog = true;
             self.a_tag_spent = false;
             media.one_dialog_chosen();
+            // After a takeover: only a caller that has got its answer reliably can have made a further offer.
+            self.has_reliable_answer |= self.offered
+                && a.dialog.last_rseq() > 0
+                && a.sdp.remote() != body::sdp(self.invite()).as_ref();
         }
     }
 }

@@ -40,7 +40,7 @@ impl Setup {
         let after = after.unwrap_or(cx.env.config.calls.ring_timeout);
         attempt.ring_until.get_or_insert(cx.now + after);
         if status == 100 {
-            attempt.await_progress(cx.now, self.search.has_next_target());
+            attempt.await_progress(cx.now, self.search.has_next_target(cx));
         }
         attempt.arm_ringing(cx, key);
     }
@@ -91,19 +91,25 @@ impl Attempt {
 }
 
 impl Search {
-    pub(crate) fn has_next_target(&self) -> bool {
-        self.next_hop < self.plan.targets.len()
-            || self.plan.fallback.is_some()
-            || self.redirections.lead_on()
+    pub(crate) fn has_next_target(&self, cx: &Cx<'_>) -> bool {
+        let mut further = self.plan.targets.iter().skip(self.next_hop);
+        let has_target =
+            further.any(|hop| !self.would_ring_again(hop)) || self.redirections.lead_on();
+        (has_target && !self.has_used_all_attempts(cx)) || self.plan.fallback.is_some()
+    }
+
+    pub(super) fn has_used_all_attempts(&self, cx: &Cx<'_>) -> bool {
+        self.targets >= cx.env.config.calls.max_attempts + self.redirections.extra_targets()
+    }
+
+    fn would_ring_again(&self, hop: &Hop) -> bool {
+        let is_same = |rung: &str| called_number(&self.invite, hop) == rung;
+        self.rung.as_deref().is_some_and(is_same) && hop.trunk.config.leads_to_network()
     }
 
     /// Passes over the next targets that would ring the same phone again.
     pub(super) fn skip_rung_targets(&mut self) {
-        let Some(rung) = self.rung.as_deref() else { return };
-        while let Some(hop) = self.plan.targets.get(self.next_hop)
-            && hop.trunk.config.leads_to_network()
-            && called_number(&self.invite, hop) == rung
-        {
+        while self.plan.targets.get(self.next_hop).is_some_and(|hop| self.would_ring_again(hop)) {
             self.next_hop += 1;
         }
     }

@@ -103,11 +103,11 @@ impl Search {
         let chosen = destinations.first().and_then(|first| first.called.clone());
         let rerouted_to = chosen.filter(|chosen| !end_alike(chosen, query.ruri_user));
         let decision = Decision::Route(destinations);
-        // The script knows that the number has rung.
-        self.rung = None;
         let Ok(mut plan) = by.route(cx, Initiation::Reroute, &query, &decision) else {
             return Verdict::Usual;
         };
+        // The script knows that the number has rung.
+        self.rung = None;
         // Another carrier for the same number: the call counts for that number already.
         if plan.called() == self.plan.called() {
             self.plan = plan;

@@ -47,8 +47,7 @@ impl Dialer<'_> {
         loop {
             let search = &mut self.setup.search;
             search.skip_rung_targets();
-            let attempts_max = cx.env.config.calls.max_attempts;
-            let is_last = search.targets >= attempts_max + search.redirections.extra_targets();
+            let is_last = search.has_used_all_attempts(cx);
             let is_over =
                 begun.is_empty() && (is_last || search.next_hop >= search.plan.targets.len());
             if is_over {

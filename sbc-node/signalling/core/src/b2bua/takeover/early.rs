@@ -329,7 +329,7 @@ impl Dialer<'_> {
         let CallAccount { key, ref facts, .. } = self.account;
         let ring_default = cx.env.config.calls.ring_timeout;
         let started_ms = facts.ringing_ms().unwrap_or(facts.started_ms());
-        let has_next_target = self.setup.search.has_next_target();
+        let has_next_target = self.setup.search.has_next_target(cx);
         let ring_of_user = self.setup.trying().and_then(|trying| trying.ring);
         let Some(attempt) = self.setup.attempt_mut(number) else { return };
         let Some(leg) = &attempt.leg else { return };

@@ -210,9 +210,8 @@ fn rfc3261_16_6_ringing_for_too_long_is_cancelled() {
     let cancel = w.expect(Who::B, "CANCEL");
     w.answer(Who::B, &cancel, 200, "bobtag", "");
     w.answer(Who::B, &invite, 487, "bobtag", "");
-    let second = w.expect(Who::C, "INVITE");
-    w.answer(Who::C, &second, 404, "caroltag", "");
-    w.expect(Who::A, "404");
+    w.nothing(Who::C);
+    w.expect(Who::A, "408");
     w.assert_clean();
 }
 

@@ -107,6 +107,27 @@ fn a_number_that_has_rung_is_not_rung_again_by_the_next_carrier() {
 }
 
 #[test]
+fn an_emergency_number_is_rung_again() {
+    let mut settings = Settings::new();
+    settings.admission.emergency = vec!["+4989777".into()];
+    let mut w = settings.begin();
+    let invite = proceeds(&mut w, &[180]);
+    w.ms(4_000);
+    w.answer(Who::B, &invite, 503, "bobtag", "");
+    w.expect(Who::C, "INVITE");
+}
+
+#[test]
+fn the_last_attempt_that_is_allowed_has_the_whole_ring_time() {
+    let mut settings = Settings::new();
+    settings.calls.max_attempts = 1;
+    let mut w = settings.begin();
+    proceeds(&mut w, &[100]);
+    w.ms(170_000);
+    assert_eq!(final_status(&mut w), None);
+}
+
+#[test]
 fn the_next_node_knows_the_progress_of_a_target() {
     for (status, wait_ms, goes_on) in [(100, 21_000, true), (180, 181_000, false)] {
         let node = |number: u8| {

@@ -291,6 +291,27 @@ fn no_offer_or_answer_takes_the_encryption_off_a_session() {
     w.expect(Who::A, "INVITE");
 }
 
+#[test]
+fn the_encryption_stays_on_each_stream_and_a_key_beside_plain_rtp_does_not_replace_it() {
+    let video = |key| {
+        format!("m=video 50010 RTP/SAVP 31\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:{key}\n")
+    };
+    let (audio, plain_video) = (sdes(OTHER_KEY), "m=video 50010 RTP/AVP 31\n");
+    let second_audio = video(OTHER_KEY).replace("video", "audio").replace(" 31", " 8");
+    for offer in [
+        audio.replace("SAVP", "AVP") + &video(OTHER_KEY),
+        audio.clone() + plain_video,
+        format!("{HEAD}m=audio 50000 RTP/AVP 8\n{}{second_audio}", video(OTHER_KEY)),
+    ] {
+        let mut w = World::new();
+        let invite = call(&mut w, &(sdes(KEY) + &video(KEY)));
+        let call = answered(&mut w, invite, &(audio.clone() + &video(OTHER_KEY)));
+        w.b_sends(&call.invite, "bobtag", "INVITE", 1, &sdp(&offer));
+        w.expect(Who::B, "488");
+        w.nothing(Who::A);
+    }
+}
+
 /// Teams, Webex and others renumber the lines of their answers.
 #[test]
 fn the_suite_of_an_answer_selects_the_srtp_key_if_its_tag_does_not() {

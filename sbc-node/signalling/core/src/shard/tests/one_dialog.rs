@@ -141,3 +141,21 @@ fn the_next_node_offers_the_direction_that_the_first_answer_lacks() {
     let offer = w.all(Who::A).into_iter().find(Message::is_request).unwrap();
     assert!(!body(&offer).is_empty() && !body(&offer).contains("sendonly"), "{}", w.ladder);
 }
+
+#[test]
+fn the_early_update_of_a_target_is_answered_in_the_session_of_that_target() {
+    let mut w = settings().begin();
+    let invite = w.a_calls(&sdp(SDP_A));
+    let reliable = format!("Require: 100rel\nRSeq: 1\n{}", sdp(SDP_B));
+    w.answer(Who::B, &invite, 183, "bobtag", &reliable);
+    let prack = w.expect(Who::B, "PRACK");
+    w.answer(Who::B, &prack, 200, "", "");
+    w.expect(Who::A, "183");
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
+    let port = |message: &Message| {
+        let text = body(message);
+        text.split("m=audio ").nth(1).unwrap().split(' ').next().unwrap().to_owned()
+    };
+    assert_eq!(port(&w.expect(Who::B, "200")), port(&invite));
+    w.nothing(Who::A);
+}
