@@ -56,7 +56,7 @@ impl Plan {
     pub(super) fn draw(dice: &mut Dice, bug: Option<Bug>) -> Plan {
         let machines = if bug.is_some() { 3 } else { dice.pick(&[1, 2, 3, 3, 4]) };
         let centres = if bug.is_some() { 1 } else { dice.pick(&[1, 2]) };
-        let validity = dice.percent(10).then_some(ms(20_000));
+        let validity = dice.percent(20).then(|| dice.pick(&[ms(1_500), ms(20_000)]));
         let centres = (1..=centres).map(|number| CentreConfig {
             peer: ([127, 128, 0, number], 5060).into(),
             receipts: Receipts::All,

@@ -191,8 +191,9 @@ impl Desk {
             self.prefers_arrival = false;
             return Some(task);
         }
+        let chore = self.chores.pop_front()?;
         self.prefers_arrival = true;
-        match self.chores.pop_front()? {
+        match chore {
             Chore::Setback(it) => return Some(Task::Setback(folders.take_setback(batch, it))),
             Chore::Join(key) => folders.join(batch, &key),
             Chore::RetryReceipt(key) => folders.retry_receipt(batch, &key),

@@ -25,7 +25,7 @@ pub(crate) async fn erase(
     dry_run: bool,
 ) -> Result<u64, String> {
     let mut count = 0;
-    for _ in 0..ROUNDS_MAX {
+    for round in 0..=ROUNDS_MAX {
         let found = search(&mut feed, number).await;
         if dry_run {
             let is_first = feed.live_nodes().iter().all(|node| *node >= feed.node());
@@ -35,7 +35,7 @@ pub(crate) async fn erase(
         if found.is_empty() {
             return Ok(count);
         }
-        for rows in found.chunks(WRITES_MAX) {
+        for rows in found.chunks(WRITES_MAX).filter(|_| round < ROUNDS_MAX) {
             count += delete(&mut feed, rows).await;
         }
     }

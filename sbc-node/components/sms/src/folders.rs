@@ -1,8 +1,9 @@
 //! The rows of one message centre, and all else that the parts of its gateway share.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use sbc_config::interconnect::CentreConfig;
@@ -148,6 +149,8 @@ pub(crate) enum Step {
     Holder,
     /// The row of the MESSAGE with this branch.
     Accept(String),
+    /// The deletion of a row whose MESSAGE was refused.
+    Withdraw,
     /// The deletion of a message that a user has got, or never will.
     Finish(ForUsers, String),
     /// The result of a `submit_sm` for the message with this key.
@@ -182,8 +185,8 @@ pub(crate) struct Folders {
     pub(crate) outgoing: Queue<Outgoing>,
     /// By the keys of `outgoing`.
     pub(crate) tries: BTreeMap<String, Tries>,
-    /// The keys of the outgoing texts of each other centre.
-    elsewhere: BTreeMap<String, BTreeSet<String>>,
+    /// The outgoing texts of each other centre, by their keys.
+    elsewhere: BTreeMap<String, BTreeMap<String, Bytes>>,
     pub(crate) incoming: Queue<Incoming>,
     pub(crate) reports: Queue<Report>,
     pub(crate) parts: Table<Parts>,
@@ -246,7 +249,7 @@ impl Folders {
         for key in self.outgoing.take(news, of_sender) {
             self.tries.remove(&key);
         }
-        self.count_elsewhere(news);
+        self.take_elsewhere(news);
         self.incoming.take(news, |_, key| recipient(key).to_owned());
         self.reports.take(news, |_, key| recipient(key).to_owned());
         self.joined.take(news);
@@ -260,7 +263,7 @@ impl Folders {
         }
     }
 
-    fn count_elsewhere(&mut self, news: &RowNews) {
+    fn take_elsewhere(&mut self, news: &RowNews) {
         if news.are_all {
             self.elsewhere.clear();
         }
@@ -271,10 +274,19 @@ impl Folders {
             };
             let keys = self.elsewhere.entry(centre.to_owned()).or_default();
             match value {
-                Some(_) => keys.insert(key.to_owned()),
+                Some(value) => keys.insert(key.to_owned(), value.clone()),
                 None => keys.remove(key),
             };
         }
+    }
+
+    /// Whether another centre has a later form of a text, because a holder has died within its move.
+    pub(crate) fn has_moved(&self, key: &str, message: &Outgoing) -> bool {
+        let count = |message: &Outgoing| message.moves.unwrap_or_default().count;
+        let others = self.elsewhere.values().filter_map(|texts| texts.get(key));
+        others
+            .filter_map(|value| Outgoing::decode(value))
+            .any(|other| count(&other) > count(message))
     }
 
     /// Whether a live node is bound to a centre.
@@ -285,7 +297,7 @@ impl Folders {
 
     /// Whether another centre can take over a text now.
     pub(crate) fn is_open(&self, centre: &str) -> bool {
-        let waiting = self.elsewhere.get(centre).map_or(0, BTreeSet::len);
+        let waiting = self.elsewhere.get(centre).map_or(0, BTreeMap::len);
         centre != self.centre && self.is_bound(centre) && waiting + RESERVE < SMS_OUTGOING.rows_max
     }
 

@@ -211,10 +211,8 @@ impl Gateway {
     fn end(&mut self, step: Step, is_written: bool) {
         match step {
             Step::Holder => self.end_of_holder_write(is_written),
-            // RFC 3428 §7: a gateway answers 202.
-            Step::Accept(branch) => {
-                self.intake.answer(&mut self.folders, branch, if is_written { 202 } else { 503 })
-            }
+            Step::Accept(branch) => self.intake.stored(&mut self.folders, branch, is_written),
+            Step::Withdraw => {}
             Step::Finish(folder, key) => {
                 self.phones.finished(&mut self.folders, folder, &key, is_written)
             }
@@ -284,7 +282,7 @@ impl Gateway {
         let holds_up = |step: &Step| match step {
             Step::Holder | Step::Submit(_) | Step::Desk => true,
             Step::Finish(..) => !is_late,
-            Step::Accept(_) => false,
+            Step::Accept(_) | Step::Withdraw => false,
         };
         (is_late || self.phones.is_idle()) && !self.folders.writes.steps().any(holds_up)
     }

@@ -67,14 +67,27 @@ impl Intake {
                 folders.begin(Step::Accept(branch), write);
             }
             Err(status) => {
-                folders.record_sent(key, message, TextFate::NoCredit, Some(status.to_string()));
+                // After a failure of the charging system, the core may try another centre.
+                if status < 500 {
+                    folders.record_sent(key, message, TextFate::NoCredit, Some(status.to_string()));
+                }
                 self.answer(folders, branch, status);
             }
         }
     }
 
-    /// Ends the wait of a MESSAGE.
-    pub(crate) fn answer(&mut self, folders: &mut Folders, branch: String, status: u16) {
+    /// Takes the end of a [`Step::Accept`].
+    pub(crate) fn stored(&mut self, folders: &mut Folders, branch: String, is_written: bool) {
+        // A write that was not confirmed may still be applied. The writes of a node keep their order.
+        if let Some(Accepting { key, .. }) = self.accepting.get(&branch).filter(|_| !is_written) {
+            let write = folders.outgoing.rows.delete(key);
+            folders.begin(Step::Withdraw, write);
+        }
+        // RFC 3428 §7: a gateway answers 202.
+        self.answer(folders, branch, if is_written { 202 } else { 503 });
+    }
+
+    fn answer(&mut self, folders: &mut Folders, branch: String, status: u16) {
         let Some(accepting) = self.accepting.remove(&branch) else { return };
         let Accepting { origin, request, message, parts, .. } = accepting;
         if status >= 300 {

@@ -85,6 +85,9 @@ impl Part {
 impl Folders {
     pub(crate) fn take_turn(&mut self, key: String, is_bound: bool) -> Turn {
         let Some(mut message) = self.outgoing.rows.get(&key) else { return self.discard(key) };
+        if message.parts_sent == 0 && self.has_moved(&key, &message) {
+            return self.discard(key);
+        }
         let age = Duration::from_millis(self.age_ms(&key).unwrap_or(0));
         let left = self.config.validity.unwrap_or(WAIT_MAX).checked_sub(age);
         let tries = self.tries.get(&key).copied().unwrap_or_default();
@@ -118,9 +121,9 @@ impl Folders {
         }
     }
 
-    /// Deletes a row that is not a message which can be sent.
+    /// Deletes a row that is not a message for this centre.
     fn discard(&mut self, key: String) -> Turn {
-        let write = self.outgoing.rows.delete(&key);
+        let write = self.outgoing.rows.swap(&key, None);
         self.begin(Step::Submit(key), write);
         Turn::Written
     }

@@ -26,6 +26,7 @@ pub(super) struct Alone {
     pub(super) stored: Vec<String>,
     pub(super) is_connected: bool,
     pub(super) fails_writes: bool,
+    pub(super) unconfirmed: Vec<Write>,
     pub(super) sent: Vec<Command>,
     /// The line on which the centre writes.
     pub(super) line: Line,
@@ -60,6 +61,7 @@ impl Alone {
             stored,
             is_connected: false,
             fails_writes: false,
+            unconfirmed: Vec::new(),
             sent,
             line: Line::Main,
             sender: TextSender { trunk, user, ..TextSender::default() },
@@ -101,6 +103,7 @@ impl Alone {
     fn carry_out(&mut self, output: Output) -> Option<Input> {
         match output {
             Output::Write(write) if self.fails_writes => {
+                self.unconfirmed.push(write.clone());
                 let written = vec![(write.name, false)];
                 return Some(Input::Rows(RowNews { written, ..RowNews::default() }));
             }

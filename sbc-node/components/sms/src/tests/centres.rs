@@ -177,6 +177,16 @@ fn without_a_bind_a_text_goes_to_the_next_target_or_waits_and_moves() {
 }
 
 #[test]
+fn the_next_holder_ends_a_move_and_does_not_send_the_text() {
+    let mut alone = Alone::new();
+    let row = r#"{"from":"+4930","to":"015100001","text":"hi""#;
+    alone.put("sms/out/127.128.0.1/9000 a", &format!("{row}}}"));
+    alone.put(&format!("sms/out/{SECOND}/9000 a"), &format!(r#"{row},"moves":{{"count":1}}}}"#));
+    let alone = alone.binds();
+    assert!(alone.sent.is_empty() && is_at_second_centre(&alone));
+}
+
+#[test]
 fn a_text_leaves_a_centre_that_fails_twice_unless_that_has_a_part_of_it() {
     for is_begun in [false, true] {
         let mut alone = Alone::bound();

@@ -67,11 +67,13 @@ fn each_part_that_does_not_arrive_is_given_back_once() {
 }
 
 #[test]
-fn a_text_that_cannot_be_stored_costs_nothing() {
+fn a_text_that_is_not_stored_in_time_costs_nothing_and_a_late_write_does_not_keep_it() {
     let mut alone = Alone::bound();
     alone.fails_writes = true;
     pays(&mut alone, Ok(()));
     assert_eq!((alone.responses, alone.refunds), (vec![503], vec![3]));
+    alone.unconfirmed.into_iter().for_each(|late| alone.memory.write(0, late));
+    assert_eq!(alone.memory.rows().count(), 1, "only the holder");
 }
 
 #[test]
