@@ -132,8 +132,8 @@ macro_rules! cdr_fields {
                 [end] barred: Option<Barred> = IfAny(cdr.grounds().and_then(|about| Some(about.barred?.as_str()))),
                 /// `true` if the caller has asked for privacy (RFC 3323). Absent for other calls.
                 [routing] withheld: bool = IfAny(cdr.billing.is_withheld.then_some(true)),
-                /// `true` if a user of another [tenant](../guides/tenants.md) than that of `called_user` has
-                /// answered. Absent for other calls.
+                /// `true` if a user of another [tenant](../guides/tenants.md) than that of `called_user` was
+                /// reached. Absent for other calls.
                 [routing] left_tenant: bool = IfAny(cdr.billing.has_left_tenant.then_some(true)),
                 /// `icid-value` of the call's [P-Charging-Vector](headers.md#p-charging-vector). Absent for a call
                 /// without one.

@@ -113,6 +113,14 @@ pub(crate) struct Redirections {
 }
 
 impl Redirections {
+    /// Drops the further targets that the script has chosen.
+    pub(crate) fn drop_reroutes(&mut self) {
+        self.left.retain(|next| match next {
+            Redirection::Contact(contact) => contact.way != Initiation::Reroute,
+            Redirection::Plan(_) => true,
+        });
+    }
+
     /// The ring group or queue whose members are the targets.
     pub(crate) fn group(&self) -> Option<&UserId> {
         self.member_ring.and(self.forwarder.as_ref()?.user.as_ref())
@@ -200,6 +208,7 @@ pub(crate) struct Rest {
     pub(crate) next_hop: usize,
     pub(crate) diverted: SmallVec<[Diverted; 1]>,
     pub(crate) forwarder: Option<Owner>,
+    pub(crate) rerouted_to: Option<Box<str>>,
     pub(crate) billing: Billing,
 }
 

@@ -249,7 +249,8 @@ fn plan(
     let number = called(uri);
     let query = by.query(cx, invite)?;
     // An emergency number is also recognised in its untranslated form.
-    let emergency = query.emergency || cx.env.routing.table().is_emergency(number);
+    let chosen = contact.rerouted_to.as_deref().unwrap_or(number);
+    let emergency = query.emergency || cx.env.routing.table().is_emergency(chosen);
     let query = RouteQuery { emergency, full, ..query };
     let routed = by.route(cx, contact.way, &query, decision);
     // A phone can redirect only to numbers and users; a server may also choose the trunk.

@@ -92,6 +92,11 @@ impl Redirections {
         matches!(self.left.last(), Some(Redirection::Contact(_)))
     }
 
+    /// Whether that contact comes from a 3xx, a forwarding or a group, and not from the script.
+    pub(super) fn is_diverting(&self) -> bool {
+        matches!(self.left.last(), Some(Redirection::Contact(next)) if next.way != Initiation::Reroute)
+    }
+
     /// The number of extra targets that the call may try: a target that redirects a call has not
     /// failed, so it does not count towards the limit. Neither do the members of ring groups.
     pub(crate) fn extra_targets(&self) -> usize {
@@ -278,7 +283,8 @@ impl Search {
             let diverted = self.redirections.diverted.clone();
             let forwarder = self.redirections.forwarder.clone();
             let billing = facts.billing().clone();
-            let rest = Rest { invite, plan, next_hop, diverted, forwarder, billing };
+            let rerouted_to = self.redirections.rerouted_to.clone();
+            let rest = Rest { invite, plan, next_hop, diverted, forwarder, rerouted_to, billing };
             self.redirections.left.push(Redirection::Plan(Box::new(rest)));
             // The contacts come before the rest of the plan.
             self.next_hop = self.plan.targets.len();
@@ -414,7 +420,7 @@ impl Search {
     /// Goes back to the targets that were left when the call was redirected. The call was admitted
     /// for their number before, so no limit refuses it now.
     fn go_back(&mut self, cx: &mut Cx<'_>, account: &mut CallAccount<'_>, rest: Rest) {
-        let Rest { invite, plan, next_hop, diverted, forwarder, billing } = rest;
+        let Rest { invite, plan, next_hop, diverted, forwarder, rerouted_to, billing } = rest;
         let user: Option<Box<str>> = forwarder.as_ref().and_then(Owner::payer).map(Into::into);
         let charged = match &user {
             Some(user) => Some(user.clone()),
@@ -429,7 +435,7 @@ impl Search {
         self.next_hop = next_hop;
         self.redirections.diverted = diverted;
         self.redirections.forwarder = forwarder;
-        self.redirections.rerouted_to = None;
+        self.redirections.rerouted_to = rerouted_to;
         self.redirections.member_ring = None;
         account.facts.redirection_ended(billing);
         account.permits.extend(permit);

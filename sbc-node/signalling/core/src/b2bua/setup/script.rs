@@ -11,7 +11,7 @@ use crate::b2bua::hooks::scene_of;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::numbers;
 use crate::b2bua::parts::Dialer;
-use crate::consult::{Decision, Question};
+use crate::consult::{Decision, Destination, Question};
 use crate::routing::RouteQuery;
 use crate::rules::Draft;
 use crate::script::{Hook, HookResult, Scene};
@@ -98,36 +98,54 @@ impl Search {
             Decision::Reject { status, reason } => return Verdict::Ends { status, reason },
             Decision::Route(destinations) => destinations,
         };
-        let Ok(query) = by.query(cx, &self.invite) else { return Verdict::Usual };
-        let query = RouteQuery { emergency: query.emergency || self.plan.emergency, ..query };
-        let chosen = destinations.first().and_then(|first| first.called.clone());
-        let rerouted_to = chosen.filter(|chosen| !end_alike(chosen, query.ruri_user));
-        let decision = Decision::Route(destinations);
-        let Ok(mut plan) = by.route(cx, Initiation::Reroute, &query, &decision) else {
-            return Verdict::Usual;
-        };
+        self.reroute(cx, &by, &destinations)
+    }
+
+    /// Replaces the targets that are left by those of the script. Each further number among them has to pass
+    /// the limits like the contact of a redirection.
+    fn reroute(&mut self, cx: &mut Cx<'_>, by: &Originator, all: &[Destination]) -> Verdict {
+        let invite = self.invite.clone();
+        let Ok(query) = by.query(cx, &invite) else { return Verdict::Usual };
+        let is_emergency = query.emergency || self.plan.emergency;
+        let mut runs =
+            all.chunk_by(|one, next| is_emergency || next.together || one.called == next.called);
+        let first = runs.find_map(|run| {
+            let number = run.first()?.called.as_deref().unwrap_or_default();
+            let emergency = is_emergency || cx.env.routing.table().is_emergency(number);
+            let query = RouteQuery { emergency, ..query };
+            let plan = by.route(cx, Initiation::Reroute, &query, &Decision::Route(run.into()));
+            Some((run, plan.ok()?))
+        });
+        let Some((first, plan)) = first else { return Verdict::Usual };
         // The script knows that the number has rung.
         self.rung = None;
+        self.redirections.drop_reroutes();
+        let later: Vec<_> = runs.map(|run| self.rerouted(by, query.ruri_user, run)).collect();
+        self.redirections.left.extend(later.into_iter().rev());
         // Another carrier for the same number: the call counts for that number already.
         if plan.called() == self.plan.called() {
             self.plan = plan;
             self.next_hop = 0;
             return Verdict::Routed;
         }
-        let table = cx.env.routing.table();
-        plan.emergency |= rerouted_to.as_deref().is_some_and(|number| table.is_emergency(number));
+        self.next_plan = Some(Box::new(plan));
+        self.redirections.left.push(self.rerouted(by, query.ruri_user, first));
+        Verdict::Diverted
+    }
+
+    /// The redirection to some targets of the script, the first of which gives the number.
+    fn rerouted(&self, by: &Originator, dialled: &str, run: &[Destination]) -> Redirection {
         let Redirections { forwarder, diverted, member_ring, .. } = &self.redirections;
+        let chosen = run.first().and_then(|first| first.called.clone());
+        let decision = Decision::Route(run.into());
         let uri = self.invite.request_uri_str().into();
-        let contact = Contact {
-            rerouted_to,
+        Redirection::Contact(Box::new(Contact {
+            rerouted_to: chosen.filter(|chosen| !end_alike(chosen, dialled)),
             member: member_ring.map(|ring| Member { ring, is_together: false }),
             clearance: Clearance::Decided { invite: self.invite.clone(), decision, route: None },
             diverted: diverted.clone(),
             ..Contact::new(Initiation::Reroute, uri, by.trunk().clone(), forwarder.clone())
-        };
-        self.next_plan = Some(Box::new(plan));
-        self.redirections.left.push(Redirection::Contact(Box::new(contact)));
-        Verdict::Diverted
+        }))
     }
 }
 

@@ -112,6 +112,10 @@ impl Dialer<'_> {
 
     /// Goes on after a target has failed, as the script wants it.
     pub(super) fn after_failure(&mut self, cx: &mut Cx<'_>, over: bool, verdict: Verdict) {
+        // The script's further targets follow only a failure after which those of a route would.
+        if verdict == Verdict::Usual && !over && !self.setup.search.redirections.is_diverting() {
+            self.setup.search.redirections.drop_reroutes();
+        }
         match verdict {
             Verdict::Usual if over => self.try_next(cx),
             Verdict::Routed => self.try_next(cx),

@@ -179,7 +179,6 @@ const OF_CALLS: &[Rule] = {
         TenantLimit,
         NumberLimit,
         Fraud,
-        Credit,
         RingTimeout,
         MaxDuration,
         MediaTimeout,
@@ -206,7 +205,7 @@ rows! {
     Forward => User, forward, [(SettingsStay, &[Lock])];
     ForwardingCode => User, forwarding_code, [
         (NoCall, OF_CALLS),
-        (NoCall, &[Script, TrunkLimit, OwnExtension]),
+        (NoCall, &[Script, TrunkLimit, Credit, OwnExtension]),
         (NotForEmergencies, EMERGENCIES),
     ];
     PhoneRedirect => User, phone_redirect, [];
@@ -236,13 +235,22 @@ rows! {
     ];
     BotTransfer => User, bot_transfer, [(CountedAlready, OWN_LIMITS)];
     PassedTransfer => User, passed_transfer, [(NoCall, OF_CALLS), (NoCall, &[Script, TrunkLimit])];
-    Text => User, text, [(Message, OF_CALLS), (NoPassword, &[LockedEmergency])];
+    Text => User, text, [
+        (Message, OF_CALLS),
+        (Message, &[Credit]),
+        (NoPassword, &[LockedEmergency]),
+    ];
     Receipt => Gateway, receipt, [
         (Message, OF_CALLS),
+        (Message, &[Credit]),
         (NoPhone, &[LockedEmergency]),
         (ReturnPath, &[TenantBarring, UserBarring, Script, TrunkLimit, OwnExtension]),
     ];
-    Request => User, request, [(Message, OF_CALLS), (NoPassword, &[LockedEmergency])];
+    Request => User, request, [
+        (Message, OF_CALLS),
+        (Message, &[Credit]),
+        (NoPassword, &[LockedEmergency]),
+    ];
     ---
     AttendedTransfer as Transfer => User, attended_transfer, [
         (NothingRings, &[RingTimeout]),

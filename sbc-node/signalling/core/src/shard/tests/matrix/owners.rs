@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use super::super::hoster::*;
+use super::super::scripts::{Verdict, script};
 use super::super::world::*;
-use super::stage::{BOT, NUMBER, OTHER_NUMBER, Stage, settings};
+use super::stage::{BOT, NUMBER, OTHER_NUMBER, REROUTED, Stage, settings};
 use super::{Rule, Scenario};
 use crate::b2bua::{Dial, NotDialled};
+use crate::consult::{Decision, Destination};
 use crate::contract::{AdoptMode, Input, Refused};
 use crate::media::{Latch, Side};
 use crate::registrar::{User, UserSettings};
 use crate::routing::{RejectCause, RouteMatch, RouteTarget, Translation};
+use crate::script::Hook;
 use crate::sip::Method;
 use crate::user_id::UserId;
 
@@ -169,6 +172,38 @@ fn a_bot_obeys_the_trunk_of_the_user_that_has_forwarded_to_it_also_after_a_takeo
         assert!(!s.is_reached(), "{}", s.ladder());
         s.bot_transfers(OTHER_NUMBER);
         assert!(s.c.h.carrier_got().is_some(), "{}", s.ladder());
+    }
+}
+
+#[test]
+fn each_number_of_a_reroute_meets_the_rules_and_follows_only_a_failure_that_fails_over() {
+    let rules = [Rule::NumberLimit, Rule::Fraud, Rule::Credit].map(|rule| (Some(rule), 503, false));
+    for (rule, status, is_reached) in
+        [(None, 503, true), (None, 486, false)].into_iter().chain(rules)
+    {
+        let mut settings = settings(Scenario::Reroute, NUMBER, None);
+        settings.script = Some(script(|hook, scene, _| {
+            let target =
+                |called| Destination { to: "pbx".into(), called, ..Destination::default() };
+            Verdict::Go(match (hook, scene.failure) {
+                (Hook::Failure, Some(REROUTED)) => {
+                    Decision::Route(vec![target(None), target(Some(NUMBER.into()))])
+                }
+                _ => Decision::None,
+            })
+        }));
+        let mut s = Stage::begin(settings, Scenario::Reroute, rule, NUMBER);
+        s.c.dials(A100, OTHER_NUMBER);
+        s.arm();
+        for status in [REROUTED, status] {
+            s.settle();
+            let invite = received(&s.c.h.w, Who::A).into_iter();
+            let invite = invite.rev().find(|it| it.method() == Some(&Method::Invite)).unwrap();
+            assert!(invite.request_uri_str().contains(OTHER_NUMBER), "{}", s.ladder());
+            s.c.h.w.answer(Who::A, &invite, status, "far", "");
+        }
+        s.settle();
+        assert_eq!(s.is_reached(), is_reached, "{rule:?} {status}\n{}", s.ladder());
     }
 }
 
