@@ -106,13 +106,14 @@ fn speech_in_packets_of_several_frames_continues_the_noise_of_a_pause() {
         payload.push(singles[0][13]);
         payload.extend(singles.iter().flat_map(|packet| &packet[14..]));
         call.send(Side::A, &rtp::build(header, &payload));
-        let heard = call.heard(Side::B);
+        // The relay's own numbers begin with the first frame of noise.
+        let heard = call.heard(Side::B).split_off(11);
         let mut next = headers(&heard)[0].timestamp;
         for (header, samples) in heard.iter().map(|packet| Header::split(packet).unwrap()) {
             assert_eq!(header.timestamp, next, "{frames} frames after {pause_frames}");
             next += u32::try_from(samples.len()).unwrap();
         }
-        assert_eq!(next - headers(&heard)[0].timestamp, (10 + pause_frames + frames) * 160);
+        assert_eq!(next - headers(&heard)[0].timestamp, (pause_frames + frames - 1) * 160);
     }
 }
 

@@ -219,6 +219,8 @@ impl Dialog {
         let is_late = self.party.has(Feature::LateOffer);
         if !is_late && replaces.is_none() {
             preconditions::demand(&self.party, &mut self.session, &mut invite);
+            // A pickup is answered at once, and this peer reports its bearer only in an early dialog.
+            self.session.awaits_bearer &= !uri.contains(node::PICKUP_CODE);
         }
         invite.with_sdp((!is_late).then(|| self.session.offer(Change::AllCodecs)))
     }

@@ -105,6 +105,7 @@ pub(crate) struct OrderBasis {
     /// The call has services or a recording, or a transfer is under way. These change at any event.
     pub(crate) is_volatile: bool,
     pub(crate) is_answered: bool,
+    pub(crate) is_direct: bool,
 }
 
 /// The destinations to which the relay copies the media of sides A and B in a stream.

@@ -301,13 +301,10 @@ impl Negotiation {
         sdp.origin().is_some_and(|origin| origin.session_id.parse() == Ok(self.session))
     }
 
-    /// Like [`Negotiation::draft`], for an SDP that we have written before. The `o=` line of an SDP
-    /// that is not anchored stays that of its writer.
-    pub(crate) fn redraft(&self, sdp: &mut Sdp<'_>) -> Bytes {
-        // It may have got other codecs.
+    /// Makes the `b=` lines of an edited copy of `former` cover the codecs that it has got.
+    pub(crate) fn cover_codecs(&self, sdp: &mut Sdp<'_>, former: Option<&Bytes>) {
         if sdp.has_bandwidth()
-            && self.is_own(sdp)
-            && let Some(Ok(former)) = self.local().map(|text| Sdp::parse(text))
+            && let Some(Ok(former)) = former.map(|text| Sdp::parse(text))
         {
             let source = Some(&former);
             let is_ipv6 = self.ipv6 == Some(true);
@@ -317,6 +314,14 @@ impl Negotiation {
                 is_demanded: false,
                 is_ipv6,
             });
+        }
+    }
+
+    /// Like [`Negotiation::draft`], for an SDP that we have written before. The `o=` line of an SDP
+    /// that is not anchored stays that of its writer.
+    pub(crate) fn redraft(&self, sdp: &mut Sdp<'_>) -> Bytes {
+        if self.is_own(sdp) {
+            self.cover_codecs(sdp, self.local());
         }
         let text = sdp.to_bytes();
         let origin = sdp.origin().filter(|_| self.is_own(sdp));

@@ -81,7 +81,11 @@ impl Call {
             self.obey(cx, orders);
         }
         self.bridge().follow_transfer(cx);
+        let was_direct = self.media.is_direct();
         self.bridge().place_media_if_due(cx);
+        if self.media.is_direct() != was_direct {
+            self.process_media(cx);
+        }
         self.media.gate_early_media(cx, &self.a, &self.phase);
         self.media.order_msrp(cx, &self.a, &self.phase);
         self.media.count_bandwidth(&self.a, &self.phase);

@@ -15,23 +15,37 @@ use crate::sip::Message;
 /// that only once. So the directions of its last offer count, unless it will report to `b` too.
 pub(crate) fn first_offer(invite: &Message, a: &Leg, b: Option<&Leg>) -> Option<Bytes> {
     let first = body::sdp(invite)?;
-    let reports_again = a.peer.preconditions != PeerPreconditions::Met
-        && b.is_some_and(|b| b.peer.preconditions != PeerPreconditions::Lacking);
-    let last = a.sdp.remote().filter(|_| !reports_again && !a.sdp.is_stand_in());
-    last.and_then(|last| activated(&first, last)).or(Some(first))
+    let is_met = a.peer.preconditions == PeerPreconditions::Met;
+    let reports_again =
+        !is_met && b.is_some_and(|b| b.peer.preconditions != PeerPreconditions::Lacking);
+    if reports_again || a.sdp.is_stand_in() {
+        return Some(first);
+    }
+    // The first offer is open again if a target has refused its preconditions.
+    let last = [a.sdp.remote(), a.sdp.in_force().1].into_iter().flatten().find(|it| **it != first);
+    let offer = last.and_then(|last| activated(&first, last, is_met));
+    offer.or(Some(first))
 }
 
-/// `None` if no stream of `first` has waited for the directions that it has in `last`.
-fn activated(first: &[u8], last: &[u8]) -> Option<Bytes> {
+/// `None` if no stream of `first` has waited for the directions that it has in `last`. With `is_met`, those
+/// streams also state their reservation.
+fn activated(first: &[u8], last: &[u8], is_met: bool) -> Option<Bytes> {
     let (first, last) = (Sdp::parse(first).ok()?, Sdp::parse(last).ok()?);
     let mut offer = first.clone();
-    for (media, (was, is)) in offer.media_mut().iter_mut().zip(first.streams().zip(last.streams()))
-    {
-        let has_waited = media.preconditions().is_some_and(|table| !table.is_writer_ready());
+    for (index, (media, was)) in offer.media_mut().iter_mut().zip(first.streams()).enumerate() {
+        let Some(table) = media.preconditions().filter(|it| !it.is_writer_ready()) else {
+            continue;
+        };
+        // The target may choose the other one of two alternatives, such as audio with and without SRTP.
+        let mut candidates = last.streams().nth(index).into_iter().chain(last.streams());
+        let Some(is) = candidates.find(|it| it.active && it.kind == was.kind) else { continue };
         let sends = was.direction.sends() || is.direction.sends();
         let way = Direction::new(sends, was.direction.receives() || is.direction.receives());
-        if has_waited && is.active && way != was.direction {
+        if way != was.direction {
             media.set_direction(way);
+        }
+        if is_met {
+            media.set_preconditions(&table.with_writer_ready());
         }
     }
     (offer != first).then(|| offer.to_bytes())

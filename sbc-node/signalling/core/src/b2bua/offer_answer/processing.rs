@@ -80,6 +80,7 @@ impl Media {
             revisions: [a.sdp.revision(), b.map_or(0, |b| b.sdp.revision())],
             is_volatile: is_served || phase.transfer().is_some(),
             is_answered: phase.up().is_some(),
+            is_direct: self.direct.is_on,
         };
         if self.ordered == Some(basis) && !basis.is_volatile {
             return;

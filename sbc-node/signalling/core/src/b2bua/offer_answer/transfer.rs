@@ -83,6 +83,7 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
             others.into_iter().for_each(|payload| media.demote_codec(payload));
         }
     }
+    leg.cover_codecs(&mut offer, leg.remote());
     Some(offer.to_bytes())
 }
 

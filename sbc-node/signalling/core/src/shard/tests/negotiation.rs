@@ -330,7 +330,8 @@ fn a_hold_keeps_payload_types_that_differ_by_direction() {
     assert_eq!(formats(&invite), "96 8 101");
     w.answer(Who::B, &invite, 200, "", &of_b("a=recvonly\n"));
     assert_eq!(formats(&w.expect(Who::A, "200")), "8 96");
-    assert_eq!(Side::BOTH.map(|side| processing(&w, side)), <[Processing; 2]>::default());
+    let held = Processing { rtcp: media_types::OwnRtcp::InUserspace, ..Processing::default() };
+    assert_eq!(Side::BOTH.map(|side| processing(&w, side)), [held.clone(), held]);
 }
 
 #[test]

@@ -138,6 +138,29 @@ fn an_offer_that_was_inactive_for_its_reservation_is_active_for_each_target() {
 }
 
 #[test]
+fn a_reservation_that_another_target_has_seen_counts_for_one_that_refuses_preconditions() {
+    let mut w = World::new();
+    let first = w.a_calls(&format!("{}a=inactive\n", unreserved()));
+    let waiting = format!("{RELIABLE}{}a=inactive\n", mobile(Who::B, "none", "none"));
+    w.answer(Who::B, &first, 183, "b", &waiting);
+    let early = w.expect(Who::A, "183");
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
+    let prack = w.expect(Who::B, "PRACK");
+    w.answer(Who::B, &prack, 200, "", "");
+    w.expect(Who::A, "200");
+    w.a_sends(&early, "UPDATE", 103, &mobile(Who::A, "sendrecv", "none"));
+    let update = w.expect(Who::B, "UPDATE");
+    w.answer(Who::B, &update, 200, "", &mobile(Who::B, "sendrecv", "sendrecv"));
+    w.expect(Who::A, "200");
+
+    w.answer(Who::B, &first, 503, "b", "");
+    let refused = w.expect(Who::C, "INVITE");
+    w.answer(Who::C, &refused, 420, "c", "Unsupported: precondition\n");
+    w.expect(Who::C, "ACK");
+    assert!(body(&w.expect(Who::C, "INVITE")).contains("a=sendrecv"));
+}
+
+#[test]
 fn a_caller_may_report_its_reservation_in_the_prack_or_in_the_invite() {
     let mut w = with_mode(PreconditionMode::Never).begin();
     w.a_invites(&unreserved());
