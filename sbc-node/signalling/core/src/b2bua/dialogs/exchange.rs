@@ -13,12 +13,12 @@ use crate::b2bua::message::body::{Body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::identity::are_apart;
 use crate::b2bua::message::local::on_local;
-use crate::b2bua::message::{numbers, wire};
+use crate::b2bua::message::{early_media, numbers, wire};
 use crate::b2bua::parts::Bridge;
 use crate::dialog::{OutOfOrder, take_remote_seq};
 use crate::invite_dialog::OpenOffer;
 use crate::media::Side;
-use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Method};
+use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
 
 /// The value of Supported in requests and responses inside a dialog.
 pub(crate) const SUPPORTED: &str = "timer, from-change";
@@ -64,6 +64,24 @@ impl Bridge<'_> {
         })
     }
 
+    /// Gives the caller what an untrusted callee may ask for by P-Early-Media in an UPDATE, or in a response
+    /// inside its early dialog.
+    pub(crate) fn authorise_early_media(
+        &self,
+        out: &mut Builder,
+        message: &Message,
+        to: Side,
+        fork: u8,
+    ) {
+        if let (Phase::Setup(setup), Side::A) = (&*self.phase, to)
+            && early_media::requested(message).is_some()
+            && !setup.is_emergency()
+            && let Some(b) = self.leg_at(Side::B, fork)
+        {
+            early_media::authorise(out, setup.invite(), self.a, b, message);
+        }
+    }
+
     /// Sends a request. `write` adds headers and returns the body. Returns `false` if the request
     /// could not be sent; a peer that waits for it has its response then.
     pub(crate) fn start_exchange(
@@ -106,6 +124,7 @@ impl Bridge<'_> {
                 let asserted = numbers::asserted_user(message, way.from, way.to)
                     .or_else(|| introduced.clone());
                 hide::cross(&mut out, message, &Crossing { pai_user: asserted.as_deref(), ..way });
+                self.authorise_early_media(&mut out, message, to, fork);
             }
             let body = write(&mut out);
             let mut data = finish_with_body(out, body);

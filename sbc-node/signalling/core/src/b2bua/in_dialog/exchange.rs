@@ -303,6 +303,7 @@ impl Bridge<'_> {
             leg.dialog.write_session_response(&mut out, leg.peer.timer);
         }
         hide::cross(&mut out, message, &way);
+        self.authorise_early_media(&mut out, message, from, fork);
         // SDPs cross only after the relay has rewritten them.
         let is_plain = exchange.kind == ExchangeKind::Plain;
         let data = match if is_plain { body::any_body(message) } else { None } {

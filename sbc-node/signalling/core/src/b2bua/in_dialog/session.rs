@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::commit;
 use crate::b2bua::call::{
-    DialogRef, Exchange, ExchangeKind, Leg, Peer, PendingRequest, Request, SessionFailure, allows,
+    DialogRef, Exchange, ExchangeKind, Peer, PendingRequest, Request, SessionFailure, allows,
 };
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::Cx;
@@ -67,7 +67,7 @@ impl Bridge<'_> {
                 Err(refusal) => return self.answer(cx, side, &pending, refusal.status, &[]),
             }
         }
-        if !negotiates && side == Side::B && self.is_authorising(fork, request) {
+        if !negotiates && side == Side::B && self.is_authorising(request) {
             self.pass_on(cx, dialog, pending, &[]);
             return;
         }
@@ -102,14 +102,12 @@ impl Bridge<'_> {
     }
 
     /// Whether an UPDATE of the callee has a request for early media that the caller must get (RFC 5009 §8).
-    fn is_authorising(&self, fork: u8, update: &Message) -> bool {
+    fn is_authorising(&self, update: &Message) -> bool {
         let is_early = self.phase.up().is_none() && !self.phase.is_absent(Side::A);
-        let is_believed = |b: &Leg| b.trunk.config.is_believed_for(HeaderName::PEarlyMedia);
         is_early
             && update.has(HeaderName::PEarlyMedia)
             && self.a.peer.rel100
             && allows(self.a, &Method::Update)
-            && self.leg_at(Side::B, fork).is_some_and(is_believed)
     }
 
     /// Answers the early UPDATE of a callee that has answered our own offer. The caller gets the outcome

@@ -75,7 +75,7 @@ pub(crate) fn authorise_emergency(out: &mut Builder, invite: &Message, a: &Leg) 
     }
 }
 
-/// Authorises the early media in a provisional response of leg `b`, unless its own request has crossed.
+/// Authorises the early media in a message of leg `b`, unless its own request has crossed.
 pub(crate) fn authorise(out: &mut Builder, invite: &Message, a: &Leg, b: &Leg, response: &Message) {
     if !is_expected(invite, &a.trunk.config) {
         return;

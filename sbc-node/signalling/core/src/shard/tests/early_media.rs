@@ -95,6 +95,31 @@ fn a_request_in_an_update_counts_only_from_the_trusted_callee() {
 }
 
 #[test]
+fn an_untrusted_callee_begins_its_ringback_by_an_update() {
+    for has_one_dialog in [false, true] {
+        let mut settings = settings(false, EarlyMedia::Gated);
+        settings.pbx.one_early_dialog = Some(has_one_dialog);
+        let mut w = settings.begin();
+        let offer = format!("{RELIABLE}{}{}", header("supported"), audio(Who::A, "8", ""));
+        let invite = w.a_calls(&offer);
+        let reliable = format!("{RELIABLE}Require: 100rel\nRSeq: 1\n{}", header("inactive"));
+        w.answer(Who::B, &invite, 183, "b", &(reliable + &audio(Who::B, "8", "")));
+        let early = w.expect(Who::A, "183");
+        w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
+        let prack = w.expect(Who::B, "PRACK");
+        w.answer(Who::B, &prack, 200, "", "");
+        w.all(Who::A);
+        assert_eq!(heard(&w), [false, false]);
+
+        w.b_sends(&invite, "b", "UPDATE", 1, &(header("sendrecv") + &audio(Who::B, "8", "")));
+        assert_eq!(heard(&w), [false, true]);
+        if !has_one_dialog {
+            assert_eq!(request(&w.expect(Who::A, "UPDATE")), "sendonly");
+        }
+    }
+}
+
+#[test]
 fn ringback_is_authorised_in_the_dialog_of_a_callee_that_sends_no_media() {
     let mut settings = settings(true, EarlyMedia::Gated);
     settings.pbx.audio.ringback = Some("ring".into());
