@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::routing::{CallerHeader, Dialect, OwnUser, SessionTimerMode};
+use sbc_core::routing::{CallerHeader, Dialect, OwnUser, SessionTimerMode, TrunkConfig};
 use sbc_core::sip::UriRef;
 use toml::Spanned;
 
@@ -13,6 +13,11 @@ pub(super) fn convert(cx: &mut Context<'_>, raw: &raw::Trunk) -> Dialect {
     let from_user = raw.from_user.as_ref().map(|user| own_user(cx, user, raw));
     let usual =
         if from_user.is_some() { CallerHeader::PPreferredIdentity } else { CallerHeader::None };
+    if let Some(user) = raw.contact_user.as_ref().filter(|user| user.get_ref() == "{number}")
+        && from_user.as_ref().is_some_and(|user| *user != OwnUser::Number)
+    {
+        cx.dependent(user.span(), "{number} is the number in From, which from-user replaces");
+    }
     Dialect {
         contact_user: raw.contact_user.as_ref().map(|user| own_user(cx, user, raw)),
         contact_host: raw.contact_host.as_ref().map(|host| host_name(cx, host)),
@@ -73,6 +78,22 @@ fn trunk_group(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<Arc<str>> {
         params.extend([";", name, "=", text]);
     }
     (!params.is_empty()).then(|| params.into())
+}
+
+/// Reports a trunk whose calls another one would get, because both have one `contact-host` at the same peers.
+pub(super) fn check_hosts(cx: &mut Context<'_>, file: &raw::File, trunks: &[TrunkConfig]) {
+    let mut by_host = hashbrown::HashMap::<_, Vec<&TrunkConfig>>::new();
+    for (raw, trunk) in file.trunk.iter().zip(trunks).filter(|(_, trunk)| trunk.outbound_only) {
+        let Some(host) = &raw.get_ref().contact_host else { continue };
+        let known = by_host.entry(host.get_ref().to_ascii_lowercase()).or_default();
+        let is_same =
+            |it: &&&TrunkConfig| it.interface == trunk.interface && it.peers == trunk.peers;
+        if let Some(first) = known.iter().find(is_same) {
+            let message = format!("trunk \"{}\" has this contact-host too", first.name);
+            cx.problem(host.span(), message);
+        }
+        known.push(trunk);
+    }
 }
 
 pub(super) fn takes_reinvites(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> bool {

@@ -111,7 +111,7 @@ pub(super) struct Trunk {
     pub(super) tgrp: Option<Spanned<String>>,
     /// The domain or number in which `tgrp` is unique. Default: none.
     pub(super) trunk_context: Option<Spanned<String>>,
-    /// `true`: numbers in the URIs of requests to it get `user=phone`. `false`: they lose it. Default: as
+    /// `true`: numbers in Request-URI, From, To and Contact towards it get `user=phone`. `false`: they lose it. Default: as
     /// the other side wrote them.
     pub(super) user_phone: Option<bool>,
     /// `false`: it gets no re-INVITE and no UPDATE, and has no session timer. The SBC absorbs hold and
@@ -152,6 +152,10 @@ pub(super) struct Trunk {
     /// it always does. Default: `false`.
     #[serde(default)]
     pub(super) ice: bool,
+    /// For a peer that is a lite agent of ICE, such as WhatsApp: the SBC sends the connectivity checks, and
+    /// begins the DTLS handshake if it may choose. Default: `false`.
+    #[serde(default)]
+    pub(super) full_ice: bool,
     /// In-dialog requests go to the address that its last request came from, not to its Contact
     /// (far-end NAT). Default: `false`.
     #[serde(default)]
@@ -449,7 +453,7 @@ pub(super) struct Codecs {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Translate {
     /// Any of `"ruri"`, `"from"`, `"to"`, `"pai"`, `"diversion"` and `"refer-to"`
-    /// ([dialects.md](dialects.md#numbers-in-headers)). Default: all.
+    /// ([dialects.md](dialects.md#numbers-in-headers)). Default: all but `"refer-to"`.
     #[serde(default)]
     pub(super) fields: Vec<Field>,
     /// Regular expression on the user part; for a URN, on all of it: `"^urn:service:sos.*"` with

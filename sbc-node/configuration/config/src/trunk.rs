@@ -70,7 +70,9 @@ pub(super) fn convert(
         }
         config
     };
-    file.trunk.iter().map(one).collect()
+    let trunks: Vec<TrunkConfig> = file.trunk.iter().map(one).collect();
+    dialect::check_hosts(cx, file, &trunks);
+    trunks
 }
 
 pub(super) fn muted_alarms(file: &raw::File) -> hashbrown::HashMap<String, Vec<CallCheck>> {
@@ -146,6 +148,7 @@ fn one(
         latch: raw.latch,
         media_security: raw.media_security,
         ice: raw.ice,
+        full_ice: raw.full_ice,
         symmetric: raw.symmetric,
         media_ipv6: match raw.media_family {
             raw::MediaFamily::Auto => None,

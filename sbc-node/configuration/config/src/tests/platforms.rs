@@ -44,7 +44,7 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
     let account = "credentials = { realm = \"*\", username = \"4930\", password = \"p\" }";
     let whatsapp = &good(&file("whatsapp", account)).routing.trunks[1];
     assert!(!whatsapp.takes_reinvites && whatsapp.dialect.from_user == Some(OwnUser::Account));
-    assert_eq!(whatsapp.session_timer.mode, SessionTimerMode::Off);
+    assert!(whatsapp.full_ice && whatsapp.session_timer.mode == SessionTimerMode::Off);
     let mobile = &good(&file("mobile", "peers = \"tls://192.0.2.77\"")).routing.trunks[1];
     // Each band of AMR has two payload formats.
     assert_eq!((mobile.dialect.user_phone, mobile.audio.transcode.len()), (Some(true), 4));
@@ -55,6 +55,14 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
             .sources
             .is_empty()
     );
+    let twin = |name: &str| {
+        format!(
+            "[[trunk]]\nname = \"{name}\"\ninterface = \"outside\"\nplatform = \"teams\"\n\
+             outbound-only = true\ncontact-host = \"b.example\"\n"
+        )
+    };
+    let twins = problems_in(&[file("teams", ""), twin("one"), twin("two")].concat());
+    assert!(twins.concat().ends_with("trunk \"one\" has this contact-host too"), "{twins:?}");
     let named = file("teams", "").replace("sbc.example.com", "203.0.113.5");
     assert_eq!(
         problems_in(&named),

@@ -2,7 +2,7 @@
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use sbc_core::routing::{CallerHeader, DialledHeader, OwnUser, Translation, TrunkConfig};
+use sbc_core::routing::{CallerHeader, DialledHeader, Field, OwnUser, Translation, TrunkConfig};
 
 use crate::fault::{Checked, ensure};
 use crate::message::Message;
@@ -48,7 +48,8 @@ pub(crate) fn configure(trunk: &mut TrunkConfig, party: &Party) {
     if party.has(Feature::TrunkNationalNumbers) {
         let rule = |pattern: &str, replace: &str| {
             let pattern = pattern.parse().expect("a regular expression");
-            vec![Translation { fields: vec![], when: vec![], pattern, replace: replace.into() }]
+            let fields = [Field::ALL, &[Field::Diversion, Field::ReferTo]].concat();
+            vec![Translation { fields, when: vec![], pattern, replace: replace.into() }]
         };
         trunk.translate_in = rule("^0(70.)$", "$1");
         trunk.translate_out = rule("^(70.)$", "0$1");

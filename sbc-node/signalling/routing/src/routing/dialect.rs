@@ -116,7 +116,11 @@ impl TrunkConfig {
             OwnUser::Number => number,
             OwnUser::Account => match self.register.get(self.account_of(number)) {
                 Some(account) => account.user(),
-                None => self.credentials.first().map_or(number, |first| &*first.username),
+                // The user name of IMS has its domain (3GPP TS 23.003 §13.3).
+                None => {
+                    let name = self.credentials.first().map_or(number, |first| &*first.username);
+                    name.split('@').next().unwrap_or(name)
+                }
             },
         }
     }

@@ -24,7 +24,8 @@ pub enum Field {
     Pai,
     /// Diversion, History-Info, Referred-By and P-Called-Party-ID.
     Diversion,
-    /// Refer-To, and the Contact of a redirection.
+    /// Refer-To, and the Contact of a redirection. The peer dials these back, where its `translate-in` need
+    /// not undo the change, so a rule must name this field.
     ReferTo,
 }
 
@@ -36,7 +37,7 @@ impl Field {
 /// One translation rule.
 #[derive(Clone, Debug)]
 pub struct Translation {
-    /// Fields that the rule applies to; empty for all.
+    /// Fields that the rule applies to; empty for all but [`Field::ReferTo`].
     pub fields: Vec<Field>,
     pub pattern: Regex,
     /// Further expressions that must all match.
@@ -232,7 +233,7 @@ impl Emergency {
 /// Applies the first rule that matches a number.
 pub fn apply(rules: &[Translation], field: Field, user: &mut String) {
     let rule = rules.iter().find(|r| {
-        (r.fields.is_empty() || r.fields.contains(&field))
+        ((r.fields.is_empty() && field != Field::ReferTo) || r.fields.contains(&field))
             && r.pattern.is_match(user)
             && r.when.iter().all(|condition| condition.is_match(user))
     });

@@ -228,7 +228,7 @@ pub struct Table {
     /// The trunks that are also recognised by the Contact that we register there.
     by_contact: Vec<TrunkId>,
     /// The trunks without sources, by their `contact-host` in lower case.
-    by_contact_host: HashMap<String, TrunkId>,
+    by_contact_host: HashMap<String, Vec<TrunkId>>,
     /// The addresses that the peers resolved to; kept across reloads.
     addresses: Arc<PeerAddresses>,
     /// The state of the servers that requests go to; kept across reloads.
@@ -366,7 +366,7 @@ impl Table {
             self.by_contact.push(id);
         }
         if let Some(host) = config.dialect.contact_host.as_ref().filter(|_| config.outbound_only) {
-            self.by_contact_host.entry(host.to_ascii_lowercase()).or_insert(id);
+            self.by_contact_host.entry(host.to_ascii_lowercase()).or_default().push(id);
         }
         for source in config.effective_sources() {
             if let Err(other) = self.sources.add(config.interface, source, id) {
@@ -563,9 +563,9 @@ impl Table {
             return None;
         }
         let host = crate::sip::UriRef::parse(ruri).ok()?.host().to_ascii_lowercase();
-        let trunk = self.trunk(*self.by_contact_host.get(&host)?)?;
-        let (own, other) = (&trunk.config, &source.config);
-        (own.interface == other.interface && own.peers == other.peers).then_some(trunk)
+        let other = &source.config;
+        let mut named = self.by_contact_host.get(&host)?.iter().filter_map(|id| self.trunk(*id));
+        named.find(|it| it.config.interface == other.interface && it.config.peers == other.peers)
     }
 
     pub fn trunk(&self, id: TrunkId) -> Option<&Arc<Trunk>> {

@@ -126,6 +126,8 @@ pub struct TrunkConfig {
     pub media_security: Option<MediaSecurity>,
     /// Whether ICE is used with SDES-SRTP, in offers and answers. DTLS-SRTP always offers ICE.
     pub ice: bool,
+    /// We send connectivity checks, whatever the interface says, and begin DTLS with a lite agent.
+    pub full_ice: bool,
     /// The peer is behind NAT: requests inside a dialog go to the source of its last request, not
     /// to its Contact.
     pub symmetric: bool,
@@ -214,6 +216,7 @@ impl TrunkConfig {
             latch: Latch::Auto,
             media_security: None,
             ice: false,
+            full_ice: false,
             symmetric: false,
             media_ipv6: None,
             transfers: Transfers::default(),

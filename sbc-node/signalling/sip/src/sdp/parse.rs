@@ -65,6 +65,8 @@ fn is_control(b: u8) -> bool {
 /// a careless parser on the other side would act on.
 pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     let mut sdp = Sdp { session: Vec::with_capacity(8), media: Vec::with_capacity(1) };
+    // Some peers send the end of their C string.
+    let body = body.strip_suffix(b"\0").filter(|text| text.ends_with(b"\n")).unwrap_or(body);
     let mut lines = Lines::new(body, 0);
     let mut odd = false;
     let mut number = 0;
@@ -105,7 +107,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
             return Err(bad);
         }
         let first = sdp.session.is_empty() && sdp.media.is_empty();
-        let (kind, value) = match raw.split_first_chunk::<2>() {
+        let (kind, value) = match unindented(raw).split_first_chunk::<2>() {
             Some(([kind, b'='], value)) if kind.is_ascii_lowercase() => (*kind, value),
             // Middleboxes damage lines. Without an `m=` line, its attributes would join another stream.
             _ if !first && damaged < DAMAGED_MAX && !resembles_media(raw) => {
@@ -140,6 +142,15 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     }
     sdp.check()?;
     Ok(sdp)
+}
+
+/// A line without the blanks before it. Those before `v=` and `m=` stay, because [`formats`] and other quick
+/// readers must find the same streams.
+fn unindented(line: &[u8]) -> &[u8] {
+    match line.trim_ascii_start() {
+        [b'v' | b'm', ..] => line,
+        rest => rest,
+    }
 }
 
 /// Whether a damaged line has the port and the protocol of an `m=` line.

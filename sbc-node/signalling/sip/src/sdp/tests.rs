@@ -339,6 +339,9 @@ proptest! {
 fn a_damaged_line_is_skipped_wherever_it_stands() {
     let whole = "v=0\r\no=- 1 1 IN IP4 10.0.0.1\r\ns=-\r\nc=IN IP4 10.0.0.1\r\nt=0 0\r\n\
                  m=audio 5000 RTP/AVP 8\r\na=ptime:20\r\n";
+    for untidy in [format!("{whole}\0"), whole.replace("\nc=", "\n c=").replace("\na=", "\n\ta=")] {
+        assert_eq!(Sdp::parse(untidy.as_bytes()).unwrap().to_bytes(), whole, "{untidy}");
+    }
     for damaged in [":=17", "=", "x", " ", "B=AS:64", "rtpmap:8 PCMA/8000", "é=1"] {
         for (at, _) in whole.match_indices('\n') {
             let (before, after) = whole.split_at(at + 1);

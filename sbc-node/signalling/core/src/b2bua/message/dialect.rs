@@ -107,6 +107,10 @@ pub(crate) fn read_dialled(message: &mut Message, from: &TrunkConfig) {
     let is_service = message.request_uri().is_ok_and(|ruri| ruri.service().is_some());
     let Some(user) = uri.user().filter(|_| !is_service) else { return };
     let mut draft = Draft::renaming(message);
+    if header == HeaderName::PPreferredIdentity {
+        // The callee would take it for the caller's.
+        draft.remove(header.as_str());
+    }
     if draft.set_number(Name::RequestUri, &bare_user(user, uri.is_phone())).is_ok()
         && let Some(changed) = draft.changed()
     {

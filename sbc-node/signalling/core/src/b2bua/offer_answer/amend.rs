@@ -2,6 +2,7 @@
 //! indication. Each returns whether the peer needs a re-INVITE.
 
 use super::answer::indicated;
+use super::directions::directed;
 use super::hold_music;
 use crate::b2bua::call::{Leg, Revision};
 use crate::contract::RecordingState;
@@ -31,14 +32,12 @@ impl Leg {
     /// Holds or resumes a peer that takes no re-INVITE. It goes on sending, and the relay takes it for one
     /// that only listens.
     fn hold_unannounced(&mut self, on: bool) -> bool {
-        let Some(known) = self.sdp.remote().cloned() else { return false };
-        let Ok(mut theirs) = Sdp::parse(&known) else { return false };
         let way = if on { Direction::RecvOnly } else { Direction::SendRecv };
-        for media in theirs.media_mut().iter_mut().filter(|media| media.port() != 0) {
-            media.set_direction(way);
-        }
+        let Some(theirs) = self.sdp.remote().and_then(|known| directed(known, way)) else {
+            return false;
+        };
         self.sdp.remember();
-        self.sdp.receive_answer(theirs.to_bytes());
+        self.sdp.receive_answer(theirs);
         self.moved = true;
         true
     }

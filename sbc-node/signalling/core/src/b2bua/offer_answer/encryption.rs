@@ -436,6 +436,10 @@ pub(crate) fn answered_by_us(
         let fingerprint = cx.anchor.fingerprint().ok_or(refuse("DTLS Not Supported"))?;
         let role = match asked.setup {
             Some(Setup::As(theirs)) => other(theirs),
+            // A lite agent has a public address, and sends nothing by itself.
+            Some(Setup::ActPass) if asked.lite && leg.trunk.config.full_ice => {
+                before.role.unwrap_or(Role::Client)
+            }
             // The peer can reach us from behind any NAT, so it starts the DTLS handshake.
             Some(Setup::ActPass) | None => before.role.unwrap_or(Role::Server),
         };

@@ -20,7 +20,7 @@ pub(crate) fn is_lite(cx: &Cx<'_>, leg: &Leg, former: Option<&Security>) -> bool
         return former.lite;
     }
     let interface = cx.env.config.interfaces.get(usize::from(leg.hop.interface.0));
-    !interface.is_some_and(|interface| interface.full_ice)
+    !leg.trunk.config.full_ice && !interface.is_some_and(|interface| interface.full_ice)
 }
 
 /// Whether our answer to a peer's offer of a stream has ICE. `former` is our last SDP.

@@ -147,10 +147,12 @@ fn numbers_are_translated_in_every_header_that_a_rule_covers() {
             replace: replace.into(),
         }]
     };
-    for (fields, diverting) in [(&[][..], "0049"), (&[Field::Pai, Field::ReferTo][..], "+49")] {
+    let named = &[Field::Pai, Field::ReferTo][..];
+    for (fields, diverting, referred) in [(&[][..], "0049", "+49"), (named, "+49", "0049")] {
         let mut settings = Settings::new();
         settings.pbx.trusted = true;
-        settings.pbx.translate_in = rule(&[], "^0", "+49");
+        let all = [Field::ALL, &[Field::Diversion, Field::ReferTo]].concat();
+        settings.pbx.translate_in = rule(&all, "^0", "+49");
         settings.one.trusted = true;
         settings.one.diversions = Diversions::Both;
         settings.one.translate_out = rule(fields, r"^\+", "00");
@@ -162,9 +164,10 @@ fn numbers_are_translated_in_every_header_that_a_rule_covers() {
         w.a_sends(&call.ok, "REFER", 102, "Refer-To: <sip:0896@h>\nReferred-By: <sip:0897@h>\n");
         let refer = w.expect(Who::B, "REFER");
         let text = [&call.invite, &refer].map(|it| String::from_utf8_lossy(it.as_bytes())).concat();
-        for number in ["<sip:0049891@", "<tel:0049891>", ":0049892@", ":0049893@", ":0049896@"] {
+        for number in ["<sip:0049891@", "<tel:0049891>", ":0049892@", ":0049893@"] {
             assert!(text.contains(number), "{number}: {text}");
         }
+        assert!(text.contains(&format!(":{referred}896@")), "{text}");
         for number in ["894", "895", "897"] {
             assert!(text.contains(&format!(":{diverting}{number}@")), "{number}: {text}");
         }
@@ -174,7 +177,7 @@ fn numbers_are_translated_in_every_header_that_a_rule_covers() {
 #[test]
 fn an_application_holds_a_peer_that_takes_no_reinvite_at_the_relay() {
     let mut w = with_carrier(|trunk| trunk.takes_reinvites = false);
-    set_up(&mut w, "", "");
+    let set = set_up(&mut w, "", "");
     let call = super::audio::call_id(&w);
     for (control, way) in [(Control::Hold, "a=inactive\n"), (Control::Resume, "a=sendrecv\n")] {
         w.control(call, &control).unwrap();
@@ -183,6 +186,13 @@ fn an_application_holds_a_peer_that_takes_no_reinvite_at_the_relay() {
         w.expect(Who::A, "ACK");
         w.ms(1_000);
         w.nothing(Who::B);
+        if control == Control::Hold {
+            w.b_sends(&set.invite, "bobtag", "INVITE", 7, &sdp(SDP_B));
+            let ok = w.expect(Who::B, "200");
+            assert!(!String::from_utf8_lossy(ok.body()).contains("only"));
+            w.b_sends(&set.invite, "bobtag", "ACK", 7, "");
+            w.nothing(Who::A);
+        }
         let is_heard = w.anchor.side(0, Side::B).remote.unwrap().sends;
         assert_eq!(is_heard, control == Control::Resume);
     }

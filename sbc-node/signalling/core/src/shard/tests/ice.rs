@@ -302,3 +302,16 @@ fn rfc8842_4_a_transferred_browser_keeps_its_keys_until_another_endpoint_answers
         found_by(&w, Side::A, keeps, name);
     }
 }
+
+#[test]
+fn rfc8445_6_1_1_a_trunk_with_full_ice_checks_a_lite_agent_and_begins_the_handshake() {
+    let mut settings = Settings::new();
+    Dtls.set(&mut settings.pbx);
+    settings.pbx.full_ice = true;
+    let mut w = settings.begin();
+    let invite = call(&mut w, &description(Dtls, Lite, "actpass", "meta"));
+    let up = answered(&mut w, invite, &description(Plain, Without, "", "bobs"));
+    let answer = String::from_utf8_lossy(up.ok.body());
+    assert!(answer.contains("a=setup:active") && !answer.contains("a=ice-lite"), "{answer}");
+    found_by(&w, Side::A, true, "full-ice");
+}
