@@ -133,10 +133,9 @@ impl Script {
         self.call.reports[0].clear();
         let began = self.call.bench.now;
         while self.call.reports[0].is_empty() {
-            // A phone behind NAT is found only by its packets.
-            let is_lost = self.phones[0].is_behind_nat() && self.muted[0].is_some();
             if self.call.bench.now - began > Duration::from_millis(6_100) {
-                return assert!(is_lost, "A gets no report");
+                // These phones send no RTCP, so a NAT has no port for it.
+                return assert!(self.phones[0].is_behind_nat(), "A gets no report");
             }
             self.run(1);
         }
