@@ -91,14 +91,17 @@ impl Bridge<'_> {
         if commit::is_needed(self, cx) {
             return commit::hold_offer(self, cx, side, pending, (method, offer));
         }
-        if by_update || is_up {
+        // RFC 3311 §5.1: a caller without a reliable answer may refuse the UPDATE, so that is the last resort.
+        let may_refuse = to == Side::A && !self.a.peer.rel100;
+        if is_up || (by_update && !may_refuse) {
             return self.pass_offer(cx, dialog, method, pending, offer);
         }
         // The other side of an early dialog cannot get a re-INVITE.
-        let Some(answer) = offer.and_then(|sdp| self.answer_for_other(cx, side, fork, &sdp)) else {
-            return self.answer(cx, side, &pending, 488, &[]);
-        };
-        self.accept_alone(cx, dialog, &pending, Some(answer), true);
+        match offer.as_ref().and_then(|sdp| self.answer_for_other(cx, side, fork, sdp)) {
+            Some(answer) => self.accept_alone(cx, dialog, &pending, Some(answer), true),
+            None if by_update => self.pass_offer(cx, dialog, method, pending, offer),
+            None => self.answer(cx, side, &pending, 488, &[]),
+        }
     }
 
     /// Whether an UPDATE of the callee has a request for early media that the caller must get (RFC 5009 §8).

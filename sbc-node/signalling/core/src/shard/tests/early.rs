@@ -184,6 +184,19 @@ fn rfc3311_update_in_an_early_dialog() {
 }
 
 #[test]
+fn rfc3311_5_1_a_caller_without_a_reliable_answer_is_spared_the_offer_of_an_update() {
+    let mut w = World::new();
+    let invite = begin(&mut w, "Allow: INVITE, ACK, BYE, UPDATE\n");
+    w.answer(Who::B, &invite, 183, "bobtag", &format!("{RELIABLE}{}", sdp(SDP_B)));
+    let prack = w.expect(Who::B, "PRACK");
+    w.answer(Who::B, &prack, 200, "", "");
+    w.expect(Who::A, "183");
+    w.b_sends(&invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
+    w.nothing(Who::A);
+    assert!(w.expect(Who::B, "200").body().starts_with(b"v=0"));
+}
+
+#[test]
 fn a_fork_reuses_no_tag_that_had_media_under_another_target() {
     let mut w = World::new();
     let first = begin(&mut w, "");

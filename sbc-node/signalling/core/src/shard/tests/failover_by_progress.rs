@@ -109,7 +109,7 @@ fn a_number_that_has_rung_is_not_rung_again_by_the_next_carrier() {
 #[test]
 fn an_emergency_number_is_rung_again() {
     let mut settings = Settings::new();
-    settings.admission.emergency = vec!["+4989777".into()];
+    settings.admission.emergency = vec!["+4930123".into()];
     let mut w = settings.begin();
     let invite = proceeds(&mut w, &[180]);
     w.ms(4_000);
