@@ -151,7 +151,7 @@ fn a_prepaid_call_is_charged_once_over_a_kill_and_its_cdr_outlasts_the_agent() {
     );
     let first_host = start["Origin-Host"].as_str().expect("a name");
     assert!(stop["Session-Id"].as_str().is_some_and(|id| id.starts_with(first_host)), "{stop}");
-    assert_eq!(start["User-Session-Id"], cdr["a"]["call_id"]);
+    assert_eq!(start["User-Session-ID"], cdr["a"]["call_id"]);
     assert_eq!(stop["Calling-Party-Address"], "tel:+491");
     assert_eq!(stop["Outgoing-Trunk-Group-ID"], "inside");
 

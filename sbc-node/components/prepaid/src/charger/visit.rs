@@ -239,6 +239,8 @@ impl Charger {
             let wait =
                 if is_late { config.peers.timeout } else { margin.min(config.peers.timeout) };
             entry.waits_until.get_or_insert(self.now.at + wait);
+        } else {
+            entry.is_behind = false;
         }
         let waits_until = entry.waits_until.filter(|_| !session.continues(config));
         if session.cut(now_ms, waits_until.is_some_and(|at| at <= self.now.at)) {

@@ -292,10 +292,10 @@ impl World {
             assert!(is_covered || may_overdraw, "more is used than was granted: {call:?}");
         }
         let short_s = talked_ms.div_ceil(1_000) - account.charged_s;
-        let is_at_limit = account.is_cut || account.charged_s >= account.balance_s;
-        let ending_s = if is_at_limit { 2 } else { 0 };
         let unbooked = account.doubtful.difference(&account.booked);
         let lost_s: u64 = unbooked.map(|(.., used_s)| used_s).sum();
+        let is_at_limit = account.is_cut || account.charged_s + lost_s >= account.balance_s;
+        let ending_s = if is_at_limit { 2 } else { 0 };
         let mark = match short_s {
             0 if call.has_moved => "exact after a move",
             0 => "exact",

@@ -498,13 +498,13 @@ impl World {
             }
             Output::NoCredit(id) => {
                 let number = usize::try_from(id.0 % CALLS).unwrap();
+                self.calls[number].account.is_cut = true;
                 let call = &self.calls[number];
                 // A core without a majority ends no call.
                 if (call.id, call.node, call.phase) == (id, node, Phase::Up)
                     && !self.has(node, &[Cut])
                 {
                     self.mark("no credit");
-                    self.calls[number].account.is_cut = true;
                     self.end(number);
                 }
             }
