@@ -32,8 +32,6 @@ pub(crate) fn may_hear_nothing(caller: &Party, first: Option<&Party>, callee: &P
     // An answer for ringback would be the only one, and has a single stream.
     let has_streams = caller.has_video() || caller.has(Feature::OffersTwice);
     let lacks_ringback = has_streams && !callee.has(Feature::EarlyMedia);
-    // Only the re-INVITE after the answer can change the direction or the address of the first answer.
-    let is_fixed =
-        |first: &Party| first.has_any(&[Feature::OnlyListens, Feature::TrunkDirectMedia]);
-    lacks_ringback || first.is_some_and(is_fixed)
+    // Only the re-INVITE after the answer can change the direction of the first answer.
+    lacks_ringback || first.is_some_and(|first| first.has(Feature::OnlyListens))
 }

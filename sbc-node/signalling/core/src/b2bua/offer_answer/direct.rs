@@ -97,7 +97,9 @@ impl Media {
     ) -> Option<Endpoints> {
         let neighbours = Neighbours::of(p.writer, p.reader)?;
         let is_first = p.role == Role::Offer && !self.is_renegotiating();
-        let is_due = if is_first { neighbours == Neighbours::Zone } else { self.direct.is_on };
+        // In one early dialog, only the relay can follow a further target or a move of either side.
+        let begins_direct = neighbours == Neighbours::Zone && !self.has_one_dialog;
+        let is_due = if is_first { begins_direct } else { self.direct.is_on };
         let is_for_transfer = p.writer.sdp.is_stand_in() || p.reader.sdp.is_stand_in();
         if !is_due
             || is_for_transfer
