@@ -7,6 +7,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use hashbrown::HashSet;
 use sbc_core::call_id::CallId;
@@ -109,6 +110,14 @@ impl Journal {
         if self.bytes >= self.compact_at { self.compact() } else { Ok(()) }
     }
 
+    /// Lets the time of the file say that its calls are still up.
+    pub(crate) fn touch(&self) -> io::Result<()> {
+        if self.noted.is_empty() {
+            return Ok(());
+        }
+        OpenOptions::new().append(true).open(&self.path)?.set_modified(SystemTime::now())
+    }
+
     /// Brings the written lines onto the disk. After an error they are not written again.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         let was_synced = std::mem::replace(&mut self.is_synced, true);
@@ -191,6 +200,24 @@ mod tests {
     use super::*;
     use crate::tests::{answer, calls};
     use crate::unfinished::{path, recover};
+
+    #[test]
+    fn a_call_on_a_quiet_node_lasts_until_the_last_touch() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = dir.path().join("cdr.jsonl");
+        let mut unfinished = Journal::create(path(&records)).unwrap();
+        answer(&mut unfinished, 1);
+        unfinished.flush().unwrap();
+        unfinished.file.as_ref().unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        let duration_ms = || {
+            let record: serde_json::Value =
+                serde_json::from_slice(&recover(&records).unwrap()).unwrap();
+            record["duration_ms"].as_u64().unwrap()
+        };
+        assert_eq!(duration_ms(), 0);
+        unfinished.touch().unwrap();
+        assert!(duration_ms() > 0);
+    }
 
     #[test]
     fn half_a_note_spoils_no_other() {

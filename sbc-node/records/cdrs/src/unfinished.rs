@@ -53,8 +53,8 @@ pub(crate) fn with_end(record: &str, answered_ms: u64, duration_ms: u64) -> Opti
     Some(record.to_string())
 }
 
-/// The records of the calls that were up when the process ended, one a line. The time of the last
-/// note counts as their end, because nothing more precise is known.
+/// The records of the calls that were up when the process ended, one a line. The time of the file
+/// counts as their end: the writer renews it while calls are up.
 pub(crate) fn recover(records: &Path) -> io::Result<Vec<u8>> {
     let path = path(records);
     let mut up = Vec::new();

@@ -323,7 +323,13 @@ impl Writer {
     }
 
     fn run(mut self) {
+        let mut touched = Instant::now();
         while !self.stopping {
+            if touched.elapsed() >= IDLE {
+                touched = Instant::now();
+                // A failure of this file is reported with its next note.
+                _ = self.unfinished.as_ref().map(Journal::touch);
+            }
             let sync_in = self.unsynced_since.map(|at| SYNC_EVERY.saturating_sub(at.elapsed()));
             if sync_in == Some(Duration::ZERO) {
                 self.sync();
