@@ -109,9 +109,13 @@ impl Client {
                 }
             };
             match result {
-                Ok(answer) => {
-                    return answer.avps.result().ok_or_else(|| peer.named("no Result-Code"));
-                }
+                Ok(answer) => match answer.avps.result() {
+                    // RFC 6733 §7.1.4: the server has not stored it, as with a full disk.
+                    Some(code @ 4000..=4999) => {
+                        fault = Some(peer.named(&format!("answered {code}")))
+                    }
+                    result => return result.ok_or_else(|| peer.named("no Result-Code")),
+                },
                 Err(Failure::NotTaken(why)) => fault = Some(why),
                 Err(Failure::Lost(why)) => {
                     request.flags |= REPEATED;

@@ -228,6 +228,7 @@ async fn rfc6733_5_5_4_a_record_passes_silent_busy_and_garbling_peers_and_is_mar
     let peers = vec![
         peer(|_| Vec::new()).await,
         peer(|request| with(&request, 3004)).await,
+        peer(|request| with(&request, 4002)).await,
         peer(|_| GARBAGE.to_vec()).await,
         peer(|request| with(&request, if request.flags & REPEATED == 0 { 5012 } else { SUCCESS }))
             .await,

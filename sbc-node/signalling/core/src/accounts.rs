@@ -126,12 +126,13 @@ impl Accounts<'_> {
 /// The user parts by which a request names its sender.
 pub(crate) fn claimed_numbers(request: &Message) -> Vec<String> {
     let headers = [HeaderName::PAssertedIdentity, HeaderName::From, HeaderName::Diversion];
-    headers.into_iter().filter_map(|header| user_in(request, header)).collect()
+    headers.into_iter().flat_map(|header| users_in(request, header)).collect()
 }
 
 /// The number of the party that a trusted trunk calls for.
 fn vouched_number(trunk: &TrunkConfig, invite: &Message) -> Option<String> {
-    let asserted = user_in(invite, HeaderName::PAssertedIdentity);
+    let asserted = || users_in(invite, HeaderName::PAssertedIdentity);
+    let asserted = asserted().find(|user| e164(user).is_some()).or_else(|| asserted().next());
     let from = user_in(invite, HeaderName::From);
     // RFC 5806, RFC 4458: From of a forwarded call is the original caller, who does not pay for it.
     let is_forwarded = invite.has(HeaderName::Diversion)
@@ -144,8 +145,16 @@ fn vouched_number(trunk: &TrunkConfig, invite: &Message) -> Option<String> {
 }
 
 fn user_in(request: &Message, header: HeaderName) -> Option<String> {
-    let uri = request.first::<NameAddr<'_>>(header).ok()??.uri().ok()?;
-    Some(bare_user(uri.user()?, uri.is_phone()).into_owned())
+    users_in(request, header).next()
+}
+
+/// RFC 3325 §9.1: an identity may be asserted as a SIP URI and as a `tel:` URI. Of other headers the first counts.
+fn users_in(request: &Message, header: HeaderName) -> impl Iterator<Item = String> {
+    let count = if header == HeaderName::PAssertedIdentity { 2 } else { 1 };
+    request.all::<NameAddr<'_>>(header).take(count).filter_map(|name| {
+        let uri = name.ok()?.uri().ok()?;
+        Some(bare_user(uri.user()?, uri.is_phone()).into_owned())
+    })
 }
 
 /// A caller's user part in E.164, by the `translate-in` of its trunk.
