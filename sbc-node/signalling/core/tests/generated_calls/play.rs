@@ -413,7 +413,11 @@ impl Stage {
 
     fn must_pick_up(&self) -> bool {
         let (caller, picker) = (self.party(0), self.party(2));
-        if picker.has(Feature::LateOffer) {
+        // Its audio may have to change its place, and so its port.
+        let is_stuck = caller.has(Feature::TrunkNoReinvite)
+            && caller.has(Feature::VideoFirst)
+            && !picker.has_video();
+        if picker.has(Feature::LateOffer) || is_stuck {
             return false;
         }
         if caller.has(Feature::LateOffer) {

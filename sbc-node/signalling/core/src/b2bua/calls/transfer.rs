@@ -338,8 +338,8 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
         ..leg
     };
     let named = invite.clone();
-    let names = [Field::From, Field::To, Field::Pai];
-    numbers::internationalise(&mut invite, &a.trunk.config, &names);
+    numbers::internationalise(&mut invite, &a.trunk.config, &[Field::From, Field::Pai]);
+    numbers::internationalise(&mut invite, &owner.trunk.config, &[Field::To]);
     let offered = body::sdp(&invite).is_some();
     let mut setup = Setup {
         referred: Some(Referred { by, trunk: owner.trunk.clone(), dials: None, transferor }),

@@ -328,7 +328,15 @@ impl Bridge<'_> {
         message: &Message,
     ) -> Option<SessionFailure> {
         let seq = message.cseq().map_or(0, |cseq| cseq.number);
-        let invite = self.leg_mut(side)?.dialog.ack_received(seq)?;
+        let leg = self.leg_mut(side)?;
+        let is_for_fixed = leg.sdp.is_fixed() && leg.dialog.unacknowledged_answer(seq).is_some();
+        let Some(invite) = leg.dialog.ack_received(seq) else {
+            // The 2xx was another node's, and no re-INVITE can ask this peer for its answer again.
+            if is_for_fixed && self.phase.up().is_some() {
+                self.negotiator(0).take_answer(cx, side, message);
+            }
+            return None;
+        };
         let Some(owed) = self.leg(side.other()).and_then(|leg| leg.dialog.owed_ack()) else {
             // We have answered the INVITE without the other side.
             if invite.is_offerless && self.phase.up().is_some() && !self.phase.has_left(side) {

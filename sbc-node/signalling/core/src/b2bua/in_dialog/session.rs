@@ -60,7 +60,9 @@ impl Bridge<'_> {
             true if is_up => self.negotiator(fork).absorb_offer(cx, side, offer.as_ref()),
             true | false => None,
         };
-        let is_for_fixed = is_up && self.leg(side.other()).is_some_and(|leg| leg.sdp.is_fixed());
+        let is_fixed = |side| is_up && self.leg(side).is_some_and(|leg| leg.sdp.is_fixed());
+        // An offer of the other side could be lost in a takeover, after the peer has accepted it.
+        let is_for_fixed = is_fixed(side.other()) || (offer.is_none() && is_fixed(side));
         if negotiates && absorbed.is_none() && is_for_fixed {
             match self.negotiator(fork).answer_for_fixed(cx, side, offer.as_ref()) {
                 Ok(sdp) => absorbed = Some(sdp),

@@ -275,6 +275,9 @@ fn narrowed(known: &Bytes, offer: &[u8]) -> Option<Bytes> {
         if way != had.direction {
             media.set_direction(way);
         }
+        if offered.events().is_empty() {
+            media.remove_events();
+        }
         let offered = offered.media_codecs();
         if !media.media_codecs().iter().all(|codec| formats::has(&offered, codec)) {
             formats::retain(media, &offered);

@@ -52,9 +52,10 @@ impl Offers {
         if let Some(of_picker) = swap_sections(&offers.of_picker, places) {
             return Ok(Offers { of_picker, swapped: Some((Side::B, places)), ..offers });
         }
-        // A transferee keeps its ports, which belong to the places of its streams.
+        // A transferee and a fixed session keep their ports, which belong to the places of their streams.
+        let keeps_ports = a.sdp.is_stand_in() || (a.sdp.is_fixed() && a.sdp.is_agreed());
         match swap_sections(&offers.of_caller, places) {
-            Some(of_caller) if !a.sdp.is_stand_in() => Ok(Offers {
+            Some(of_caller) if !keeps_ports => Ok(Offers {
                 of_caller,
                 place: places[1],
                 swapped: Some((Side::A, places)),

@@ -354,9 +354,7 @@ fn complete(
         return agent.respond(cx, pending, 200, data);
     }
     let seq = pending.request.cseq().map_or(0, |cseq| cseq.number);
-    // No re-INVITE can ask the peer of a fixed session for the answer that its ACK may have.
-    let is_offerless = agent.leg.sdp.is_fixed();
-    let invite = AcceptedInvite { seq, is_initial: false, is_offerless };
+    let invite = AcceptedInvite { seq, is_initial: false, is_offerless: false };
     let path = ResponsePath::Adopted(pending.server);
     agent.accept(cx, invite, InviteResponse { status: 200, data, path });
 }

@@ -30,7 +30,8 @@ fn a_request_of_the_core_that_overtakes_its_answer_waits_for_it() {
         } else {
             w.answer(Who::A, &upstream, status, "core", CHALLENGE);
             pass_on(&mut w);
-            w.expect(Who::A, "480");
+            // The user has no contact, so the route goes on.
+            w.expect(Who::C, "OPTIONS");
         }
     }
 }
