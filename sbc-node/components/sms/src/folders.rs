@@ -78,14 +78,18 @@ pub(crate) struct Parts {
     pub(crate) since_ms: u64,
     /// The offset of the clock of that time. Earlier releases wrote none.
     pub(crate) clock_offset_ms: Option<i64>,
+    /// That of the last part.
     pub(crate) coding: u8,
+    /// The parts that may have another coding, by their numbers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) codings: BTreeMap<u8, u8>,
     pub(crate) total: u8,
     pub(crate) by_number: BTreeMap<u8, Vec<u8>>,
     /// The numbers in the order of their arrival, each with the milliseconds from then to `since_ms`.
     pub(crate) arrivals: Vec<(u8, u64)>,
-    /// A first part that either replaces the one in `by_number`, or begins the next text.
+    /// The coding and the data of a first part that either replaces the one in `by_number`, or begins the next text.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next_first: Option<Vec<u8>>,
+    pub(crate) next_first: Option<(u8, Vec<u8>)>,
 }
 
 /// The fingerprints of the parts that were last delivered under the key of a [`Parts`].

@@ -42,11 +42,11 @@ fn fingerprint(number: u8, data: &[u8]) -> u64 {
 
 impl Joiner {
     fn add(&mut self, number: u8, coding: u8, data: Vec<u8>) {
-        if let Some(first) = self.parts.next_first.take() {
+        if let Some((first_coding, first)) = self.parts.next_first.take() {
             if number != 1 {
                 self.finish();
             }
-            self.place(1, coding, first);
+            self.place(1, first_coding, first);
         }
         if let Some(known) = self.parts.by_number.get(&number) {
             let is_same = *known == data;
@@ -56,7 +56,7 @@ impl Joiner {
             }
             if number == 1 && self.is_whole() {
                 if is_doubtful && !is_same {
-                    self.parts.next_first = Some(data);
+                    self.parts.next_first = Some((coding, data));
                     return;
                 }
                 self.finish();
@@ -76,8 +76,8 @@ impl Joiner {
         if quiet_ms < QUIET_MS {
             return;
         }
-        if let Some(first) = self.parts.next_first.take() {
-            self.place(1, self.parts.coding, first);
+        if let Some((first_coding, first)) = self.parts.next_first.take() {
+            self.place(1, first_coding, first);
         }
         if self.is_whole() || quiet_ms > PARTS_WAIT_MS {
             self.finish();
@@ -85,7 +85,11 @@ impl Joiner {
     }
 
     fn place(&mut self, number: u8, coding: u8, data: Vec<u8>) {
-        self.parts.coding = coding;
+        let former = std::mem::replace(&mut self.parts.coding, coding);
+        for known in self.parts.by_number.keys().filter(|_| former != coding) {
+            self.parts.codings.entry(*known).or_insert(former);
+        }
+        self.parts.codings.remove(&number);
         self.parts.by_number.insert(number, data);
         self.parts.arrivals.retain(|(known, _)| *known != number);
         self.parts.arrivals.push((number, 0));
@@ -121,14 +125,22 @@ impl Joiner {
         (1..=self.parts.total).all(|number| self.usable(number).is_some())
     }
 
-    /// Ends the text. Its octets are joined first, because a sender may cut a character in two.
+    /// Ends the text. Octets of one coding are joined first, because a sender may cut a character in two.
     fn finish(&mut self) {
         let all: Vec<_> = (1..=self.parts.total).map(|number| self.usable(number)).collect();
-        let runs = all.split(Option::is_none).map(|run| {
-            let data: Vec<u8> = run.iter().flatten().copied().flatten().copied().collect();
-            text::decode(self.parts.coding, self.alphabet, &data).unwrap_or_default()
-        });
-        let text = runs.collect::<Vec<_>>().join("…");
+        let coding = |number: u8| *self.parts.codings.get(&number).unwrap_or(&self.parts.coding);
+        let coded: Vec<Option<(u8, &[u8])>> =
+            all.iter().zip(1..).map(|(data, number)| Some((coding(number), (*data)?))).collect();
+        let mut text = String::new();
+        for run in coded.chunk_by(|one, next| one.zip(*next).is_some_and(|(a, b)| a.0 == b.0)) {
+            let Some(Some((coding, _))) = run.first() else {
+                text.push('…');
+                continue;
+            };
+            let data: Vec<u8> =
+                run.iter().flatten().flat_map(|(_, data)| data.iter().copied()).collect();
+            text.push_str(&text::decode(*coding, self.alphabet, &data).unwrap_or_default());
+        }
         let prints = all.iter().zip(1..).filter_map(|(data, n)| Some(fingerprint(n, (*data)?)));
         let prints: Vec<u64> = prints.collect();
         self.done.extend((!prints.is_empty()).then_some(text));
@@ -138,6 +150,7 @@ impl Joiner {
         known.drain(..known.len().saturating_sub(FINGERPRINTS_MAX));
         self.parts.by_number.clear();
         self.parts.arrivals.clear();
+        self.parts.codings.clear();
     }
 }
 
@@ -244,6 +257,15 @@ mod tests {
         }
         joiner.rest(PARTS_WAIT_MS + 1);
         assert_eq!(joiner.done, ["a😀…z"]);
+    }
+
+    #[test]
+    fn each_part_is_read_in_its_own_coding() {
+        let mut joiner = joiner(3);
+        joiner.add(3, text::GSM, b"!".to_vec());
+        joiner.add(2, text::UCS2, vec![0x04, 0x16]);
+        joiner.add(1, text::GSM, b"Hello ".to_vec());
+        assert_eq!(joiner.done, ["Hello Ж!"]);
     }
 
     /// A word is the number and the content of a part, or `-` for a pause. The text `aa` has come before.

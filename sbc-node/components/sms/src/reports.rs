@@ -1,14 +1,16 @@
 //! Turns the receipts of a centre into one report for the sender of each text.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use rand::Rng as _;
 use sbc_config::interconnect::Receipts;
 use sbc_core::contract::TextFate;
+use sbc_edge::cluster::keys::lookup;
 
 use crate::folders::{Closed, Folders, ROW_TTL, Report, Verdict, WAITING_TTL, add};
 use crate::letter::{Outgoing, Submitted};
-use crate::matching::{self, Base, Candidate, Choice};
+use crate::matching::{self, Candidate, Choice};
 use crate::receipt::{PartOutcome, Receipt, Share, Tally};
 use crate::writes::Batch;
 
@@ -16,6 +18,8 @@ use crate::writes::Batch;
 const CLOSED_TTL: Option<Duration> = Some(Duration::from_secs(3_600));
 /// The readings of a longer id are too far apart to name two waiting messages.
 const SHORT_ID_MAX: usize = 7;
+/// The messages that may wait under one id. A further one replaces the oldest.
+const SAME_ID_MAX: usize = 8;
 
 impl Folders {
     /// Notes the id under which the centre has taken some parts of a message.
@@ -26,11 +30,20 @@ impl Folders {
         id: &str,
         mut share: Share,
     ) {
-        let key = matching::plain_id(id);
-        let known = self.submitted.get(&key).and_then(|known| known.share);
-        if let Some(known) = known.filter(|known| known.text == share.text) {
-            share.numbers.extend(known.numbers);
-        }
+        let plain = matching::plain_id(id);
+        let rows = self.rows_with_id(&plain);
+        let own = rows.iter().find_map(|(key, row)| {
+            Some((key, row.share.as_ref().filter(|known| known.text == share.text)?))
+        });
+        let key = match (own, rows.last()) {
+            (Some((key, known)), _) => {
+                share.numbers.extend(&known.numbers);
+                key.clone()
+            }
+            (None, None) => plain,
+            (None, Some((oldest, _))) if rows.len() >= SAME_ID_MAX => oldest.clone(),
+            (None, Some(_)) => format!("{plain} #{:x}", lookup(&share.text)),
+        };
         let id = id.to_ascii_lowercase();
         let submitted = Submitted { message: message.shortened(), id, share: Some(share) };
         // Without room, the text leaves without a receipt.
@@ -84,12 +97,25 @@ impl Folders {
         (!is_ambiguous).then_some(Verdict::Stored)
     }
 
+    /// The messages that wait under a plain id with their keys, the newest first. A centre may use an id again.
+    fn rows_with_id(&self, plain: &str) -> Vec<(String, Submitted)> {
+        let prefix = format!("{plain} #");
+        let further = self.submitted.keys_from(&prefix).take_while(|key| key.starts_with(&prefix));
+        let keys = [plain].into_iter().chain(further);
+        let mut rows: Vec<(String, Submitted)> =
+            keys.filter_map(|key| Some((key.to_owned(), self.submitted.get(key)?))).collect();
+        rows.sort_by_cached_key(|(_, row)| Reverse(row.share.as_ref().map(|it| it.text.clone())));
+        rows
+    }
+
     fn candidates(&self, id: &str) -> Vec<Candidate> {
-        let candidate = |(key, base): (String, Base)| match self.submitted.get(&key) {
-            Some(submitted) => Some(Candidate { base, key: Some(key), submitted }),
-            None => Some(Candidate { base, key: None, submitted: self.closed.get(&key)?.0 }),
-        };
-        matching::readings(id).into_iter().filter_map(candidate).collect()
+        let mut candidates = Vec::new();
+        for (plain, base) in matching::readings(id) {
+            let open = self.rows_with_id(&plain).into_iter().map(|(key, row)| (Some(key), row));
+            let all = open.chain(self.closed.get(&plain).map(|closed| (None, closed.0)));
+            candidates.extend(all.map(|(key, submitted)| Candidate { base, key, submitted }));
+        }
+        candidates
     }
 
     fn close(&mut self, batch: &mut Batch, candidate: Candidate, receipt: &Receipt) -> Verdict {
@@ -114,10 +140,11 @@ impl Folders {
             self.record_receipt(&share.text, &message, fate, said);
         }
         let Outgoing { from, to, debit, .. } = message;
-        if key.len() <= SHORT_ID_MAX && self.closed.has_room_for(&key) {
+        let plain = key.split(" #").next().unwrap_or(&key);
+        if plain.len() <= SHORT_ID_MAX && self.closed.has_room_for(plain) {
             let message = Outgoing { from, to, ..Outgoing::default() };
             let closed = Closed(Submitted { message, id, share: None });
-            batch.attempt(self.closed.put(&key, &closed, CLOSED_TTL));
+            batch.attempt(self.closed.put(plain, &closed, CLOSED_TTL));
         }
         // A centre that gives all parts one id may have taken a further part meanwhile.
         batch.attempt(self.submitted.swap(&key, None));

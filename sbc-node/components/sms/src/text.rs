@@ -86,6 +86,8 @@ pub(crate) fn decode(coding: u8, alphabet: Alphabet, data: &[u8]) -> Option<Stri
         GSM if alphabet != Alphabet::Gsm || !data.is_ascii() => Some(from_latin1(data)),
         // SMPP 3.4 §5.2.19: IA5 and Latin-1.
         1 | 3 => Some(from_latin1(data)),
+        6 => Some(data.iter().copied().map(of_cyrillic).collect()),
+        7 => Some(data.iter().copied().map(of_hebrew).collect()),
         // With a message class, or an indication of waiting messages.
         GSM | 0x10..=0x13 | 0xc0..=0xdf | 0xf0..=0xf3 => Some(from_gsm(data)),
         UCS2 | 0x18..=0x1b | 0xe0..=0xef => {
@@ -99,6 +101,31 @@ pub(crate) fn decode(coding: u8, alphabet: Alphabet, data: &[u8]) -> Option<Stri
 
 pub(crate) fn from_latin1(data: &[u8]) -> String {
     data.iter().copied().map(char::from).collect()
+}
+
+/// ISO 8859-5
+fn of_cyrillic(code: u8) -> char {
+    match code {
+        ..=0xa0 | 0xad => code.into(),
+        0xf0 => '№',
+        0xfd => '§',
+        _ => char::from_u32(0x360 + u32::from(code)).unwrap_or(char::REPLACEMENT_CHARACTER),
+    }
+}
+
+/// ISO 8859-8
+fn of_hebrew(code: u8) -> char {
+    match code {
+        0xaa => '×',
+        0xba => '÷',
+        0xdf => '‗',
+        0xe0..=0xfa => {
+            char::from_u32(0x4f0 + u32::from(code)).unwrap_or(char::REPLACEMENT_CHARACTER)
+        }
+        0xfd => '\u{200e}',
+        0xfe => '\u{200f}',
+        _ => code.into(),
+    }
 }
 
 fn from_gsm(data: &[u8]) -> String {
@@ -173,6 +200,12 @@ mod tests {
         assert_eq!(split(&"{".repeat(81), Alphabet::Ascii).1.len(), 2);
         assert_eq!(decode(GSM, Alphabet::Ascii, b"a@b").unwrap(), "a@b");
         assert_eq!(decode(GSM, Alphabet::Gsm, b"\xfc@b").unwrap(), "ü@b");
+    }
+
+    #[test]
+    fn smpp34_5_2_19_cyrillic_and_hebrew_are_read() {
+        assert_eq!(decode(6, Alphabet::Gsm, b"\xb6\xd0\xf1 1").unwrap(), "Жаё 1");
+        assert_eq!(decode(7, Alphabet::Gsm, b"\xe0\xfa").unwrap(), "\u{5d0}\u{5ea}");
     }
 
     #[test]
