@@ -227,6 +227,13 @@ fn set_ups() -> Vec<(&'static str, Script)> {
             "a caller declines a pickup after the picker's ACK",
             script(&[(&[G729], &[LateOffer]), USER, USER], &[by(0, Pickup).losing(6)]),
         ),
+        (
+            "an INFO is lost in a call with direct media in Opus",
+            script(
+                &[(&[Opus], &[TrunkDirectMedia]), (&[Opus], &[NoEvents, TrunkDirectMedia])],
+                &[by(1, Call), by(1, Dtmf).losing(1)],
+            ),
+        ),
     ]
 }
 

@@ -27,6 +27,13 @@ const BYE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The DTMF digit in an INFO, if the relay can read the audio of both sides.
 pub(crate) fn digit_in(call: CallView<'_>, info: &Message) -> Option<Digit> {
+    // Noting a digit is a service, which would end direct media.
+    if call.media.is_direct()
+        && call.media.all_services().is_none()
+        && call.progress() == Progress::Up
+    {
+        return None;
+    }
     let digit = dtmf_relay::read(info)?;
     Side::BOTH.iter().all(|side| call.media.audio(*side).is_some()).then_some(digit)
 }
