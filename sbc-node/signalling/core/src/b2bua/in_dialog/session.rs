@@ -94,7 +94,8 @@ impl Bridge<'_> {
             return commit::hold_offer(self, cx, side, pending, (method, offer));
         }
         // RFC 3311 §5.1: a caller without a reliable answer may refuse the UPDATE, so that is the last resort.
-        let may_refuse = to == Side::A && !self.a.peer.rel100;
+        // Without the relay, nothing else brings it a new address.
+        let may_refuse = to == Side::A && !self.a.peer.rel100 && !self.media.is_direct();
         if is_up || (by_update && !may_refuse) {
             return self.pass_offer(cx, dialog, method, pending, offer);
         }

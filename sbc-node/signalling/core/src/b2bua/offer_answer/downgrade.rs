@@ -18,7 +18,9 @@ pub(super) fn check(leg: &Leg, new: &Sdp<'_>) -> Result<(), Refusal> {
         new.security(index)
             .is_some_and(|it| it.scheme == Scheme::Plain && !answers_with_key(leg, &it))
     };
-    if !(0..new.media().len()).any(is_plain) {
+    let is_plain_chat = |index: usize| new.msrp(index).is_some_and(|end| !end.is_tls);
+    let lines = || 0..new.media().len();
+    if !lines().any(|index| is_plain(index) || is_plain_chat(index)) {
         return Ok(());
     }
     let (Some(ours), Some(theirs)) = leg.sdp.in_force() else { return Ok(()) };
@@ -27,7 +29,14 @@ pub(super) fn check(leg: &Leg, new: &Sdp<'_>) -> Result<(), Refusal> {
         let both = ours.security(index).zip(theirs.security(index));
         both.is_some_and(|(own, peers)| peers.scheme != Scheme::Plain && own.scheme == peers.scheme)
     };
-    let loses_stream = (0..new.media().len()).any(|index| is_plain(index) && was_encrypted(index));
+    let had_tls = |index: usize| {
+        ours.msrp(index)
+            .zip(theirs.msrp(index))
+            .is_some_and(|(own, peers)| own.is_tls && peers.is_tls)
+    };
+    let loses_stream = lines().any(|index| {
+        (is_plain(index) && was_encrypted(index)) || (is_plain_chat(index) && had_tls(index))
+    });
     let loses_audio = audio_lines(new).next().is_some()
         && audio_lines(new).all(is_plain)
         && audio_lines(&theirs).any(was_encrypted);

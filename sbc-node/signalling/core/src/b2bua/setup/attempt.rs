@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
-use super::{preconditions, ringing, users};
+use super::{preconditions, users};
 use crate::b2bua::call::{
     Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, Recipient, Scripted,
 };
@@ -408,7 +408,7 @@ impl Dialer<'_> {
         let may_ring_again = is_member || search.plan.emergency;
         let has_rung = !may_ring_again && attempt.has_rung_in_vain(cx.now, hop, &failure);
         if has_rung {
-            search.rung = Some(ringing::called_number(&search.invite, hop).into());
+            search.rung = Some(hop.numbers.ruri.as_str().into());
             // The faults of earlier carriers would make the caller try again.
             search.failure.take_if(|earlier| (500..600).contains(&earlier.status));
         }

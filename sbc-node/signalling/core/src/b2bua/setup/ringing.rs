@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use super::script::end_alike;
 use crate::b2bua::call::{Attempt, CallKey, CallTimer, Failure, Search, Setup};
 use crate::b2bua::env::Cx;
 use crate::contract::AttemptCause;
 use crate::routing::Hop;
-use crate::sip::Message;
 
 /// Some carriers send 180 before they have found a way to the number. A fault of the network within this time
 /// shows that no phone has rung.
@@ -103,7 +103,7 @@ impl Search {
     }
 
     fn would_ring_again(&self, hop: &Hop) -> bool {
-        let is_same = |rung: &str| called_number(&self.invite, hop) == rung;
+        let is_same = |rung: &str| end_alike(&hop.numbers.ruri, rung);
         self.rung.as_deref().is_some_and(is_same) && hop.trunk.config.leads_to_network()
     }
 
@@ -113,11 +113,4 @@ impl Search {
             self.next_hop += 1;
         }
     }
-}
-
-/// The number that a target is asked for, before the translation for its trunk.
-pub(super) fn called_number<'a>(invite: &'a Message, hop: &'a Hop) -> &'a str {
-    let chosen = hop.chosen.as_ref().and_then(|chosen| chosen.called.as_deref());
-    let dialled = || invite.request_uri().ok()?.user();
-    chosen.or_else(dialled).unwrap_or(invite.request_uri_str())
 }

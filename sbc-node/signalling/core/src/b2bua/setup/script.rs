@@ -150,7 +150,7 @@ impl Search {
 }
 
 /// Whether two numbers may be one in the forms of two carriers, which differ only in their prefixes.
-fn end_alike(one: &str, other: &str) -> bool {
+pub(super) fn end_alike(one: &str, other: &str) -> bool {
     const DIGITS: usize = 7;
     one.bytes().rev().take(DIGITS).eq(other.bytes().rev().take(DIGITS))
 }

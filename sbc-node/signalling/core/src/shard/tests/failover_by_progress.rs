@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::basic::*;
 use super::world::*;
 use crate::contract::{AdoptMode, AttemptCause, Input};
-use crate::routing::PostDialLimit;
+use crate::routing::{Field, PostDialLimit, Translation};
 use crate::sip::Message;
 
 /// A calls, and the first carrier sends these provisional responses. Returns its INVITE.
@@ -103,6 +103,24 @@ fn a_number_that_has_rung_is_not_rung_again_by_the_next_carrier() {
             assert_eq!(w.next(Who::C).is_some(), goes_on, "{}", w.ladder);
             assert_eq!(final_status(&mut w).is_none(), goes_on, "{}", w.ladder);
         }
+    }
+}
+
+#[test]
+fn a_trunk_that_translates_the_number_into_another_one_is_tried_after_the_ringing() {
+    let any_number = regex::Regex::new("^.*$").unwrap();
+    for (replace, is_other) in [("+49171555999", true), ("004930123", false)] {
+        let mut settings = Settings::new();
+        settings.two.translate_out = vec![Translation {
+            fields: vec![Field::RequestUri],
+            when: vec![],
+            pattern: any_number.clone(),
+            replace: replace.into(),
+        }];
+        let mut w = settings.begin();
+        proceeds(&mut w, &[180]);
+        w.ms(181_000);
+        assert_eq!(w.next(Who::C).is_some(), is_other, "{}", w.ladder);
     }
 }
 

@@ -68,6 +68,18 @@ fn each_peer_sees_only_the_sbc_and_the_relay_listens_before_the_answer() {
 }
 
 #[test]
+fn no_offer_takes_tls_off_a_chat() {
+    let mut w = relaying(Settings::new());
+    let lines = format!("a=fingerprint:{}\n", Fingerprint::of(b"the certificate of a peer"));
+    let invite = offer(&mut w, &chat(Who::A, "TCP/TLS/MSRP", &lines));
+    assert!(end(&invite).is_tls);
+    let call = answer(&mut w, invite, &chat(Who::B, "TCP/TLS/MSRP", &lines));
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &chat(Who::B, "TCP/MSRP", ""));
+    w.expect(Who::B, "488");
+    w.nothing(Who::A);
+}
+
+#[test]
 fn a_trunk_with_encryption_gets_tls_with_the_fingerprint_of_the_sbc_and_may_offer_nothing_else() {
     let secured = || {
         let mut settings = Settings::new();
