@@ -229,7 +229,10 @@ impl Store for ClusterStore {
                 if call.early.is_none() && call.billing.nas.is_none() {
                     call.billing.nas = self.nas.load().as_deref().copied();
                 }
-                if call.early.is_none() && call.billing.first_node.is_none() {
+                // A call that an earlier release has answered stays without a name.
+                let is_own =
+                    call.early.is_none() && !call.billing.has_moved_since(call.answered_ms);
+                if is_own && call.billing.first_node.is_none() {
                     call.billing.first_node = Some(Arc::clone(&self.node_name));
                 }
                 let (command, bytes) = put(&self.handle, &call);

@@ -336,7 +336,9 @@ impl Session {
         // A session whose first request was lost only returns to that peer if it has nothing to report.
         let is_in_use = self.ended_ms.is_none() || self.answered.is_some();
         let is_unbound = self.needs_initial || (self.server.is_none() && is_in_use);
-        let may_move = self.may_fail_over || is_unbound || self.text.is_some();
+        // Another server may not have the books in which a text was debited.
+        let is_unpaid_text = self.text.as_ref().is_some_and(|text| !text.is_paid);
+        let may_move = self.may_fail_over || is_unbound || is_unpaid_text;
         Home { server: self.server.as_deref(), peer: self.peer.as_deref(), may_move }
     }
 
@@ -411,7 +413,12 @@ impl Session {
         self.owner = owner;
         self.lose();
         // A late write may have brought back the row of a text that is debited.
-        self.is_closed |= self.text.as_ref().is_some_and(|text| text.is_sent);
+        self.is_closed |= self.owes_debit();
+    }
+
+    /// Whether a text has left, and has yet to be debited.
+    pub(crate) fn owes_debit(&self) -> bool {
+        !self.is_closed && self.text.as_ref().is_some_and(|text| text.is_sent)
     }
 
     /// Whether the open request moves money.

@@ -87,7 +87,9 @@ const REFUND_BYTES_MAX: usize = 256;
 /// An Accounting-Request of the client whose Origin-Host is `host`.
 pub(crate) fn accounting(config: &PeerConfig, host: &str, record: &AccountingRecord) -> Message {
     // RFC 6733 §8.8: a Session-Id begins with the name of the node that has begun the session.
-    let session = format!("{};{}", config.host_of(&record.first_node), record.call.call);
+    let first = record.first_node.as_deref().map(|node| config.host_of(node));
+    let session =
+        format!("{};{}", first.as_ref().unwrap_or(&config.origin_realm), record.call.call);
     let is_up = matches!(record.kind, RecordType::Interim | RecordType::Stop);
     // The trunks of a record do not say which of them pays for a redirection or a transfer.
     let service = match record.call.user.is_empty() {

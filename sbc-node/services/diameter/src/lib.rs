@@ -165,8 +165,9 @@ pub enum RecordType {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountingRecord {
     pub kind: RecordType,
-    /// The node that has answered the call. All records of a call name it in their Session-Id.
-    pub first_node: String,
+    /// The node that has answered the call. All records of a call name it in their Session-Id. `None` if it
+    /// has had an earlier release, whose records name the realm there.
+    pub first_node: Option<String>,
     /// With the Session-Id, it lets the server recognise a repetition.
     pub number: u32,
     pub at_s: u64,

@@ -82,7 +82,14 @@ fn config(peers: Vec<(String, u16)>) -> PeerConfig {
 }
 
 fn record(kind: RecordType, call: CallInformation) -> AccountingRecord {
-    AccountingRecord { kind, first_node: "n1".to_owned(), number: 1, at_s: 0, duration_s: 0, call }
+    AccountingRecord {
+        kind,
+        first_node: Some("n1".to_owned()),
+        number: 1,
+        at_s: 0,
+        duration_s: 0,
+        call,
+    }
 }
 
 fn credit_request(step: CreditStep, peer: &str) -> CreditRequest {
@@ -138,6 +145,9 @@ fn rfc6733_8_8_a_record_names_the_first_node_of_its_call_and_the_ids_of_the_netw
     let avps = charging::accounting(&config(vec![]), "n2.example", &record).avps;
     assert_eq!(avps.find_text(SESSION_ID), Some("n1.example;7"));
     assert_eq!(avps.origin_host(), Some("n2.example"));
+    let earlier = AccountingRecord { first_node: None, ..record };
+    let earlier = charging::accounting(&config(vec![]), "n2.example", &earlier).avps;
+    assert_eq!(earlier.find_text(SESSION_ID), Some("example;7"));
     let ims = within(&avps, &[873, 876]);
     assert_eq!([841, 2701].map(|it| ims.find_text(of_3gpp(it))), [Some("i"), Some("x.1")]);
     let operators = within(&ims, &[838]);

@@ -134,14 +134,13 @@ fn vouched_number(trunk: &TrunkConfig, invite: &Message) -> Option<String> {
     let asserted = || users_in(invite, HeaderName::PAssertedIdentity);
     let asserted = asserted().find(|user| e164(user).is_some()).or_else(|| asserted().next());
     let from = user_in(invite, HeaderName::From);
-    // RFC 5806, RFC 4458: From of a forwarded call is the original caller, who does not pay for it.
+    // RFC 5806, RFC 4458: a forwarded call still names and asserts the original caller, who does not pay for it.
     let is_forwarded = invite.has(HeaderName::Diversion)
         || invite.lines(HeaderName::HistoryInfo).any(|entries| entries.contains(";cause="));
     if !is_forwarded {
         return e164(&asserted.or(from)?);
     }
-    let forwarder = user_in(invite, HeaderName::Diversion).and_then(|it| international(trunk, &it));
-    forwarder.or_else(|| e164(&asserted.filter(|it| Some(it) != from.as_ref())?))
+    international(trunk, &user_in(invite, HeaderName::Diversion)?)
 }
 
 fn user_in(request: &Message, header: HeaderName) -> Option<String> {

@@ -46,7 +46,11 @@ impl Charger {
 
     fn ask(&mut self, asker: Asker, mut session: Session) {
         if !self.has_room() {
-            return self.reply(asker, self.without_answer().map(|()| None));
+            let result = self.without_answer();
+            if result.is_ok() {
+                self.note_unsettled(&session, "its session has found no room");
+            }
+            return self.reply(asker, result.map(|()| None));
         }
         session.take_clock(self.now.offset_ms);
         let mut entry = Entry::new(session, self.now);

@@ -113,6 +113,9 @@ impl Charger {
         }
         let mut session = row.clone();
         self.note_loss(&session);
+        if session.owes_debit() && !session.is_open() {
+            self.note_unsettled(&session, "its node has stopped before it was debited");
+        }
         session.take_over(self.node);
         session.take_clock(self.now.offset_ms);
         let answered_ms = session.answered.as_ref().map_or(0, |(at_ms, _)| *at_ms);

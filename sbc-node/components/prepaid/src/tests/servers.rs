@@ -143,8 +143,9 @@ fn a_text_is_debited_by_one_event_and_refunded_by_another_when_the_server_is_bac
     b.pay_for_text();
     let Some(Output::Paid(1, Ok(Some(debit)))) = b.for_core.pop() else { panic!("a debit") };
     assert!(b.charger.is_idle());
-    b.give([peers([false, false]), Input::Refund(2, debit)]);
+    b.give([peers([false, true]), Input::Refund(2, debit)]);
     b.wait(60_000);
+    assert_eq!(b.requests.len(), 1);
     b.give([peers([true, true])]);
     let events = b.requests.iter().map(|it| (it.step, it.requested, it.rating_group));
     assert_eq!(Vec::from_iter(events), [(Debit, 3, Some(9)), (Refund, 3, Some(9))]);

@@ -63,6 +63,8 @@ pub struct CallSummary {
     pub nas: Option<IpAddr>,
     /// The name of that node.
     pub first_node: Option<Arc<str>>,
+    /// It was taken over after its answer.
+    pub has_moved: bool,
     pub vector: Option<Arc<ChargingVector>>,
     /// Unix milliseconds.
     pub started_ms: u64,
@@ -113,6 +115,10 @@ impl CallSummary {
             called_user: call.facts.billing().called_user.as_deref().map(str::to_owned),
             nas: call.facts.billing().nas,
             first_node: call.facts.billing().first_node.clone(),
+            has_moved: call
+                .facts
+                .answered_ms()
+                .is_some_and(|at| call.facts.billing().has_moved_since(at)),
             vector: call.facts.billing().vector.clone(),
             started_ms: call.facts.started_ms(),
             answered_ms: call.facts.answered_ms(),

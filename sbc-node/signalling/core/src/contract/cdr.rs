@@ -267,6 +267,13 @@ pub struct Billing {
     pub vector: Option<Arc<ChargingVector>>,
 }
 
+impl Billing {
+    /// Whether another node has taken the call over after this time.
+    pub fn has_moved_since(&self, at_ms: u64) -> bool {
+        self.takeovers.last().is_some_and(|last_ms| *last_ms > at_ms)
+    }
+}
+
 /// Whether a call is in the replicated state. This decides which node reports its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Written {

@@ -86,7 +86,9 @@ fn record(
         Status::Start => (RecordType::Start, 0),
         Status::Interim => (RecordType::Interim, interims),
         Status::Stop if answered_ms.is_none() => (RecordType::Event, 0),
-        Status::Stop => (RecordType::Stop, interims + 1),
+        // After a crash the end may lie a moment before the last interim record.
+        Status::Stop if interim.is_some() => (RecordType::Stop, interims.saturating_add(2)),
+        Status::Stop => (RecordType::Stop, 1),
     };
     let call = CallInformation {
         call: report.session,
@@ -101,6 +103,7 @@ fn record(
         cause: report.ending,
     };
     let first_node = report.first_node.unwrap_or_else(|| node.to_owned());
+    let first_node = (!report.is_of_earlier_release).then_some(first_node);
     let (at_s, duration_s) = (report.at_s, report.seconds);
     AccountingRecord { kind, first_node, number, at_s, duration_s, call }
 }

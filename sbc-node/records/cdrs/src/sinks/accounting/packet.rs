@@ -99,8 +99,10 @@ pub(super) struct Report {
     /// Stop.
     pub response: Option<(u16, String)>,
     pub q850: u8,
-    /// These three are for Diameter. Without a first node, this one has answered the call.
+    /// These four are for Diameter. Without a first node, this one has answered the call.
     pub first_node: Option<String>,
+    /// A node of an earlier release has answered it, and has not left its name.
+    pub is_of_earlier_release: bool,
     pub vector: Vector,
     pub ending: Option<Cause>,
 }

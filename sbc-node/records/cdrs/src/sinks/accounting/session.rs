@@ -57,6 +57,7 @@ pub(super) fn ongoing(call: &CallSummary, now_ms: u64) -> Option<Report> {
         call_id: call.a.leg.call_id.clone(),
         times_ms: [Some(call.started_ms), call.answered_ms, None],
         first_node: call.first_node.as_deref().map(str::to_owned),
+        is_of_earlier_release: call.has_moved && call.first_node.is_none(),
         vector: vector(values.unwrap_or_default()),
         ..Report::default()
     })
@@ -73,6 +74,8 @@ pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
         (sent().map(|sent| sent.bytes).sum(), sent().map(|sent| sent.packets).sum())
     };
     let ended_ms = record.ended.map_or_else(unix_ms, |ended| ended.0);
+    let has_moved =
+        record.takeovers.last().zip(record.answered).is_some_and(|(last, at)| last.0 > at.0);
     let values = [&record.icid, &record.orig_ioi, &record.term_ioi, &record.transit_ioi];
     Some(Report {
         status: Status::Stop,
@@ -106,6 +109,7 @@ pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
         response: Some((record.status, record.reason.clone())),
         q850: said(record.end_reason.as_deref()).unwrap_or_else(|| q850(record.status)),
         first_node: Some(record.first_node.as_ref().unwrap_or(&record.node).clone()),
+        is_of_earlier_release: has_moved && record.first_node.is_none(),
         vector: vector(values.map(Option::as_deref)),
         ending: Some(ending(record)),
     })
@@ -190,6 +194,8 @@ mod tests {
             (stop.first_node.unwrap(), stop.ending),
             ("n2".into(), Some(Cause::Status(200)))
         );
+        record["takeovers"] = json!(["2026-12-21T10:00:05.000Z"]);
+        assert!(ended(&record, false).unwrap().is_of_earlier_release);
         record["first_node"] = "n1".into();
         record["cause"] = "media-timeout".into();
         let stop = ended(&record, false).unwrap();

@@ -283,6 +283,12 @@ fn rfc3325_5_a_trunk_names_an_account_if_it_is_trusted_or_has_the_number() {
         (true, "one", "", Some("+4989555")),
         (true, "one", asserted, Some("+4989777")),
         (true, "one", "P-Asserted-Identity: <sip:joe@h>, <tel:+4989777>\n", Some("+4989777")),
+        (
+            true,
+            "one",
+            "P-Asserted-Identity: <tel:+4989777>\nHistory-Info: <sip:1@h;cause=302>\n",
+            None,
+        ),
         (true, "one", diverted, Some("+4989888")),
         (true, "one", "History-Info: <sip:1@h;cause=302>;index=1.1\n", None),
     ] {
