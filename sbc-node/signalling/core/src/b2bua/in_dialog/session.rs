@@ -5,13 +5,14 @@ use bytes::Bytes;
 
 use super::commit;
 use crate::b2bua::call::{
-    DialogRef, Exchange, ExchangeKind, Peer, PendingRequest, Request, SessionFailure, allows,
+    DialogRef, Exchange, ExchangeKind, Leg, Peer, PendingRequest, Phase, Request, SessionFailure,
+    allows,
 };
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::demands;
 use crate::b2bua::message::reason::cause;
-use crate::b2bua::message::{body, hide, wire};
+use crate::b2bua::message::{body, early_media, hide, wire};
 use crate::b2bua::offer_answer::passing::Role;
 use crate::b2bua::parts::Bridge;
 use crate::contract::EndCause;
@@ -69,7 +70,7 @@ impl Bridge<'_> {
                 Err(refusal) => return self.answer(cx, side, &pending, refusal.status, &[]),
             }
         }
-        if !negotiates && side == Side::B && self.is_authorising(request) {
+        if !negotiates && side == Side::B && self.is_authorising(fork, request) {
             self.pass_on(cx, dialog, pending, &[]);
             return;
         }
@@ -108,12 +109,17 @@ impl Bridge<'_> {
     }
 
     /// Whether an UPDATE of the callee has a request for early media that the caller must get (RFC 5009 §8).
-    fn is_authorising(&self, update: &Message) -> bool {
-        let is_early = self.phase.up().is_none() && !self.phase.is_absent(Side::A);
-        is_early
+    fn is_authorising(&self, fork: u8, update: &Message) -> bool {
+        let Phase::Setup(setup) = &*self.phase else { return false };
+        // The caller of a group gets neither the early media nor the dialogs of its members.
+        let has_dialog =
+            setup.search.redirections.member_ring.is_none() && !self.phase.is_absent(Side::A);
+        let crosses = |b: &Leg| early_media::crosses(setup.invite(), self.a, b);
+        has_dialog
             && update.has(HeaderName::PEarlyMedia)
             && self.a.peer.rel100
             && allows(self.a, &Method::Update)
+            && self.leg_at(Side::B, fork).is_some_and(crosses)
     }
 
     /// Answers the early UPDATE of a callee that has answered our own offer. The caller gets the outcome

@@ -31,6 +31,11 @@ fn is_expected(invite: &Message, caller: &TrunkConfig) -> bool {
     caller.early_media == EarlyMedia::Gated || invite.has(NAME)
 }
 
+/// Whether the caller gets a request of leg `b`, or the part of it that is authorised.
+pub(crate) fn crosses(invite: &Message, a: &Leg, b: &Leg) -> bool {
+    b.trunk.config.is_believed_for(NAME) || is_expected(invite, &a.trunk.config)
+}
+
 /// The directions that the peer of leg `b` has authorised. An untrusted one may only send (§10).
 fn authorised(b: &Leg) -> Direction {
     match b.peer.early_media {
