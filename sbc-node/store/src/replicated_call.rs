@@ -464,16 +464,16 @@ pub(crate) mod tests {
             };
             sbc_core::contract::KnownFormat { stream, is_peers, format }
         });
-        (proptest::collection::vec(format, 0..3), any::<(bool, Option<[u8; 2]>, bool)>()).prop_map(
-            |(formats, (was_two_way, swapped_lines, has_other_sent))| {
+        (proptest::collection::vec(format, 0..3), any::<(bool, Option<[u8; 2]>, bool, bool)>())
+            .prop_map(|(formats, (was_two_way, swapped_lines, has_other_sent, is_held_untold))| {
                 sbc_core::contract::SdpHistory {
                     formats,
                     was_two_way,
                     swapped_lines,
                     has_other_sent,
+                    is_held_untold,
                 }
-            },
-        )
+            })
     }
 
     prop_compose! {

@@ -14,8 +14,8 @@ pub(super) fn history_out(history: &SdpHistory) -> wire::SdpHistory {
     };
     let formats = history.formats.iter().map(format).collect();
     let swapped_lines = history.swapped_lines.into_iter().flatten().map(u32::from).collect();
-    let SdpHistory { was_two_way, has_other_sent, .. } = *history;
-    wire::SdpHistory { formats, was_two_way, swapped_lines, has_other_sent }
+    let SdpHistory { was_two_way, has_other_sent, is_held_untold, .. } = *history;
+    wire::SdpHistory { formats, was_two_way, swapped_lines, has_other_sent, is_held_untold }
 }
 
 /// A format whose numbers are out of range is left out: the call can go on without it.
@@ -37,6 +37,6 @@ pub(super) fn history_in(history: wire::SdpHistory) -> SdpHistory {
         [one, other] => u8::try_from(one).ok().zip(u8::try_from(other).ok()).map(Into::into),
         _ => None,
     };
-    let wire::SdpHistory { was_two_way, has_other_sent, .. } = history;
-    SdpHistory { formats, was_two_way, swapped_lines, has_other_sent }
+    let wire::SdpHistory { was_two_way, has_other_sent, is_held_untold, .. } = history;
+    SdpHistory { formats, was_two_way, swapped_lines, has_other_sent, is_held_untold }
 }

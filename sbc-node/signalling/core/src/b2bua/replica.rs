@@ -168,5 +168,5 @@ fn hash_leg(leg: &Leg, hasher: &mut impl Hasher) {
     (leg.hop.target, leg.moved, dialog.moving_seq(), leg.peer.allow, leg.peer.bits()).hash(hasher);
     dialog.session_record().map(|timer| (timer.expires_s, timer.we_refresh)).hash(hasher);
     dialog.min_se().hash(hasher);
-    (leg.sdp.version(), leg.sdp.in_force()).hash(hasher);
+    (leg.sdp.version(), leg.sdp.in_force(), leg.sdp.history().is_held_untold).hash(hasher);
 }

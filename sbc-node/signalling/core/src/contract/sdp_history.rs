@@ -13,6 +13,8 @@ pub struct SdpHistory {
     pub swapped_lines: Option<[u8; 2]>,
     /// Set only in a record: our last SDP to the peer is not the one in force, as after a refused offer.
     pub has_other_sent: bool,
+    /// An application holds the call. The peer takes no re-INVITE, so its SDPs do not show that.
+    pub is_held_untold: bool,
 }
 
 /// An audio format in an SDP of a leg. The peer's formats are what it can do; ours keep their payload

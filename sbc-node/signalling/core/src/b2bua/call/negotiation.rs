@@ -158,6 +158,7 @@ impl Negotiation {
     /// The copy of a transferee's negotiation for the call to the target.
     pub(crate) fn stand_in(&self) -> Negotiation {
         let mut copy = Negotiation { is_stand_in: true, ..self.clone() };
+        copy.history.is_held_untold = false;
         // The leg may still refuse an open offer, so the target gets the session in force.
         if copy.is_agreed() {
             copy.roll_back();
@@ -170,6 +171,7 @@ impl Negotiation {
     pub(crate) fn succeed(&mut self, mut stand_in: Negotiation) {
         self.remember();
         self.revision = stand_in.revision;
+        self.history.is_held_untold = false;
         if self.is_final() {
             self.revision = self.revision.wrapping_add(1);
             return;
@@ -536,6 +538,14 @@ impl Negotiation {
     /// The peer is offered two-way audio with a new partner, so a stream that is one-way is on hold.
     pub(crate) fn note_two_way(&mut self) {
         self.history.was_two_way = true;
+        self.history.is_held_untold = false;
+    }
+
+    /// Begins or ends an application's hold of a fixed session.
+    pub(crate) fn hold_untold(&mut self, on: bool) {
+        self.remember();
+        self.history.is_held_untold = on;
+        self.revision = self.revision.wrapping_add(1);
     }
 
     /// Adds the current SDPs to the history. Call it before they are replaced: a call that never

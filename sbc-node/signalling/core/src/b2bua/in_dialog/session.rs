@@ -62,8 +62,11 @@ impl Bridge<'_> {
             true | false => None,
         };
         let is_fixed = |side| is_up && self.leg(side).is_some_and(|leg| leg.sdp.is_fixed());
-        // An offer of the other side could be lost in a takeover, after the peer has accepted it.
-        let is_for_fixed = is_fixed(side.other()) || (offer.is_none() && is_fixed(side));
+        // An offer of the other side could be lost in a takeover, after the peer has accepted it. And the
+        // offer of a peer that does not know of its hold must not end that of the other side.
+        let is_held = self.leg(side).is_some_and(|leg| leg.sdp.history().is_held_untold);
+        let stays_here = (offer.is_none() || is_held) && is_fixed(side);
+        let is_for_fixed = is_fixed(side.other()) || stays_here;
         if negotiates && absorbed.is_none() && is_for_fixed {
             match self.negotiator(fork).answer_for_fixed(cx, side, offer.as_ref()) {
                 Ok(sdp) => absorbed = Some(sdp),

@@ -270,7 +270,12 @@ impl Bridge<'_> {
                 translated_uri(uri, Field::From, [rules, &[]])
                     .unwrap_or_else(|| uri.as_str().into())
             }
-            (None, Side::B) => self.facts.dialled().to_owned(),
+            (None, Side::B) => {
+                let (dialled, rules) = (self.facts.dialled(), &self.a.trunk.config.translate_in);
+                let uri = UriRef::parse(dialled).ok();
+                uri.and_then(|uri| translated_uri(uri, Field::RequestUri, [rules, &[]]))
+                    .unwrap_or_else(|| dialled.to_owned())
+            }
         };
         Some(Diverted { prepaid_trunk: None, uri: uri.into(), reason: "unknown".into() })
     }

@@ -60,7 +60,10 @@ pub(crate) fn write_caller(
     let is_withheld = numbers.anonymous || identity::privacy(request) == Some(true);
     if is_withheld {
         // RFC 3325 §7: From has the account, whose number the carrier would show otherwise.
-        out.remove(HeaderName::Privacy).header(HeaderName::Privacy, "id");
+        let asked = request.lines(HeaderName::Privacy).flat_map(identity::privacy_values);
+        let is_further = |it: &&str| !["", "id", "none"].iter().any(|w| it.eq_ignore_ascii_case(w));
+        let values: Vec<&str> = ["id"].into_iter().chain(asked.filter(is_further)).collect();
+        out.remove(HeaderName::Privacy).header(HeaderName::Privacy, values.join(";"));
     }
     let number = numbers.pai.as_deref().filter(|_| is_withheld).unwrap_or(&numbers.from);
     let is_shown = (to.trusted || !is_withheld) && !identity::is_nobody_at(number, "");
@@ -116,4 +119,14 @@ pub(crate) fn read_dialled(message: &mut Message, from: &TrunkConfig) {
     {
         *message = changed;
     }
+}
+
+/// The Request-URI of an INVITE as it came, with the dialled number.
+pub(crate) fn dialled_uri(received: &Message, from: &TrunkConfig) -> Box<str> {
+    if from.dialect.dialled_in.name().is_none() {
+        return received.request_uri_str().into();
+    }
+    let mut invite = received.clone();
+    read_dialled(&mut invite, from);
+    invite.request_uri_str().into()
 }

@@ -2,7 +2,6 @@
 //! indication. Each returns whether the peer needs a re-INVITE.
 
 use super::answer::indicated;
-use super::directions::directed;
 use super::hold_music;
 use crate::b2bua::call::{Leg, Revision};
 use crate::contract::RecordingState;
@@ -12,7 +11,10 @@ impl Leg {
     /// Turns all media off, or on again.
     pub(crate) fn hold(&mut self, on: bool) -> bool {
         if self.sdp.is_fixed() {
-            return self.hold_unannounced(on);
+            // The peer goes on sending, and the relay drops its media.
+            self.sdp.hold_untold(on);
+            self.moved = true;
+            return true;
         }
         self.amend(|leg, sdp| {
             let wanted = |media: &Media<'_>| match on {
@@ -27,19 +29,6 @@ impl Leg {
             }
             changes
         })
-    }
-
-    /// Holds or resumes a peer that takes no re-INVITE. It goes on sending, and the relay takes it for one
-    /// that only listens.
-    fn hold_unannounced(&mut self, on: bool) -> bool {
-        let way = if on { Direction::RecvOnly } else { Direction::SendRecv };
-        let Some(theirs) = self.sdp.remote().and_then(|known| directed(known, way)) else {
-            return false;
-        };
-        self.sdp.remember();
-        self.sdp.receive_answer(theirs);
-        self.moved = true;
-        true
     }
 
     /// Gives a recording-aware peer the state of the recording (RFC 7866 §7.1.2). `other` is the SDP

@@ -1,22 +1,11 @@
 //! The directions of streams in a call with a fixed session (`fixed.rs`).
 
-use bytes::Bytes;
-
 use super::passing::{Passing, Role};
 use crate::sdp::{Direction, Sdp};
 
 /// The part of a direction that an answer to `asked` may have (RFC 3264 §6.1).
 pub(super) fn answering(way: Direction, asked: Direction) -> Direction {
     Direction::new(way.sends() && asked.receives(), way.receives() && asked.sends())
-}
-
-/// An SDP with one direction in all its streams.
-pub(super) fn directed(sdp: &[u8], way: Direction) -> Option<Bytes> {
-    let mut sdp = Sdp::parse(sdp).ok()?;
-    for media in sdp.media_mut().iter_mut().filter(|media| media.port() != 0) {
-        media.set_direction(way);
-    }
-    Some(sdp.to_bytes())
 }
 
 /// Keeps a hold of the other side out of a fixed session, because nothing could take it back.

@@ -20,7 +20,7 @@ use super::passing::{NO_COMMON_CODEC, Refusal, Rewrite, Securities};
 use super::passing::{apply_codecs, not_acceptable};
 use super::streams::remote_of;
 use super::transfer::{audio_place, set_codecs};
-use super::{formats, msrp, payload_types, preconditions, transcode};
+use super::{formats, msrp, payload_types, preconditions, stated_bandwidth, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState, fit_answer};
 use crate::b2bua::env::Cx;
 use crate::media::{Remote, Side, StreamKind};
@@ -108,10 +108,10 @@ impl Media {
         local.map(|local| local.rtp) != known
     }
 
-    /// Writes the answer to the open offer of a leg, and changes nothing. `near` is that leg before the offer.
-    /// Also returns the peer's address of each stream that goes on.
+    /// Writes the answer to the open offer of a leg, and takes only its bandwidth. `near` is that leg before
+    /// the offer. Also returns the peer's address of each stream that goes on.
     fn own_answer(
-        &self,
+        &mut self,
         cx: &mut Cx<'_>,
         (side, leg): (Side, &Leg),
         [near, far]: &[LegSdp<'_>; 2],
@@ -119,6 +119,8 @@ impl Media {
     ) -> Result<(Bytes, Vec<Option<Remote>>), Refusal> {
         let mut asked = Sdp::parse(offer).map_err(|_| not_acceptable("Bad Session Description"))?;
         apply_codecs(&mut asked, &leg.trunk.config.codecs);
+        self.admit_offer(&mut asked, side, leg)
+            .map_err(|refusal| not_acceptable(refusal.reason))?;
         let mut sdp = near.ours().ok_or(not_acceptable(""))?.clone();
         sdp.fit(&asked);
         let can_transcode = self.is_transcoded() || cx.anchor.can_transcode();
@@ -167,6 +169,7 @@ impl Media {
         fit_answer(&mut sdp, &asked);
         msrp::as_answer(&mut sdp, &asked);
         preconditions::complete(&mut sdp, leg, &asked);
+        stated_bandwidth::state(&mut sdp, leg.sdp.local().map(|it| &**it), leg, Some(offer));
         let rewrite = Rewrite { anchors: self.anchors(side), securities, ..Rewrite::default() };
         Ok((write(&mut sdp, &rewrite, leg.trunk.config.hold, &leg.sdp), remotes))
     }
@@ -185,7 +188,13 @@ fn choose_codec(
     let may_convert = may_convert && wanted.iter().any(is_known);
     let codecs = offered.media_codecs();
     let usable = codecs.iter().filter(|c| formats::has(&wanted, c) || (may_convert && is_known(c)));
-    let best = usable.min_by_key(|c| (!formats::has(&wanted, c), !formats::has(&in_use, c)))?;
+    let is_narrow = wanted.iter().filter_map(|codec| codec.audio_codec()).all(transcode::is_narrow);
+    let best = usable.min_by_key(|c| {
+        let is_converted = !formats::has(&wanted, c);
+        let cost =
+            c.audio_codec().filter(|_| is_converted).map(|it| transcode::rank(it, is_narrow));
+        (is_converted, !formats::has(&in_use, c), cost)
+    })?;
     Some(match in_use.iter().find(|codec| codec.is_same(best)) {
         Some(codec) => own.0.format(codec),
         None => offered.format(best),

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::align::{Answering, Former};
-use super::directions::directed;
 use super::early_offer::offers_early;
 use super::encryption::LegSdp;
 use super::media::Media;
@@ -192,9 +191,6 @@ impl Negotiator<'_> {
         side: Side,
         offer: Option<&Bytes>,
     ) -> Option<Bytes> {
-        if let Some(answer) = offer.and_then(|offer| self.refresh_held(cx, side, offer)) {
-            return Some(answer);
-        }
         let (media, leg, other) = self.sides(side)?;
         // Our revised SDP need not be an answer to the peer's last one.
         let is_refresh = offer.is_some() && offer == leg.sdp.remote() && !is_unanswerable(leg);
@@ -216,21 +212,6 @@ impl Negotiator<'_> {
             Some(offer) => self.answer_again(cx, side, offer),
             None => own_offer(leg),
         }
-    }
-
-    /// Answers the refresh of a fixed session, whose peer does not know that an application holds it.
-    fn refresh_held(&mut self, cx: &mut Cx<'_>, side: Side, offer: &Bytes) -> Option<Bytes> {
-        let (_, leg, _) = self.sides(side).filter(|(_, leg, _)| leg.sdp.is_fixed())?;
-        let held = directed(offer, Direction::RecvOnly)?;
-        if leg.sdp.remote() != Some(&held) {
-            return None;
-        }
-        leg.sdp.receive_answer(Bytes::copy_from_slice(offer));
-        let answer = self.answer_again(cx, side, offer);
-        let (media, leg, _) = self.sides(side)?;
-        leg.sdp.receive_answer(held);
-        media.return_to_remotes(cx, side, leg);
-        answer
     }
 
     /// Takes the offer in the 2xx to an INVITE that the node before us has sent without SDP. The other

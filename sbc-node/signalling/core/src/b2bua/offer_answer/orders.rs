@@ -221,8 +221,7 @@ fn add_playback(
             Some(Direction::SendOnly) => true,
             // The peer has refused the hold or cannot be offered it, or its offer was lost with a node.
             Some(Direction::SendRecv) => {
-                let ways = [leg, other].map(|leg| leg.their_direction(index));
-                ways[1].is_some_and(|way| !way.receives()) || ways == [Some(Direction::RecvOnly); 2]
+                other.their_direction(index).is_some_and(|way| !way.receives())
             }
             Some(Direction::RecvOnly | Direction::Inactive) | None => false,
         };

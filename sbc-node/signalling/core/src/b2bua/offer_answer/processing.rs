@@ -139,6 +139,9 @@ fn wishes<'c>(
     // A call that was one-way from its beginning, as for paging, is not on hold.
     let may_be_held = phase.up().is_some() && was_two_way;
     let hold_music = if may_be_held { looped(&policy.hold_music) } else { None };
+    if leg.sdp.history().is_held_untold {
+        play = play.or_else(|| hold_music.clone());
+    }
     let takes_rtcp = !media.direct.is_on && !leg.sdp.is_stand_in();
     SideWishes { policy: Some(policy), dtmf_use, play, hold_music, takes_rtcp }
 }

@@ -284,7 +284,7 @@ pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> R
         rtp,
         rtcp: stream.rtcp.filter(real),
         rtcp_mux: stream.rtcp_mux,
-        sends: stream.direction.sends(),
+        sends: stream.direction.sends() && !writer.sdp.history().is_held_untold,
         // A transferee hears the call that has its leg, and no second source beside it.
         receives: stream.direction.receives() && !writer.sdp.is_stand_in(),
         latch,

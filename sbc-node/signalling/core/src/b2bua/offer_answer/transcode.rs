@@ -217,7 +217,7 @@ fn answer_codecs(
 
 /// The order in which codecs are chosen opposite another one: the best audio of the pair first, and then
 /// the lowest cost. G.711 carries all that a narrowband codec has, and G.729 and AMR compress it once more.
-fn rank(codec: AudioCodec, is_other_narrow: bool) -> u8 {
+pub(super) fn rank(codec: AudioCodec, is_other_narrow: bool) -> u8 {
     match codec {
         AudioCodec::Pcmu | AudioCodec::Pcma if is_other_narrow => 0,
         AudioCodec::G722 => 1,

@@ -14,7 +14,7 @@ use crate::b2bua::inbound::demands::{encoding, not_understood, require};
 use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::inbound::permission;
 use crate::b2bua::message::uas::{remote_target, uas_dialog};
-use crate::b2bua::message::{body, charging_vector, gate, wire};
+use crate::b2bua::message::{body, charging_vector, dialect, gate, wire};
 use crate::contract::{Billing, Destination, DialogName, Refused, Replaced};
 use crate::grounds::Grounds;
 use crate::ids::ShardHint;
@@ -364,7 +364,8 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         fields: candidate.fields.clone(),
         ..Billing::default()
     };
-    let mut facts = Facts::new(cx.unix_ms(), received.request_uri_str().into(), billing);
+    let dialled = dialect::dialled_uri(received, &a.trunk.config);
+    let mut facts = Facts::new(cx.unix_ms(), dialled, billing);
     if let Some(vector) = charging_vector::of_caller(cx, key.id, &a, &candidate.request.message) {
         facts.vector_changed(vector);
     }

@@ -187,7 +187,7 @@ fn an_application_holds_a_peer_that_takes_no_reinvite_at_the_relay() {
         w.ms(1_000);
         w.nothing(Who::B);
         if control == Control::Hold {
-            w.b_sends(&set.invite, "bobtag", "INVITE", 7, &sdp(SDP_B));
+            w.b_sends(&set.invite, "bobtag", "INVITE", 7, &sdp(&format!("{SDP_B}a=sendrecv\n")));
             let ok = w.expect(Who::B, "200");
             assert!(!String::from_utf8_lossy(ok.body()).contains("only"));
             w.b_sends(&set.invite, "bobtag", "ACK", 7, "");
