@@ -217,6 +217,8 @@ impl Ledger {
             ),
             (self.weather == Weather::Calm && !sent.is_accepted, "is refused without a fault"),
             (!is_harsh && sent.is_doubled(), "is doubled without a harsh fault"),
+            (!is_harsh && !sent.is_accepted && sent.paid != sent.refunded, "is refused and paid"),
+            (!is_harsh && sent.refunded > sent.paid, "is refunded twice"),
             (is_exact && !is_billed, "has a wrong record"),
             (is_exact && sent.paid != sent.refunded + arrived, "has a wrong price"),
         ];

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::contract::{ClockStep, WallClock};
 use sbc_table::item_kinds::*;
-use sbc_table::{JsonRow, Kind, Row, RowNews, Table, Write};
+use sbc_table::{JsonRow, Kind, Row, RowNews, Table, Terms, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::contract::{Fates, Output};
@@ -286,11 +286,20 @@ impl Folders {
 
     /// Whether another centre has a later form of a text, because a holder has died within its move.
     pub(crate) fn has_moved(&self, key: &str, message: &Outgoing) -> bool {
-        let count = |message: &Outgoing| message.moves.unwrap_or_default().count;
-        let others = self.elsewhere.values().filter_map(|texts| texts.get(key));
-        others
-            .filter_map(|value| Outgoing::decode(value))
-            .any(|other| count(&other) > count(message))
+        let others = self.elsewhere.values().filter_map(|texts| Outgoing::decode(texts.get(key)?));
+        others.map(|other| other.move_count()).any(|count| count > message.move_count())
+    }
+
+    /// The deletion of the row that a text has left behind at its former centre. The text must not leave before
+    /// it, or the next holder there would find no sign of the move.
+    pub(crate) fn end_of_move(&self, key: &str, message: &Outgoing) -> Option<Write> {
+        self.elsewhere.iter().find_map(|(centre, texts)| {
+            let value = texts.get(key)?;
+            let other = Outgoing::decode(value)?;
+            let is_left = other.parts_sent == 0 && other.move_count() < message.move_count();
+            let name = SMS_OUTGOING.name(&format!("{centre}/{key}"));
+            is_left.then(|| Write { name, value: None, terms: Terms::InPlaceOf(value.clone()) })
+        })
     }
 
     /// Whether a live node is bound to a centre.

@@ -179,6 +179,10 @@ impl Outgoing {
         })
     }
 
+    pub(crate) fn move_count(&self) -> u32 {
+        self.moves.unwrap_or_default().count
+    }
+
     /// The name of those that take one turn at the centre together: a tenant, or else a user or a trunk.
     pub(crate) fn share(&self) -> &str {
         match &self.owner {

@@ -7,6 +7,7 @@ use rand::Rng as _;
 use sbc_config::interconnect::Receipts;
 use sbc_core::contract::TextFate;
 use sbc_edge::cluster::keys::lookup;
+use sbc_table::{Row, Table};
 
 use crate::folders::{Closed, Folders, ROW_TTL, Report, Verdict, WAITING_TTL, add};
 use crate::letter::{Outgoing, Submitted};
@@ -20,6 +21,14 @@ const CLOSED_TTL: Option<Duration> = Some(Duration::from_secs(3_600));
 const SHORT_ID_MAX: usize = 7;
 /// The messages that may wait under one id. A further one replaces the oldest.
 const SAME_ID_MAX: usize = 8;
+
+/// The rows under a plain id, with their keys.
+fn with_id<R: Row>(table: &Table<R>, plain: &str) -> Vec<(String, R)> {
+    let prefix = format!("{plain} #");
+    let further = table.keys_from(&prefix).take_while(|key| key.starts_with(&prefix));
+    let keys = [plain].into_iter().chain(further.take(4 * SAME_ID_MAX));
+    keys.filter_map(|key| Some((key.to_owned(), table.get(key)?))).collect()
+}
 
 impl Folders {
     /// Notes the id under which the centre has taken some parts of a message.
@@ -40,9 +49,9 @@ impl Folders {
                 share.numbers.extend(&known.numbers);
                 key.clone()
             }
-            (None, None) => plain,
+            (None, None) if !self.writes.is_open(&self.submitted.name(&plain)) => plain,
             (None, Some((oldest, _))) if rows.len() >= SAME_ID_MAX => oldest.clone(),
-            (None, Some(_)) => format!("{plain} #{:x}", lookup(&share.text)),
+            (None, _) => format!("{plain} #{:x}", lookup(&share.text)),
         };
         let id = id.to_ascii_lowercase();
         let submitted = Submitted { message: message.shortened(), id, share: Some(share) };
@@ -99,11 +108,7 @@ impl Folders {
 
     /// The messages that wait under a plain id with their keys, the newest first. A centre may use an id again.
     fn rows_with_id(&self, plain: &str) -> Vec<(String, Submitted)> {
-        let prefix = format!("{plain} #");
-        let further = self.submitted.keys_from(&prefix).take_while(|key| key.starts_with(&prefix));
-        let keys = [plain].into_iter().chain(further);
-        let mut rows: Vec<(String, Submitted)> =
-            keys.filter_map(|key| Some((key.to_owned(), self.submitted.get(key)?))).collect();
+        let mut rows = with_id(&self.submitted, plain);
         rows.sort_by_cached_key(|(_, row)| Reverse(row.share.as_ref().map(|it| it.text.clone())));
         rows
     }
@@ -112,7 +117,8 @@ impl Folders {
         let mut candidates = Vec::new();
         for (plain, base) in matching::readings(id) {
             let open = self.rows_with_id(&plain).into_iter().map(|(key, row)| (Some(key), row));
-            let all = open.chain(self.closed.get(&plain).map(|closed| (None, closed.0)));
+            let all =
+                open.chain(with_id(&self.closed, &plain).into_iter().map(|(_, row)| (None, row.0)));
             candidates.extend(all.map(|(key, submitted)| Candidate { base, key, submitted }));
         }
         candidates
@@ -134,21 +140,28 @@ impl Folders {
         {
             return Verdict::Later;
         }
-        let new_parts = share.numbers.difference(&self.tally(&share.text).0.closed).count();
+        let known = self.tally(&share.text).0.closed;
+        let mut unpaid =
+            if receipt.is_delivered { 0 } else { share.numbers.difference(&known).count() };
         if self.settle(batch, &message, &share, outcome) {
             let said = (!receipt.is_delivered).then(|| receipt.said.clone());
             self.record_receipt(&share.text, &message, fate, said);
         }
         let Outgoing { from, to, debit, .. } = message;
+        // Until the text is complete, the row of its tally tells that these parts are settled.
+        if known.union(&share.numbers).count() < share.total {
+            batch.refund(debit.as_ref(), std::mem::take(&mut unpaid));
+        }
         let plain = key.split(" #").next().unwrap_or(&key);
-        if plain.len() <= SHORT_ID_MAX && self.closed.has_room_for(plain) {
+        let is_reused = key != plain || with_id(&self.submitted, plain).len() > 1;
+        if (is_reused || plain.len() <= SHORT_ID_MAX) && self.closed.has_room_for(&key) {
             let message = Outgoing { from, to, ..Outgoing::default() };
             let closed = Closed(Submitted { message, id, share: None });
-            batch.attempt(self.closed.put(plain, &closed, CLOSED_TTL));
+            batch.attempt(self.closed.put(&key, &closed, CLOSED_TTL));
         }
         // A centre that gives all parts one id may have taken a further part meanwhile.
         batch.attempt(self.submitted.swap(&key, None));
-        batch.refund(debit.as_ref(), if receipt.is_delivered { 0 } else { new_parts });
+        batch.refund(debit.as_ref(), unpaid);
         Verdict::Stored
     }
 

@@ -88,6 +88,13 @@ impl Folders {
         if message.parts_sent == 0 && self.has_moved(&key, &message) {
             return self.discard(key);
         }
+        if let Some(write) = self.end_of_move(&key, &message) {
+            // The former holder may delete it first.
+            let mut batch = Batch::default();
+            batch.attempt(write);
+            self.writes.begin(Step::Submit(key), batch);
+            return Turn::Written;
+        }
         let age = Duration::from_millis(self.age_ms(&key).unwrap_or(0));
         let left = self.config.validity.unwrap_or(WAIT_MAX).checked_sub(age);
         let tries = self.tries.get(&key).copied().unwrap_or_default();

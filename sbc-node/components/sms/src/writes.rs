@@ -37,8 +37,8 @@ impl Batch {
         self.0.push_back(Entry { write, is_needed: false, refund: None });
     }
 
-    /// Gives parts of a payment back once the last write is applied. That write must remove the payment by
-    /// compare-and-set, so that only one node does.
+    /// Gives parts of a payment back once the last write is applied. That write must keep the next holder
+    /// from doing the same.
     pub(crate) fn refund(&mut self, debit: Option<&TextDebit>, parts: usize) {
         let (Some(last), Some(debit)) = (self.0.back_mut(), debit) else { return };
         let parts = u32::try_from(parts).unwrap_or(u32::MAX).min(debit.parts);
@@ -86,7 +86,13 @@ impl<S> Writes<S> {
             None => drop(self.by_name.remove(name)),
         }
         let Some(Entry { is_needed, refund, .. }) = batch.0.pop_front() else { return };
-        self.refunds.extend(refund.filter(|_| is_applied));
+        match refund {
+            Some(refund) if is_applied => self.refunds.push_back(refund),
+            Some((debit, parts)) => {
+                tracing::warn!(text = %debit.id, parts, "the refund of an SMS may be missing");
+            }
+            None => {}
+        }
         if is_applied || !is_needed {
             self.begin(step, batch);
         } else {
@@ -120,6 +126,10 @@ impl<S> Writes<S> {
     /// A step that has ended, and whether the rows have all that it needs.
     pub(crate) fn poll_end(&mut self) -> Option<(S, bool)> {
         self.ended.pop_front()
+    }
+
+    pub(crate) fn is_open(&self, name: &str) -> bool {
+        self.by_name.contains_key(name)
     }
 
     pub(crate) fn has_ends(&self) -> bool {

@@ -187,6 +187,31 @@ fn the_next_holder_ends_a_move_and_does_not_send_the_text() {
 }
 
 #[test]
+fn a_text_that_has_come_from_another_centre_leaves_no_row_there() {
+    let mut alone = Alone::new();
+    let row = r#"{"from":"+4930","to":"015100001","text":"hi""#;
+    alone.put(&format!("sms/out/{SECOND}/9000 a"), &format!("{row}}}"));
+    alone.put("sms/out/127.128.0.1/9000 a", &format!(r#"{row},"moves":{{"count":1}}}}"#));
+    let alone = alone.binds();
+    assert_eq!(alone.submits().len(), 1);
+    assert!(alone.memory.rows().all(|(name, _)| !name.contains(SECOND)));
+}
+
+#[test]
+fn two_responses_with_one_id_in_one_turn_both_wait_for_their_receipts() {
+    let mut alone = Alone::bound();
+    alone.write(1, MOBILE, "one");
+    alone.write(2, "+4915100002", "two");
+    let response = |submit: &Command| {
+        pdu::frame(pdu::SUBMIT_SM | pdu::IS_RESPONSE, 0, submit.sequence_number(), b"7\0")
+    };
+    let responses: Vec<u8> = alone.sent.iter().flat_map(response).collect();
+    alone.run(Some(Input::Received(Line::Main, responses.into())));
+    let rows = alone.memory.rows().filter(|(name, _)| name.starts_with("sms/submitted/"));
+    assert_eq!(rows.count(), 2);
+}
+
+#[test]
 fn a_text_leaves_a_centre_that_fails_twice_unless_that_has_a_part_of_it() {
     for is_begun in [false, true] {
         let mut alone = Alone::bound();

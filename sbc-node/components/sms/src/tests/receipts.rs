@@ -131,11 +131,12 @@ fn an_unknown_id_does_not_find_the_text_for_another_recipient_by_another_base() 
 #[test]
 fn the_addresses_decide_between_messages_with_one_id() {
     let centre = &mut Centre::new();
+    let id = "a-long-id";
     for (text, to) in [("1 other", "+4915100002"), ("2 ours", MOBILE), ("3 other", "+4915100003")] {
-        centre.await_receipt(&message(text, to), "7", share(text, &[1], 1));
+        centre.await_receipt(&message(text, to), id, share(text, &[1], 1));
     }
-    assert_eq!(reports(centre, "7", false), ["Not delivered: 2 ours"]);
-    assert_eq!(reports(centre, "7", false), NONE, "a repetition");
+    assert_eq!(reports(centre, id, false), ["Not delivered: 2 ours"]);
+    assert_eq!(reports(centre, id, false), NONE, "a repetition");
     assert_eq!(centre.folders.submitted.len(), 2);
 }
 
