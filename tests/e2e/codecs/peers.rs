@@ -164,7 +164,7 @@ fn pjsip_with_g722_talks_to_opus_and_its_dtmf_becomes_inband() {
     lines.bed.finish();
 }
 
-/// Chromium sends Opus over DTLS-SRTP; the carrier has nothing but plain G.729.
+/// Chromium offers Opus first, over DTLS-SRTP. The carrier has nothing but plain G.729, so G.711 loses nothing.
 #[test]
 fn a_browser_with_opus_calls_a_carrier_with_g729() {
     if !can_make_namespaces("codecs of a browser") {
@@ -194,7 +194,7 @@ fn a_browser_with_opus_calls_a_carrier_with_g729() {
     carrier.hung_up();
     alice.wait_output("call ended", LONG);
     quit(alice);
-    assert_transcoded(&edge.node.wait_cdrs(1)[0], [Opus, G729]);
+    assert_transcoded(&edge.node.wait_cdrs(1)[0], [Pcmu, G729]);
     assert_eq!(edge.node.metric("sbc_media_bad_payloads", ""), 0);
     edge.node.stop();
 }
