@@ -215,7 +215,9 @@ pub(crate) fn read_peer(message: &Message, peer: &mut Peer) {
         any && (message.lists(HeaderName::Supported, tag)
             || message.lists(HeaderName::Require, tag))
     };
-    let rel100 = says("100rel");
+    // The tag concerns the responses to an INVITE, so an UPDATE need not repeat it (RFC 3262 §4).
+    let is_update = || message.cseq().is_ok_and(|cseq| cseq.method == "UPDATE");
+    let rel100 = says("100rel") || (peer.rel100 && is_update());
     let timer = says("timer");
     let replaces = says("replaces");
     let record_aware = says("record-aware");

@@ -82,6 +82,24 @@ fn preconditions_cross_between_two_mobile_networks_also_after_a_takeover() {
 }
 
 #[test]
+fn the_callees_update_crosses_after_one_of_the_caller_that_lacks_100rel() {
+    let mut w = World::new();
+    let invite = w.a_calls(&unreserved());
+    w.answer(Who::B, &invite, 183, "b", &format!("{RELIABLE}{}", mobile(Who::B, "none", "none")));
+    let early = w.expect(Who::A, "183");
+    w.a_sends(&early, "PRACK", 102, "RAck: 1 101 INVITE\n");
+    let prack = w.expect(Who::B, "PRACK");
+    w.answer(Who::B, &prack, 200, "", "");
+    w.expect(Who::A, "200");
+    w.a_sends(&early, "UPDATE", 103, &mobile(Who::A, "sendrecv", "none"));
+    let update = w.expect(Who::B, "UPDATE");
+    w.answer(Who::B, &update, 200, "", &mobile(Who::B, "none", "sendrecv"));
+    w.expect(Who::A, "200");
+    w.b_sends(&invite, "b", "UPDATE", 1, &mobile(Who::B, "sendrecv", "sendrecv"));
+    assert_eq!(status(&w.expect(Who::A, "UPDATE")), "curr local sendrecv, curr remote sendrecv");
+}
+
+#[test]
 fn a_target_without_preconditions_rings_only_when_the_caller_has_reserved() {
     for mode in [PreconditionMode::Pass, PreconditionMode::Never] {
         let mut w = with_mode(mode).begin();
