@@ -24,7 +24,7 @@ use crate::b2bua::env::Cx;
 use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side, StreamKind};
 use crate::routing::Hold;
-use crate::sdp::{Anchoring, Sdp, SdpErrorKind, Security, Stream, StreamAnchor};
+use crate::sdp::{Anchoring, Direction, Sdp, SdpErrorKind, Security, Stream, StreamAnchor};
 use crate::sip::Message;
 
 /// The addresses of an answered stream. They are set last, so that no packet passes unprotected.
@@ -195,6 +195,10 @@ impl Media {
                 let mux = security.map_or(stream.rtcp_mux, |security| security.rtcp_mux);
                 let reader = line.and_then(|line| line.remote.take());
                 endpoints.push(Endpoints { index, writer, reader, mux });
+                // A call that begins on hold needs our RTCP too.
+                if stream.direction != Direction::SendRecv {
+                    self.ordered.get_or_insert_default();
+                }
             } else {
                 self.drop_stream(cx, index);
             }
