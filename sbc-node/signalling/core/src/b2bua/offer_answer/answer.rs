@@ -106,7 +106,11 @@ impl Media {
             sdp.set_attribute("record", indicated(state, p.sdp).as_str());
         }
         preconditions::adapt(sdp, p);
-        stated_bandwidth::state(sdp, Some(p.sdp), p.reader, p.reader.sdp.remote().map(|it| &**it));
+        // We add no codecs to a plain call.
+        if !self.is_plain() || p.reader.trunk.config.states_bandwidth || sdp.has_bandwidth() {
+            let of_reader = p.reader.sdp.remote().map(|it| &**it);
+            stated_bandwidth::state(sdp, Some(p.sdp), p.reader, of_reader);
+        }
         super::directions::set_directions(sdp, p);
         self.write_msrp(cx, sdp, p);
         rewrite.direct = self.direct_endpoints(sdp, &rewrite, p);

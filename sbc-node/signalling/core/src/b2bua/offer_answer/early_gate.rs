@@ -27,13 +27,15 @@ impl Media {
         }
     }
 
-    /// `None` unless targets ring. A transferee gets no early media anyway, and no emergency call is gated.
+    /// `None` unless a gate is shut. A transferee gets no early media anyway, and no emergency call is gated.
     fn allowed_early(&self, a: &Leg, phase: &Phase) -> Option<Direction> {
         let Phase::Setup(setup) = phase else { return None };
-        let trying =
-            setup.trying().filter(|_| setup.referred.is_none() && !setup.is_emergency())?;
+        let trying = setup.trying()?;
         let b = trying.fork(self.fork).map(|fork| &fork.leg).or_else(|| trying.leg())?;
-        Some(early_media::allowed(setup.invite(), a, b))
+        let allowed = early_media::allowed(setup.invite(), a, b);
+        let is_gated =
+            allowed != Direction::SendRecv && setup.referred.is_none() && !setup.is_emergency();
+        is_gated.then_some(allowed)
     }
 
     /// The endpoint of a side as the relay gets it.

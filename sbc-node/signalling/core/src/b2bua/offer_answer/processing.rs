@@ -42,8 +42,10 @@ impl Media {
     /// Whether the relay may have written to an endpoint. It keeps that RTP source only while it
     /// has the endpoint's formats.
     pub(crate) fn may_renumber(&self) -> bool {
-        let mut sides = self.streams.iter().flat_map(|stream| [&stream.a, &stream.b]);
-        sides.any(|side| side.continues_source || side.was_read)
+        self.streams.iter().any(|stream| {
+            let (a, b) = (&stream.a, &stream.b);
+            a.continues_source || a.was_read || b.continues_source || b.was_read
+        })
     }
 
     fn set_processing(&mut self, cx: &mut Cx<'_>, index: usize, side: Side, new: Processing) {
@@ -70,10 +72,13 @@ impl Media {
 
     /// Gives the relay the processing of each audio stream, if anything has changed.
     pub(crate) fn process(&mut self, cx: &mut Cx<'_>, a: &Leg, phase: &Phase, facts: &Facts) {
+        if !self.open {
+            return;
+        }
         let b = phase.b_at(self.fork);
         let is_served = self.services.is_some() || self.may_be_recorded;
         let reads_audio = is_served || self.may_renumber() || b.is_some_and(|b| may_convert(a, b));
-        if !self.open || (self.ordered.is_none() && !reads_audio) {
+        if self.ordered.is_none() && !reads_audio {
             return;
         }
         let basis = OrderBasis {
