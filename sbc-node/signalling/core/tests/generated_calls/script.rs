@@ -516,6 +516,12 @@ impl Script {
             steps.push(Step::generate(rng, ACTIONS));
         }
         steps.push(Step::generate(rng, &[(Action::HangUp, 1)]));
+        // Independent steps would rarely bring a takeover while the gateway converts a fax.
+        let fax = steps.iter().position(|step| step.action == Action::Invite(Change::Fax));
+        let has_gateway = parties[..2].iter().any(|party| party.has(TrunkFaxGateway));
+        if let Some(at) = fax.filter(|_| has_gateway && rng.random_ratio(1, 3)) {
+            steps.insert(at + 1, Step::generate(rng, &[(Action::Takeover, 1)]));
+        }
         Script { parties, steps }
     }
 
