@@ -583,8 +583,8 @@ pub(super) struct Failover {
     /// 408; or `"off"`. Default: `"20s"`, but only if another target is left, and not for phones.
     pub(super) no_progress: Option<SpanOrOff>,
     /// A number that [has rung](trunk-rules.md#failover-by-progress) by this trunk is rung again by the
-    /// next target. Default: `false`.
-    pub(super) after_ringing: bool,
+    /// next target. Default: only if `codes` has 480, 486, 600 or 603, the answers of a phone.
+    pub(super) after_ringing: Option<bool>,
 }
 
 /// `[trunk.session-timer]`

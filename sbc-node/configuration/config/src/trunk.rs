@@ -491,6 +491,9 @@ fn failover(cx: &mut Context<'_>, raw: &raw::Failover) -> FailoverPolicy {
             cx.problem(code.span(), format!("{} is not a failure status", code.get_ref()));
         }
     }
+    // Going on after the answer of a phone means that the next target has other phones.
+    let is_hunting =
+        raw.codes.iter().flatten().any(|code| matches!(code.get_ref(), 480 | 486 | 600 | 603));
     FailoverPolicy {
         codes: raw
             .codes
@@ -500,7 +503,7 @@ fn failover(cx: &mut Context<'_>, raw: &raw::Failover) -> FailoverPolicy {
         no_progress: raw.no_progress.map_or(default.no_progress, |limit| {
             limit.0.map_or(PostDialLimit::Off, PostDialLimit::Always)
         }),
-        after_ringing: raw.after_ringing,
+        after_ringing: raw.after_ringing.unwrap_or(is_hunting),
     }
 }
 

@@ -69,3 +69,17 @@ direction = "out"
     }
     assert_eq!(problems.len(), wanted.len() - 1, "{problems:#?}");
 }
+
+#[test]
+fn a_trunk_that_fails_over_at_the_answer_of_a_phone_also_does_so_after_the_ringing() {
+    for (keys, goes_on) in [
+        ("codes = [408, 503]", false),
+        ("codes = [486, 503]", true),
+        ("codes = [486], after-ringing = false", false),
+        ("after-ringing = true", true),
+    ] {
+        let peers = "peers = \"10.0.0.20\"";
+        let config = good(&MINIMAL.replace(peers, &format!("{peers}\nfailover = {{ {keys} }}")));
+        assert_eq!(config.routing.trunks[0].failover.after_ringing, goes_on, "{keys}");
+    }
+}
