@@ -107,6 +107,10 @@ impl Phone {
         ));
         let mut answer = phone.next();
         // The node with the call may learn of the new contact before this one has its commit.
+        // It may repeat the ACK of the first INVITE before its request.
+        if answer.starts_with("ACK ") {
+            answer = phone.next();
+        }
         if !answer.starts_with("SIP/2.0 ") {
             let request = std::mem::replace(&mut answer, phone.next());
             phone.early = Some(request);
