@@ -8,7 +8,7 @@ use crate::fault::{Checked, ensure};
 use crate::node;
 use crate::peer::{RING_MS, Reaction};
 use crate::play::{Ending, Stage};
-use crate::script::{Step, name};
+use crate::script::{Feature, Step, name};
 
 /// The parties of the route, in their order.
 const TARGETS: [usize; 2] = [1, 3];
@@ -77,7 +77,10 @@ impl Stage {
         self.world.settle()?;
         self.world.peers[first].reaction = Reaction::Answers;
         let status = self.world.peers[0].dialogs[invite].status;
-        if mishap == Mishap::RingsOut && reaches_first {
+        // The parties' numbers have fewer than 7 digits, so a leading 0 makes another number.
+        let [one, other] =
+            TARGETS.map(|target| self.world.peers[target].party.has(Feature::TrunkNationalNumbers));
+        if mishap == Mishap::RingsOut && reaches_first && one == other {
             ensure!(self.world.peers[second].dialogs.is_empty(), "a number is rung twice");
             ensure!(status == Some(408), "a call that rings out gets no 408", "{status:?}");
             return Ok(Ending::Done);
