@@ -31,6 +31,8 @@ impl Sipp {
         } else {
             vec!["-sn".into(), scenario.into()]
         };
+        // SIPp's own 64 KiB lose an ACK in the burst that follows a stall of the machine.
+        words.extend(["-buff_size", "4194304"].map(str::to_owned));
         words.extend(args.split_whitespace().map(str::to_owned));
         words.extend(
             ["-nostdin", "-trace_err", "-error_file", &format!("{name}.err"), "-skip_rlimit"]
