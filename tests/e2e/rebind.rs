@@ -42,7 +42,7 @@ fn orphaned(over: Over) -> (Shared, Agent) {
     (shared, caller)
 }
 
-/// The new node cannot know that the first INVITE has had its ACK, and repeats that.
+/// The next message, other than the ACK for the first INVITE. A node repeats that ACK after a takeover.
 fn next_but_first_ack(phone: &mut Phone) -> String {
     let mut messages = std::iter::repeat_with(|| phone.next()).take(4);
     messages.find(|message| header(message, "CSeq") != "1 ACK").expect("another message")

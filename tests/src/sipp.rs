@@ -31,7 +31,7 @@ impl Sipp {
         } else {
             vec!["-sn".into(), scenario.into()]
         };
-        // SIPp's own 64 KiB lose an ACK in the burst that follows a stall of the machine.
+        // SIPp's default socket buffer is too small for the burst that follows a stall of the machine.
         words.extend(["-buff_size", "4194304"].map(str::to_owned));
         words.extend(args.split_whitespace().map(str::to_owned));
         words.extend(

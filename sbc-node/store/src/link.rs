@@ -201,13 +201,14 @@ impl Link {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The address to which a peer has sent the message in a body.
+    /// Our address at which the passed-on SIP message arrived; `None` for other kinds of body.
     fn addressed_at(&self, body: &Body) -> Option<IpAddr> {
         let (Body::Received(message) | Body::Postponed(message)) = body else { return None };
         Some(flow_in(message.flow.as_ref()?, &self.names).ok()?.local.ip())
     }
 
-    /// Whether a floating address is on its way to this node's device. The sender's log may be further.
+    /// Whether a floating address is on its way to this node's device. A planned move counts, because the
+    /// sender may have applied the entry that completes it before this node has.
     fn is_coming(&self, address: IpAddr) -> bool {
         let own = self.handle.id();
         let is_ours = self.handle.read(|tables| {

@@ -1,7 +1,7 @@
 //! Messages of peers to floating addresses that this node is about to put on its devices.
 //!
-//! The former holder passes such messages on as soon as its log has moved the address. Each would have
-//! its call adopted at once, and that call could neither send nor open a connection.
+//! The former holder passes such messages on as soon as its log has moved the address. This node would
+//! adopt their calls at once, but without the address a call can neither send nor open a connection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
