@@ -204,7 +204,7 @@ impl Link {
     /// Our address at which the passed-on SIP message arrived; `None` for other kinds of body.
     fn addressed_at(&self, body: &Body) -> Option<IpAddr> {
         let (Body::Received(message) | Body::Postponed(message)) = body else { return None };
-        Some(flow_in(message.flow.as_ref()?, &self.names).ok()?.local.ip())
+        Some(address_in(&message.flow.as_ref()?.local, "local address").ok()??.ip())
     }
 
     /// Whether a floating address is on its way to this node's device. A planned move counts, because the
@@ -215,7 +215,7 @@ impl Link {
             let row = tables.address(&address.to_string());
             row.is_some_and(|row| row.holder == Some(own) || row.next == Next::Move(own))
         });
-        is_ours && self.handle.lease_valid() && !self.takeover.status().placed.contains(&address)
+        is_ours && self.handle.lease_valid() && !self.takeover.is_placed(address)
     }
 
     fn floats(&self, ip: IpAddr) -> bool {

@@ -1,6 +1,7 @@
 //! Runs the takeover machine as a task. It waits only for the kernel: the addresses expire unless
 //! they are refreshed in time.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +45,11 @@ pub struct TakeoverHandle {
 impl TakeoverHandle {
     pub fn status(&self) -> Status {
         self.status.lock().clone()
+    }
+
+    /// Whether a floating address is on one of this node's devices.
+    pub fn is_placed(&self, address: IpAddr) -> bool {
+        self.status.lock().placed.contains(&address)
     }
 
     /// Whether this node was removed from the cluster.
