@@ -249,7 +249,9 @@ impl Call {
     }
 
     pub(crate) fn note_long_outage(&mut self) {
-        self.is_stranded |= self.phones.iter().any(|phone| !phone.transactions.is_idle());
+        // No phone may have seen the re-INVITE of a transfer yet, but it is an open request too.
+        self.is_stranded |= self.transfer == Transfer::Asked
+            || self.phones.iter().any(|phone| !phone.transactions.is_idle());
     }
 
     pub(crate) fn note_darkness(&mut self) {
