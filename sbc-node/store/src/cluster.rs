@@ -245,6 +245,10 @@ impl Store for ClusterStore {
                 self.ended.release(call);
                 return true;
             }
+            Record::EndOverruled(call) => {
+                self.ended.overrule(call);
+                return true;
+            }
             Record::Subscription(subscription) => {
                 let delivery = Arc::clone(&self.delivery);
                 let tag = (*subscription.a.dialog.local_tag).into();

@@ -10,7 +10,8 @@
 //! node sees the item, drops the call and takes the same steps with the CDR from the item.
 //!
 //! An end that is not final ends no call in another process, not even in the next one on this node. That
-//! process goes by the record, and the end counts only once the dialog has gone.
+//! process goes by the record, and the end counts only once the dialog has gone. It never counts if another
+//! node has had the call since, even if the call then comes back.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -38,6 +39,8 @@ const ABSENT_PATIENCE: Duration = Duration::from_secs(120);
 const SEARCH_AGAIN: Duration = Duration::from_secs(2);
 /// The time after which the CDRs of a removed node are inherited, unless it has joined again.
 const INHERIT_AFTER: Duration = Duration::from_secs(60);
+/// The longest time by which the CDR of an overruled end may follow that news, as it waits for the relay.
+const OVERRULED_FOR: Duration = Duration::from_secs(10);
 
 /// A call that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,6 +154,10 @@ struct Entry {
     /// Whether an item may exist.
     has_item: bool,
     storage: Storage,
+    /// Another node has had the call since this end, which is not final.
+    is_overruled: bool,
+    /// A delete of the dialog has been proposed.
+    has_deleted: bool,
     /// The removed node whose item this one comes from.
     inherited_from: Option<u64>,
 }
@@ -173,6 +180,8 @@ pub(super) struct Ledger {
     entries: BTreeMap<CallId, Entry>,
     /// The notes of an earlier run that are not final, while this node may carry their calls on.
     tentative: BTreeMap<CallId, End>,
+    /// Calls whose end was overruled before its CDR came, each with that time.
+    overruled: BTreeMap<CallId, Instant>,
     proposals: usize,
     items: usize,
     last_mark: u64,
@@ -188,6 +197,7 @@ impl Ledger {
             holder,
             entries: BTreeMap::new(),
             tentative: BTreeMap::new(),
+            overruled: BTreeMap::new(),
             proposals: 0,
             items: 0,
             last_mark: 0,
@@ -242,10 +252,34 @@ impl Ledger {
             self.outputs.push_back(Output::Unnote(call));
         }
         self.insert(now, self.join_earlier_end(replica, end));
+        if self.overruled.remove(&call).is_some() {
+            self.overruled(now, replica, call);
+        }
         if replica.has_lease() {
             self.advance(replica, call);
         } else {
             self.note(call);
+        }
+    }
+
+    /// Another node has had the call since its end here.
+    pub(super) fn overruled(&mut self, now: Instant, replica: &impl Replica, call: CallId) {
+        let Some(entry) = self.entries.get_mut(&call) else {
+            self.overruled.insert(call, now);
+            return;
+        };
+        // A delete of this node may take the dialog, and no other node writes a CDR then.
+        let may_be_deleted = entry.has_deleted
+            || entry.end.doubt == Doubt::LostDisk
+            || replica.owner(call) == DialogOwner::Nobody;
+        match entry.stage {
+            _ if entry.end.is_final || may_be_deleted => {}
+            Stage::New if !entry.has_item => {
+                self.outputs.push_back(Output::Elsewhere(call));
+                self.settle(call);
+            }
+            Stage::New | Stage::Held => self.leave_to_others(replica, call),
+            _ => entry.is_overruled = true,
         }
     }
 
@@ -319,6 +353,7 @@ impl Ledger {
                 entry.stage = Stage::Done;
             }
         }
+        self.overruled.retain(|_, since| now < *since + OVERRULED_FOR);
         self.note_ended_until(now.checked_sub(NOTE_AFTER).unwrap_or(now));
         if !replica.has_lease() {
             return;
@@ -365,6 +400,8 @@ impl Ledger {
             since: now,
             has_item: false,
             storage: Storage::Memory,
+            is_overruled: false,
+            has_deleted: false,
             inherited_from: None,
         }))
     }
@@ -479,11 +516,13 @@ impl Ledger {
                     Proposal::Hold(HeldCdr::new(call, self.holder, *is_final, line.clone())),
                 )
             }
+            Stage::Held if entry.is_overruled => return self.leave_to_others(replica, call),
             Stage::Held => match replica.owner(call) {
                 // The owner ends the call when it sees the item, or by itself if it runs an earlier release.
                 DialogOwner::OtherNode if *is_final => return,
                 DialogOwner::OtherNode => return self.leave_to_others(replica, call),
                 DialogOwner::ThisNode | DialogOwner::Nobody => {
+                    entry.has_deleted = true;
                     (Stage::Deleting, Proposal::DeleteDialog)
                 }
             },

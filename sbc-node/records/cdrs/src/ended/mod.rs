@@ -90,6 +90,7 @@ enum Job {
     /// A call was answered without a commit; its note.
     Unprotected(CallId, Vec<u8>),
     Ended(End),
+    Overruled(CallId),
     /// The CDR of a call has gone straight to the writer.
     WrittenAtOnce(CallId),
     /// The result of a command with the proposals of these calls.
@@ -191,6 +192,11 @@ impl EndedCalls {
 
     pub fn release(&self, call: CallId) {
         self.send(Job::Release(call));
+    }
+
+    /// Another node has carried on a call that the SBC had ended here. The call may come back.
+    pub fn overrule(&self, call: CallId) {
+        self.send(Job::Overruled(call));
     }
 
     /// Must be called once the shards have stopped, because they release no call any more.
@@ -493,6 +499,11 @@ impl Settler {
                 let end = self.kept.pass(end);
                 self.enter(now, end.map(KeptStep::End));
             }
+            Job::Overruled(call) if self.ended.calls.read().contains(&call) => {
+                self.ledger.overruled(now, replica, call);
+            }
+            // That end is settled, and a later one must count.
+            Job::Overruled(_) => {}
             Job::Answered(calls, result) => {
                 calls.into_iter().for_each(|call| self.ledger.answered(now, replica, call, result));
             }

@@ -288,6 +288,44 @@ fn an_end_that_the_peers_did_not_see_leaves_the_call_to_its_new_node() {
 }
 
 #[test]
+fn an_overruled_end_leaves_the_call_alone_when_it_comes_back() {
+    // The news comes before the CDR, while the node has no lease, or while it writes the item.
+    for (is_first, is_cut_off) in [(true, true), (false, true), (false, false)] {
+        let mut world = World::new();
+        let overrule = |world: &mut World| {
+            let view = View { tables: &world.tables, node: 0, has_lease: !is_cut_off };
+            world.nodes[0].ledger.overruled(world.now, &view, CALL);
+        };
+        world.nodes[0].is_cut_off = is_cut_off;
+        if is_first {
+            overrule(&mut world);
+        }
+        world.end(0, false, Doubt::Never);
+        if !is_first {
+            overrule(&mut world);
+        }
+        world.nodes[0].is_cut_off = false;
+        assert!(world.settle().is_empty());
+        world.step(0, Event::End);
+        assert_eq!(world.settle(), ["n0"]);
+        assert!(world.is_clean());
+    }
+}
+
+#[test]
+fn an_end_is_not_overruled_once_its_delete_is_under_way() {
+    let mut world = World::new();
+    world.end(0, false, Doubt::Never);
+    world.steps(0, &[Event::Commit, Event::Answer, Event::Commit]);
+    let view = View { tables: &world.tables, node: 0, has_lease: true };
+    let node = &mut world.nodes[0];
+    node.answers.clear();
+    node.ledger.overruled(world.now, &view, CALL);
+    node.ledger.answered(world.now, &view, CALL, Err(ProposeError::Timeout));
+    assert_eq!(world.settle(), ["n0"]);
+}
+
+#[test]
 fn without_a_lease_only_a_peer_ends_a_call_for_all_nodes() {
     assert!(is_final(EndedBy::Callee, false));
     for cause in [EndCause::Operator, EndCause::MediaTimeout] {

@@ -306,6 +306,8 @@ pub enum Record {
     Call(Box<ReplicatedCall>),
     /// The call has ended; delete its record.
     CallEnded(CallId),
+    /// The SBC had ended the call here, but another node has carried it on. That end needs no CDR.
+    EndOverruled(CallId),
     /// A subscription outside calls, new or changed.
     Subscription(Box<ReplicatedSubscription>),
     /// The subscription with this [name](ReplicatedSubscription::name) has ended; delete its record.

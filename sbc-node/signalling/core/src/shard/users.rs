@@ -15,7 +15,7 @@ use crate::b2bua::{
     served, users_trunk,
 };
 use crate::contract::{
-    Config, Destination, Event, Input, Locate, Output, Record, ResolveId, StoreId, WallClock,
+    Config, Destination, Event, Input, Locate, Output, Record, ResolveId, WallClock,
 };
 use crate::ids::ShardHint;
 use crate::net::{ConnId, Flow, Host, InterfaceId, Target};
@@ -266,11 +266,7 @@ pub(super) fn tick(cx: &mut Cx<'_>) {
 pub(super) fn flush(cx: &mut Cx<'_>, stun: &mut StunPings) {
     while let Some(due) = cx.users.registrar.as_mut().and_then(|r| r.bindings().poll()) {
         match due {
-            Due::Store(record) => {
-                let id = StoreId(cx.next_id());
-                let record = Record::Aor(Box::new(record));
-                cx.env.out.push_back(Output::Store { id, wait: None, record });
-            }
+            Due::Store(record) => cx.store_at_once(Record::Aor(Box::new(record))),
             Due::Ping(ping) => send_ping(cx, stun, &ping),
             Due::Wake { aor, target } => served::wake_for_refresh(cx, aor, target),
             Due::Withdraw { aor, upstream, left } => {

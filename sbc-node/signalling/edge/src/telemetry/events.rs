@@ -318,6 +318,7 @@ impl EventHub {
             Record::Aor(_)
             | Record::Call(_)
             | Record::CallEnded(_)
+            | Record::EndOverruled(_)
             | Record::Subscription(_)
             | Record::SubscriptionEnded(_)
             | Record::Registration { .. }

@@ -76,6 +76,7 @@ impl CallTable {
                 Some(ADDRESS_GONE)
             }
         };
+        self.undo_transfer(cx, &record);
         self.restore(cx, &record, mode, obstacle);
     }
 

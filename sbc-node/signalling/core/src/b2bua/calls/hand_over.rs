@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::CallTable;
 use super::call::Call;
-use crate::b2bua::call::{self, Awaited, CallKey, Committing, ExchangeKind, Leg, Phase};
+use crate::b2bua::call::{self, Awaited, CallKey, Committing, Exchange, ExchangeKind, Leg, Phase};
 use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, GroupState};
 use crate::b2bua::takeover::hand_over::{
@@ -13,7 +13,9 @@ use crate::b2bua::takeover::hand_over::{
 };
 use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
-use crate::contract::{EndCause, EndedBy, GroupChange, HandOverRound, Record, StoreId, Written};
+use crate::contract::{
+    EndCause, EndedBy, GroupChange, HandOverRound, Record, ReplicatedCall, StoreId, Written,
+};
 use crate::media::Side;
 use crate::sip::Message;
 
@@ -176,11 +178,35 @@ impl CallTable {
     /// Drops a call that another node carries on.
     pub(crate) fn forget_call(&mut self, cx: &mut Cx<'_>, id: CallId) {
         cx.env.node.groups.forget(id);
+        let mut was_ended = false;
         if let Some(key) = self.key_of(id) {
+            let end = self.get(key).and_then(|call| call.facts.end_of_record());
+            was_ended = end.is_some_and(is_overruled);
             self.with(cx, key, Call::leave);
             self.by_id.remove(&id);
         }
+        let before = self.ended.len();
         self.ended.retain(|(ended, by)| *ended != id || !is_overruled(*by));
+        if was_ended || self.ended.len() < before {
+            cx.store_at_once(Record::EndOverruled(id));
+        }
+    }
+
+    /// Ends the call to which a transfer has given a leg of the call in `record`, if no record knows of that
+    /// transfer. A node finds such a call when it gets the former one back soon after a stall.
+    pub(super) fn undo_transfer(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+        for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
+            let holder = cx.env.dialogs.find(&leg.dialog.local_tag).map(|dialog| dialog.call);
+            let is_undone = |key: &CallKey| {
+                self.get(*key).is_some_and(|call| {
+                    call.facts.written() != Written::Committed
+                        && call.facts.billing().transfer_of == Some(record.id)
+                })
+            };
+            if let Some(key) = holder.filter(is_undone).filter(|_| !record.has_handed_over(side)) {
+                self.with(cx, key, end_without_record);
+            }
+        }
     }
 
     /// Handles a failed write of a call after the node has lost its lease, and with it its floating
@@ -347,6 +373,13 @@ pub(super) fn end_without_address(call: &mut Call, cx: &mut Cx<'_>) {
 fn end_without_record(call: &mut Call, cx: &mut Cx<'_>) {
     if call.phase.up().is_none() || call.facts.billing().transfer_of.is_none() {
         return end_without_address(call, cx);
+    }
+    // The transferee's dialog belongs to the former call again, so our re-INVITE is not repeated in it.
+    let is_own_to_a = |open: &&Exchange| open.to == Side::A && open.pending.is_none();
+    let numbers: Vec<u16> =
+        call.exchanges.iter().filter(is_own_to_a).map(|open| open.number).collect();
+    for exchange in numbers.into_iter().filter_map(|number| call.exchanges.take(number)) {
+        cx.env.txn.leave(exchange.request.client());
     }
     call.facts.responded(503, "");
     call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), Some(Side::A), Some(ADDRESS_MOVED));

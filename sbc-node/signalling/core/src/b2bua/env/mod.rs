@@ -463,6 +463,12 @@ impl Cx<'_> {
         id
     }
 
+    /// A write that no call waits for.
+    pub(crate) fn store_at_once(&mut self, record: Record) {
+        let id = StoreId(self.next_id());
+        self.env.out.push_back(Output::Store { id, wait: None, record });
+    }
+
     pub(crate) fn resolve(&mut self, query: ResolveQuery, whom: ResolveFor) -> ResolveId {
         let id = self.wait(Waiter::Address(whom));
         self.env.out.push_back(Output::Resolve { id, query });

@@ -2,7 +2,7 @@
 
 use super::notify::send_notify;
 use crate::b2bua::env::Cx;
-use crate::contract::{Output, Record, StoreId};
+use crate::contract::Record;
 use crate::presence::Due;
 
 /// Sends the requests and updates that have become due.
@@ -26,11 +26,7 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
                 }
             }
             Due::Deliver(aor) => super::messages::deliver_here(cx, &aor),
-            Due::Store(row) => {
-                let id = StoreId(cx.next_id());
-                let record = Record::User(row);
-                cx.env.out.push_back(Output::Store { id, wait: None, record });
-            }
+            Due::Store(row) => cx.store_at_once(Record::User(row)),
             Due::SendUpdate { aor, update } => {
                 let config = cx.env.config.clone();
                 let aor = config.registrar.as_ref().map_or(&*aor, |c| c.users.resolve(&aor));

@@ -105,6 +105,7 @@ pub(super) struct World {
     pub(super) cdrs: Vec<Cdr>,
     pub(super) records: Vec<ReplicatedCall>,
     pub(super) ended: usize,
+    pub(super) overruled: Vec<CallId>,
     /// Written and deleted subscriptions.
     pub(super) subscriptions: Vec<crate::contract::ReplicatedSubscription>,
     pub(super) unsubscribed: Vec<Box<str>>,
@@ -396,6 +397,7 @@ impl World {
             cdrs: Vec::new(),
             records: Vec::new(),
             ended: 0,
+            overruled: Vec::new(),
             subscriptions: Vec::new(),
             unsubscribed: Vec::new(),
             aors: Vec::new(),
@@ -508,6 +510,7 @@ impl World {
                         Record::Aor(aor) => self.aors.push(*aor),
                         Record::Subscription(record) => self.subscriptions.push(*record),
                         Record::SubscriptionEnded(name) => self.unsubscribed.push(name),
+                        Record::EndOverruled(call) => self.overruled.push(call),
                         Record::Registration { .. } => {}
                         Record::User(row) => self.rows.push(*row),
                     }

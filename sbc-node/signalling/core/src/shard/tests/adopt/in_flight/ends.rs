@@ -245,6 +245,17 @@ fn a_call_whose_transfer_was_undone_can_come_back() {
 }
 
 #[test]
+fn a_call_that_comes_back_before_its_address_ends_the_transfer_that_no_record_has() {
+    let mut w = handed_over_without_lease();
+    let record = Box::new(w.records[0].clone());
+    w.input(Input::Command(Command::Forget(record.id)));
+    assert_eq!(w.overruled, [record.id]);
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    assert_eq!((w.core.stats().adopted, w.core.stats().calls_up), (1, 1));
+    assert_eq!(w.cdrs[1].answered_ms, None);
+}
+
+#[test]
 fn a_node_that_has_lost_a_call_sends_no_notify() {
     let (mut w, call) = call_with(settings(1));
     a_says(&mut w, &call, "REFER", 102, REFER_TO);
