@@ -170,10 +170,9 @@ impl RaftNode {
         let place = u32::try_from(before.count()).unwrap_or(u32::MAX);
         let log = &self.raft.raft.raft_log;
         let own = self.can_stand().then(|| self.rank(id, log.last_term(), log.last_index()));
-        let ticks = u32::try_from(self.config.election_ticks / 2).unwrap_or(u32::MAX);
         self.deaths.election = Some(Election {
             notice,
-            ends: self.now + self.config.tick * ticks,
+            ends: self.now + self.half_election_timeout(),
             stand_at: own.map(|_| self.now + STAGGER * place),
             best: own,
         });

@@ -26,6 +26,7 @@
 //!
 //! raft-rs panics on states that it considers impossible. The caller of the core catches that.
 
+mod commit_index;
 mod death;
 mod disk;
 mod earlier_leases;
@@ -265,6 +266,7 @@ pub(crate) struct RaftNode {
     conf_changed: bool,
     /// Number of the write with that index, until it is on disk.
     conf_writing: Option<u64>,
+    last_write: Option<commit_index::LastWrite>,
     applied: u64,
     /// The time at which entries were last applied.
     applied_at: Time,
@@ -358,7 +360,7 @@ impl RaftNode {
         let applied = recovered.snapshot.index;
         let conf = recovered.snapshot.conf.clone();
         let mut hard_state = recovered.hard_state;
-        // The commit index on disk may be stale, as a change of it alone causes no write.
+        // The commit index on disk may be stale, as a change of it alone is written late.
         // Everything in a snapshot was committed.
         hard_state.commit = hard_state.commit.max(applied);
         hard_state.term = hard_state.term.max(recovered.snapshot.term);
@@ -389,6 +391,7 @@ impl RaftNode {
             witness_pause: None,
             conf_changed: false,
             conf_writing: None,
+            last_write: None,
             applied,
             applied_at: now,
             owners_since: applied,
@@ -512,6 +515,10 @@ impl RaftNode {
         soon.into_iter().flatten().fold(self.next_tick, Time::min)
     }
 
+    fn half_election_timeout(&self) -> Duration {
+        self.config.tick * u32::try_from(self.config.election_ticks / 2).unwrap_or(u32::MAX)
+    }
+
     fn run_ticks(&mut self) {
         // A short election timeout must not run out just because this node did not run.
         let ticks_max = match self.has_short_handover() {
@@ -543,6 +550,7 @@ impl RaftNode {
             self.lead();
             self.expire_former_rows();
             self.consider_snapshot();
+            self.write_commit_index();
             return;
         }
         // A node that waits for a fresh confirmation renews its lease more often than once a tick.

@@ -193,12 +193,12 @@ impl RaftNode {
                 conf: ready.snapshot().get_metadata().get_conf_state().clone(),
             });
             self.disk.requested(ready.number());
-            self.outputs.push_back(Output::Persist(Persist {
+            self.write(Persist {
                 number: ready.number(),
                 entries,
                 hard_state: self.raft.store().hard_state.clone(),
                 snapshot,
-            }));
+            });
         }
         match self.unpersisted.back_mut() {
             // These messages wait for the same write.

@@ -599,3 +599,25 @@ fn a_step_of_the_wall_clock_in_an_outage_that_the_node_has_seen_is_not_missed_ti
     assert_eq!(tables.outages().corrections().count(), 0);
     assert!(tables.unix_ms() > 7_200_000, "the time of day follows the step");
 }
+
+#[test]
+fn the_commit_index_of_a_quiet_log_is_written_once() {
+    let mut now = Time::ZERO;
+    let mut core = leader(&mut now);
+    propose(&mut core, now, 1, record(1));
+    let mut written = Vec::new();
+    for _ in 0..16 {
+        now += TICK;
+        core.handle(now, Input::Tick).expect("tick");
+        let alone = core.outputs.iter().filter_map(|output| match output {
+            Output::Persist(write) if write.entries.is_empty() => Some(write.hard_state.commit),
+            _ => None,
+        });
+        written.extend(alone);
+        for number in talk(&mut core, now) {
+            core.handle(now, Input::Persisted(number)).expect("persisted");
+        }
+    }
+    assert_eq!(state(&core), Some(1));
+    assert_eq!(written, [core.applied]);
+}

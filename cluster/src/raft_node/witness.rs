@@ -82,9 +82,9 @@ impl RaftNode {
         if must_stand {
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
-        let ticks = u32::try_from(self.config.election_ticks / 2).unwrap_or(u32::MAX);
-        let until = self.now + self.config.tick * ticks;
-        self.witness_pause = Some(Pause { term: raft.term, until, must_stand });
+        let term = raft.term;
+        let until = self.now + self.half_election_timeout();
+        self.witness_pause = Some(Pause { term, until, must_stand });
     }
 
     /// As a witness: stands after a pause in which the node has not begun its term.
