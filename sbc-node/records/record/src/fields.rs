@@ -313,6 +313,9 @@ macro_rules! cdr_fields {
                 close_code: Option<u16> = report.close_code,
                 /// Whether the SBC gave the bot up.
                 lost: bool = report.is_lost,
+                /// With the detection of answering machines, its last verdict, such as `human` or
+                /// `machine_end_beep`. Otherwise absent.
+                answered_by: Option<String> = IfAny(report.answered_by.map(|by| by.as_str())),
                 /// The fault of the bot's first bad message, as a phrase; `null` if it sent none.
                 mistake: Option<String> = report.mistake,
             }

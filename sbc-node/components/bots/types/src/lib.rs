@@ -84,6 +84,36 @@ pub enum NotCalled {
     Refused { call: String, status: u16, reason: String },
 }
 
+/// The party that has answered an outgoing call, as its audio suggests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnsweredBy {
+    Human,
+    /// The greeting of a machine goes on.
+    MachineStart,
+    MachineEndBeep,
+    MachineEndSilence,
+    /// The greeting has not ended in time.
+    MachineEndOther,
+    Fax,
+    /// Nobody has spoken.
+    Unknown,
+}
+
+impl AnsweredBy {
+    /// Twilio's word for it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            AnsweredBy::Human => "human",
+            AnsweredBy::MachineStart => "machine_start",
+            AnsweredBy::MachineEndBeep => "machine_end_beep",
+            AnsweredBy::MachineEndSilence => "machine_end_silence",
+            AnsweredBy::MachineEndOther => "machine_end_other",
+            AnsweredBy::Fax => "fax",
+            AnsweredBy::Unknown => "unknown",
+        }
+    }
+}
+
 /// The course of a call with a bot on this node, for the CDR.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BotReport {
@@ -96,6 +126,8 @@ pub struct BotReport {
     pub dropped_ms: u32,
     /// The code of the last end of a WebSocket that the call has not asked for (RFC 6455 §7.4.1).
     pub close_code: Option<u16>,
+    /// The last verdict about the callee of an outgoing call.
+    pub answered_by: Option<AnsweredBy>,
     /// The gateway has given the bot up.
     pub is_lost: bool,
     /// The fault of the bot's first bad message. It quotes nothing.

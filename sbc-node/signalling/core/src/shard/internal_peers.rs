@@ -39,10 +39,16 @@ impl Core {
 
     /// `None` if the configuration has no internal interface.
     pub fn name_internal_call(&mut self) -> Option<InternalCall> {
+        let hint = rand::Rng::next_u32(self.env.txn.ids().rng());
+        self.name_internal_call_at(hint)
+    }
+
+    /// The same for a call on the shard with this index.
+    pub fn name_internal_call_at(&mut self, shard: u32) -> Option<InternalCall> {
         let mut interfaces = self.env.config.interfaces.iter();
         let interface = interfaces.find(|it| it.listeners.iter().any(|l| l.local == INTERNAL))?.id;
         let ids = self.env.txn.ids();
-        let hint = ShardHint(rand::Rng::next_u32(ids.rng()));
+        let hint = ShardHint(shard);
         let call_id = ids.call_id(hint).as_str().to_owned();
         let id = internal_call_id(ids.hints(), &call_id);
         Some(InternalCall { shard: hint.shard(self.env.node.shards()), interface, call_id, id })

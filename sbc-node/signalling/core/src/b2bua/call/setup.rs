@@ -250,6 +250,8 @@ pub(crate) struct Setup {
     pub(crate) replaced: Option<Replaced>,
     /// The call was requested by REFER, so no response is sent.
     pub(crate) referred: Option<Referred>,
+    /// A bot calls for the owner of another call (`setup/briefing.rs`).
+    pub(crate) is_briefing: bool,
     /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
     /// `None` unless a party of the call is prepaid.
@@ -366,6 +368,7 @@ impl Setup {
             own_dialog: None,
             replaced: None,
             referred: None,
+            is_briefing: false,
             early_writes: 0,
             credit: None,
             responding_trunk: None,

@@ -4,17 +4,19 @@
 use super::CallTable;
 use super::call::Call;
 use super::hand_over::{commit_withheld, refuses_answer};
-use crate::b2bua::call::{Answered, Awaited, FinalRefusal, Leg, Phase, Stage, Step};
+use crate::b2bua::call::{Answered, Awaited, FinalRefusal, Initiation, Leg, Phase, Stage, Step};
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, Purpose, Refuse, Waiter, WaitsFor,
 };
+use crate::b2bua::inbound::refusal::refuse_call;
 use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::refer_to::named;
 use crate::b2bua::offer_answer::passing::Refusal;
 use crate::b2bua::recording::Recordings;
 use crate::b2bua::setup::answered::{LOST, is_answer_in};
 use crate::b2bua::setup::attempt::offer;
+use crate::b2bua::setup::briefing::Briefing;
 use crate::b2bua::setup::dial::{Dial, NotDialled};
 use crate::b2bua::setup::invite::{self, CallService, NewCall};
 use crate::b2bua::setup::redirect_server;
@@ -24,7 +26,9 @@ use crate::call_id::CallId;
 use crate::consult::Reply;
 use crate::contract::{EndCause, EndedBy, ResolveId};
 use crate::media::Side;
-use crate::sip::Message;
+use crate::net::INTERNAL;
+use crate::routing::Transfers;
+use crate::sip::{HeaderName, Message, value};
 
 impl CallTable {
     /// An INVITE outside any dialog.
@@ -33,9 +37,30 @@ impl CallTable {
         if self.answered_elsewhere.has(cx.now, &request.message) {
             return cx.env.txn.forget(request.server);
         }
-        if let Some(new) = Candidate::received(cx, request, self) {
+        let mut briefing = None;
+        if request.flow.local == INTERNAL && request.message.has(HeaderName::TargetDialog) {
+            briefing = self.briefing(cx, &request.message);
+            if briefing.is_none() {
+                return refuse_call(cx, &request.incoming(), &Refuse::new(481, ""));
+            }
+        }
+        if let Some(new) = Candidate::received(cx, request, briefing, self) {
             self.begin(cx, new);
         }
+    }
+
+    /// The call that the Target-Dialog of a bot's INVITE names, if it is up on this shard.
+    fn briefing(&mut self, cx: &mut Cx<'_>, invite: &Message) -> Option<Box<Briefing>> {
+        let named = invite.first::<value::DialogRef<'_>>(HeaderName::TargetDialog).ok()??;
+        let dialog = cx.env.dialogs.find(named.to_tag)?;
+        let found = self.with(cx, dialog.call, |call, cx| {
+            call.phase.up()?;
+            call.bridge().referrer(cx, dialog.side)
+        });
+        let (owner, way) = found.flatten()?;
+        let refuses = owner.trunk.config.transfers == Transfers::Refuse;
+        let briefing = Box::new(Briefing { of: dialog.call.id, owner });
+        (way == Initiation::BotTransfer && !refuses).then_some(briefing)
     }
 
     /// Calls the phones of a user. Once one is answered, the other party is called.
@@ -114,7 +139,7 @@ impl CallTable {
 
     /// Makes the call of an accepted INVITE, and begins its service.
     pub(super) fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
-        let dials = matches!(new.service, CallService::Dial);
+        let dials = matches!(new.service, CallService::Dial | CallService::Brief(_));
         let confirms = matches!(new.service, CallService::Confirm);
         let replaced = if dials { self.find_replaced(cx, &mut new) } else { Ok(()) };
         if let Some(redirect) = new.accepted.redirect() {

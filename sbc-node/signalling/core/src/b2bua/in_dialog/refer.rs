@@ -3,7 +3,8 @@
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
 use crate::b2bua::call::{
-    DialogRef, Established, Initiation, Leg, PendingRequest, Referral, RelayedRefer, Step, allows,
+    DialogRef, Established, Initiation, Leg, PendingRequest, Referral, RelayedRefer, Step, Taker,
+    TransferTarget, allows,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
@@ -134,7 +135,23 @@ fn is_upstream(cx: &Cx<'_>, from: &Leg, to: &Leg) -> bool {
     upstream.is_some_and(|upstream| upstream.trunk == *to.trunk.name())
 }
 
+/// Whether a Refer-To asks for the CANCEL of the call that an earlier one has asked for (RFC 3515 §2.1).
+fn is_cancel(refer_to: UriRef<'_>) -> bool {
+    refer_to.params().get("method") == Some("CANCEL")
+}
+
 impl Bridge<'_> {
+    /// Gives up the transfer of `side`, unless its target has answered. The end of the target's call then
+    /// fails the transfer.
+    fn cancel_transfer(&mut self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
+        let transfer = self.phase.transfer().filter(|transfer| transfer.by == side);
+        let Some(TransferTarget::Called(call)) = transfer.map(|transfer| transfer.target) else {
+            return self.answer(cx, side, pending, 403, &[]);
+        };
+        cx.env.transfers.push_back(Step::Abandoned { call: Taker::Target(call) });
+        self.answer(cx, side, pending, 202, &[]);
+    }
+
     /// Passes a REFER to the other side, and rewrites every value that refers to the sender's side.
     pub(crate) fn refer(
         &mut self,
@@ -153,6 +170,9 @@ impl Bridge<'_> {
         let referral = referrer.confine(cx, referral);
         let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
         let target = value.and_then(|v| v.uri().ok());
+        if way == Initiation::BotTransfer && target.is_some_and(is_cancel) {
+            return self.cancel_transfer(cx, side, &pending);
+        }
         // An attended transfer calls nobody, so it would not come to the gate. Its URI says nothing about
         // the party that it connects.
         if way == Initiation::Transfer && referrer.is_shut_out(cx, way) {

@@ -227,7 +227,7 @@ impl Bridge<'_> {
     }
 
     /// The party on `side` as the sender of a REFER.
-    pub(super) fn referrer(&self, cx: &Cx<'_>, side: Side) -> Option<(Owner, Initiation)> {
+    pub(crate) fn referrer(&self, cx: &Cx<'_>, side: Side) -> Option<(Owner, Initiation)> {
         let leg = self.leg(side)?;
         let config = cx.env.config.registrar.as_ref();
         let owner = Owner::new(config, leg.trunk.clone(), leg.user.clone());

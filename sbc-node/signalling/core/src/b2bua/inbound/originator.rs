@@ -12,6 +12,7 @@ use crate::b2bua::message::emergency::is_exempt;
 use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
+use crate::media::Latch;
 use crate::registrar::is_public_number;
 use crate::routing::{Field, FromNames, Phones, Plan, RouteQuery, Transfers, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
@@ -128,14 +129,14 @@ impl Originator {
             || self.is_own_consultation(replaced)
     }
 
-    /// Whether a PBX whose transfers the SBC carries out names a call of its own. Its user may have
+    /// Whether a bot, or a PBX whose transfers the SBC carries out, names a call of its own. It may have
     /// consulted any tenant by a public number.
     fn is_own_consultation(&self, replaced: &Replaced) -> bool {
         let config = &self.owner.trunk.config;
         let is_pbx = config.trusted && config.transfers == Transfers::CarryOut;
         let is_own =
             replaced.far.as_ref().is_some_and(|(trunk, _)| trunk == self.owner.trunk.name());
-        self.owner.outsider.is_some() && is_pbx && is_own
+        self.owner.outsider.is_some() && (is_pbx || config.latch == Latch::Internal) && is_own
     }
 
     /// Treats the dialog in a REFER of this party as unknown, if the party may not replace it.

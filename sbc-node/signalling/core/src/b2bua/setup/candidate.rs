@@ -8,6 +8,7 @@
 //! its caller has got 100 Trying and may cancel. Emergency calls wait for nobody.
 
 use super::announce::announcement;
+use super::briefing::Briefing;
 use super::invite::{self, Accepted, CallService, NewCall, NotYet};
 use super::{blocked, codes, pickup, users, verstat};
 use crate::b2bua::env::{
@@ -32,6 +33,7 @@ impl Candidate {
     pub(crate) fn received(
         cx: &mut Cx<'_>,
         mut request: InboundRequest,
+        briefing: Option<Box<Briefing>>,
         calls: &impl CallViews,
     ) -> Option<NewCall> {
         let sender = match users::sender(cx, &request.incoming()) {
@@ -76,6 +78,9 @@ impl Candidate {
             routed: None,
             pickup: None,
         });
+        if let Some(briefing) = briefing {
+            return candidate.brief(cx, briefing, calls.len());
+        }
         if let Err(refuse) = blocked::check(cx, &candidate)
             && !emergency
             && !is_emergency(cx, &candidate.sender.trunk, &candidate.request.message)

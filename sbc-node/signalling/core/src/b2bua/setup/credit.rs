@@ -45,8 +45,9 @@ impl Dialer<'_> {
     fn next_credit_question(&mut self, cx: &Cx<'_>) -> Option<(Question, bool)> {
         let setup = &mut *self.setup;
         let a = self.account.a;
-        // A transferee has not dialled this call.
-        let caller_pays = a.trunk.config.is_prepaid && setup.referred.is_none();
+        // The transferor pays, as the call's forwarder.
+        let is_transfer = setup.referred.is_some() || setup.is_briefing;
+        let caller_pays = a.trunk.config.is_prepaid && !is_transfer;
         let paying = setup.search.paying_forwarder();
         let is_concerned = caller_pays || paying.is_some() || setup.credit.is_some();
         if !is_concerned || setup.is_emergency() || setup.is_click_to_dial() {
@@ -95,7 +96,7 @@ impl Dialer<'_> {
         let is_same = |paid: &Charge| paid.trunk == due.trunk && paid.payer.user == due.payer.user;
         credit.forwarders.retain(|(paid, _)| !is_same(paid));
         credit.forwarders.push((due.clone(), diverted.to_vec()));
-        Some((Question::Credit(due), setup.referred.is_some()))
+        Some((Question::Credit(due), is_transfer))
     }
 
     /// Takes the answer about the credit: the held INVITEs leave, or the call is refused.

@@ -5,9 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::briefing::Briefing;
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
-    Peer, Setup,
+    Peer, Redirections, Setup,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
@@ -38,6 +39,8 @@ pub(crate) struct NewCall {
 pub(crate) enum CallService {
     /// The targets of the plan are tried.
     Dial,
+    /// The same for the target of a bot's warm transfer.
+    Brief(Box<Briefing>),
     /// The SBC answers a feature code itself.
     Confirm,
     /// The caller hears why it is refused.
@@ -357,13 +360,17 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
         origin: Some(flow.remote.ip()),
         ..Leg::new(accepted.originator.trunk().clone(), uas_dialog(received, &a_tag, &flow), hop)
     };
-    let billing = Billing {
+    let mut billing = Billing {
         source: Some((flow.transport, flow.remote)),
         route: accepted.plan.route.clone(),
         user: a.user.as_ref().map(Into::into),
         fields: candidate.fields.clone(),
         ..Billing::default()
     };
+    if let CallService::Brief(briefing) = &service {
+        billing.user = briefing.owner.payer().map(Into::into);
+        billing.transfer_of = Some(briefing.of);
+    }
     let dialled = dialect::dialled_uri(received, &a.trunk.config);
     let mut facts = Facts::new(cx.unix_ms(), dialled, billing);
     if let Some(vector) = charging_vector::of_caller(cx, key.id, &a, &candidate.request.message) {
@@ -384,6 +391,12 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     setup.search.claims = accepted.claims;
     match service {
         CallService::Dial => setup.search.controlled_routes.extend(candidate.controlled_route),
+        CallService::Brief(briefing) => {
+            let target = received.request_uri_str().into();
+            setup.search.redirections =
+                Redirections::referred(Initiation::BotTransfer, target, briefing.owner, None);
+            setup.is_briefing = true;
+        }
         CallService::Confirm => {}
         CallService::Announce(why) => {
             let route = route_of(&why).into();

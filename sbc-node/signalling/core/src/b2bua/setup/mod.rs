@@ -2,7 +2,7 @@
 //!
 //! | type | job | files |
 //! |---|---|---|
-//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `briefing.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `one_dialog.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
@@ -14,6 +14,7 @@ mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
 mod blocked;
+pub(crate) mod briefing;
 pub(crate) mod candidate;
 pub(crate) mod clearance;
 pub(crate) mod codes;

@@ -4,6 +4,7 @@
 //! rows. Every cell is played. One with a [`Reason`] must show that the rule does not hold there, so no
 //! exception outlives its cause.
 
+mod bot_transfers;
 mod owners;
 mod plays;
 mod stage;
@@ -256,6 +257,7 @@ rows! {
         (NothingRings, &[RingTimeout]),
         (StaysInCall, &[LockedEmergency]),
     ];
+    Briefing as BotTransfer => User, briefing, [(CountedAlready, OWN_LIMITS)];
     Park as Transfer => User, park, [
         (NothingRings, &[RingTimeout]),
         (Inside, &[TrunkLimit]),

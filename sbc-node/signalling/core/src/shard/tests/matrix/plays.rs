@@ -218,6 +218,16 @@ pub(super) fn bot_transfer(s: &mut Stage) {
     s.bot_transfers(s.to);
 }
 
+/// The first call ends, so that the briefing is the only one.
+pub(super) fn briefing(s: &mut Stage) {
+    s.c.dials(A100, BOT);
+    s.settle();
+    s.bot_answers();
+    s.arm();
+    s.bot_briefs(s.to);
+    s.bot_requests("BYE", "");
+}
+
 pub(super) fn passed_transfer(s: &mut Stage) {
     let invite = s.c.h.talks(A100);
     s.settle();

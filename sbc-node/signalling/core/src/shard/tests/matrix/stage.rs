@@ -89,8 +89,8 @@ pub(super) struct Stage {
     pub(super) to: &'static str,
     /// The calls that fill a limit.
     permits: Vec<Permit>,
-    /// The number of REFERs that the bot has sent.
-    refers: u32,
+    /// The number of requests that the bot has sent.
+    requests: u32,
 }
 
 impl Stage {
@@ -133,7 +133,7 @@ impl Stage {
             configure(&mut settings, rule, owner, to);
         }
         let c = Centre::begin_with(settings, services(way, to));
-        Stage { c, way, rule, owner, to, permits: Vec::new(), refers: 0 }
+        Stage { c, way, rule, owner, to, permits: Vec::new(), requests: 0 }
     }
 
     pub(super) fn ladder(&self) -> &str {
@@ -255,18 +255,29 @@ impl Stage {
 
     /// Sends the REFER that the gateway writes for a target.
     pub(super) fn bot_transfers(&mut self, to: &str) {
-        self.refers += 1;
-        let to = if to.contains('@') { to.to_owned() } else { format!("{to}@{}", INTERNAL.ip()) };
+        self.bot_requests("REFER", &format!("Refer-To: <{}>\n", bot_target(to)));
+    }
+
+    /// Sends a request in the dialog of the last call to the bot.
+    pub(super) fn bot_requests(&mut self, method: &str, rest: &str) {
+        self.requests += 1;
         let invite = self.bot_invite();
-        let refer = b_request(
-            &mut self.c.h.w,
-            &invite,
-            "bot",
-            "REFER",
-            self.refers,
-            &format!("Refer-To: <sip:{to}>\n"),
-        );
-        self.gateway_says(&refer.replace("192.0.2.1", "192.0.2.2"));
+        let request = b_request(&mut self.c.h.w, &invite, "bot", method, self.requests, rest);
+        self.gateway_says(&request.replace("192.0.2.1", "192.0.2.2"));
+        self.settle();
+    }
+
+    /// Sends the INVITE with which the gateway begins a warm transfer of that call.
+    pub(super) fn bot_briefs(&mut self, to: &str) {
+        let (first, uri, branch) = (self.bot_invite(), bot_target(to), self.c.h.w.branch());
+        self.gateway_says(&format!(
+            "INVITE {uri} SIP/2.0\nVia: SIP/2.0/UDP 192.0.2.2:5060;branch={branch}\nMax-Forwards: 70\n\
+             From: <sip:{BOT}@192.0.2.2>;tag=briefing\nTo: <{uri}>\nCall-ID: {branch}\nCSeq: 1 INVITE\n\
+             Contact: <sip:bot@192.0.2.2>\nTarget-Dialog: {};local-tag={};remote-tag=bot\n{}",
+            first.call_id().unwrap(),
+            first.from_tag(),
+            sdp(SDP_B)
+        ));
         self.settle();
     }
 
@@ -457,6 +468,10 @@ impl Stage {
         self.wait_s(1);
         is_expected && self.has_ended(call, EndCause::MediaTimeout)
     }
+}
+
+fn bot_target(to: &str) -> String {
+    if to.contains('@') { format!("sip:{to}") } else { format!("sip:{to}@{}", INTERNAL.ip()) }
 }
 
 fn is_new(message: &Message) -> bool {

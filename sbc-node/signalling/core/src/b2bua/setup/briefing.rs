@@ -1,0 +1,39 @@
+//! The call in which a bot briefs a person, before it joins that person with its caller by an attended
+//! transfer. Its INVITE names the bot's dialog with the caller in Target-Dialog (RFC 4538).
+//!
+//! The target is reached as that of the bot's REFER would be: by the rules of the first call's owner, and
+//! at that owner's cost.
+
+use super::invite::{self, Accepted, CallService, NewCall};
+use crate::b2bua::call::Owner;
+use crate::b2bua::env::{Candidate, Cx};
+use crate::call_id::CallId;
+
+/// The call for which a person is briefed.
+pub(crate) struct Briefing {
+    pub(crate) of: CallId,
+    /// The bot, as the transferor in that call.
+    pub(crate) owner: Owner,
+}
+
+impl Candidate {
+    /// Accepts the INVITE without a plan. Its target comes to the gate as the call's first redirection.
+    pub(super) fn brief(
+        self: Box<Self>,
+        cx: &mut Cx<'_>,
+        briefing: Box<Briefing>,
+        calls: usize,
+    ) -> Option<NewCall> {
+        if let Err(refuse) = invite::check(cx, &self.request.incoming(), &self.sender.trunk, calls)
+        {
+            return self.refused(cx, refuse);
+        }
+        // A bot that is full must still get rid of its callers, so its own limit only counts the call.
+        let permit = match cx.env.routing.admit(cx.now, &self.sender.trunk, true) {
+            Ok(permit) => permit,
+            Err(reject) => return self.refused(cx, reject.into()),
+        };
+        let accepted = Accepted::unrouted(&self, permit);
+        Some(NewCall { candidate: self, accepted, service: CallService::Brief(briefing) })
+    }
+}
