@@ -11,6 +11,7 @@ use std::time::Duration;
 use sbc_queue_types::{Address, Miss, Queue, QueueOrder, QueueOutcome, WaitingCaller};
 
 use crate::rows::CallerRow;
+use crate::standing::Standing;
 
 /// The pause after an order that the call could not carry out.
 const RETRY_MS: u64 = 250;
@@ -60,6 +61,8 @@ pub(crate) struct Caller {
     next_position_ms: u64,
     next_order_ms: u64,
     queue_known_ms: u64,
+    /// The time since which its call has not been free.
+    changing_since_ms: Option<u64>,
 }
 
 pub(crate) fn ms(duration: Duration) -> u64 {
@@ -76,6 +79,7 @@ impl Caller {
             next_position_ms: now_ms + FIRST_POSITION_MS,
             next_order_ms: 0,
             queue_known_ms: now_ms,
+            changing_since_ms: None,
             waiting,
             row,
         }
@@ -89,6 +93,23 @@ impl Caller {
     pub(crate) fn row(&self, queue: Option<&Queue>) -> Option<&CallerRow> {
         let keeps_place = self.overdue.is_none() || queue.is_some_and(|queue| queue.is_slot);
         keeps_place.then_some(&self.row)
+    }
+
+    pub(crate) fn standing(&self) -> &Standing {
+        &self.row.standing
+    }
+
+    pub(crate) fn standing_mut(&mut self) -> &mut Standing {
+        &mut self.row.standing
+    }
+
+    /// Brings its standing up to date. Returns whether that has changed.
+    pub(crate) fn review(&mut self, now_ms: u64) -> bool {
+        let is_changing = !self.waiting.is_free && self.needs_agent();
+        self.changing_since_ms = is_changing.then(|| self.changing_since_ms.unwrap_or(now_ms));
+        let was_busy = self.row.standing.is_busy;
+        self.row.standing.review(now_ms, self.changing_since_ms);
+        self.row.standing.is_busy != was_busy
     }
 
     /// The agent that it has claimed, or is about to.

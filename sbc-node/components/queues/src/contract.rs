@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sbc_queue_types::{
-    Address, AgentChange, CallRef, CallReport, QueueOrder, QueuePlan, QueueSign,
+    Address, AgentChange, AgentReport, CallRef, CallReport, QueueOrder, QueuePlan, QueueSign,
 };
 use sbc_table::{RowNews, Write};
 
@@ -16,8 +16,7 @@ pub enum Input {
     Calls(Vec<(CallRef, CallReport)>),
     Rows(RowNews),
     Agent(Address, AgentChange),
-    /// A phone of this user has registered.
-    Registered(Address),
+    Agents(AgentReport),
     /// Those of [`Dispatcher::suspects`](crate::Dispatcher::suspects) that no node has.
     Vanished(Vec<CallRef>),
 }
@@ -32,7 +31,7 @@ pub enum Output {
     Event(QueueEvent),
 }
 
-/// An event for supervisors. Only the node that has caused it reports it.
+/// An event for supervisors. Only the node that has caused it reports it, but each node the absence of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueEvent {
     Joined { queue: Address, call: CallRef, caller: Box<str> },

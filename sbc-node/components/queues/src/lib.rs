@@ -9,6 +9,8 @@
 //! agents in the same way, and acts only for the callers on its own node. It *claims* an agent by a write
 //! that fails if the agent's row has changed, and orders the call once the claim is in the log. So an agent
 //! has one call at a time, and a caller whose node is slow or dead keeps the agent that is its due.
+//! The row of a caller also says whether it is ready, and which agents have refused it, so that no node
+//! holds an agent for a caller that will not get it.
 //!
 //! A dispatcher compares the rows with the state of its calls, and not with events. A takeover, a lost
 //! write and a restart therefore need no steps of their own.
@@ -19,6 +21,7 @@ mod contract;
 mod dispatcher;
 mod matching;
 mod rows;
+mod standing;
 mod status;
 mod table;
 #[cfg(test)]

@@ -1,9 +1,13 @@
 //! The replicated rows of callers and agents.
 
-use sbc_queue_types::{Address, CallRef};
+use std::sync::LazyLock;
+
+use sbc_queue_types::{Absence, Address, CallRef};
 use sbc_table::item_kinds::{QUEUE_AGENTS, QUEUE_CALLERS};
 use sbc_table::{JsonRow, Kind};
 use serde::{Deserialize, Serialize};
+
+use crate::standing::Standing;
 
 /// The rows that a dispatcher follows.
 pub const KINDS: &[&Kind] = &[&QUEUE_CALLERS, &QUEUE_AGENTS];
@@ -39,7 +43,7 @@ impl JsonRow for AgentRow {
     const KIND: &'static Kind = &QUEUE_AGENTS;
 }
 
-/// The place of a caller. It is written once, and stays as it is when the call moves.
+/// The place of a caller. Only its standing changes, also when the call moves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CallerRow {
     pub(crate) queue: Address,
@@ -49,6 +53,8 @@ pub(crate) struct CallerRow {
     pub(crate) caller: Box<str>,
     /// The node that has written the row.
     pub(crate) node: u64,
+    #[serde(default, skip_serializing_if = "Standing::is_plain")]
+    pub(crate) standing: Standing,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +74,28 @@ pub(crate) struct AgentRow {
     /// The end of the wrap-up, or of the rest after a miss.
     pub(crate) rests_until_ms: u64,
     pub(crate) calls: Vec<Engagement>,
+    /// The queues of which it has logged out, while it is logged in to others.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) left: Vec<Address>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) declines: Declines,
+    /// The time of its last login, or of the end of a pause. Its misses before that are forgotten.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) resumed_ms: u64,
+}
+
+/// The state of an agent that has no row.
+pub(crate) static WITHOUT_ROW: LazyLock<AgentRow> = LazyLock::new(AgentRow::default);
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The calls that an agent has declined since it last talked, and the different callers among them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Declines {
+    pub(crate) calls: u32,
+    pub(crate) callers: u32,
 }
 
 /// The reason for a pause.
@@ -111,10 +139,13 @@ pub enum AgentState {
     WrapUp,
     Paused(Pause),
     LoggedOut,
+    DoNotDisturb,
+    Forwarded,
+    Declining,
 }
 
 impl AgentState {
-    pub const ALL: [AgentState; 8] = [
+    pub const ALL: [AgentState; 11] = [
         AgentState::Idle,
         AgentState::Ringing,
         AgentState::Talking,
@@ -123,6 +154,9 @@ impl AgentState {
         AgentState::Paused(Pause::NoAnswer),
         AgentState::Paused(Pause::Unreachable),
         AgentState::LoggedOut,
+        AgentState::DoNotDisturb,
+        AgentState::Forwarded,
+        AgentState::Declining,
     ];
 
     /// A stable word for the API, events and metrics.
@@ -136,6 +170,9 @@ impl AgentState {
             AgentState::Paused(Pause::NoAnswer) => "no-answer",
             AgentState::Paused(Pause::Unreachable) => "unreachable",
             AgentState::LoggedOut => "logged-out",
+            AgentState::DoNotDisturb => "do-not-disturb",
+            AgentState::Forwarded => "forwarded",
+            AgentState::Declining => "declining",
         }
     }
 }
@@ -148,15 +185,21 @@ impl AgentRow {
         (!is_away).then_some(self.rests_until_ms)
     }
 
-    pub(crate) fn state(&self, now_ms: u64) -> AgentState {
+    pub(crate) fn state(&self, now_ms: u64, absence: Option<Absence>) -> AgentState {
         let talks = |call: &Engagement| matches!(call.role, Role::Talks | Role::Serves { .. });
-        match self.pause {
+        match (self.pause, absence) {
             _ if self.calls.iter().any(talks) => AgentState::Talking,
             _ if self.is_logged_out => AgentState::LoggedOut,
-            Some(pause) => AgentState::Paused(pause),
-            None if !self.calls.is_empty() => AgentState::Ringing,
-            None if self.rests_until_ms > now_ms => AgentState::WrapUp,
-            None => AgentState::Idle,
+            (Some(pause @ (Pause::Wanted | Pause::NoAnswer)), _) => AgentState::Paused(pause),
+            (_, Some(Absence::DoNotDisturb)) => AgentState::DoNotDisturb,
+            (_, Some(Absence::Forwarded)) => AgentState::Forwarded,
+            (Some(Pause::Unreachable), _) | (None, Some(Absence::NoPhone)) => {
+                AgentState::Paused(Pause::Unreachable)
+            }
+            (None, None) if !self.calls.is_empty() => AgentState::Ringing,
+            (None, None) if self.is_declining(now_ms) => AgentState::Declining,
+            (None, None) if self.rests_until_ms > now_ms => AgentState::WrapUp,
+            (None, None) => AgentState::Idle,
         }
     }
 }

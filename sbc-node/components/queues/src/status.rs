@@ -1,8 +1,9 @@
 //! The queues and agents of the cluster, for supervisors.
 
-use sbc_queue_types::{Address, CallRef, QueuePlan};
+use sbc_queue_types::{Absence, Address, CallRef, QueuePlan};
 
-use crate::rows::{AgentRow, AgentState, Pause};
+use crate::matching::Staff;
+use crate::rows::{AgentState, Pause};
 use crate::table::Table;
 
 /// A queue or a park slot.
@@ -21,6 +22,8 @@ pub struct CallerStatus {
     pub wait_ms: u64,
     /// The agent whose phone rings for it.
     pub agent: Option<Address>,
+    /// The agents that have declined or refused it.
+    pub refused_by: Vec<Address>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,9 +31,28 @@ pub struct AgentStatus {
     pub name: Address,
     pub state: AgentState,
     pub is_logged_in: bool,
+    /// The queues of which it has logged out, while it is logged in to others.
+    pub logged_out_of: Vec<Address>,
     pub pause: Option<Pause>,
+    pub absence: Option<Absence>,
     /// The time since its last call; `None` before the first, and during one.
     pub idle_ms: Option<u64>,
+}
+
+impl AgentStatus {
+    fn is_in(&self, queue: &Address) -> bool {
+        self.is_logged_in && !self.logged_out_of.contains(queue)
+    }
+
+    /// Whether it takes the callers of a queue, now or after its call.
+    pub fn is_present_in(&self, queue: &Address) -> bool {
+        self.is_in(queue) && self.pause.is_none() && self.absence.is_none()
+    }
+
+    /// Its state as the supervisor of one of its queues sees it.
+    pub fn state_in(&self, queue: &Address) -> AgentState {
+        if self.logged_out_of.contains(queue) { AgentState::LoggedOut } else { self.state }
+    }
 }
 
 pub(crate) fn queues(now_ms: u64, plan: &QueuePlan, table: &Table) -> Vec<QueueStatus> {
@@ -42,6 +64,7 @@ pub(crate) fn queues(now_ms: u64, plan: &QueuePlan, table: &Table) -> Vec<QueueS
             priority: row.priority,
             wait_ms: now_ms.saturating_sub(row.since_ms),
             agent: table.claim_of(call).cloned(),
+            refused_by: row.standing.refused_by().cloned().collect(),
         })
     };
     let status = |name: &Address| {
@@ -51,16 +74,18 @@ pub(crate) fn queues(now_ms: u64, plan: &QueuePlan, table: &Table) -> Vec<QueueS
     plan.queues().map(|(name, _)| status(name)).collect()
 }
 
-pub(crate) fn agent(now_ms: u64, name: &Address, table: &Table) -> AgentStatus {
-    let without_row = AgentRow::default();
-    let row = table.agent(name).unwrap_or(&without_row);
-    let last_call_ms = row.last_call_ms.unwrap_or(row.idle_since_ms);
-    let is_known = last_call_ms > 0 && row.calls.is_empty();
+pub(crate) fn agent(now_ms: u64, name: &Address, staff: Staff<'_>) -> AgentStatus {
+    let row = staff.row(name);
+    let absence = staff.absent.get(name).copied();
+    let is_known = row.last_call_ms() > 0 && row.calls.is_empty();
+    let own = staff.plan.queues_of(name);
     AgentStatus {
         name: name.clone(),
-        state: row.state(now_ms),
+        state: row.state(now_ms, absence),
         is_logged_in: !row.is_logged_out,
+        logged_out_of: row.left.iter().filter(|queue| own.contains(queue)).cloned().collect(),
         pause: row.pause,
-        idle_ms: is_known.then(|| now_ms.saturating_sub(last_call_ms)),
+        absence,
+        idle_ms: is_known.then(|| now_ms.saturating_sub(row.last_call_ms())),
     }
 }

@@ -108,7 +108,7 @@ impl Two {
     }
 
     fn switch(&mut self, agent: &str, logged_in: bool) {
-        let change = AgentChange { logged_in: Some(logged_in), paused: None };
+        let change = AgentChange { logged_in: Some(logged_in), ..AgentChange::default() };
         self.tell(0, Input::Agent(agent.into(), change));
         self.pass_s(0);
     }
@@ -243,7 +243,8 @@ fn the_rows_have_the_bytes_that_releases_have_stored() {
 fn a_write_that_comes_after_its_timeout_undoes_nothing() {
     let mut two = Two::new(&["a"], 10);
     two.switch("a", true);
-    two.tell(0, Input::Agent("a".into(), AgentChange { logged_in: Some(false), paused: None }));
+    let change = AgentChange { logged_in: Some(false), ..AgentChange::default() };
+    two.tell(0, Input::Agent("a".into(), change));
     let (node, late) = two.writes.remove(0);
     two.tell(node, written(late.name.clone(), false));
     two.pass_s(1);

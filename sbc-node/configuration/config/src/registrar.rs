@@ -146,7 +146,8 @@ struct CodesText {
     offline: Option<Spanned<String>>,
     /// Do not disturb: `*26#` and `#26#` for `"26"`.
     do_not_disturb: Option<Spanned<String>>,
-    /// An [agent](queues.md#agents) logs in by `*45#` and out by `#45#`, for `"45"`.
+    /// An [agent](queues.md#agents) logs in by `*45#` and out by `#45#`, for `"45"`; for one queue by `*45*600#`
+    /// and `#45*600#`.
     agent_login: Option<Spanned<String>>,
     /// An agent pauses by `*46#` and goes on by `#46#`, for `"46"`.
     agent_pause: Option<Spanned<String>>,

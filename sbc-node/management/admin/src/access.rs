@@ -63,6 +63,7 @@ const SUBJECT_FIELDS: &[&str] = &[
     "numbers",
     "callers",
     "accept_losses",
+    "queue",
 ];
 /// The settings of a user. They are recorded also if empty or false, which turns them off.
 const SETTING_FIELDS: &[&str] = &[

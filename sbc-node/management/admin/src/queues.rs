@@ -121,8 +121,10 @@ fn queue_info(
         priority: caller.priority.into(),
         wait_ms: caller.wait_ms,
         agent: caller.agent.as_deref().unwrap_or_default().to_owned(),
+        refused_by: caller.refused_by.iter().map(ToString::to_string).collect(),
     };
-    let present = agents.iter().filter(|agent| agent.is_logged_in && agent.pause.is_none());
+    let present = agents.iter().filter(|agent| agent.is_present_in(&status.name));
+    let idle = agents.iter().filter(|agent| agent.state_in(&status.name) == AgentState::Idle);
     pb::QueueInfo {
         name: status.name.to_string(),
         open: true,
@@ -131,7 +133,7 @@ fn queue_info(
         longest_wait_ms: status.callers.iter().map(|caller| caller.wait_ms).max().unwrap_or(0),
         agents: count(agents.len()),
         agents_present: count(present.count()),
-        agents_idle: count(agents.iter().filter(|agent| agent.state == AgentState::Idle).count()),
+        agents_idle: count(idle.count()),
         callers: status.callers.iter().take(limit).map(caller).collect(),
         ..pb::QueueInfo::default()
     }
@@ -146,16 +148,25 @@ fn agent_info(agent: &AgentStatus) -> pb::AgentInfo {
         paused: agent.pause.is_some(),
         idle_ms: agent.idle_ms,
         queues: Vec::new(),
+        logged_out_of: agent.logged_out_of.iter().map(ToString::to_string).collect(),
     }
 }
 
 pub(crate) async fn set_agent(
     context: Arc<Context>,
-    pb::SetAgentRequest { name, logged_in, paused }: pb::SetAgentRequest,
+    pb::SetAgentRequest { name, logged_in, paused, queue }: pb::SetAgentRequest,
 ) -> Result<pb::AgentInfo, Status> {
     let queues = &context.queues;
     let agent = queues.read(|dispatcher| find(dispatcher.plan().agents(), &name, "agent"))?;
-    let changed = queues.change_agent(&agent, AgentChange { logged_in, paused }).await;
+    let queue = if queue.is_empty() {
+        None
+    } else if logged_in.is_none() {
+        return Err(Status::invalid_argument("only a login or a logout is for one queue"));
+    } else {
+        let plan = queues.read(|dispatcher| Arc::clone(dispatcher.plan()));
+        Some(find(plan.queues_of(&agent).iter(), &queue, &format!("queue of {agent} named"))?)
+    };
+    let changed = queues.change_agent(&agent, AgentChange { logged_in, queue, paused }).await;
     changed.map_err(|why| Status::unavailable(why.to_string()))?;
     Ok(queues.read(|dispatcher| with_queues(dispatcher, queues.now_ms(), &agent)))
 }
@@ -169,7 +180,6 @@ async fn own_set_agent(
 }
 
 fn with_queues(dispatcher: &Dispatcher, now_ms: u64, agent: &Address) -> pb::AgentInfo {
-    let own = dispatcher.plan().queues().filter(|(_, queue)| queue.agents.contains(agent));
-    let queues = own.map(|(name, _)| name.to_string()).collect();
+    let queues = dispatcher.plan().queues_of(agent).iter().map(ToString::to_string).collect();
     pb::AgentInfo { queues, ..agent_info(&dispatcher.agent(now_ms, agent)) }
 }

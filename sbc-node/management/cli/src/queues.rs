@@ -25,9 +25,19 @@ pub(super) enum Queues {
     /// The park slots, and their calls.
     Parked,
     /// Log an agent in. This also ends its pause.
-    Login { agent: String },
+    Login {
+        agent: String,
+        /// Only to this queue.
+        #[arg(long)]
+        queue: Option<String>,
+    },
     /// Log an agent out.
-    Logout { agent: String },
+    Logout {
+        agent: String,
+        /// Only of this queue.
+        #[arg(long)]
+        queue: Option<String>,
+    },
     /// Pause an agent.
     Pause { agent: String },
     /// End the pause or the wrap-up of an agent.
@@ -36,21 +46,29 @@ pub(super) enum Queues {
 
 pub(super) async fn run(channel: Channel, command: Queues, json: bool) -> Done {
     let all = pb::ListQueuesRequest::default();
-    let (name, logged_in, paused) = match command {
+    let (name, logged_in, paused, queue) = match command {
         Queues::List => return list(channel, all, json, queues).await,
         Queues::Show { name, limit } => {
             return list(channel, pb::ListQueuesRequest { name, limit }, json, queue).await;
         }
         Queues::Agents => return list(channel, all, json, agents).await,
         Queues::Parked => return list(channel, all, json, slots).await,
-        Queues::Login { agent } => (agent, Some(true), None),
-        Queues::Logout { agent } => (agent, Some(false), None),
-        Queues::Pause { agent } => (agent, None, Some(true)),
-        Queues::Resume { agent } => (agent, None, Some(false)),
+        Queues::Login { agent, queue } => (agent, Some(true), None, queue),
+        Queues::Logout { agent, queue } => (agent, Some(false), None, queue),
+        Queues::Pause { agent } => (agent, None, Some(true), None),
+        Queues::Resume { agent } => (agent, None, Some(false), None),
     };
-    let request = pb::SetAgentRequest { name, logged_in, paused };
+    let request = pb::SetAgentRequest { name, logged_in, paused, queue: queue.unwrap_or_default() };
     let reply = client!(QueuesClient, channel).set_agent(request).await?;
-    show_change(json, &reply, |agent| println!("{}: {}", agent.name, agent.state))
+    show_change(json, &reply, |agent| match agent.logged_out_of.is_empty() {
+        true => println!("{}: {}", agent.name, agent.state),
+        false => println!(
+            "{}: {}, logged out of {}",
+            agent.name,
+            agent.state,
+            agent.logged_out_of.join(" ")
+        ),
+    })
 }
 
 async fn list(
@@ -87,7 +105,15 @@ fn queue(reply: &pb::ListQueuesReply) {
     let Some(queue) = reply.queues.first() else { return slots(reply) };
     queues(reply);
     println!();
-    let mut rows = output::table(&["position", "call", "caller", "priority", "waited", "rings at"]);
+    let mut rows = output::table(&[
+        "position",
+        "call",
+        "caller",
+        "priority",
+        "waited",
+        "rings at",
+        "refused by",
+    ]);
     for (position, caller) in (1..).zip(&queue.callers) {
         rows.add_row([
             format!("{position}").as_str(),
@@ -96,6 +122,7 @@ fn queue(reply: &pb::ListQueuesReply) {
             &caller.priority.to_string(),
             &output::duration(caller.wait_ms),
             output::or_dash(&caller.agent),
+            output::or_dash(&caller.refused_by.join(" ")),
         ]);
     }
     rows.print();
@@ -104,11 +131,17 @@ fn queue(reply: &pb::ListQueuesReply) {
 }
 
 fn agents(reply: &pb::ListQueuesReply) {
-    let mut rows = output::table(&["agent", "state", "last call", "queues"]);
+    let mut rows = output::table(&["agent", "state", "last call", "queues", "logged out of"]);
     for agent in &reply.agents {
         let last =
             agent.idle_ms.map(|ms| format!("{} ago", output::duration(ms))).unwrap_or_default();
-        rows.add_row([&agent.name, &agent.state, output::or_dash(&last), &agent.queues.join(" ")]);
+        rows.add_row([
+            &agent.name,
+            &agent.state,
+            output::or_dash(&last),
+            &agent.queues.join(" "),
+            output::or_dash(&agent.logged_out_of.join(" ")),
+        ]);
     }
     rows.print();
 }

@@ -13,7 +13,6 @@ use sbc_config::Config;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{ComponentOrder, Event, WatchReport};
 use sbc_core::queues::{Address, AgentChange, CallRef, CallReport, CallState, QueuePlan};
-use sbc_core::registrar::{Change, Changed};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
@@ -29,7 +28,7 @@ use crate::ports::{Port, WatchedCalls};
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// The pause of a node that waits for the cluster's clock.
 const CLOCK_AGAIN: Duration = Duration::from_millis(50);
-/// The wishes of agents that may wait for a turn. Further ones are dropped.
+/// The wishes and reports of agents that may wait for a turn. Further ones are dropped.
 const INBOX_MAX: usize = 1_000_000;
 
 /// The reason why the state of an agent is not known to have changed.
@@ -127,16 +126,6 @@ impl Queues {
     pub fn wish(&self, agent: Address, change: AgentChange) {
         if self.inbox.has_room() {
             self.inbox.push(Input::Agent(agent, change));
-        }
-    }
-
-    /// Ends the pause of an agent whose phone was off.
-    fn registration(&self, changed: &Changed) {
-        if changed.how == Change::Registered
-            && let Some(agent) = self.plan.load().agent(&changed.aor)
-            && self.inbox.has_room()
-        {
-            self.inbox.push(Input::Registered(agent.clone()));
         }
     }
 
@@ -259,10 +248,13 @@ impl Port for Queues {
             Event::Watched(report) => {
                 if let WatchReport::Queued(call, report) = &**report {
                     self.report(shard, *call, report.clone());
+                } else if let WatchReport::Agents(report) = &**report
+                    && self.inbox.has_room()
+                {
+                    self.inbox.push(Input::Agents(report.clone()));
                 }
             }
-            Event::Agent { agent, change } => self.wish(agent.clone(), *change),
-            Event::Registration(changed) => self.registration(changed),
+            Event::Agent { agent, change } => self.wish(agent.clone(), change.clone()),
             Event::Cdr(cdr) => self.ended(cdr),
             _ => {}
         }

@@ -82,11 +82,12 @@ fn of_cluster(dispatcher: &Dispatcher, now_ms: u64, out: &mut Vec<Sample>) {
             gauge "sbc_queue_longest_wait_seconds" {queue} = number(longest_ms) / 1_000.0;
         }
         let agents = settings.agents.iter();
-        let states: Vec<AgentState> = agents.map(|it| dispatcher.agent(now_ms, it).state).collect();
+        let states: Vec<AgentState> =
+            agents.map(|it| dispatcher.agent(now_ms, it).state_in(&queue)).collect();
         for state in AgentState::ALL {
             let agents = states.iter().filter(|own| **own == state).count();
             samples! { out;
-                /// The agents of a queue in the whole cluster, by their [state](queues.md#agents).
+                /// The agents of a queue in the whole cluster, by their [state](queue-agents.md#states).
                 gauge "sbc_queue_agents" {queue, state: state.as_str()} = agents;
             }
         }

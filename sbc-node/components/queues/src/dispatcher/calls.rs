@@ -8,6 +8,7 @@ use crate::caller::{Caller, ms};
 use crate::contract::{Output, QueueEvent};
 use crate::matching;
 use crate::rows::{CallerRow, Role, RowKey};
+use crate::standing::Standing;
 
 /// A caller's place is at most this much later than its arrival, whatever the clocks of other nodes say.
 const SKEW_MAX_MS: u64 = 5_000;
@@ -72,14 +73,18 @@ impl Dispatcher {
             }
         };
         let parties = parties.into_iter().map(|(party, part)| (party, role(part))).collect();
-        let caller = waiting.map(|waiting| {
+        let mut caller = waiting.map(|waiting| {
             let Some(mut caller) = former else { return self.new_caller(now_ms, call, waiting) };
             if let Some((agent, miss)) = caller.update(now_ms, waiting) {
                 let misses_max = self.plan.queue(caller.queue()).map_or(0, |q| q.misses_max);
-                self.add_edit(now_ms, agent, Edit::Missed { miss, misses_max });
+                let is_repeated = caller.standing_mut().missed(now_ms, &agent, miss);
+                self.add_edit(now_ms, agent, Edit::Missed { miss, misses_max, is_repeated });
             }
             caller
         });
+        if let Some(caller) = &mut caller {
+            caller.review(now_ms);
+        }
         LocalCall { caller, parties }
     }
 
@@ -95,7 +100,11 @@ impl Dispatcher {
             let joined = QueueEvent::Joined { queue: queue.clone(), call, caller: caller.clone() };
             self.out.push_back(Output::Event(joined));
         }
+        // The callers behind it need not wait for the end of its greeting.
+        let standing =
+            Standing::new(self.plan.queue(queue).is_some_and(|it| it.greeting.is_some()));
         let row = CallerRow {
+            standing,
             queue: queue.clone(),
             priority: self.plan.queue(queue).map_or(0, |queue| queue.priority_of(caller, dialled)),
             since_ms,
@@ -142,10 +151,15 @@ impl Dispatcher {
         self.calls.get(&call)?.caller.as_ref()
     }
 
-    fn needs_agent(&self, call: CallRef) -> bool {
-        self.table.claim_of(call).is_none()
-            && !self.ended.contains_key(&call)
-            && self.caller(call).is_none_or(Caller::needs_agent)
+    /// `None` for a caller that needs no agent.
+    fn standing_of(&self, call: CallRef) -> Option<&Standing> {
+        if self.table.claim_of(call).is_some() || self.ended.contains_key(&call) {
+            return None;
+        }
+        match self.caller(call) {
+            Some(caller) => caller.needs_agent().then(|| caller.standing()),
+            None => self.table.caller(call).map(|row| &row.standing),
+        }
     }
 
     /// Claims the agents that are due to the callers of this node.
@@ -156,8 +170,8 @@ impl Dispatcher {
         }
         let is_busy =
             |agent: &Address| self.engagements.contains_key(agent) || self.is_changing(agent);
-        let (free, next_free_ms) = matching::free_agents(now_ms, &self.plan, &self.table, is_busy);
-        let pairs = matching::pairs(&self.plan, &self.table, free, |call| self.needs_agent(call));
+        let (free, next_free_ms) = self.staff().free(now_ms, is_busy);
+        let pairs = matching::pairs(now_ms, self.staff(), free, |call| self.standing_of(call));
         self.next_free_ms = next_free_ms;
         for (call, agent) in pairs {
             if self.caller(call).is_some_and(|caller| caller.is_ready(now_ms)) {
@@ -184,6 +198,9 @@ impl Dispatcher {
         let Dispatcher { calls, table, plan, out, dirty, serial, .. } = self;
         for (call, local) in calls.iter_mut() {
             let Some(caller) = &mut local.caller else { continue };
+            if caller.review(now_ms) {
+                dirty.insert(RowKey::Caller(*call));
+            }
             let queue = plan.queue(caller.queue());
             // Shards admit callers by a count that lacks the newest ones of all nodes.
             if let Some(queue) = queue.filter(|_| caller.is_new(now_ms))

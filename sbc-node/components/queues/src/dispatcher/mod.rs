@@ -1,20 +1,23 @@
 //! The state machine of one node. `calls.rs` follows its calls, and `writes.rs` brings the rows in line
 //! with them.
 
+mod absence;
 mod calls;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use sbc_queue_types::{Address, AgentSign, CallRef, QueuePlan, QueueSign};
+use sbc_queue_types::{Absence, Address, AgentSign, CallRef, QueuePlan, QueueSign};
 use sbc_table::RowNews;
 
+use self::absence::Survey;
 use self::calls::LocalCall;
 use self::writes::OpenWrite;
 use crate::agent::Edit;
 use crate::contract::{Input, Output};
-use crate::rows::{Pause, RowKey};
+use crate::matching::Staff;
+use crate::rows::RowKey;
 use crate::status::{self, AgentStatus, QueueStatus};
 use crate::table::Table;
 
@@ -47,6 +50,8 @@ pub struct Dispatcher {
     failed: BTreeSet<RowKey>,
     full: BTreeSet<Address>,
     signs: BTreeMap<Address, AgentSign>,
+    absent: BTreeMap<Address, Absence>,
+    survey: Survey,
     /// The latest arrival that this node knows of.
     newest_ms: u64,
     serial: u32,
@@ -108,7 +113,16 @@ impl Dispatcher {
     }
 
     pub fn agent(&self, now_ms: u64, name: &Address) -> AgentStatus {
-        status::agent(now_ms, name, &self.table)
+        status::agent(now_ms, name, self.staff())
+    }
+
+    /// Whether an agent takes the callers of a queue, now or after its call.
+    pub fn is_staffed(&self, queue: &Address) -> bool {
+        self.staff().first_present(queue).is_some()
+    }
+
+    fn staff(&self) -> Staff<'_> {
+        Staff { plan: &self.plan, table: &self.table, absent: &self.absent }
     }
 
     /// Whether a change of an agent is not in the log yet.
@@ -130,19 +144,14 @@ impl Dispatcher {
         match input {
             Input::Configure(plan) => {
                 self.plan = plan;
+                self.absent.retain(|agent, _| self.plan.agent(agent).is_some());
                 let agents: Vec<Address> = self.table.agents().map(|(a, _)| a.clone()).collect();
                 agents.iter().for_each(|agent| self.show_agent(agent));
             }
             Input::Calls(reports) => self.take_reports(now_ms, reports),
             Input::Rows(news) => self.take_rows(&news),
             Input::Agent(agent, change) => self.add_edit(now_ms, agent, Edit::Wish(change)),
-            Input::Registered(agent) => {
-                let pause = self.table.agent(&agent).and_then(|row| row.pause);
-                // The pause may be on its way to the log.
-                if pause == Some(Pause::Unreachable) || self.is_changing(&agent) {
-                    self.add_edit(now_ms, agent, Edit::Registered);
-                }
-            }
+            Input::Agents(report) => self.take_agents(now_ms, report),
             Input::Vanished(calls) => {
                 for call in calls {
                     if !self.calls.contains_key(&call) {
@@ -198,6 +207,7 @@ impl Dispatcher {
             !edits.is_empty()
         });
         self.tend_callers(now_ms);
+        self.survey(now_ms);
     }
 
     fn show_agent(&mut self, agent: &Address) {
@@ -205,7 +215,7 @@ impl Dispatcher {
         let sign = row.map(|row| row.sign(self.plan.is_timed(agent))).unwrap_or_default();
         let former = match sign == AgentSign::default() {
             true => self.signs.remove(agent),
-            false => self.signs.insert(agent.clone(), sign),
+            false => self.signs.insert(agent.clone(), sign.clone()),
         };
         if former.unwrap_or_default() != sign {
             self.out.push_back(Output::Sign(QueueSign::Agent(agent.clone(), sign)));

@@ -64,7 +64,7 @@ impl Dispatcher {
     fn write_caller(&mut self, call: CallRef) {
         let caller = self.caller(call);
         let wanted = caller.and_then(|caller| caller.row(self.plan.queue(caller.queue())));
-        if self.answers_for(call) && wanted.is_some() != self.table.caller(call).is_some() {
+        if self.answers_for(call) && wanted != self.table.caller(call) {
             let write = self.table.caller_rows.swap(&key_of(call), wanted);
             self.write(RowKey::Caller(call), write, OpenWrite::default());
         }
@@ -74,12 +74,14 @@ impl Dispatcher {
         let row = self.table.agent(agent).cloned().unwrap_or_default();
         let mut next = row.clone();
         let edits = self.edits.get(agent).map_or(&[][..], Vec::as_slice);
-        edits.iter().for_each(|(_, edit)| next.edit(now_ms, *edit));
+        edits.iter().for_each(|(_, edit)| next.edit(now_ms, edit, self.plan.queues_of(agent)));
         let edits = edits.len();
         for claimed in self.enter_calls(now_ms, agent, &mut next) {
             if row.role_in(claimed) == Some(Role::Claimed) {
                 self.call_agent(claimed, agent);
-            } else if next.free_from_ms().is_some_and(|from_ms| from_ms <= now_ms) {
+            } else if next.free_from_ms().is_some_and(|from_ms| from_ms <= now_ms)
+                && self.caller(claimed).is_some_and(|caller| next.is_in(caller.queue()))
+            {
                 next.engage(Engagement { call: claimed, node: self.node, role: Role::Claimed });
             } else {
                 self.change_claim(claimed, Caller::lose_claim);
@@ -88,8 +90,9 @@ impl Dispatcher {
         if next == row {
             return self.drop_edits(agent, edits);
         }
-        let state = next.state(now_ms);
-        let is_news = state != row.state(now_ms) && self.plan.agent(agent).is_some();
+        let absence = self.absent.get(agent).copied();
+        let state = next.state(now_ms, absence);
+        let is_news = state != row.state(now_ms, absence) && self.plan.agent(agent).is_some();
         let event = is_news.then(|| QueueEvent::Agent { agent: agent.clone(), state });
         next.version = next.version.wrapping_add(1);
         let open = OpenWrite { edits, event, ..OpenWrite::default() };

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use sbc_cdr_words::QueueOutcome;
 use serde::{Deserialize, Serialize};
 
-use crate::Address;
+use crate::{Address, AgentSign, Miss};
 
 /// The number in the id of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -58,30 +58,6 @@ pub struct WaitingCaller {
     pub failed: Option<(u32, Miss)>,
 }
 
-/// The reason why a party has not taken a caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Miss {
-    /// The phone rang in vain.
-    NoAnswer,
-    /// No phone is registered, or none responds.
-    Unreachable,
-    /// It is busy or has declined, or a route or a limit has refused the call.
-    Declined,
-    /// The party was not called, because the caller's own call was being changed.
-    NotCalled,
-}
-
-impl Miss {
-    /// The reason for a call's final status.
-    pub fn of(status: u16, has_rung: bool) -> Miss {
-        match status {
-            408 | 480 if has_rung => Miss::NoAnswer,
-            404 | 408 | 410 | 480 | 500 | 502 | 504 | 604 if !has_rung => Miss::Unreachable,
-            _ => Miss::Declined,
-        }
-    }
-}
-
 /// An order for a call that waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueOrder {
@@ -102,25 +78,13 @@ pub enum QueueOrder {
 /// The state of the cluster that a shard needs for new calls and for BLF.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueSign {
-    Full { queue: Address, is_full: bool },
+    Full {
+        queue: Address,
+        is_full: bool,
+    },
     Agent(Address, AgentSign),
-}
-
-/// The default is the state of an agent that has never had a call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AgentSign {
-    pub is_logged_out: bool,
-    pub is_paused: bool,
-    /// The time of the end of its last call; the largest number during a call. Only for members of
-    /// groups that ring by longest idle.
-    pub idle_since_ms: u64,
-}
-
-/// A wish of an agent or a supervisor. A login also ends a pause, and the end of a pause the wrap-up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AgentChange {
-    pub logged_in: Option<bool>,
-    pub paused: Option<bool>,
+    /// The shards that have the bindings of these agents report their [`Absence`](crate::Absence).
+    Survey(Arc<[Address]>),
 }
 
 /// The part of a queue or a slot in a call, for the CDR.

@@ -1,8 +1,10 @@
 //! The data that the dispatcher of queues shares with the configuration and the core.
 
+mod agents;
 mod calls;
 mod plan;
 
+pub use agents::*;
 pub use calls::*;
 pub use plan::*;
 

@@ -17,7 +17,8 @@ pub struct QueuePlan {
     queues: BTreeMap<Address, Queue>,
     /// The numbers of the pickup groups of each user that is in one.
     pickup_groups: BTreeMap<Address, Vec<usize>>,
-    agents: BTreeSet<Address>,
+    /// The queues of each agent.
+    agents: BTreeMap<Address, Vec<Address>>,
     /// The members of groups that ring by longest idle.
     timed: BTreeSet<Address>,
     has_slots: bool,
@@ -54,7 +55,10 @@ pub enum AgentOrder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
     pub is_slot: bool,
+    /// Those of all tiers, from the first.
     pub agents: Vec<Address>,
+    /// The tiers after the first.
+    pub tiers: Vec<Tier>,
     pub order: AgentOrder,
     pub greeting: Option<Arc<str>>,
     pub music: Arc<str>,
@@ -76,6 +80,15 @@ pub struct Queue {
     pub priorities: Vec<PriorityRule>,
 }
 
+/// Agents that get a caller only if none of an earlier tier is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tier {
+    /// The index of its first agent in [`Queue::agents`].
+    pub first: usize,
+    /// The time for which a caller waits for the earlier tiers, if one of their agents is present.
+    pub after: Duration,
+}
+
 /// A priority for the calls whose numbers have these prefixes. An empty list matches all calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PriorityRule {
@@ -90,6 +103,7 @@ impl Queue {
         Queue {
             is_slot: false,
             agents,
+            tiers: Vec::new(),
             order: AgentOrder::default(),
             greeting: None,
             music,
@@ -133,7 +147,12 @@ impl QueuePlan {
         queues: BTreeMap<Address, Queue>,
         pickup_groups: &[Vec<Address>],
     ) -> QueuePlan {
-        let agents = queues.values().flat_map(|queue| &queue.agents).cloned().collect();
+        let mut agents: BTreeMap<Address, Vec<Address>> = BTreeMap::new();
+        for (name, queue) in &queues {
+            for agent in &queue.agents {
+                agents.entry(agent.clone()).or_default().push(name.clone());
+            }
+        }
         let by_idle = groups.values().filter(|group| group.order == RingOrder::LongestIdle);
         let timed = by_idle.flat_map(|group| &group.members).cloned().collect();
         let mut numbers: BTreeMap<Address, Vec<usize>> = BTreeMap::new();
@@ -195,11 +214,15 @@ impl QueuePlan {
     }
 
     pub fn agents(&self) -> impl Iterator<Item = &Address> {
-        self.agents.iter()
+        self.agents.keys()
     }
 
     pub fn agent(&self, address: &str) -> Option<&Address> {
-        self.agents.get(address)
+        self.agents.get_key_value(address).map(|(agent, _)| agent)
+    }
+
+    pub fn queues_of(&self, agent: &str) -> &[Address] {
+        self.agents.get(agent).map_or(&[], Vec::as_slice)
     }
 
     /// Whether a ring group needs the time since the last call of a member.
@@ -209,7 +232,7 @@ impl QueuePlan {
 
     /// The agent or member with this address, if the dispatcher has to know its calls.
     pub fn watched(&self, address: &str) -> Option<&Address> {
-        self.agents.get(address).or_else(|| self.timed.get(address))
+        self.agent(address).or_else(|| self.timed.get(address))
     }
 
     /// Whether two users share a pickup group. The users without one are a group of their own.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sbc_core::contract::RegistrarConfig;
-use sbc_core::queues::{Address, PriorityRule, Queue, QueuePlan, RingGroup};
+use sbc_core::queues::{Address, PriorityRule, Queue, QueuePlan, RingGroup, Tier};
 use sbc_core::registrar::{RegistrarPolicy, UserSettings, Users};
 use sbc_core::routing::{NumberPattern, RoutingConfig};
 use toml::Spanned;
@@ -245,6 +245,29 @@ fn ring_group(
     }
 }
 
+/// The agents of all tiers of a queue, and the tiers after the first.
+fn tiers(cx: &mut Context<'_>, text: &QueueText) -> (Vec<Spanned<String>>, Vec<Tier>) {
+    let mut agents = text.agents.clone();
+    let mut tiers: Vec<Tier> = Vec::new();
+    for tier in &text.tiers {
+        let earliest = tiers.last().map_or(Duration::ZERO, |before| before.after);
+        let after = tier.after.map_or(earliest, |span| span.0);
+        match tier.agents.first() {
+            None => cx.problem(text.name.span(), "a tier has at least one agent"),
+            Some(first) if after < earliest => {
+                cx.problem(first.span(), "this tier has a shorter after than the tier before it");
+            }
+            Some(_) => {}
+        }
+        tiers.push(Tier { first: agents.len(), after });
+        agents.extend_from_slice(&tier.agents);
+    }
+    if text.agents.is_empty() || agents.len() > AGENTS_MAX {
+        cx.problem(text.name.span(), format!("a queue has 1 to {AGENTS_MAX} agents"));
+    }
+    (agents, tiers)
+}
+
 fn queue(
     cx: &mut Context<'_>,
     file: &File,
@@ -252,11 +275,8 @@ fn queue(
     text: &QueueText,
     name: &Address,
 ) -> Queue {
-    if !(1..=AGENTS_MAX).contains(&text.agents.len()) {
-        cx.problem(text.name.span(), format!("a queue has 1 to {AGENTS_MAX} agents"));
-    }
-    let plain =
-        Queue::new(sound_name(cx, file, &text.music), targets.members(cx, &text.agents, name));
+    let (agents, tiers) = tiers(cx, text);
+    let plain = Queue::new(sound_name(cx, file, &text.music), targets.members(cx, &agents, name));
     let open =
         text.open.iter().map(|open| schedule::of(cx, &open.days, open.hours.as_ref())).collect();
     let rule = |rule: &raw::PriorityText| PriorityRule {
@@ -265,6 +285,7 @@ fn queue(
         priority: rule.priority,
     };
     Queue {
+        tiers,
         order: text.order,
         greeting: text.greeting.as_ref().map(|sound| sound_name(cx, file, sound)),
         positions: text.positions.iter().map(|sound| sound_name(cx, file, sound)).collect(),

@@ -61,6 +61,9 @@ pub(crate) struct QueueText {
     pub(super) caller_id: Option<Spanned<String>>,
     /// 1 to 5,000 users, outside numbers, or numbers that are routed to a bot.
     pub(super) agents: Vec<Spanned<String>>,
+    /// Further agents, which get a caller only if none of `agents` or of an earlier tier is free.
+    #[serde(default)]
+    pub(super) tiers: Vec<TierText>,
     /// The free agent that gets a caller: the `"longest-idle"`, or the first as `"listed"`. Default:
     /// `"longest-idle"`.
     #[serde(default)]
@@ -109,6 +112,19 @@ pub(super) struct OpenText {
     pub(super) days: Vec<Spanned<String>>,
     /// `"08:00-18:00"`. Default: the whole day.
     pub(super) hours: Option<Spanned<String>>,
+}
+
+/// `[[queue.tiers]]`
+///
+/// See [Tiers](queue-agents.md#tiers).
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct TierText {
+    /// As the `agents` of the queue. They count among its 5,000.
+    pub(super) agents: Vec<Spanned<String>>,
+    /// The time since its arrival for which a caller waits for the earlier tiers. Default: that of the tier
+    /// before, at first `"0s"`.
+    pub(super) after: Option<Span>,
 }
 
 /// `[[queue.priorities]]`

@@ -247,6 +247,7 @@ async fn list_queues(
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct AgentSwitches {
     logged_in: Option<bool>,
+    queue: String,
     paused: Option<bool>,
 }
 
@@ -255,8 +256,9 @@ async fn set_agent(
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<Json<pb::AgentInfo>, Fault> {
-    let AgentSwitches { logged_in, paused } = read(&body)?;
-    Ok(Json(queues::gate::set_agent(login, pb::SetAgentRequest { name, logged_in, paused }).await?))
+    let AgentSwitches { logged_in, queue, paused } = read(&body)?;
+    let request = pb::SetAgentRequest { name, logged_in, paused, queue };
+    Ok(Json(queues::gate::set_agent(login, request).await?))
 }
 
 #[derive(Deserialize)]

@@ -177,7 +177,7 @@ pub(crate) async fn change(
         "resume" => (None, Some(false), "takes calls again"),
         _ => return back_to(&back, Err(format!("There is no action {action:?} for an agent."))),
     };
-    let request = pb::SetAgentRequest { name, logged_in, paused };
+    let request = pb::SetAgentRequest { name, logged_in, paused, queue: String::new() };
     let changed = visit.ask.change(visit.ask.here(), rpc!(QueuesClient.set_agent(request))).await;
     back_to(&back, changed.map(|agent| format!("Agent {} {done}.", agent.name)))
 }

@@ -10,13 +10,14 @@ use sbc_bot_types::BotReport;
 use super::WallClock;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
-use crate::queues::{CallReport, QueueOrder, QueueSign};
+use crate::queues::{AgentReport, CallReport, QueueOrder, QueueSign};
 
 /// A change of something that a component watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchReport {
     /// A call with a caller in a queue, or with an agent.
     Queued(CallId, CallReport),
+    Agents(AgentReport),
     /// A call that may have credit: it has asked for some, has come from another node, or has a leg of
     /// another call. The clock is that of its times, as read at the report.
     Charged(CallId, ChargedCall, WallClock),

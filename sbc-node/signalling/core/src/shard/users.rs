@@ -152,11 +152,12 @@ pub(super) fn made(
     let data = out.finish();
     if answer.status >= 400 {
         refused::registration(cx, flow, message, answer, &data);
-    } else if served::awaits_phones(cx)
+    } else if (served::awaits_phones(cx) || served::agents::are_configured(cx))
         && let Some(aliases) = cx.users.registrar.as_ref().map(|r| &r.policy().domain_aliases)
         && let Some(aor) = message.to().ok().and_then(|to| aliases.aor_of(&to.uri().ok()?))
     {
         served::phone_registered(cx, &aor);
+        served::agents::phone_registered(cx, &aor);
     }
     if let Some(arrival) = &answer.arrival {
         served::phone_arrived(cx, arrival);
@@ -212,6 +213,7 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
         }
     }
     served::note_registration(cx, &state.aor);
+    served::agents::bindings_changed(cx, &state.aor);
     if served::awaits_phones(cx) {
         served::phone_has_moved(cx, &state.aor);
     }
@@ -283,6 +285,7 @@ pub(super) fn flush(cx: &mut Cx<'_>, stun: &mut StunPings) {
             }
             Due::Changed(changed) => {
                 served::note_registration(cx, &changed.aor);
+                served::agents::bindings_changed(cx, &changed.aor);
                 cx.env.out.push_back(Output::Event(Event::Registration(changed)));
             }
         }

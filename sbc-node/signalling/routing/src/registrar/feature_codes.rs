@@ -48,8 +48,11 @@ pub enum AgentSwitch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AgentCode {
     Set(bool),
-    /// The BLF key of the agent with this name. It changes the switch, and shows it.
+    /// The BLF key of an agent, by its name or by `AGENT*QUEUE`. It changes the switch, and shows it. With the
+    /// name of a queue, the caller logs in to that queue.
     Key(Box<str>),
+    /// The caller logs out of the queue with this name.
+    Leave(Box<str>),
 }
 
 /// The change that a dialled code asks for.
@@ -87,7 +90,10 @@ impl FeatureCodes {
     pub fn read_agent(&self, dialled: &str) -> Option<(AgentSwitch, AgentCode)> {
         let text = dialled.strip_suffix('#').unwrap_or(dialled);
         let (digits, code) = match text.split_at_checked(1)? {
-            ("#", digits) => (digits, AgentCode::Set(false)),
+            ("#", rest) => match rest.split_once('*') {
+                Some((digits, queue)) => (digits, AgentCode::Leave(queue.into())),
+                None => (rest, AgentCode::Set(false)),
+            },
             ("*", rest) => match rest.split_once('*') {
                 Some((digits, name)) => (digits, AgentCode::Key(name.into())),
                 None => (rest, AgentCode::Set(true)),
@@ -208,6 +214,7 @@ mod tests {
     fn an_agent_sets_a_switch_or_presses_its_key() {
         for (dialled, code) in [
             ("*45#", Some(AgentCode::Set(true))),
+            ("#45*600#", Some(AgentCode::Leave("600".into()))),
             ("#45", Some(AgentCode::Set(false))),
             ("*45*101", Some(AgentCode::Key("101".into()))),
             ("*46#", None),

@@ -134,7 +134,10 @@ fn queues() -> Vec<Operation> {
         .reply(200, reference("ListQueuesReply")),
         Operation::new("setAgent", "POST /v1/agents/{name}", "Log an agent in or out, or pause it")
             .segment("name", string(), "The agent.")
-            .body_of(JSON, object(&[], json!({ "logged-in": switch, "paused": switch })))
+            .body_of(
+                JSON,
+                object(&[], json!({ "logged-in": switch, "queue": string(), "paused": switch })),
+            )
             .reply(200, reference("AgentInfo")),
     ]
 }

@@ -5,7 +5,7 @@ use sbc_bot_types::BotReport;
 use super::CallTable;
 use crate::b2bua::call::{DialogRef, FORK_OVER};
 use crate::b2bua::env::Cx;
-use crate::b2bua::served::queues::take_sign;
+use crate::b2bua::served::agents::take_sign;
 use crate::b2bua::view::CallViews;
 use crate::contract::{CdrBot, ComponentOrder, EndCause, EndedBy};
 

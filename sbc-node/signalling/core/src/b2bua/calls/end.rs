@@ -162,7 +162,12 @@ impl Call {
             return cx.bug("the caller gets a second final response");
         };
         match &setup.referred {
-            Some(referred) => cx.env.transfers.push_back(Step::Failed { by: referred.by, status }),
+            Some(referred) => {
+                if let Some(response) = message {
+                    cx.users.queues.note_response(referred.by.id, cx.now, response);
+                }
+                cx.env.transfers.push_back(Step::Failed { by: referred.by, status });
+            }
             None => {
                 let data = setup.failure_text(
                     cx,

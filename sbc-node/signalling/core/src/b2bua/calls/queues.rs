@@ -4,7 +4,7 @@
 use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{CallKey, Member, Obstacle, Step, Taker, TargetKind, TransferTarget};
-use crate::b2bua::env::{Cx, GroupState};
+use crate::b2bua::env::{Cx, GroupState, OfferProgress};
 use crate::b2bua::served::queues::report;
 use crate::b2bua::takeover::hand_over::{group_of, is_in_transit};
 use crate::b2bua::view::{CallViews, Progress};
@@ -76,7 +76,9 @@ impl Call {
                 let target = member
                     .map_or(TargetKind::Dialled, |it| TargetKind::Member(it, Box::new(offer)));
                 let begun = self.leave_for(cx, to, target, (agent, *outcome));
+                let progress = ring.map(|ring| OfferProgress::new(cx, to, ring));
                 let known = cx.users.queues.calls.entry(self.key().id).or_default();
+                known.offer = progress;
                 match begun {
                     Ok(()) => known.serial = Some(*serial),
                     Err(Obstacle::Target) => known.failed = Some((*serial, Miss::Declined)),
@@ -115,11 +117,10 @@ impl Call {
     pub(super) fn party_missed(&mut self, cx: &mut Cx<'_>, status: u16) {
         let Some(queue) = self.queue() else { return };
         self.facts.queued(QueueVisit { queue, agent: None, outcome: QueueOutcome::Other });
-        let has_rung = self.phase.transfer().is_some_and(|transfer| transfer.notified > 100);
         if let Some(known) = cx.users.queues.calls.get_mut(&self.key().id)
             && let Some(serial) = known.serial.take()
         {
-            known.failed = Some((serial, Miss::of(status, has_rung)));
+            known.failed = Some((serial, known.miss(cx.now, status)));
         }
     }
 

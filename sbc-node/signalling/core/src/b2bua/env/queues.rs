@@ -1,13 +1,15 @@
 //! One shard's state for ring groups and queues: its reports to the dispatcher, and the dispatcher's signs.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
 
 use super::Cx;
 use crate::call_id::CallId;
-use crate::queues::{Address, AgentSign, CallState, Miss, QueuePlan, QueueSign};
+use crate::queues::{Address, AgentSign, CallState, Miss, QueuePlan, QueueSign, Ringing};
 use crate::registrar::AgentSwitch;
+use crate::sip::Message;
 
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
@@ -26,6 +28,38 @@ pub(crate) struct ReportedCall {
     /// The order that the call is carrying out.
     pub(crate) serial: Option<u32>,
     pub(crate) failed: Option<(u32, Miss)>,
+    pub(crate) offer: Option<OfferProgress>,
+}
+
+/// The call to an agent that is under way.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OfferProgress {
+    began: Instant,
+    ring: Duration,
+    /// The agent is a user of the registrar.
+    is_user: bool,
+    alerted_at: Option<Instant>,
+    has_final_response: bool,
+}
+
+impl OfferProgress {
+    pub(crate) fn new(cx: &Cx<'_>, agent: &str, ring: Duration) -> OfferProgress {
+        let is_user = cx.env.config.registrar.as_ref().is_some_and(|it| it.users.has(agent));
+        OfferProgress { began: cx.now, ring, is_user, alerted_at: None, has_final_response: false }
+    }
+}
+
+impl ReportedCall {
+    /// The call to a party has failed with this status.
+    pub(crate) fn miss(&mut self, now: Instant, status: u16) -> Miss {
+        let ringing = self.offer.take().map(|offer| Ringing {
+            allowed: offer.ring,
+            passed: now.saturating_duration_since(offer.began),
+            rang: offer.alerted_at.map(|at| now.saturating_duration_since(at)),
+            is_from_phone: offer.is_user && offer.has_final_response,
+        });
+        Miss::of(status, ringing.unwrap_or_default())
+    }
 }
 
 impl Queues {
@@ -36,7 +70,18 @@ impl Queues {
             QueueSign::Agent(agent, sign) if *sign == AgentSign::default() => {
                 self.agents.remove(agent);
             }
-            QueueSign::Agent(agent, sign) => _ = self.agents.insert(agent.clone(), *sign),
+            QueueSign::Agent(agent, sign) => _ = self.agents.insert(agent.clone(), sign.clone()),
+            QueueSign::Survey(_) => {}
+        }
+    }
+
+    /// A peer has responded to the call that `by` has asked for.
+    pub(crate) fn note_response(&mut self, by: CallId, now: Instant, response: &Message) {
+        let Some(offer) = self.calls.get_mut(&by).and_then(|it| it.offer.as_mut()) else { return };
+        match response.status() {
+            Some(180) => _ = offer.alerted_at.get_or_insert(now),
+            Some(300..) => offer.has_final_response = true,
+            Some(_) | None => {}
         }
     }
 
@@ -45,13 +90,16 @@ impl Queues {
     }
 
     pub(crate) fn agent(&self, agent: &str) -> AgentSign {
-        self.agents.get(agent).copied().unwrap_or_default()
+        self.agents.get(agent).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn is_on(&self, agent: &str, switch: AgentSwitch) -> bool {
+    pub(crate) fn is_on(&self, agent: &str, switch: AgentSwitch, queue: Option<&Address>) -> bool {
+        let sign = self.agent(agent);
         match switch {
-            AgentSwitch::Login => !self.agent(agent).is_logged_out,
-            AgentSwitch::Pause => self.agent(agent).is_paused,
+            AgentSwitch::Login => {
+                !sign.is_logged_out && queue.is_none_or(|it| !sign.left.contains(it))
+            }
+            AgentSwitch::Pause => sign.is_paused,
         }
     }
 }

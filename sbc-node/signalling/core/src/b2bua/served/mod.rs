@@ -4,11 +4,12 @@
 //! ```text
 //! SUBSCRIBE, PUBLISH, MESSAGE ─▶ requests.rs ─ Serve ─▶ shard of the user ─ Served ─▶ the answer
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
-//! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ the BLF of an agent's key
+//! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ agents.rs ─▶ the BLF of an agent's key
 //! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
+pub(crate) mod agents;
 pub(super) mod blf;
 pub(super) mod charging;
 mod due;
@@ -74,7 +75,7 @@ fn note_settings(cx: &mut Cx<'_>, aor: &str) {
         return;
     }
     // The key of an agent is lit like that of a user who does not want to be disturbed.
-    let is_on = queues::is_key_lit(cx, aor)
+    let is_on = agents::is_key_lit(cx, aor)
         .unwrap_or_else(|| settings_of(cx, aor).is_some_and(|settings| settings.do_not_disturb));
     if let Some(presence) = &mut cx.users.presence {
         presence.set_do_not_disturb(cx.now, aor, is_on);

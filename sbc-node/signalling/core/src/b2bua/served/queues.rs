@@ -8,8 +8,7 @@ use crate::b2bua::view::{CallView, Order, Progress};
 use crate::call_id::CallId;
 use crate::contract::{RegistrarConfig, WatchReport};
 use crate::media::{Play, PlayMode, Side};
-use crate::queues::{Address, CallReport, CallState, Part, Queue, QueueSign, WaitingCaller};
-use crate::registrar::AgentCode;
+use crate::queues::{Address, CallReport, CallState, Part, Queue, WaitingCaller};
 use crate::sip::UriRef;
 
 /// The most bytes of a caller's number that are replicated.
@@ -150,26 +149,4 @@ fn parties(config: &RegistrarConfig, call: CallView<'_>) -> Vec<(Address, Part)>
         }
     }
     parties
-}
-
-/// Takes a sign of the dispatcher, and shows it on the keys of an agent.
-pub(crate) fn take_sign(cx: &mut Cx<'_>, sign: &QueueSign) {
-    cx.users.queues.take_sign(sign);
-    let (QueueSign::Agent(agent, _), Some(config)) = (sign, &cx.env.config.registrar) else {
-        return;
-    };
-    let Some((name, domain)) = agent.rsplit_once('@') else { return };
-    let keys: Vec<String> = config.policy.codes.agent_keys(name).collect();
-    for key in keys {
-        super::note_settings(cx, &format!("{key}@{domain}"));
-    }
-}
-
-/// Whether the BLF key of an agent is lit; `None` if the address is not such a key.
-pub(super) fn is_key_lit(cx: &Cx<'_>, aor: &str) -> Option<bool> {
-    let config = cx.env.config.registrar.as_ref()?;
-    let (key, domain) = aor.rsplit_once('@')?;
-    let (switch, AgentCode::Key(name)) = config.policy.codes.read_agent(key)? else { return None };
-    let agent = config.queues.agent(&format!("{name}@{domain}"))?;
-    Some(cx.users.queues.is_on(agent, switch))
 }

@@ -121,7 +121,7 @@ fn user_of(cx: &Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> Option<Box<
         let domain = own.rsplit('@').next().unwrap_or_default();
         return (registrar.policy().serves(domain) && is_user(own)).then(|| own.into());
     }
-    let is_key = watches && super::queues::is_key_lit(cx, &aor).is_some();
+    let is_key = watches && super::agents::is_key_lit(cx, &aor).is_some();
     let is_list = presence.policy().lists.contains_key(&*aor);
     let known = number.is_some() || is_user(&aor) || is_list || is_key;
     known.then(|| aor.into())

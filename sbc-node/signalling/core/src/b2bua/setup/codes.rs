@@ -7,8 +7,9 @@ use super::clearance;
 use super::forward::settings_of;
 use super::invite::{self, Accepted, CallService, NewCall};
 use crate::b2bua::call::{Answered, Leg, Setup};
-use crate::b2bua::env::{Candidate, Cx, Refuse};
+use crate::b2bua::env::{Candidate, Cx, Refuse, queue_plan};
 use crate::b2bua::message::{body, wire};
+use crate::b2bua::served::agents;
 use crate::contract::Event;
 use crate::dialog::Dialog;
 use crate::media::StreamKind;
@@ -46,10 +47,7 @@ pub(super) fn carry_out(
     let checked = invite::check(cx, &candidate.request.incoming(), &candidate.sender.trunk, calls);
     let done = checked.and_then(|()| match code {
         Code::Settings(wish) => change(cx, &candidate, wish),
-        Code::Agent(switch, AgentCode::Set(is_on)) => {
-            agent_of(cx, &candidate).map(|agent| set_agent(cx, agent, *switch, *is_on))
-        }
-        Code::Agent(switch, AgentCode::Key(name)) => press_key(cx, &candidate, *switch, name),
+        Code::Agent(switch, code) => set_agent(cx, &candidate, *switch, code),
     });
     if let Err(refuse) = done {
         return candidate.refused(cx, refuse);
@@ -69,27 +67,42 @@ fn agent_of(cx: &Cx<'_>, candidate: &Candidate) -> Result<Address, Refuse> {
     if cx.env.node.lacks_majority { Err(Refuse::new(503, "")) } else { Ok(agent) }
 }
 
-fn press_key(
+fn set_agent(
     cx: &mut Cx<'_>,
     candidate: &Candidate,
     switch: AgentSwitch,
-    name: &str,
+    code: &AgentCode,
 ) -> Result<(), Refuse> {
     let agent = agent_of(cx, candidate)?;
-    if agent.rsplit_once('@').is_none_or(|(own, _)| own != name) {
-        return Err(Refuse::new(403, "Key Of Another Agent"));
-    }
-    let is_on = cx.users.queues.is_on(&agent, switch);
-    set_agent(cx, agent, switch, !is_on);
-    Ok(())
-}
-
-fn set_agent(cx: &mut Cx<'_>, agent: Address, switch: AgentSwitch, is_on: bool) {
+    let plan = queue_plan(cx).ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
+    let own_queue = |name: &str| {
+        agents::queue_named(plan, &agent, name).filter(|_| switch == AgentSwitch::Login)
+    };
+    let (is_on, queue) = match code {
+        AgentCode::Set(is_on) => (*is_on, None),
+        AgentCode::Leave(name) => (
+            false,
+            Some(own_queue(name).ok_or_else(|| Refuse::new(403, "Not A Queue Of This Agent"))?),
+        ),
+        AgentCode::Key(name) => {
+            let domain = agent.rsplit_once('@').map_or("", |(_, domain)| domain);
+            match (agents::read_key(plan, switch, name, domain), own_queue(name)) {
+                (Some((owner, queue)), _) if owner == agent => {
+                    (!cx.users.queues.is_on(&agent, switch, queue.as_ref()), queue)
+                }
+                (None, Some(queue)) => (true, Some(queue)),
+                (Some(_), _) | (None, None) => {
+                    return Err(Refuse::new(403, "Key Of Another Agent"));
+                }
+            }
+        }
+    };
     let change = match switch {
-        AgentSwitch::Login => AgentChange { logged_in: Some(is_on), paused: None },
-        AgentSwitch::Pause => AgentChange { logged_in: None, paused: Some(is_on) },
+        AgentSwitch::Login => AgentChange { logged_in: Some(is_on), queue, paused: None },
+        AgentSwitch::Pause => AgentChange { paused: Some(is_on), ..AgentChange::default() },
     };
     cx.event(Event::Agent { agent, change });
+    Ok(())
 }
 
 fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Refuse> {

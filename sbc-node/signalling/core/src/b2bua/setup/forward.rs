@@ -11,7 +11,9 @@ use super::loops;
 use crate::b2bua::call::{CallAccount, CalledUser, Failure, Search, Setup, Trying};
 use crate::b2bua::env::{Cx, users_trunk_on};
 use crate::b2bua::parts::Dialer;
+use crate::b2bua::served::agents;
 use crate::contract::{AttemptCause, Replaced};
+use crate::queues::Absence;
 use crate::registrar::{LocatedContact, Unreached, UserSettings};
 use crate::routing::Trunk;
 
@@ -106,7 +108,12 @@ impl Dialer<'_> {
         let called = called.clone();
         // A member that is away is left out of its group.
         let is_member = self.setup.search.redirections.member_ring.is_some();
-        let is_away = settings.do_not_disturb || (is_member && settings.always.is_some());
+        let config = cx.env.config.registrar.as_ref();
+        let away = match config.and_then(|it| agents::absence(it, called.user.aor(), &settings)) {
+            Some(Absence::DoNotDisturb) => Some(AttemptCause::DoNotDisturb),
+            Some(Absence::Forwarded) if is_member => Some(AttemptCause::Forwarded),
+            Some(Absence::Forwarded | Absence::NoPhone) | None => None,
+        };
         let Some(trying) = self.setup.trying_mut() else { return false };
         // If several users ring together, they cover for one another and none of them forwards the
         // call.
@@ -121,8 +128,8 @@ impl Dialer<'_> {
             self.end_attempt(cx, number, Failure { followed, ..failure });
             return true;
         }
-        if is_away {
-            self.end_attempt(cx, number, Failure::own(486, AttemptCause::DoNotDisturb));
+        if let Some(cause) = away {
+            self.end_attempt(cx, number, Failure::own(486, cause));
             return true;
         }
         false

@@ -209,6 +209,7 @@ impl Responder<'_> {
         let status = message.status().filter(|_| !is_of_member).unwrap_or(180);
         self.facts.rang(cx.unix_ms());
         if let Some(Referred { by, .. }) = self.setup.referred {
+            cx.users.queues.note_response(by.id, cx.now, message);
             return cx.env.transfers.push_back(Step::Progress { by, status });
         }
         if is_held {

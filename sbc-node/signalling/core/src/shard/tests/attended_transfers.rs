@@ -151,7 +151,7 @@ fn the_watch_of_a_dialog_follows_it_to_the_joined_call_on_any_shard() {
             office.shards.each_mut().map(|w| {
                 let of_dialog = |report| match report {
                     WatchReport::Dialog(_, call) => Some(call.is_some()),
-                    WatchReport::Queued(..) | WatchReport::Charged(..) => None,
+                    _ => None,
                 };
                 w.watched.drain(..).filter_map(of_dialog).next_back()
             })

@@ -33,7 +33,7 @@ fn credit(w: &mut World, result: Result<(), u16>) -> Charge {
 pub(super) fn reported(w: &mut World) -> Vec<(CallId, ChargedCall)> {
     let charged = |report| match report {
         WatchReport::Charged(call, state, _) => Some((call, state)),
-        WatchReport::Queued(..) | WatchReport::Dialog(..) => None,
+        _ => None,
     };
     w.watched.drain(..).filter_map(charged).collect()
 }

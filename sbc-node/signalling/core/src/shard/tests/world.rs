@@ -552,6 +552,9 @@ impl World {
                         let reports = vec![(crate::queues::CallRef(call.0), report)];
                         self.for_queues.push(sbc_queues::Input::Calls(reports));
                     }
+                    WatchReport::Agents(report) => {
+                        self.for_queues.push(sbc_queues::Input::Agents(report));
+                    }
                     other => self.watched.push(other),
                 },
                 Output::Event(Event::Agent { agent, change }) => {

@@ -93,6 +93,23 @@ impl Table {
         (!is_last_resort || is_public_number(&numbers.ruri)).then_some(reject)
     }
 
+    /// The user whose phones a call goes to first, if the routes alone decide so. No target takes its turn.
+    pub fn called_user(&self, source: &Trunk, query: &RouteQuery<'_>) -> Option<String> {
+        let mut numbers = Numbers::of(query, &source.config);
+        let mut routes = self.candidates(source, query, &numbers);
+        let lead = routes.find_map(|route| self.try_route(route, source, query, &mut numbers));
+        let Lead { route, group, row } = lead?.ok()?;
+        let group = group?;
+        let mut trunks = group.members.iter().map(|(_, id)| self.trunk(*id));
+        let is_phones = |trunk: Option<&Arc<Trunk>>| trunk.is_some_and(|it| it.config.users);
+        let leads_there = match group.strategy {
+            Strategy::Ordered => is_phones(trunks.next()?),
+            _ => trunks.all(is_phones),
+        };
+        let has_other_way = route.config.control.is_some() || matches!(row, Some((_, Some(_))));
+        (leads_there && !has_other_way).then_some(numbers.ruri)
+    }
+
     /// Whether a request is for the emergency services.
     pub fn is_emergency_call(&self, source: &Trunk, query: &RouteQuery<'_>) -> bool {
         query.emergency || self.dials_emergency(query, &Numbers::of(query, &source.config))
