@@ -36,5 +36,5 @@ pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};
 pub use signal::Rate;
 pub use sorter::{Sorted, Sorter, SorterLimits};
-pub use sound::{Sound, SoundError};
+pub use sound::{Sound, SoundError, read_wav, resampled};
 pub use transcode::{TimestampScale, Tones, Transcoded, Transcoder, TranscodingPlan};

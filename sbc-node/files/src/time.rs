@@ -132,19 +132,30 @@ impl Utc {
         text
     }
 
-    /// `23:59:59.123 UTC Sat Jan 31 2026`, as Cisco's gateways write it.
-    pub fn ntp(self) -> String {
+    /// The English names of the day of the week and of the month.
+    fn names(self) -> (&'static str, &'static str) {
         const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
         const MONTHS: [&str; 12] =
             ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-        let ((year, month, date), (h, m, s, ms)) = (self.date(), self.clock());
         let nth = |names: &[&'static str], at: u64| {
             usize::try_from(at).ok().and_then(|at| names.get(at).copied()).unwrap_or("")
         };
         // 1970 began on a Thursday.
-        let day = nth(&DAYS, self.0 / 86_400_000 % 7);
-        let month = nth(&MONTHS, month - 1);
+        (nth(&DAYS, self.0 / 86_400_000 % 7), nth(&MONTHS, self.date().1 - 1))
+    }
+
+    /// `23:59:59.123 UTC Sat Jan 31 2026`, as Cisco's gateways write it.
+    pub fn ntp(self) -> String {
+        let ((year, _, date), (h, m, s, ms)) = (self.date(), self.clock());
+        let (day, month) = self.names();
         format!("{h:02}:{m:02}:{s:02}.{ms:03} UTC {day} {month} {date} {year}")
+    }
+
+    /// `Sat, 31 Jan 2026 23:59:59 +0000`.
+    pub fn rfc2822(self) -> String {
+        let ((year, _, date), (h, m, s, _)) = (self.date(), self.clock());
+        let (day, month) = self.names();
+        format!("{day}, {date:02} {month} {year} {h:02}:{m:02}:{s:02} +0000")
     }
 
     /// `20260131T235959`, for file names.

@@ -18,6 +18,7 @@ use media_types::{AmrBand, AmrFormat, AudioCodec, PacketTime};
 
 use self::amr::AmrTrack;
 pub use self::error::SoundError;
+pub use self::wav::read as read_wav;
 use crate::codec::amr::pack;
 use crate::codec::{Encoder, best_rate, join_frames};
 use crate::resample::Resampler;
@@ -164,7 +165,8 @@ impl Sound {
     }
 }
 
-fn resampled(samples: &[i16], from_hz: u32, to: Rate) -> Vec<i16> {
+/// A whole recording at another rate. `from_hz` must be above zero.
+pub fn resampled(samples: &[i16], from_hz: u32, to: Rate) -> Vec<i16> {
     if from_hz == to.hz() {
         return samples.to_vec();
     }

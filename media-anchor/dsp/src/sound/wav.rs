@@ -28,7 +28,7 @@ pub(super) fn is_wav(bytes: &[u8]) -> bool {
 }
 
 /// The rate and the samples of a file, with its channels mixed.
-pub(super) fn read(bytes: &[u8]) -> Result<(u32, Vec<i16>), SoundError> {
+pub fn read(bytes: &[u8]) -> Result<(u32, Vec<i16>), SoundError> {
     let [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'A', b'V', b'E', chunks @ ..] = bytes else {
         return Err(
             super::signature::likely(bytes).map_or(SoundError::NotWav, SoundError::OtherFormat)

@@ -313,6 +313,9 @@ macro_rules! cdr_fields {
                 close_code: Option<u16> = report.close_code,
                 /// Whether the SBC gave the bot up.
                 lost: bool = report.is_lost,
+                /// The [fault](bot-webhook.md#faults) that has ended the call's TwiML, or else the first one that
+                /// was skipped. Otherwise absent.
+                script_fault: Option<String> = IfAny(report.script_fault.as_ref().map(|it| it.as_str())),
                 /// With the detection of answering machines, its last verdict, such as `human` or
                 /// `machine_end_beep`. Otherwise absent.
                 answered_by: Option<String> = IfAny(report.answered_by.map(|by| by.as_str())),

@@ -107,11 +107,23 @@ impl Client {
     /// # Errors
     /// The server has not answered, or its body is too long.
     pub async fn send(&self, request: RequestBuilder) -> Result<HttpResponse, Error> {
+        self.send_bounded(request, self.body_bytes_max).await
+    }
+
+    /// Like [`Client::send`], with another bound for the body.
+    ///
+    /// # Errors
+    /// The server has not answered, or its body is too long.
+    pub async fn send_bounded(
+        &self,
+        request: RequestBuilder,
+        body_bytes_max: usize,
+    ) -> Result<HttpResponse, Error> {
         let mut response = request.send().await?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await? {
-            if body.len() + chunk.len() > self.body_bytes_max {
-                return Err(Error::TooLong(self.body_bytes_max));
+            if body.len() + chunk.len() > body_bytes_max {
+                return Err(Error::TooLong(body_bytes_max));
             }
             body.extend_from_slice(&chunk);
         }

@@ -67,7 +67,15 @@ impl Service {
     /// # Errors
     /// The authorities cannot be read.
     pub fn new(endpoint: &Endpoint) -> anyhow::Result<Service> {
-        let client = Client::new(endpoint.ca.as_deref(), BODY_BYTES_MAX)?;
+        Service::with_bound(endpoint, BODY_BYTES_MAX)
+    }
+
+    /// For a service with large responses.
+    ///
+    /// # Errors
+    /// The authorities cannot be read.
+    pub fn with_bound(endpoint: &Endpoint, body_bytes_max: usize) -> anyhow::Result<Service> {
+        let client = Client::new(endpoint.ca.as_deref(), body_bytes_max)?;
         Ok(Service { client, endpoint: endpoint.clone() })
     }
 

@@ -1,6 +1,8 @@
 //! The data that the gateway to voice bots shares with the configuration, the core and the API. A build
 //! without the gateway has these types too.
 
+mod script;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,6 +12,11 @@ use std::time::Duration;
 use media_types::AudioCodec;
 use sbc_base::secret::Secret;
 use serde::Deserialize;
+
+pub use self::script::{
+    BadHostPattern, CallsError, CallsReply, CallsRequest, Form, HostPattern, HttpMethod, Phrase,
+    ScriptSettings,
+};
 
 /// The names and values that a bot gets with a call, or adds to one as headers.
 pub type Parameters = BTreeMap<String, String>;
@@ -126,6 +133,8 @@ pub struct BotReport {
     pub dropped_ms: u32,
     /// The code of the last end of a WebSocket that the call has not asked for (RFC 6455 §7.4.1).
     pub close_code: Option<u16>,
+    /// The fault that has ended the script of the call, or else the first one that it has skipped.
+    pub script_fault: Option<Phrase>,
     /// The last verdict about the callee of an outgoing call.
     pub answered_by: Option<AnsweredBy>,
     /// The gateway has given the bot up.
