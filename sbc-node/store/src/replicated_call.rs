@@ -454,28 +454,6 @@ pub(crate) mod tests {
         proptest::option::of(proptest::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from))
     }
 
-    fn history() -> impl Strategy<Value = sbc_core::contract::SdpHistory> {
-        let format = (any::<(u8, bool, u8)>(), "[ -~]{0,20}", "[ -~]{0,20}");
-        let format = format.prop_map(|((stream, is_peers, payload), encoding, parameters)| {
-            let format = sbc_core::sdp::Format {
-                payload,
-                encoding: encoding.into(),
-                parameters: parameters.into(),
-            };
-            sbc_core::contract::KnownFormat { stream, is_peers, format }
-        });
-        (proptest::collection::vec(format, 0..3), any::<(bool, Option<[u8; 2]>, bool, bool)>())
-            .prop_map(|(formats, (was_two_way, swapped_lines, has_other_sent, is_held_untold))| {
-                sbc_core::contract::SdpHistory {
-                    formats,
-                    was_two_way,
-                    swapped_lines,
-                    has_other_sent,
-                    is_held_untold,
-                }
-            })
-    }
-
     prop_compose! {
         pub(super) fn leg()(
             words in proptest::collection::vec("[ -~é]{0,40}", 9),
@@ -490,7 +468,7 @@ pub(crate) mod tests {
             sdp_numbers in any::<[u64; 2]>(),
             sdp_local in sdp(),
             sdp_remote in sdp(),
-            sdp_history in proptest::option::of(history()),
+            sdp_history in proptest::option::of(super::sdp_history::any_history()),
             (moving_seq, min_se) in any::<(Option<u32>, Option<u32>)>(),
         ) -> ReplicatedLeg {
             ReplicatedLeg {

@@ -58,6 +58,12 @@ impl Chunk {
         })
     }
 
+    /// This response without any text of its sender.
+    pub(crate) fn status_alone(self) -> Chunk {
+        let kind = self.kind.chars().take_while(char::is_ascii_digit).take(3).collect();
+        Chunk { kind, headers: Vec::new(), body: None, ..self }
+    }
+
     pub(crate) fn is_response(&self) -> bool {
         self.kind.starts_with(|c: char| c.is_ascii_digit())
     }

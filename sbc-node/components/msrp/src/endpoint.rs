@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -62,6 +62,8 @@ pub(crate) struct Endpoint {
     pub(crate) tls: Option<Arc<Identity>>,
     pub(crate) max_bytes: usize,
     pub(crate) peer: watch::Sender<Option<MsrpPeer>>,
+    /// The peer's requests do not cross, and of its responses only the status does.
+    pub(crate) is_muted: AtomicBool,
     /// The queues of its own peer and of the other one.
     pub(crate) queues: [Arc<Queue>; 2],
     pub(crate) counts: Arc<Counts>,
@@ -301,7 +303,9 @@ impl Endpoint {
                 if chunk.is_response() && chunk.transaction.starts_with(OWN) {
                     continue;
                 }
-                let Some(status) = self.own_status(&chunk) else {
+                let is_muted = self.is_muted.load(Ordering::Relaxed);
+                let Some(status) = self.own_status(&chunk, is_muted) else {
+                    let chunk = if is_muted { chunk.status_alone() } else { chunk };
                     self.counts.relayed.fetch_add(1, Ordering::Relaxed);
                     other.sender.send(chunk).await?;
                     continue;
@@ -332,13 +336,15 @@ impl Endpoint {
     }
 
     /// The status of a chunk that does not cross (RFC 4975 §10).
-    fn own_status(&self, chunk: &Chunk) -> Option<u16> {
+    fn own_status(&self, chunk: &Chunk, is_muted: bool) -> Option<u16> {
         if !self.is_own_session(&chunk.session_id) {
             Some(481)
         } else if chunk.message_bytes() > self.max_bytes {
             Some(413)
+        } else if chunk.is_empty_send() {
+            Some(200)
         } else {
-            chunk.is_empty_send().then_some(200)
+            (is_muted && !chunk.is_response()).then_some(403)
         }
     }
 }
@@ -366,6 +372,7 @@ mod tests {
             tls: None,
             max_bytes: 1_000,
             peer: watch::Sender::new(Some(MsrpPeer { path, fingerprint: None, connect_to: None })),
+            is_muted: AtomicBool::new(false),
             queues: queues.map(Arc::clone),
             counts: Arc::default(),
             fault: Mutex::default(),
@@ -386,6 +393,45 @@ mod tests {
         stream
     }
 
+    async fn send(stream: &mut TcpStream, to: &Endpoint, kind: &str, line: u8) {
+        let chunk = format!(
+            "MSRP t{line} {kind}\r\nTo-Path: {}\r\nFrom-Path: msrp://peer:1/peer;tcp\r\n\
+             Content-Type: text/plain\r\n\r\nline {line}\r\n-------t{line}$\r\n",
+            to.uri
+        );
+        stream.write_all(chunk.as_bytes()).await.unwrap();
+    }
+
+    async fn receive(stream: &mut TcpStream) -> String {
+        let mut bytes = Vec::new();
+        while !bytes.ends_with(b"$\r\n") {
+            bytes.push(stream.read_u8().await.unwrap());
+        }
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_muted_peer_gets_403_and_can_only_confirm_the_messages_of_the_other() {
+        let [one, other] = [(); 2].map(|()| Arc::new(Queue::default()));
+        let (a, address_a) = serve("a", [&one, &other]);
+        let (b, address_b) = serve("b", [&other, &one]);
+        a.is_muted.store(true, Ordering::Relaxed);
+        let mut writer = join(&a, address_a).await;
+        let mut reader = join(&b, address_b).await;
+        send(&mut writer, &a, "REPORT", 0).await;
+        send(&mut writer, &a, "SEND", 1).await;
+        assert!(receive(&mut writer).await.starts_with("MSRP t1 403\r\n"));
+        send(&mut writer, &a, "200 line", 2).await;
+        let response = receive(&mut reader).await;
+        assert!(
+            response.starts_with("MSRP t2 200\r\n") && !response.contains("line"),
+            "{response}"
+        );
+        a.is_muted.store(false, Ordering::Relaxed);
+        send(&mut writer, &a, "SEND", 3).await;
+        assert!(receive(&mut reader).await.contains("line 3"));
+    }
+
     #[tokio::test]
     async fn the_last_chunks_cross_after_the_end_of_a_session_and_then_it_closes() {
         let [one, other] = [(); 2].map(|()| Arc::new(Queue::default()));
@@ -394,12 +440,7 @@ mod tests {
         let mut writer = join(&a, address_a).await;
         let mut reader = join(&b, address_b).await;
         for line in 0..5 {
-            let chunk = format!(
-                "MSRP t{line} SEND\r\nTo-Path: {}\r\nFrom-Path: msrp://peer:1/peer;tcp\r\n\
-                 Content-Type: text/plain\r\n\r\nline {line}\r\n-------t{line}$\r\n",
-                a.uri
-            );
-            writer.write_all(chunk.as_bytes()).await.unwrap();
+            send(&mut writer, &a, "SEND", line).await;
         }
         drop(writer);
         a.has_ended.send_replace(true);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use media_anchor::config::MediaInterface;
 use parking_lot::Mutex;
@@ -93,6 +94,7 @@ impl Msrp {
             tls: side.is_tls.then(|| Arc::clone(&settings.identity)),
             max_bytes: settings.config.max_bytes,
             peer: watch::Sender::new(side.peer.clone()),
+            is_muted: side.is_muted.into(),
             queues,
             counts: Arc::clone(&self.counts),
             fault: Mutex::default(),
@@ -151,13 +153,14 @@ impl Port for Msrp {
                     !side.as_ref().is_some_and(|it| continues(endpoint, it))
                 });
                 let Some(side) = side else { continue };
-                match (&running, &side.peer) {
-                    (None, _) => *running = self.begin(side, queues),
-                    (Some((endpoint, _)), Some(peer)) => {
-                        _ = endpoint.peer.send_replace(Some(peer.clone()))
-                    }
-                    // The peer has yet to answer a further offer for the same session.
-                    (Some(_), None) => {}
+                let Some((endpoint, _)) = running else {
+                    *running = self.begin(side, queues);
+                    continue;
+                };
+                endpoint.is_muted.store(side.is_muted, Ordering::Relaxed);
+                // Without one, the peer has yet to answer a further offer for the same session.
+                if let Some(peer) = &side.peer {
+                    endpoint.peer.send_replace(Some(peer.clone()));
                 }
             }
             relays.insert(*index, relay);

@@ -6,7 +6,7 @@
 //! | `config.rs`, `policy.rs` | the configuration, as the edge converts it |
 //! | `replicated_call.rs` | a call in the replicated state |
 //! | `census.rs` | the calls that a shard has |
-//! | `sdp_history.rs` | the formats in the earlier SDPs of a leg |
+//! | `sdp_history.rs` | the formats and the encryption in the earlier SDPs of a leg |
 //! | `cdr.rs` | the CDR of a call that is over |
 //! | `recording.rs` | recordings of calls |
 //! | `refused_request.rs` | a refused request that leaves no CDR |

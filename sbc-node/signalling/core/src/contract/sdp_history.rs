@@ -1,6 +1,7 @@
 //! The memory that a leg has of its earlier SDPs. It is replicated with the leg, and has no keys.
 
-use crate::sdp::Format;
+use crate::media::StreamKind;
+use crate::sdp::{Format, Scheme, Sdp};
 
 /// The facts from the earlier SDPs of a leg that its later ones need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +16,53 @@ pub struct SdpHistory {
     pub has_other_sent: bool,
     /// An application holds the call. The peer takes no re-INVITE, so its SDPs do not show that.
     pub is_held_untold: bool,
+    pub encryption: LastEncryption,
+}
+
+/// The encryption of a leg's last stream of each kind. It outlasts the stream, so that the next one cannot
+/// have less.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LastEncryption {
+    pub audio: Scheme,
+    pub video: Scheme,
+    /// RTP of any other kind, such as real-time text.
+    pub text: Scheme,
+    pub has_chat_tls: bool,
+}
+
+impl LastEncryption {
+    /// The scheme for RTP of this kind.
+    pub(crate) fn of(self, kind: StreamKind) -> Scheme {
+        match kind {
+            StreamKind::Audio => self.audio,
+            StreamKind::Video => self.video,
+            StreamKind::Application => self.text,
+            StreamKind::Image => Scheme::Plain,
+        }
+    }
+
+    pub(crate) fn has_srtp(self) -> bool {
+        self.audio != Scheme::Plain || self.video != Scheme::Plain || self.text != Scheme::Plain
+    }
+
+    /// Takes the encryption of the kinds that have a stream in an agreed session.
+    #[must_use]
+    pub(crate) fn after(self, ours: &Sdp<'_>, theirs: &Sdp<'_>) -> LastEncryption {
+        let lines = || ours.media().iter().enumerate();
+        let scheme = |kind: StreamKind| {
+            let of_kind = lines().filter(|(_, media)| media.kind() == kind);
+            let agreed = of_kind.filter_map(|(index, _)| agreed_scheme(ours, theirs, index));
+            agreed.max_by_key(|scheme| *scheme != Scheme::Plain).unwrap_or(self.of(kind))
+        };
+        let chats = lines().filter_map(|(index, _)| ours.msrp(index).zip(theirs.msrp(index)));
+        let has_tls = chats.map(|(own, peers)| own.is_tls && peers.is_tls).max();
+        LastEncryption {
+            audio: scheme(StreamKind::Audio),
+            video: scheme(StreamKind::Video),
+            text: scheme(StreamKind::Application),
+            has_chat_tls: has_tls.unwrap_or(self.has_chat_tls),
+        }
+    }
 }
 
 /// An audio format in an SDP of a leg. The peer's formats are what it can do; ours keep their payload
@@ -25,4 +73,10 @@ pub struct KnownFormat {
     pub stream: u8,
     pub is_peers: bool,
     pub format: Format,
+}
+
+/// The scheme on which two SDPs agree for a stream; `None` if it is off or not RTP.
+pub(crate) fn agreed_scheme(ours: &Sdp<'_>, theirs: &Sdp<'_>, index: usize) -> Option<Scheme> {
+    let (own, peers) = (ours.security(index)?.scheme, theirs.security(index)?.scheme);
+    Some(if own == peers { own } else { Scheme::Plain })
 }

@@ -31,8 +31,8 @@ pub struct FakeAnchor {
     /// Also decides whether the anchor has a fax gateway.
     pub can_transcode: bool,
     pub can_record: bool,
-    /// The MSRP streams of the last orders; `None` if the anchor relays none.
-    pub msrp: Option<Vec<super::MsrpStream>>,
+    /// The MSRP streams of each session that has some; `None` if the anchor relays none.
+    pub msrp: Option<BTreeMap<MediaId, Vec<super::MsrpStream>>>,
     /// A line for each remote endpoint that was set.
     pub log: Vec<String>,
     /// The DTMF digits that were written into the audio.
@@ -173,8 +173,10 @@ impl Anchor for FakeAnchor {
         })
     }
 
-    fn relay_msrp(&mut self, _: MediaId, streams: &[super::MsrpStream]) {
-        self.msrp = Some(streams.to_vec());
+    fn relay_msrp(&mut self, id: MediaId, streams: &[super::MsrpStream]) {
+        let sessions = self.msrp.get_or_insert_default();
+        sessions.insert(id, streams.to_vec());
+        sessions.retain(|_, streams| !streams.is_empty());
     }
 
     fn open(&mut self, id: MediaId, _timeout: Option<Duration>) -> Result<(), MediaError> {

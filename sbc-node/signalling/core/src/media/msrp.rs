@@ -31,6 +31,8 @@ pub struct MsrpSide {
     pub port: u16,
     pub uri: String,
     pub is_tls: bool,
+    /// The peer's messages do not cross, because it may send no early media.
+    pub is_muted: bool,
     /// `None` until the peer has answered.
     pub peer: Option<MsrpPeer>,
 }

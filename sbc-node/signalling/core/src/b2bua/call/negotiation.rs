@@ -560,6 +560,7 @@ impl Negotiation {
             theirs = None;
         }
         if let (Some(ours), Some(theirs)) = (&ours, &theirs) {
+            self.history.encryption = self.history.encryption.after(ours, theirs);
             let mut streams = ours.streams().zip(theirs.streams());
             self.history.was_two_way |= streams.any(|(ours, theirs)| {
                 let is_two_way = [ours.direction, theirs.direction] == [Direction::SendRecv; 2];

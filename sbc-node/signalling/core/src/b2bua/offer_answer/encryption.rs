@@ -20,7 +20,7 @@ use super::passing::{Refusal, Securities};
 use super::{dtmf, ice};
 use crate::b2bua::call::{FormerSecurity, Leg, Negotiation, StreamSide, StreamState};
 use crate::b2bua::env::Cx;
-use crate::media::{Encryption, MAX_STREAMS, StreamStats};
+use crate::media::{Encryption, MAX_STREAMS, StreamKind, StreamStats};
 use crate::routing::MediaSecurity;
 use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup};
 
@@ -116,7 +116,9 @@ impl FormerSecurity {
 /// Whether an offer needs nothing from this file: plain RTP between legs without a setting, on
 /// which the SBC does not encrypt.
 pub(crate) fn is_plain(sdp: &Sdp<'_>, writer: &Leg, reader: &Leg) -> bool {
-    let free = demanded(writer).is_none() && to_offer(reader).is_none();
+    let free = demanded(writer).is_none()
+        && to_offer(reader).is_none()
+        && !reader.sdp.history().encryption.has_srtp();
     free && !sdp.media().iter().any(|media| media.may_be_secured()) && !terminates(writer, reader)
 }
 
@@ -187,7 +189,7 @@ impl OfferPath<'_, '_> {
 /// reader. `None`: as it is.
 pub(crate) fn offer(
     cx: &mut Cx<'_>,
-    index: usize,
+    (index, kind): (usize, StreamKind),
     offered: &Security,
     way: &OfferPath<'_, '_>,
     ice: &mut Option<Credentials>,
@@ -195,10 +197,18 @@ pub(crate) fn offer(
     let scheme = accepted(way.demanded, offered)?;
     let former = way.reader_sdp.local(index);
     let passed = former.as_ref().is_some_and(|ours| way.passed(index, ours));
+    let had = way.reader.sdp.history().encryption.of(kind);
+    let follows_writer = matches!(to_offer(way.reader), None | Some(MediaSecurity::EndToEnd));
     let wanted = match &former {
         // A session keeps its protection.
         Some(_) if passed && scheme != Scheme::Dtls => None,
         Some(former) => Some(in_force(former)),
+        // A stream that comes back has the encryption that it had, unless the keys pass from end to end.
+        None if had != Scheme::Plain && follows_writer => match (had, wanted(way, scheme)?) {
+            (Scheme::Sdes, None) if scheme == Scheme::Sdes => None,
+            (Scheme::Dtls, _) => Some(MediaSecurity::Dtls),
+            (Scheme::Sdes | Scheme::Plain, _) => Some(MediaSecurity::Sdes),
+        },
         // RFC 8643: SRTP keys in an offer of plain RTP would encrypt the stream end to end.
         None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.terminates_srtp() => {
             Some(MediaSecurity::Optional)

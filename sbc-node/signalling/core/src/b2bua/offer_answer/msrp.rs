@@ -11,7 +11,7 @@ use super::encryption::LegSdp;
 use super::media::Media;
 use super::passing::{Passing, Role};
 use super::peer_network::PeerNetwork;
-use crate::b2bua::call::{Leg, Phase, StreamSide, slot};
+use crate::b2bua::call::{Leg, Phase, StreamState, slot};
 use crate::b2bua::env::Cx;
 use crate::media::{Latch, MsrpPeer, MsrpSide, MsrpStream, Remote, Side, StreamKind};
 use crate::routing::MediaSecurity;
@@ -99,7 +99,8 @@ impl Media {
             let offered = offered.filter(|_| p.role == Role::Answer);
             let as_written = media.protocol() == crate::sdp::Protocol::MsrpTls;
             let is_tls = offered.as_ref().or(ours.as_ref()).map(|end| end.is_tls);
-            let is_tls = is_tls.or(needs_tls(p.reader)).unwrap_or(as_written);
+            let had_tls = p.reader.sdp.history().encryption.has_chat_tls;
+            let is_tls = is_tls.or(needs_tls(p.reader)).unwrap_or(as_written || had_tls);
             // Phones that ring together share the port, and so the session.
             let ids = &mut self.msrp.get_or_insert_default().session_ids;
             let id = match &ours {
@@ -137,7 +138,7 @@ impl Media {
         let mut orders = Vec::new();
         for (index, stream) in self.streams.iter().enumerate() {
             let sides = [(Side::A, Some(a)), (Side::B, b)]
-                .map(|(side, leg)| self.msrp_side(cx, index, stream.of(side), leg?));
+                .map(|(side, leg)| self.msrp_side(cx, (index, stream), side, leg?));
             if sides.iter().any(Option::is_some) {
                 orders.push(MsrpStream { index, sides });
             }
@@ -152,10 +153,12 @@ impl Media {
     fn msrp_side(
         &self,
         cx: &mut Cx<'_>,
-        index: usize,
-        side: &StreamSide,
+        (index, stream): (usize, &StreamState),
+        side: Side,
         leg: &Leg,
     ) -> Option<MsrpSide> {
+        let is_muted = self.muted[slot(side)];
+        let side = stream.of(side);
         let (spec, local) = side.spec.zip(side.local).filter(|_| !leg.sdp.is_stand_in())?;
         let sdps = LegSdp::of(leg.sdp.in_force());
         let agreed = sdps.ours().and_then(|sdp| sdp.msrp(index));
@@ -181,6 +184,7 @@ impl Media {
             });
             Some(MsrpPeer { path: end.path, fingerprint: end.fingerprint, connect_to: address })
         });
-        Some(MsrpSide { spec, port: local.rtp.port(), uri: ours.path, is_tls: ours.is_tls, peer })
+        let port = local.rtp.port();
+        Some(MsrpSide { spec, port, uri: ours.path, is_tls: ours.is_tls, is_muted, peer })
     }
 }

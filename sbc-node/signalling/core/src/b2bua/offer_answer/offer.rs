@@ -10,7 +10,9 @@ use super::passing::{
 };
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
-use super::{demand, dtmf, early_offer, fax, formats, hold_music, ice, processing, transcode};
+use super::{
+    demand, downgrade, dtmf, early_offer, fax, formats, hold_music, ice, processing, transcode,
+};
 use crate::b2bua::call::{FormerSecurity, Leg, Offer, Offered, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote, Side};
@@ -102,6 +104,9 @@ impl Media {
         }
         sdp.decline_unrelayed();
         self.decline_msrp(cx, sdp, p.writer);
+        if self.is_renegotiating() && p.role != Role::OurOffer {
+            downgrade::decline_plain(p.writer, sdp, &self.streams);
+        }
         let is_guess = early_offer::is_answer_to_ours(cx, p);
         let guessed = if is_guess { early_offer::guess_codecs(sdp, p) } else { Default::default() };
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
@@ -275,9 +280,10 @@ impl Media {
         };
         for index in 0..sdp.media().len() {
             let mut answer = ToAnswer::default();
-            let security = match sdp.security(index) {
-                Some(offered) => {
-                    let security = encryption::offer(cx, index, &offered, &way, &mut self.ice);
+            let security = match sdp.security(index).zip(sdp.media().get(index)) {
+                Some((offered, media)) => {
+                    let line = (index, media.kind());
+                    let security = encryption::offer(cx, line, &offered, &way, &mut self.ice);
                     answer.before = FormerSecurity::new(&writer_sdp, &offered, index);
                     if let Ok(Some(_)) = &security {
                         let former = writer_sdp.local(index);

@@ -4,7 +4,9 @@ use media_crypto::ice::Mode;
 use media_crypto::{Fingerprint, MasterKey, Suite};
 use media_types::{Keys, Protection, SrtpKeys};
 
+use super::audio::b_offers;
 use super::basic::*;
+use super::negotiation::take_over;
 use super::session::hang_up;
 use super::world::*;
 use crate::contract::{AdoptMode, EndCause, EndedBy, Input, ReplicatedCall};
@@ -310,6 +312,54 @@ fn the_encryption_stays_on_each_stream_and_a_key_beside_plain_rtp_does_not_repla
         w.expect(Who::B, "488");
         w.nothing(Who::A);
     }
+}
+
+#[test]
+fn a_stream_that_was_removed_comes_back_only_with_its_encryption_also_on_the_next_node() {
+    let video =
+        format!("m=video 50010 RTP/SAVP 31\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:{KEY}\n");
+    let with_audio = |audio: &str| sdp(&format!("{HEAD}m=audio {audio} RTP/AVP 8\n{video}"));
+    let without_video = |port: u16| sdp(&format!("{}m=video {port} RTP/AVP 31\n", sdes(KEY)));
+    for (removed, plain) in [
+        (with_audio("0"), with_audio("50000")),
+        (with_audio("0"), with_audio("0") + "m=audio 50020 RTP/AVP 8\n"),
+        (without_video(0), without_video(50010)),
+    ] {
+        let mut w = World::new();
+        let invite = call(&mut w, &(sdes(KEY) + &video));
+        let call = answered(&mut w, invite, &(sdes(KEY) + &video));
+        b_offers(&mut w, &call, 1, (&removed, &removed));
+        let record = ReplicatedCall { answered_ms: 0, ..w.records.last().unwrap().clone() };
+        for mut w in [take_over(Settings::new(), &record), w] {
+            w.b_sends(&call.invite, "bobtag", "INVITE", 2, &plain);
+            w.expect(Who::B, "488");
+            w.nothing(Who::A);
+        }
+    }
+}
+
+#[test]
+fn a_plain_side_brings_a_stream_back_with_the_encryption_that_the_other_side_had() {
+    for (offer, protocol) in [(sdes(KEY), "RTP/SAVP"), (browser("actpass"), "UDP/TLS/RTP/SAVPF")] {
+        let mut w = world(None, Some(Plain));
+        let invite = call(&mut w, &offer);
+        let call = answered(&mut w, invite, SDP_B);
+        let removed = |protocol| sdp(&format!("{HEAD}m=audio 0 {protocol} 8\n"));
+        b_offers(&mut w, &call, 1, (&removed("RTP/AVP"), &removed(protocol)));
+        w.b_sends(&call.invite, "bobtag", "INVITE", 2, &sdp(SDP_B));
+        let again = body(&w.expect(Who::A, "INVITE"));
+        assert_eq!(line(&again, "m=").split(' ').nth(2), Some(protocol));
+    }
+}
+
+#[test]
+fn the_other_side_cannot_choose_a_plain_line_beside_the_encrypted_audio() {
+    let mut w = World::new();
+    let invite = call(&mut w, &sdes(KEY));
+    let call = answered(&mut w, invite, &sdes(OTHER_KEY));
+    let both = sdp(&format!("{}m=audio 50020 RTP/AVP 8\n", sdes(OTHER_KEY)));
+    w.b_sends(&call.invite, "bobtag", "INVITE", 1, &both);
+    assert!(body(&w.expect(Who::A, "INVITE")).contains("m=audio 0 RTP/AVP"));
 }
 
 /// Teams, Webex and others renumber the lines of their answers.

@@ -6,13 +6,13 @@ use super::session::hang_up;
 use super::world::*;
 use crate::contract::{AdoptMode, Input};
 use crate::media::{Fingerprint, MsrpSide, Side};
-use crate::routing::MediaSecurity;
+use crate::routing::{EarlyMedia, MediaSecurity};
 use crate::sdp::{MsrpEnd, Sdp, Setup};
 use crate::sip::Message;
 
 fn relaying(settings: Settings) -> World {
     let mut w = settings.begin();
-    w.anchor.msrp = Some(Vec::new());
+    w.anchor.msrp.get_or_insert_default();
     w
 }
 
@@ -29,7 +29,7 @@ fn end(message: &Message) -> MsrpEnd {
 }
 
 fn order(w: &World, side: Side) -> Option<MsrpSide> {
-    w.anchor.msrp.as_ref()?.first()?.sides[usize::from(side == Side::B)].clone()
+    w.anchor.msrp.as_ref()?.values().next()?.first()?.sides[usize::from(side == Side::B)].clone()
 }
 
 fn connects_to(w: &World, side: Side) -> Option<String> {
@@ -77,6 +77,26 @@ fn no_offer_takes_tls_off_a_chat() {
     w.b_sends(&call.invite, "bobtag", "INVITE", 1, &chat(Who::B, "TCP/MSRP", ""));
     w.expect(Who::B, "488");
     w.nothing(Who::A);
+
+    // Nor do two offers, of which the first removes the stream.
+    let removed = |who| chat(who, "TCP/MSRP", "").replace("message 2855", "message 0");
+    b_offers(&mut w, &call, 2, (&removed(Who::B), &removed(Who::A)));
+    w.b_sends(&call.invite, "bobtag", "INVITE", 3, &chat(Who::B, "TCP/MSRP", ""));
+    w.expect(Who::B, "488");
+}
+
+#[test]
+fn a_caller_that_may_send_no_early_media_chats_only_after_the_answer() {
+    let mut settings = Settings::new();
+    settings.one.early_media = EarlyMedia::Gated;
+    let mut w = relaying(settings);
+    let muted = |w: &World| Side::BOTH.map(|side| order(w, side).unwrap().is_muted);
+    let invite = offer(&mut w, &chat(Who::A, "TCP/MSRP", ""));
+    w.answer(Who::B, &invite, 183, "bobtag", &chat(Who::B, "TCP/MSRP", ""));
+    w.expect(Who::A, "183");
+    assert_eq!(muted(&w), [true, false]);
+    answer(&mut w, invite, &chat(Who::B, "TCP/MSRP", ""));
+    assert_eq!(muted(&w), [false, false]);
 }
 
 #[test]
