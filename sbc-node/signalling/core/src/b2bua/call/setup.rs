@@ -14,7 +14,7 @@ use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, Shard
 use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
-use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk, TrunkId};
+use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk, TrunkConfig, TrunkId};
 use crate::sip::{HeaderName, Message, NameAddr, bare_user};
 use crate::timer::TimerKey;
 use crate::transaction::{ClientId, ServerId};
@@ -408,6 +408,10 @@ impl Setup {
     /// The target that began or failed last, while targets are tried.
     pub(crate) fn current_hop(&self) -> Option<&Hop> {
         self.search.plan.targets.get(self.trying()?.hop)
+    }
+
+    pub(crate) fn current_trunk(&self) -> Option<&TrunkConfig> {
+        Some(&self.current_hop()?.trunk.config)
     }
 
     pub(crate) fn attempts(&self) -> impl Iterator<Item = &Attempt> {

@@ -12,28 +12,23 @@ use super::{downgrade, fax, formats, msrp, preconditions, stated_bandwidth, tran
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
-use crate::routing::Hold;
-use crate::sdp::{Direction, Sdp, Security, Stream, StreamAnchor};
+use crate::routing::{Hold, TrunkConfig};
+use crate::sdp::{Codec, Direction, Sdp, Security, Stream, StreamAnchor};
 
 impl Media {
     /// Answers the first audio stream of the caller's offer and declines the others. Offers that were
-    /// sent on to targets stay open.
+    /// sent on to targets stay open. `target` is the trunk that is being called.
     pub(crate) fn answer_alone(
         &mut self,
         cx: &mut Cx<'_>,
         a: &mut Leg,
         offer: &Bytes,
+        target: Option<&TrunkConfig>,
     ) -> Result<Bytes, Refusal> {
         let mut answer = OwnAnswer::without_formats(offer, a, |stream, media| {
             stream.direction.receives() && !media.audio_codecs().is_empty()
         })?;
-        let OwnAnswer { asked, sdp, index, .. } = &mut answer;
-        if let Some((media, offered)) =
-            sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
-        {
-            transcode::answer_with_own(media, offered);
-            transcode::answer_events(media, offered, a.trunk.config.audio.dtmf);
-        }
+        answer.choose_formats(a, target);
         self.put_in_force(cx, Side::A, a, answer)
     }
 
@@ -44,21 +39,10 @@ impl Media {
         side: Side,
         leg: &mut Leg,
         offer: &Bytes,
+        target: Option<&TrunkConfig>,
     ) -> Result<Bytes, Refusal> {
         let mut answer = OwnAnswer::without_formats(offer, leg, |_, _| true)?;
-        let OwnAnswer { asked, sdp, index, .. } = &mut answer;
-        if let Some((media, offered)) =
-            sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
-        {
-            // The relay can play ringback only in a codec that it knows.
-            if !transcode::answer_with_own(media, offered)
-                && let Some(first) = offered.media_codecs().first()
-            {
-                media.remove_formats();
-                media.add_as(first.payload, &offered.format(first));
-            }
-            transcode::answer_events(media, offered, leg.trunk.config.audio.dtmf);
-        }
+        answer.choose_formats(leg, target);
         self.put_in_force(cx, side, leg, answer)
     }
 
@@ -140,6 +124,22 @@ impl<'s> OwnAnswer<'s> {
     /// Accepts the audio stream at a place that was chosen before.
     pub(super) fn at(offer: &'s Bytes, leg: &Leg, place: u8) -> Result<Self, Refusal> {
         Self::choose(offer, leg, |_, _| true, |_, index| index == usize::from(place))
+    }
+
+    /// Gives the accepted stream one codec, and telephone events.
+    fn choose_formats(&mut self, leg: &Leg, target: Option<&TrunkConfig>) {
+        let (asked, index, config) = (&self.asked, self.index, &leg.trunk.config);
+        let Some(media) = self.sdp.media_mut().get_mut(index) else { return };
+        let Some(offered) = asked.media().get(index) else { return };
+        let fits = |codec: &Codec<'_>| asked.has_room_for(index, codec);
+        // The relay can play ringback only in a codec that it knows.
+        if !transcode::answer_with_own(media, offered, &config.codecs, target, fits)
+            && let Some(first) = offered.media_codecs().first()
+        {
+            media.remove_formats();
+            media.add_as(first.payload, &offered.format(first));
+        }
+        transcode::answer_events(media, offered, config.audio.dtmf);
     }
 
     fn choose(

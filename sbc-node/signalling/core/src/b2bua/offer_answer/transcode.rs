@@ -14,7 +14,7 @@ use super::passing::{Passing, Securities, apply_codecs, is_readable};
 use super::streams::side_spec;
 use crate::b2bua::call::Leg;
 use crate::media::AudioCodec;
-use crate::routing::{CodecPolicy, DtmfMode};
+use crate::routing::{CodecPolicy, DtmfMode, TrunkConfig};
 use crate::sdp::{Codec, Media, Sdp};
 
 /// The telephone-event clock rate that every phone supports.
@@ -247,13 +247,33 @@ pub(super) fn answer_with_cheapest(
     true
 }
 
-/// Replaces all formats of `media` by the first codec of `asked` that the SBC has, for audio that the SBC
-/// plays itself. Returns `false` if there is none.
-pub(super) fn answer_with_own(media: &mut Media<'_>, asked: &Media<'_>) -> bool {
+/// Replaces all formats of `media` by a codec of `asked` in which the SBC plays its own audio. The offerer may
+/// keep that codec for the call, so it is the best one opposite those that the trunk of the `target` names, and
+/// otherwise the first. Returns `false` if there is none.
+pub(super) fn answer_with_own(
+    media: &mut Media<'_>,
+    asked: &Media<'_>,
+    policy: &CodecPolicy,
+    target: Option<&TrunkConfig>,
+    fits: impl Fn(&Codec<'_>) -> bool,
+) -> bool {
     let offered = asked.media_codecs();
-    let own = offered.iter().find_map(|codec| Some((codec.payload, codec.audio_codec()?)));
-    let Some((payload_type, codec)) = own else { return false };
-    set_codec(media, payload_type, codec, false);
+    let own = offered.iter().filter_map(|format| Some((format, format.audio_codec()?)));
+    let mut expected = target.map_or_else(Vec::new, |trunk| trunk.audio.transcode.to_vec());
+    if expected.is_empty() {
+        let allowed = own.clone().filter(|(format, codec)| {
+            target.is_none_or(|trunk| trunk.codecs.allows(codec.name(), format.clock_hz))
+        });
+        expected.extend(allowed.map(|(_, codec)| codec));
+    }
+    let is_other_narrow = expected.first().is_some_and(|codec| is_narrow(*codec));
+    let best = own.min_by_key(|(format, codec)| {
+        let is_converted = !expected.iter().any(|it| it.has_payloads_of(*codec));
+        let cost = is_converted.then(|| rank(*codec, is_other_narrow));
+        (!fits(format), policy.rank(codec.name(), format.clock_hz), cost)
+    });
+    let Some((format, codec)) = best else { return false };
+    set_codec(media, format.payload, codec, false);
     true
 }
 

@@ -103,7 +103,7 @@ impl Responder<'_> {
             return self.media.first_answer_alone(cx, self.a);
         }
         let offer = first_offer(setup.invite(), self.a, None)?;
-        self.media.answer_alone(cx, self.a, &offer).ok()
+        self.media.answer_alone(cx, self.a, &offer, setup.current_trunk()).ok()
     }
 
     /// Sends 183 with our answer.

@@ -87,7 +87,7 @@ impl Responder<'_> {
         let sdp = if has_offer {
             let offer = body::sdp(message).unwrap_or_default();
             // RFC 3725 §4.3: the phone has no other party yet.
-            self.media.answer_any_audio(cx, Side::B, &mut winner.leg, &offer)?;
+            self.media.answer_any_audio(cx, Side::B, &mut winner.leg, &offer, None)?;
             None
         } else {
             self.final_sdp(cx, winner, message)?

@@ -127,10 +127,16 @@ impl Bridge<'_> {
 
     /// Answers a further offer of a caller that has only our own answer.
     fn answer_again_alone(&mut self, cx: &mut Cx<'_>, offer: &Bytes) -> Option<Bytes> {
+        let target = match &*self.phase {
+            Phase::Setup(setup) => setup.current_trunk(),
+            Phase::Up(_) | Phase::Ending(_) => None,
+        };
+        // The target of a transfer is offered the codecs of all the caller's offers.
+        self.a.sdp.remember();
         if self.media.all_services().is_some() {
-            self.media.answer_alone(cx, self.a, offer).ok()
+            self.media.answer_alone(cx, self.a, offer, target).ok()
         } else {
-            self.media.answer_any_audio(cx, Side::A, self.a, offer).ok()
+            self.media.answer_any_audio(cx, Side::A, self.a, offer, target).ok()
         }
     }
 

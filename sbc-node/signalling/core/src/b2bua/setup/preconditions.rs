@@ -159,7 +159,8 @@ impl Responder<'_> {
             return None;
         }
         self.a.peer.preconditions = PeerPreconditions::Expected;
-        let answer = self.media.answer_any_audio(cx, Side::A, self.a, &offer).ok()?;
+        let target = self.setup.current_trunk();
+        let answer = self.media.answer_any_audio(cx, Side::A, self.a, &offer, target).ok()?;
         self.open_own_dialog(cx, &answer);
         Some(())
     }

@@ -54,6 +54,27 @@ fn the_caller_gets_the_cheapest_codec_that_loses_no_quality() {
 }
 
 #[test]
+fn the_answer_for_ringback_has_the_best_codec_for_those_that_the_called_trunk_names() {
+    let mut denying = Settings::new();
+    denying.one.codecs.deny = vec!["opus".into()];
+    for (mut settings, offered, chosen) in [
+        (transcoding(Pcmu), "97 98 8", "8"),
+        (transcoding(G729), "97 8 18", "18"),
+        (transcoding(G722), "8 97", "97"),
+        (denying, "96 9 8", "9"),
+        (Settings::new(), "96 8", "96"),
+    ] {
+        settings.pbx.audio.ringback = Some("ringback".into());
+        settings.pbx.takes_reinvites = false;
+        let mut w = settings.begin();
+        let invite = offer(&mut w, &audio(Who::A, offered, DYNAMIC));
+        w.answer(Who::B, &invite, 180, "bobtag", "");
+        let early = w.all(Who::A).into_iter().find(|it| !it.body().is_empty()).unwrap();
+        assert_eq!(formats(&early), chosen, "{offered}");
+    }
+}
+
+#[test]
 fn a_preference_and_a_lack_of_bandwidth_come_before_the_cost() {
     let mut preferring = transcoding(Pcmu);
     preferring.pbx.codecs.prefer = vec!["G729".into()];
