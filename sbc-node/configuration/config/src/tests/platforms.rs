@@ -74,6 +74,7 @@ fn a_platform_stands_for_its_keys_and_those_of_the_trunk_win() {
 
 #[test]
 fn the_keys_of_a_dialect_come_from_a_class_and_are_checked() {
+    use sbc_core::routing::{CallerHeader, DialledHeader, OwnUser};
     let file = |keys: &str| {
         let trunk = "peers = \"sip.carrier.example\"";
         let own = MINIMAL.replace(trunk, &format!("{trunk}\nclass = \"c\""));
@@ -82,7 +83,22 @@ fn the_keys_of_a_dialect_come_from_a_class_and_are_checked() {
     let config = good(&file("from-user = \"acme\"\ntgrp = \"a\"\ntrunk-context = \"+49\""));
     let dialect = &config.routing.trunks[1].dialect;
     assert_eq!(dialect.trunk_group.as_deref(), Some(";tgrp=a;trunk-context=+49"));
-    assert_eq!(dialect.caller_in, sbc_core::routing::CallerHeader::PPreferredIdentity);
+    assert_eq!(dialect.caller_in, CallerHeader::PPreferredIdentity);
+    let keys = "contact-user = \"desk\"\ncontact-host = \"b.example\"\nuser-phone = true\n\
+        from-user = \"acme\"\ncaller-in = \"remote-party-id\"\ndialled-in = \"to\"\nreinvite = false";
+    let of_class = &good(&file(keys)).routing.trunks[1];
+    let own = |keys: &str| file(keys).replace("class = \"c\"", "class = \"c\"\nuser-phone = false");
+    let with_own = &good(&own(keys)).routing.trunks[1];
+    for (trunk, user_phone) in [(of_class, true), (with_own, false)] {
+        let dialect = &trunk.dialect;
+        assert_eq!(dialect.user_phone, Some(user_phone));
+        assert_eq!(dialect.contact_user, Some(OwnUser::Text("desk".into())));
+        assert_eq!(dialect.contact_host.as_deref(), Some("b.example"));
+        assert_eq!(dialect.from_user, Some(OwnUser::Text("acme".into())));
+        assert_eq!(dialect.caller_in, CallerHeader::RemotePartyId);
+        assert_eq!(dialect.dialled_in, DialledHeader::To);
+        assert!(!trunk.takes_reinvites);
+    }
     for (keys, problem) in [
         ("from-user = \"{account}\"", "needs a trunk with register or credentials"),
         ("contact-user = \"a@b\"", "neither a user part"),

@@ -262,15 +262,17 @@ impl Bridge<'_> {
             return None;
         }
         let leg = self.leg(side)?;
-        let uri = match (&leg.user, side) {
+        // The target of a transfer was dialled in the form of a trunk that has left the call.
+        let was_dialled_by_a = side == Side::B && self.facts.billing().transfer_of.is_none();
+        let uri = match (&leg.user, was_dialled_by_a) {
             (Some(user), _) => format!("sip:{}@{}", public_number_of(cx, user)?, user.domain()),
-            (None, Side::A) => {
+            (None, false) => {
                 let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
                 let rules = &leg.trunk.config.translate_in;
                 translated_uri(uri, Field::From, [rules, &[]])
                     .unwrap_or_else(|| uri.as_str().into())
             }
-            (None, Side::B) => {
+            (None, true) => {
                 let (dialled, rules) = (self.facts.dialled(), &self.a.trunk.config.translate_in);
                 let uri = UriRef::parse(dialled).ok();
                 uri.and_then(|uri| translated_uri(uri, Field::RequestUri, [rules, &[]]))

@@ -8,7 +8,7 @@ use super::hide::{Crossing, or_written};
 use crate::b2bua::env::Cx;
 use crate::contract::{DialogName, Replaced};
 use crate::net::{Listener, Transport};
-use crate::routing::{Field, Trunk};
+use crate::routing::{Dialect, Field, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, Method, NameAddr, Scheme, UriRef, percent_decode};
 
@@ -30,14 +30,15 @@ pub(crate) fn crossing(
 ) -> String {
     let translated = way.translated(uri, Field::ReferTo);
     let at = Listener { advertise_host: contact_host(way.to, at), ..at.clone() };
-    refer_to(or_written(translated.as_deref(), uri), &at, replaces, more)
+    let uri = or_written(translated.as_deref(), uri);
+    refer_to(&AtOurs { uri, at: &at, dialect: &way.to.dialect }, replaces, more)
 }
 
 /// Writes Refer-To with the address of our Contact. The transferred call then comes to the listener
 /// that the other side already uses, and is routed like any other. `more` are further headers for
 /// that call.
-fn refer_to(uri: UriRef<'_>, at: &Listener, replaces: Option<&str>, more: &str) -> String {
-    let mut text = format!("<{}", AtOurs { uri, at });
+fn refer_to(uri: &AtOurs<'_>, replaces: Option<&str>, more: &str) -> String {
+    let mut text = format!("<{uri}");
     if let Some(replaces) = replaces {
         text.push_str("?Replaces=");
         text.push_str(replaces);
@@ -55,6 +56,7 @@ fn refer_to(uri: UriRef<'_>, at: &Listener, replaces: Option<&str>, more: &str) 
 struct AtOurs<'a> {
     uri: UriRef<'a>,
     at: &'a Listener,
+    dialect: &'a Dialect,
 }
 
 impl fmt::Display for AtOurs<'_> {
@@ -78,6 +80,7 @@ impl fmt::Display for AtOurs<'_> {
         }
         let mut params = String::new();
         self.uri.push_params(&mut params);
+        self.dialect.mark_number(&mut params, 0, self.uri.user().unwrap_or(""));
         f.write_str(&params)
     }
 }
@@ -156,6 +159,7 @@ mod tests {
             retired: false,
             group: 0,
         };
+        let dialect = &Dialect::default();
         let udp = Transport::Udp;
         let tcp = Transport::Tcp;
         let tls = Transport::Tls;
@@ -179,12 +183,14 @@ mod tests {
             ("urn:service:sos", at(udp, 5060, "sbc.example"), "<urn:service:sos>"),
         ] {
             let parsed = UriRef::parse(uri).expect(uri);
-            assert_eq!(refer_to(parsed, &listener, None, ""), wanted, "{uri}");
+            let ours = AtOurs { uri: parsed, at: &listener, dialect };
+            assert_eq!(refer_to(&ours, None, ""), wanted, "{uri}");
         }
         let parsed = UriRef::parse("sip:a@b").expect("uri");
         let at = at(udp, 5080, "203.0.113.9");
-        let named = refer_to(parsed, &at, Some("x%3Bto-tag%3D1"), "User-to-User=56");
+        let ours = AtOurs { uri: parsed, at: &at, dialect };
+        let named = refer_to(&ours, Some("x%3Bto-tag%3D1"), "User-to-User=56");
         assert_eq!(named, "<sip:a@203.0.113.9:5080?Replaces=x%3Bto-tag%3D1&User-to-User=56>");
-        assert_eq!(refer_to(parsed, &at, None, "X=1"), "<sip:a@203.0.113.9:5080?X=1>");
+        assert_eq!(refer_to(&ours, None, "X=1"), "<sip:a@203.0.113.9:5080?X=1>");
     }
 }

@@ -175,6 +175,22 @@ fn numbers_are_translated_in_every_header_that_a_rule_covers() {
 }
 
 #[test]
+fn a_number_in_refer_to_is_marked_as_its_trunk_wants() {
+    for (user_phone, target, passed) in [
+        (Some(true), "+4940777@h", "+4940777@203.0.113.9;user=phone"),
+        (Some(true), "desk@h", "desk@203.0.113.9"),
+        (Some(false), "+4940777@h;user=phone", "+4940777@203.0.113.9"),
+        (None, "+4940777@h;user=phone", "+4940777@203.0.113.9;user=phone"),
+    ] {
+        let mut w = with_carrier(|trunk| trunk.dialect.user_phone = user_phone);
+        let call = set_up(&mut w, "", "");
+        w.a_sends(&call.ok, "REFER", 102, &format!("Refer-To: <sip:{target}>\n"));
+        let refer = w.expect(Who::B, "REFER");
+        assert_eq!(line(&refer, HeaderName::ReferTo), format!("<sip:{passed}>"));
+    }
+}
+
+#[test]
 fn an_application_holds_a_peer_that_takes_no_reinvite_at_the_relay() {
     let mut w = with_carrier(|trunk| trunk.takes_reinvites = false);
     let set = set_up(&mut w, "", "");
