@@ -23,7 +23,7 @@ use super::transfer::{audio_place, set_codecs};
 use super::{formats, msrp, payload_types, preconditions, stated_bandwidth, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, StreamState, fit_answer};
 use crate::b2bua::env::Cx;
-use crate::media::{Remote, Side, StreamKind};
+use crate::media::{MAX_STREAMS, Remote, Side, StreamKind};
 use crate::routing::Hold;
 use crate::sdp::{self, Codec, Direction, Format, Sdp, Security};
 
@@ -96,13 +96,17 @@ fn offer_again(leg: &mut Leg, far: &LegSdp<'_>) -> Option<Bytes> {
 }
 
 impl Media {
-    /// Whether the relay has other ports for the audio of a fixed session than its peer knows.
+    /// Whether the relay has other ports for the audio, or else the first stream, of a fixed session than its peer knows.
     pub(crate) fn has_left_fixed(&self, side: Side, leg: &Leg) -> bool {
         if !leg.sdp.is_fixed() || !self.open {
             return false;
         }
-        let Some(index) = audio_place(&leg.sdp) else { return false };
         let sdps = LegSdp::of(leg.sdp.in_force());
+        let is_live = |index: &usize| {
+            sdps.stream(*index).is_some_and(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0)
+        };
+        let index = audio_place(&leg.sdp).or_else(|| (0..MAX_STREAMS).find(is_live));
+        let Some(index) = index else { return false };
         let known = sdps.ours().and_then(|ours| ours.stream(index)?.rtp);
         let local = self.streams.get(index).and_then(|stream| stream.of(side).local);
         local.map(|local| local.rtp) != known
