@@ -34,6 +34,7 @@ impl Family {
             | Action::CallWithEarlyUpdate
             | Action::Failover(_)
             | Action::CallWithNewContact
+            | Action::CallBeforeRegistered
             | Action::Pickup
             | Action::BotCalls
             | Action::ClickToCall => Family::Call,

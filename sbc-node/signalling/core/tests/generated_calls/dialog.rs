@@ -219,8 +219,6 @@ impl Dialog {
         let is_late = self.party.has(Feature::LateOffer);
         if !is_late && replaces.is_none() {
             preconditions::demand(&self.party, &mut self.session, &mut invite);
-            // A pickup is answered at once, and this peer reports its bearer only in an early dialog.
-            self.session.awaits_bearer &= !uri.contains(node::PICKUP_CODE);
         }
         invite.with_sdp((!is_late).then(|| self.session.offer(Change::AllCodecs)))
     }
@@ -376,6 +374,9 @@ impl Dialog {
         if self.state == State::Early {
             self.state = State::Confirmed;
             self.status = ok.status();
+            if preconditions::reserve_late(&self.party, &mut self.session) {
+                self.intend(txn.now, Change::AllCodecs, false);
+            }
         }
         let has_media = !matches!(answer, Some(Err(_))) && self.session.streams().next().is_some();
         txn.acknowledge(ok, ack.with_sdp(answer.map(|answer| answer.unwrap_or_else(|no| no))));

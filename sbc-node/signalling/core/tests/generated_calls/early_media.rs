@@ -43,12 +43,16 @@ pub(crate) fn check(parties: &[Party], to: usize, message: &Message) -> Checked 
 }
 
 /// Nobody pays before the answer, so a caller is heard only if a trusted callee asks for that.
-pub(crate) fn check_gate(caller: &End<'_>, callee: &End<'_>) -> Checked {
-    let parties = [caller.party, callee.party];
+pub(crate) fn is_muted(caller: &Party, callee: &Party) -> bool {
+    let parties = [caller, callee];
     let is_gated = parties.iter().any(|party| party.has(Feature::TrunkGatesEarlyMedia))
         || parties.iter().all(|party| party.has(Feature::AsksForEarlyMedia));
+    is_gated && !may_authorise(callee)
+}
+
+pub(crate) fn check_gate(caller: &End<'_>, callee: &End<'_>) -> Checked {
     let is_open = caller.port.remote.is_some_and(|remote| remote.sends);
-    if is_gated && !may_authorise(callee.party) {
+    if is_muted(caller.party, callee.party) {
         ensure!(!is_open, "a caller talks before the answer");
     } else {
         ensure!(is_open || !caller.stream.sends(), "a caller is muted without a reason");

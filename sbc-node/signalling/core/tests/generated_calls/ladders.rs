@@ -32,7 +32,7 @@ fn is_of_pickup(data: &[u8]) -> bool {
 impl Ladders {
     pub(crate) fn on_wire(&mut self, direction: Direction, peer: SocketAddr, data: &Bytes) {
         // A registration belongs to no call.
-        if !str::from_utf8(data).is_ok_and(|text| text.contains("Call-ID: register-")) {
+        if !str::from_utf8(data).is_ok_and(|text| text.contains(" REGISTER\r\n")) {
             self.unreported.push((direction, peer, data.clone()));
         }
     }

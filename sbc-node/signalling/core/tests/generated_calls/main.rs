@@ -8,8 +8,9 @@
 //! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs`, `preconditions.rs` | a model peer |
 //! | `bot.rs`, `bot_steps.rs` | the gateway to bots as a party, and the steps of its calls |
 //! | `failover.rs`, `one_dialog.rs`, `new_contact.rs`, `transports.rs` | targets that fail, callers like browsers, a phone that registers again, TCP and TLS |
-//! | `dialects.rs`, `no_reinvite.rs` | peers that are untidy, have a dialect, or take no re-INVITE |
-//! | `mobile.rs`, `early_media.rs`, `charging_vector.rs`, `bandwidth.rs`, `media_end.rs` | mobile networks: their headers, `b=AS`, our RTCP and our choice of a codec |
+//! | `dialects.rs`, `no_reinvite.rs`, `overtaking.rs` | peers that are untidy, have a dialect, take no re-INVITE, or call before their 200 to a REGISTER |
+//! | `mobile.rs`, `early_media.rs`, `charging_vector.rs`, `bandwidth.rs`, `media_end.rs` | mobile networks: their headers, bandwidth, our RTCP and our choice of a codec |
+//! | `chat.rs` | MSRP |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -24,6 +25,7 @@ mod bandwidth;
 mod bot;
 mod bot_steps;
 mod charging_vector;
+mod chat;
 mod coverage;
 mod dialects;
 mod dialog;
@@ -41,6 +43,7 @@ mod new_contact;
 mod no_reinvite;
 mod node;
 mod one_dialog;
+mod overtaking;
 mod peer;
 mod play;
 mod preconditions;
@@ -74,6 +77,8 @@ const TRANSPORT_SEEDS: u64 = 100;
 const DIALECT_SEEDS: u64 = 100;
 const NO_REINVITE_SEEDS: u64 = 200;
 const MOBILE_SEEDS: u64 = 200;
+const CHAT_SEEDS: u64 = 60;
+const OVERTAKING_SEEDS: u64 = 30;
 const BOT_SEEDS: u64 = 200;
 const INTERCONNECT_SEEDS: u64 = 400;
 
@@ -243,7 +248,31 @@ fn generated_calls_among_mobile_networks_keep_their_rules() {
     if let Some(seed) = variable("CALL_SEED") {
         return replay(mobile::script, seed);
     }
-    play_all(mobile::script, variable("CALL_SEEDS").unwrap_or(MOBILE_SEEDS));
+    let seeds = variable("CALL_SEEDS").unwrap_or(MOBILE_SEEDS);
+    let limited = play_all(mobile::script, seeds).count("calls with too much video");
+    assert!(seeds < MOBILE_SEEDS || limited > 0);
+}
+
+#[test]
+fn generated_calls_keep_their_chats() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(chat::script, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(CHAT_SEEDS);
+    let steps = play_all(chat::script, seeds).count("steps with a chat");
+    assert!(seeds < CHAT_SEEDS || steps >= 20, "{steps} steps with a chat");
+}
+
+#[test]
+fn generated_calls_may_overtake_the_200_to_a_register() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(overtaking::script, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(OVERTAKING_SEEDS);
+    let coverage = play_all(overtaking::script, seeds);
+    assert!(seeds < OVERTAKING_SEEDS || coverage.has(Action::CallBeforeRegistered));
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

@@ -309,6 +309,8 @@ impl Media {
         let from = self.main_end(world, callee)?;
         from.check_joined(&to)?;
         crate::early_media::check_gate(&to, &from)?;
+        let is_muted = crate::early_media::is_muted(to.party, from.party);
+        crate::chat::check(world, [leg, callee], is_muted)?;
         if from.party.has(Feature::OnlyListens) {
             return Ok(());
         }

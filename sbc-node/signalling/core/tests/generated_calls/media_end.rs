@@ -26,20 +26,25 @@ pub(crate) fn check_reports(to: &End<'_>, from: &End<'_>, is_direct: bool) -> Ch
 
 /// The answer to the first offer of a caller that shares no codec with its callee.
 pub(crate) fn check_choice(caller: &End<'_>, callee: &End<'_>) -> Checked {
-    // The SBC keeps a codec that the caller has chosen, or has heard before the answer.
-    let has_settled =
-        caller.party.has_any(&[Feature::LateOffer, Feature::TurnsInPrack, Feature::TrunkOneDialog])
-            || callee.party.has(Feature::AnswersTwice);
+    // The SBC keeps a codec that the caller has chosen, or has had in an earlier answer of the callee.
+    let has_settled = caller.party.has_any(&[Feature::LateOffer, Feature::TurnsInPrack])
+        || callee.party.has(Feature::AnswersTwice);
     let offered = &caller.party.codecs;
     if has_settled || offered.iter().any(|codec| callee.party.codecs.contains(codec)) {
         return Ok(());
     }
     let [ours, theirs] = [caller, callee].map(|end| end.stream.codecs());
-    let is_wide = |codec: &Codec| matches!(codec, Codec::G722 | Codec::Opus);
+    let is_wide = |codec: &Codec| codec.is_wideband();
     if theirs.iter().all(is_wide) && offered.iter().any(is_wide) {
         ensure!(
             ours.iter().all(is_wide),
             "a wideband call is transcoded to narrowband",
+            "{ours:?}"
+        );
+        let cheapest = [Codec::G722, Codec::Opus].into_iter().find(|it| offered.contains(it));
+        ensure!(
+            cheapest.is_none_or(|it| ours == [it]),
+            "a codec is dearer than needed",
             "{ours:?}"
         );
     } else if !theirs.iter().any(is_wide) && offered.iter().any(|codec| codec.is_g711()) {

@@ -9,7 +9,9 @@ use sbc_core::contract::{CallPolicy, Config, RegistrarConfig};
 use sbc_core::fixtures;
 use sbc_core::guard::{Guard, GuardConfig};
 use sbc_core::net::{Flow, INTERNAL, Interface, InterfaceId, Transport};
-use sbc_core::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays};
+use sbc_core::registrar::{
+    ChangedSettings, Flows, RegistrarPolicy, Replays, UpstreamMode, UpstreamPolicy,
+};
 use sbc_core::routing::{
     Credential, DtmfMode, FaxMode, MediaSecurity, Peer, RecordMode, RecorderConfig,
     RecordingConfig, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, SessionTimerMode, Table,
@@ -99,6 +101,15 @@ fn registrar(parties: &[Party]) -> Option<RegistrarConfig> {
         replicated: false,
         ..RegistrarPolicy::default()
     };
+    if parties[1].has(Feature::RegistersAtCaller) {
+        policy.upstream = vec![Arc::new(UpstreamPolicy {
+            domains: Vec::new(),
+            trunk: name(0).to_string().into(),
+            mode: UpstreamMode::Contact,
+            expires_s: 7_200,
+            challenges_all: false,
+        })];
+    }
     policy.codes.pickup = Some(PICKUP_CODE.into());
     Some(RegistrarConfig {
         queues: Arc::default(),

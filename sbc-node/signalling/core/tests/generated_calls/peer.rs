@@ -44,6 +44,8 @@ pub(crate) struct Peer {
     referrals: Vec<Referral>,
     /// The number of DTMF digits that have come by INFO.
     pub(crate) digits: usize,
+    /// The last REGISTER of the SBC, which the script answers.
+    pub(crate) registration: Option<Message>,
 }
 
 impl Peer {
@@ -58,6 +60,7 @@ impl Peer {
             challenges: 0,
             referrals: Vec::new(),
             digits: 0,
+            registration: None,
         }
     }
 
@@ -127,6 +130,10 @@ impl Peer {
         }
         match message.status() {
             Some(status) => self.take_response(message, status),
+            None if message.method() == "REGISTER" => {
+                self.registration = Some(message.clone());
+                Ok(())
+            }
             None => self.take_request(message),
         }
     }

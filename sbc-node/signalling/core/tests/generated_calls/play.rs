@@ -14,6 +14,7 @@ use crate::media::{Leg, Media, check_sources};
 use crate::node;
 use crate::one_dialog;
 use crate::peer::{RING_MS, Reaction};
+use crate::preconditions;
 use crate::relay::Dtmf;
 use crate::script::{
     Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, Twist, name,
@@ -91,7 +92,9 @@ pub(crate) fn play(script: &Script, has_ladder: bool) -> Run {
     let has_takeover = |played: &Played| played.action == Action::Takeover;
     // A request that a crash has interrupted is sent again, and may then have another outcome.
     let has_crash = script.steps.iter().any(|step| step.crash.is_some());
-    if run.fault.is_none() && !has_crash && run.steps.iter().any(has_takeover) {
+    // A chat needs a re-INVITE after each takeover, in whose answer a peer may change its codecs.
+    let has_chat = script.parties.iter().any(|party| party.has(Feature::Chats));
+    if run.fault.is_none() && !has_crash && !has_chat && run.steps.iter().any(has_takeover) {
         let twin = play_once(script, false, has_ladder);
         if twin.fault.is_some() {
             return twin;
@@ -220,8 +223,12 @@ impl Stage {
         }
         self.media.check_call(&self.world, legs, self.is_recorded)?;
         if self.media.check_direct(&self.world, legs)? {
-            *self.world.traffic.entry("steps with direct media".into()).or_default() += 1;
+            self.world.count("steps with direct media");
         }
+        if crate::chat::check(&self.world, legs, false)? {
+            self.world.count("steps with a chat");
+        }
+        crate::bandwidth::check_use(&self.world, legs)?;
         for leg in legs {
             let end = self.media.main_end(&self.world, leg)?;
             played.parties.push(leg.party);
@@ -248,6 +255,7 @@ impl Stage {
             }
             (Action::Failover(mishap), _) => self.fail_over(mishap, step),
             (Action::CallWithNewContact, _) => self.call_with_new_contact(),
+            (Action::CallBeforeRegistered, _) => self.call_before_registered(),
             (Action::Pickup, _) => self.pick_up(),
             (Action::ClickToCall, _) => self.click_to_call(),
             (Action::HangUp, _) => self.hang_up(sides.map(|[leg, _]| leg)),
@@ -345,7 +353,7 @@ impl Stage {
         }
         self.world.settle()?;
         self.world.peers[1].reaction = Reaction::Answers;
-        crate::preconditions::check_alerting(&self.world.peers[0], &self.world.peers[callee])?;
+        preconditions::check_alerting(&self.world.peers[0], &self.world.peers[callee])?;
         let Some(legs) = self.answered(0, None).zip(self.answered(callee, None)) else {
             let must = self.must_connect(0, 1) && self.must_connect(0, callee);
             let status = self.world.peers[0].dialogs[invite].status;
@@ -358,6 +366,7 @@ impl Stage {
                 self.media.main_end(&self.world, legs.1),
             );
             crate::media_end::check_choice(&a?, &b?)?;
+            crate::bandwidth::check_admission(&mut self.world, legs.into())?;
         }
         self.begin(legs.into());
         Ok(ending)
@@ -367,7 +376,8 @@ impl Stage {
     pub(crate) fn check_ringing(&mut self, step: &Step, callee: Leg) -> Checked {
         let caller = self.party(0);
         let first = (callee.party != 1).then(|| self.party(1));
-        let is_exempt = one_dialog::may_hear_nothing(caller, first, self.party(callee.party));
+        let is_exempt = one_dialog::may_hear_nothing(caller, first, self.party(callee.party))
+            || preconditions::may_stay_inactive(caller, first, self.party(callee.party));
         // A lost 1xx is not repeated unless it is reliable.
         if is_exempt || step.lost.is_some() || caller.has(Feature::LateOffer) {
             return Ok(());
@@ -415,7 +425,7 @@ impl Stage {
         let (caller, picker) = (self.party(0), self.party(2));
         // Its audio may have to change its place, and so its port.
         let is_stuck = caller.has(Feature::TrunkNoReinvite)
-            && caller.has(Feature::VideoFirst)
+            && caller.has_any(&[Feature::VideoFirst, Feature::OffersTwice])
             && !picker.has_video();
         if picker.has(Feature::LateOffer) || is_stuck {
             return false;

@@ -15,7 +15,7 @@ pub(crate) fn demand(party: &Party, session: &mut Session, invite: &mut Message)
     if party.has_preconditions() {
         session.qos = Some(Qos::default());
         let is_required = party.has(Feature::RequiresPreconditions);
-        session.awaits_bearer = is_required && party.has(Feature::InactiveUntilReady);
+        session.awaits_bearer = party.has(Feature::InactiveUntilReady);
         invite.add(if is_required { "Require" } else { "Supported" }, TAG);
     }
 }
@@ -39,6 +39,26 @@ pub(crate) fn reserve(session: &mut Session) -> bool {
     *own = Qos { local: true, remote: of_sbc.local };
     session.activate();
     !of_sbc.remote
+}
+
+/// The call is answered. Returns whether the caller has to activate its offer, because the callee has ignored
+/// its preconditions or has answered at once (3GPP TS 24.229 §6.1.2).
+pub(crate) fn reserve_late(party: &Party, session: &mut Session) -> bool {
+    let is_ignored = party.has(Feature::InactiveUntilReady) && session.qos_of_sbc().is_none();
+    let is_due = session.awaits_bearer || is_ignored;
+    let Some(own) = session.qos.as_mut().filter(|_| is_due) else { return false };
+    own.local = true;
+    session.activate();
+    true
+}
+
+/// Whether the offer of a caller may be inactive while `callee` rings. `first` was called before it.
+pub(crate) fn may_stay_inactive(caller: &Party, first: Option<&Party>, callee: &Party) -> bool {
+    let ignores = |it: &Party| !it.has_preconditions() && !it.has(Feature::TrunkKnowsPreconditions);
+    let is_inactive = caller.has_preconditions() && caller.has(Feature::InactiveUntilReady);
+    is_inactive
+        && !caller.has(Feature::RequiresPreconditions)
+        && (ignores(callee) || first.is_some_and(ignores))
 }
 
 /// Takes the preconditions of a new INVITE. Returns the status and the header that refuse it.

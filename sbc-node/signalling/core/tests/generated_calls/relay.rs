@@ -1,22 +1,25 @@
 //! A model of the media relay: it says what the core's orders do to a packet.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use data_encoding::BASE64;
 use media_crypto::MasterKey;
-use media_types::{AudioFormat, DtmfForm, EventFormat, RecorderCopy};
+use media_types::{AmrBand, AmrFormat, AudioFormat, DtmfForm, EventFormat, RecorderCopy};
 use sbc_core::media::fake::{self, FakeAnchor};
 use sbc_core::media::{AudioCodec, Keys, Processing, SrtpKeys};
 
 use crate::fault::{Checked, ensure, fail};
 use crate::sdp::{Codec, Format, Key};
 
-const CODECS: [(Codec, AudioCodec); 5] = [
+const CODECS: [(Codec, AudioCodec); 7] = [
     (Codec::Pcmu, AudioCodec::Pcmu),
     (Codec::Pcma, AudioCodec::Pcma),
     (Codec::G722, AudioCodec::G722),
     (Codec::G729, AudioCodec::G729),
     (Codec::Opus, AudioCodec::Opus),
+    (Codec::Amr, AudioCodec::Amr(AmrFormat::new(AmrBand::Narrow))),
+    (Codec::AmrWb, AudioCodec::Amr(AmrFormat::new(AmrBand::Wide))),
 ];
 
 pub(crate) fn audio_codec(codec: Codec) -> AudioCodec {
@@ -24,12 +27,17 @@ pub(crate) fn audio_codec(codec: Codec) -> AudioCodec {
 }
 
 pub(crate) fn audio_format(format: AudioFormat) -> Format {
-    let (codec, _) = CODECS.iter().find(|(_, known)| *known == format.codec).expect("a codec");
+    let known = CODECS.iter().find(|(_, known)| known.has_payloads_of(format.codec));
+    let (codec, _) = known.expect("a codec");
     Format { number: format.payload_type, codec: *codec }
 }
 
 fn event_format(format: EventFormat) -> Format {
-    let codec = if format.clock_hz == 8_000 { Codec::Events } else { Codec::WideEvents };
+    let codec = match format.clock_hz {
+        8_000 => Codec::Events,
+        16_000 => Codec::AmrWbEvents,
+        _ => Codec::WideEvents,
+    };
     Format { number: format.payload_type, codec }
 }
 
@@ -175,5 +183,7 @@ impl Port<'_> {
 
 /// An anchor without room for recordings in files, whose ports begin at `next_port`.
 pub(crate) fn anchor(next_port: u16) -> FakeAnchor {
-    FakeAnchor { next_port, can_record: false, ..FakeAnchor::default() }
+    AmrBand::BOTH.into_iter().for_each(AmrBand::declare_installed);
+    let msrp = Some(BTreeMap::new());
+    FakeAnchor { next_port, can_record: false, msrp, ..FakeAnchor::default() }
 }

@@ -60,9 +60,9 @@ pub(crate) enum Feature {
     /// Offers only the codecs in use once the call is up.
     KeepsCodecs,
     NoEvents,
-    /// Has telephone-event at 48 kHz too, if it has Opus.
+    /// Has telephone-event at the rates of Opus and AMR-WB too, if it has them.
     WideEvents,
-    /// Has telephone-event at 48 kHz alone, if it has Opus.
+    /// Has telephone-event at those rates alone.
     OnlyWideEvents,
     /// Holds by `a=inactive`.
     HoldsInactive,
@@ -80,7 +80,7 @@ pub(crate) enum Feature {
     Preconditions,
     /// Puts them into Require, and answers 421 to an offer without them.
     RequiresPreconditions,
-    /// Offers `a=inactive` until it has the resources that it requires.
+    /// Offers `a=inactive` until it has its resources.
     InactiveUntilReady,
     /// Sends P-Early-Media.
     AsksForEarlyMedia,
@@ -88,6 +88,14 @@ pub(crate) enum Feature {
     SendsVector,
     /// Has `b=AS` in its SDP.
     StatesBandwidth,
+    /// Its video takes 4 Mbit/s, by `b=AS`, by `b=TIAS`, or by `b=CT` of the session.
+    VideoByAs,
+    VideoByTias,
+    VideoByCt,
+    /// Has an MSRP stream.
+    Chats,
+    /// As a user, it is registered with phone 0, which is the core registrar.
+    RegistersAtCaller,
     /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
     Registers,
     /// Has `transport=udp` in its Contact, whatever its trunk has.
@@ -135,6 +143,8 @@ pub(crate) enum Feature {
     TrunkGatesEarlyMedia,
     TrunkWritesVector,
     TrunkStatesBandwidth,
+    /// `max-kbps` has room for every call, except for video of 4 Mbit/s.
+    TrunkLimitsBandwidth,
     TrunkRtcpReports,
     /// The trunk is in the one zone of `direct-media`.
     TrunkDirectMedia,
@@ -220,7 +230,7 @@ impl Party {
         self.has_any(&[Video, VideoFirst])
     }
 
-    fn add(&mut self, features: &[Feature]) {
+    pub(crate) fn add(&mut self, features: &[Feature]) {
         for feature in features {
             if !self.has(*feature) {
                 self.features.push(*feature);
@@ -329,6 +339,8 @@ pub(crate) enum Action {
     Failover(Mishap),
     /// The first step of a script: phone 1 registers again with another Contact while it rings.
     CallWithNewContact,
+    /// The first step of a script: phone 0 calls a new contact of phone 1 before it answers its REGISTER.
+    CallBeforeRegistered,
     /// The first step of a script: a side sends an offer by UPDATE while phone 1 rings.
     CallWithEarlyUpdate,
     /// The first step of a script: phone 2 picks the call up while phone 1 rings.

@@ -17,10 +17,14 @@ pub(crate) enum Codec {
     /// `telephone-event` at 48 kHz.
     WideEvents,
     Vp8,
+    Amr,
+    AmrWb,
+    /// `telephone-event` at 16 kHz.
+    AmrWbEvents,
 }
 
 /// Each codec with its text in `a=rtpmap` and its static payload type (RFC 3551 §6).
-const CODECS: [(Codec, &str, Option<u8>); 8] = [
+const CODECS: [(Codec, &str, Option<u8>); 11] = [
     (Codec::Pcmu, "PCMU/8000", Some(0)),
     (Codec::Pcma, "PCMA/8000", Some(8)),
     (Codec::G722, "G722/8000", Some(9)),
@@ -29,6 +33,9 @@ const CODECS: [(Codec, &str, Option<u8>); 8] = [
     (Codec::Events, "telephone-event/8000", None),
     (Codec::WideEvents, "telephone-event/48000", None),
     (Codec::Vp8, "VP8/90000", None),
+    (Codec::Amr, "AMR/8000", None),
+    (Codec::AmrWb, "AMR-WB/16000", None),
+    (Codec::AmrWbEvents, "telephone-event/16000", None),
 ];
 
 impl Codec {
@@ -40,7 +47,15 @@ impl Codec {
     }
 
     pub(crate) fn is_events(self) -> bool {
-        matches!(self, Codec::Events | Codec::WideEvents)
+        matches!(self, Codec::Events | Codec::WideEvents | Codec::AmrWbEvents)
+    }
+
+    pub(crate) fn is_voice(self) -> bool {
+        !self.is_events() && self != Codec::Vp8
+    }
+
+    pub(crate) fn is_wideband(self) -> bool {
+        matches!(self, Codec::G722 | Codec::Opus | Codec::AmrWb)
     }
 
     pub(crate) fn is_g711(self) -> bool {
@@ -71,14 +86,26 @@ pub(crate) enum Kind {
     Audio,
     Video,
     Image,
+    /// MSRP.
+    Message,
 }
 
 impl Kind {
+    /// A call has one such stream.
+    pub(crate) fn is_main(self) -> bool {
+        matches!(self, Kind::Audio | Kind::Image)
+    }
+
+    pub(crate) fn is_rtp(self) -> bool {
+        matches!(self, Kind::Audio | Kind::Video)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Kind::Audio => "audio",
             Kind::Video => "video",
             Kind::Image => "image",
+            Kind::Message => "message",
         }
     }
 }
@@ -112,6 +139,8 @@ pub(crate) struct Stream {
     /// `a=tls-id` and `a=ice-ufrag`: a change of either allows a new DTLS handshake.
     pub(crate) association: String,
     pub(crate) qos: Option<Qos>,
+    /// `a=path` of MSRP.
+    pub(crate) path: String,
 }
 
 /// The ends that have their resources, as the writer of an SDP knows them (RFC 3312 §5.1.1).
@@ -135,6 +164,7 @@ impl Stream {
             setup: None,
             association: String::new(),
             qos: None,
+            path: String::new(),
         }
     }
 
@@ -180,6 +210,7 @@ impl Stream {
                 qos.local |= value == "qos local sendrecv";
                 qos.remote |= value == "qos remote sendrecv";
             }
+            "path" => value.clone_into(&mut self.path),
             "setup" => self.setup = Some(value.to_owned()),
             "tls-id" | "ice-ufrag" => self.association.push_str(value),
             _ => {}
@@ -190,7 +221,7 @@ impl Stream {
     /// Reads a media section. `session` has the values of the lines before the first one.
     fn read(lines: &[&str], session: &Stream) -> Checked<Stream> {
         let words: Vec<&str> = lines[0][2..].split(' ').collect();
-        let kinds = [Kind::Audio, Kind::Video, Kind::Image];
+        let kinds = [Kind::Audio, Kind::Video, Kind::Image, Kind::Message];
         let kind = kinds.into_iter().find(|kind| kind.name() == words[0]);
         let port = words.get(1).and_then(|port| port.parse().ok());
         let (Some(kind), Some(port), true) = (kind, port, words.len() > 3) else {
@@ -199,7 +230,7 @@ impl Stream {
         let mut stream = Stream { kind, protocol: words[2].to_owned(), ..session.clone() };
         stream.address.set_port(port);
         stream.read_lines(&lines[1..])?;
-        if kind == Kind::Image || port == 0 {
+        if !kind.is_rtp() || port == 0 {
             return Ok(stream);
         }
         for word in &words[3..] {
@@ -240,6 +271,13 @@ impl Stream {
         }
         match (self.kind, self.is_active()) {
             (Kind::Image, false) => return out.write_str(" t38\r\n"),
+            (Kind::Message, false) => return out.write_str(" *\r\n"),
+            (Kind::Message, true) => {
+                write!(out, " *\r\na=accept-types:text/plain\r\na=path:{}\r\n", self.path)?;
+                if let Some(fingerprint) = &self.fingerprint {
+                    write!(out, "a=fingerprint:{fingerprint}\r\n")?;
+                }
+            }
             (Kind::Audio | Kind::Video, false) => return out.write_str(" 0\r\n"),
             (Kind::Image, true) => out.push_str(
                 " t38\r\na=T38FaxVersion:0\r\na=T38MaxBitRate:14400\r\n\

@@ -7,6 +7,7 @@ use data_encoding::BASE64;
 use sbc_core::media::Fingerprint;
 use sha2::{Digest, Sha512};
 
+use crate::chat;
 use crate::fault::{Checked, ensure, fail};
 use crate::script::{Change, Feature, Party};
 use crate::sdp::{Codec, Crypto, Format, Key, Kind, Qos, Sdp, Stream};
@@ -140,6 +141,8 @@ pub(crate) struct Session {
     /// The encryption of the audio and its protocol, once the trunk or an answer has set them.
     scheme: Option<(Scheme, String)>,
     key_number: u32,
+    /// Whether the last chat has had TLS.
+    has_chat_tls: Option<bool>,
     /// The codec of a planned [`Change::OtherCodec`]. Each try of that request offers the same.
     pub(crate) planned_codec: Option<Codec>,
     /// The answer that is being made is the second one to its offer.
@@ -174,6 +177,7 @@ impl Session {
             last_sent: None,
             scheme: is_set.then(|| preferred.named()),
             key_number: 0,
+            has_chat_tls: None,
             planned_codec: None,
             is_second_answer: false,
             numbers: Vec::new(),
@@ -203,7 +207,7 @@ impl Session {
     pub(crate) fn main_line(&self) -> Option<usize> {
         let (own, sbc) = self.in_force.as_ref()?;
         let mut lines = own.streams.iter().zip(&sbc.streams);
-        lines.position(|(own, sbc)| own.is_active() && sbc.is_active() && own.kind != Kind::Video)
+        lines.position(|(own, sbc)| own.is_active() && sbc.is_active() && own.kind.is_main())
     }
 
     /// Whether an offer has a codec that is in use.
@@ -229,7 +233,7 @@ impl Session {
             .iter_mut()
             .map(|(own, _)| own)
             .chain(self.open.iter_mut().map(|(own, _)| own));
-        for stream in own.flat_map(|sdp| &mut sdp.streams) {
+        for stream in own.flat_map(|sdp| &mut sdp.streams).filter(|it| it.kind.is_rtp()) {
             (stream.sends, stream.receives) = (sends, true);
         }
     }
@@ -319,6 +323,14 @@ impl Session {
         if has_video {
             put(video, self.offered_stream(video, Kind::Video, &[Codec::Vp8], &scheme, wishes));
         }
+        if self.party.has(Feature::Chats) && !wishes.faxes {
+            let index = streams.iter().position(|stream| stream.kind == Kind::Message);
+            let index = index.unwrap_or(streams.len());
+            let is_tls =
+                self.has_chat_tls.unwrap_or(Scheme::preferred_by(&self.party) != Scheme::Plain);
+            let stream = chat::stream(self.address(index, wishes), is_tls);
+            streams.splice(index..streams.len().min(index + 1), [stream]);
+        }
         streams
     }
 
@@ -355,12 +367,15 @@ impl Session {
     }
 
     fn events(&self, codecs: &[Codec]) -> Vec<Codec> {
+        let rates = [(Codec::Opus, Codec::WideEvents), (Codec::AmrWb, Codec::AmrWbEvents)];
+        let wide = rates.into_iter().filter(|(codec, _)| codecs.contains(codec));
+        let wide: Vec<Codec> = wide.map(|(_, events)| events).collect();
         if self.party.has(Feature::NoEvents) {
             Vec::new()
-        } else if self.party.has(Feature::WideEvents) && codecs.contains(&Codec::Opus) {
-            vec![Codec::WideEvents, Codec::Events]
-        } else if self.party.has(Feature::OnlyWideEvents) && codecs.contains(&Codec::Opus) {
-            vec![Codec::WideEvents]
+        } else if self.party.has(Feature::WideEvents) {
+            [wide, vec![Codec::Events]].concat()
+        } else if self.party.has(Feature::OnlyWideEvents) && !wide.is_empty() {
+            wide
         } else {
             vec![Codec::Events]
         }
@@ -398,7 +413,8 @@ impl Session {
 
     /// §8: the version rises by one with each change.
     fn next_sdp(&mut self, mut streams: Vec<Stream>, is_new: bool) -> Sdp {
-        streams.iter_mut().filter(|s| s.is_active()).for_each(|stream| stream.qos = self.qos);
+        let reserved = streams.iter_mut().filter(|s| s.is_active() && s.kind != Kind::Message);
+        reserved.for_each(|stream| stream.qos = self.qos);
         let version = match &self.last_sent {
             Some(last) => last.version + u64::from(is_new || last.streams != streams),
             None => 1,
@@ -452,7 +468,7 @@ impl Session {
         if !self.is_recorder {
             self.keep_one_audio(&mut streams);
         }
-        if !streams.iter().any(|stream| stream.is_active() && stream.kind != Kind::Video) {
+        if !streams.iter().any(|stream| stream.is_active() && stream.kind.is_main()) {
             self.key_number = key_number;
             self.wishes = wishes;
             let streams = offer.streams.iter().map(|stream| self.declined(stream)).collect();
@@ -498,6 +514,11 @@ impl Session {
             return Ok(None);
         }
         let address = self.address(index, self.wishes);
+        if offered.kind == Kind::Message {
+            let own = chat::stream(address, chat::has_tls(offered));
+            let own = Stream { sends: offered.receives, receives: offered.sends, ..own };
+            return Ok(self.party.has(Feature::Chats).then_some(own));
+        }
         let mut stream = Stream::new(offered.kind, address, &offered.protocol);
         // §6.1
         stream.sends = offered.receives && self.wants_to_send() && !self.is_recorder;
@@ -544,7 +565,7 @@ impl Session {
     fn answered_formats(&self, index: usize, offered: &Stream) -> Vec<Format> {
         let mut codecs = match offered.kind {
             Kind::Video if self.party.has_video() => vec![Codec::Vp8],
-            Kind::Video | Kind::Image => Vec::new(),
+            Kind::Video | Kind::Image | Kind::Message => Vec::new(),
             Kind::Audio => self.party.codecs.clone(),
         };
         codecs.retain(|codec| offered.has(*codec));
@@ -621,7 +642,7 @@ impl Session {
                 if !self.numbers.contains(&(index, *format)) {
                     self.numbers.push((index, *format));
                 }
-                if Codec::VOICE.contains(&format.codec) && !self.shown.contains(&format.codec) {
+                if format.codec.is_voice() && !self.shown.contains(&format.codec) {
                     self.shown.push(format.codec);
                 }
             }
@@ -629,6 +650,10 @@ impl Session {
                 if !self.numbers.contains(&(index, *format)) {
                     self.numbers.push((index, *format));
                 }
+            }
+            if own.kind == Kind::Message {
+                let had_tls = self.has_chat_tls.replace(chat::has_tls(own)) == Some(true);
+                ensure!(!had_tls || chat::has_tls(own), "a chat loses its TLS");
             }
             if own.kind == Kind::Audio {
                 let scheme = Agreed { own, sbc }.scheme();
@@ -665,7 +690,7 @@ fn check_answer(offered: &Stream, answered: &Stream, is_unchanged: bool) -> Chec
     ensure!(offered.is_active(), "an answer accepts a stream with port 0");
     ensure!(answered.protocol == offered.protocol, "an answer changes the protocol");
     let has_codec = answered.codecs().into_iter().any(|codec| offered.has(codec));
-    ensure!(has_codec || answered.kind == Kind::Image, "an answer has no codec of its offer");
+    ensure!(has_codec || !answered.kind.is_rtp(), "an answer has no codec of its offer");
     // §6.1 allows further formats, but many phones take them for agreed. Only a refresh needs them,
     // whose answer repeats the SDP in force (RFC 4028 §7.4).
     let foreign = answered.formats.iter().find(|format| !offered.has(format.codec));

@@ -12,6 +12,7 @@ use sbc_core::contract::{
     WallClock,
 };
 use sbc_core::media::fake::FakeAnchor;
+use sbc_core::routing::Table;
 use sbc_core::shard::Core;
 
 use crate::bot::Gateway;
@@ -20,6 +21,7 @@ use crate::ladders::Ladders;
 use crate::message::Message;
 use crate::monitor::Monitor;
 use crate::node;
+use crate::overtaking;
 use crate::peer::Peer;
 use crate::relay;
 use crate::script::{BOT, Crash, Feature, Party, Step, name};
@@ -49,6 +51,7 @@ pub(crate) struct World {
     pub(crate) now: u64,
     parties: Vec<Party>,
     core: Core,
+    routing: Arc<Table>,
     nodes: u8,
     pub(crate) relay: FakeAnchor,
     pub(crate) peers: Vec<Peer>,
@@ -73,28 +76,35 @@ pub(crate) struct World {
     pub(crate) ladder: Option<String>,
 }
 
-fn new_core(parties: &[Party], start: Instant, now: u64, node: u8) -> Core {
+fn new_core(parties: &[Party], start: Instant, now: u64, node: u8) -> (Core, Arc<Table>) {
     let at = start + Duration::from_millis(now);
     let clock = WallClock::new(at, 1_800_000_000_000 + now);
-    let mut core = Core::new(Arc::new(node::config(parties, at)), [node; 32], clock);
+    let config = node::config(parties, at);
+    let routing = Arc::clone(&config.routing);
+    let mut core = Core::new(Arc::new(config), [node; 32], clock);
     // The phones register outside the script, with each node.
     for party in (0..parties.len()).filter(|party| parties[*party].has(Feature::Registers)) {
         let data = Bytes::from(node::register(party).to_string());
-        core.handle(at, Input::Message { flow: node::flow(party), data }, &mut relay::anchor(0));
-        while core.poll().is_some() {}
+        let mut inputs = vec![Input::Message { flow: node::flow(party), data }];
+        while let Some(input) = inputs.pop() {
+            core.handle(at, input, &mut relay::anchor(0));
+            inputs.extend(std::iter::from_fn(|| core.poll()).filter_map(overtaking::grant_at_once));
+        }
     }
     core.sample(u64::MAX);
-    core
+    (core, routing)
 }
 
 impl World {
     pub(crate) fn new(parties: &[Party], has_ladder: bool) -> World {
         let start = Instant::now();
+        let (core, routing) = new_core(parties, start, 0, 1);
         World {
             start,
             now: 0,
             parties: parties.to_vec(),
-            core: new_core(parties, start, 0, 1),
+            core,
+            routing,
             nodes: 1,
             relay: relay::anchor(2_002),
             peers: parties.iter().cloned().enumerate().map(|(at, p)| Peer::new(at, p)).collect(),
@@ -117,6 +127,17 @@ impl World {
         if let Some(ladder) = &mut self.ladder {
             writeln!(ladder, "{:>7} {line}", self.now).expect("a string takes any text");
         }
+    }
+
+    /// Counts an event for [`World::traffic`].
+    pub(crate) fn count(&mut self, kind: &str) {
+        *self.traffic.entry(kind.to_owned()).or_default() += 1;
+    }
+
+    /// The bandwidth that the calls of a party's trunk count with.
+    pub(crate) fn used_kbps(&self, party: usize) -> u64 {
+        let trunk = self.routing.trunk_by_name(&name(party).to_string());
+        trunk.expect("a trunk for each party").bandwidth().here_kbps()
     }
 
     pub(crate) fn begin_step(&mut self, step: &Step) {
@@ -221,8 +242,11 @@ impl World {
                 return Ok(wait.map(|_| Input::Stored { id, replicated: true }));
             }
             Output::Shard { input, .. } => return Ok(Some(*input)),
+            Output::Resolve { id, .. } if self.parties[1].has(Feature::RegistersAtCaller) => {
+                return Ok(Some(overtaking::resolved(id)));
+            }
             Output::FindNode { flow, data, .. } => return Ok(Some(Input::Here { flow, data })),
-            Output::Event(Event::Cdr(_)) => *self.traffic.entry("calls".into()).or_default() += 1,
+            Output::Event(Event::Cdr(_)) => self.count("calls"),
             Output::Event(Event::Trace(trace)) => self.ladders.reported(&trace)?,
             Output::Event(_) => {}
             other => fail!("the core asks for a service that is not configured", "{other:?}"),
@@ -313,7 +337,7 @@ impl World {
         let Some(next) = next.filter(|next| *next <= end) else { return Ok(false) };
         self.set_clock(next);
         if self.deaths.pop_front_if(|at| *at <= next).is_some() {
-            *self.traffic.entry("crashes".into()).or_default() += 1;
+            self.count("crashes");
             self.sessions().for_each(Session::lose_node);
             self.replace_node(AdoptMode::Address)?;
         } else if let Some(datagram) =
@@ -385,7 +409,7 @@ impl World {
         }
         self.monitor.take_over();
         self.ladders.take_over();
-        self.core = new_core(&self.parties, self.start, self.now, self.nodes);
+        (self.core, self.routing) = new_core(&self.parties, self.start, self.now, self.nodes);
         self.relay = relay::anchor(self.relay.next_port);
         for record in self.records.clone() {
             self.input(Input::Adopt { record: Box::new(record), mode })?;
@@ -398,6 +422,11 @@ impl World {
         self.run_for(70_000)?;
         ensure!(self.core.calls().count() == 0, "a call is left");
         ensure!(self.relay.sessions.is_empty(), "a media session is left");
+        ensure!(self.relay.msrp.iter().all(BTreeMap::is_empty), "a chat is left");
+        ensure!(
+            (0..self.peers.len()).all(|at| self.used_kbps(at) == 0),
+            "bandwidth is left in use"
+        );
         ensure!(self.records.is_empty(), "a replicated call is left");
         ensure!(self.core.is_idle(), "the core is not idle", "{:?}", self.core.transaction_stats());
         Ok(())
