@@ -3,14 +3,20 @@
 //! ```text
 //! Waits ◀─▶ Claims ─▶ Rings ─ answered ─▶ the call is over for the queue
 //!   │  ▲───── missed ───┘
-//!   └─ overdue ─▶ Leaves ─ failed ─▶ HungUp, or in a park slot Waits
+//!   ├─ overdue ─▶ Leaves ─ failed ─▶ HungUp, or in a park slot Waits
+//!   ├─ key ─────▶ Leaves ─ failed ─▶ Waits
+//!   └─ key ─────▶ Books ─ its ticket is in the log ─▶ HungUp
 //! ```
+//!
+//! The ticket of a callback is a caller without a call (`dispatcher/callbacks.rs`).
 
 use std::time::Duration;
 
-use sbc_queue_types::{Address, Miss, Queue, QueueOrder, QueueOutcome, WaitingCaller};
+use sbc_queue_types::{
+    Address, CallbackOrder, CallerWish, Miss, Queue, QueueOrder, QueueOutcome, WaitingCaller,
+};
 
-use crate::rows::CallerRow;
+use crate::rows::{Callback, CallerRow};
 use crate::standing::Standing;
 
 /// The pause after an order that the call could not carry out.
@@ -22,6 +28,10 @@ const ADMISSION_MS: u64 = 3_000;
 /// The time for which a caller may wait in a queue that the configuration lacks. The shards may get a
 /// new configuration first.
 const UNKNOWN_QUEUE_MS: u64 = 5_000;
+/// The longest time for the sound before a hang-up. A caller that holds its call never hears its end.
+const GOODBYE_MS: u64 = 60_000;
+/// The time in which the ticket of a callback has to be in the log.
+const BOOKING_MS: u64 = 5_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
@@ -37,12 +47,18 @@ enum Step {
         serial: u32,
         to: Exit,
     },
+    /// It has asked for a callback.
+    Books {
+        until_ms: u64,
+    },
     HungUp,
 }
 
-/// The ways out for an overdue caller, in the order in which they are tried.
+/// The ways out. An overdue caller tries them in this order, from the parker on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Exit {
+    /// The party of the key.
+    Chosen,
     Parker,
     Fallback,
     End,
@@ -55,6 +71,8 @@ pub(crate) struct Caller {
     step: Step,
     /// The reason why it may wait no longer, and its next way out.
     overdue: Option<(QueueOutcome, Exit)>,
+    /// The key that it has pressed, until that is carried out.
+    wish: Option<CallerWish>,
     /// The beginning of the time that counts against the longest wait.
     counts_from_ms: u64,
     admitted_by_ms: u64,
@@ -74,6 +92,7 @@ impl Caller {
         Caller {
             step: Step::Waits,
             overdue: None,
+            wish: waiting.wish.clone().map(|(_, wish)| wish),
             counts_from_ms: waiting.since_ms,
             admitted_by_ms: if waiting.takeovers == 0 { now_ms + ADMISSION_MS } else { 0 },
             next_position_ms: now_ms + FIRST_POSITION_MS,
@@ -89,10 +108,32 @@ impl Caller {
         &self.waiting.queue
     }
 
-    /// Its row, unless it has given up its place. A parked call keeps its slot while it rings back.
-    pub(crate) fn row(&self, queue: Option<&Queue>) -> Option<&CallerRow> {
-        let keeps_place = self.overdue.is_none() || queue.is_some_and(|queue| queue.is_slot);
-        keeps_place.then_some(&self.row)
+    /// Its row, until it is hung up. A parked call keeps its slot while it rings back.
+    pub(crate) fn row(&self, queue: Option<&Queue>) -> Option<CallerRow> {
+        let is_leaving = self.overdue.is_some() || matches!(self.step, Step::Leaves { .. });
+        let is_aside = match self.row.callback {
+            Some(_) => self.row.is_aside,
+            None => is_leaving && !queue.is_some_and(|queue| queue.is_slot),
+        };
+        (self.step != Step::HungUp).then(|| CallerRow { is_aside, ..self.row.clone() })
+    }
+
+    pub(crate) fn waiting(&self) -> &WaitingCaller {
+        &self.waiting
+    }
+
+    pub(crate) fn callback(&self) -> Option<&Callback> {
+        self.row.callback.as_ref()
+    }
+
+    /// The row of a callback, which alone has the state of its attempts.
+    pub(crate) fn ticket_mut(&mut self) -> &mut CallerRow {
+        &mut self.row
+    }
+
+    /// Whether an agent rings for the order with this serial.
+    pub(crate) fn rings_for(&self, order: u32) -> bool {
+        matches!(self.step, Step::Rings { serial, .. } if serial == order)
     }
 
     pub(crate) fn standing(&self) -> &Standing {
@@ -116,7 +157,7 @@ impl Caller {
     pub(crate) fn agent(&self) -> Option<&Address> {
         match &self.step {
             Step::Claims(agent) | Step::Rings { agent, .. } => Some(agent),
-            Step::Waits | Step::Leaves { .. } | Step::HungUp => None,
+            Step::Waits | Step::Leaves { .. } | Step::Books { .. } | Step::HungUp => None,
         }
     }
 
@@ -125,7 +166,8 @@ impl Caller {
     }
 
     pub(crate) fn needs_agent(&self) -> bool {
-        self.step == Step::Waits && self.overdue.is_none()
+        let pauses = self.row.is_aside && self.row.callback.is_some();
+        self.step == Step::Waits && self.overdue.is_none() && self.wish.is_none() && !pauses
     }
 
     /// Whether an agent can be called for it now.
@@ -144,6 +186,11 @@ impl Caller {
     /// The claim is in the log.
     pub(crate) fn call_agent(&mut self, agent: Address, queue: &Queue, serial: u32) -> QueueOrder {
         self.step = Step::Rings { agent: agent.clone(), serial };
+        if let Some(Callback { to, .. }) = self.callback() {
+            let (to, ring) = (to.clone(), queue.ring);
+            let order = CallbackOrder { serial, queue: self.queue().clone(), agent, ring, to };
+            return QueueOrder::CallBack(Box::new(order));
+        }
         let outcome = QueueOutcome::Answered;
         QueueOrder::Call { serial, to: agent, ring: Some(queue.ring), outcome }
     }
@@ -156,6 +203,9 @@ impl Caller {
     ) -> Option<(Address, Miss)> {
         let has_come_back = waiting.takeovers != self.waiting.takeovers;
         let failed = waiting.failed;
+        if waiting.wish != self.waiting.wish && self.overdue.is_none() {
+            self.wish = waiting.wish.clone().map(|(_, wish)| wish);
+        }
         self.waiting = waiting;
         if has_come_back {
             self.step = Step::Waits;
@@ -173,7 +223,11 @@ impl Caller {
             (Step::Leaves { to, .. }, Some((_, next))) if miss != Miss::NotCalled => {
                 *next = if to == Exit::Parker { Exit::Fallback } else { Exit::End };
             }
-            (Step::Leaves { .. } | Step::Waits | Step::Claims(_) | Step::HungUp, _) => {}
+            (Step::Leaves { to: Exit::Chosen, .. }, None) if miss == Miss::NotCalled => {
+                self.wish.get_or_insert(CallerWish::Leave);
+            }
+            (Step::Leaves { .. } | Step::Books { .. }, _) => {}
+            (Step::Waits | Step::Claims(_) | Step::HungUp, _) => {}
         }
         None
     }
@@ -183,9 +237,50 @@ impl Caller {
         now_ms < self.admitted_by_ms && self.needs_agent()
     }
 
-    pub(crate) fn turn_away(&mut self) {
+    pub(crate) fn turn_away(&mut self, outcome: QueueOutcome) {
         self.admitted_by_ms = 0;
-        self.overdue = Some((QueueOutcome::Full, Exit::Parker));
+        self.overdue = Some((outcome, Exit::Parker));
+    }
+
+    /// Whether an agent is called for it although it has chosen another way.
+    pub(crate) fn spurns_agent(&self) -> bool {
+        let leaves = matches!(self.wish, Some(CallerWish::Leave | CallerWish::CallBack(Some(_))));
+        leaves && matches!(self.step, Step::Rings { .. })
+    }
+
+    /// Its key, once nothing else is under way. A refusal needs only its ear.
+    pub(crate) fn take_wish(&mut self, now_ms: u64) -> Option<CallerWish> {
+        let is_due = match self.step {
+            Step::Waits => self.next_order_ms <= now_ms,
+            Step::Claims(_) | Step::Rings { .. } => self.wish == Some(CallerWish::CallBack(None)),
+            // A key that is pressed again and again counts once.
+            Step::Leaves { .. } | Step::Books { .. } | Step::HungUp => {
+                self.wish = None;
+                false
+            }
+        };
+        self.wish.take_if(|_| is_due)
+    }
+
+    pub(crate) fn leave_for(&mut self, to: Address, serial: u32) -> QueueOrder {
+        self.step = Step::Leaves { serial, to: Exit::Chosen };
+        QueueOrder::Call { serial, to, ring: None, outcome: QueueOutcome::Left }
+    }
+
+    pub(crate) fn book(&mut self, now_ms: u64) {
+        self.step = Step::Books { until_ms: now_ms + BOOKING_MS };
+    }
+
+    /// The time until which it waits for the ticket of its callback.
+    pub(crate) fn books_until_ms(&self) -> Option<u64> {
+        let Step::Books { until_ms } = self.step else { return None };
+        Some(until_ms)
+    }
+
+    /// It has got no ticket, and waits on.
+    pub(crate) fn fail_to_book(&mut self) {
+        self.step = Step::Waits;
+        self.wish = Some(CallerWish::CallBack(None));
     }
 
     /// The order that ends a wait which may not go on. An agent that rings may still answer.
@@ -195,12 +290,18 @@ impl Caller {
         queue: Option<&Queue>,
         serial: u32,
     ) -> Option<QueueOrder> {
-        if self.step != Step::Waits || now_ms < self.next_order_ms {
+        if now_ms < self.next_order_ms || self.callback().is_some() {
+            return None;
+        }
+        if let (Step::HungUp, Some((outcome, _))) = (&self.step, self.overdue) {
+            return Some(self.hang_up(now_ms, outcome));
+        }
+        if self.step != Step::Waits || self.wish.is_some() {
             return None;
         }
         let Some(queue) = queue else {
             let is_gone = now_ms > self.queue_known_ms + UNKNOWN_QUEUE_MS;
-            return is_gone.then(|| self.hang_up(QueueOutcome::Closed));
+            return is_gone.then(|| self.hang_up(now_ms, QueueOutcome::Closed));
         };
         self.queue_known_ms = now_ms;
         if now_ms >= self.counts_from_ms.saturating_add(ms(queue.wait_max)) {
@@ -217,13 +318,14 @@ impl Caller {
                 self.counts_from_ms = now_ms;
                 return None;
             }
-            (None, None) => return Some(self.hang_up(outcome)),
+            (None, None) => return Some(self.hang_up(now_ms, outcome)),
         };
         self.step = Step::Leaves { serial, to: exit };
         Some(QueueOrder::Call { serial, to: to.clone(), ring, outcome })
     }
 
-    fn hang_up(&mut self, outcome: QueueOutcome) -> QueueOrder {
+    pub(crate) fn hang_up(&mut self, now_ms: u64, outcome: QueueOutcome) -> QueueOrder {
+        self.next_order_ms = now_ms + GOODBYE_MS;
         self.step = Step::HungUp;
         self.overdue = Some((outcome, Exit::End));
         QueueOrder::HangUp(outcome)
@@ -239,7 +341,7 @@ impl Caller {
         if !self.is_ready(now_ms) {
             self.next_position_ms = self.next_position_ms.max(now_ms + FIRST_POSITION_MS);
         }
-        if now_ms < self.next_position_ms {
+        if now_ms < self.next_position_ms || self.callback().is_some() {
             return None;
         }
         self.next_position_ms = now_ms.saturating_add(ms(queue.position_every));

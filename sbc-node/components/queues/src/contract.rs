@@ -34,6 +34,43 @@ pub enum Output {
 /// An event for supervisors. Only the node that has caused it reports it, but each node the absence of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueEvent {
-    Joined { queue: Address, call: CallRef, caller: Box<str> },
-    Agent { agent: Address, state: AgentState },
+    Joined {
+        queue: Address,
+        call: CallRef,
+        caller: Box<str>,
+    },
+    Agent {
+        agent: Address,
+        state: AgentState,
+    },
+    /// A callback is over. `call` is the one in which the caller has asked for it.
+    Callback {
+        queue: Address,
+        call: CallRef,
+        caller: Box<str>,
+        end: CallbackEnd,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallbackEnd {
+    Connected,
+    /// All its attempts were in vain.
+    Unanswered,
+    /// It has waited too long, or its queue makes no callbacks any more.
+    Expired,
+    /// The caller has called again, and has the callback's place.
+    Returned,
+}
+
+impl CallbackEnd {
+    /// A stable word for events and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            CallbackEnd::Connected => "connected",
+            CallbackEnd::Unanswered => "unanswered",
+            CallbackEnd::Expired => "expired",
+            CallbackEnd::Returned => "returned",
+        }
+    }
 }

@@ -27,7 +27,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use contract::{Input, Output, QueueEvent};
+pub use contract::{CallbackEnd, Input, Output, QueueEvent};
 pub use dispatcher::Dispatcher;
 pub use rows::{AgentState, KINDS, Pause};
-pub use status::{AgentStatus, CallerStatus, QueueStatus};
+pub use status::{AgentStatus, CallerStage, CallerStatus, QueueStatus};

@@ -3,14 +3,14 @@
 use std::sync::LazyLock;
 
 use sbc_queue_types::{Absence, Address, CallRef};
-use sbc_table::item_kinds::{QUEUE_AGENTS, QUEUE_CALLERS};
+use sbc_table::item_kinds::{QUEUE_AGENTS, QUEUE_CALLBACKS, QUEUE_CALLERS};
 use sbc_table::{JsonRow, Kind};
 use serde::{Deserialize, Serialize};
 
 use crate::standing::Standing;
 
 /// The rows that a dispatcher follows.
-pub const KINDS: &[&Kind] = &[&QUEUE_CALLERS, &QUEUE_AGENTS];
+pub const KINDS: &[&Kind] = &[&QUEUE_CALLERS, &QUEUE_CALLBACKS, &QUEUE_AGENTS];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RowKey {
@@ -20,10 +20,11 @@ pub(crate) enum RowKey {
 
 impl RowKey {
     pub(crate) fn of(name: &str) -> Option<RowKey> {
-        match QUEUE_AGENTS.key(name.as_bytes()) {
-            Some(agent) => Some(RowKey::Agent(agent.into())),
-            None => call_of(QUEUE_CALLERS.key(name.as_bytes())?).map(RowKey::Caller),
+        let name = name.as_bytes();
+        if let Some(agent) = QUEUE_AGENTS.key(name) {
+            return Some(RowKey::Agent(agent.into()));
         }
+        call_of(QUEUE_CALLERS.key(name).or_else(|| QUEUE_CALLBACKS.key(name))?).map(RowKey::Caller)
     }
 }
 
@@ -39,11 +40,15 @@ impl JsonRow for CallerRow {
     const KIND: &'static Kind = &QUEUE_CALLERS;
 }
 
+impl JsonRow for TicketRow {
+    const KIND: &'static Kind = &QUEUE_CALLBACKS;
+}
+
 impl JsonRow for AgentRow {
     const KIND: &'static Kind = &QUEUE_AGENTS;
 }
 
-/// The place of a caller. Only its standing changes, also when the call moves.
+/// The place of a caller. Its rank stays as it is, also when the call moves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CallerRow {
     pub(crate) queue: Address,
@@ -55,6 +60,29 @@ pub(crate) struct CallerRow {
     pub(crate) node: u64,
     #[serde(default, skip_serializing_if = "Standing::is_plain")]
     pub(crate) standing: Standing,
+    /// It is listed, but is not in the line: its fallback rings, or its callback pauses between attempts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_aside: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) callback: Option<Callback>,
+}
+
+/// The place of a caller that is to be called back. It is a kind of its own, because a release without
+/// callbacks deletes the row of a caller that has no call.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct TicketRow(pub(crate) CallerRow);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Callback {
+    pub(crate) to: Address,
+    /// The call in which the caller has asked for it, and the time of that.
+    pub(crate) asked_in: CallRef,
+    pub(crate) asked_ms: u64,
+    /// The calls to the caller that were in vain.
+    pub(crate) attempts: u32,
+    /// The time of the next attempt.
+    pub(crate) due_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

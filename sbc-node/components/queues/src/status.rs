@@ -24,6 +24,36 @@ pub struct CallerStatus {
     pub agent: Option<Address>,
     /// The agents that have declined or refused it.
     pub refused_by: Vec<Address>,
+    pub stage: CallerStage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallerStage {
+    Waiting,
+    /// The fallback rings for it, or the party of its key.
+    Leaving,
+    /// It has hung up, and is called back at its turn. `attempts` calls to it were in vain.
+    Callback {
+        attempts: u32,
+    },
+}
+
+impl CallerStage {
+    /// A stable word for the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            CallerStage::Waiting => "waiting",
+            CallerStage::Leaving => "leaving",
+            CallerStage::Callback { .. } => "callback",
+        }
+    }
+}
+
+impl QueueStatus {
+    /// The callers that are on the phone.
+    pub fn holding(&self) -> impl Iterator<Item = &CallerStatus> {
+        self.callers.iter().filter(|caller| !matches!(caller.stage, CallerStage::Callback { .. }))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,11 +94,17 @@ pub(crate) fn queues(now_ms: u64, plan: &QueuePlan, table: &Table) -> Vec<QueueS
             priority: row.priority,
             wait_ms: now_ms.saturating_sub(row.since_ms),
             agent: table.claim_of(call).cloned(),
+            stage: match &row.callback {
+                Some(callback) => CallerStage::Callback { attempts: callback.attempts },
+                None if row.is_aside => CallerStage::Leaving,
+                None => CallerStage::Waiting,
+            },
             refused_by: row.standing.refused_by().cloned().collect(),
         })
     };
     let status = |name: &Address| {
-        let callers = table.line(name).filter_map(|place| caller(place.call)).collect();
+        let places = table.line(name).chain(table.aside(name));
+        let callers = places.filter_map(|place| caller(place.call)).collect();
         QueueStatus { name: name.clone(), callers }
     };
     plan.queues().map(|(name, _)| status(name)).collect()

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use sbc_queue_types::{Address, CallRef};
-use sbc_table::RowNews;
+use sbc_table::{RowNews, Write};
 
-use crate::rows::{AgentRow, CallerRow, Role, RowKey, call_of, key_of};
+use crate::rows::{AgentRow, CallerRow, Role, RowKey, TicketRow, call_of, key_of};
 
 /// A caller's place. The smallest is served first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,11 +25,14 @@ impl Place {
 
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    pub(crate) caller_rows: sbc_table::Table<CallerRow>,
+    caller_rows: sbc_table::Table<CallerRow>,
+    ticket_rows: sbc_table::Table<TicketRow>,
     pub(crate) agent_rows: sbc_table::Table<AgentRow>,
     callers: BTreeMap<CallRef, CallerRow>,
     agents: BTreeMap<Address, AgentRow>,
     lines: BTreeMap<Address, BTreeSet<Place>>,
+    /// The callers that are not in their line.
+    aside: BTreeMap<Address, BTreeSet<Place>>,
     /// The agents whose rows name each call.
     engaged: BTreeMap<CallRef, Vec<(Address, Role)>>,
 }
@@ -43,6 +46,11 @@ impl Table {
             self.set_caller(call, self.caller_rows.get(&key));
             changed.push(RowKey::Caller(call));
         }
+        for key in self.ticket_rows.take(news).into_keys() {
+            let Some(ticket) = call_of(&key) else { continue };
+            self.set_caller(ticket, self.ticket_rows.get(&key).map(|TicketRow(row)| row));
+            changed.push(RowKey::Caller(ticket));
+        }
         for key in self.agent_rows.take(news).into_keys() {
             let agent = Address::from(key);
             self.set_agent(&agent, self.agent_rows.get(&agent));
@@ -52,16 +60,17 @@ impl Table {
     }
 
     fn set_caller(&mut self, call: CallRef, row: Option<CallerRow>) {
-        if let Some(old) = self.callers.remove(&call)
-            && let Some(line) = self.lines.get_mut(&old.queue)
-        {
+        if let Some(old) = self.callers.remove(&call) {
+            let lines = if old.is_aside { &mut self.aside } else { &mut self.lines };
+            let line = lines.entry(old.queue.clone()).or_default();
             line.remove(&Place::of(call, &old));
             if line.is_empty() {
-                self.lines.remove(&old.queue);
+                lines.remove(&old.queue);
             }
         }
         if let Some(row) = row {
-            self.lines.entry(row.queue.clone()).or_default().insert(Place::of(call, &row));
+            let lines = if row.is_aside { &mut self.aside } else { &mut self.lines };
+            lines.entry(row.queue.clone()).or_default().insert(Place::of(call, &row));
             self.callers.insert(call, row);
         }
     }
@@ -84,9 +93,29 @@ impl Table {
 
     pub(crate) fn value(&self, key: &RowKey) -> Option<&Bytes> {
         match key {
-            RowKey::Caller(call) => self.caller_rows.value(&key_of(*call)),
+            RowKey::Caller(call) => {
+                let key = key_of(*call);
+                self.caller_rows.value(&key).or_else(|| self.ticket_rows.value(&key))
+            }
             RowKey::Agent(agent) => self.agent_rows.value(agent),
         }
+    }
+
+    /// Replaces or deletes the row of a caller or of a callback.
+    pub(crate) fn swap_caller(&self, call: CallRef, row: Option<CallerRow>) -> Write {
+        let key = key_of(call);
+        let is_ticket = match &row {
+            Some(row) => row.callback.is_some(),
+            None => self.ticket_rows.value(&key).is_some(),
+        };
+        if is_ticket {
+            return self.ticket_rows.swap(&key, row.map(TicketRow).as_ref());
+        }
+        self.caller_rows.swap(&key, row.as_ref())
+    }
+
+    pub(crate) fn has_room_for_ticket(&self) -> bool {
+        self.ticket_rows.room() > 0
     }
 
     pub(crate) fn caller(&self, call: CallRef) -> Option<&CallerRow> {
@@ -104,6 +133,11 @@ impl Table {
     /// The callers of a queue, the next one first.
     pub(crate) fn line(&self, queue: &str) -> impl Iterator<Item = Place> + use<'_> {
         self.lines.get(queue).into_iter().flatten().copied()
+    }
+
+    /// The callers of a queue that are not in its line.
+    pub(crate) fn aside(&self, queue: &str) -> impl Iterator<Item = Place> + use<'_> {
+        self.aside.get(queue).into_iter().flatten().copied()
     }
 
     pub(crate) fn length(&self, queue: &str) -> usize {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use sbc_queue_types::{
-    AgentChange, CallRef, CallReport, CallState, Queue, QueueOrder, QueueOutcome, QueuePlan,
-    WaitingCaller,
+    AgentChange, CallRef, CallReport, CallState, CallbackKey, CallbackResult, CallerWish, Queue,
+    QueueOrder, QueueOutcome, QueuePlan, WaitingCaller,
 };
 use sbc_table::{Memory, RowNews, Terms, Write};
 
@@ -38,7 +38,8 @@ impl Two {
 
     fn configure(&mut self, agents: &[&str], size: usize) {
         let agents = agents.iter().map(|agent| (*agent).into()).collect();
-        let queue = Queue { size, ..Queue::new("music".into(), agents) };
+        let callback = Some(CallbackKey::new('1', "promise".into()));
+        let queue = Queue { size, callback, ..Queue::new("music".into(), agents) };
         let plan = QueuePlan::new(BTreeMap::new(), [("q".into(), queue)].into(), &[]);
         self.tell_all(&Input::Configure(Arc::new(plan)));
     }
@@ -63,14 +64,45 @@ impl Two {
     }
 
     fn waits(&mut self, node: usize, call: u64, takeovers: usize) {
+        self.waits_with(node, call, takeovers, None);
+    }
+
+    /// Call 1 asks for a callback on node 0, and is hung up.
+    fn books(&mut self) {
+        self.waits_with(0, 1, 0, Some(CallerWish::CallBack(Some("1@x".into()))));
+        assert_eq!(self.orders, [], "promised before it is in the log");
+        self.pass_s(0);
+        assert_eq!(
+            std::mem::take(&mut self.orders),
+            [(1, QueueOrder::HangUp(QueueOutcome::Callback))]
+        );
+        self.report(0, 1, CallReport::Over);
+        self.pass_s(3);
+    }
+
+    /// Lets a node look for rows that no live node answers for.
+    fn sweeps(&mut self, node: usize, alive: &[u64]) {
+        let lost = self.nodes[node].suspects(|node| alive.contains(&node));
+        self.tell(node, Input::Vanished(lost));
+    }
+
+    fn ends_callback(&mut self, node: usize, result: CallbackResult) {
+        let Some((ticket, QueueOrder::CallBack(order))) = self.orders.pop() else { panic!() };
+        assert_eq!(self.orders, []);
+        self.report(node, ticket, CallReport::CalledBack(order.serial, result));
+        self.pass_s(1);
+    }
+
+    fn waits_with(&mut self, node: usize, call: u64, takeovers: usize, wish: Option<CallerWish>) {
         self.now_ms += 1;
         let waiting = WaitingCaller {
             queue: "q".into(),
             since_ms: self.now_ms,
-            caller: "1".into(),
+            caller: if wish.is_some() { "+49" } else { "1" }.into(),
             dialled: "2".into(),
             parker: None,
             takeovers,
+            wish: wish.map(|wish| (0, wish)),
             is_free: true,
             failed: None,
         };
@@ -118,7 +150,8 @@ impl Two {
         let orders = self.orders.iter();
         let offers = orders.filter_map(|(call, order)| match order {
             QueueOrder::Call { to, .. } => Some((*call, &**to)),
-            QueueOrder::Announce(_) | QueueOrder::HangUp(_) => None,
+            QueueOrder::CallBack(order) => Some((*call, &*order.agent)),
+            QueueOrder::Announce(_) | QueueOrder::Withdraw | QueueOrder::HangUp(_) => None,
         });
         offers.collect()
     }
@@ -170,6 +203,43 @@ fn a_caller_that_has_died_with_its_node_frees_its_agent() {
     two.tell(1, Input::Vanished(lost));
     two.pass_s(6);
     assert_eq!(two.offers(), [(1, "a"), (2, "a")]);
+}
+
+#[test]
+fn a_callback_outlives_its_node_and_is_made_once_before_later_callers() {
+    let mut two = Two::new(&["a"], 10);
+    two.switch("a", false);
+    two.books();
+    // A release without callbacks would delete a row of callers.
+    assert!(two.rows.rows().all(|(name, _)| !name.starts_with("queue/caller/")));
+    two.waits(1, 2, 0);
+    two.nodes[0] = Dispatcher::new(7);
+    two.configure(&["a"], 10);
+    let changes = two.rows.rows().map(|(name, value)| (name.into(), Some(value.clone()))).collect();
+    two.tell(0, Input::Rows(RowNews { changes, are_all: true, written: Vec::new() }));
+    two.switch("a", true);
+    // Both nodes try to adopt it.
+    [1, 0].into_iter().for_each(|node| two.sweeps(node, &[1, 7]));
+    two.pass_s(1);
+    two.ends_callback(1, CallbackResult::Connected);
+    assert_eq!(two.offers(), [(2, "a")]);
+    two.report(1, 2, CallReport::Over);
+    two.pass_s(3);
+    assert!(two.nodes.iter().all(Dispatcher::is_idle));
+}
+
+#[test]
+fn a_node_that_makes_no_calls_leaves_its_callbacks_to_another() {
+    let mut two = Two::new(&["a"], 10);
+    two.switch("a", false);
+    two.books();
+    two.switch("a", true);
+    two.ends_callback(0, CallbackResult::NotHere);
+    [0, 1].into_iter().for_each(|node| two.sweeps(node, &[0, 1]));
+    two.pass_s(1);
+    two.ends_callback(1, CallbackResult::Connected);
+    two.pass_s(3);
+    assert!(two.nodes.iter().all(Dispatcher::is_idle));
 }
 
 #[test]

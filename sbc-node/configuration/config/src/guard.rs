@@ -278,7 +278,10 @@ fn countries(cx: &mut Context<'_>, raw: &raw::Guard) -> Option<Arc<Countries>> {
 const ZONES: &str = "/usr/share/zoneinfo";
 
 pub(super) fn zone(cx: &mut Context<'_>, raw: &raw::Guard) -> Zone {
-    let Some(name) = &raw.time_zone else { return Zone::default() };
+    raw.time_zone.as_ref().map_or_else(Zone::default, |name| named_zone(cx, name))
+}
+
+pub(super) fn named_zone(cx: &mut Context<'_>, name: &Spanned<String>) -> Zone {
     let text = name.get_ref().as_str();
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '-' | '+');
     let made = match Zone::offset(text) {

@@ -86,7 +86,8 @@ impl CallRecord {
 
     /// A ring group leaves the same attempt.
     pub(crate) fn has_met_closed_queue(&self, attempt: &Attempt) -> bool {
-        self.queue.as_ref().is_some_and(|queue| queue.outcome == QueueOutcome::Closed)
+        let outcome = self.queue.as_ref().map(|queue| &queue.outcome);
+        matches!(outcome, Some(QueueOutcome::Closed | QueueOutcome::Unattended))
             && attempt.status == 480
             && attempt.cause == Some(AttemptCause::Forwarded)
     }

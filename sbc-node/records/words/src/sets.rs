@@ -242,6 +242,14 @@ words! {
         Other = "other",
         /// This is not the caller's wait, but a call to an agent or a parker, whether or not it was answered.
         Offer = "offer",
+        /// No agent was present, with or without a `fallback`.
+        Unattended = "unattended",
+        /// The caller has pressed the key to leave the queue.
+        Left = "left",
+        /// The caller has pressed the key to be called back.
+        Callback = "callback",
+        /// This is not the caller's wait, but an agent's call back to it, whether or not it was answered.
+        CalledBack = "called-back",
     }
 
     /// The reason why a call is not recorded, or why a part of its recording ended early.

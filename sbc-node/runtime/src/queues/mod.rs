@@ -12,7 +12,9 @@ use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{ComponentOrder, Event, WatchReport};
-use sbc_core::queues::{Address, AgentChange, CallRef, CallReport, CallState, QueuePlan};
+use sbc_core::queues::{
+    Address, AgentChange, CallRef, CallReport, CallState, QueueOrder, QueuePlan,
+};
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_files::time::unix_ms;
@@ -216,7 +218,13 @@ impl Queues {
             Output::Write(write) => driver.feed.write(write),
             Output::Order(call, order) => {
                 let call = CallId(call.0);
-                if let Some(shard) = self.calls.shard_of(call) {
+                let shard = match order {
+                    QueueOrder::CallBack(_) => {
+                        usize::from(call.0.to_le_bytes()[0]).checked_rem(self.shards.len())
+                    }
+                    _ => self.calls.shard_of(call),
+                };
+                if let Some(shard) = shard {
                     driver.order(shard, ComponentOrder::Queue(call, order));
                 }
             }

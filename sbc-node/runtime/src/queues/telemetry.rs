@@ -7,7 +7,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::Cdr;
 use sbc_core::queues::{Address, QueueOutcome};
 use sbc_edge::telemetry::events::EventHub;
-use sbc_queues::{AgentState, Dispatcher, QueueEvent, QueueStatus};
+use sbc_queues::{AgentState, Dispatcher, QueueEvent};
 
 use super::Queues;
 
@@ -23,6 +23,14 @@ pub(super) fn publish(events: &EventHub, event: QueueEvent) {
         QueueEvent::Agent { agent, state } => events.publish("queue.agent", || {
             (agent.to_string(), vec![("state", state.as_str().to_owned())])
         }),
+        QueueEvent::Callback { queue, call, caller, end } => {
+            events.publish("queue.callback", || {
+                let call = ("call", CallId(call.0).to_string());
+                let details =
+                    vec![call, ("caller", caller.into()), ("outcome", end.as_str().into())];
+                (queue.to_string(), details)
+            });
+        }
     }
 }
 
@@ -30,7 +38,7 @@ impl Queues {
     /// Counts and reports a call that has ended, if it has come to a queue or a park slot.
     pub(super) fn ended(&self, cdr: &Cdr) {
         let Some((visit, wait_ms)) = cdr.queue() else { return };
-        if visit.outcome == QueueOutcome::Offer {
+        if matches!(visit.outcome, QueueOutcome::Offer | QueueOutcome::CalledBack) {
             return;
         }
         self.events.publish("queue.left", || {
@@ -68,7 +76,10 @@ impl Source for Queues {
 
 fn of_cluster(dispatcher: &Dispatcher, now_ms: u64, out: &mut Vec<Sample>) {
     let mut parked: Option<usize> = None;
-    for QueueStatus { name: queue, callers } in dispatcher.queues(now_ms) {
+    for status in dispatcher.queues(now_ms) {
+        let callers: Vec<_> = status.holding().collect();
+        let callbacks = status.callers.len() - callers.len();
+        let queue = status.name.clone();
         let Some(settings) = dispatcher.plan().queue(&queue) else { continue };
         if settings.is_slot {
             *parked.get_or_insert(0) += callers.len();
@@ -80,6 +91,8 @@ fn of_cluster(dispatcher: &Dispatcher, now_ms: u64, out: &mut Vec<Sample>) {
             gauge "sbc_queue_callers" {queue} = callers.len();
             /// The longest time that one of them has waited.
             gauge "sbc_queue_longest_wait_seconds" {queue} = number(longest_ms) / 1_000.0;
+            /// Callers that have hung up and wait for their callback, in the whole cluster.
+            gauge "sbc_queue_callbacks" {queue} = callbacks;
         }
         let agents = settings.agents.iter();
         let states: Vec<AgentState> =

@@ -66,12 +66,23 @@ impl Zone {
         u8::try_from(minute / 60).unwrap_or(0)
     }
 
-    /// The day of the week, 0 for Monday, and the minute of the day.
-    pub fn day_and_minute(&self, unix_s: u64) -> (u8, u16) {
+    /// The year, the month and the day.
+    pub fn date(&self, unix_s: u64) -> [i32; 3] {
+        let local_s = u64::try_from(self.local_s(unix_s)).unwrap_or(0);
+        let [year, month, day, ..] = utc(local_s.saturating_mul(1_000));
+        [year, month, day]
+    }
+
+    fn local_s(&self, unix_s: u64) -> i64 {
         let unix_s = i64::try_from(unix_s).unwrap_or(i64::MAX / 2);
         // A file without rules for this time gives no offset: UTC is used.
         let offset = self.0.find_local_time_type(unix_s).map_or(0, |t| t.ut_offset());
-        let local_s = unix_s + i64::from(offset);
+        unix_s + i64::from(offset)
+    }
+
+    /// The day of the week, 0 for Monday, and the minute of the day.
+    pub fn day_and_minute(&self, unix_s: u64) -> (u8, u16) {
+        let local_s = self.local_s(unix_s);
         // The first of January 1970 was a Thursday.
         let day = (local_s.div_euclid(86_400) + 3).rem_euclid(7);
         let minute = local_s.rem_euclid(86_400) / 60;

@@ -86,6 +86,7 @@ kinds! {
     MESSAGES = left_out("msg/");
     PUBLICATIONS = left_out("pub/");
     QUEUE_AGENTS = left_out("queue/agent/");
+    QUEUE_CALLBACKS = left_out("queue/callback/").at_most(20_000);
     QUEUE_CALLERS = left_out("queue/caller/");
     /// The one item that tells a repeated restore how far it has come.
     RESTORE = left_out("restore/last");

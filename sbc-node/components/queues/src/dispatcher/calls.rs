@@ -1,6 +1,6 @@
 //! The calls of this node: their reports, their claims of agents, and their orders.
 
-use sbc_queue_types::{Address, CallRef, CallReport, CallState, Part, WaitingCaller};
+use sbc_queue_types::{Address, CallRef, CallReport, CallState, Part, QueueOutcome, WaitingCaller};
 
 use super::Dispatcher;
 use crate::agent::Edit;
@@ -22,6 +22,10 @@ pub(super) struct LocalCall {
 }
 
 impl LocalCall {
+    pub(super) fn of(caller: Caller) -> LocalCall {
+        LocalCall { caller: Some(caller), parties: Vec::new() }
+    }
+
     /// The role that the row of an agent should have for this call.
     pub(super) fn role_of(&self, agent: &Address) -> Option<Role> {
         if self.caller.as_ref().and_then(Caller::agent) == Some(agent) {
@@ -41,9 +45,13 @@ impl Dispatcher {
         // New callers get their places in the order of their arrival.
         reports.sort_by_key(|(_, report)| match report {
             CallReport::State(state) => state.waiting.as_ref().map(|waiting| waiting.since_ms),
-            CallReport::Over | CallReport::Moved => None,
+            CallReport::Over | CallReport::Moved | CallReport::CalledBack(..) => None,
         });
         for (call, report) in reports {
+            if let CallReport::CalledBack(serial, result) = report {
+                self.called_back(now_ms, call, serial, result);
+                continue;
+            }
             let former = self.take_call(call).and_then(|local| local.caller);
             self.mark_rows_of(call);
             match report {
@@ -51,9 +59,10 @@ impl Dispatcher {
                     self.ended.remove(&call);
                     let local = self.local_call(now_ms, call, state, former);
                     self.put_call(call, local);
+                    self.follow_key(now_ms, call);
                 }
                 CallReport::Over => _ = self.ended.insert(call, now_ms + ENDED_MS),
-                CallReport::Moved => {}
+                CallReport::Moved | CallReport::CalledBack(..) => {}
             }
         }
     }
@@ -103,6 +112,10 @@ impl Dispatcher {
         // The callers behind it need not wait for the end of its greeting.
         let standing =
             Standing::new(self.plan.queue(queue).is_some_and(|it| it.greeting.is_some()));
+        // A caller that calls again before it is called back has its former place.
+        if let Some(ticket) = self.ticket(queue, caller) {
+            since_ms = ticket.since_ms;
+        }
         let row = CallerRow {
             standing,
             queue: queue.clone(),
@@ -110,11 +123,13 @@ impl Dispatcher {
             since_ms,
             caller: caller.clone(),
             node: self.node,
+            is_aside: false,
+            callback: None,
         };
         Caller::new(now_ms, waiting, row)
     }
 
-    fn take_call(&mut self, call: CallRef) -> Option<LocalCall> {
+    pub(super) fn take_call(&mut self, call: CallRef) -> Option<LocalCall> {
         let local = self.calls.remove(&call)?;
         for agent in local.agents() {
             if let Some(calls) = self.engagements.get_mut(agent) {
@@ -128,7 +143,7 @@ impl Dispatcher {
         Some(local)
     }
 
-    fn put_call(&mut self, call: CallRef, local: LocalCall) {
+    pub(super) fn put_call(&mut self, call: CallRef, local: LocalCall) {
         debug_assert!(!self.ended.contains_key(&call), "{call:?} is over, and goes on");
         debug_assert!(!self.calls.contains_key(&call), "{call:?} keeps its former agents");
         for agent in local.agents() {
@@ -211,7 +226,7 @@ impl Dispatcher {
                 let earlier =
                     line.filter(|other| (other.since_ms, other.call) < (own.since_ms, *call));
                 if earlier.count() >= queue.size {
-                    caller.turn_away();
+                    caller.turn_away(QueueOutcome::Full);
                     dirty.insert(RowKey::Caller(*call));
                 }
             }

@@ -2,7 +2,9 @@
 //! with them.
 
 mod absence;
+mod callbacks;
 mod calls;
+mod exits;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -49,6 +51,9 @@ pub struct Dispatcher {
     /// The rows whose write has failed without a conflict. They wait for the next tick.
     failed: BTreeSet<RowKey>,
     full: BTreeSet<Address>,
+    /// The queues that send their callers away for lack of agents, each with the time since when.
+    unattended: BTreeMap<Address, u64>,
+    adopts_from_ms: u64,
     signs: BTreeMap<Address, AgentSign>,
     absent: BTreeMap<Address, Absence>,
     survey: Survey,
@@ -149,12 +154,12 @@ impl Dispatcher {
                 agents.iter().for_each(|agent| self.show_agent(agent));
             }
             Input::Calls(reports) => self.take_reports(now_ms, reports),
-            Input::Rows(news) => self.take_rows(&news),
+            Input::Rows(news) => self.take_rows(now_ms, &news),
             Input::Agent(agent, change) => self.add_edit(now_ms, agent, Edit::Wish(change)),
             Input::Agents(report) => self.take_agents(now_ms, report),
             Input::Vanished(calls) => {
                 for call in calls {
-                    if !self.calls.contains_key(&call) {
+                    if !self.calls.contains_key(&call) && !self.adopt(now_ms, call) {
                         self.ended.insert(call, now_ms);
                         self.mark_rows_of(call);
                     }
@@ -163,12 +168,13 @@ impl Dispatcher {
         }
     }
 
-    fn take_rows(&mut self, news: &RowNews) {
+    fn take_rows(&mut self, now_ms: u64, news: &RowNews) {
         for key in self.table.take(news) {
             match &key {
                 RowKey::Caller(call) => {
                     let since_ms = self.table.caller(*call).map_or(0, |row| row.since_ms);
                     self.newest_ms = self.newest_ms.max(since_ms);
+                    self.follow_ticket_row(now_ms, *call);
                 }
                 RowKey::Agent(agent) => self.show_agent(agent),
             }
@@ -206,6 +212,12 @@ impl Dispatcher {
             }
             !edits.is_empty()
         });
+        self.follow_attendance(now_ms);
+        let callers = self.calls.iter().filter(|(_, local)| local.caller.is_some());
+        for call in callers.map(|(call, _)| *call).collect::<Vec<_>>() {
+            self.follow_key(now_ms, call);
+            self.tend_ticket(now_ms, call);
+        }
         self.tend_callers(now_ms);
         self.survey(now_ms);
     }

@@ -7,7 +7,7 @@ use sbc_table::Write;
 use super::Dispatcher;
 use crate::caller::Caller;
 use crate::contract::{Output, QueueEvent};
-use crate::rows::{AgentRow, Engagement, Role, RowKey, key_of};
+use crate::rows::{AgentRow, Engagement, Role, RowKey};
 
 #[derive(Debug, Default)]
 pub(super) struct OpenWrite {
@@ -64,8 +64,8 @@ impl Dispatcher {
     fn write_caller(&mut self, call: CallRef) {
         let caller = self.caller(call);
         let wanted = caller.and_then(|caller| caller.row(self.plan.queue(caller.queue())));
-        if self.answers_for(call) && wanted != self.table.caller(call) {
-            let write = self.table.caller_rows.swap(&key_of(call), wanted);
+        if self.answers_for(call) && wanted.as_ref() != self.table.caller(call) {
+            let write = self.table.swap_caller(call, wanted);
             self.write(RowKey::Caller(call), write, OpenWrite::default());
         }
     }

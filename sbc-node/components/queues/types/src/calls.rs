@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use sbc_cdr_words::QueueOutcome;
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, AgentSign, Miss};
+use crate::{Address, AgentSign, CallbackOrder, CallbackResult, CallerWish, Miss};
 
 /// The number in the id of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -22,6 +22,8 @@ pub enum CallReport {
     Over,
     /// The call has left this node, and may go on at another.
     Moved,
+    /// The end of the [`QueueOrder::CallBack`] with this serial, under the number that the order had.
+    CalledBack(u32, CallbackResult),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +54,8 @@ pub struct WaitingCaller {
     /// The user that has parked the call.
     pub parker: Option<Address>,
     pub takeovers: usize,
+    /// Its last key that has a meaning, and the count of such keys on this node.
+    pub wish: Option<(u32, CallerWish)>,
     /// The greeting is over, and no other change of the call is under way.
     pub is_free: bool,
     /// The last [`QueueOrder::Call`] that has failed.
@@ -72,7 +76,12 @@ pub enum QueueOrder {
     },
     /// Plays a sound, and then the music again.
     Announce(Arc<str>),
+    /// Ends the call to an agent that rings, which then fails as [`Miss::NotCalled`].
+    Withdraw,
+    /// The caller first hears the sound for this outcome, if it has one. A second order does not wait for that.
     HangUp(QueueOutcome),
+    /// Its number is that of no call, and any shard may carry it out.
+    CallBack(Box<CallbackOrder>),
 }
 
 /// The state of the cluster that a shard needs for new calls and for BLF.
@@ -81,6 +90,11 @@ pub enum QueueSign {
     Full {
         queue: Address,
         is_full: bool,
+    },
+    /// Only for a queue whose callers do not wait without agents.
+    Unattended {
+        queue: Address,
+        is_unattended: bool,
     },
     Agent(Address, AgentSign),
     /// The shards that have the bindings of these agents report their [`Absence`](crate::Absence).

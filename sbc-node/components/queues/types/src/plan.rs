@@ -8,7 +8,7 @@ use sbc_routing::routing::Schedule;
 use sbc_routing::zone::Zone;
 use serde::Deserialize;
 
-use crate::Address;
+use crate::{Address, CallbackKey, Holiday, LeaveKey};
 
 /// All of them, by their addresses. The registrar also knows each address, as a user without a password.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +51,15 @@ pub enum AgentOrder {
     Listed,
 }
 
+/// The fate of callers while no agent of their queue is present.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum WithoutAgents {
+    #[default]
+    Wait,
+    Fallback,
+}
+
 /// A queue, or a park slot, which is a queue of one place without agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue {
@@ -69,11 +78,21 @@ pub struct Queue {
     pub wrap_up: Duration,
     /// Unanswered calls in a row after which an agent is paused; 0 for never.
     pub misses_max: u32,
-    /// For a slot, the time after which the call rings back.
+    /// `Duration::MAX` for no limit. For a slot, the time after which the call rings back.
     pub wait_max: Duration,
     pub size: usize,
     /// Empty if the queue is always open.
     pub open: Vec<Schedule>,
+    pub holidays: Vec<Holiday>,
+    /// The zone of `open` and `holidays`; `None` for that of the routes.
+    pub zone: Option<Zone>,
+    pub without_agents: WithoutAgents,
+    /// The sound before the queue hangs a caller up.
+    pub goodbye: Option<Arc<str>>,
+    pub leave: Option<LeaveKey>,
+    pub callback: Option<CallbackKey>,
+    /// The longest wait of a caller that counts as served in time.
+    pub service_level: Duration,
     pub fallback: Option<Address>,
     pub priority: u8,
     /// The first that matches takes the place of `priority`.
@@ -115,6 +134,13 @@ impl Queue {
             wait_max: Duration::from_secs(3_600),
             size: 100,
             open: Vec::new(),
+            holidays: Vec::new(),
+            zone: None,
+            without_agents: WithoutAgents::default(),
+            goodbye: None,
+            leave: None,
+            callback: None,
+            service_level: Duration::from_secs(20),
             fallback: None,
             priority: 0,
             priorities: Vec::new(),
@@ -127,7 +153,12 @@ impl Queue {
         Queue { is_slot: true, size: 1, wait_max, ..Queue::new(music, Vec::new()) }
     }
 
-    pub fn is_open(&self, zone: &Zone, unix_s: u64) -> bool {
+    pub fn is_open(&self, zone_of_routes: &Zone, unix_s: u64) -> bool {
+        let zone = self.zone.as_ref().unwrap_or(zone_of_routes);
+        let today = zone.date(unix_s);
+        if self.holidays.iter().any(|holiday| holiday.holds(today)) {
+            return false;
+        }
         self.open.is_empty() || self.open.iter().any(|hours| hours.holds(zone, unix_s))
     }
 
@@ -196,7 +227,8 @@ impl QueuePlan {
         let groups = self.groups.iter().map(|(name, it)| (name, &it.members, &it.fallback));
         let queues = self.queues.iter().map(|(name, it)| (name, &it.agents, &it.fallback));
         groups.chain(queues).filter_map(move |(name, members, fallback)| {
-            members.iter().chain(fallback).any(|own| **own == *user).then_some(name)
+            let by_key = self.queue(name).and_then(|queue| Some(&queue.leave.as_ref()?.to));
+            members.iter().chain(fallback).chain(by_key).any(|own| **own == *user).then_some(name)
         })
     }
 

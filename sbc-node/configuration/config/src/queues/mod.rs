@@ -3,6 +3,7 @@
 //! The registrar gets each name and alias as those of a user without a password. So routes, tenants,
 //! DID numbers and BLF treat them like users, and no user can take their names.
 
+mod exits;
 pub(super) mod raw;
 mod targets;
 
@@ -284,7 +285,7 @@ fn queue(
         dialled: rule.dialled.clone(),
         priority: rule.priority,
     };
-    Queue {
+    let mut queue = Queue {
         tiers,
         order: text.order,
         greeting: text.greeting.as_ref().map(|sound| sound_name(cx, file, sound)),
@@ -293,14 +294,15 @@ fn queue(
         ring: ring_time(cx, text.ring_time.as_ref()),
         wrap_up: text.wrap_up.map_or(plain.wrap_up, |span| span.0),
         misses_max: text.max_misses.unwrap_or(plain.misses_max),
-        wait_max: cx.span(text.max_wait.as_ref(), plain.wait_max),
         size: cx.bounded(text.size.as_ref(), plain.size, 1..=SIZE_MAX),
         open,
         fallback: targets.fallback(cx, text.fallback.as_ref(), name),
         priority: text.priority,
         priorities: text.priorities.iter().map(rule).collect(),
         ..plain
-    }
+    };
+    exits::add(cx, file, targets, (text, name), &mut queue);
+    queue
 }
 
 fn slot(

@@ -1,10 +1,10 @@
 //! `[[ring-group]]`, `[[pickup-group]]`, `[[queue]]` and `[[park]]` as the file has them.
 
-use sbc_core::queues::{AgentOrder, RingOrder};
+use sbc_core::queues::{AgentOrder, RingOrder, WithoutAgents};
 use serde::Deserialize;
 use toml::Spanned;
 
-use crate::value::Span;
+use crate::value::{Span, SpanOrOff};
 
 /// `[[ring-group]]`
 ///
@@ -83,13 +83,29 @@ pub(crate) struct QueueText {
     pub(super) wrap_up: Option<Span>,
     /// Unanswered calls in a row after which an agent is paused; 0 for never. Default: `1`.
     pub(super) max_misses: Option<u32>,
-    /// After this time a caller goes to the `fallback`. Default: `"1h"`.
-    pub(super) max_wait: Option<Spanned<Span>>,
+    /// After this time a caller goes to the `fallback`; `"off"` for never. Default: `"1h"`.
+    pub(super) max_wait: Option<Spanned<SpanOrOff>>,
     /// The callers that may wait, up to 20,000. Further ones go to the `fallback`. Default: `100`.
     pub(super) size: Option<Spanned<usize>>,
     /// The opening hours. At other times callers go to the `fallback`. Default: always open.
     #[serde(default)]
     pub(super) open: Vec<OpenText>,
+    /// The days on which it is closed: `"2027-03-29"`, each year `"12-25"`, or several as `"12-24..01-01"`.
+    #[serde(default)]
+    pub(super) holidays: Vec<Spanned<String>>,
+    /// The zone of `open` and `holidays`: `"Europe/Lisbon"` or `"+01:00"`. Default: `guard.time-zone`.
+    pub(super) time_zone: Option<Spanned<String>>,
+    /// While no agent is present, callers `"wait"` or go to the `"fallback"`. Default: `"wait"`.
+    #[serde(default)]
+    pub(super) without_agents: WithoutAgents,
+    /// The `[[sound]]` that a caller hears before the queue hangs up. Default: the `announce` of its route or trunk.
+    pub(super) goodbye: Option<Spanned<String>>,
+    /// A key by which a caller leaves the queue. Default: none.
+    pub(super) leave: Option<LeaveText>,
+    /// A key by which a caller asks to be called back. Default: none.
+    pub(super) callback: Option<CallbackText>,
+    /// Reports count a caller as served in time if it has waited this long at most. Default: `"20s"`.
+    pub(super) service_level: Option<Spanned<Span>>,
     /// The user, group, queue or number for callers that may not wait. Default: they are refused or hung up.
     pub(super) fallback: Option<Spanned<String>>,
     /// 0 to 255. Callers with a higher one are served first, also before those of other queues with the
@@ -101,9 +117,39 @@ pub(crate) struct QueueText {
     pub(super) priorities: Vec<PriorityText>,
 }
 
+/// `[queue.leave]`
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct LeaveText {
+    /// `"0"` to `"9"`, `"*"` or `"#"`.
+    pub(super) key: Spanned<String>,
+    /// The user, group, queue or number that gets the caller. Default: the `fallback`.
+    pub(super) to: Option<Spanned<String>>,
+}
+
+/// `[queue.callback]`
+///
+/// See [queue-rules.md](queue-rules.md#callbacks).
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct CallbackText {
+    /// `"0"` to `"9"`, `"*"` or `"#"`.
+    pub(super) key: Spanned<String>,
+    /// The `[[sound]]` that promises the callback, before the caller is hung up.
+    pub(super) accepted: Spanned<String>,
+    /// The `[[sound]]` for a caller that cannot be called back, and waits on. Default: none.
+    pub(super) refused: Option<Spanned<String>>,
+    /// The most calls to the caller, 1 to 10. Default: `3`.
+    pub(super) attempts: Option<Spanned<u32>>,
+    /// The pause after a call that the caller has not answered. Default: `"5m"`.
+    pub(super) retry_after: Option<Spanned<Span>>,
+    /// The time after the key at which the callback is given up. Default: `"2h"`.
+    pub(super) max_wait: Option<Spanned<Span>>,
+}
+
 /// `[[queue.open]]`
 ///
-/// Hours of some days, in the time zone of routes.
+/// Hours of some days, in the queue's `time-zone`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct OpenText {

@@ -24,6 +24,8 @@ pub(super) struct Targets<'a> {
     members: Vec<(Address, Range<usize>)>,
     /// The owner of each fallback, and its place.
     fallbacks: Vec<(Address, Range<usize>)>,
+    /// The parties that a caller's key leads to.
+    chosen: Vec<(Address, Range<usize>)>,
     pub(super) unlisted: UnlistedUsers,
 }
 
@@ -44,6 +46,7 @@ impl<'a> Targets<'a> {
             has_cluster,
             members: Vec::new(),
             fallbacks: Vec::new(),
+            chosen: Vec::new(),
             unlisted: Vec::new(),
         }
     }
@@ -93,6 +96,21 @@ impl<'a> Targets<'a> {
         let text = text?;
         self.fallbacks.push((of.clone(), text.span()));
         Some(self.party(cx, text, domain_in(of)))
+    }
+
+    /// The party of a key. It makes no loop, because the caller has to press the key each time.
+    pub(super) fn chosen(
+        &mut self,
+        cx: &mut Context<'_>,
+        text: &Spanned<String>,
+        of: &Address,
+    ) -> Address {
+        let to = self.party(cx, text, domain_in(of));
+        if to == *of {
+            cx.problem(text.span(), "the key leads back into the same queue");
+        }
+        self.chosen.push((to.clone(), text.span()));
+        to
     }
 
     /// A member of a pickup group.
@@ -179,6 +197,9 @@ impl<'a> Targets<'a> {
             let message =
                 format!("{member} is a group, a queue or a slot, so it cannot be a member");
             cx.problem(span.clone(), message);
+        }
+        for (_, span) in self.chosen.iter().filter(|(to, _)| plan.is_slot(to)) {
+            cx.problem(span.clone(), "a key cannot lead to a park slot");
         }
         for (owner, span) in &self.fallbacks {
             let path = self.path_from(plan, owner);

@@ -107,3 +107,34 @@ fn a_queue_needs_a_registrar() {
     let problems = problems_in(&format!("{}{}", super::MINIMAL, group("500", "")));
     assert!(problems.iter().any(|it| it.contains("need a [registrar]")), "{problems:?}");
 }
+
+#[test]
+fn the_ways_out_of_a_queue_are_read_and_checked() {
+    let keys = "max-wait = 'off'\nholidays = ['12-25', '2027-08-02..2027-08-13']\ntime-zone = '+01:00'\n\
+                fallback = '10'\nleave.key = '0'\ncallback = { key = '#', accepted = 'music' }";
+    let config = good(&(OFFICE.to_owned() + &queue("600", keys)));
+    let plan = config.registrar.expect("a registrar").queues;
+    let read = plan.queue("600@example.com").expect("a queue");
+    assert_eq!((read.wait_max, read.holidays.len()), (Duration::MAX, 2));
+    assert_eq!(read.leave.as_ref().map(|leave| &*leave.to), Some("10@example.com"));
+    for (keys, fault) in [
+        ("max-wait = '0s'", "the duration is 0"),
+        ("holidays = '25.12.'", "write a day as"),
+        ("holidays = '25-12'", "no such day"),
+        ("holidays = '2027-02-29'", "no such day"),
+        ("holidays = '2027-02-02..2027-02-01'", "the earlier comes first"),
+        ("holidays = '2027-02-02..03-01'", "both ends have a year"),
+        ("time-zone = 'Europe/Nowhere'", "time-zone"),
+        ("leave.key = '0'", "leads nowhere"),
+        ("leave = { key = '00', to = '10' }", "one of 0 to 9"),
+        ("leave = { key = '0', to = '600' }", "the same queue"),
+        (
+            "leave = { key = '1', to = '10' }\ncallback = { key = '1', accepted = 'music' }",
+            "already",
+        ),
+        ("callback = { key = '1', accepted = 'music', attempts = 0 }", "1 to 10"),
+    ] {
+        let problems = format!("{:?}", problems_in(&(OFFICE.to_owned() + &queue("600", keys))));
+        assert!(problems.contains(fault), "{keys}: {problems}");
+    }
+}

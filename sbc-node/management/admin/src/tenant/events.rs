@@ -34,6 +34,7 @@ impl Tenant {
             "call.up" | "call.answered" | "call.ended" => details.extend(self.parties(&event)?),
             "call.missed" if self.has(&event.subject) => details.extend(self.parties(&event)?),
             "queue.agent"
+            | "queue.callback"
             | "queue.joined"
             | "queue.left"
             | "registration.expired"

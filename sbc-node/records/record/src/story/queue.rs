@@ -18,7 +18,7 @@ pub(super) fn refusal(record: &ShownCall, attempt: &Attempt) -> Option<String> {
     let outcome = &record.queue.as_ref()?.outcome;
     let is_refusal = |own: &&Attempt| match outcome {
         QueueOutcome::Full => own.has_met_full_queue(),
-        QueueOutcome::Closed => record.has_met_closed_queue(own),
+        QueueOutcome::Closed | QueueOutcome::Unattended => record.has_met_closed_queue(own),
         _ => false,
     };
     // The record names only the last of the queues that a call has come to.
@@ -45,6 +45,10 @@ pub(super) fn end(record: &ShownCall) -> Option<String> {
         }
         QueueOutcome::Returned => {
             format!("The caller had waited {waited}, and rang {party} back. {goes_on}")
+        }
+        QueueOutcome::Left => format!("The caller had waited {waited}, and left by its key."),
+        QueueOutcome::Callback => {
+            format!("The caller had waited {waited}, and asked to be called back.")
         }
         _ => return None,
     })

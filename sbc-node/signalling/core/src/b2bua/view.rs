@@ -75,6 +75,8 @@ pub(crate) enum Order {
     },
     /// Side A, which waits in a queue, shall hear this.
     Play(Play),
+    /// Side A has heard the last sound of its queue, and is hung up.
+    Dismiss,
     /// The announcement before a refusal is over.
     Refuse,
     /// The call ends by the BYE of this side, which has waited for DTMF.

@@ -28,6 +28,10 @@ impl Cdr {
             QueueOutcome::Closed
             | QueueOutcome::Full
             | QueueOutcome::Timeout
+            | QueueOutcome::Unattended
+            | QueueOutcome::Left
+            | QueueOutcome::Callback
+            | QueueOutcome::CalledBack
             | QueueOutcome::Offer => true,
             QueueOutcome::Answered | QueueOutcome::Retrieved | QueueOutcome::Returned => {
                 is_transferred

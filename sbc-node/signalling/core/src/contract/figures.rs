@@ -24,8 +24,8 @@ impl Cdr {
         if *attempt.trunk == *TrunkConfig::WAITING_ROOM || attempt.has_met_full_queue() {
             return false;
         }
-        let is_closed =
-            self.billing.queue.as_ref().is_some_and(|it| it.outcome == QueueOutcome::Closed);
+        let outcome = self.billing.queue.as_ref().map(|visit| visit.outcome);
+        let is_closed = matches!(outcome, Some(QueueOutcome::Closed | QueueOutcome::Unattended));
         if is_closed && attempt.cause == Some(AttemptCause::Forwarded) {
             return false;
         }

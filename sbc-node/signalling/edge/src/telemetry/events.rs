@@ -57,6 +57,7 @@ pub const KINDS: &[&str] = &[
     "peer.down",
     "peer.up",
     "queue.agent",
+    "queue.callback",
     "queue.joined",
     "queue.left",
     "recording.failed",

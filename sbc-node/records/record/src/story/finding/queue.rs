@@ -19,8 +19,11 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
         let (kind, advice) = match outcome {
             QueueOutcome::Closed => (
                 "queue-closed",
-                "`open` of the queue sets its hours, and `fallback` takes the calls outside them.",
+                "`open` and `holidays` of the queue set its hours, and `fallback` takes the calls outside them.",
             ),
+            QueueOutcome::Unattended => {
+                ("no-agent", "No agent was present. `sbcctl queues agents` shows their states.")
+            }
             _ if is_slot => ("queue-full", "A slot holds one call. Park the next in another."),
             _ => (
                 "queue-full",
@@ -40,6 +43,18 @@ pub(super) fn not_served(record: &ShownCall) -> Option<Finding> {
         QueueOutcome::Abandoned => {
             let what = format!("The caller gave up after it had waited {waited} in {title}.");
             Finding::new("abandoned", what, advice)
+        }
+        QueueOutcome::Unattended => {
+            let what = format!("No agent of {title} was present after a wait of {waited}.");
+            Finding::new("no-agent", what, advice)
+        }
+        QueueOutcome::Callback => {
+            let what = format!("The caller asked {title} to call back after a wait of {waited}.");
+            Finding::new(
+                "callback",
+                what,
+                "`sbcctl queues abandoned` lists it until it is reached.",
+            )
         }
         QueueOutcome::Timeout if record.cause == Some(EndCause::Transferred) => {
             let what = format!(

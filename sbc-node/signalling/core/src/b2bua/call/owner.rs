@@ -40,6 +40,8 @@ pub(crate) enum Initiation {
     Offer,
     /// A queue or a slot sends a caller that has waited to its fallback.
     QueueFallback,
+    /// A queue calls back a caller that has asked for it.
+    Callback,
     /// The REFER of a phone, which the SBC carries out.
     Transfer,
     /// An application transfers a call in the name of a phone.
@@ -63,7 +65,7 @@ impl Initiation {
     pub(crate) fn is_transfer(self) -> bool {
         use Initiation::*;
         match self {
-            ClickToDial | Connect | Offer | QueueFallback | Transfer | TrunkTransfer
+            ClickToDial | Connect | Offer | QueueFallback | Callback | Transfer | TrunkTransfer
             | BotTransfer | TransferByApi | PassedTransfer => true,
             Dial | TrunkCall | Pickup | Forward | ForwardingCode | PhoneRedirect
             | ServerRedirect | Reroute | NumberFallback | Member | GroupFallback | Text
@@ -80,7 +82,7 @@ impl Initiation {
             | Transfer | TrunkTransfer | BotTransfer | TransferByApi | PassedTransfer | Text
             | Request => true,
             Forward | ServerRedirect | Reroute | NumberFallback | Member | GroupFallback
-            | Offer | QueueFallback | Receipt => false,
+            | Offer | QueueFallback | Callback | Receipt => false,
         }
     }
 }

@@ -102,6 +102,10 @@ impl Call {
         }
     }
 
+    pub(super) fn give_up_permits(&mut self) {
+        self.permits.clear();
+    }
+
     pub(super) fn key(&self) -> CallKey {
         self.key
     }

@@ -259,6 +259,7 @@ impl Call {
                     }
                 }
                 Order::Play(play) => self.play(cx, play),
+                Order::Dismiss => self.end_wait(cx),
                 Order::Refuse => self.announced(cx),
                 Order::HangUp { side, bye, at_ms } => {
                     self.facts.hung_up(at_ms);

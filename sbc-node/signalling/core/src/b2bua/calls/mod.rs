@@ -6,6 +6,7 @@
 mod adopt;
 mod bye;
 mod call;
+mod callback;
 mod component_orders;
 mod control;
 mod dialling;

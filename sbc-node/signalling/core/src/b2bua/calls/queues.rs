@@ -4,8 +4,9 @@
 use super::CallTable;
 use super::call::Call;
 use crate::b2bua::call::{CallKey, Member, Obstacle, Step, Taker, TargetKind, TransferTarget};
-use crate::b2bua::env::{Cx, GroupState, OfferProgress};
+use crate::b2bua::env::{Cx, GroupState, OfferProgress, queue_plan};
 use crate::b2bua::served::queues::report;
+use crate::b2bua::setup::announce::announcement;
 use crate::b2bua::takeover::hand_over::{group_of, is_in_transit};
 use crate::b2bua::view::{CallViews, Progress};
 use crate::call_id::CallId;
@@ -18,11 +19,27 @@ const NO_AGENT: &str = "SIP;cause=480;text=\"No agent\"";
 
 impl CallTable {
     pub(super) fn queue_order(&mut self, cx: &mut Cx<'_>, id: CallId, order: &QueueOrder) {
+        if let QueueOrder::CallBack(order) = order {
+            return self.call_back(cx, id, order);
+        }
         let key = self.key_of(id).filter(|_| cx.users.queues.calls.contains_key(&id));
         match key {
+            Some(key) if *order == QueueOrder::Withdraw => self.withdraw_for_key(cx, key),
             Some(key) => _ = self.with(cx, key, |call, cx| call.take_order(cx, order)),
             // The dispatcher may have missed the last report.
             None => report(cx, id, CallReport::Moved),
+        }
+    }
+
+    /// Ends the call to an agent that still rings, because the caller has chosen another way.
+    fn withdraw_for_key(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        if let Some(call) = self.target_of(key)
+            && self.get(call).is_some_and(|call| call.progress() == Progress::Calling)
+            && let Some(known) = cx.users.queues.calls.get_mut(&key.id)
+            && let Some(serial) = known.serial.take()
+        {
+            known.failed = Some((serial, Miss::NotCalled));
+            self.transfer(cx, Step::Abandoned { call: Taker::Target(call) });
         }
     }
 
@@ -65,9 +82,14 @@ impl Call {
                 self.play(cx, Play { sound: sound.clone(), began_ms, repeat: false, mode });
             }
             QueueOrder::HangUp(outcome) => {
-                self.facts.queued(QueueVisit { queue, agent: None, outcome: *outcome });
-                self.end(cx, EndedBy::Sbc(EndCause::NoAgent), None, Some(NO_AGENT));
+                self.facts.queued(QueueVisit {
+                    queue: queue.clone(),
+                    agent: None,
+                    outcome: *outcome,
+                });
+                self.dismiss(cx, &queue, *outcome);
             }
+            QueueOrder::Withdraw | QueueOrder::CallBack(_) => {}
             QueueOrder::Call { serial, to, ring, outcome } => {
                 let agent = ring.map(|_| to.clone());
                 let offer =
@@ -86,6 +108,31 @@ impl Call {
                 }
             }
         }
+    }
+
+    /// Lets the caller hear the queue's last word, or else the announcement for a refusal, and hangs up.
+    fn dismiss(&mut self, cx: &mut Cx<'_>, queue: &str, outcome: QueueOutcome) {
+        let known = cx.users.queues.calls.entry(self.key().id).or_default();
+        let is_repeated = std::mem::replace(&mut known.is_dismissed, true);
+        let own_status = if outcome == QueueOutcome::Full { 486 } else { 480 };
+        let refusal = known.refusal;
+        // Without its queue the caller would never be hung up after the sound.
+        let queue = queue_plan(cx).and_then(|plan| plan.queue(queue)).filter(|_| !is_repeated);
+        let sound = queue.and_then(|queue| {
+            if outcome == QueueOutcome::Callback {
+                return queue.callback.as_ref().map(|callback| callback.accepted.clone());
+            }
+            let status = refusal.filter(|_| queue.fallback.is_some()).unwrap_or(own_status);
+            let route = &self.facts.billing().route;
+            queue.goodbye.clone().or_else(|| announcement(cx, &self.a.trunk, route, status))
+        });
+        let Some(sound) = sound else { return self.end_wait(cx) };
+        let (began_ms, mode) = (cx.unix_ms(), PlayMode::Replace);
+        self.play(cx, Play { sound, began_ms, repeat: false, mode });
+    }
+
+    pub(super) fn end_wait(&mut self, cx: &mut Cx<'_>) {
+        self.end(cx, EndedBy::Sbc(EndCause::NoAgent), None, Some(NO_AGENT));
     }
 
     /// The queue or park slot in which the caller waits.
@@ -120,6 +167,7 @@ impl Call {
         if let Some(known) = cx.users.queues.calls.get_mut(&self.key().id)
             && let Some(serial) = known.serial.take()
         {
+            known.refusal = Some(status);
             known.failed = Some((serial, known.miss(cx.now, status)));
         }
     }
@@ -128,6 +176,10 @@ impl Call {
     pub(super) fn play(&mut self, cx: &mut Cx<'_>, play: Play) {
         self.media.services_expected();
         self.media.playback_began(Side::A, play);
+        let queue = self.queue().and_then(|name| queue_plan(cx)?.queue(&name));
+        if queue.is_some_and(|queue| queue.leave.is_some() || queue.callback.is_some()) {
+            self.media.listening_began(Side::A);
+        }
         self.process_media(cx);
     }
 }

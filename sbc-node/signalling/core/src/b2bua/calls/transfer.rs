@@ -261,13 +261,15 @@ impl CallTable {
         });
     }
 
-    /// A phone has answered the first call of a click-to-dial: calls the other party.
+    /// A phone has answered the first call of a click-to-dial or a callback: calls the other party.
     fn phone_answered(&mut self, cx: &mut Cx<'_>, key: CallKey) {
         self.with(cx, key, |call, cx| {
             let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
             call.accept_target(cx);
-            let begun = to.is_some_and(|to| {
-                call.bridge().connect_to(cx, Initiation::ClickToDial, Side::B, &to).is_ok()
+            let callback = cx.users.queues.calls.get(&key.id).and_then(|it| it.callback.clone());
+            let begun = to.is_some_and(|to| match callback.as_deref() {
+                Some((_, order)) => call.call_caller(cx, order).is_ok(),
+                None => call.bridge().connect_to(cx, Initiation::ClickToDial, Side::B, &to).is_ok(),
             });
             if !begun || !call.bridge().leaves_transfer(cx, Side::A) {
                 end_target(call, cx);

@@ -7,7 +7,9 @@ use hashbrown::{HashMap, HashSet};
 
 use super::Cx;
 use crate::call_id::CallId;
-use crate::queues::{Address, AgentSign, CallState, Miss, QueuePlan, QueueSign, Ringing};
+use crate::queues::{
+    Address, AgentSign, CallState, CallbackOrder, CallerWish, Miss, QueuePlan, QueueSign, Ringing,
+};
 use crate::registrar::AgentSwitch;
 use crate::sip::Message;
 
@@ -16,6 +18,7 @@ pub(crate) struct Queues {
     /// The calls that the dispatcher knows.
     pub(crate) calls: HashMap<CallId, ReportedCall>,
     full: HashSet<Address>,
+    unattended: HashSet<Address>,
     agents: HashMap<Address, AgentSign>,
 }
 
@@ -28,6 +31,15 @@ pub(crate) struct ReportedCall {
     /// The order that the call is carrying out.
     pub(crate) serial: Option<u32>,
     pub(crate) failed: Option<(u32, Miss)>,
+    /// The status with which the last transfer out of the queue has failed.
+    pub(crate) refusal: Option<u16>,
+    /// The caller's last key, until its meaning is known.
+    pub(crate) pressed: Option<char>,
+    pub(crate) wish: Option<(u32, CallerWish)>,
+    /// The caller is hung up at the end of its sound.
+    pub(crate) is_dismissed: bool,
+    /// Set for the call to an agent that begins a callback, with the number of the order.
+    pub(crate) callback: Option<Box<(CallId, CallbackOrder)>>,
     pub(crate) offer: Option<OfferProgress>,
 }
 
@@ -67,6 +79,12 @@ impl Queues {
         match sign {
             QueueSign::Full { queue, is_full: true } => _ = self.full.insert(queue.clone()),
             QueueSign::Full { queue, is_full: false } => _ = self.full.remove(queue),
+            QueueSign::Unattended { queue, is_unattended: true } => {
+                self.unattended.insert(queue.clone());
+            }
+            QueueSign::Unattended { queue, is_unattended: false } => {
+                self.unattended.remove(queue);
+            }
             QueueSign::Agent(agent, sign) if *sign == AgentSign::default() => {
                 self.agents.remove(agent);
             }
@@ -87,6 +105,10 @@ impl Queues {
 
     pub(crate) fn is_full(&self, queue: &str) -> bool {
         self.full.contains(queue)
+    }
+
+    pub(crate) fn is_unattended(&self, queue: &str) -> bool {
+        self.unattended.contains(queue)
     }
 
     pub(crate) fn agent(&self, agent: &str) -> AgentSign {

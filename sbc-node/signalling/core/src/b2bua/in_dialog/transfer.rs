@@ -342,6 +342,28 @@ impl Bridge<'_> {
         Ok(())
     }
 
+    /// Calls a caller back for the agent on side B. The caller sees the queue, and never the agent.
+    pub(crate) fn connect_callback(
+        &mut self,
+        cx: &mut Cx<'_>,
+        queue: UserId,
+        to: &str,
+        target: TargetKind,
+    ) -> Result<(), Obstacle> {
+        let uri = uri_of(to);
+        let mut begin = self.call_to(cx, Initiation::Callback, Side::B, &uri)?;
+        let uri = UriRef::parse(&uri).map_err(|_| Obstacle::Target)?;
+        let from = format!("<{}>", uri_of(queue.aor()));
+        let invite = self.referred_invite(cx, Side::A, &from, None, uri, MAX_FORWARDS);
+        begin.invite = invite.ok_or(Obstacle::Target)?;
+        begin.leg.user = Some(queue.clone());
+        begin.owner =
+            Owner::new(None, first_trunk(cx).ok_or(Obstacle::Target)?.clone(), Some(queue));
+        begin.target = target;
+        self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(Side::A, 0, true));
+        Ok(())
+    }
+
     /// The call from the side that stays to the party `to`.
     fn call_to(
         &self,

@@ -127,6 +127,11 @@ impl Services {
         let id = call.key.id;
         let services = self.of_mut(side);
         let Some(gathering) = &mut services.gather else {
+            if call.waiting_room().is_some()
+                && let Some(known) = cx.users.queues.calls.get_mut(&id)
+            {
+                known.pressed = Some(digit.key());
+            }
             if services.listens {
                 raise(cx, id, side, AudioEventKind::Digit(digit));
             }

@@ -11,6 +11,7 @@
 
 pub(crate) mod agents;
 pub(super) mod blf;
+mod callbacks;
 pub(super) mod charging;
 mod due;
 mod messages;

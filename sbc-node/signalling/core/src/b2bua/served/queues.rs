@@ -1,6 +1,7 @@
 //! Queues as a feature of calls: after each step of a call, the dispatcher gets its state if that has
 //! changed, and a caller that waits gets its greeting or music. `calls/queues.rs` takes the orders.
 
+use super::callbacks;
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::{Cx, ReportedCall, queue_plan};
 use crate::b2bua::message::wire;
@@ -8,7 +9,7 @@ use crate::b2bua::view::{CallView, Order, Progress};
 use crate::call_id::CallId;
 use crate::contract::{RegistrarConfig, WatchReport};
 use crate::media::{Play, PlayMode, Side};
-use crate::queues::{Address, CallReport, CallState, Part, Queue, WaitingCaller};
+use crate::queues::{Address, CallReport, CallState, Part, Queue, QueueOutcome, WaitingCaller};
 use crate::sip::UriRef;
 
 /// The most bytes of a caller's number that are replicated.
@@ -25,6 +26,9 @@ pub(crate) fn sound(cx: &mut Cx<'_>, call: CallView<'_>) -> Option<Order> {
     let queue = plan.queue(name.aor())?;
     let is_playing = playing(call).is_some();
     let known = cx.users.queues.calls.entry(call.key.id).or_default();
+    if known.is_dismissed {
+        return (!is_playing).then_some(Order::Dismiss);
+    }
     // The caller would miss the beginning of the greeting.
     if !known.has_sound && !is_settled(call) {
         return None;
@@ -63,6 +67,8 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     if !is_in_use(cx) {
         return;
     }
+    callbacks::take_key(cx, call);
+    callbacks::report_end(cx, call);
     let id = call.key.id;
     let known = cx.users.queues.calls.get(&id);
     let state = match &cx.env.config.registrar {
@@ -72,7 +78,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
         },
         Some(_) | None => CallState::default(),
     };
-    if state == CallState::default() {
+    if state == CallState::default() && known.is_none_or(|known| known.callback.is_none()) {
         if cx.users.queues.calls.remove(&id).is_some() {
             let has_moved = call.progress() == Progress::Ending && call.may_have_moved(cx);
             report(cx, id, if has_moved { CallReport::Moved } else { CallReport::Over });
@@ -118,6 +124,7 @@ fn waiting(
         dialled: number_in(&room.dialog.remote),
         parker: billing.transfer_of.and(billing.user.as_deref()).map(Address::from),
         takeovers: takeovers(call),
+        wish: known.wish.clone(),
         is_free: known.has_sound && !hears_greeting && is_settled(call),
         failed: known.failed,
     })
@@ -134,7 +141,9 @@ fn parties(config: &RegistrarConfig, call: CallView<'_>) -> Vec<(Address, Part)>
     let is_answered = call.facts.answered_ms().is_some();
     let mut parties: Vec<(Address, Part)> = Vec::new();
     // Only the offer says which outside number or bot is the agent.
-    if let Some(visit) = call.facts.billing().queue.as_ref().filter(|_| call.is_offer()) {
+    if let Some(visit) = &call.facts.billing().queue
+        && matches!(visit.outcome, QueueOutcome::Offer | QueueOutcome::CalledBack)
+    {
         let part = if is_answered { Part::Serves(visit.queue.clone()) } else { Part::Rings };
         let agent = visit.agent.as_ref().and_then(|agent| config.queues.watched(agent));
         parties.extend(agent.map(|agent| (agent.clone(), part)));

@@ -22,7 +22,7 @@ use crate::sip::HeaderName;
 const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(120);
 
 /// The announcement for a refusal to a caller of `trunk`. That of the call's route comes first.
-pub(super) fn announcement(
+pub(crate) fn announcement(
     cx: &Cx<'_>,
     trunk: &Trunk,
     route: &str,

@@ -50,7 +50,11 @@ impl Dialer<'_> {
         let caller_pays = a.trunk.config.is_prepaid && !is_transfer;
         let paying = setup.search.paying_forwarder();
         let is_concerned = caller_pays || paying.is_some() || setup.credit.is_some();
-        if !is_concerned || setup.is_emergency() || setup.is_click_to_dial() {
+        if !is_concerned || setup.is_emergency() {
+            return None;
+        }
+        // A user's own phones cost nothing, but the agent of a callback may be an outside number.
+        if setup.is_click_to_dial() && !self.account.facts.billing().is_offer() {
             return None;
         }
         let registrar = cx.env.config.registrar.as_ref().zip(cx.users.registrar.as_ref());

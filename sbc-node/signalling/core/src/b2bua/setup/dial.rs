@@ -27,7 +27,7 @@ use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{Flow, Listener, Transport};
 use crate::registrar::{AmbiguousUser, UserSettings};
-use crate::routing::{Permit, Plan};
+use crate::routing::{Permit, Plan, Trunk};
 use crate::script::Vars;
 use crate::sip::{self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, escape_user};
 use crate::transaction::ServerId;
@@ -97,45 +97,23 @@ impl Dial {
 
 /// The call to the phones of a user, before it is in the table of calls.
 pub(crate) struct First {
-    user: Originator,
+    pub(super) user: Originator,
     /// A flow to ourselves, in place of that of a caller.
-    flow: Flow,
-    invite: Message,
-    plan: Plan,
-    aor: Box<str>,
-    to: Box<str>,
+    pub(super) flow: Flow,
+    pub(super) invite: Message,
+    pub(super) plan: Plan,
+    pub(super) aor: Box<str>,
+    pub(super) to: Box<str>,
 }
 
 impl First {
     /// `None` without a trunk for phones and an address on its interface.
     fn new(cx: &mut Cx<'_>, aor: &str, to: &str) -> Option<First> {
         let trunk = first_trunk(cx)?.clone();
-        let interface = trunk.config.interface;
-        let listeners = &cx.env.config.interfaces.iter().find(|i| i.id == interface)?.listeners;
-        // The call gets its media addresses from the group of this listener.
-        let is_away = |l: &Listener| cx.env.node.groups.state(l.group) != GroupState::Here;
-        let best = listeners.iter().min_by_key(|l| (is_away(l), l.transport != Transport::Udp));
-        let Listener { transport, local, .. } = *best?;
-        let flow = Flow { interface, transport, local, remote: local, conn: None };
+        let flow = own_flow(cx, &trunk)?;
         let (name, domain) = aor.rsplit_once('@')?;
         let (called, caller) = (uri_of(aor, domain), uri_of(to, domain));
-        let call_id = cx.ids().call_id(ShardHint(0));
-        let mut out = Builder::request(&Method::Invite, &called);
-        out.header(HeaderName::Via, "SIP/2.0/UDP dial.invalid;branch=z9hG4bKdial")
-            .header(HeaderName::MaxForwards, MAX_FORWARDS)
-            .header(HeaderName::From, ("<", &*caller, ">;tag=dial"))
-            .header(HeaderName::To, ("<", &*called, ">"))
-            .header(HeaderName::CallId, call_id.as_str())
-            .header(HeaderName::CSeq, CSeq { number: 1, method: "INVITE" })
-            .header(HeaderName::Contact, "<sip:dial.invalid>");
-        // RFC 3725 §4.3: an answer may name only one of the phone's codecs, which the other party lacks.
-        let text = if cx.env.config.calls.anchor_media && !trunk.config.early_offer {
-            out.finish()
-        } else {
-            let offer = our_offer([&trunk.config.codecs, &trunk.config.codecs]);
-            out.finish_with("application/sdp", offer.as_bytes())
-        };
-        let invite = sip::parse(text, &cx.env.config.limits).ok()?;
+        let invite = own_invite(cx, &trunk, &called, &format!("<{caller}>"))?;
         let user =
             Originator::of_owner(cx, Owner::new(None, trunk.clone(), Some(UserId::new(aor))));
         let query = user.query(cx, &invite).ok()?;
@@ -175,6 +153,43 @@ impl First {
         let identity = ConnectedIdentity::of(&invite);
         Opening { hint, setup, a, facts, identity, permit, fraud_entry: None, vars: Vars::new() }
     }
+}
+
+/// A flow to ourselves on the interface of a trunk.
+pub(super) fn own_flow(cx: &Cx<'_>, trunk: &Trunk) -> Option<Flow> {
+    let interface = trunk.config.interface;
+    let listeners = &cx.env.config.interfaces.iter().find(|i| i.id == interface)?.listeners;
+    // The call gets its media addresses from the group of this listener.
+    let is_away = |l: &Listener| cx.env.node.groups.state(l.group) != GroupState::Here;
+    let best = listeners.iter().min_by_key(|l| (is_away(l), l.transport != Transport::Udp));
+    let Listener { transport, local, .. } = *best?;
+    Some(Flow { interface, transport, local, remote: local, conn: None })
+}
+
+/// The INVITE that a caller on `trunk` would have sent. `from` is the value of its From.
+pub(super) fn own_invite(
+    cx: &mut Cx<'_>,
+    trunk: &Trunk,
+    called: &str,
+    from: &str,
+) -> Option<Message> {
+    let call_id = cx.ids().call_id(ShardHint(0));
+    let mut out = Builder::request(&Method::Invite, called);
+    out.header(HeaderName::Via, "SIP/2.0/UDP dial.invalid;branch=z9hG4bKdial")
+        .header(HeaderName::MaxForwards, MAX_FORWARDS)
+        .header(HeaderName::From, (from, ";tag=dial"))
+        .header(HeaderName::To, ("<", called, ">"))
+        .header(HeaderName::CallId, call_id.as_str())
+        .header(HeaderName::CSeq, CSeq { number: 1, method: "INVITE" })
+        .header(HeaderName::Contact, "<sip:dial.invalid>");
+    // RFC 3725 §4.3: an answer may name only one of the phone's codecs, which the other party lacks.
+    let text = if cx.env.config.calls.anchor_media && !trunk.config.early_offer {
+        out.finish()
+    } else {
+        let offer = our_offer([&trunk.config.codecs, &trunk.config.codecs]);
+        out.finish_with("application/sdp", offer.as_bytes())
+    };
+    sip::parse(text, &cx.env.config.limits).ok()
 }
 
 /// The URI of a party: at its own domain, or at that of the user.

@@ -88,7 +88,8 @@ impl Dialer<'_> {
         number: u16,
         contacts: &[LocatedContact],
     ) -> bool {
-        let is_click_to_dial = self.setup.is_click_to_dial();
+        let is_click_to_dial =
+            self.setup.is_click_to_dial() && !self.account.facts.billing().is_offer();
         let is_pickup = self.setup.replaced.as_ref().is_some_and(Replaced::is_pickup);
         let Some(trying) = self.setup.trying_mut() else { return false };
         // The user itself has asked for this call, or for the one that it replaces, so its settings do

@@ -74,6 +74,8 @@ impl Dialer<'_> {
         let is_open = queue.is_open(cx.env.routing.table().zone(), cx.unix_ms() / 1_000);
         let (outcome, reason, failure) = if !is_open {
             (QueueOutcome::Closed, "time-of-day", Failure::own(480, AttemptCause::Forwarded))
+        } else if cx.users.queues.is_unattended(name.aor()) {
+            (QueueOutcome::Unattended, "unavailable", Failure::own(480, AttemptCause::Forwarded))
         } else if cx.users.queues.is_full(name.aor()) {
             (QueueOutcome::Full, "user-busy", Failure::own(486, AttemptCause::Full(None)))
         } else {

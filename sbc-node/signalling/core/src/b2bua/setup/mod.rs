@@ -10,11 +10,12 @@
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
 //! carries out their results.
 
-mod announce;
+pub(crate) mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
 mod blocked;
 pub(crate) mod briefing;
+pub(crate) mod callback;
 pub(crate) mod candidate;
 pub(crate) mod clearance;
 pub(crate) mod codes;

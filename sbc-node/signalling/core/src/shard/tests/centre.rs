@@ -12,7 +12,7 @@ use super::world::*;
 use crate::b2bua::{CallState, CallSummary};
 use crate::call_id::CallId;
 use crate::contract::{Cdr, ComponentOrder, Input, MediaReport};
-use crate::media::{Play, Side};
+use crate::media::{Digit, Play, Side};
 use crate::queues::{Address, Queue, QueueOutcome, QueuePlan, RingGroup};
 use crate::sip::{HeaderName, Message, Method};
 
@@ -243,6 +243,15 @@ impl Centre {
         self.settle();
     }
 
+    pub(super) fn presses(&mut self, caller: &str, key: char) {
+        let session = self.call(caller).unwrap().media.unwrap();
+        let port = self.h.w.anchor.port((session, 0, Side::A)).unwrap();
+        assert_eq!(port.processing.dtmf_use, media_types::DtmfUse::Report);
+        let report = MediaReport::Digit { side: Side::A, digit: Digit::new(key, 120).unwrap() };
+        self.h.w.input(Input::MediaReport { session, report });
+        self.wait_s(1);
+    }
+
     /// The messages with this method or status that have gone to a dialog.
     pub(super) fn got(&self, who: Who, call_id: &str, what: &str) -> Vec<Message> {
         let is_wanted = |it: &Message| match it.status() {
@@ -267,6 +276,12 @@ impl Centre {
         let notify = received(&self.h.w, Who::B).into_iter().rfind(is_blf);
         let notify = notify.unwrap_or_else(|| panic!("no NOTIFY\n{}", self.h.w.ladder));
         String::from_utf8_lossy(notify.body()).contains(&format!(">{state}</state>"))
+    }
+
+    /// The stages of the callers in all queues.
+    pub(super) fn stages(&self) -> Vec<&'static str> {
+        let callers = self.dispatcher.queues(self.now_ms()).into_iter().flat_map(|it| it.callers);
+        callers.map(|caller| caller.stage.as_str()).collect()
     }
 
     pub(super) fn state(&self, agent: Phone) -> AgentState {

@@ -14,6 +14,7 @@ mod basic;
 mod blf_documents;
 mod blf_roaming;
 mod cache;
+mod callbacks;
 mod caller_id;
 mod callers;
 mod candidates;

@@ -228,6 +228,7 @@ rows! {
     GroupFallback => Service, group_fallback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
     Offer => Service, offer, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
     QueueFallback => Service, queue_fallback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
+    Callback => Service, callback, [(NoLogin, &[Lock]), (ManyCallers, &[EachUserLimit])];
     Transfer => User, transfer, [];
     TransferByApi => User, transfer_by_api, [];
     TrunkTransfer => Carrier, trunk_transfer, [

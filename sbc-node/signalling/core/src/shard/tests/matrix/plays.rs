@@ -1,13 +1,16 @@
 //! The situation of each way. `Stage::arm` marks the moment before the owner acts.
 
 use super::super::basic::{SDP_A, SDP_B, b_request, sdp};
+use super::super::centre::address;
 use super::super::hoster::*;
 use super::super::world::*;
 use super::Rule;
 use super::stage::{BOT, OTHER_NUMBER, REROUTED, SLOT, Stage};
 use crate::b2bua::{Control, Dial};
-use crate::contract::{CdrLeg, RETURN_PATH_HEADER};
+use crate::call_id::CallId;
+use crate::contract::{CdrLeg, ComponentOrder, RETURN_PATH_HEADER};
 use crate::media::Side;
+use crate::queues::{CallbackOrder, QueueOrder};
 use crate::registrar::UserSettings;
 use crate::routing::Assignment;
 use crate::sip::Message;
@@ -65,6 +68,16 @@ pub(super) fn first_call(s: &mut Stage) {
     s.arm();
     // A refusal shows as a phone that does not ring.
     _ = s.c.h.w.dial(&Dial { user: A100.0.into(), to: s.to.into() });
+}
+
+pub(super) fn callback(s: &mut Stage) {
+    let to = if s.to.contains('@') { s.to.into() } else { address(s.to) };
+    let ring = std::time::Duration::from_secs(4);
+    let order = CallbackOrder { serial: 1, queue: address("600"), agent: A100.0.into(), ring, to };
+    s.c.h.w.order(ComponentOrder::Queue(CallId(1), QueueOrder::CallBack(Box::new(order))));
+    s.settle();
+    s.arm();
+    s.c.responds(A100, 200);
 }
 
 pub(super) fn connect(s: &mut Stage) {

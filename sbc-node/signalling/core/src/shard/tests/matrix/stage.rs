@@ -607,6 +607,7 @@ fn services(way: Scenario, target: &str) -> Services {
         Scenario::Member => group(target, None),
         Scenario::GroupFallback => group(away, Some(target)),
         Scenario::Offer => queue(Queue { ring: RING, ..Queue::new("music".into(), vec![target]) }),
+        Scenario::Callback => queue(Queue::new("music".into(), vec![A100.0.into()])),
         Scenario::QueueFallback => {
             let wait_max = Duration::from_secs(1);
             queue(Queue {

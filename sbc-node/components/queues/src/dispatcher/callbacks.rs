@@ -1,0 +1,219 @@
+//! Callbacks. A *ticket* keeps the place of a caller that has hung up, and is paired like any caller.
+//!
+//! Its number follows from the queue and the caller's number, so a caller has one ticket in a queue. The
+//! node in its row holds it as a caller without a call. If that node dies or makes no calls, another one
+//! adopts the ticket by a write that fails if the row has changed.
+
+use sbc_queue_types::{
+    Address, CallRef, CallReport, CallState, CallbackResult, Miss, QueueOutcome, WaitingCaller,
+};
+
+use super::Dispatcher;
+use super::calls::LocalCall;
+use crate::caller::{Caller, ms};
+use crate::contract::{CallbackEnd, Output, QueueEvent};
+use crate::rows::{Callback, CallerRow, RowKey};
+use crate::standing::Standing;
+
+/// The node of a ticket that any node may adopt.
+const NOBODY: u64 = u64::MAX;
+/// The time for which a node that could not call adopts no ticket.
+const ABSTAIN_MS: u64 = 5_000;
+/// The time after which a ticket expires even during an attempt, whose report is lost then.
+const OVERTIME_MS: u64 = 900_000;
+
+/// FNV-1a. All releases must come to the same number.
+pub(super) fn ticket_of(queue: &str, caller: &str) -> CallRef {
+    let bytes = queue.bytes().chain([0]).chain(caller.bytes());
+    let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    CallRef(bytes.fold(0xcbf2_9ce4_8422_2325, mix))
+}
+
+impl Dispatcher {
+    /// The row of the callback that a number has in a queue.
+    pub(super) fn ticket(&self, queue: &str, caller: &str) -> Option<&CallerRow> {
+        let row = self.table.caller(ticket_of(queue, caller))?;
+        (row.callback.is_some() && *row.queue == *queue && *row.caller == *caller).then_some(row)
+    }
+
+    /// Gives a caller's place to a ticket. The caller is told only once that is in the log.
+    pub(super) fn book(&mut self, now_ms: u64, call: CallRef, to: Address) {
+        let Some(caller) = self.caller_mut(call) else { return };
+        let Some(place) = caller.row(None) else { return };
+        caller.book(now_ms);
+        let ticket = ticket_of(&place.queue, &place.caller);
+        let is_taken = self.table.caller(ticket).is_some() || self.calls.contains_key(&ticket);
+        if is_taken || !self.table.has_room_for_ticket() {
+            return;
+        }
+        let callback = Callback { to, asked_in: call, asked_ms: now_ms, attempts: 0, due_ms: 0 };
+        self.hold(
+            now_ms,
+            ticket,
+            CallerRow { callback: Some(callback), standing: Standing::default(), ..place },
+        );
+    }
+
+    /// Hangs up a caller whose ticket is in the log, or lets it wait on if that takes too long.
+    pub(super) fn follow_booking(&mut self, now_ms: u64, call: CallRef) {
+        let Some(caller) = self.caller(call) else { return };
+        let WaitingCaller { queue, caller: number, takeovers, .. } = caller.waiting();
+        let until_ms = caller.books_until_ms();
+        // The former node of the call may have booked the ticket.
+        let may_have_booked = *takeovers > 0 && caller.needs_agent() && caller.callback().is_none();
+        if until_ms.is_none() && !may_have_booked {
+            return;
+        }
+        let ticket = ticket_of(queue, number);
+        let booked = self.ticket(queue, number).and_then(|row| row.callback.as_ref());
+        let is_booked = booked.is_some_and(|it| until_ms.is_some() || it.asked_in == call)
+            && !self.ended.contains_key(&ticket);
+        let Some(caller) = self.caller_mut(call) else { return };
+        if is_booked {
+            let order = caller.hang_up(now_ms, QueueOutcome::Callback);
+            self.out.push_back(Output::Order(call, order));
+            self.dirty.insert(RowKey::Caller(call));
+        } else if until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
+            caller.fail_to_book();
+            if self.caller(ticket).and_then(Caller::callback).is_some_and(|it| it.asked_in == call)
+            {
+                self.take_reports(now_ms, vec![(ticket, CallReport::Over)]);
+            }
+        }
+    }
+
+    /// Makes a ticket a caller of this node. It is ready once its row names this node.
+    fn hold(&mut self, now_ms: u64, ticket: CallRef, row: CallerRow) {
+        let waiting = WaitingCaller {
+            queue: row.queue.clone(),
+            since_ms: row.since_ms,
+            caller: row.caller.clone(),
+            dialled: Box::default(),
+            parker: None,
+            // It has its place already.
+            takeovers: 1,
+            wish: None,
+            is_free: self.table.caller(ticket).is_some_and(|row| row.node == self.node),
+            failed: None,
+        };
+        let caller = Caller::new(now_ms, waiting, CallerRow { node: self.node, ..row });
+        self.ended.remove(&ticket);
+        self.put_call(ticket, LocalCall::of(caller));
+        self.mark_rows_of(ticket);
+    }
+
+    /// Takes a ticket that no node holds. Returns `false` if the number is not that of a ticket.
+    pub(super) fn adopt(&mut self, now_ms: u64, ticket: CallRef) -> bool {
+        let Some(row) = self.table.caller(ticket).filter(|row| row.callback.is_some()) else {
+            return false;
+        };
+        if now_ms >= self.adopts_from_ms && !self.ended.contains_key(&ticket) {
+            self.hold(now_ms, ticket, row.clone());
+        }
+        true
+    }
+
+    /// The row of a caller or of a ticket has changed.
+    pub(super) fn follow_ticket_row(&mut self, now_ms: u64, call: CallRef) {
+        let held = self.caller(call).filter(|caller| caller.callback().is_some());
+        let Some(row) = self.table.caller(call) else {
+            if held.is_some() {
+                self.take_reports(now_ms, vec![(call, CallReport::Over)]);
+            }
+            return;
+        };
+        let Some(asked_in) = row.callback.as_ref().map(|callback| callback.asked_in) else {
+            return self.yield_to(now_ms, call, ticket_of(&row.queue, &row.caller));
+        };
+        if row.node != self.node {
+            // The ticket is another node's to change, or is a new one of the same caller.
+            self.take_call(call);
+            self.ended.remove(&call);
+        } else if let Some(held) = held.filter(|held| !held.waiting().is_free) {
+            let waiting = WaitingCaller { is_free: true, ..held.waiting().clone() };
+            self.take_reports(now_ms, vec![(call, state_of(waiting))]);
+        }
+        self.follow_booking(now_ms, asked_in);
+    }
+
+    /// Ends a ticket whose caller waits in the queue again, in the ticket's place.
+    fn yield_to(&mut self, now_ms: u64, call: CallRef, ticket: CallRef) {
+        let Some(held) = self.caller(ticket).filter(|held| held.agent().is_none()) else { return };
+        let is_heir =
+            self.table.caller(call).is_some_and(|row| row.since_ms == held.waiting().since_ms);
+        if is_heir && held.callback().is_some_and(|callback| callback.asked_in != call) {
+            self.end_ticket(now_ms, ticket, CallbackEnd::Returned);
+        }
+    }
+
+    /// Takes the end of an attempt.
+    pub(super) fn called_back(
+        &mut self,
+        now_ms: u64,
+        ticket: CallRef,
+        serial: u32,
+        result: CallbackResult,
+    ) {
+        let Some(caller) = self.caller(ticket).filter(|caller| caller.rings_for(serial)) else {
+            // Another node has adopted the ticket meanwhile.
+            if result == CallbackResult::Connected {
+                self.end_ticket(now_ms, ticket, CallbackEnd::Connected);
+            }
+            return;
+        };
+        let miss = match result {
+            CallbackResult::Connected => {
+                return self.end_ticket(now_ms, ticket, CallbackEnd::Connected);
+            }
+            CallbackResult::AgentMissed(miss) => miss,
+            CallbackResult::Unanswered | CallbackResult::NotHere => Miss::NotCalled,
+        };
+        let waiting = WaitingCaller { failed: Some((serial, miss)), ..caller.waiting().clone() };
+        let key = self.plan.queue(&waiting.queue).and_then(|queue| queue.callback.as_ref());
+        let pause_ms = key.map_or(0, |key| ms(key.retry_after));
+        self.take_reports(now_ms, vec![(ticket, state_of(waiting))]);
+        let Some(row) = self.caller_mut(ticket).map(Caller::ticket_mut) else { return };
+        if result == CallbackResult::NotHere {
+            row.node = NOBODY;
+            self.adopts_from_ms = now_ms + ABSTAIN_MS;
+        } else if let (CallbackResult::Unanswered, Some(callback)) = (result, &mut row.callback) {
+            callback.attempts = callback.attempts.saturating_add(1);
+            callback.due_ms = now_ms.saturating_add(pause_ms);
+            row.is_aside = true;
+            self.tend_ticket(now_ms, ticket);
+        }
+    }
+
+    /// Gives a ticket up, or puts it back into the line after its pause.
+    pub(super) fn tend_ticket(&mut self, now_ms: u64, ticket: CallRef) {
+        let Some(caller) = self.caller(ticket) else { return };
+        let Some(callback) = caller.callback() else { return };
+        let key = self.plan.queue(caller.queue()).and_then(|queue| queue.callback.as_ref());
+        let overtime_ms = if caller.agent().is_some() { OVERTIME_MS } else { 0 };
+        let wait_ms = key.map_or(0, |key| ms(key.wait_max)).saturating_add(overtime_ms);
+        if key.is_some_and(|key| callback.attempts >= key.attempts) {
+            self.end_ticket(now_ms, ticket, CallbackEnd::Unanswered);
+        } else if now_ms >= callback.asked_ms.saturating_add(wait_ms) {
+            self.end_ticket(now_ms, ticket, CallbackEnd::Expired);
+        } else if now_ms >= callback.due_ms
+            && let Some(row) = self.caller_mut(ticket).map(Caller::ticket_mut)
+            && std::mem::take(&mut row.is_aside)
+        {
+            self.dirty.insert(RowKey::Caller(ticket));
+        }
+    }
+
+    fn end_ticket(&mut self, now_ms: u64, ticket: CallRef, end: CallbackEnd) {
+        if let Some(CallerRow { queue, caller, callback: Some(callback), .. }) =
+            self.table.caller(ticket).cloned()
+        {
+            let event = QueueEvent::Callback { queue, call: callback.asked_in, caller, end };
+            self.out.push_back(Output::Event(event));
+        }
+        self.take_reports(now_ms, vec![(ticket, CallReport::Over)]);
+    }
+}
+
+fn state_of(waiting: WaitingCaller) -> CallReport {
+    CallReport::State(CallState { waiting: Some(waiting), parties: Vec::new() })
+}
