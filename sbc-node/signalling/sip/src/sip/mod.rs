@@ -12,6 +12,7 @@
 //! Transactions, dialogs and policy are in other modules.
 
 mod display_name;
+pub mod dtmf_relay;
 mod index;
 mod message;
 mod method;

@@ -13,7 +13,6 @@ use crate::b2bua::call::{Awaited, CallKey, ExchangeKind, Leg, Phase, Request};
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::Cx;
 use crate::b2bua::in_dialog::commit;
-use crate::b2bua::message::dtmf_relay;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::recording::UNAVAILABLE;
 use crate::b2bua::served::{blf, charging, queues};
@@ -22,6 +21,7 @@ use crate::contract::{EndCause, EndedBy, Record};
 use crate::invite_dialog::{DialogDue, earlier};
 use crate::media::Side;
 use crate::sip::Method;
+use crate::sip::dtmf_relay;
 
 /// The Reason with which a call ends without its required recording.
 const UNRECORDED: &str = "SIP;cause=503;text=\"Recording failed\"";
@@ -254,7 +254,9 @@ impl Call {
                     let fork = if self.phase.up().is_some() { 0 } else { self.media.fork() };
                     let info = Request::own(to, Method::Info, ExchangeKind::Plain);
                     let info = Request { fork, ..info };
-                    if !self.bridge().start_exchange(cx, info, |_| dtmf_relay::write(digit)) {
+                    let kind = dtmf_relay::CONTENT_TYPE.to_owned();
+                    let body = Some((kind, dtmf_relay::write(digit).into()));
+                    if !self.bridge().start_exchange(cx, info, |_| body) {
                         cx.env.stats.digits_dropped += 1;
                     }
                 }

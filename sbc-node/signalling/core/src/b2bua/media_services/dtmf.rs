@@ -9,12 +9,11 @@ use media_types::DtmfForm;
 
 use crate::b2bua::call::{CallTimer, DialogRef, HeldBye, LastDigit, Services};
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::dtmf_relay;
 use crate::b2bua::offer_answer::transcode::translates_dtmf;
 use crate::b2bua::view::{CallView, Order, Progress};
 use crate::media::{Digit, Side};
 use crate::routing::DtmfMode;
-use crate::sip::Message;
+use crate::sip::{Message, dtmf_relay};
 
 /// The same DTMF digit in another form within this time is a duplicate.
 const DUPLICATE_WITHIN: Duration = Duration::from_millis(800);

@@ -5,7 +5,6 @@ pub(crate) mod auth;
 pub(crate) mod body;
 pub(crate) mod charging_vector;
 pub(crate) mod dialect;
-pub(crate) mod dtmf_relay;
 pub(crate) mod early_media;
 pub(crate) mod emergency;
 pub(crate) mod gate;

@@ -1,21 +1,24 @@
 //! The body of an INFO request with DTMF: `application/dtmf-relay`, or the bare digit as
 //! `application/dtmf`. No RFC defines them, but all gateways write them alike.
 
-use super::body::Body;
-use crate::media::Digit;
-use crate::sip::{HeaderName, Message};
+use media_types::Digit;
+
+use super::{HeaderName, Message};
+
+/// The type of the body that [`write()`] makes.
+pub const CONTENT_TYPE: &str = "application/dtmf-relay";
 
 /// The duration of a DTMF digit whose request names none.
 const USUAL_MS: u16 = 160;
 
 /// The DTMF digit of an INFO request, if it has one.
-pub(crate) fn read(message: &Message) -> Option<Digit> {
+pub fn read(message: &Message) -> Option<Digit> {
     let kind = message.header(HeaderName::ContentType)?.split(';').next()?.trim();
     let body = std::str::from_utf8(message.body()).ok()?;
     if kind.eq_ignore_ascii_case("application/dtmf") {
         return key(body.trim(), USUAL_MS);
     }
-    if !kind.eq_ignore_ascii_case("application/dtmf-relay") {
+    if !kind.eq_ignore_ascii_case(CONTENT_TYPE) {
         return None;
     }
     read_relay(body)
@@ -41,9 +44,8 @@ fn key(text: &str, duration_ms: u16) -> Option<Digit> {
 }
 
 /// The body for a DTMF digit.
-pub(crate) fn write(digit: Digit) -> Body {
-    let body = format!("Signal={}\r\nDuration={}\r\n", digit.key(), digit.duration_ms);
-    Some(("application/dtmf-relay".to_owned(), body.into()))
+pub fn write(digit: Digit) -> String {
+    format!("Signal={}\r\nDuration={}\r\n", digit.key(), digit.duration_ms)
 }
 
 #[cfg(test)]
@@ -73,8 +75,7 @@ mod tests {
         #[test]
         fn what_is_read_is_written_alike(body in "((Signal|Duration|.{0,4}) ?=.{0,3}\r?\n){0,3}") {
             if let Some(digit) = read_relay(&body) {
-                let (_, written) = write(digit).unwrap();
-                prop_assert_eq!(read_relay(std::str::from_utf8(&written).unwrap()), Some(digit));
+                prop_assert_eq!(read_relay(&write(digit)), Some(digit));
             }
         }
     }
