@@ -283,6 +283,10 @@ impl TrunkConfig {
         !self.users && self.latch != Latch::Internal
     }
 
+    pub fn is_bot(&self) -> bool {
+        self.latch == Latch::Internal && !self.is_waiting_room()
+    }
+
     pub fn is_waiting_room(&self) -> bool {
         *self.name == *TrunkConfig::WAITING_ROOM
     }

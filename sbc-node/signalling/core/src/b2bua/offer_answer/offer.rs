@@ -195,14 +195,16 @@ impl Media {
         let turns = self.is_renegotiating()
             && transcode::may_transcode(p.writer, p.reader)
             && formats::lacks_agreed_codec(sdp, &LegSdp::new(&p.reader.sdp));
-        if !transcoded && !turns && p.reader.trunk.config.audio.transcode.is_empty() {
+        // A bot has only one codec. A peer that has named none may have either law of G.711.
+        let guesses = p.writer.trunk.config.is_bot() && p.reader.sdp.remote().is_none();
+        if !transcoded && !turns && !guesses && p.reader.trunk.config.audio.transcode.is_empty() {
             return Ok(transcode::Added::new());
         }
         if !transcoded && !cx.anchor.can_transcode() {
             cx.env.stats.transcoding_limited += 1;
             return Err(not_acceptable("Transcoding Limit"));
         }
-        Ok(transcode::add_codecs(sdp, p.reader, transcoded || turns))
+        Ok(transcode::add_codecs(sdp, p.reader, transcoded || turns, guesses))
     }
 
     /// Whether we had to decline a running stream in an in-dialog offer. The peer would lose that

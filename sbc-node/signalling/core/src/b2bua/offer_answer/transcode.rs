@@ -36,8 +36,9 @@ pub(crate) fn translates_dtmf(one: &Leg, other: &Leg) -> bool {
 pub(super) type Added = SmallVec<[(usize, u8); 4]>;
 
 /// Adds the codecs that the SBC can transcode to for the reader. With `keeps`, the reader is also
-/// offered its codecs in force, whichever trunk has asked for transcoding.
-pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool) -> Added {
+/// offered its codecs in force, whichever trunk has asked for transcoding. With `guesses`, it is also
+/// offered G.711.
+pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool, guesses: bool) -> Added {
     let mut added = Added::new();
     let before = [reader.sdp.local(), reader.sdp.remote()].map(|s| Sdp::parse(s?).ok());
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
@@ -55,6 +56,9 @@ pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool) -> Added 
             wanted = named.filter_map(|known| known.format.codec().audio_codec()).collect();
         }
         wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
+        if guesses {
+            wanted.extend([AudioCodec::Pcma, AudioCodec::Pcmu]);
+        }
         let narrow = media.audio_codecs().iter().all(|codec| is_narrow(*codec));
         for codec in wanted {
             if media.audio_codecs().iter().any(|offered| offered.has_payloads_of(codec)) {
