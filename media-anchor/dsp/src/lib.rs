@@ -34,6 +34,7 @@ pub use library::library_function;
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};
+pub use resample::Resampler;
 pub use signal::Rate;
 pub use sorter::{Sorted, Sorter, SorterLimits};
 pub use sound::{Sound, SoundError, read_wav, resampled};

@@ -15,8 +15,8 @@ const CUTOFF: f64 = 0.47;
 /// Products that are summed side by side, so that the compiler can use vector instructions.
 const LANES: usize = 8;
 
-/// Resamples one stream, which it delays by half of [`SPAN`].
-pub(crate) struct Resampler {
+/// Resamples one stream, which it delays by 16 samples of the lower rate.
+pub struct Resampler {
     /// The output has `up` samples for each `down` samples of the input.
     up: usize,
     down: usize,
@@ -30,7 +30,7 @@ pub(crate) struct Resampler {
 
 impl Resampler {
     /// Both rates must be above zero.
-    pub(crate) fn new(from_hz: u32, to_hz: u32) -> Resampler {
+    pub fn new(from_hz: u32, to_hz: u32) -> Resampler {
         let common = greatest_common_divisor(from_hz, to_hz);
         let up = (to_hz / common) as usize;
         let down = (from_hz / common) as usize;
@@ -45,7 +45,7 @@ impl Resampler {
     }
 
     /// Appends the samples that `samples` become.
-    pub(crate) fn resample(&mut self, samples: &[i16], out: &mut Vec<i16>) {
+    pub fn resample(&mut self, samples: &[i16], out: &mut Vec<i16>) {
         self.input.extend(samples.iter().map(|sample| f32::from(*sample)));
         let mut start = self.position / self.up;
         let mut phase = self.position % self.up;

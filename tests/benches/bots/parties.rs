@@ -175,6 +175,8 @@ async fn converse(stream: TcpStream, shared: Arc<Shared>) -> Option<()> {
     let mut socket = accepted.await.ok()?;
     let start = socket.by_ref().skip(1).next().await?.ok()?.into_text().ok()?;
     let caller: usize = value_of("from_number", &start)?.parse().ok()?;
+    // Its first order takes the call.
+    socket.send(Message::text(r#"{"event":"clear"}"#)).await.ok()?;
     if caller < shared.bad_bots {
         // It reads nothing, and floods with small or with large nonsense.
         let nonsense =

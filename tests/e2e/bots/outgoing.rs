@@ -21,18 +21,17 @@ const BOT: &str = r#"
 [[trunk]]
 name = "assistant"
 max-calls = 1
-bot = { url = "ws://10.2.0.10:8080/" }
+bot = { url = "ws://10.2.0.10:8080/", reconnect = true }
 
 [[trunk]]
-name = "closed"
-bot = { url = "ws://10.2.0.10:8080/closed" }
+name = "down"
+bot = { url = "ws://10.2.0.10:8081/" }
 
 [[trunk]]
 name = "customer"
 interface = "access"
 peers = "10.1.0.10:5070"
 sources = "10.1.0.10:5070"
-codecs = { transcode = "PCMA" }
 headers = { pass = "X-Case" }
 
 [[route]]
@@ -64,25 +63,26 @@ fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_
         ["10.1.0.10:5070", "10.1.0.100:5060"].map(|it| it.parse().expect("an address"));
     let mut callee = Softphone::new(&three.net.ns("out"), own, sbc, Pcma, CALLEE_HZ);
     let holder = three.holder();
-    let call = json!({ "trunk": "assistant", "to": "4777", "caller": "2000", "headers": { "X-Case": "17" } });
+    let call = json!({
+        "trunk": "assistant", "to": "4777", "caller": "2000",
+        "headers": { "X-Case": "17" }, "parameters": { "prompt": "Be brief" },
+    });
 
     let (status, reply) = post(&three, holder % 3 + 1, &call);
     assert_eq!(status, 503, "a node without the addresses: {reply}");
-    assert_eq!(server.next().close_code(), 1_000);
 
     let (status, reply) = post(&three, holder, &call);
     assert_eq!(status, 202, "{reply}");
-    let bot = server.next();
     let invite = callee.invited();
     assert!(invite.contains("\r\nX-Case: 17\r\n") && invite.contains("<sip:2000@"), "{invite}");
-    assert!(!invite.contains("127.") && bot.events("start").is_empty(), "{invite}");
+    assert!(!invite.contains("127.") && !invite.contains("Be brief"), "{invite}");
     callee.answer();
-    assert_eq!(bot.first("start")["callSid"], reply["id"]);
+    assert_eq!(server.next().first("start")["callSid"], reply["id"]);
     wait_echo(&callee, CALLEE_HZ);
 
     for (key, value, status, words) in [
         ("trunk", "customer", 404, "no trunk of this name has a bot"),
-        ("trunk", "closed", 503, "HTTP 403"),
+        ("trunk", "down", 503, "Cannot Be Reached"),
         ("caller", "", 400, "numbers of 1 to 64"),
         ("from", "10", 400, "a call takes from and to"),
         ("to", "5", 409, "is refused with 404"),
@@ -93,12 +93,12 @@ fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_
         let (got, reply) = post(&three, holder, &call);
         assert!(got == status && reply.to_string().contains(words), "{call}: {got} {reply}");
     }
-    assert_eq!([server.next().close_code(), server.next().close_code()], [1_000; 2]);
 
     three.kill(holder);
     let bot = server.next();
-    let parameters =
-        json!({ "from_number": "2000", "to_number": "4777", "X-Case": "17", "resumed": "true" });
+    let parameters = json!({
+        "from_number": "2000", "to_number": "4777", "X-Case": "17", "prompt": "Be brief", "resumed": "true",
+    });
     assert_eq!(bot.first("start")["customParameters"], parameters);
     wait_echo(&callee, 600);
 

@@ -1,9 +1,9 @@
 //! The entry point for fuzzing all that a bot and a caller send.
 
 use media_dsp::Header;
-use sbc_bot_types::BotProtocol;
+use sbc_bot_types::{BotProtocol, BotSettings, Tracks};
 
-use crate::protocol::{self, Data, Order, Role};
+use crate::protocol::{self, Data, Order};
 
 /// Reads the data as a message of a bot in each protocol, and as an RTP packet.
 ///
@@ -12,7 +12,8 @@ use crate::protocol::{self, Data, Order, Role};
 /// written and read again.
 pub fn fuzz_input(data: &[u8]) {
     for protocol in [BotProtocol::Twilio, BotProtocol::Vonage] {
-        let mut messages = protocol::messages(protocol, 0, Role::Party);
+        let bot = BotSettings::new("bot".into(), ([127, 0, 0, 1], 0).into(), String::new());
+        let mut messages = protocol::messages(&BotSettings { protocol, ..bot }, 0, Tracks::Inbound);
         let text = String::from_utf8_lossy(data).into_owned();
         for message in [Data::Text(text), Data::Binary(data.to_vec())] {
             match messages.read(message) {

@@ -40,17 +40,22 @@ pub(crate) enum Link {
     #[default]
     Down,
     Connecting(BoxFuture<'static, Result<Connection, ConnectError>>),
+    Probing(BoxFuture<'static, Result<(), ConnectError>>),
     Open(Box<Connection>),
 }
 
 impl Link {
     pub(crate) fn carry_out(&mut self, order: LinkOrder, bot: &Arc<Bot>) -> Option<LinkEvent> {
         match (order, &mut *self) {
-            (LinkOrder::Connect(within), _) => {
+            (LinkOrder::Connect(handshake), _) => {
                 let bot = Arc::clone(bot);
                 *self = Link::Connecting(Box::pin(async move {
-                    Ok(Connection::new(bot.connect(within).await?, &bot.health.stats))
+                    Ok(Connection::new(bot.connect(&handshake).await?, &bot.health.stats))
                 }));
+            }
+            (LinkOrder::Probe, _) => {
+                let bot = Arc::clone(bot);
+                *self = Link::Probing(Box::pin(async move { bot.probe().await }));
             }
             (LinkOrder::Close(code), _) => {
                 if let Link::Open(connection) = std::mem::take(self) {
@@ -66,7 +71,7 @@ impl Link {
             (LinkOrder::Ping, Link::Open(connection)) => {
                 connection.outbox.push_front((Message::Ping(Bytes::new()), false));
             }
-            (_, Link::Down | Link::Connecting(_)) => {}
+            (_, Link::Down | Link::Connecting(_) | Link::Probing(_)) => {}
         }
         None
     }
@@ -86,6 +91,11 @@ impl Link {
         poll_fn(|cx| match self {
             Link::Down => Poll::Pending,
             Link::Open(connection) => connection.poll(cx),
+            Link::Probing(probing) => {
+                let result = ready!(probing.as_mut().poll(cx));
+                *self = Link::Down;
+                Poll::Ready(result.map_or_else(LinkEvent::Failed, |()| LinkEvent::Reached))
+            }
             Link::Connecting(connecting) => {
                 let (link, event) = match ready!(connecting.as_mut().poll(cx)) {
                     Ok(connection) => (Link::Open(Box::new(connection)), LinkEvent::Opened),
@@ -216,12 +226,12 @@ fn event_of(message: Message) -> Option<LinkEvent> {
     match message {
         Message::Text(text) => Some(LinkEvent::Data(Data::Text(text.as_str().to_owned()))),
         Message::Binary(bytes) => Some(LinkEvent::Data(Data::Binary(bytes.into()))),
-        Message::Pong(_) => Some(LinkEvent::Pong),
+        Message::Ping(_) | Message::Pong(_) => Some(LinkEvent::Pong),
         Message::Close(frame) => Some(match frame.map(|frame| u16::from(frame.code)) {
             None | Some(1_000) => LinkEvent::HungUp,
             Some(code) => LinkEvent::Lost(Loss::Closed(code)),
         }),
-        Message::Ping(_) | Message::Frame(_) => None,
+        Message::Frame(_) => None,
     }
 }
 

@@ -26,7 +26,7 @@ impl Stats {
             gauge "sbc_bot_connections" {trunk} = &self.open;
             /// WebSockets that were opened.
             counter "sbc_bot_connects" {trunk} = &self.connected;
-            /// Attempts to open one that failed.
+            /// Attempts to open one that failed, or that the bot closed before it had taken the call.
             counter "sbc_bot_connect_failures" {trunk} = &self.failed;
             /// WebSockets that ended during their call, other than by the bot's hang-up.
             counter "sbc_bot_connections_lost" {trunk} = &self.lost;

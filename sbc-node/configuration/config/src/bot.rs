@@ -3,11 +3,11 @@
 //! To the core a bot is a SIP peer at an address that stands for its trunk's name. Each node derives the
 //! same address, so the dialog of a call finds its bot after a takeover.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use sbc_bot_types::{BotProtocol, BotSettings};
+use sbc_bot_types::{BotProtocol, BotSettings, Parameters, Tracks};
 use sbc_core::routing::{Transfers, TrunkConfig};
 use sbc_http::Url;
 use serde::Deserialize;
@@ -15,7 +15,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::internal::{keys_of_peers, peer_of};
-use super::secret::{SecretText, UrlText};
+use super::secret::{HeaderText, SecretText, UrlText};
 use super::value::Span;
 use super::{Document, raw, services};
 
@@ -25,12 +25,27 @@ use super::{Document, raw, services};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Bot {
-    /// `"wss://HOST/PATH"`, or `ws://…` without TLS.
+    /// `"wss://HOST/PATH"`, or `ws://…` without TLS. Path and query may have
+    /// [placeholders](bot-protocol.md#parameters-and-headers).
     url: Spanned<UrlText>,
-    /// `"twilio"` for Twilio's Media Streams, at 8 kHz; `"vonage"` for Vonage's WebSockets, at 16 kHz.
+    /// `"twilio"` for Twilio's Media Streams, at 8 kHz; `"vonage"` for Vonage's WebSockets.
     /// Default: `"twilio"`.
     #[serde(default)]
     protocol: BotProtocol,
+    /// With `"vonage"`: 8000, 16000 or 24000 samples a second. Default: `16000`.
+    sample_rate: Option<Spanned<u32>>,
+    /// The sides that a listener gets: `"inbound"` is the caller, `"outbound"` the callee. Default: `"both"`.
+    #[serde(default)]
+    tracks: Tracks,
+    /// `"AC"` and 32 hexadecimal digits. With it, `accountSid` and `callSid` have Twilio's form. Default: they are
+    /// the trunk's name and the call's id.
+    account_sid: Option<Spanned<String>>,
+    /// Names and values for `customParameters` of each call. Default: none.
+    #[serde(default)]
+    parameters: BTreeMap<String, Spanned<HeaderText>>,
+    /// Headers of the request that opens the WebSocket. Default: none.
+    #[serde(default)]
+    headers: BTreeMap<String, Spanned<HeaderText>>,
     /// PEM file of authorities for its certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs the URL in `X-Twilio-Signature`, like Twilio's auth token. Default: none.
@@ -39,6 +54,9 @@ pub(super) struct Bot {
     token: Option<Spanned<SecretText>>,
     /// Longest time to open the WebSocket; then the call goes to the next target. Default: `"3s"`.
     timeout: Option<Spanned<Span>>,
+    /// Whether a lost connection is [opened again](bot-protocol.md#reconnection), for a bot that knows `resumed`.
+    /// Default: `true` with `on-loss`, otherwise `false`.
+    reconnect: Option<bool>,
     /// The number to which the caller is transferred when the bot is lost, by the routes of this trunk.
     /// Default: the call ends.
     on_loss: Option<Spanned<String>>,
@@ -91,17 +109,31 @@ fn one(
     }
     let Bot { url, ca, secret, token, .. } = raw;
     let endpoint = services::credentials(cx, url, ca.as_ref(), secret.as_ref(), token.as_ref());
+    let defaults = BotSettings::new(name.into(), peer_of(name), endpoint.url);
     BotSettings {
-        trunk: name.into(),
-        peer: peer_of(name),
-        url: endpoint.url,
         protocol: raw.protocol,
+        sample_rate_hz: raw
+            .sample_rate
+            .as_ref()
+            .map_or(defaults.sample_rate_hz, |it| *it.get_ref()),
+        tracks: raw.tracks,
+        account: raw.account_sid.as_ref().map(|sid| sid.get_ref().as_str().into()),
+        parameters: exposed(&raw.parameters),
+        sip_headers: exposed(&trunk.headers.set),
+        headers: exposed(&raw.headers),
+        reconnects: raw.reconnect.unwrap_or(raw.on_loss.is_some()),
         ca: endpoint.ca,
         secret: endpoint.secret,
         token: endpoint.token,
-        timeout: cx.span(raw.timeout.as_ref(), Duration::from_secs(3)),
+        timeout: cx.span(raw.timeout.as_ref(), defaults.timeout),
         on_loss: raw.on_loss.as_ref().map(|number| number.get_ref().as_str().into()),
+        ..defaults
     }
+}
+
+fn exposed<K: AsRef<str>>(table: &BTreeMap<K, Spanned<HeaderText>>) -> Parameters {
+    let entries = table.iter().map(|(name, value)| (name.as_ref(), value.get_ref().expose()));
+    entries.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// The faults of a bot that do not depend on its trunk.
@@ -115,7 +147,51 @@ fn faults(raw: &Bot) -> Vec<(Range<usize>, String)> {
     {
         faults.push((number.span(), "on-loss is a number of 1 to 64 characters".to_owned()));
     }
+    if let Some(rate) = &raw.sample_rate {
+        if raw.protocol != BotProtocol::Vonage {
+            faults.push((rate.span(), "only protocol \"vonage\" has a sample-rate".to_owned()));
+        } else if ![8_000, 16_000, 24_000].contains(rate.get_ref()) {
+            faults.push((rate.span(), "sample-rate is 8000, 16000 or 24000".to_owned()));
+        }
+    }
+    if let Some(sid) = &raw.account_sid
+        && !is_account_sid(sid.get_ref())
+    {
+        faults.push((sid.span(), "account-sid is \"AC\" and 32 hexadecimal digits".to_owned()));
+    }
+    for (name, value) in &raw.headers {
+        if let Err(fault) = check_header(raw, name, value.get_ref().expose()) {
+            faults.push((value.span(), format!("the header {name:?} {fault}")));
+        }
+    }
     faults
+}
+
+fn is_account_sid(sid: &str) -> bool {
+    let digits = sid.strip_prefix("AC").unwrap_or_default();
+    digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+fn check_header(raw: &Bot, name: &str, value: &str) -> Result<(), &'static str> {
+    if !sbc_core::sip::is_token(name) {
+        return Err("has no valid name");
+    }
+    if !value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
+        return Err("has a character that is not printable ASCII");
+    }
+    match name.to_ascii_lowercase().as_str() {
+        "host"
+        | "connection"
+        | "upgrade"
+        | "content-length"
+        | "transfer-encoding"
+        | "sec-websocket-key"
+        | "sec-websocket-version"
+        | "sec-websocket-extensions" => Err("is the SBC's own"),
+        "authorization" if raw.token.is_some() => Err("is set by token"),
+        "x-twilio-signature" if raw.secret.is_some() => Err("is set by secret"),
+        _ => Ok(()),
+    }
 }
 
 /// The error does not quote the URL, which may hold credentials.
@@ -126,6 +202,9 @@ fn check_url(url: &str) -> Result<(), String> {
     }
     if !parsed.username().is_empty() || parsed.password().is_some() {
         return Err("the url of a bot takes no user and password: use token or secret".to_owned());
+    }
+    if parsed.host_str().is_some_and(|host| host.contains('{')) {
+        return Err("the host of a bot takes no placeholder".to_owned());
     }
     if !url.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err("the url has a blank or a character outside ASCII: write it with %".to_owned());

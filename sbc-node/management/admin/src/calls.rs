@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_bot_types::{NotCalled, OutgoingCall};
+use sbc_bot_types::{NotCalled, OutgoingCall, call_id_of};
 use sbc_core::b2bua::{CallState, CallSummary, Control, Dial, NotDialled, Obstacle, Prompt};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, DtmfDigits, Input, RecordingAction};
@@ -33,8 +33,7 @@ const ROWS_MAX: usize = 10_000;
 const RUNGS_MAX: usize = 1_024;
 /// The maximum length of the name of the party that changes a recording.
 const BY_BYTES_MAX: usize = 128;
-const START_KEYS: &str =
-    "a call takes from and to; a bot's call takes trunk, caller, to and optional headers";
+const START_KEYS: &str = "a call takes from and to; a bot's call takes trunk, caller, to and optional headers and parameters";
 
 /// The time for which a ladder continues after the call's end, to catch the last responses.
 const LAST_RUNGS: Duration = Duration::from_secs(1);
@@ -229,7 +228,7 @@ async fn explain(
     if id.is_empty() {
         return Err(Status::invalid_argument("an id is needed"));
     }
-    let CdrSearchResult { found, unsearched } = context.cdr_finder.find(&id).await;
+    let CdrSearchResult { found, unsearched } = context.cdr_finder.find(call_id_of(&id)).await;
     let unsearched = unsearched.into_iter();
     let mut reply = pb::ExplainCallReply {
         unsearched: unsearched.map(|(node, reason)| pb::UnsearchedNode { node, reason }).collect(),
@@ -300,7 +299,8 @@ pub(crate) async fn start(
     if !request.trunk.is_empty() {
         return start_for_bot(&context, request).await;
     }
-    if request.from.is_empty() || !request.caller.is_empty() || !request.headers.is_empty() {
+    let has_context = !request.headers.is_empty() || !request.parameters.is_empty();
+    if request.from.is_empty() || !request.caller.is_empty() || has_context {
         return Err(Status::invalid_argument(START_KEYS));
     }
     let dial = Dial { user: request.from.trim().into(), to: request.to.trim().into() };
@@ -322,7 +322,7 @@ async fn start_for_bot(
     context: &Context,
     request: pb::StartCallRequest,
 ) -> Result<pb::StartCallReply, Status> {
-    let pb::StartCallRequest { from, to, trunk, caller, headers } = request;
+    let pb::StartCallRequest { from, to, trunk, caller, headers, parameters } = request;
     if !from.is_empty() {
         return Err(Status::invalid_argument(START_KEYS));
     }
@@ -331,6 +331,7 @@ async fn start_for_bot(
         to: to.trim().to_owned(),
         caller: caller.trim().to_owned(),
         headers: headers.into_iter().collect(),
+        parameters: parameters.into_iter().collect(),
     };
     let called = match &context.bots {
         Some(bots) => bots.call(call).await,

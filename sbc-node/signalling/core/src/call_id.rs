@@ -27,8 +27,8 @@ impl fmt::Display for CallId {
 impl FromStr for CallId {
     type Err = std::num::ParseIntError;
 
-    /// Parses the hexadecimal digits that `Display` writes.
+    /// Parses the hexadecimal digits that `Display` writes, or the `callSid` that a bot has for them.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        u64::from_str_radix(s, 16).map(CallId)
+        u64::from_str_radix(sbc_bot_types::call_id_of(s), 16).map(CallId)
     }
 }

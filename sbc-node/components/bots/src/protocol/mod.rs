@@ -4,8 +4,9 @@ mod twilio;
 mod vonage;
 
 use media_dsp::DtmfEvent;
-use sbc_bot_types::{BotProtocol, Parameters};
+use sbc_bot_types::{BotProtocol, BotSettings, Parameters, Tracks};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 const TRACKS: [&str; 2] = ["inbound", "outbound"];
 
@@ -54,18 +55,25 @@ pub(crate) type Mistake = &'static str;
 
 /// The names of a call in the messages to its bot.
 pub(crate) struct Names<'a> {
-    pub(crate) trunk: &'a str,
-    pub(crate) call: &'a str,
+    pub(crate) account: &'a str,
+    pub(crate) call: String,
+}
+
+impl<'a> Names<'a> {
+    pub(crate) fn new(settings: &'a BotSettings, call: &str) -> Names<'a> {
+        Names { account: settings.account_sid(), call: settings.call_sid(call) }
+    }
 }
 
 /// Reads and writes the messages of one connection. A protocol that lacks a message returns `None`.
 pub(crate) trait Messages: Send {
     fn read(&self, data: Data) -> Result<Order, Mistake>;
 
-    /// The first message, which may come long before [`Messages::start`].
+    /// The message before [`Messages::start`].
     fn connected(&mut self) -> Option<String>;
 
-    fn start(&mut self, names: &Names<'_>, parameters: &Parameters) -> String;
+    /// `attempt` counts the attempts to resume the call since the last loss, and is 0 in a new call.
+    fn start(&mut self, names: &Names<'_>, parameters: &Parameters, attempt: usize) -> String;
 
     /// A frame of 20 ms. `track` is an index into [`Role::tracks`].
     fn media(&mut self, track: usize, frame: Vec<u8>) -> Data;
@@ -76,16 +84,19 @@ pub(crate) trait Messages: Send {
 
     fn cleared(&mut self) -> Option<String>;
 
+    /// An event that we add to the protocol. `content` is an object.
+    fn notice(&mut self, event: &str, content: Value) -> String;
+
     fn transfer_failed(&mut self, status: u16) -> String;
 
     fn stop(&mut self, names: &Names<'_>) -> Option<String>;
 }
 
 /// `id` is unique to the connection.
-pub(crate) fn messages(protocol: BotProtocol, id: u128, role: Role) -> Box<dyn Messages> {
-    match protocol {
-        BotProtocol::Twilio => Box::new(twilio::Twilio::new(id, role)),
-        BotProtocol::Vonage => Box::new(vonage::Vonage),
+pub(crate) fn messages(settings: &BotSettings, id: u128, tracks: Tracks) -> Box<dyn Messages> {
+    match settings.protocol {
+        BotProtocol::Twilio => Box::new(twilio::Twilio::new(id, tracks)),
+        BotProtocol::Vonage => Box::new(vonage::Vonage { rate_hz: settings.sample_rate_hz }),
     }
 }
 

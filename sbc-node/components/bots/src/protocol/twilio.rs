@@ -2,11 +2,11 @@
 
 use data_encoding::BASE64;
 use media_dsp::DtmfEvent;
-use sbc_bot_types::Parameters;
+use sbc_bot_types::{Parameters, Tracks};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Data, Messages, Mistake, Names, Order, Role, TRACKS};
+use super::{Data, Messages, Mistake, Names, Order, TRACKS};
 
 #[derive(Deserialize)]
 struct Envelope {
@@ -32,14 +32,14 @@ struct Mark {
 pub(super) struct Twilio {
     sid: String,
     sequence: u64,
-    role: Role,
+    tracks: Tracks,
     /// The frames so far, of each track.
     chunks: [u64; 2],
 }
 
 impl Twilio {
-    pub(super) fn new(id: u128, role: Role) -> Twilio {
-        Twilio { sid: format!("MZ{id:032x}"), sequence: 0, role, chunks: [0; 2] }
+    pub(super) fn new(id: u128, tracks: Tracks) -> Twilio {
+        Twilio { sid: format!("MZ{id:032x}"), sequence: 0, tracks, chunks: [0; 2] }
     }
 
     fn message(&mut self, event: &str, content: &Value) -> String {
@@ -80,12 +80,12 @@ impl Messages for Twilio {
         Some(r#"{"event":"connected","protocol":"Call","version":"1.0.0"}"#.to_owned())
     }
 
-    fn start(&mut self, names: &Names<'_>, parameters: &Parameters) -> String {
+    fn start(&mut self, names: &Names<'_>, parameters: &Parameters, _: usize) -> String {
         let start = json!({
             "streamSid": self.sid,
-            "accountSid": names.trunk,
+            "accountSid": names.account,
             "callSid": names.call,
-            "tracks": self.role.tracks(),
+            "tracks": TRACKS[self.tracks.indexes()],
             "customParameters": parameters,
             "mediaFormat": { "encoding": "audio/x-mulaw", "sampleRate": 8_000, "channels": 1 },
         });
@@ -117,11 +117,15 @@ impl Messages for Twilio {
         None
     }
 
+    fn notice(&mut self, event: &str, content: Value) -> String {
+        self.message(event, &content)
+    }
+
     fn transfer_failed(&mut self, status: u16) -> String {
         self.message("transfer", &json!({ "status": status }))
     }
 
     fn stop(&mut self, names: &Names<'_>) -> Option<String> {
-        Some(self.message("stop", &json!({ "accountSid": names.trunk, "callSid": names.call })))
+        Some(self.message("stop", &json!({ "accountSid": names.account, "callSid": names.call })))
     }
 }

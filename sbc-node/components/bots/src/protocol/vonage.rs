@@ -18,7 +18,9 @@ struct Action {
     keys: Option<String>,
 }
 
-pub(super) struct Vonage;
+pub(super) struct Vonage {
+    pub(super) rate_hz: u32,
+}
 
 impl Messages for Vonage {
     fn read(&self, data: Data) -> Result<Order, Mistake> {
@@ -44,13 +46,16 @@ impl Messages for Vonage {
         None
     }
 
-    fn start(&mut self, names: &Names<'_>, parameters: &Parameters) -> String {
+    fn start(&mut self, names: &Names<'_>, parameters: &Parameters, attempt: usize) -> String {
         // The parameters stand beside our keys, and must not replace one.
         let mut message = json!(parameters);
         message["event"] = "websocket:connected".into();
-        message["content-type"] = "audio/l16;rate=16000".into();
-        message["accountSid"] = names.trunk.into();
-        message["callSid"] = names.call.into();
+        message["content-type"] = format!("audio/l16;rate={}", self.rate_hz).into();
+        message["accountSid"] = names.account.into();
+        message["callSid"] = names.call.as_str().into();
+        if attempt > 0 {
+            message["reconnect_attempt"] = attempt.into();
+        }
         message.to_string()
     }
 
@@ -72,6 +77,11 @@ impl Messages for Vonage {
 
     fn cleared(&mut self) -> Option<String> {
         Some(r#"{"event":"websocket:cleared"}"#.to_owned())
+    }
+
+    fn notice(&mut self, event: &str, mut content: Value) -> String {
+        content["event"] = format!("websocket:{event}").into();
+        content.to_string()
     }
 
     fn transfer_failed(&mut self, status: u16) -> String {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_bot_types::{BotReport, BotSettings, NotCalled};
+use sbc_bot_types::{BotReport, BotSettings, NotCalled, Parameters};
 use sbc_sip::sip::Message;
 
 use super::playout::Budget;
@@ -50,10 +50,13 @@ pub enum Input<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkEvent {
     Opened,
+    /// The bot's server has taken the connection of a probe.
+    Reached,
     Failed(ConnectError),
     Data(Data),
     /// A frame was dropped, because the bot does not read.
     Unsent,
+    /// A pong, or a ping of the bot.
     Pong,
     /// The bot has closed the WebSocket normally.
     HungUp,
@@ -105,14 +108,30 @@ pub enum Output {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkOrder {
-    /// Opens a WebSocket within this time.
-    Connect(Duration),
+    Connect(Handshake),
+    /// Connects to the bot's server, and opens no WebSocket.
+    Probe,
     /// A message that may be dropped.
     Audio(Data),
     Text(String),
     Ping,
     /// Also ends an attempt to connect. No event follows.
     Close(CloseCode),
+}
+
+/// The request that opens a WebSocket. The credentials of the trunk are added to it.
+#[derive(PartialEq, Eq)]
+pub struct Handshake {
+    pub(crate) url: String,
+    pub(crate) headers: Parameters,
+    pub(crate) within: Duration,
+}
+
+/// The URL and the headers may hold credentials.
+impl std::fmt::Debug for Handshake {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handshake").field("within", &self.within).finish_non_exhaustive()
+    }
 }
 
 /// RFC 6455 §7.4.1, and the registry of IANA.

@@ -1,5 +1,5 @@
-//! A call that the bot makes, up to its answer. The WebSocket opens first, so nobody is called for a bot that
-//! is down.
+//! A call that the bot makes, up to its answer. A probe comes first, so nobody is called for a bot that is
+//! down. The WebSocket opens at the answer, as with Twilio: a bot may greet at once, or close an idle one.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,14 @@ use sbc_sip::sip::{Message, Method, StartLine};
 
 use super::dialog::{Dialog, REPEAT_FOR};
 use super::offer::Media;
-use super::{BotState, CallState, LinkOrder, NewCall, Output, Session, Setup, invite};
+use super::{CallState, LinkOrder, NewCall, Output, Session, Setup, invite};
 use crate::protocol::Role;
 
 /// The core may forget a call without a response, when its node leaves the cluster.
 const RING_MAX: Duration = Duration::from_secs(300);
 
 pub(super) enum Dialling {
-    /// The WebSocket opens. The INVITE will have these headers.
+    /// The probe is under way. The INVITE will have these headers.
     Connecting(Parameters),
     Calling {
         until: Instant,
@@ -36,12 +36,12 @@ impl Session {
         new: &NewCall,
         call: OutgoingCall,
     ) -> Result<Session, NotCalled> {
-        let dialog = Dialog::outgoing(new, &call, setup.seed)?;
+        let dialog = Dialog::outgoing(new, &call, &setup.settings, setup.seed)?;
         let (state, media) = (Dialling::Connecting(call.headers), Media::first(&setup));
         let mut session =
             Session::with(now, setup, CallState::Dialling(state), dialog, Role::Party, media);
         session.awaits_begin = true;
-        session.order(LinkOrder::Connect(session.setup.settings.timeout));
+        session.order(LinkOrder::Probe);
         Ok(session)
     }
 
@@ -93,22 +93,21 @@ impl Session {
     }
 
     fn take_answer(&mut self, now: Instant, ok: &Message) {
+        // RFC 3261 §9.1: the answer may cross our CANCEL.
+        let is_cancelled = matches!(self.call, CallState::Dialling(Dialling::Cancelled { .. }));
         self.dialog.confirm(ok);
         self.out.push_back(Output::Sip(self.dialog.ack(ok)));
-        if !self.agree(invite::sdp(ok)) {
+        if is_cancelled || !self.agree(invite::sdp(ok)) {
             return self.hang_up(now, false);
         }
-        // If the bot has gone meanwhile, the next frame hangs up.
         self.go_up(now);
-        self.start_conversation(now);
+        self.begin(now);
     }
 
-    /// Cancels a call that rings too long, or whose bot has gone.
+    /// Cancels a call that rings too long.
     pub(super) fn watch_dialling(&mut self, now: Instant) {
         match self.call {
-            CallState::Dialling(Dialling::Calling { until })
-                if until <= now || !matches!(self.bot, BotState::Open { .. }) =>
-            {
+            CallState::Dialling(Dialling::Calling { until }) if until <= now => {
                 let (cancel, seq) = self.dialog.in_first_transaction(&Method::Cancel);
                 self.send_request(now, seq, cancel.finish());
                 self.call = CallState::Dialling(Dialling::Cancelled { until: now + REPEAT_FOR });

@@ -9,15 +9,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
-use sbc_bot_types::{NotCalled, OutgoingCall, Parameters};
-use sbc_sip::sip::{self, Builder, HeaderName, Message, Method};
+use sbc_bot_types::{BotSettings, NotCalled, OutgoingCall, Parameters};
+use sbc_sip::sip::{self, Builder, HeaderName, Message, Method, Scheme, UriRef};
 
 use super::Refusal;
-use super::invite::{parameters, with_numbers};
+use super::invite::{headers, numbers, with_numbers};
 use crate::sbc::NewCall;
 
 const PARAMETER_BYTES_MAX: usize = 1_024;
-const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, NOTIFY, OPTIONS";
+const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, NOTIFY, OPTIONS, INFO";
+const URI_BYTES_MAX: usize = 256;
 /// The CSeq of an outgoing call's INVITE.
 const FIRST_SEQ: u32 = 1;
 /// RFC 3261 §17.1.1.1: T1, and 64 times that.
@@ -40,16 +41,23 @@ pub(super) struct Dialog {
 
 impl Dialog {
     /// `invite` begins the dialog, or continues one of another node.
-    pub(super) fn new(invite: &Message, peer: SocketAddr, tag: u64) -> Result<Dialog, Refusal> {
+    pub(super) fn new(
+        invite: &Message,
+        settings: &BotSettings,
+        tag: u64,
+    ) -> Result<Dialog, Refusal> {
         const MALFORMED: Refusal = (400, "");
+        let peer = settings.peer;
         let header = |name| invite.header(name).ok_or(MALFORMED);
         let tag = invite.to_tag().map_or_else(|| format!("{tag:x}"), str::to_owned);
         let (parameters, local) = match invite.to_tag() {
             Some(_) => (resumed(invite).ok_or((481, ""))?, header(HeaderName::To)?.to_owned()),
-            None => (parameters(invite), format!("{};tag={tag}", header(HeaderName::To)?)),
+            None => {
+                (parameters(invite, settings), format!("{};tag={tag}", header(HeaderName::To)?))
+            }
         };
         Ok(Dialog {
-            contact: contact(peer, &parameters).ok_or((503, "Headers For The Bot Exceed 1 KiB"))?,
+            contact: contact(peer, &parameters),
             parameters,
             peer,
             call_id: header(HeaderName::CallId)?.to_owned(),
@@ -66,6 +74,7 @@ impl Dialog {
     pub(super) fn outgoing(
         new: &NewCall,
         call: &OutgoingCall,
+        settings: &BotSettings,
         tag: u64,
     ) -> Result<Dialog, NotCalled> {
         let OutgoingCall { to, caller, headers, .. } = call;
@@ -76,10 +85,15 @@ impl Dialog {
             return Err(NotCalled::Headers);
         }
         let (peer, sbc) = (new.path.peer, new.sbc.ip());
-        let parameters = with_numbers(headers.clone(), caller.clone(), to.clone());
+        let context = call.parameters.clone().into_iter().chain(headers.clone()).collect();
+        let mut parameters = with_numbers(context, caller.clone(), to.clone());
+        if pack(&parameters).len() > PARAMETER_BYTES_MAX {
+            return Err(NotCalled::Headers);
+        }
+        add_fitting(&mut parameters, unless_fixed(settings.sip_headers.clone(), settings));
         let target = format!("sip:{}@{sbc}", sip::escape_user(to));
         Ok(Dialog {
-            contact: contact(peer, &parameters).ok_or(NotCalled::Headers)?,
+            contact: contact(peer, &parameters),
             parameters,
             peer,
             call_id: new.call_id.clone(),
@@ -127,6 +141,12 @@ impl Dialog {
         sip::response(request, status, reason, Some(&self.tag), None)
     }
 
+    pub(super) fn ringing(&self, invite: &Message) -> Bytes {
+        let mut ringing = self.response(invite, 180, "");
+        ringing.header(HeaderName::Contact, &self.contact);
+        ringing.finish()
+    }
+
     pub(super) fn answer(&self, invite: &Message, sdp: &str) -> Bytes {
         let mut ok = self.response(invite, 200, "");
         ok.header(HeaderName::Contact, &self.contact);
@@ -153,18 +173,39 @@ impl Dialog {
         out
     }
 
-    /// The REFER that transfers the caller to a number, and its CSeq.
+    /// The REFER that transfers the caller to a [target](is_target), and its CSeq.
     pub(super) fn refer(&mut self, to: &str, headers: &Parameters) -> (Bytes, u32) {
         let (mut out, seq) = self.request(&Method::Refer);
-        let sbc = sip::UriRef::parse(&self.target).map_or("invalid", |uri| uri.host());
         out.header(HeaderName::Contact, &self.contact);
-        let (user, host) = to.rsplit_once('@').filter(is_address).unwrap_or((to, sbc));
-        out.header(HeaderName::ReferTo, format_args!("<sip:{}@{host}>", sip::escape_user(user)));
+        out.header(HeaderName::ReferTo, format_args!("<{}>", self.uri_of(to)));
         for (name, value) in headers {
             out.other(name, value);
         }
         (out.finish(), seq)
     }
+
+    /// The URI of a [target](is_target).
+    pub(super) fn uri_of(&self, to: &str) -> String {
+        if is_uri(to) {
+            return to.to_owned();
+        }
+        let sbc = UriRef::parse(&self.target).map_or("invalid", |uri| uri.host());
+        let (user, host) = to.rsplit_once('@').filter(is_address).unwrap_or((to, sbc));
+        format!("sip:{}@{host}", sip::escape_user(user))
+    }
+}
+
+/// Whether a bot may transfer to this: a number, a user, a user with its domain, or a URI.
+pub(super) fn is_target(to: &str) -> bool {
+    is_number(to) || is_uri(to)
+}
+
+/// The headers of a URI could replace another dialog (RFC 3891), so it must have none.
+fn is_uri(to: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?<>\"\\".contains(&byte);
+    to.len() <= URI_BYTES_MAX
+        && to.bytes().all(is_plain)
+        && UriRef::parse(to).is_ok_and(|uri| uri.scheme() != Scheme::Other)
 }
 
 /// Whether the parts of a target are those of `100@b.example`.
@@ -189,11 +230,39 @@ pub(super) fn is_context(headers: &Parameters) -> bool {
     bytes <= PARAMETER_BYTES_MAX && headers.iter().all(is_allowed)
 }
 
-/// `None` if the parameters are too large.
-fn contact(peer: SocketAddr, parameters: &Parameters) -> Option<String> {
-    let packed = serde_json::to_vec(parameters).ok()?;
-    let fits = packed.len() <= PARAMETER_BYTES_MAX;
-    fits.then(|| format!("<sip:bot@{peer};p={}>", BASE64URL_NOPAD.encode(&packed)))
+/// The numbers of a call to the bot, and those of its headers that fit.
+fn parameters(invite: &Message, settings: &BotSettings) -> Parameters {
+    let mut all = Parameters::new();
+    add_fitting(&mut all, numbers(invite));
+    add_fitting(&mut all, unless_fixed(headers(invite), settings));
+    all
+}
+
+/// No header replaces a parameter of the trunk.
+fn unless_fixed(mut headers: Parameters, settings: &BotSettings) -> Parameters {
+    headers.retain(|name, _| !settings.parameters.contains_key(name));
+    headers
+}
+
+/// Adds the new names that the Contact has room for, the shortest entries first.
+fn add_fitting(all: &mut Parameters, more: Parameters) {
+    let mut more = Vec::from_iter(more);
+    more.retain(|(name, _)| !all.contains_key(name));
+    more.sort_by_key(|(name, value)| name.len() + value.len());
+    for (name, value) in more {
+        all.insert(name.clone(), value);
+        if pack(all).len() > PARAMETER_BYTES_MAX {
+            all.remove(&name);
+        }
+    }
+}
+
+fn pack(parameters: &Parameters) -> Vec<u8> {
+    serde_json::to_vec(parameters).unwrap_or_default()
+}
+
+fn contact(peer: SocketAddr, parameters: &Parameters) -> String {
+    format!("<sip:bot@{peer};p={}>", BASE64URL_NOPAD.encode(&pack(parameters)))
 }
 
 fn resumed(invite: &Message) -> Option<Parameters> {

@@ -1,32 +1,41 @@
-//! Turns the packets of one track into audio without holes, and into DTMF digits.
+//! Turns the packets of one track into audio that keeps step with the clock, and into DTMF digits.
 //!
 //! Loss, hold and silence suppression become silence: a bot finds the end of a sentence by it, and
-//! proxies close idle connections.
+//! proxies close idle connections. Audio for which silence has been sent already is dropped, or it would delay
+//! the track for good.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use media_dsp::{DtmfEvent, EventReader, Header, Sorted, Sorter, SorterLimits};
+use media_dsp::{DtmfEvent, Header, Sorted, Sorter, SorterLimits};
+use media_types::{AudioCodec, Digit};
 
-use super::audio::{FRAME, FRAME_TICKS, Format, ToBot};
+use super::audio::{FRAME_TICKS, Format, TICK, ToBot, codec_of};
+use super::digits::Digits;
+use crate::protocol::Role;
 
 const REORDER: Duration = Duration::from_millis(40);
 /// Silence is added once the audio is this far behind the clock. It must outlast a packet of 60 ms.
-const LAG_MAX: Duration = Duration::from_millis(100);
+const PARTY_LAG_MAX: Duration = Duration::from_millis(100);
+/// A listener need not reply, so it waits longer for a network that stalls, and loses no word.
+const LISTENER_LAG_MAX: Duration = Duration::from_millis(500);
+/// Audio is dropped once it is this far ahead of the clock.
+const LEAD_MAX: Duration = Duration::from_millis(100);
 /// A longer pause of this process is not made up for.
 const STALL: Duration = Duration::from_secs(1);
-/// The most ticks that stand for lost packets.
-const GAP_MAX: u32 = 1_600;
 /// RFC 3551 §3. DTMF is the only format with such a payload type.
 const DYNAMIC_TYPES: std::ops::RangeFrom<u8> = 96..;
+
+type Packet = (Header, Vec<u8>);
 
 /// Call [`Hearing::receive`] for each packet. Call [`Hearing::tick`] for each frame, and then take the
 /// frames and digits.
 pub(super) struct Hearing {
-    sorter: Sorter<(Header, Vec<u8>)>,
-    events: EventReader,
+    sorter: Sorter<Packet>,
     timeline: Timeline,
-    digits: VecDeque<DtmfEvent>,
+    lag_max: Duration,
+    /// A listener gets no DTMF, which may be a PIN.
+    digits: Option<Box<Digits>>,
 }
 
 struct Timeline {
@@ -35,13 +44,22 @@ struct Timeline {
     samples: VecDeque<u8>,
     /// The timestamp that follows the last audio, with the silence that was added since.
     next_timestamp: Option<u32>,
-    /// The time up to which the samples reach, counted from the start of the call.
+    /// The time up to which the samples reach, counted from the start of the stream.
     reached: Instant,
+}
+
+fn ticks_in(time: Duration) -> u32 {
+    u32::try_from(time.as_micros() / TICK.as_micros()).unwrap_or(u32::MAX)
+}
+
+/// Rounds down to whole frames. A frame that spans two packets would wait for the second.
+fn whole_frames(ticks: u32) -> u32 {
+    ticks - ticks % FRAME_TICKS
 }
 
 impl Timeline {
     fn advance(&mut self, ticks: u32) {
-        self.reached += Duration::from_micros(125) * ticks;
+        self.reached += TICK * ticks;
         self.next_timestamp = self.next_timestamp.map(|next| next.wrapping_add(ticks));
     }
 
@@ -50,25 +68,40 @@ impl Timeline {
         self.advance(ticks);
     }
 
-    fn take(&mut self, sorted: Sorted<(Header, Vec<u8>)>) {
-        let (Sorted::Next((header, payload)) | Sorted::AfterLoss((header, payload))) = sorted
-        else {
-            return;
-        };
+    fn add_packet(&mut self, now: Instant, codec: AudioCodec, (header, payload): Packet) {
         let Ok(ticks @ 1..) = u32::try_from(payload.len()) else { return };
-        let Some(audio) = self.converter.convert(header.payload_type, payload) else { return };
-        let gap = self.next_timestamp.map_or(0, |next| header.timestamp.wrapping_sub(next));
-        if gap <= GAP_MAX {
-            self.add_silence(gap);
-        }
+        let Some(audio) = self.converter.convert(codec, payload) else { return };
+        // The silence with which the packet would end now.
+        let room =
+            ticks_in(now.saturating_duration_since(self.reached).min(STALL)).saturating_sub(ticks);
+        let gap = self.next_timestamp.map(|next| header.timestamp.wrapping_sub(next).cast_signed());
+        self.add_silence(match gap.map(u32::try_from) {
+            Some(Ok(gap)) if gap <= room + ticks_in(LEAD_MAX) => gap,
+            // The packet is late.
+            Some(Err(_)) => 0,
+            // The first packet, or one after a jump of the timestamps, takes its place by the clock.
+            Some(Ok(_)) | None => whole_frames(room),
+        });
         self.next_timestamp = Some(header.timestamp);
         self.samples.extend(audio);
         self.advance(ticks);
     }
+
+    /// Drops the oldest samples if the newest are too far ahead of the clock, and returns their duration.
+    fn drop_lead(&mut self, now: Instant) -> Duration {
+        let lead = self.reached.saturating_duration_since(now);
+        if lead <= LEAD_MAX {
+            return Duration::ZERO;
+        }
+        let bytes = self.format.bytes(whole_frames(ticks_in(lead))).min(self.samples.len());
+        self.samples.drain(..bytes);
+        self.reached -= self.format.duration(bytes);
+        self.format.duration(bytes)
+    }
 }
 
 impl Hearing {
-    pub(super) fn new(now: Instant, format: Format) -> Hearing {
+    pub(super) fn new(now: Instant, format: Format, role: Role) -> Hearing {
         let limits = SorterLimits {
             first_wait: REORDER,
             shortest_wait: REORDER,
@@ -77,8 +110,6 @@ impl Hearing {
         };
         Hearing {
             sorter: Sorter::new(limits),
-            // A digit that is down already has reached the bot by the former node.
-            events: EventReader::after_takeover(8_000, now),
             timeline: Timeline {
                 format,
                 converter: ToBot::new(format),
@@ -86,33 +117,57 @@ impl Hearing {
                 next_timestamp: None,
                 reached: now,
             },
-            digits: VecDeque::new(),
+            lag_max: match role {
+                Role::Party => PARTY_LAG_MAX,
+                Role::Listener => LISTENER_LAG_MAX,
+            },
+            digits: (role == Role::Party).then(|| Box::new(Digits::new(now))),
         }
     }
 
-    pub(super) fn receive(&mut self, now: Instant, packet: &[u8], takes_dtmf: bool) {
+    /// A stream begins, whose tracks count their time from `now`.
+    pub(super) fn restart(&mut self, now: Instant) {
+        self.timeline.samples.clear();
+        self.timeline.next_timestamp = None;
+        self.timeline.reached = now;
+    }
+
+    pub(super) fn receive(&mut self, now: Instant, packet: &[u8]) {
         let Some((header, payload)) = Header::split(packet) else { return };
-        if takes_dtmf && DYNAMIC_TYPES.contains(&header.payload_type) {
-            // A payload that is too short has no digit.
-            let _ = self.events.read(now, header, payload, |event| self.digits.push_back(event));
+        if let Some(digits) = &mut self.digits
+            && DYNAMIC_TYPES.contains(&header.payload_type)
+        {
+            digits.read_event(now, header, payload);
         }
         // Packets without audio count too, or their sequence numbers would look like a loss.
-        let out = |sorted| self.timeline.take(sorted);
+        let out = |sorted| take(now, sorted, &mut self.timeline, self.digits.as_deref_mut());
         self.sorter.push(now, header.ssrc, header.sequence, (header, payload.to_vec()), out);
     }
 
-    pub(super) fn tick(&mut self, now: Instant) {
-        self.digits.extend(self.events.expire(now));
+    /// Takes the digit of the INFO with this CSeq.
+    pub(super) fn receive_info(&mut self, now: Instant, seq: u32, digit: Digit) {
+        if let Some(digits) = &mut self.digits {
+            digits.read_info(now, seq, digit);
+        }
+    }
+
+    /// Returns the duration of the audio that it has dropped.
+    pub(super) fn tick(&mut self, now: Instant) -> Duration {
         let timeline = &mut self.timeline;
-        self.sorter.expire(now, |sorted| timeline.take(sorted));
-        // Limit the lead of a caller whose clock is fast. It would delay the silence in the next pause.
-        timeline.reached = timeline.reached.min(now + FRAME);
+        self.sorter.expire(now, |sorted| take(now, sorted, timeline, self.digits.as_deref_mut()));
         if timeline.reached + STALL < now {
             timeline.reached = now;
         }
-        while timeline.reached + LAG_MAX < now {
+        if let Some(digits) = &mut self.digits {
+            digits.tick(now);
+            if timeline.reached + self.lag_max < now {
+                digits.pause(now);
+            }
+        }
+        while timeline.reached + self.lag_max < now {
             timeline.add_silence(FRAME_TICKS);
         }
+        timeline.drop_lead(now)
     }
 
     pub(super) fn next_frame(&mut self) -> Option<Vec<u8>> {
@@ -122,6 +177,24 @@ impl Hearing {
     }
 
     pub(super) fn next_dtmf(&mut self) -> Option<DtmfEvent> {
-        self.digits.pop_front()
+        self.digits.as_mut()?.next_event()
     }
+}
+
+fn take(
+    now: Instant,
+    sorted: Sorted<Packet>,
+    timeline: &mut Timeline,
+    digits: Option<&mut Digits>,
+) {
+    let ((header, payload), follows_loss) = match sorted {
+        Sorted::Next(packet) => (packet, false),
+        Sorted::AfterLoss(packet) => (packet, true),
+        Sorted::Late(_) => return,
+    };
+    let Some(codec) = codec_of(header.payload_type) else { return };
+    if let Some(digits) = digits {
+        digits.read_audio(now, codec, (header.timestamp, follows_loss), &payload);
+    }
+    timeline.add_packet(now, codec, (header, payload));
 }

@@ -23,8 +23,8 @@ fn part<'a>(invite: &'a Message, subtype: &str) -> Option<&'a [u8]> {
     Some(part?.body)
 }
 
-/// The numbers of a call, and the headers that the trunks' policies have let cross.
-pub(super) fn parameters(invite: &Message) -> Parameters {
+/// The headers that the trunks' policies have let cross.
+pub(super) fn headers(invite: &Message) -> Parameters {
     let mut all = Parameters::new();
     let is_context =
         |id| matches!(id, HeaderName::Other | HeaderName::UserToUser | HeaderName::Diversion);
@@ -35,13 +35,15 @@ pub(super) fn parameters(invite: &Message) -> Parameters {
         }
         value.push_str(header.value);
     }
+    all
+}
+
+pub(super) fn numbers(invite: &Message) -> Parameters {
     let [from, to] = match role(invite) {
-        Role::Party => numbers(invite),
+        Role::Party => parties(invite),
         Role::Listener => participants(invite).unwrap_or_default(),
     };
-    // Only the gateway may say this.
-    all.remove("resumed");
-    with_numbers(all, from, to)
+    with_numbers(Parameters::new(), from, to)
 }
 
 pub(super) fn with_numbers(mut all: Parameters, from: String, to: String) -> Parameters {
@@ -53,7 +55,7 @@ fn number(uri: Option<UriRef<'_>>) -> String {
     uri.map(|uri| uri.user_decoded().into_owned()).unwrap_or_default()
 }
 
-fn numbers(invite: &Message) -> [String; 2] {
+fn parties(invite: &Message) -> [String; 2] {
     let asserted = invite.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
     let from = asserted.or(invite.from().ok()).and_then(|from| from.uri().ok());
     [from, invite.request_uri().ok()].map(number)

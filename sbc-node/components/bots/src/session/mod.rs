@@ -1,12 +1,13 @@
 //! One call with a bot, without I/O. This file has its state and its clock; `signalling.rs` has its SIP, and
-//! `conversation.rs` its WebSocket.
+//! `stream.rs` its WebSocket.
 //!
 //! ```text
 //! call:  Ringing ─ the bot accepts ─▶ Answered ─ ACK ─▶ Up ─ our BYE ─▶ Ending ─▶ Over
 //!        Dialling ─ the callee answers ─────────────────┘
-//! bot:   Connecting ─▶ Open ─ loss ─▶ Waiting ─▶ Connecting …
-//!                        │               └─ no attempt is left ─▶ Lost ─ on-loss ─┐
-//!                        └─ normal close ─▶ Gone ◀────────────────────────────────┘
+//! bot:   Idle ─▶ Connecting ─▶ Open ─ loss, with `reconnect` ─▶ Waiting ─▶ Connecting …
+//!                                │                                 └─ no attempt is left ─┐
+//!                                └─ any other end ─▶ Ended ◀──────────────────────────────┘
+//!                                                      └─ the queue is played ─▶ Gone
 //! ```
 
 mod audio;
@@ -14,13 +15,17 @@ mod contract;
 mod conversation;
 mod dialling;
 mod dialog;
+mod digits;
 mod hearing;
 mod invite;
 mod offer;
+mod pacing;
+mod placeholders;
 mod playout;
 mod report;
 mod retries;
 mod signalling;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod voice;
@@ -33,16 +38,20 @@ use sbc_bot_types::Parameters;
 use sbc_sip::sip::Message;
 
 use self::audio::{FRAME, Format};
-pub use self::contract::{CloseCode, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, Setup};
+pub use self::contract::{
+    CloseCode, Handshake, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, Setup,
+};
 use self::dialling::Dialling;
 use self::dialog::{Dialog, Repeated};
 use self::hearing::Hearing;
 pub(crate) use self::invite::role;
 use self::offer::Media;
+use self::placeholders::Place;
 pub(crate) use self::playout::Budget;
 use self::playout::Playout;
 use self::report::Reporter;
 use self::retries::Retries;
+use self::stream::{StreamEnd, StreamPlan};
 use self::voice::Voice;
 use crate::protocol::{Messages, Role};
 use crate::sbc::NewCall;
@@ -51,10 +60,12 @@ use crate::sbc::NewCall;
 const LATE_FRAMES_MAX: u32 = 5;
 /// The time between the bot's last audio and our BYE, in which the caller's jitter buffer empties.
 const LINGER: Duration = Duration::from_millis(200);
+/// A caller that has no answer after this time hears ringing.
+const RING_AFTER: Duration = Duration::from_secs(1);
 
 enum CallState {
     Dialling(Dialling),
-    /// The INVITE waits for the WebSocket.
+    /// The INVITE waits for the bot.
     Ringing(Box<Message>),
     /// Audio begins with the ACK, so that the caller hears the whole greeting.
     Answered,
@@ -66,6 +77,8 @@ enum CallState {
 }
 
 enum BotState {
+    /// The call has no stream. The queue is still played.
+    Idle,
     Connecting,
     /// The next attempt to connect begins at `start`, and must succeed by `end`.
     Waiting {
@@ -74,11 +87,14 @@ enum BotState {
     },
     Open {
         messages: Box<dyn Messages>,
+        since: Instant,
         ping_at: Instant,
         awaits_pong: bool,
+        /// The last word to the bot was that the call is on hold.
+        knows_hold: bool,
     },
-    /// No attempt is left, and `on-loss` is next.
-    Lost,
+    /// [`Session::after_stream`] follows once the queue is played and no transfer is under way.
+    Ended(StreamEnd),
     /// The call ends once the queue is played and no transfer is under way.
     Gone {
         is_lost: bool,
@@ -104,13 +120,19 @@ pub struct Session {
     request: Option<Repeated>,
     is_transferring: bool,
     transfers: u32,
-    /// The number of WebSockets that the call has had. After a takeover it begins at 1.
+    plan: StreamPlan,
+    /// The stream continues one that was lost, or that another node had.
+    is_resumed: bool,
+    /// The number of WebSockets that the call has had on this node.
     connections: u32,
     retries: Retries,
     playout: Playout,
     voice: Voice,
     frame_at: Instant,
-    began: Instant,
+    /// The time of the 180, until it is sent.
+    rings_at: Option<Instant>,
+    /// The time from which the call has needed its bot.
+    connects_since: Instant,
     /// The time of the first `start` on this node.
     started: Option<Instant>,
     reporter: Reporter,
@@ -125,7 +147,7 @@ impl Session {
     /// # Errors
     /// The response to an INVITE that cannot be taken.
     pub fn invited(now: Instant, setup: Setup, invite: &Message) -> Result<Session, Refusal> {
-        let dialog = Dialog::new(invite, setup.settings.peer, setup.seed)?;
+        let dialog = Dialog::new(invite, &setup.settings, setup.seed)?;
         let role = role(invite);
         let media = Media::accepting(invite::sdp(invite), role, &setup).ok_or((488, ""))?;
         let call = CallState::Ringing(Box::new(invite.clone()));
@@ -133,15 +155,42 @@ impl Session {
         session.connect_relay();
         if invite.to_tag().is_some() {
             // The caller is connected already, and a failure is a loss like any other.
-            session.connections = 1;
+            session.is_resumed = true;
             session.accept(now);
-            session.retries.note_loss(now);
-            session.retry(now);
         } else {
             session.respond_to_invite(invite, 100);
-            session.order(LinkOrder::Connect(session.setup.settings.timeout));
+            session.rings_at = (role == Role::Party).then_some(now + RING_AFTER);
         }
+        session.begin(now);
         Ok(session)
+    }
+
+    /// The first step of an incoming call, of an outgoing one at its answer, and after a takeover.
+    fn begin(&mut self, now: Instant) {
+        self.connects_since = now;
+        let url = self.fill_in(&self.setup.settings.url, Place::Url);
+        self.open_stream(now, StreamPlan { url, parameters: Parameters::new() });
+    }
+
+    /// The bot has not taken a call that still rings.
+    fn stream_refused(&mut self, _now: Instant, reason: &str) {
+        self.refuse(503, reason);
+    }
+
+    /// The stream is over, and its audio has been played.
+    fn after_stream(&mut self, now: Instant, end: StreamEnd) {
+        let is_lost = end == StreamEnd::Lost;
+        self.end_call(is_lost);
+        if let (true, Role::Party, Some(to)) =
+            (is_lost, self.role, self.setup.settings.on_loss.clone())
+        {
+            self.refer(now, &to, &Parameters::new());
+        }
+    }
+
+    /// Hangs up once the queue is played and no transfer is under way. No stream must be open.
+    fn end_call(&mut self, is_lost: bool) {
+        self.bot = BotState::Gone { is_lost, bye_at: None };
     }
 
     fn with(
@@ -152,11 +201,11 @@ impl Session {
         role: Role,
         media: Media,
     ) -> Session {
-        let format = Format::of(setup.settings.protocol);
+        let format = Format::of(&setup.settings);
         let [ssrc @ .., _, _, _, _] = setup.seed.to_be_bytes();
         Session {
             call,
-            bot: BotState::Connecting,
+            bot: BotState::Idle,
             dialog,
             role,
             format,
@@ -166,12 +215,15 @@ impl Session {
             request: None,
             is_transferring: false,
             transfers: 0,
+            plan: StreamPlan::default(),
+            is_resumed: false,
             connections: 0,
-            retries: Retries::default(),
+            retries: Retries::new(setup.settings.timeout),
             playout: Playout::new(format, setup.budget.clone()),
             voice: Voice::new(u32::from_be_bytes(ssrc), format),
             frame_at: now + FRAME,
-            began: now,
+            rings_at: None,
+            connects_since: now,
             started: None,
             reporter: Reporter::default(),
             awaits_begin: false,
@@ -185,7 +237,7 @@ impl Session {
             (_, CallState::Over) => {}
             (Input::Sip(message), _) => self.receive_sip(now, &message),
             (Input::Rtp(track, packet), CallState::Up(tracks)) => {
-                tracks[track].receive(now, packet, self.role == Role::Party);
+                tracks[track].receive(now, packet)
             }
             (Input::Rtp(..), _) => {}
             (Input::Link(event), _) => self.follow_link(now, event),
@@ -220,7 +272,9 @@ impl Session {
             self.frame_at += FRAME;
         }
         self.pass_on_hearing(now);
+        self.report_hold();
         self.watch_link(now);
+        self.ring(now);
         self.watch_dialling(now);
         self.repeat_sip(now);
         self.report(now);
@@ -235,35 +289,45 @@ impl Session {
         }
     }
 
+    /// Whether the other side takes no audio.
+    fn is_held(&self) -> bool {
+        let is_up = matches!(self.call, CallState::Up(_));
+        is_up && self.role == Role::Party && self.media.voice().is_some_and(|it| !it.may_send)
+    }
+
     fn play_frame(&mut self, now: Instant) {
         let (CallState::Up(_), Some(stream)) = (&self.call, self.media.voice()) else { return };
         self.carry_out_cues(now);
-        let packet = self.voice.next_packet(self.frame_at, &mut self.playout, stream.events);
-        if stream.may_send {
-            self.out.extend(packet.map(Output::Rtp));
+        if !stream.may_send {
+            // The audio waits for the end of the hold, and its marks with it.
+            self.voice.skip(1);
+            return self.playout.pause();
         }
+        let packet = self.voice.next_packet(self.frame_at, &mut self.playout, stream.events);
+        self.out.extend(packet.map(Output::Rtp));
         self.carry_out_cues(now);
     }
 
     fn end_without_bot(&mut self, now: Instant) {
+        // A hold may last for ever, so the last words of a bot that has gone do not wait for its end.
+        if matches!(self.bot, BotState::Ended(_) | BotState::Gone { .. }) && self.is_held() {
+            self.reporter.add_dropped(self.playout.queued());
+            self.playout.clear();
+            self.voice.release();
+        }
         let is_busy = !self.playout.is_empty() || self.voice.is_dialling() || self.is_transferring;
         if is_busy || !matches!(self.call, CallState::Up(_)) {
             return;
         }
-        match &mut self.bot {
-            BotState::Lost => {
-                self.bot = BotState::Gone { is_lost: true, bye_at: None };
-                if let (Some(to), Role::Party) = (self.setup.settings.on_loss.clone(), self.role) {
-                    self.refer(now, &to, &Parameters::new());
-                }
-            }
-            BotState::Gone { is_lost, bye_at } => {
-                let is_lost = *is_lost;
-                if *bye_at.get_or_insert(now + LINGER) <= now {
-                    self.hang_up(now, is_lost);
-                }
-            }
-            BotState::Connecting | BotState::Waiting { .. } | BotState::Open { .. } => {}
+        if let BotState::Ended(end) = self.bot {
+            self.bot = BotState::Idle;
+            return self.after_stream(now, end);
+        }
+        if let BotState::Gone { is_lost, bye_at } = &mut self.bot
+            && *bye_at.get_or_insert(now + LINGER) <= now
+        {
+            let is_lost = *is_lost;
+            self.hang_up(now, is_lost);
         }
     }
 }

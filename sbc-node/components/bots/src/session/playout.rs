@@ -1,20 +1,24 @@
-//! The queue of a bot's audio, with the orders that wait for the audio before them. Bots send faster than
-//! real time, and in pieces of any length.
+//! The queue of a bot's audio, with the orders that wait for the audio before them. Bots send in pieces of any
+//! length, and most faster than real time. `pacing.rs` serves the others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use media_types::Digit;
 use sbc_bot_types::Parameters;
 
 use super::audio::{FRAME_TICKS, Format};
+use super::pacing::Pacing;
+use super::voice::Key;
 
 /// Two minutes.
 pub(super) const AUDIO_TICKS_MAX: u32 = 120 * 8_000;
-pub(super) const CUES_MAX: usize = 1_000;
-/// The limit on the text of a cue, and the size with which each cue counts in the [`Budget`].
-pub(super) const CUE_BYTES: usize = 1_024;
+/// Room for a mark after each 20 ms of a full queue. All of them fit into the link's outbox after a `clear`.
+pub(super) const CUES_BYTES_MAX: usize = 1_536 * 1024;
+pub(super) const MARK_BYTES_MAX: usize = 1_024;
+/// The size of the message in which a mark returns, without its name.
+pub(super) const MARK_COST_BYTES: usize = 128;
 const NODE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The bytes in the queues of all calls.
@@ -36,8 +40,18 @@ impl Budget {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Cue {
     Mark(String),
-    Keys(Vec<Digit>),
+    Keys(Vec<Key>),
     Transfer { to: String, headers: Parameters },
+}
+
+impl Cue {
+    /// The size with which it counts in the limits.
+    fn cost(&self) -> usize {
+        match self {
+            Cue::Mark(name) => MARK_COST_BYTES + name.len(),
+            Cue::Keys(_) | Cue::Transfer { .. } => 2 * MARK_BYTES_MAX,
+        }
+    }
 }
 
 pub(super) struct Playout {
@@ -46,8 +60,8 @@ pub(super) struct Playout {
     /// Each with the count of bytes that must have left the queue before it.
     cues: VecDeque<(usize, Cue)>,
     left: usize,
-    /// Whether the last frame was put off, because its rest may come with the next message.
-    has_waited: bool,
+    cue_bytes: usize,
+    pacing: Pacing,
     budget: Budget,
 }
 
@@ -58,7 +72,8 @@ impl Playout {
             audio: VecDeque::new(),
             cues: VecDeque::new(),
             left: 0,
-            has_waited: false,
+            cue_bytes: 0,
+            pacing: Pacing::new(),
             budget,
         }
     }
@@ -69,14 +84,16 @@ impl Playout {
         let fits = audio.len() <= room && self.budget.take(audio.len());
         if fits {
             self.audio.extend(audio);
+            self.pacing.arrived(self.format.duration(audio.len()));
         }
         fits
     }
 
     /// False if there is no room.
     pub(super) fn add_cue(&mut self, cue: Cue) -> bool {
-        let fits = self.cues.len() < CUES_MAX && self.budget.take(CUE_BYTES);
+        let fits = self.cue_bytes + cue.cost() <= CUES_BYTES_MAX && self.budget.take(cue.cost());
         if fits {
+            self.cue_bytes += cue.cost();
             self.cues.push_back((self.left + self.audio.len(), cue));
         }
         fits
@@ -85,27 +102,62 @@ impl Playout {
     /// Drops the audio, so that all cues are due.
     pub(super) fn clear(&mut self) {
         self.remove(self.audio.len());
+        self.pacing.cleared();
+    }
+
+    /// Drops the audio and the cues, and returns the duration of that audio.
+    pub(super) fn discard(&mut self) -> Duration {
+        let queued = self.queued();
+        self.clear();
+        while self.next_cue().is_some() {}
+        queued
+    }
+
+    pub(super) fn queued(&self) -> Duration {
+        self.format.duration(self.audio.len())
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.audio.is_empty() && self.cues.is_empty()
     }
 
+    /// Takes the place of [`Playout::next_frame`] while the caller cannot get the audio.
+    pub(super) fn pause(&mut self) {
+        self.pacing.pause(self.queued());
+    }
+
     /// The next 20 ms, filled up with silence.
     pub(super) fn next_frame(&mut self) -> Vec<u8> {
-        let mut frame = vec![self.format.silence(); self.format.bytes(FRAME_TICKS)];
-        // Silence in the middle of a frame would be heard as a click.
-        self.has_waited = !self.has_waited && (1..frame.len()).contains(&self.audio.len());
-        if !self.has_waited {
-            frame.iter_mut().zip(&self.audio).for_each(|(sample, queued)| *sample = *queued);
-            self.remove(frame.len().min(self.audio.len()));
+        if !self.pacing.plays(self.queued()) {
+            return self.silence();
         }
+        let mut frame = self.head();
+        let mut is_quiet = self.format.is_quiet(&frame);
+        while is_quiet && self.pacing.skips(self.queued()) {
+            self.remove(frame.len());
+            frame = self.head();
+            is_quiet = self.format.is_quiet(&frame);
+        }
+        self.remove(frame.len().min(self.audio.len()));
+        self.pacing.played(is_quiet);
+        frame
+    }
+
+    /// A frame without sound.
+    pub(super) fn silence(&self) -> Vec<u8> {
+        vec![self.format.silence(); self.format.bytes(FRAME_TICKS)]
+    }
+
+    fn head(&self) -> Vec<u8> {
+        let mut frame = self.silence();
+        frame.iter_mut().zip(&self.audio).for_each(|(sample, queued)| *sample = *queued);
         frame
     }
 
     pub(super) fn next_cue(&mut self) -> Option<Cue> {
         let (_, cue) = self.cues.pop_front_if(|(after, _)| *after <= self.left)?;
-        self.budget.give_back(CUE_BYTES);
+        self.cue_bytes -= cue.cost();
+        self.budget.give_back(cue.cost());
         Some(cue)
     }
 
@@ -121,7 +173,7 @@ impl Playout {
 
 impl Drop for Playout {
     fn drop(&mut self) {
-        self.budget.give_back(self.audio.len() + self.cues.len() * CUE_BYTES);
+        self.budget.give_back(self.audio.len() + self.cue_bytes);
     }
 }
 
@@ -134,9 +186,9 @@ mod tests {
         let budget = Budget::default();
         assert!(budget.take(NODE_BYTES_MAX - 2_000));
         let [mut one, mut other] = [(); 2].map(|()| Playout::new(Format::Ulaw, budget.clone()));
-        assert!(one.add_audio(&[1; 900]) && one.add_cue(Cue::Mark(String::new())));
+        assert!(one.add_audio(&[1; 1_800]) && one.add_cue(Cue::Mark(String::new())));
         assert!(!other.add_audio(&[1; 100]));
-        one.next_frame();
+        (0..5).for_each(|_| _ = one.next_frame());
         assert!(other.add_audio(&[1; 100]));
         drop([one, other]);
         assert_eq!(budget.0.load(Ordering::Relaxed), NODE_BYTES_MAX - 2_000);

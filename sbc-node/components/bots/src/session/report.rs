@@ -5,18 +5,23 @@ use std::time::{Duration, Instant};
 
 use sbc_bot_types::BotReport;
 
-/// Dropped audio alone is not reported more often.
+/// Audio that goes on being dropped is not reported more often.
 const DROPS_EVERY: Duration = Duration::from_secs(1);
+/// The time without a further drop after which the sum is reported.
+const DROPS_SETTLE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Reporter {
     pub(super) current: BotReport,
     sent: Option<(BotReport, Instant)>,
+    dropped: Duration,
+    /// The time at which `current.dropped_ms` has last grown.
+    dropped_at: Option<Instant>,
 }
 
 impl Reporter {
-    pub(super) fn add_dropped(&mut self, milliseconds: u32) {
-        self.current.dropped_ms = self.current.dropped_ms.saturating_add(milliseconds);
+    pub(super) fn add_dropped(&mut self, audio: Duration) {
+        self.dropped += audio;
     }
 
     /// A transfer may have brought the leg into another call, which has no copy.
@@ -25,9 +30,14 @@ impl Reporter {
     }
 
     pub(super) fn due(&mut self, now: Instant) -> Option<BotReport> {
+        if self.current.dropped_ms != milliseconds(self.dropped) {
+            self.current.dropped_ms = milliseconds(self.dropped);
+            self.dropped_at = Some(now);
+        }
+        let is_dropping = self.dropped_at.is_some_and(|at| now < at + DROPS_SETTLE);
         if let Some((sent, at)) = self.sent {
             let has_news = BotReport { dropped_ms: sent.dropped_ms, ..self.current } != sent;
-            if !has_news && (self.current == sent || now < at + DROPS_EVERY) {
+            if !has_news && (self.current == sent || (is_dropping && now < at + DROPS_EVERY)) {
                 return None;
             }
         }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use sbc_bot_types::Parameters;
-use sbc_sip::sip::{HeaderName, Message, Method};
+use sbc_sip::sip::{HeaderName, Message, Method, dtmf_relay};
 
 use super::dialog::Repeated;
 use super::hearing::Hearing;
@@ -39,7 +39,16 @@ impl Session {
                     self.fail_transfer(status);
                 }
             }
-            Some(Method::Options | Method::Info) => self.respond(message, 200),
+            Some(Method::Info) => {
+                self.respond(message, 200);
+                // The core passes it on if the caller has telephone events too, and may send both.
+                if let (Some(digit), CallState::Up(tracks)) =
+                    (dtmf_relay::read(message), &mut self.call)
+                {
+                    tracks.iter_mut().for_each(|it| it.receive_info(now, cseq.number, digit));
+                }
+            }
+            Some(Method::Options) => self.respond(message, 200),
             Some(_) => self.respond(message, 501),
         }
     }
@@ -83,7 +92,7 @@ impl Session {
     }
 
     pub(super) fn go_up(&mut self, now: Instant) {
-        let tracks = self.role.tracks().iter().map(|_| Hearing::new(now, self.format));
+        let tracks = self.role.tracks().iter().map(|_| Hearing::new(now, self.format, self.role));
         self.call = CallState::Up(tracks.collect());
     }
 
@@ -113,6 +122,17 @@ impl Session {
         let response = self.dialog.response(invite, status, "").finish();
         self.last_invite = Some((seq_of(invite), response.clone()));
         self.out.push_back(Output::Sip(response));
+    }
+
+    /// Lets the caller hear ringing, if its INVITE has waited long. It would otherwise hang up in the silence.
+    pub(super) fn ring(&mut self, now: Instant) {
+        if self.rings_at.take_if(|at| *at <= now).is_some()
+            && let CallState::Ringing(invite) = &self.call
+        {
+            let ringing = self.dialog.ringing(invite);
+            self.last_invite = Some((seq_of(invite), ringing.clone()));
+            self.out.push_back(Output::Sip(ringing));
+        }
     }
 
     /// Answers the INVITE, if it still waits.

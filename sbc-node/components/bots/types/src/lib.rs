@@ -5,6 +5,7 @@ mod script;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub enum BotProtocol {
     /// Twilio's Media Streams: µ-law at 8 kHz in JSON.
     #[default]
     Twilio,
-    /// Vonage's WebSockets: linear samples at 16 kHz in binary frames.
+    /// Vonage's WebSockets: linear samples in binary frames.
     Vonage,
 }
 
@@ -42,19 +43,96 @@ impl BotProtocol {
     }
 }
 
+/// The sides of a call that a bot hears.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Tracks {
+    Inbound,
+    Outbound,
+    #[default]
+    Both,
+}
+
+impl Tracks {
+    /// The caller's track has the index 0, and the callee's 1.
+    pub fn indexes(self) -> Range<usize> {
+        match self {
+            Tracks::Inbound => 0..1,
+            Tracks::Outbound => 1..2,
+            Tracks::Both => 0..2,
+        }
+    }
+}
+
+/// Makes `CA` and 32 digits of the 16 digits of a call's id.
+const SID_PREFIX: &str = "CA0000000000000000";
+
+/// The id of a call in CDRs and in the API, from either form of its `callSid`.
+pub fn call_id_of(sid: &str) -> &str {
+    sid.strip_prefix(SID_PREFIX).filter(|id| id.len() == 16).unwrap_or(sid)
+}
+
 /// The keys of a trunk's `bot`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BotSettings {
     pub trunk: Arc<str>,
     /// The address that stands for the bot in its trunk. No socket has it.
     pub peer: SocketAddr,
+    /// It may have placeholders, as the values of `parameters` and `headers` may.
     pub url: String,
     pub protocol: BotProtocol,
+    /// The rate of linear samples.
+    pub sample_rate_hz: u32,
+    /// The tracks of a listener.
+    pub tracks: Tracks,
+    /// With it, the ids of a call have Twilio's form.
+    pub account: Option<Arc<str>>,
+    /// For the `start` of each call.
+    pub parameters: Parameters,
+    /// The trunk's `headers.set`, which only calls to the bot have in their INVITE.
+    pub sip_headers: Parameters,
+    /// For the opening handshake.
+    pub headers: Parameters,
+    /// Whether a lost connection is opened again. After a takeover it always is.
+    pub reconnects: bool,
     pub ca: Option<PathBuf>,
     pub secret: Option<Secret>,
     pub token: Option<Secret>,
     pub timeout: Duration,
     pub on_loss: Option<Arc<str>>,
+}
+
+impl BotSettings {
+    /// A bot with the default of each key.
+    pub fn new(trunk: Arc<str>, peer: SocketAddr, url: String) -> BotSettings {
+        BotSettings {
+            trunk,
+            peer,
+            url,
+            protocol: BotProtocol::default(),
+            sample_rate_hz: 16_000,
+            tracks: Tracks::default(),
+            account: None,
+            parameters: Parameters::new(),
+            sip_headers: Parameters::new(),
+            headers: Parameters::new(),
+            reconnects: false,
+            ca: None,
+            secret: None,
+            token: None,
+            timeout: Duration::from_secs(3),
+            on_loss: None,
+        }
+    }
+
+    pub fn account_sid(&self) -> &str {
+        self.account.as_deref().unwrap_or(&self.trunk)
+    }
+
+    /// The name that the bot has for the call with this id.
+    pub fn call_sid(&self, id: &str) -> String {
+        if self.account.is_some() { format!("{SID_PREFIX}{id}") } else { id.to_owned() }
+    }
 }
 
 /// The URL may hold credentials.
@@ -65,13 +143,16 @@ impl std::fmt::Debug for BotSettings {
 }
 
 /// A call that a bot makes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutgoingCall {
     /// The bot's trunk, whose routes and limits apply.
     pub trunk: String,
     pub to: String,
     pub caller: String,
+    /// For the INVITE and for the bot.
     pub headers: Parameters,
+    /// For the bot alone.
+    pub parameters: Parameters,
 }
 
 /// The reason why an [`OutgoingCall`] has not begun.
@@ -81,7 +162,9 @@ pub enum NotCalled {
     NoBot,
     #[error("to and caller are numbers of 1 to 64 characters")]
     Number,
-    #[error("the headers are X-* and User-to-User, each of one line, and 1 KiB with the numbers")]
+    #[error(
+        "the headers are X-* and User-to-User, each of one line, and 1 KiB with numbers and parameters"
+    )]
     Headers,
     /// The node or the bot cannot take it now.
     #[error("{0}")]

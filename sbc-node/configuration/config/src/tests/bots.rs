@@ -40,9 +40,31 @@ fn a_node_without_bots_has_no_internal_interface() {
 }
 
 #[test]
+fn a_bot_reconnects_if_it_asks_for_that_or_has_on_loss() {
+    for (keys, reconnects) in [
+        ("", false),
+        (", reconnect = true", true),
+        (", on-loss = \"1\"", true),
+        (", on-loss = \"1\", reconnect = false", false),
+    ] {
+        let trunk = bot("a", "").replace(" }", &format!("{keys} }}"));
+        assert_eq!(checked("n1", &trunk).expect("valid").bots[0].reconnects, reconnects, "{keys}");
+    }
+}
+
+#[test]
 fn keys_that_a_bot_cannot_have_are_named() {
     let with_url = |url: &str| bot("a", "").replace("wss://bot.example/ws", url);
+    let with_keys = |keys: &str| bot("a", "").replace(" }", &format!(", {keys} }}"));
     for (trunk, problem) in [
+        (with_keys("sample-rate = 24000"), "only protocol \"vonage\""),
+        (with_keys("protocol = \"vonage\", sample-rate = 44100"), "8000, 16000 or 24000"),
+        (with_keys("account-sid = \"AC12\""), "32 hexadecimal digits"),
+        (with_keys("headers = { Host = \"x\" }"), "is the SBC's own"),
+        (with_keys("headers = { \"X A\" = \"x\" }"), "has no valid name"),
+        (with_keys("headers = { X-A = \"1\\nX-B: 2\" }"), "not printable ASCII"),
+        (with_keys("token = \"t\", headers = { Authorization = \"Basic x\" }"), "set by token"),
+        (with_url("wss://{to}.example/"), "takes no placeholder"),
         (bot("a", "interface = \"out\""), "a trunk with a bot takes no interface"),
         (bot("a", "codecs = { allow = \"G722\" }"), "a trunk with a bot takes no codecs"),
         (bot("a", "[calls]\nanchor-media = false"), "anchor-media is off"),

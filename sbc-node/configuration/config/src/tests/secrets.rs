@@ -29,7 +29,7 @@ headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
 
 [[trunk]]
 name = "assistant"
-bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§" }
+bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§", headers = { X-Api-Key = "§" }, parameters = { token = "§" } }
 
 [[trunk]]
 name = "texts"
@@ -41,7 +41,7 @@ smpp = { server = "smsc.example:2775", system-id = "sbc", password = "§" }
 
 [[class]]
 name = "bots"
-bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§" }
+bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§", headers = { X-Api-Key = "§" }, parameters = { token = "§" } }
 
 [[class]]
 name = "clouds"

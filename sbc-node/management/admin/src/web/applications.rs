@@ -93,15 +93,18 @@ struct Start {
     caller: String,
     #[serde(default)]
     headers: Parameters,
+    #[serde(default)]
+    parameters: Parameters,
 }
 
 async fn dial(
     Extension(login): Extension<Login>,
     body: Bytes,
 ) -> Result<(StatusCode, Json<pb::StartCallReply>), Fault> {
-    let Start { from, to, trunk, caller, headers } = read(&body)?;
+    let Start { from, to, trunk, caller, headers, parameters } = read(&body)?;
     let headers = headers.into_iter().collect();
-    let request = pb::StartCallRequest { from, to, trunk, caller, headers };
+    let parameters = parameters.into_iter().collect();
+    let request = pb::StartCallRequest { from, to, trunk, caller, headers, parameters };
     let reply = calls::gate::start(login, request).await?;
     Ok((StatusCode::ACCEPTED, Json(reply)))
 }

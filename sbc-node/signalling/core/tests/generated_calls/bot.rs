@@ -1,7 +1,7 @@
 //! The real sessions of the gateway to bots, with a model of their table and of the bot.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use sbc_bot_types::{BotProtocol, BotSettings, OutgoingCall};
 use sbc_bots::session::{Input, LinkEvent, LinkOrder, Output, Session, Setup};
@@ -62,15 +62,10 @@ impl Gateway {
     fn setup(&mut self, call: String) -> Setup {
         let peer = node::peer_address(BOT);
         let settings = BotSettings {
-            trunk: "B".into(),
-            peer,
-            url: String::new(),
             protocol: self.protocol,
-            ca: None,
-            secret: None,
-            token: None,
-            timeout: Duration::from_secs(3),
+            reconnects: true,
             on_loss: Some(node::number(ON_LOSS).into()),
+            ..BotSettings::new("B".into(), peer, String::new())
         };
         self.sessions += 1;
         let port = SocketAddr::new(peer.ip(), 20_000 + 2 * self.sessions);
@@ -91,7 +86,7 @@ impl Gateway {
             trunk: "B".to_owned(),
             to: node::number(to),
             caller: node::number(BOT),
-            headers: Default::default(),
+            ..OutgoingCall::default()
         };
         let session = Session::calling(now, self.setup(new.id.clone()), &new, call);
         self.add(&new.call_id, session.expect("a valid call"));
@@ -164,9 +159,17 @@ impl Gateway {
                         let refused = LinkEvent::Failed(ConnectError::Unreachable);
                         event = Some(if self.is_down { refused } else { LinkEvent::Opened });
                     }
+                    Output::Link(LinkOrder::Probe) => event = Some(LinkEvent::Reached),
                     Output::Link(LinkOrder::Ping) => event = Some(LinkEvent::Pong),
                     Output::Link(LinkOrder::Close(_)) => call.is_open = false,
-                    Output::Link(LinkOrder::Text(text)) => self.told.push(text),
+                    Output::Link(LinkOrder::Text(text)) => {
+                        // The bot's first order takes the call.
+                        if text.contains("from_number") {
+                            let clear = r#"{"event":"clear","action":"clear"}"#;
+                            event = Some(LinkEvent::Data(Data::Text(clear.to_owned())));
+                        }
+                        self.told.push(text);
+                    }
                     Output::Report(tag, report) => {
                         self.orders.push(ComponentOrder::Bot(tag.into(), report))
                     }

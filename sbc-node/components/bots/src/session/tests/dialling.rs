@@ -7,7 +7,8 @@ use super::*;
 use crate::sbc::Path;
 
 fn calling(to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
-    let setup = setup(Some("100"));
+    let mut setup = setup(Some("100"));
+    setup.settings.sip_headers.insert("agent_id".to_owned(), "7".to_owned());
     let new = NewCall {
         path: Path { shard: 0, interface: InterfaceId(1), peer: setup.settings.peer },
         sbc: ([127, 0, 0, 9], 5_060).into(),
@@ -19,16 +20,17 @@ fn calling(to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
         to: to.to_owned(),
         caller: "+4930200".to_owned(),
         headers: [(name.to_owned(), value.to_owned())].into(),
+        parameters: [("prompt".to_owned(), "Hi".to_owned())].into(),
     };
     let now = Instant::now();
     Ok(World::of(now, Session::calling(now, setup, &new, call)?))
 }
 
-/// The call once its WebSocket is open, and its INVITE.
+/// The call once the probe has reached the bot, and its INVITE.
 fn connected() -> (World, Message) {
     let mut w = calling("+4940777", ("X-Case", "17")).expect("a session");
-    assert!(w.sip.is_empty());
-    w.link(LinkEvent::Opened);
+    assert!(w.sip.is_empty() && w.orders == [LinkOrder::Probe]);
+    w.link(LinkEvent::Reached);
     let invite = w.sip.pop().expect("an INVITE");
     (w, invite)
 }
@@ -49,24 +51,29 @@ fn branch(message: &Message) -> &str {
 }
 
 #[test]
-fn the_bot_is_connected_first_and_starts_with_the_answer() {
+fn the_bot_is_probed_first_and_is_connected_and_started_at_the_answer() {
     let (mut w, invite) = connected();
     assert_eq!(invite.request_uri_str(), "sip:+4940777@127.0.0.9");
     assert_eq!(invite.other("X-Case"), Some("17"));
     respond(&mut w, &invite, 183);
     w.frames(1_000);
-    assert_eq!((w.texts.len(), w.sip.len(), w.packets.len()), (1, 0, 0));
+    assert_eq!((w.orders.len(), w.sip.len(), w.packets.len()), (1, 0, 0));
     respond(&mut w, &invite, 200);
     respond(&mut w, &invite, 200);
     assert_ne!(branch(&w.sip[0]), branch(&invite));
     assert_eq!((methods(&mut w), &w.begun[..]), (vec!["ACK".to_owned(); 2], &[Ok(())][..]));
-    let parameters = json!({ "from_number": "+4930200", "to_number": "+4940777", "X-Case": "17" });
+    assert_eq!(w.handshake().url, "ws://bot/");
+    w.link(LinkEvent::Opened);
+    assert_eq!([&w.texts[0]["event"], &w.texts[1]["event"]], ["connected", "start"]);
+    let parameters = json!({
+        "from_number": "+4930200", "to_number": "+4940777", "X-Case": "17", "agent_id": "7", "prompt": "Hi",
+    });
     assert_eq!(w.events("start")[0]["customParameters"], parameters);
 
     w.says(&[1; 160]);
     w.link(LinkEvent::HungUp);
-    w.frames(12);
-    assert_eq!(runs(&w.played())[0], (1, 160));
+    w.frames(20);
+    assert_eq!(runs(&w.played())[1], (1, 160));
     let bye = w.responds("BYE", 200);
     assert_eq!((bye.request_uri_str(), bye.to_tag()), ("sip:core@127.0.0.9", Some("core")));
     assert!(w.is_over());
@@ -96,22 +103,29 @@ fn no_number_or_header_adds_a_line_to_the_invite() {
     }
     assert_eq!(calling("", ("X-A", "")).err(), Some(NotCalled::Number));
     let mut w = calling("1@x>\r\nA: b", ("X-A", "")).expect("a session");
-    w.link(LinkEvent::Opened);
+    w.link(LinkEvent::Reached);
     assert_eq!(w.sip[0].request_uri().expect("a URI").host(), "127.0.0.9");
 }
 
 #[test]
-fn a_bot_that_goes_cancels_its_call_and_an_answer_that_crosses_is_hung_up_rfc3261_9_1() {
-    for (end, status) in [(LinkEvent::HungUp, 487), (LinkEvent::Lost(Loss::Broken), 200)] {
+fn a_call_that_rings_too_long_is_cancelled_and_an_answer_that_crosses_is_hung_up_rfc3261_9_1() {
+    for status in [487, 200] {
         let (mut w, invite) = connected();
         respond(&mut w, &invite, 180);
-        w.link(end);
-        w.frames(1);
+        w.frames(50 * 300);
         assert_eq!(branch(&w.responds("CANCEL", 200)), branch(&invite));
         respond(&mut w, &invite, status);
-        w.frames(12);
         assert_eq!(methods(&mut w), ["ACK", "BYE"][..if status == 200 { 2 } else { 1 }]);
     }
+}
+
+#[test]
+fn the_callee_of_a_bot_that_refuses_at_the_answer_goes_to_on_loss() {
+    let (mut w, invite) = connected();
+    respond(&mut w, &invite, 200);
+    w.link(LinkEvent::Failed(ConnectError::Refused(503)));
+    w.frames(1);
+    assert_eq!(methods(&mut w), ["ACK", "REFER"]);
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! A session between a model of the core and a model of a bot, on virtual time.
 
 mod dialling;
+mod digits;
+mod life;
+mod timing;
 mod vonage;
 
 use std::sync::Arc;
@@ -13,13 +16,16 @@ use sbc_bot_types::{BotReport, BotSettings, NotCalled};
 use sbc_sip::sip::{self, HeaderName, Limits};
 use serde_json::{Value, json};
 
-use super::playout::{AUDIO_TICKS_MAX, CUES_MAX};
+use super::pacing::FIRST_LEAD;
+use super::playout::{AUDIO_TICKS_MAX, CUES_BYTES_MAX, MARK_COST_BYTES};
 use super::*;
 use crate::bot::ConnectError;
 use crate::bot::tests::settings;
 use crate::protocol::Data;
 
 const SILENCE: u8 = 0xff;
+/// The silence before a bot's first short utterance.
+const LEAD: (u8, usize) = (SILENCE, 160 * FIRST_LEAD as usize);
 const OFFER: &str = "v=0\r\no=- 1 1 IN IP4 127.9.0.1\r\ns=-\r\nc=IN IP4 127.9.0.1\r\nt=0 0\r\n\
                      m=video 20002 RTP/AVP 96\r\nm=audio 20000 RTP/AVP 0 101\r\n\
                      a=rtpmap:101 telephone-event/8000\r\n";
@@ -41,7 +47,11 @@ fn request(method: &str, (uri, to): (&str, &str), seq: u32, more: &str, body: &s
 }
 
 fn setup(on_loss: Option<&str>) -> Setup {
-    let settings = BotSettings { on_loss: on_loss.map(Arc::from), ..settings("ws://bot/") };
+    let on_loss = on_loss.map(Arc::from);
+    setup_of(BotSettings { on_loss, reconnects: true, ..settings("ws://bot/") })
+}
+
+fn setup_of(settings: BotSettings) -> Setup {
     Setup::new(settings, "c0ffee".to_owned(), vec![([127, 9, 0, 2], 40_000).into()], 7)
 }
 
@@ -90,11 +100,28 @@ impl World {
     }
 
     fn up(on_loss: Option<&str>) -> World {
-        let mut world = World::ringing(on_loss);
-        world.link(LinkEvent::Opened);
-        world.core("ACK", 1, "");
-        (world.sip, world.texts, world.orders) = Default::default();
-        world
+        World::ringing(on_loss).connected()
+    }
+
+    /// Brings a call that rings up, and forgets the messages so far.
+    fn connected(mut self) -> World {
+        self.accepts();
+        self.core("ACK", 1, "");
+        (self.sip, self.texts, self.orders) = Default::default();
+        self
+    }
+
+    /// The bot accepts the WebSocket, and says nothing until the call is answered.
+    fn accepts(&mut self) {
+        self.link(LinkEvent::Opened);
+        self.frames(25);
+    }
+
+    fn handshake(&self) -> &Handshake {
+        let Some(LinkOrder::Connect(handshake)) = self.orders.last() else {
+            panic!("no handshake: {:?}", self.orders);
+        };
+        handshake
     }
 
     fn handle(&mut self, input: Input<'_>) {
@@ -207,7 +234,7 @@ fn runs(audio: &[u8]) -> Vec<(u8, usize)> {
 fn the_answer_waits_for_the_bot_and_the_greeting_for_the_ack() {
     let mut w = World::ringing(None);
     assert_eq!(w.statuses(), [100]);
-    assert_eq!(w.orders, [LinkOrder::Connect(Duration::from_secs(3))]);
+    assert_eq!(w.handshake().within, Duration::from_secs(3));
     w.link(LinkEvent::Opened);
     let sid = "MZ00000000000000070000000000000001";
     let start = json!({
@@ -219,15 +246,15 @@ fn the_answer_waits_for_the_bot_and_the_greeting_for_the_ack() {
     let start =
         json!({ "event": "start", "sequenceNumber": "1", "streamSid": sid, "start": start });
     assert_eq!(w.texts, [connected, start]);
-    let answer = String::from_utf8_lossy(w.sip[0].body()).into_owned();
-    assert!(answer.contains("m=video 0 RTP/AVP 96\r\nm=audio 40000 RTP/AVP 0 101\r\n"), "{answer}");
 
     w.says(&[1; 320]);
+    let answer = String::from_utf8_lossy(w.sip[0].body()).into_owned();
+    assert!(answer.contains("m=video 0 RTP/AVP 96\r\nm=audio 40000 RTP/AVP 0 101\r\n"), "{answer}");
     w.frames(30);
     assert_eq!((w.statuses(), w.packets.len()), (vec![200, 200], 0));
     w.core("ACK", 1, "");
-    w.frames(3);
-    assert_eq!(runs(&w.played()), [(1, 320), (SILENCE, 160)]);
+    w.frames(FIRST_LEAD + 3);
+    assert_eq!(runs(&w.played()), [LEAD, (1, 320), (SILENCE, 160)]);
     w.core("BYE", 2, "");
     assert_eq!(w.events("stop"), [&json!({ "accountSid": "assistant", "callSid": "c0ffee" })]);
     assert_eq!(
@@ -253,20 +280,16 @@ fn a_bot_that_refuses_is_a_503_with_its_cause_and_a_cancel_ends_the_attempt() {
 }
 
 #[test]
-fn too_many_headers_or_an_offer_without_pcmu_fail_the_target() {
-    let refusal = |more: &str, offer: &str| {
-        let invite = request("INVITE", (NUMBER, ""), 1, more, offer);
-        Session::invited(Instant::now(), setup(None), &invite).err().map(|(status, _)| status)
-    };
-    assert_eq!(refusal(&format!("X-Long: {}\r\n", "x".repeat(1_000)), OFFER), Some(503));
-    assert_eq!(refusal("", &OFFER.replace("AVP 0 ", "AVP 8 ")), Some(488));
+fn an_offer_without_pcmu_fails_the_target() {
+    let invite = request("INVITE", (NUMBER, ""), 1, "", &OFFER.replace("AVP 0 ", "AVP 8 "));
+    assert_eq!(Session::invited(Instant::now(), setup(None), &invite).err(), Some((488, "")));
 }
 
 #[test]
 fn pieces_are_joined_and_a_mark_returns_when_its_audio_is_played() {
     let mut w = World::up(None);
     w.says(&[1; 100]);
-    w.frames(1);
+    w.frames(FIRST_LEAD);
     w.says(&[2; 250]);
     w.marks("end");
     w.frames(3);
@@ -274,8 +297,8 @@ fn pieces_are_joined_and_a_mark_returns_when_its_audio_is_played() {
     w.frames(1);
     assert_eq!(w.events("mark"), [&json!({ "name": "end" })]);
     let steps = w.packets.iter().map(|(header, _)| (header.sequence, header.timestamp));
-    assert!(steps.eq([(0, 0), (1, 160), (2, 320), (3, 480), (4, 640)]));
-    let played = [(SILENCE, 160), (1, 100), (2, 220), (SILENCE, 160), (2, 30), (SILENCE, 130)];
+    assert!(steps.eq((0..7).map(|number| (number, u32::from(number) * 160))));
+    let played = [LEAD, (1, 100), (2, 220), (SILENCE, 160), (2, 30), (SILENCE, 130)];
     assert_eq!(runs(&w.played()), played);
 }
 
@@ -284,11 +307,13 @@ fn clear_stops_the_audio_at_once_and_returns_all_marks_also_of_a_full_queue() {
     let mut w = World::up(None);
     w.says(&vec![1; AUDIO_TICKS_MAX as usize]);
     w.says(&[2]);
-    (0..=CUES_MAX).for_each(|_| w.marks("m"));
+    let marks = CUES_BYTES_MAX / (MARK_COST_BYTES + 64);
+    assert!(marks > AUDIO_TICKS_MAX as usize / 160, "a mark for each frame");
+    (0..=marks).for_each(|_| w.marks(&"m".repeat(64)));
     assert_eq!(w.session.setup.stats.not_played.load(Ordering::Relaxed), 2);
     w.frames(1);
     w.bot(&json!({ "event": "clear" }));
-    assert_eq!(w.events("mark").len(), CUES_MAX);
+    assert_eq!(w.events("mark").len(), marks);
     w.frames(1);
     assert_eq!(runs(&w.played()), [(1, 160), (SILENCE, 160)]);
 }
@@ -358,7 +383,7 @@ fn rtcp_at_the_port_of_the_audio_disturbs_nothing_rfc5761() {
 fn the_core_has_each_event_for_the_cdr_at_once_and_dropped_audio_within_a_second() {
     let mut w = World::ringing(None);
     w.frames(2);
-    w.link(LinkEvent::Opened);
+    w.accepts();
     w.core("ACK", 1, "");
     w.frames(5);
     w.says(b"RIFF....");
@@ -373,13 +398,14 @@ fn the_core_has_each_event_for_the_cdr_at_once_and_dropped_audio_within_a_second
     }
     let connected = BotReport { connect_ms: Some(40), ..BotReport::default() };
     let troubled = BotReport {
-        first_audio_ms: Some(100),
+        first_audio_ms: Some(600),
+        dropped_ms: 1,
         reconnections: 1,
         close_code: Some(1_011),
         mistake: Some("its audio begins with a WAV header, and must be bare samples"),
         ..connected
     };
-    assert_eq!(w.reports, [connected, troubled, BotReport { dropped_ms: 121_001, ..troubled }]);
+    assert_eq!(w.reports, [connected, troubled, BotReport { dropped_ms: 121_002, ..troubled }]);
 }
 
 #[test]
@@ -394,9 +420,9 @@ fn dtmf_passes_once_in_both_directions_rfc4733() {
 
     w.packets.clear();
     w.bot(&json!({ "event": "keys", "keys": "4*" }));
-    w.says(&[1; 160]);
+    w.says(&[1; 8_000]);
     w.marks("after");
-    w.frames(30);
+    w.frames(80);
     let starts = w.packets.iter().filter(|(header, _)| header.marker || header.payload_type == 0);
     let firsts: Vec<u8> = starts.map(|(_, payload)| payload[0]).take(3).collect();
     assert_eq!((firsts, w.events("mark").len()), (vec![4, 10, 1], 1));
@@ -417,14 +443,22 @@ fn a_bot_that_hangs_up_is_heard_to_its_end() {
 }
 
 #[test]
-fn a_transfer_names_a_user_with_its_domain_and_nothing_else_by_an_at_sign() {
-    for (to, uri) in
-        [("100@b.example", "<sip:100@b.example>"), ("100@b>", "<sip:100%40b%3E@127.0.0.9>")]
-    {
+fn a_transfer_names_a_uri_or_a_user_with_its_domain_and_nothing_else_by_an_at_sign() {
+    for (to, uri) in [
+        ("100@b.example", "<sip:100@b.example>"),
+        ("100@b>", "<sip:100%40b%3E@127.0.0.9>"),
+        ("sip:100@b.example:5070;user=phone", "<sip:100@b.example:5070;user=phone>"),
+        ("tel:+4930100", "<tel:+4930100>"),
+    ] {
         let mut w = World::up(None);
         w.bot(&json!({ "event": "transfer", "to": to }));
         assert_eq!(w.responds("REFER", 202).header(HeaderName::ReferTo), Some(uri));
     }
+    let mut w = World::up(None);
+    w.bot(&json!({ "event": "transfer", "to": "sip:1@b.example?Replaces=c" }));
+    let refer = w.responds("REFER", 202);
+    let target = refer.header(HeaderName::ReferTo).expect("a target");
+    assert!(target.ends_with("@127.0.0.9>"), "a URI has no headers: {target}");
 }
 
 #[test]
@@ -434,7 +468,7 @@ fn a_transfer_follows_the_audio_and_its_failure_returns_to_the_bot() {
         json!({ "event": "transfer", "to": "*8#", "headers": { "X-Intent": "billing" } });
     w.says(&[1; 320]);
     w.bot(&transfer);
-    w.frames(1);
+    w.frames(FIRST_LEAD + 1);
     assert!(w.sip.is_empty());
     w.frames(1);
     let refer = w.responds("REFER", 202);
@@ -461,8 +495,8 @@ fn a_lost_bot_gets_the_call_again_but_not_its_marks() {
     w.marks("old");
     w.answers_pings = false;
     w.frames(500);
-    let again = LinkOrder::Connect(Duration::from_secs(3));
-    assert_eq!(w.orders, [LinkOrder::Ping, LinkOrder::Close(CloseCode::Error), again]);
+    assert_eq!(w.orders[..2], [LinkOrder::Ping, LinkOrder::Close(CloseCode::Error)]);
+    assert_eq!(w.handshake().within, Duration::from_secs(3));
     w.link(LinkEvent::Opened);
     w.says(&[2; 8_000]);
     w.marks("lost");
@@ -515,7 +549,7 @@ fn a_bot_that_is_lost_again_and_again_is_given_up() {
 #[test]
 fn the_next_node_resumes_the_call_from_the_contact() {
     let mut old = World::ringing(None);
-    old.link(LinkEvent::Opened);
+    old.accepts();
     old.handle(Input::Left);
     assert_eq!(old.orders.last(), Some(&LinkOrder::Close(CloseCode::Restart)));
     assert!(old.is_over() && old.events("stop").is_empty());
@@ -531,7 +565,7 @@ fn the_next_node_resumes_the_call_from_the_contact() {
     parameters["resumed"] = "true".into();
     assert_eq!(w.events("start")[0]["customParameters"], parameters);
     w.link(LinkEvent::HungUp);
-    w.frames(11);
+    w.frames(12);
     let bye = w.responds("BYE", 200);
     assert_eq!((bye.from_tag(), bye.header(HeaderName::CSeq)), ("7", Some("1002 BYE")));
 }
@@ -539,16 +573,16 @@ fn the_next_node_resumes_the_call_from_the_contact() {
 #[test]
 fn a_stalled_process_sends_no_long_burst_and_loses_no_audio_of_the_bot() {
     let mut w = World::up(None);
-    w.says(&[1; 1_600]);
+    w.says(&[1; 8_000]);
     w.now += Duration::from_secs(3);
     w.frames(1);
     assert_eq!((w.packets.len(), w.packets[5].0.timestamp), (6, 150 * 160));
-    w.frames(4);
-    assert_eq!(runs(&w.played()), [(1, 1_600)]);
+    w.frames(44);
+    assert_eq!(runs(&w.played()), [(1, 8_000)]);
 }
 
-#[test]
-fn a_listener_gets_both_tracks_in_one_law_and_no_dtmf_and_can_do_nothing_rfc7866() {
+/// The call of a listener, with PCMU of the caller and PCMA of the callee.
+fn listening(setup: Setup) -> World {
     let stream = |port, law| {
         format!(
             "m=audio {port} RTP/AVP {law} 101\r\na=rtpmap:101 telephone-event/8000\r\na=sendonly\r\n"
@@ -565,7 +599,12 @@ fn a_listener_gets_both_tracks_in_one_law_and_no_dtmf_and_can_do_nothing_rfc7866
     let siprec = "Require: siprec\r\nContent-Type: multipart/mixed;boundary=b\r\n";
     let ports = [40_000, 40_004].map(|port| ([127, 9, 0, 2], port).into()).into();
     let invite = request("INVITE", (NUMBER, ""), 1, siprec, &body);
-    let mut w = World::invited(Setup { ports, ..setup(Some("100")) }, &invite);
+    World::invited(Setup { ports, ..setup }, &invite)
+}
+
+#[test]
+fn a_listener_gets_both_tracks_in_one_law_and_no_dtmf_and_can_do_nothing_rfc7866() {
+    let mut w = listening(setup(Some("100")));
     w.link(LinkEvent::Opened);
     let answer = String::from_utf8_lossy(w.sip[1].body()).into_owned();
     let streams = answer.lines().filter(|line| line.starts_with("m="));

@@ -6,12 +6,13 @@ use sbc_bot_types::BotProtocol;
 
 use super::*;
 
-fn up(headers: &str) -> World {
+fn up(headers: &str, rate_hz: u32) -> World {
     let mut setup = setup(None);
     setup.settings.protocol = BotProtocol::Vonage;
+    setup.settings.sample_rate_hz = rate_hz;
     let invite = request("INVITE", (NUMBER, ""), 1, headers, &OFFER.replace("AVP 0 ", "AVP 9 "));
     let mut world = World::invited(setup, &invite);
-    world.link(LinkEvent::Opened);
+    world.accepts();
     world.core("ACK", 1, "");
     world
 }
@@ -30,8 +31,8 @@ fn is_high_tone(samples: &[i16]) -> bool {
 
 #[test]
 fn audio_above_4_khz_passes_in_both_directions() {
-    let mut w = up("");
-    let bytes = high_tone().into_iter().flat_map(i16::to_le_bytes).collect();
+    let mut w = up("", 16_000);
+    let bytes = high_tone().repeat(5).into_iter().flat_map(i16::to_le_bytes).collect();
     w.link(LinkEvent::Data(Data::Binary(bytes)));
     let mut encoder = Encoder::new(G722, Rate::Wide);
     for (sequence, frame) in (0..).zip(high_tone().chunks(320)) {
@@ -58,7 +59,7 @@ fn audio_above_4_khz_passes_in_both_directions() {
 
 #[test]
 fn each_message_has_vonages_form_and_no_header_replaces_a_key() {
-    let mut w = up("X-Case: 17\r\nevent: x\r\ncallSid: x\r\n");
+    let mut w = up("X-Case: 17\r\nevent: x\r\ncallSid: x\r\n", 16_000);
     w.frames(10);
     for (sequence, report) in (0..).zip([[5, 10, 0, 160], [5, 138, 3, 32], [5, 138, 3, 32]]) {
         w.caller(101, sequence, 800, &report);
@@ -86,4 +87,44 @@ fn each_message_has_vonages_form_and_no_header_replaces_a_key() {
     assert_eq!(w.texts, messages);
     let mistake = w.reports.last().and_then(|report| report.mistake);
     assert_eq!(mistake, Some("its audio ends within a sample of 16 bits"));
+}
+
+/// The times that the sign changes.
+fn crossings(samples: &[i16]) -> usize {
+    samples.windows(2).filter(|pair| (pair[0] < 0) != (pair[1] < 0)).count()
+}
+
+#[test]
+fn a_tone_keeps_its_pitch_and_its_duration_at_each_rate_and_a_new_connection_is_marked() {
+    for rate_hz in [8_000, 24_000] {
+        // One second of 1 kHz, at a rate.
+        let tone = |hz: usize| {
+            [vec![6_000_i16; hz / 2_000], vec![-6_000; hz / 2_000]].concat().repeat(1_000)
+        };
+        let mut w = up("", rate_hz);
+        assert_eq!(w.texts[0]["content-type"], format!("audio/l16;rate={rate_hz}"));
+        let said = tone(rate_hz as usize).into_iter().flat_map(i16::to_le_bytes).collect();
+        w.link(LinkEvent::Data(Data::Binary(said)));
+        let mut encoder = Encoder::new(G722, Rate::Wide);
+        for (sequence, frame) in (0..).zip(tone(16_000).chunks(320)) {
+            let mut payload = Vec::new();
+            encoder.encode(frame, &mut payload);
+            w.caller(9, sequence, u32::from(sequence) * 160, &payload);
+            w.frames(1);
+        }
+        let (mut decoder, mut played) = (Decoder::new(G722, Rate::Wide), Vec::new());
+        for (_, payload) in &w.packets {
+            decoder.decode(payload, &mut played).expect("G.722");
+        }
+        let heard = w.binaries.concat();
+        let heard = Vec::from_iter(heard.as_chunks().0.iter().copied().map(i16::from_le_bytes));
+        assert_eq!((played.len(), heard.len(), w.binaries.len()), (16_000, rate_hz as usize, 50));
+        for samples in [played, heard] {
+            assert!(crossings(&samples[samples.len() / 2..]).abs_diff(1_000) <= 2, "{rate_hz}");
+        }
+
+        w.link(LinkEvent::Lost(Loss::Broken));
+        w.link(LinkEvent::Opened);
+        assert_eq!(w.texts[1]["reconnect_attempt"], 1);
+    }
 }

@@ -59,6 +59,7 @@ fn calls() -> Vec<Operation> {
         "trunk": { "type": "string", "description": "In place of from: the trunk of a bot." },
         "caller": { "type": "string", "description": "With trunk: the calling number." },
         "headers": { "type": "object", "additionalProperties": string() },
+        "parameters": { "type": "object", "additionalProperties": string() },
     });
     vec![
         Operation::new("listCalls", "GET /v1/calls", "The calls of the node")

@@ -209,3 +209,19 @@ fn a_plain_softphone_with_events_at_48_khz_only_reaches_a_phone() {
     assert!(answer.contains("RTP/AVP 111 101\n"), "{answer}");
     assert_eq!(dtmf(&w, Side::A), Some([(101, 48_000), (96, 8_000)]));
 }
+
+#[test]
+fn a_caller_without_an_offer_reaches_a_bot_with_the_other_law() {
+    let mut settings = Settings::new();
+    settings.one.lead_to_bot(Who::B.addr(), crate::media::AudioCodec::Pcma);
+    let mut w = settings.begin();
+    let invite = w.a_calls("");
+    w.answer(Who::B, &invite, 200, "bot", &sdp(SDP_B));
+    let ok = w.expect(Who::A, "200");
+    assert!(body(&ok).contains("a=rtpmap:0 PCMU/8000\n"), "{}", body(&ok));
+    let answer = SDP_A.replace("AVP 8 0 ", "AVP 0 ").replace("a=rtpmap:8 PCMA/8000\n", "");
+    w.a_sends(&ok, "ACK", 101, &sdp(&answer));
+    w.expect(Who::B, "ACK");
+    let processing = w.anchor.side(0, Side::A).processing.clone();
+    assert!(!processing.convert.is_empty(), "{processing:?}");
+}
