@@ -76,7 +76,7 @@ use crate::clock::Clock;
 use crate::config::{Learning, OffloadConfig};
 use crate::events::Event;
 use crate::ids::{Component, SessionId};
-use crate::offload::FlowChange;
+use crate::offload::{FlowChange, LastPacket};
 use crate::record::Order;
 use crate::services::Services;
 use crate::stats::DropReason;
@@ -335,6 +335,8 @@ pub(crate) struct Engine {
     prompts: VecDeque<fax::Prompt>,
     /// Streams with prompts or DTMF, by the time of their next packet.
     timers: BinaryHeap<Reverse<(Instant, SessionId, u8)>>,
+    /// The last packets of our own sources in the sessions that have ended last, with the time of that end.
+    ended_sources: VecDeque<(Instant, LastPacket)>,
     scan_at: usize,
     clock: Clock,
     services: Arc<Services>,
@@ -365,6 +367,7 @@ impl Engine {
             retrying: VecDeque::new(),
             prompts: VecDeque::new(),
             timers: BinaryHeap::new(),
+            ended_sources: VecDeque::new(),
             scan_at: 0,
             clock: Clock::now(),
             services: Arc::default(),
@@ -579,6 +582,7 @@ impl Engine {
     fn close(&mut self, now: Instant, id: SessionId) {
         self.end_work(now, id, None);
         self.withdraw(id, None);
+        self.end_sources(now, id);
         let Some(session) = self.session_mut(id) else { return };
         session.closing = true;
         let bounds: Vec<Bound> = session.streams_mut().flat_map(Stream::take_bounds).collect();

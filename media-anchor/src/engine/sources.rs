@@ -2,7 +2,7 @@
 //! renumbering into the kernel's flows.
 
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use media_types::{Side, SourceCheckpoint, StreamKind};
 
@@ -11,6 +11,11 @@ use super::source::rtcp::Relayed;
 use super::{Engine, NO_SHARD, Output};
 use crate::events::Event;
 use crate::ids::SessionId;
+
+/// A transfer continues a source within this time. A call that comes back later may have been on another node.
+const ENDED_FOR: Duration = Duration::from_millis(200);
+/// The most ended sources that are remembered. An older one is continued by an estimate.
+const ENDED_MAX: usize = 64;
 
 impl Engine {
     /// Continues the source that the endpoint of a side has heard from another session.
@@ -22,11 +27,33 @@ impl Engine {
         checkpoint: Option<SourceCheckpoint>,
     ) {
         let (clock, is_dormant) = (self.clock, self.is_dormant(id));
+        let ssrc = checkpoint.map(|checkpoint| checkpoint.ssrc);
+        let mut ended = self.ended_sources.iter().rev().filter(|(at, _)| now < *at + ENDED_FOR);
+        let packet = ended.find(|(_, packet)| Some(packet.ssrc) == ssrc).map(|(_, packet)| *packet);
         let Some(stream) = self.session_mut(id).and_then(|s| s.stream_mut(index)) else { return };
         let source = &mut stream.side_mut(side).source;
         source.restore(now, clock, checkpoint);
-        if !is_dormant {
-            source.take_over(now);
+        if is_dormant {
+            return;
+        }
+        if let Some(packet) = packet {
+            source.follow(packet);
+        }
+        source.take_over(now);
+    }
+
+    /// Remembers the last packets of a session that ends. After a transfer another session continues them,
+    /// and an estimate would leave a gap that the endpoint counts as loss.
+    pub(super) fn end_sources(&mut self, now: Instant, id: SessionId) {
+        let Some(session) = self.slot(id).and_then(|slot| self.sessions.get(slot as usize)) else {
+            return;
+        };
+        let sides = session.indexed().flat_map(|(_, stream)| Side::BOTH.map(|it| stream.side(it)));
+        for packet in sides.filter_map(|side| side.source.final_packet()) {
+            if self.ended_sources.len() == ENDED_MAX {
+                self.ended_sources.pop_front();
+            }
+            self.ended_sources.push_back((now, packet));
         }
     }
 

@@ -21,6 +21,9 @@ const MARGIN_MAX: Duration = Duration::from_millis(500);
 /// An estimate may be this many packets ahead. Receivers accept a gap of 3,000 (RFC 3550 §A.1).
 const AHEAD_MAX: i16 = 2_500;
 
+/// The packets that a session may send between the reading of its checkpoint and its end.
+const BEHIND_MAX: u16 = 10;
+
 /// The shortest time between two reports. Each one costs a commit in a cluster.
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 /// Some sources never hold to an estimate: their SSRC alternates, or their clock is not that of the
@@ -123,6 +126,24 @@ impl Source {
         self.certainty = Certainty::Elsewhere;
         self.ours = Some(Box::new(Ours { input, ..Ours::default() }));
         self.reported.get_or_insert_default().checkpoint = Some(checkpoint);
+    }
+
+    /// The last packet of a source that is ours, if that is known exactly.
+    pub(in crate::engine) fn final_packet(&self) -> Option<LastPacket> {
+        self.last.filter(|_| self.is_ours() && self.certainty == Certainty::Exact)
+    }
+
+    /// The other session has ended with this packet, so no estimate is needed. Does nothing unless the
+    /// checkpoint is from just before it.
+    pub(in crate::engine) fn follow(&mut self, packet: LastPacket) {
+        let is_next = self.last.is_some_and(|known| {
+            known.ssrc == packet.ssrc && packet.sequence.wrapping_sub(known.sequence) <= BEHIND_MAX
+        });
+        if is_next && self.certainty == Certainty::Elsewhere {
+            self.last = Some(packet);
+            self.certainty = Certainty::Exact;
+            self.interrupt();
+        }
     }
 
     /// The other session has stopped sending.

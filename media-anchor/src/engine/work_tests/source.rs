@@ -52,8 +52,11 @@ impl Call {
     }
 
     /// Another session with the same endpoints, which continues A's source.
-    fn moved(mut self, checkpoint: Option<SourceCheckpoint>) -> Call {
-        let mut next = Call::new(KernelStats::Packets);
+    fn moved(self, checkpoint: Option<SourceCheckpoint>) -> Call {
+        self.moved_to(Call::new(KernelStats::Packets), checkpoint)
+    }
+
+    fn moved_to(mut self, mut next: Call, checkpoint: Option<SourceCheckpoint>) -> Call {
         (next.bench.now, next.began) = (self.bench.now, self.began);
         next.bench.engine.set_clock(self.bench.engine.clock);
         next.talkers = std::mem::take(&mut self.talkers);
@@ -338,4 +341,25 @@ fn a_transfer_continues_the_source_with_the_audio_of_its_target() {
     next.run(1_000);
     assert!(next.is_in_kernel());
     assert_eq!(tone_ms(&next.heard(Side::A), PCMA, 700.0), 1_000);
+}
+
+#[test]
+fn a_transfer_within_the_relay_leaves_no_gap_after_the_music() {
+    let mut call = Call::new(KernelStats::Packets);
+    call.process(Side::A, call.playing(PCMA, "beep", PlayMode::Replace, true));
+    call.run(1_000);
+    let checkpoint = call.checkpoint();
+    // The session plays on until its thread has the command to end it.
+    call.run(40);
+    let last = *headers(&call.heard(Side::A)).last().unwrap();
+    let id = call.bench.id();
+    call.bench.command(Command::Close { id });
+    let mut next = Call::new(KernelStats::Packets);
+    next.bench.engine.ended_sources = std::mem::take(&mut call.bench.engine.ended_sources);
+    let mut next = call.moved_to(next, checkpoint);
+    next.talk(Side::B, PCMA);
+    next.process(Side::A, speaking(PCMA));
+    next.run(100);
+    let first = headers(&next.heard(Side::A))[0];
+    assert_eq!((first.ssrc, first.sequence), (last.ssrc, last.sequence.wrapping_add(1)));
 }
