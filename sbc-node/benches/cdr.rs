@@ -63,6 +63,7 @@ fn cdr(n: u64, ended_by: EndedBy) -> Box<Cdr> {
             status: 200,
             cause: None,
             said: None,
+            member: None,
         }],
         a,
         b: Some(b),

@@ -160,7 +160,7 @@ fn no_view_shows_the_placeholder_of_a_bot_a_centre_or_a_queue() {
     byes.iter().flatten().for_each(|bye| pbx.send(node.inside, bye));
     let past = eventually("the history", || {
         Some(ids(&node.ctl("calls search")))
-            .filter(|ids| ids.len() >= 6 && live.iter().all(|id| ids.contains(id)))
+            .filter(|ids| ids.len() >= calls.len() && live.iter().all(|id| ids.contains(id)))
     });
     for id in &past {
         views.push(run(format!("calls explain {id} --ladder --full")));

@@ -94,7 +94,11 @@ impl Caller {
             overdue: None,
             wish: waiting.wish.clone().map(|(_, wish)| wish),
             counts_from_ms: waiting.since_ms,
-            admitted_by_ms: if waiting.takeovers == 0 { now_ms + ADMISSION_MS } else { 0 },
+            admitted_by_ms: if waiting.takeovers == 0 && waiting.succeeds.is_none() {
+                now_ms + ADMISSION_MS
+            } else {
+                0
+            },
             next_position_ms: now_ms + FIRST_POSITION_MS,
             next_order_ms: 0,
             queue_known_ms: now_ms,

@@ -58,6 +58,9 @@ pub(crate) struct CallerRow {
     pub(crate) caller: Box<str>,
     /// The node that has written the row.
     pub(crate) node: u64,
+    /// The call whose place it has got by an attended transfer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) succeeds: Option<CallRef>,
     #[serde(default, skip_serializing_if = "Standing::is_plain")]
     pub(crate) standing: Standing,
     /// It is listed, but is not in the line: its fallback rings, or its callback pauses between attempts.

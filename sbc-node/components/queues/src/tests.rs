@@ -94,20 +94,24 @@ impl Two {
     }
 
     fn waits_with(&mut self, node: usize, call: u64, takeovers: usize, wish: Option<CallerWish>) {
+        let waiting = Some(self.arrival(takeovers, wish));
+        self.report(node, call, CallReport::State(CallState { waiting, parties: Vec::new() }));
+    }
+
+    fn arrival(&mut self, takeovers: usize, wish: Option<CallerWish>) -> WaitingCaller {
         self.now_ms += 1;
-        let waiting = WaitingCaller {
+        WaitingCaller {
             queue: "q".into(),
             since_ms: self.now_ms,
             caller: if wish.is_some() { "+49" } else { "1" }.into(),
             dialled: "2".into(),
+            succeeds: None,
             parker: None,
             takeovers,
             wish: wish.map(|wish| (0, wish)),
             is_free: true,
             failed: None,
-        };
-        let state = CallState { waiting: Some(waiting), parties: Vec::new() };
-        self.report(node, call, CallReport::State(state));
+        }
     }
 
     /// Enters a write in the log. Returns whether it has taken effect.
@@ -356,4 +360,23 @@ proptest! {
         two.pass_s(1);
         prop_assert_eq!(two.offers(), [(1, "a")]);
     }
+}
+
+#[test]
+fn a_successor_on_another_node_has_the_place_in_a_full_queue_and_its_predecessor_is_hung_up() {
+    let mut two = Two::new(&[], 2);
+    for call in [1, 2] {
+        two.waits(0, call, 0);
+        two.pass_s(1);
+    }
+    let waiting = Some(WaitingCaller { succeeds: Some(CallRef(1)), ..two.arrival(0, None) });
+    two.report(1, 3, CallReport::State(CallState { waiting, parties: Vec::new() }));
+    two.pass_s(0);
+    let hang_up = QueueOrder::HangUp(QueueOutcome::Transferred);
+    assert_eq!(std::mem::take(&mut two.orders), [(1, hang_up)]);
+    two.report(0, 1, CallReport::Over);
+    two.pass_s(5);
+    two.configure(&["a"], 2);
+    two.pass_s(1);
+    assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
 }

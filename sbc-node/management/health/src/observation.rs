@@ -207,6 +207,7 @@ mod tests {
             status,
             cause,
             said: None,
+            member: None,
         });
         Cdr {
             call: CallId(1),
@@ -281,8 +282,7 @@ mod tests {
 
         let offer = |attempt| {
             let mut cdr = call(&[attempt]);
-            let visit =
-                QueueVisit { queue: "6@x".into(), agent: None, outcome: QueueOutcome::Offer };
+            let visit = QueueVisit::new("6@x".into(), QueueOutcome::Offer);
             cdr.billing.queue = Some(Box::new(visit));
             cdr.billing.transfer_of = Some(CallId(2));
             observed(|observer| observer.ended(&cdr))

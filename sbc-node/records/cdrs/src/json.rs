@@ -19,7 +19,7 @@ use sbc_core::contract::{
 };
 use sbc_core::grounds::{LimitReached, Unusable};
 use sbc_core::media::{FaxReport, Mos, Side, SideStats, StreamStats};
-use sbc_core::queues::QueueVisit;
+use sbc_core::queues::{QueueOutcome, QueueVisit};
 use sbc_core::script::Vars;
 use sbc_core::text::Dotted;
 use sbc_files::names;

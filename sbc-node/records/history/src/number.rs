@@ -206,8 +206,9 @@ impl PersonalNumber {
             [&record.dialled_number, &record.called_number, &record.user, &record.called_user];
         let contacts = record.contacts.iter().map(|contact| &contact.uri);
         let agent = record.queue.iter().flat_map(|queue| &queue.agent);
-        let parties =
-            uris.into_iter().chain(others.into_iter().flatten()).chain(contacts).chain(agent);
+        let members = record.attempts.iter().flat_map(|attempt| &attempt.member);
+        let others = others.into_iter().flatten().chain(members);
+        let parties = uris.into_iter().chain(others).chain(contacts).chain(agent);
         let mut spellings: Vec<String> =
             parties.filter(|party| self.is(party)).map(|party| names::user(party)).collect();
         let said = record.attempts.iter().flat_map(|attempt| [&attempt.said, &attempt.failure]);

@@ -209,6 +209,9 @@ macro_rules! cdr_fields {
                 /// The time at which the target's certificate expired, or becomes valid. Otherwise absent.
                 certificate_time: Option<Utc>
                     = IfAny(cause.as_ref().and_then(|own| own.tls_fault()?.certificate_time_ms()).map(Utc)),
+                /// In the call of a [ring group](queues.md#ring-groups), the user or number that was tried.
+                /// Otherwise absent.
+                member: Option<String> = IfAny(attempt.member.as_ref()),
             }
 
             /// A limit
@@ -334,6 +337,16 @@ macro_rules! cdr_fields {
                 agent: Option<String> = visit.agent,
                 /// The end of the wait.
                 outcome: QueueOutcome = visit.outcome.as_str(),
+                /// The queues that have sent the call on to this one without letting it wait. Absent if none has.
+                turned_away: Vec<QueueRefusal> = IfAny(filled(&visit.turned_away)),
+            }
+
+            /// A queue that has turned a call away
+            QueueRefusal((queue, outcome) in (Arc<str>, QueueOutcome)) {
+                /// Address of the queue.
+                name: String = queue,
+                /// Its reason, as in `queue`.
+                outcome: QueueOutcome = outcome.as_str(),
             }
 
             /// A part of a recording

@@ -250,6 +250,9 @@ words! {
         Callback = "callback",
         /// This is not the caller's wait, but an agent's call back to it, whether or not it was answered.
         CalledBack = "called-back",
+        /// The caller has left its place to another party by an attended transfer. That party's CDR has the
+        /// whole wait.
+        Transferred = "transferred",
     }
 
     /// The reason why a call is not recorded, or why a part of its recording ended early.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sbc_base::metrics::{Sample, Source, number, samples};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::Cdr;
-use sbc_core::queues::{Address, QueueOutcome};
+use sbc_core::queues::{Address, QueueOutcome, QueueVisit};
 use sbc_edge::telemetry::events::EventHub;
 use sbc_queues::{AgentState, Dispatcher, QueueEvent};
 
@@ -38,9 +38,15 @@ impl Queues {
     /// Counts and reports a call that has ended, if it has come to a queue or a park slot.
     pub(super) fn ended(&self, cdr: &Cdr) {
         let Some((visit, wait_ms)) = cdr.queue() else { return };
-        if matches!(visit.outcome, QueueOutcome::Offer | QueueOutcome::CalledBack) {
-            return;
+        for (queue, outcome) in &visit.turned_away {
+            self.left(cdr, QueueVisit::new(queue.clone(), *outcome), 0);
         }
+        if !matches!(visit.outcome, QueueOutcome::Offer | QueueOutcome::CalledBack) {
+            self.left(cdr, visit, wait_ms);
+        }
+    }
+
+    fn left(&self, cdr: &Cdr, visit: QueueVisit, wait_ms: u64) {
         self.events.publish("queue.left", || {
             let mut details = vec![
                 ("call", cdr.call.to_string()),
@@ -50,6 +56,10 @@ impl Queues {
             details.extend(visit.agent.as_ref().map(|agent| ("agent", agent.to_string())));
             (visit.queue.to_string(), details)
         });
+        // The wait goes on in another call, and counts with that one.
+        if visit.outcome == QueueOutcome::Transferred {
+            return;
+        }
         if self.plan.load().queue(&visit.queue).is_some_and(|queue| !queue.is_slot) {
             let mut totals = self.totals.lock();
             let (callers, waited_ms) = totals.entry((visit.queue, visit.outcome)).or_default();

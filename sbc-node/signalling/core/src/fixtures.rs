@@ -95,6 +95,7 @@ pub fn cdr(call: u64) -> Box<Cdr> {
             status: 200,
             cause: None,
             said: None,
+            member: None,
         }],
         status: 200,
         reason: "OK".to_owned(),

@@ -50,7 +50,12 @@ impl Dispatcher {
         self.hold(
             now_ms,
             ticket,
-            CallerRow { callback: Some(callback), standing: Standing::default(), ..place },
+            CallerRow {
+                callback: Some(callback),
+                standing: Standing::default(),
+                succeeds: None,
+                ..place
+            },
         );
     }
 
@@ -89,6 +94,7 @@ impl Dispatcher {
             since_ms: row.since_ms,
             caller: row.caller.clone(),
             dialled: Box::default(),
+            succeeds: None,
             parker: None,
             // It has its place already.
             takeovers: 1,

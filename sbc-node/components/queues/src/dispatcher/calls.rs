@@ -103,9 +103,11 @@ impl Dispatcher {
         }
         let WaitingCaller { queue, caller, dialled, .. } = &waiting;
         let mut since_ms = waiting.since_ms;
-        if waiting.takeovers == 0 {
+        if waiting.takeovers == 0 && waiting.succeeds.is_none() {
             since_ms = self.newest_ms.saturating_add(1).clamp(since_ms, since_ms + SKEW_MAX_MS);
             self.newest_ms = since_ms;
+        }
+        if waiting.takeovers == 0 {
             let joined = QueueEvent::Joined { queue: queue.clone(), call, caller: caller.clone() };
             self.out.push_back(Output::Event(joined));
         }
@@ -116,7 +118,7 @@ impl Dispatcher {
         if let Some(ticket) = self.ticket(queue, caller) {
             since_ms = ticket.since_ms;
         }
-        let row = CallerRow {
+        let mut row = CallerRow {
             standing,
             queue: queue.clone(),
             priority: self.plan.queue(queue).map_or(0, |queue| queue.priority_of(caller, dialled)),
@@ -125,7 +127,9 @@ impl Dispatcher {
             node: self.node,
             is_aside: false,
             callback: None,
+            succeeds: waiting.succeeds,
         };
+        self.inherit_place(&mut row);
         Caller::new(now_ms, waiting, row)
     }
 

@@ -5,6 +5,7 @@ mod absence;
 mod callbacks;
 mod calls;
 mod exits;
+mod succession;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -175,6 +176,7 @@ impl Dispatcher {
                     let since_ms = self.table.caller(*call).map_or(0, |row| row.since_ms);
                     self.newest_ms = self.newest_ms.max(since_ms);
                     self.follow_ticket_row(now_ms, *call);
+                    self.end_predecessor(now_ms, *call);
                 }
                 RowKey::Agent(agent) => self.show_agent(agent),
             }

@@ -47,8 +47,10 @@ pub enum Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingCaller {
     pub queue: Address,
-    /// The time of the answer. The core gives Unix time, and the runtime converts it for the dispatcher.
+    /// The beginning of the wait. The core gives Unix time, and the runtime converts it for the dispatcher.
     pub since_ms: u64,
+    /// The call whose place it has got by an attended transfer.
+    pub succeeds: Option<CallRef>,
     pub caller: Box<str>,
     pub dialled: Box<str>,
     /// The user that has parked the call.
@@ -99,13 +101,4 @@ pub enum QueueSign {
     Agent(Address, AgentSign),
     /// The shards that have the bindings of these agents report their [`Absence`](crate::Absence).
     Survey(Arc<[Address]>),
-}
-
-/// The part of a queue or a slot in a call, for the CDR.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueVisit {
-    pub queue: Address,
-    pub agent: Option<Address>,
-    /// While a party is called for the caller: the outcome if it answers.
-    pub outcome: QueueOutcome,
 }

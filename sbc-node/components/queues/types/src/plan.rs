@@ -97,6 +97,18 @@ pub struct Queue {
     pub priority: u8,
     /// The first that matches takes the place of `priority`.
     pub priorities: Vec<PriorityRule>,
+    /// The text before the caller's name on the phones of agents.
+    pub label: Option<Box<str>>,
+    pub acceptance: Option<Acceptance>,
+}
+
+/// The question to an agent at an outside number, which a mailbox cannot answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acceptance {
+    pub sound: Arc<str>,
+    /// The DTMF digit that takes the caller.
+    pub key: char,
+    pub timeout: Duration,
 }
 
 /// Agents that get a caller only if none of an earlier tier is free.
@@ -144,6 +156,8 @@ impl Queue {
             fallback: None,
             priority: 0,
             priorities: Vec::new(),
+            label: None,
+            acceptance: None,
         }
     }
 

@@ -67,7 +67,8 @@ prop_compose! {
     fn attempt()(
         text in TEXT, peer in address(), status in 200..700_u16, cause in prop::option::of(attempt_cause()),
     ) -> CdrAttempt {
-        CdrAttempt { trunk: text.as_str().into(), peer, status, cause, said: Some(text.into()) }
+        let member = peer.map(|_| text.as_str().into());
+        CdrAttempt { trunk: text.as_str().into(), peer, status, cause, said: Some(text.into()), member }
     }
 }
 
@@ -146,7 +147,9 @@ prop_compose! {
         cdr.billing.queue = cdr.ringing_ms.map(|_| {
             let outcome = sbc_core::queues::QueueOutcome::Offer;
             let name: std::sync::Arc<str> = text.as_str().into();
-            Box::new(sbc_core::queues::QueueVisit { agent: Some(name.clone()), queue: name, outcome })
+            let turned_away = vec![(name.clone(), sbc_core::queues::QueueOutcome::Full)];
+            let plain = sbc_core::queues::QueueVisit::new(name.clone(), outcome);
+            Box::new(sbc_core::queues::QueueVisit { agent: Some(name), turned_away, ..plain })
         });
         cdr.billing.is_withheld = text.len() % 2 == 1;
         cdr.billing.has_left_tenant = text.len() % 3 == 1;

@@ -77,8 +77,14 @@ fn attempts() -> Vec<CdrAttempt> {
         Forwarded,
         NotRecorded(RecordingFailure::DiskFull),
     ];
-    let attempt =
-        |status, cause| CdrAttempt { trunk: "alpha".into(), peer: None, status, cause, said: None };
+    let attempt = |status, cause| CdrAttempt {
+        trunk: "alpha".into(),
+        peer: None,
+        status,
+        cause,
+        said: None,
+        member: None,
+    };
     let own = causes.into_iter().chain(faults.map(Tls));
     let mut all: Vec<CdrAttempt> = own.map(|cause| attempt(503, Some(cause))).collect();
     let peer = Some(address("[2001:db8::2]:5061"));
@@ -144,7 +150,7 @@ fn recordings() -> Vec<RecordingPart> {
 
 fn visit(outcome: QueueOutcome) -> Option<Box<QueueVisit>> {
     let agent = Some("101@a.example".into());
-    Some(Box::new(QueueVisit { queue: "600@a.example".into(), agent, outcome }))
+    Some(Box::new(QueueVisit { agent, ..QueueVisit::new("600@a.example".into(), outcome) }))
 }
 
 fn with_every_field() -> Cdr {

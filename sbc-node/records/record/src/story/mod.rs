@@ -146,6 +146,7 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
 fn was_forwarded(record: &ShownCall) -> bool {
     let mut earlier = record.attempts.iter().rev().skip(1);
     earlier.any(|attempt| attempt.cause == Some(AttemptCause::Forwarded))
+        || record.attempts.iter().any(|attempt| attempt.member.is_some())
 }
 
 struct Story(Vec<Step>);

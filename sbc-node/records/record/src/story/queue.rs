@@ -50,6 +50,11 @@ pub(super) fn end(record: &ShownCall) -> Option<String> {
         QueueOutcome::Callback => {
             format!("The caller had waited {waited}, and asked to be called back.")
         }
+        QueueOutcome::Transferred => {
+            format!(
+                "The caller had waited {waited}, and left its place to the party that it had on hold."
+            )
+        }
         _ => return None,
     })
 }

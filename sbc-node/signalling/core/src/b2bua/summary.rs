@@ -150,7 +150,7 @@ fn queue(call: CallView<'_>) -> Option<QueueVisit> {
     // The visit still names an agent that has not answered.
     let is_calling = call.phase.transfer().is_some();
     let agent = visit.filter(|_| is_calling).and_then(|visit| visit.agent.clone());
-    Some(QueueVisit { queue: room.user.as_ref()?.into(), agent, outcome: QueueOutcome::Other })
+    Some(QueueVisit { agent, ..QueueVisit::new(room.user.as_ref()?.into(), QueueOutcome::Other) })
 }
 
 fn leg(leg: &Leg, answered: &[String]) -> LegSummary {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::call::{
-    CallKey, CallRecording, ConnectedIdentity, DialogRef, Exchanges, Facts, Leg, Phase, Recipient,
-    Setup, Taps, slot, swap_in_message,
+    Awaited, CallKey, CallRecording, ConnectedIdentity, DialogRef, Exchanges, Facts, Leg, Phase,
+    Recipient, Setup, Taps, slot, swap_in_message,
 };
 use super::env::Cx;
 use super::offer_answer::Media;
@@ -195,6 +195,23 @@ impl<'a> CallView<'a> {
     /// The leg to the queue or park slot in which side A waits. Its user is that queue.
     pub(crate) fn waiting_room(self) -> Option<&'a Leg> {
         self.phase.up().map(|up| &up.b).filter(|b| b.trunk.config.is_waiting_room())
+    }
+
+    /// The name of the caller that waits. An attended transfer changes it.
+    pub(crate) fn waiting_name(self) -> Option<&'a str> {
+        let room = self.waiting_room()?;
+        Some(self.identity(Side::A).shown.as_deref().unwrap_or(&room.dialog.local))
+    }
+
+    /// The beginning of the caller's wait, which may have been that of its transferor.
+    pub(crate) fn waits_since_ms(self) -> Option<u64> {
+        Some(self.facts.billing().queue.as_ref()?.since_ms(self.facts.answered_ms()?))
+    }
+
+    /// The key that an agent who has answered has yet to press.
+    pub(crate) fn awaited_key(self) -> Option<char> {
+        let Awaited::Acceptance(key) = self.setup()?.committing()?.awaits else { return None };
+        Some(key)
     }
 
     /// Whether a queue or a park slot has made this call, to an agent or to the parker.

@@ -33,9 +33,10 @@ impl Cdr {
             | QueueOutcome::Callback
             | QueueOutcome::CalledBack
             | QueueOutcome::Offer => true,
-            QueueOutcome::Answered | QueueOutcome::Retrieved | QueueOutcome::Returned => {
-                is_transferred
-            }
+            QueueOutcome::Answered
+            | QueueOutcome::Retrieved
+            | QueueOutcome::Returned
+            | QueueOutcome::Transferred => is_transferred,
             QueueOutcome::Abandoned | QueueOutcome::Other => false,
         };
         if !is_final {
@@ -45,7 +46,7 @@ impl Cdr {
             visit.agent = None;
         }
         let has_waited = self.b.as_ref().is_some_and(|b| *b.trunk == *TrunkConfig::WAITING_ROOM);
-        let since_ms = self.answered_ms.filter(|_| has_waited);
+        let since_ms = self.answered_ms.filter(|_| has_waited).map(|at_ms| visit.since_ms(at_ms));
         Some((visit, since_ms.map_or(0, |since_ms| self.ended_ms.saturating_sub(since_ms))))
     }
 
@@ -203,6 +204,8 @@ pub struct CdrAttempt {
     pub cause: Option<AttemptCause>,
     /// The target's explanation of its refusal: its own phrase, Reason and Warning.
     pub said: Option<Box<str>>,
+    /// The user or number that was tried, once the call has come to a ring group.
+    pub member: Option<Box<str>>,
 }
 
 /// A side of the call that is a voice bot.

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use sbc_queue_types::{Address, CallRef, InheritedPlace};
+
 use super::{ReplicatedCall, ReplicatedLeg};
+use crate::routing::TrunkConfig;
 use crate::sip::Params;
 use crate::user_id::UserId;
 
@@ -54,6 +57,8 @@ pub struct Replaced {
     pub shard: Option<u32>,
     /// For a call of another node: [`ReplicatedLeg::supported`] of the leg with the partner.
     pub partner_supports: u32,
+    /// For a call of another node whose caller was asked for: the queue or slot in which it waits.
+    pub waits_in: Option<Box<(Address, InheritedPlace)>>,
 }
 
 /// The place where a call rings.
@@ -97,6 +102,11 @@ impl Replaced {
         let billed = [&record.billing.user, &record.billing.called_user];
         let billed = billed.into_iter().flatten().map(|aor| UserId::new(&**aor));
         let users = near.user.iter().chain(&far.user).cloned().chain(billed).collect();
+        let waits = is(&record.a) && *record.b.trunk == *TrunkConfig::WAITING_ROOM;
+        let waits_in = record.billing.queue.as_ref().filter(|_| waits).map(|visit| {
+            let since_ms = visit.since_ms(record.answered_ms);
+            Box::new((visit.queue.clone(), InheritedPlace { call: CallRef(record.id.0), since_ms }))
+        });
         record.early.is_none().then(|| Replaced {
             near: of(near),
             far: of(far),
@@ -105,6 +115,7 @@ impl Replaced {
             ringing: None,
             shard: None,
             partner_supports: far.supported,
+            waits_in,
         })
     }
 }

@@ -79,7 +79,8 @@ pub struct FoundCall {
     pub call: CallId,
     /// Unix milliseconds.
     pub started_ms: u64,
-    /// The user whose phone rings.
+    /// The user whose phone rings, or the slot. If the picker has dialled a slot and holds this call, the
+    /// picker.
     pub user: UserId,
     /// `None` if the caller cannot replace its own call.
     pub caller: Option<CallerDialog>,

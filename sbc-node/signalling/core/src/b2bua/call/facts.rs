@@ -15,10 +15,10 @@ use crate::contract::{
     ReplicatedCall, ReplicatedFailure, ReplicatedSetup, TAKEOVERS_MAX, Written,
 };
 use crate::media::Side;
-use crate::queues::QueueVisit;
+use crate::queues::{Address, ContextHeader, QueueOutcome, QueueVisit};
 use crate::redact;
 use crate::script::Vars;
-use crate::sip::reason_phrase;
+use crate::sip::{UriRef, reason_phrase};
 use crate::user_id::UserId;
 
 /// The data collected for the CDR. It changes only by the events of the call.
@@ -32,6 +32,8 @@ pub(crate) struct Facts {
     hung_up_ms: Option<u64>,
     dialled: Box<str>,
     attempts: SmallVec<[CdrAttempt; 1]>,
+    /// The call has come to a ring group, so its attempts name their members.
+    has_members: bool,
     /// Leg B of the last target that was tried and did not answer.
     tried: Option<CdrLeg>,
     status: u16,
@@ -70,9 +72,15 @@ impl Facts {
         early: &ReplicatedSetup,
         written: Written,
     ) -> Facts {
-        let failed = early.failed.iter().map(|&ReplicatedFailure { ref trunk, peer, status }| {
-            CdrAttempt { trunk: trunk.as_str().into(), peer, status, cause: None, said: None }
-        });
+        let failed =
+            early.failed.iter().map(|&ReplicatedFailure { ref trunk, peer, status }| CdrAttempt {
+                trunk: trunk.as_str().into(),
+                peer,
+                status,
+                cause: None,
+                said: None,
+                member: None,
+            });
         Facts {
             ringing_ms: early.ringing_ms,
             attempts: failed.collect(),
@@ -191,9 +199,41 @@ impl Facts {
         self.billing.called_user.get_or_insert_with(|| user.into());
     }
 
-    /// The call has come to a queue or a park slot, or something has happened to it there.
-    pub(crate) fn queued(&mut self, visit: QueueVisit) {
+    /// The call has come to a queue or a park slot. An earlier one has sent it here.
+    pub(crate) fn queued(&mut self, mut visit: QueueVisit) {
+        if let Some(earlier) = self.billing.queue.take() {
+            visit.turned_away = earlier.turned_away;
+            // The outcome of a queue that could not answer the call is open.
+            if earlier.outcome != QueueOutcome::Other {
+                visit.turned_away.push((earlier.queue, earlier.outcome));
+            }
+        }
         self.billing.queue = Some(Box::new(visit));
+    }
+
+    /// The wait ends in this way, or will if the party that is called answers.
+    pub(crate) fn queue_result(&mut self, agent: Option<Address>, outcome: QueueOutcome) {
+        if let Some(visit) = &mut self.billing.queue {
+            visit.agent = agent;
+            visit.outcome = outcome;
+        }
+    }
+
+    /// The caller of an offer brings these headers. They stay for the agent's transfers.
+    pub(crate) fn context_brought(&mut self, context: &[ContextHeader]) {
+        if let Some(visit) = &mut self.billing.queue {
+            visit.context = context.to_vec();
+        }
+    }
+
+    /// The call goes to the members of a ring group.
+    pub(crate) fn group_called(&mut self) {
+        self.has_members = true;
+    }
+
+    /// The name of a target in the CDR, if the call has come to a ring group.
+    pub(crate) fn member(&self, number: &str) -> Option<Box<str>> {
+        self.has_members.then(|| number.into())
     }
 
     /// A target has got no INVITE.
@@ -204,6 +244,7 @@ impl Facts {
             status,
             cause: Some(cause),
             said: None,
+            member: None,
         });
     }
 
@@ -215,12 +256,18 @@ impl Facts {
     }
 
     pub(crate) fn target_cancelled(&mut self, leg: &Leg) {
-        self.target_failed(attempt_on(leg, 487, Some(AttemptCause::Cancelled)), Some(leg));
+        self.target_failed(self.attempt_on(leg, 487, Some(AttemptCause::Cancelled)), Some(leg));
     }
 
     /// `leg` is the one that our INVITE has left by, whatever the 2xx names as its Contact.
     pub(crate) fn target_answered(&mut self, leg: &Leg, status: u16) {
-        self.attempts.push(attempt_on(leg, status, None));
+        self.attempts.push(self.attempt_on(leg, status, None));
+    }
+
+    fn attempt_on(&self, leg: &Leg, status: u16, cause: Option<AttemptCause>) -> CdrAttempt {
+        let member = if self.has_members { name_of(leg) } else { None };
+        let trunk = leg.trunk.name().clone();
+        CdrAttempt { trunk, peer: Some(leg.hop.target.addr), status, cause, said: None, member }
     }
 
     pub(crate) fn rang(&mut self, now_ms: u64) {
@@ -273,6 +320,8 @@ impl Facts {
         step.apply_to_all([ringing_ms, answered_ms, ends_by_ms, hung_up_ms].into_iter().flatten());
         step.apply_to_all(&mut self.billing.takeovers);
         step.apply_to_all(&mut self.billing.silent_since_ms);
+        let place = self.billing.queue.as_mut().and_then(|visit| visit.inherited.as_mut());
+        step.apply_to_all(place.map(|place| &mut place.since_ms));
     }
 
     /// Nobody has seen the call since this time, or since an earlier one that is noted already.
@@ -363,9 +412,12 @@ impl Facts {
     }
 }
 
-fn attempt_on(leg: &Leg, status: u16, cause: Option<AttemptCause>) -> CdrAttempt {
-    let trunk = leg.trunk.name().clone();
-    CdrAttempt { trunk, peer: Some(leg.hop.target.addr), status, cause, said: None }
+/// The user or the number that a leg has called.
+fn name_of(leg: &Leg) -> Option<Box<str>> {
+    match &leg.user {
+        Some(user) => Some(user.name().into()),
+        None => Some(UriRef::parse(&leg.dialog.target).ok()?.user_decoded().into()),
+    }
 }
 
 /// A call as the fraud profiles count it: the user and the called number.

@@ -13,6 +13,7 @@ use super::transfer::Referred;
 use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
 use crate::invite_dialog::{InviteDialog, OwedAck, Retries};
 use crate::net::{Flow, Target};
+use crate::queues::ContextHeader;
 use crate::registrar::{LocatedContact, Unreached};
 use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk, TrunkConfig, TrunkId};
 use crate::sip::{HeaderName, Message, NameAddr, bare_user};
@@ -252,12 +253,33 @@ pub(crate) struct Setup {
     pub(crate) referred: Option<Referred>,
     /// A bot calls for the owner of another call (`setup/briefing.rs`).
     pub(crate) is_briefing: bool,
+    /// `None` unless the call comes from a queue or a slot, or its caller means to park another call.
+    pub(crate) stay: Option<Box<Stay>>,
     /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
     /// `None` unless a party of the call is prepaid.
     pub(crate) credit: Option<Box<CreditChecks>>,
     /// The trunk of the last response, in a call with a P-Charging-Vector.
     pub(crate) responding_trunk: Option<TrunkId>,
+}
+
+/// The relation of a new call to a wait in a queue or a slot.
+#[derive(Debug)]
+pub(crate) enum Stay {
+    /// The caller has waited, and brings these headers.
+    Ends(Vec<ContextHeader>),
+    /// The caller holds a call and has dialled an empty slot, which answers it for an attended transfer.
+    Reserves,
+}
+
+impl Stay {
+    /// The headers that the caller brings from a queue or a slot.
+    pub(crate) fn context(&self) -> &[ContextHeader] {
+        match self {
+            Stay::Ends(context) => context,
+            Stay::Reserves => &[],
+        }
+    }
 }
 
 /// The credit that a call has asked for.
@@ -369,6 +391,7 @@ impl Setup {
             replaced: None,
             referred: None,
             is_briefing: false,
+            stay: None,
             early_writes: 0,
             credit: None,
             responding_trunk: None,
@@ -508,6 +531,8 @@ pub(crate) enum Awaited {
     Commit(StoreId),
     /// The leg that a transfer target will be connected to is free.
     Transferee,
+    /// An agent has pressed this key (`calls/acceptance.rs`).
+    Acceptance(char),
 }
 
 /// A 2xx that is held back.
@@ -524,7 +549,7 @@ impl Committing {
     pub(crate) fn store(&self) -> Option<StoreId> {
         match self.awaits {
             Awaited::Commit(store) => Some(store),
-            Awaited::Recorder | Awaited::Transferee => None,
+            Awaited::Recorder | Awaited::Transferee | Awaited::Acceptance(_) => None,
         }
     }
 }
@@ -535,7 +560,7 @@ pub(crate) struct Answered {
     pub(crate) status: u16,
     /// Empty for a transfer target, because nobody gets its 2xx.
     pub(crate) ok: Bytes,
-    /// CSeq of our INVITE on leg B; 0 if we have sent none.
+    /// CSeq of our INVITE on leg B; 0 if we have sent none, or its ACK too.
     pub(crate) client_seq: u32,
     /// [`Fork::settled`] of the fork that won.
     pub(crate) settled: bool,

@@ -49,7 +49,7 @@ impl Call {
         let music = queue.ok_or(Obstacle::Target)?.music.clone();
         let agent = Some(order.agent.clone());
         let visit =
-            QueueVisit { queue: order.queue.clone(), agent, outcome: QueueOutcome::CalledBack };
+            QueueVisit { agent, ..QueueVisit::new(order.queue.clone(), QueueOutcome::CalledBack) };
         let target = TargetKind::Member(Member { ring: RING, is_together: false }, Box::new(visit));
         self.bridge().connect_callback(cx, UserId::new(&*order.queue), &order.to, target)?;
         // The call to the caller takes the place of this one in the queue's limits.

@@ -1,9 +1,9 @@
 //! Drives the set-up of calls: passes events to the types of `setup`, and carries out their results
 //! that concern the rest of the call, which are its recording, its exchanges and its phase.
 
-use super::CallTable;
 use super::call::Call;
 use super::hand_over::{commit_withheld, refuses_answer};
+use super::{CallTable, acceptance};
 use crate::b2bua::call::{Answered, Awaited, FinalRefusal, Initiation, Leg, Phase, Stage, Step};
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{
@@ -191,8 +191,13 @@ impl CallTable {
 /// Leg `b` has answered. The 2xx for the caller waits for a transferee, the recording and the commit.
 pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
     let key = call.key();
+    let question = acceptance::question_for(cx, call.view());
     let Phase::Setup(setup) = &mut call.phase else { return cx.bug("a call is answered twice") };
-    if let Some(referred) = &setup.referred {
+    if let Some(question) = question {
+        call.facts.answered(cx.unix_ms());
+        setup.hold(b, answered, Awaited::Acceptance(question.key));
+        call.ask_to_accept(cx, question);
+    } else if let Some(referred) = &setup.referred {
         cx.env.transfers.push_back(Step::Answered { by: referred.by, call: key });
         call.facts.answered(cx.unix_ms());
         setup.hold(b, answered, Awaited::Transferee);
@@ -280,6 +285,10 @@ impl Call {
                 let held = dialer.setup.committing();
                 if !held.is_some_and(|held| is_answer_in(&held.b.dialog, message)) {
                     hang_up_stray(cx, message, None);
+                } else if self.view().awaited_key().is_some()
+                    && let Some(mut b) = self.agent(Side::B)
+                {
+                    b.acknowledge_again(cx, message);
                 }
                 commit_withheld(self, cx);
             }

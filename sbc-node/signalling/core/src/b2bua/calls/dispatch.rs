@@ -74,6 +74,11 @@ impl CallTable {
         cx.own_server(server, Purpose::Invite { call: dialog.call, attempt: 0 });
         let refers = pending.request.method() == Some(&Method::Refer);
         let referral = refers.then(|| Referral::of(self, cx, server, &pending.request));
+        if let Some(referral) = &referral
+            && self.get(dialog.call).is_some_and(|call| referral.leaves_place(call))
+        {
+            self.withdraw_offer(cx, dialog.call);
+        }
         self.with(cx, dialog.call, |call, cx| {
             call.view().receive(cx, dialog.side, &mut pending.request);
             call.hear_request(cx, dialog.side, &flow, &pending.request);

@@ -13,7 +13,6 @@ use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::recording::Scope;
 use crate::b2bua::view::Order;
 use crate::contract::{Cdr, CdrLeg, EndCause, EndedBy, Event, Record, Written};
-use crate::invite_dialog::OwedAck;
 use crate::media::Side;
 use crate::sip::{HeaderName, Lines, Message};
 
@@ -222,13 +221,12 @@ impl Call {
             trying.cancel(cx, &mut self.facts, why);
         }
         let Some(committing) = setup.committing() else { return };
-        let seq = committing.answered.client_seq;
-        let offer_in_ok = committing.answered.offer_in_ok;
+        let owed = committing.answered.owed_ack();
         let is_stored = committing.store().is_some();
         // A picker has no dialog yet. Its INVITE fails with the set-up.
         if committing.answered.picker.is_none() {
-            if let Some(mut b) = self.agent(Side::B) {
-                b.acknowledge_unanswered(cx, OwedAck { seq, needs_answer: offer_in_ok });
+            if let (Some(owed), Some(mut b)) = (owed, self.agent(Side::B)) {
+                b.acknowledge_unanswered(cx, owed);
             }
             self.bridge().send_bye(cx, Side::B, headers);
             let bye = self.exchanges.iter().find(|exchange| exchange.kind == ExchangeKind::Bye);

@@ -106,21 +106,29 @@ impl Call {
 
     /// Accepts the 2xx of a transfer target, which is connected now.
     pub(super) fn accept_target(&mut self, cx: &mut Cx<'_>) {
+        self.acknowledge_target(cx);
         let held = self.phase.setup_mut().and_then(|setup| setup.release(Awaited::Transferee));
         let Some(held) = held else { return };
         self.note_caller_behind_account(&held.b);
         self.has_answered(cx, held.b, held.answered.status);
-        if let Some(mut b) = self.agent(Side::B) {
-            match held.answered.picker {
-                Some(picker) => b.accept_picker(cx, *picker),
-                None => {
-                    let answer = b.leg.sdp.local().filter(|_| held.answered.offer_in_ok).cloned();
-                    b.acknowledge(cx, held.answered.client_seq, answer);
-                }
-            }
+        if let (Some(picker), Some(mut b)) = (held.answered.picker, self.agent(Side::B)) {
+            b.accept_picker(cx, *picker);
         }
         self.media.settle();
         self.media.free_spares(cx);
+    }
+
+    /// Sends the ACK for the 2xx of a transfer target, unless it has one.
+    pub(super) fn acknowledge_target(&mut self, cx: &mut Cx<'_>) {
+        let Some(held) = self.phase.setup_mut().and_then(|setup| setup.committing_mut()) else {
+            return;
+        };
+        let Some(owed) = held.answered.owed_ack() else { return };
+        held.answered.client_seq = 0;
+        if let Some(mut b) = self.agent(Side::B) {
+            let answer = b.leg.sdp.local().filter(|_| owed.needs_answer).cloned();
+            b.acknowledge(cx, owed.seq, answer);
+        }
     }
 }
 

@@ -70,6 +70,9 @@ impl Call {
         self.bridge().follow_held_ack(cx);
         let failure = self.bridge().review_if_due(cx);
         self.end_if_failed(cx, failure);
+        if self.media.all_services().is_some() {
+            self.follow_acceptance(cx);
+        }
         // The features need to know which audio the relay can read.
         self.process_media(cx);
         if self.media.may_be_recorded() {

@@ -11,15 +11,18 @@
 //! For the consultation call this is a transfer without a REFER. The new call is on the shard of the
 //! first one, and the requests of Z follow it there (`contract/moved_dialogs.rs`). It takes over the
 //! billing of the consultation call at the moment at which both calls end.
+//!
+//! If Z is a queue or a slot, Y gets the place of X. Some phones send their REFER to Z (RFC 5589 §7.2), and
+//! the legs then change sides, because a waiting room is always side B.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::CallTable;
 use super::call::Call;
 use super::transfer::{HandedOver, Moving};
+use super::{CallTable, visit};
 use crate::b2bua::call::{
     CallKey, Claim, Established, Facts, FarCall, FormerSession, FraudEntry, JoinOffer, Leg, Phase,
     Revision, Taker, Transfer, TransferTarget, reordered, slot,
@@ -36,6 +39,7 @@ use crate::contract::{
 };
 use crate::ids::ShardHint;
 use crate::media::Side;
+use crate::queues::QueueOutcome;
 use crate::routing::RecordPolicy;
 use crate::sip::{MAX_FORWARDS, Method};
 
@@ -77,6 +81,9 @@ impl CallTable {
         match message {
             Message::Claim(claim) => {
                 let dialog = cx.env.dialogs.find(&claim.tag);
+                if let Some(dialog) = dialog.filter(|dialog| dialog.side == Side::A) {
+                    self.withdraw_offer(cx, dialog.call);
+                }
                 let result = dialog.and_then(|dialog| {
                     self.with(cx, dialog.call, |call, cx| call.claimed(cx, dialog.side, &claim))
                 });
@@ -121,16 +128,27 @@ impl CallTable {
             return release(cx, by, target);
         };
         let ended_ms = target.ended_ms;
-        let handed = self.with(cx, by, |call, cx| call.hand_over(cx, Some(ended_ms), true));
+        let context = self.get(by).map(visit::context_of_transferee).unwrap_or_default();
+        let of_wait = self.with(cx, by, |call, _| call.leave_place()).flatten();
+        let is_to_room = of_wait.is_some();
+        let handed = self.with(cx, by, |call, cx| call.hand_over(cx, Some(ended_ms), !is_to_room));
         let Some(HandedOver { mut moving, recording, record }) = handed.flatten() else {
             return release(cx, by, target);
         };
         let Target { moving: mut far, dialled, billing, fraud_entries, .. } = target;
+        let watched = target.is_watched.then(|| far.leg.dialog.local_tag.clone());
+        let (dialled, billing) = of_wait.unwrap_or((dialled, billing));
+        if is_to_room {
+            std::mem::swap(&mut moving, &mut far);
+        }
         if cx.env.config.calls.anchor_media {
             pair_audio([&mut moving, &mut far]);
         }
         let mut facts =
             Facts::new(ended_ms, dialled, Billing { transfer_of: Some(by.id), ..billing });
+        if !context.is_empty() {
+            facts.context_brought(&context);
+        }
         facts.answered(ended_ms);
         facts.responded(200, "");
         let offers = [&moving, &far].map(|moving| JoinOffer::First(FormerSession::of(&moving.leg)));
@@ -140,7 +158,6 @@ impl CallTable {
         if a.group != 0 {
             b.group = a.group;
         }
-        let watched = target.is_watched.then(|| b.dialog.local_tag.clone());
         let phase = Phase::Up(Box::new(Established::new(b)));
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |_, key| Call::new(key, hint, phase, a, facts)) else {
@@ -197,18 +214,8 @@ impl Call {
         let recording = self.recordings.live().map(|recording| recording.policy.clone());
         // Nobody pays for calling a target that has made the consultation call itself.
         let (dialled, billing, fraud_entries) = if side == Side::B {
-            let billing = self.facts.billing().clone();
-            let own_trunk = self.a.user.is_some().then(|| self.a.trunk.name().clone());
-            let billing = Billing {
-                source: None,
-                user_trunk: billing.user_trunk.clone().or(own_trunk),
-                nas: None,
-                first_node: None,
-                takeovers: Vec::new(),
-                silent_since_ms: None,
-                ..billing
-            };
-            (self.facts.dialled().into(), billing, self.take_fraud_entries(cx))
+            let (dialled, billing) = self.leave_place().unwrap_or_else(|| self.continued());
+            (dialled, billing, self.take_fraud_entries(cx))
         } else {
             (wire::uri_of(&self.a.dialog.remote).into(), Billing::default(), SmallVec::new())
         };
@@ -220,6 +227,32 @@ impl Call {
         let target =
             Target { moving, dialled, billing, fraud_entries, recording, ended_ms, is_watched };
         Some((Box::new(target), record))
+    }
+
+    /// The dialled URI and the billing of the call that goes on with leg B of this one.
+    fn continued(&self) -> (Box<str>, Billing) {
+        let billing = self.facts.billing().clone();
+        let own_trunk = self.a.user.is_some().then(|| self.a.trunk.name().clone());
+        let billing = Billing {
+            source: None,
+            user_trunk: billing.user_trunk.clone().or(own_trunk),
+            nas: None,
+            first_node: None,
+            takeovers: Vec::new(),
+            silent_since_ms: None,
+            ..billing
+        };
+        (self.facts.dialled().into(), billing)
+    }
+
+    /// Like [`Call::continued`], with the caller's place in its queue or slot. `None` unless it waits, and
+    /// is the transferor.
+    fn leave_place(&mut self) -> Option<(Box<str>, Billing)> {
+        self.phase.transfer().filter(|transfer| transfer.by == Side::A)?;
+        let queue = Some(visit::of_successor(self.view())?);
+        self.facts.queue_result(None, QueueOutcome::Transferred);
+        let (dialled, billing) = self.continued();
+        Some((dialled, Billing { queue, ..billing }))
     }
 
     /// Enters a call of two moved legs in the tables, and opens its media at their former ports.

@@ -3,6 +3,7 @@
 //!
 //! `Call` is private to this folder. Other code gets a `CallView`, or the borrowers of `parts.rs`.
 
+mod acceptance;
 mod adopt;
 mod bye;
 mod call;
@@ -22,6 +23,7 @@ mod reports;
 mod roaming;
 mod silence;
 mod transfer;
+mod visit;
 
 pub use control::Control;
 

@@ -100,10 +100,10 @@ impl CallTable {
 
 /// The name that the picker of a parked call is shown: the caller's, with the slot's domain as its host.
 fn parked_name(call: CallView<'_>, slot: &UserId) -> Option<Arc<str>> {
-    let shown = &call.waiting_room()?.dialog.local;
+    let shown = call.waiting_name()?;
     let name = NameAddr::from_value(shown).ok()?;
     let Some(user) = name.uri().ok()?.user().filter(|_| !identity::is_nobody(&name)) else {
-        return Some(shown.clone());
+        return Some(shown.into());
     };
     let uri = format!("sip:{user}@{}", slot.domain());
     Some(NameAddr::new(name.display_raw, &uri, "").to_string().into())

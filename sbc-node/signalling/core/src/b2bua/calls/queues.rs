@@ -3,12 +3,13 @@
 
 use super::CallTable;
 use super::call::Call;
-use crate::b2bua::call::{CallKey, Member, Obstacle, Step, Taker, TargetKind, TransferTarget};
+use crate::b2bua::call::{CallKey, Member, Obstacle, TargetKind, TransferTarget};
 use crate::b2bua::env::{Cx, GroupState, OfferProgress, queue_plan};
 use crate::b2bua::served::queues::report;
 use crate::b2bua::setup::announce::announcement;
+use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::takeover::hand_over::{group_of, is_in_transit};
-use crate::b2bua::view::{CallViews, Progress};
+use crate::b2bua::view::{CallView, CallViews};
 use crate::call_id::CallId;
 use crate::contract::{EndCause, EndedBy};
 use crate::media::{Play, PlayMode, Side};
@@ -24,22 +25,10 @@ impl CallTable {
         }
         let key = self.key_of(id).filter(|_| cx.users.queues.calls.contains_key(&id));
         match key {
-            Some(key) if *order == QueueOrder::Withdraw => self.withdraw_for_key(cx, key),
+            Some(key) if *order == QueueOrder::Withdraw => self.withdraw_offer(cx, key),
             Some(key) => _ = self.with(cx, key, |call, cx| call.take_order(cx, order)),
             // The dispatcher may have missed the last report.
             None => report(cx, id, CallReport::Moved),
-        }
-    }
-
-    /// Ends the call to an agent that still rings, because the caller has chosen another way.
-    fn withdraw_for_key(&mut self, cx: &mut Cx<'_>, key: CallKey) {
-        if let Some(call) = self.target_of(key)
-            && self.get(call).is_some_and(|call| call.progress() == Progress::Calling)
-            && let Some(known) = cx.users.queues.calls.get_mut(&key.id)
-            && let Some(serial) = known.serial.take()
-        {
-            known.failed = Some((serial, Miss::NotCalled));
-            self.transfer(cx, Step::Abandoned { call: Taker::Target(call) });
         }
     }
 
@@ -52,17 +41,35 @@ impl CallTable {
         picker: &UserId,
     ) -> Option<CallKey> {
         // The call may be ringing back.
-        if let Some(call) = self.target_of(key)
-            && self.get(call)?.progress() == Progress::Calling
-        {
-            self.transfer(cx, Step::Abandoned { call: Taker::Target(call) });
-        }
+        self.withdraw_offer(cx, key);
         let agent = Some(picker.into());
         self.with(cx, key, |call, cx| {
             call.leave_for(cx, picker.aor(), TargetKind::Picker, (agent, QueueOutcome::Retrieved))
         })?
         .ok()?;
         self.target_of(key)
+    }
+
+    /// Ends the call that a queue or a slot is making for the caller of call `key`, who is about to leave in
+    /// another way. The party has missed nothing.
+    pub(super) fn withdraw_offer(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        let is_by_room = |call: CallView<'_>| {
+            call.waiting_room().is_some()
+                && call.phase.transfer().is_some_and(|it| it.by == Side::B)
+        };
+        let Some(offer) = self.target_of(key).filter(|_| self.get(key).is_some_and(is_by_room))
+        else {
+            return;
+        };
+        if let Some(known) = cx.users.queues.calls.get_mut(&key.id)
+            && let Some(serial) = known.serial.take()
+        {
+            known.failed = Some((serial, Miss::NotCalled));
+        }
+        // RFC 3326: the phones do not list a missed call.
+        self.with(cx, offer, |call, cx| {
+            call.end(cx, EndedBy::Caller, Some(Side::A), Some(ELSEWHERE))
+        });
     }
 
     fn target_of(&self, key: CallKey) -> Option<CallKey> {
@@ -81,19 +88,21 @@ impl Call {
                 let (began_ms, mode) = (cx.unix_ms(), PlayMode::Replace);
                 self.play(cx, Play { sound: sound.clone(), began_ms, repeat: false, mode });
             }
+            QueueOrder::HangUp(QueueOutcome::Transferred) => {
+                self.facts.queue_result(None, QueueOutcome::Transferred);
+                self.end(cx, EndedBy::Sbc(EndCause::Transferred), None, None);
+            }
             QueueOrder::HangUp(outcome) => {
-                self.facts.queued(QueueVisit {
-                    queue: queue.clone(),
-                    agent: None,
-                    outcome: *outcome,
-                });
+                self.facts.queue_result(None, *outcome);
                 self.dismiss(cx, &queue, *outcome);
             }
             QueueOrder::Withdraw | QueueOrder::CallBack(_) => {}
             QueueOrder::Call { serial, to, ring, outcome } => {
                 let agent = ring.map(|_| to.clone());
-                let offer =
-                    QueueVisit { queue, agent: agent.clone(), outcome: QueueOutcome::Offer };
+                let offer = QueueVisit {
+                    agent: agent.clone(),
+                    ..QueueVisit::new(queue, QueueOutcome::Offer)
+                };
                 let member = ring.map(|ring| Member { ring, is_together: false });
                 let target = member
                     .map_or(TargetKind::Dialled, |it| TargetKind::Member(it, Box::new(offer)));
@@ -148,7 +157,7 @@ impl Call {
         target: TargetKind,
         (agent, outcome): (Option<Address>, QueueOutcome),
     ) -> Result<(), Obstacle> {
-        let queue = self.queue().ok_or(Obstacle::NotUp)?;
+        self.queue().ok_or(Obstacle::NotUp)?;
         self.may_be_controlled(cx)?;
         // The call to the party could not follow the caller to its next node.
         let is_leaving = cx.env.node.groups.state(group_of(self.view())) == GroupState::Leaving;
@@ -156,14 +165,16 @@ impl Call {
             return Err(Obstacle::Busy);
         }
         self.bridge().connect_waiting(cx, to, target)?;
-        self.facts.queued(QueueVisit { queue, agent, outcome });
+        self.facts.queue_result(agent, outcome);
         Ok(())
     }
 
     /// A transfer has failed with this status. If it was one out of a queue, the caller waits on.
     pub(super) fn party_missed(&mut self, cx: &mut Cx<'_>, status: u16) {
-        let Some(queue) = self.queue() else { return };
-        self.facts.queued(QueueVisit { queue, agent: None, outcome: QueueOutcome::Other });
+        if self.queue().is_none() {
+            return;
+        }
+        self.facts.queue_result(None, QueueOutcome::Other);
         if let Some(known) = cx.users.queues.calls.get_mut(&self.key().id)
             && let Some(serial) = known.serial.take()
         {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::CallTable;
 use super::call::Call;
+use super::{CallTable, visit};
 use crate::b2bua::call::{
     Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Initiation,
-    JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Step, Taker,
-    TargetKind, TransferTarget,
+    JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Stay, Step,
+    Taker, TargetKind, TransferTarget,
 };
 use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -286,6 +286,9 @@ impl CallTable {
             return;
         }
         let ringing = begin.replaced.as_ref().and_then(Replaced::ringing_caller);
+        let context = self.get(by).map(visit::context_of_transferee).unwrap_or_default();
+        let is_pausing = matches!(begin.target, TargetKind::Member(..))
+            && self.get(by).is_some_and(|call| visit::has_just_inherited(cx, call, PAUSE));
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |cx, key| target_call(cx, key, begin)) else { return };
         if let Some(caller) = ringing {
@@ -302,6 +305,16 @@ impl CallTable {
         self.with(cx, key, |call, cx| {
             if let Some(policy) = &policy {
                 call.recordings.demand(policy);
+            }
+            if let Some(setup) = call.phase.setup_mut() {
+                // The same phone may have rung for the transferor until a moment ago.
+                if is_pausing {
+                    setup.stage = Stage::Paused(cx.arm(cx.now + PAUSE, key, CallTimer::Pause));
+                }
+                if !context.is_empty() {
+                    call.facts.context_brought(&context);
+                    setup.stay = Some(Box::new(Stay::Ends(context)));
+                }
             }
             if let Some(mut dialer) = call.dialer()
                 && matches!(dialer.setup.stage, Stage::Routing)

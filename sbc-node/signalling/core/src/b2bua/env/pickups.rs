@@ -25,6 +25,8 @@ pub(crate) enum PickupStage {
     Found(ShardAddress, FoundCall),
     /// The INVITE becomes a call to the caller, who replaces the one that rings.
     ToCaller(CallerDialog),
+    /// The slot is empty, and the INVITE becomes a call to it: the picker means to park the call that it holds.
+    Reserves,
     /// The shard of the call decides. A CANCEL comes too late now.
     Claimed,
 }

@@ -161,9 +161,10 @@ impl Waiter {
             Waiter::Dialog(lookup) => Some(&lookup.request),
             Waiter::Pickup(candidate) => match candidate.pickup.as_ref()?.stage {
                 PickupStage::Claimed => None,
-                PickupStage::Searching(_) | PickupStage::Found(..) | PickupStage::ToCaller(_) => {
-                    Some(&candidate.request)
-                }
+                PickupStage::Searching(_)
+                | PickupStage::Found(..)
+                | PickupStage::ToCaller(_)
+                | PickupStage::Reserves => Some(&candidate.request),
             },
             Waiter::Address(_)
             | Waiter::Contact { .. }

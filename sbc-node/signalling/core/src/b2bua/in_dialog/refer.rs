@@ -6,7 +6,7 @@ use crate::b2bua::call::{
     DialogRef, Established, Initiation, Leg, PendingRequest, Referral, RelayedRefer, Step, Taker,
     TransferTarget, allows,
 };
-use crate::b2bua::env::Cx;
+use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::dialect::names_nobody;
@@ -18,7 +18,7 @@ use crate::b2bua::parts::Bridge;
 use crate::b2bua::setup::clearance::{barring, names_emergency};
 use crate::b2bua::setup::pickup::slot_of;
 use crate::b2bua::setup::redirect::is_ours;
-use crate::b2bua::view::CallViews;
+use crate::b2bua::view::{CallView, CallViews};
 use crate::b2bua::waiting::replaces::find_anywhere;
 use crate::contract::{DialogName, Replaced};
 use crate::media::Side;
@@ -32,6 +32,11 @@ use crate::transaction::ServerId;
 const REFERS_MAX: usize = 8;
 
 impl Replaced {
+    /// Whether a queue or a slot is a side of the call.
+    fn is_waiting(&self) -> bool {
+        self.near.iter().chain(&self.far).any(|(trunk, _)| **trunk == *TrunkConfig::WAITING_ROOM)
+    }
+
     /// The caller's dialog, if the call still rings. A phone lets only an early dialog that it has begun
     /// itself be replaced (RFC 3891 §3), so a transfer cancels such a call and makes a new one.
     pub(crate) fn ringing_caller(&self) -> Option<Box<DialogName>> {
@@ -106,11 +111,34 @@ impl Referral {
     fn is_into_waiting_room(&self, cx: &Cx<'_>, by: &Originator, refer_to: UriRef<'_>) -> bool {
         match self {
             Referral::Blind => slot_of(cx, by, refer_to).is_some(),
-            Referral::Attended(Replaced { near, .. }) => {
-                near.as_ref().is_some_and(|(trunk, _)| **trunk == *TrunkConfig::WAITING_ROOM)
-            }
+            Referral::Attended(replaced) => replaced.is_waiting(),
             Referral::Ringing(_) | Referral::Unknown => false,
         }
+    }
+
+    /// Whether the target is a ring group or a queue, or a party that one of them has called.
+    fn is_to_service(&self, cx: &Cx<'_>, by: &Originator, refer_to: UriRef<'_>) -> bool {
+        let Some(plan) = queue_plan(cx) else { return false };
+        let is_served = match self {
+            Referral::Attended(replaced) => replaced.users.iter().any(|it| plan.serves(it.aor())),
+            Referral::Blind | Referral::Ringing(_) | Referral::Unknown => false,
+        };
+        let target = user_of(cx, by, self.target(cx, by.trunk(), refer_to));
+        is_served || target.is_some_and(|target| plan.serves(&target))
+    }
+
+    /// Whether the caller that waits in `call` sends this REFER to give its place to the party of its other
+    /// call on this node (RFC 5589 §7.2).
+    pub(crate) fn leaves_place(&self, call: CallView<'_>) -> bool {
+        let Referral::Attended(replaced) = self else { return false };
+        let config = &call.a.trunk.config;
+        let may_transfer = match config.transfers {
+            Transfers::CarryOut => true,
+            Transfers::Pass => config.users,
+            Transfers::Refuse => false,
+        };
+        let is_joinable = replaced.shard.is_some() && !replaced.is_waiting();
+        call.waiting_room().is_some() && may_transfer && is_joinable
     }
 
     /// The value of Replaces in a REFER that is passed on to the trunk `to`.
@@ -126,6 +154,14 @@ impl Referral {
         };
         Some(escape(&dialog.value()))
     }
+}
+
+/// The address of the user, group, queue or slot that a URI names, if the party may reach it.
+fn user_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<String> {
+    let users = &cx.env.config.registrar.as_ref()?.users;
+    let registrar = cx.users.registrar.as_ref()?;
+    let (aor, _) = registrar.in_tenant(by.scope(cx), &uri.user_decoded(), &uri).ok()?;
+    users.knows(&aor).then(|| users.resolve(&aor).to_owned())
 }
 
 /// Whether leg `to` leads to the core registrar of the user on leg `from`, which knows its extensions.
@@ -183,6 +219,9 @@ impl Bridge<'_> {
             }
         }
         match from.trunk.config.transfers {
+            _ if referral.leaves_place(self.view()) => {
+                return self.carry_out(cx, side, &pending, referral);
+            }
             // A queue cannot be transferred to anybody.
             _ if to.trunk.config.is_waiting_room() => {
                 return self.answer(cx, side, &pending, 403, &[]);
@@ -210,6 +249,15 @@ impl Bridge<'_> {
         }
         if referral.is_into_waiting_room(cx, &referrer, uri) {
             return self.carry_out(cx, side, &pending, referral);
+        }
+        // A carrier cannot call a group or a queue by its extension, nor the colleague of an agent.
+        if way == Initiation::Transfer && to.user.is_none() && !is_upstream(cx, from, to) {
+            let target = referral.target(cx, &from.trunk, uri);
+            let is_to_colleague =
+                self.view().is_offer() && user_of(cx, &referrer, target).is_some();
+            if is_to_colleague || referral.is_to_service(cx, &referrer, uri) {
+                return self.carry_out(cx, side, &pending, referral);
+            }
         }
         // An extension means nothing outside its tenant, so a carrier's call to it could not come back.
         let dialled = referral.target(cx, &from.trunk, uri).user();

@@ -119,8 +119,9 @@ fn waiting(
     let hears_greeting = config.queues.queue(name.aor()).is_some_and(is_greeting);
     Some(WaitingCaller {
         queue: name.into(),
-        since_ms: call.facts.answered_ms()?,
-        caller: number_in(&room.dialog.local),
+        since_ms: call.waits_since_ms()?,
+        succeeds: billing.queue.as_ref()?.inherited.map(|place| place.call),
+        caller: number_in(call.waiting_name()?),
         dialled: number_in(&room.dialog.remote),
         parker: billing.transfer_of.and(billing.user.as_deref()).map(Address::from),
         takeovers: takeovers(call),
@@ -138,7 +139,7 @@ fn number_in(name: &str) -> Box<str> {
 
 /// The agents and the members of ring groups in a call.
 fn parties(config: &RegistrarConfig, call: CallView<'_>) -> Vec<(Address, Part)> {
-    let is_answered = call.facts.answered_ms().is_some();
+    let is_answered = call.facts.answered_ms().is_some() && call.awaited_key().is_none();
     let mut parties: Vec<(Address, Part)> = Vec::new();
     // Only the offer says which outside number or bot is the agent.
     if let Some(visit) = &call.facts.billing().queue

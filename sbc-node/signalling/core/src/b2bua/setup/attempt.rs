@@ -7,9 +7,10 @@ use bytes::Bytes;
 use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
+use super::visit;
 use super::{preconditions, users};
 use crate::b2bua::call::{
-    Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, Recipient, Scripted,
+    Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, Recipient, Scripted, Stay,
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
@@ -167,6 +168,7 @@ impl Dialer<'_> {
         }
         if let Some(referred) = &setup.referred {
             referred.name_target(setup.invite(), hop, &mut dialog);
+            visit::show_queue(cx, self.account.facts.billing(), hop, user.as_ref(), &mut dialog);
         }
         let is_member = setup.search.redirections.member_ring.is_some();
         let preconditions = preconditions::of_target(&hop.trunk.config, attempt, is_member);
@@ -244,6 +246,7 @@ impl Dialer<'_> {
             replaced: setup.replaced.as_ref(),
             diverted: &search.redirections.diverted,
             transferor: setup.referred.as_ref().and_then(|referred| referred.diverting(hop)),
+            context: setup.stay.as_deref().map_or(&[][..], Stay::context),
             attestation: setup.attestation,
             vector: self.account.facts.billing().vector.as_deref(),
             offer: offer.as_deref(),
@@ -389,7 +392,12 @@ impl Dialer<'_> {
         let search = &mut self.setup.search;
         let Some(hop) = search.plan.targets.get(attempt.hop) else { return cx.bug(NO_ATTEMPT) };
         attempt.forget(cx);
-        attempt.report(cx, self.account.facts, hop, &failure);
+        // A ring group is not a target that has failed: its members are the attempts.
+        if failure.followed && search.redirections.leads_to_member() {
+            self.account.facts.group_called();
+        } else {
+            attempt.report(cx, self.account.facts, hop, &failure);
+        }
         let is_member = search.redirections.member_ring.is_some();
         // A member declines only for itself.
         if is_member && failure.status >= 600 {
@@ -446,7 +454,8 @@ impl Attempt {
         let trunk = hop.trunk.config.name.clone();
         let peer = self.leg.as_ref().map(|leg| leg.hop.target.addr);
         let said = failure.message.as_ref().and_then(explanation);
-        let attempt = CdrAttempt { trunk, peer, status, cause, said };
+        let member = facts.member(&hop.numbers.ruri);
+        let attempt = CdrAttempt { trunk, peer, status, cause, said, member };
         let is_agent_absent = facts.billing().is_offer() && attempt.has_missed_callee();
         facts.target_failed(attempt, self.leg.as_ref());
         if let Some(health) = hop.trunk.peer_health(hop.peer) {

@@ -76,7 +76,7 @@ impl AgentCall {
         opening.setup.search.redirections =
             Redirections::referred(Initiation::Offer, uri, owner, Some(member));
         let (queue, agent) = (order.queue.clone(), Some(order.agent.clone()));
-        opening.facts.queued(QueueVisit { queue, agent, outcome: QueueOutcome::Offer });
+        opening.facts.queued(QueueVisit { agent, ..QueueVisit::new(queue, QueueOutcome::Offer) });
         opening
     }
 }

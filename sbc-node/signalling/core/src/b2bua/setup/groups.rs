@@ -5,9 +5,9 @@
 //! answer (`shard/waiting_room.rs`); `served/queues.rs` goes on from there.
 
 use super::redirect::diverting_uri;
-use super::{loops, users};
+use super::{loops, users, visit};
 use crate::b2bua::call::{
-    Contact, Diverted, Failure, Initiation, Member, Owner, Redirection, Search,
+    Contact, Diverted, Failure, Initiation, Member, Owner, Redirection, Search, Stay,
 };
 use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
@@ -16,7 +16,9 @@ use crate::b2bua::message::secure;
 use crate::b2bua::parts::Dialer;
 use crate::contract::AttemptCause;
 use crate::presence::uri_of;
-use crate::queues::{Address, Queue, QueueOutcome, QueueVisit, RingGroup, RingOrder};
+use crate::queues::{
+    Address, InheritedPlace, Queue, QueueOutcome, QueueVisit, RingGroup, RingOrder,
+};
 use crate::registrar::is_public_number;
 use crate::routing::{Claims, TrunkConfig};
 use crate::user_id::UserId;
@@ -70,7 +72,12 @@ impl Dialer<'_> {
         if queue.is_slot && !self.is_parked_in(cx, name) {
             return self.divert(cx, number, Vec::new(), Failure::own(404, AttemptCause::Offline));
         }
-        let visit = |outcome| QueueVisit { queue: name.into(), agent: None, outcome };
+        let visit = |outcome| QueueVisit::new(name.into(), outcome);
+        // The transferor was let in, and has waited for this place.
+        if let Some(place) = self.inherited_place(name) {
+            let visit = QueueVisit { inherited: Some(place), ..visit(QueueOutcome::Other) };
+            return self.call_waiting_room(cx, number, name, visit);
+        }
         let is_open = queue.is_open(cx.env.routing.table().zone(), cx.unix_ms() / 1_000);
         let (outcome, reason, failure) = if !is_open {
             (QueueOutcome::Closed, "time-of-day", Failure::own(480, AttemptCause::Forwarded))
@@ -79,8 +86,7 @@ impl Dialer<'_> {
         } else if cx.users.queues.is_full(name.aor()) {
             (QueueOutcome::Full, "user-busy", Failure::own(486, AttemptCause::Full(None)))
         } else {
-            self.account.facts.queued(visit(QueueOutcome::Other));
-            return self.call_waiting_room(cx, number, name);
+            return self.call_waiting_room(cx, number, name, visit(QueueOutcome::Other));
         };
         self.account.facts.queued(visit(outcome));
         // The user that tries to park a call in a taken slot keeps the call.
@@ -91,11 +97,20 @@ impl Dialer<'_> {
         self.divert(cx, number, Vec::from_iter(contact), failure);
     }
 
+    /// The place of the transferor's own call in this queue, if that waits on another node. On this node the
+    /// two calls are joined instead (`calls/join.rs`).
+    fn inherited_place(&self, name: &UserId) -> Option<InheritedPlace> {
+        self.setup.referred.as_ref()?;
+        let (queue, place) = self.setup.replaced.as_ref()?.waits_in.as_deref()?;
+        (**queue == *name.aor()).then_some(*place)
+    }
+
     /// Whether the call may enter a slot. Only a transfer to the slot itself parks a call, and no redirection
-    /// behind it. A user that dials the slot picks its call up (`pickup.rs`).
+    /// behind it. A user that dials the slot picks its call up, or reserves it (`pickup.rs`).
     fn is_parked_in(&self, cx: &Cx<'_>, slot: &UserId) -> bool {
         let redirections = &self.setup.search.redirections;
-        if self.setup.referred.is_none() || redirections.followed > 0 {
+        let reserves = matches!(self.setup.stay.as_deref(), Some(Stay::Reserves));
+        if (self.setup.referred.is_none() && !reserves) || redirections.followed > 0 {
             return false;
         }
         let parker = redirections.forwarder.as_ref();
@@ -103,13 +118,27 @@ impl Dialer<'_> {
     }
 
     /// Gives an attempt the waiting room as its target, in place of the phones.
-    fn call_waiting_room(&mut self, cx: &mut Cx<'_>, number: u16, name: &UserId) {
+    fn call_waiting_room(
+        &mut self,
+        cx: &mut Cx<'_>,
+        number: u16,
+        name: &UserId,
+        mut visit: QueueVisit,
+    ) {
+        let from = self.setup.referred.as_ref().map_or(&self.account.a.trunk, |it| &it.trunk);
+        let brought = self.setup.stay.as_deref().map_or(&[][..], Stay::context);
+        let context = visit::context_of(self.setup.invite(), &from.config, brought);
         let room = cx.env.routing.table().trunk_of_leg(TrunkConfig::WAITING_ROOM).cloned();
         let at = self.setup.attempt(number).map(|attempt| attempt.hop);
         let hop = at.and_then(|at| self.setup.search.plan.targets.get_mut(at));
         let (Some(room), Some(hop)) = (room, hop) else {
             return self.attempt_failed(cx, number, 503, None);
         };
+        // No header crosses from one tenant to another.
+        if !hop.numbers.is_apart {
+            visit.context = context;
+        }
+        self.account.facts.queued(visit);
         *hop = hop.by_trunk(&room);
         name.name().clone_into(&mut hop.numbers.ruri);
         let next_hop = secure::next_hop(hop, false);
@@ -138,7 +167,7 @@ impl Dialer<'_> {
 }
 
 /// Whether a member is a number in another network.
-fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
+pub(crate) fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
     let is_user = cx.env.config.registrar.as_ref().is_some_and(|own| own.users.knows(member));
     !is_user && is_public_number(member.rsplit_once('@').map_or(member, |(name, _)| name))
 }

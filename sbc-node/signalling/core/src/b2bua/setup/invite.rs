@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::briefing::Briefing;
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
-    Peer, Redirections, Setup,
+    Peer, Redirections, Setup, Stay,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
@@ -147,6 +147,7 @@ fn route(
     let query = RouteQuery { emergency, full: candidate.claims.full(), ..query };
     let query = RouteQuery { redirecting: redirecting(cx, candidate, &query), ..query };
     let way = match (&candidate.pickup, trunk.config.users) {
+        (Some(_), _) if candidate.reserves_slot() => Initiation::Dial,
         (Some(_), _) => Initiation::Pickup,
         (None, true) => Initiation::Dial,
         (None, false) => Initiation::TrunkCall,
@@ -301,6 +302,12 @@ impl Accepted {
     }
 }
 
+impl Candidate {
+    fn reserves_slot(&self) -> bool {
+        self.pickup.as_ref().is_some_and(|pickup| matches!(pickup.stage, PickupStage::Reserves))
+    }
+}
+
 impl FraudEntry {
     /// Removes a call that was not answered from the fraud profiles.
     pub(super) fn withdraw(&self, cx: &Cx<'_>) {
@@ -382,6 +389,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     let caller = a.user.is_some().then(|| accepted.originator.caller_id().clone());
     let mut setup = Setup {
         replaced: accepted.replaced,
+        stay: candidate.reserves_slot().then(|| Box::new(Stay::Reserves)),
         named: candidate.named.clone(),
         attestation: candidate.findings.identity.as_ref().and_then(|found| found.attestation),
         received: received.clone(),

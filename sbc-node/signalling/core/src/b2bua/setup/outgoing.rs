@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
-use super::{signature, verstat};
+use super::{signature, verstat, visit};
 use crate::b2bua::call::{Diverted, Peer, PeerPath, PeerPreconditions, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
@@ -144,6 +144,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
     if returns && !to.numbers.is_apart {
         out.remove(HeaderName::ReferredBy).copy(message, HeaderName::ReferredBy);
     }
+    visit::write_context(&mut out, invite);
     early_media::write_support(&mut out, message, from, config);
     charging_vector::write_request(&mut out, config, invite.vector);
     for (name, value) in &config.headers.set {

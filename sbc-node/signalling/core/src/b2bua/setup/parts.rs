@@ -3,6 +3,7 @@
 use crate::b2bua::call::{Diverted, PeerPath};
 use crate::charging_vector::ChargingVector;
 use crate::contract::Replaced;
+use crate::queues::ContextHeader;
 use crate::routing::TrunkConfig;
 use crate::sip::Message;
 
@@ -22,6 +23,8 @@ pub(crate) struct Invite<'a> {
     pub(crate) diverted: &'a [Diverted],
     /// The party that has transferred the call, if the target shall know it as one that diverted it.
     pub(crate) transferor: Option<&'a Diverted>,
+    /// The headers of a caller that comes from a queue or a slot.
+    pub(crate) context: &'a [ContextHeader],
     /// See [`Setup::attestation`](crate::b2bua::call::Setup::attestation).
     pub(crate) attestation: Option<char>,
     pub(crate) vector: Option<&'a ChargingVector>,

@@ -22,7 +22,7 @@ use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::refer_to::named;
 use crate::b2bua::view::CallViews;
 use crate::b2bua::waiting::replaces::find_anywhere;
-use crate::b2bua::waiting::ringing::longest_ringing;
+use crate::b2bua::waiting::ringing::{longest_ringing, wanted_slot};
 use crate::consult::Decision;
 use crate::contract::{
     CallerDialog, Cdr, Destination, DialogName, EndCause, EndedBy, Event, FoundCall, PickupClaim,
@@ -31,6 +31,7 @@ use crate::contract::{
 use crate::ids::ShardHint;
 use crate::presence::uri_of;
 use crate::registrar::PickupCode;
+use crate::routing::TrunkConfig;
 use crate::sip::UriRef;
 use crate::user_id::UserId;
 
@@ -97,10 +98,12 @@ pub(crate) fn slot_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<U
     queue_plan(cx)?.is_slot(&aor).then(|| UserId::new(aor))
 }
 
-/// Whether the dialog in Replaces may be an early one with a phone that we have called.
+/// Whether the dialog in Replaces may be an early one with a phone that we have called, or that of a slot.
 fn may_ring(cx: &Cx<'_>, calls: &impl CallViews, candidate: &Candidate, name: &DialogName) -> bool {
     match find_anywhere(calls, cx, candidate.request.server, name) {
-        Some(replaced) => replaced.is_pickup(),
+        Some(replaced) => {
+            replaced.near.as_ref().is_none_or(|(trunk, _)| **trunk == *TrunkConfig::WAITING_ROOM)
+        }
         // No table has the dialog that BLF shows for a phone that is being woken.
         None if name.to_tag == STAND_IN_TAG || name.from_tag == STAND_IN_TAG => true,
         // The look-up has not seen the unanswered calls of other nodes.
@@ -136,7 +139,7 @@ fn search(
     let own = longest_ringing(cx, calls, &pickup.query);
     let is_only_shard = cx.env.node.shards() == 1 && cx.env.config.node.is_none();
     let is_settled = is_only_shard || (own.is_some() && pickup.names_dialog());
-    let time = if own.is_some() { COMPARE_TIME } else { SEARCH_TIME };
+    let time = own.as_ref().map_or(SEARCH_TIME, |found| time_after(cx, &pickup.query, found));
     pickup.searches += 1;
     pickup.stage = PickupStage::Searching(own.map(|found| (cx.shard_address(), found)));
     if is_settled {
@@ -146,6 +149,15 @@ fn search(
     let id = wait(cx, candidate, time)?;
     cx.search_shards(id, &query);
     None
+}
+
+/// The time for which a search goes on after a result.
+fn time_after(cx: &Cx<'_>, query: &PickupQuery, found: &FoundCall) -> Duration {
+    match wanted_slot(cx, query) {
+        // The result is a call that the picker holds, and the parked one has yet to be found.
+        Some(slot) if found.user != *slot && cx.users.queues.is_full(slot.aor()) => SEARCH_TIME,
+        Some(_) | None => COMPARE_TIME,
+    }
 }
 
 /// Lets a pickup wait for other shards, or refuses it if too many wait.
@@ -161,8 +173,10 @@ fn wait(cx: &mut Cx<'_>, candidate: Box<Candidate>, time: Duration) -> Option<Re
 
 /// Takes the result of another shard.
 pub(crate) fn found(cx: &mut Cx<'_>, id: ResolveId, shard: ShardAddress, call: FoundCall) {
+    let Some(query) = cx.env.waiters.pickup_mut(id).map(|it| it.query.clone()) else { return };
+    let time = time_after(cx, &query, &call);
     let Some(pickup) = cx.env.waiters.pickup_mut(id) else { return };
-    let time = if pickup.names_dialog() { Duration::ZERO } else { COMPARE_TIME };
+    let time = if pickup.names_dialog() { Duration::ZERO } else { time };
     let PickupStage::Searching(best) = &mut pickup.stage else { return };
     if best.as_ref().is_none_or(|(_, best)| call.started_ms < best.started_ms) {
         *best = Some((shard, call));
@@ -203,6 +217,17 @@ pub(crate) fn searched(
         }
         return candidate.refused(cx, no_call());
     };
+    if wanted_slot(cx, &pickup.query).is_some_and(|slot| *slot != call.user) {
+        // A pickup code parks nothing, and neither does a phone that was too late for the parked call.
+        let uri = candidate.named.request_uri().ok();
+        let slot = uri.and_then(|uri| slot_of(cx, &candidate.originator(), uri));
+        if slot.is_none() || pickup.searches > 1 {
+            return candidate.refused(cx, no_call());
+        }
+        pickup.stage = PickupStage::Reserves;
+        candidate.pickup = Some(pickup);
+        return candidate.screen(cx, calls.len());
+    }
     let caller = call.caller.take().filter(|caller| is_left_to(cx, caller, &pickup.query));
     let called = match &caller {
         Some(CallerDialog { user: Some(user), .. }) => Some(user),

@@ -92,6 +92,11 @@ impl Redirections {
         matches!(self.left.last(), Some(Redirection::Contact(_)))
     }
 
+    /// Whether that contact is a member of a ring group.
+    pub(super) fn leads_to_member(&self) -> bool {
+        matches!(self.left.last(), Some(Redirection::Contact(next)) if next.member.is_some())
+    }
+
     /// Whether that contact comes from a 3xx, a forwarding or a group, and not from the script.
     pub(super) fn is_diverting(&self) -> bool {
         matches!(self.left.last(), Some(Redirection::Contact(next)) if next.way != Initiation::Reroute)

@@ -157,7 +157,7 @@ fn attempt_record(cx: &mut Cx<'_>, attempt: &Attempt) -> Option<ReplicatedAttemp
 }
 
 fn failed_record(failed: &CdrAttempt) -> ReplicatedFailure {
-    let CdrAttempt { trunk, peer, status, cause: _, said: _ } = failed;
+    let CdrAttempt { trunk, peer, status, cause: _, said: _, member: _ } = failed;
     ReplicatedFailure { trunk: str::to_owned(trunk), peer: *peer, status: *status }
 }
 

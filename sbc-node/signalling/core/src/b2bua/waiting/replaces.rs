@@ -80,7 +80,7 @@ fn find_answered(calls: &impl CallViews, cx: &Cx<'_>, name: &DialogName) -> Opti
     let partner = call.leg(side).map(|leg| leg.dialog.local.clone());
     let shard = Some(cx.env.node.shard());
     let (near, far) = (of(side), of(side.other()));
-    Some(Replaced { near, far, partner, users, ringing, shard, partner_supports: 0 })
+    Some(Replaced { near, far, partner, users, ringing, shard, ..Replaced::default() })
 }
 
 /// Finds the dialog that a request refers to, on any shard or node. Other shards and nodes were

@@ -22,7 +22,8 @@ pub(crate) struct RingingFork<'c> {
     a_tag: Option<&'c Arc<str>>,
 }
 
-/// The call that has rung longest of those that a query asks for.
+/// The call that has rung longest of those that a query asks for. For a slot that is the parked call, or
+/// else one that the picker may mean to park.
 pub(crate) fn longest_ringing(
     cx: &Cx<'_>,
     calls: &impl CallViews,
@@ -32,6 +33,11 @@ pub(crate) fn longest_ringing(
     if let Some((call, slot)) = parked.min_by_key(|(call, _)| call.facts.started_ms()) {
         let started_ms = call.facts.started_ms();
         return Some(FoundCall { call: call.key.id, started_ms, user: slot.clone(), caller: None });
+    }
+    if let Some(held) = calls.iter().find(|call| may_be_parked(cx, *call, query)) {
+        // Any call in the slot comes before it.
+        let (started_ms, user) = (u64::MAX, query.picker.clone());
+        return Some(FoundCall { call: held.key.id, started_ms, user, caller: None });
     }
     let ringing = calls.iter().filter_map(|call| Some((call, ringing_fork(cx, call, query)?)));
     let (call, fork) = ringing.min_by_key(|(call, _)| call.facts.started_ms())?;
@@ -52,10 +58,37 @@ pub(crate) fn parked_in<'c>(
     call: CallView<'c>,
     query: &PickupQuery,
 ) -> Option<&'c UserId> {
+    let room = call.waiting_room()?;
+    let slot = room.user.as_ref()?;
+    let is_named = match &query.target {
+        PickupTarget::User(wanted) => slot == wanted,
+        // RFC 5359 §2.15: the BLF of the slot shows this dialog.
+        PickupTarget::Dialog(name) => is_dialog(room, name),
+        PickupTarget::Any => false,
+    };
+    let is_visible = query.domain.as_deref().is_none_or(|domain| domain == slot.domain());
+    (is_named && is_visible && queue_plan(cx)?.is_slot(slot.aor())).then_some(slot)
+}
+
+/// The slot that a query names by its number.
+pub(crate) fn wanted_slot<'q>(cx: &Cx<'_>, query: &'q PickupQuery) -> Option<&'q UserId> {
     let PickupTarget::User(wanted) = &query.target else { return None };
-    let slot = call.waiting_room()?.user.as_ref().filter(|slot| *slot == wanted)?;
-    let is_visible = query.domain.as_deref() == Some(slot.domain());
-    (is_visible && queue_plan(cx)?.is_slot(slot.aor())).then_some(slot)
+    queue_plan(cx)?.is_slot(wanted.aor()).then_some(wanted)
+}
+
+/// Whether a query is for a slot, and its picker has this call on hold. Phones send the hold and the next
+/// INVITE at once, so an open offer counts too.
+fn may_be_parked(cx: &Cx<'_>, call: CallView<'_>, query: &PickupQuery) -> bool {
+    let (Some(up), Some(config)) = (call.phase.up(), &cx.env.config.registrar) else {
+        return false;
+    };
+    if wanted_slot(cx, query).is_none() || call.waiting_room().is_some() {
+        return false;
+    }
+    let picker = config.main_address(&query.picker);
+    let mut users = call.a.user.iter().chain(&up.b.user);
+    (call.media.is_held() || call.has_open_offer())
+        && users.any(|it| config.main_address(it) == picker)
 }
 
 /// The early dialog with the phone by which a call fits a query. This is the gate between tenants for
@@ -92,15 +125,15 @@ pub(crate) fn ringing_fork<'c>(
                 let is_group = call.ring_group() == Some(wanted);
                 !is_own_call && (is_group || config.main_address(user) == wanted.aor())
             }
-            PickupTarget::Dialog(name) => is_dialog(fork, name),
+            PickupTarget::Dialog(name) => is_dialog(fork.leg, name),
         };
         is_visible && is_named
     })
 }
 
 /// Phones differ in the order of the tags that they take from BLF.
-fn is_dialog(fork: &RingingFork<'_>, name: &DialogName) -> bool {
-    let dialog = &fork.leg.dialog;
+fn is_dialog(leg: &Leg, name: &DialogName) -> bool {
+    let dialog = &leg.dialog;
     let is =
         |ours: &str, theirs: &str| *dialog.local_tag == *ours && dialog.is(&name.call_id, theirs);
     is(&name.to_tag, &name.from_tag) || is(&name.from_tag, &name.to_tag)

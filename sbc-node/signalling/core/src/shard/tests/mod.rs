@@ -114,4 +114,5 @@ mod two_caches;
 mod user_calls;
 mod user_directory;
 mod users;
+mod visits;
 mod world;

@@ -1,0 +1,30 @@
+//! A caller that takes the place of another, by an attended transfer.
+
+use sbc_queue_types::{CallRef, QueueOutcome};
+
+use super::Dispatcher;
+use crate::contract::Output;
+use crate::rows::CallerRow;
+
+impl Dispatcher {
+    /// Gives a new row the place of the call that it succeeds. If that row has gone already, the time of the
+    /// arrival stands for the place.
+    pub(super) fn inherit_place(&self, row: &mut CallerRow) {
+        if let Some(former) = row.succeeds.and_then(|former| self.table.caller(former)) {
+            row.since_ms = former.since_ms;
+            row.priority = row.priority.max(former.priority);
+        }
+    }
+
+    /// Hangs up on the transferor whose place the caller `call` has taken, if that waits on this node. The
+    /// node that has carried the transfer out cannot reach it.
+    pub(super) fn end_predecessor(&mut self, now_ms: u64, call: CallRef) {
+        let Some(former) = self.table.caller(call).and_then(|row| row.succeeds) else { return };
+        let mut order = None;
+        self.mark_rows_of(former);
+        self.change_claim(former, |caller| {
+            order = Some(caller.hang_up(now_ms, QueueOutcome::Transferred))
+        });
+        self.out.extend(order.map(|order| Output::Order(former, order)));
+    }
+}

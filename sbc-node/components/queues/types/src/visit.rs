@@ -1,0 +1,41 @@
+//! The part of a queue or a slot in a call. It is in the call's replicated record, and in its CDR.
+
+use crate::{Address, CallRef, QueueOutcome};
+
+/// The name and the value of a header.
+pub type ContextHeader = (Box<str>, Box<str>);
+
+/// The stay of a caller in a queue or a slot, or a call that these make for the caller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueVisit {
+    pub queue: Address,
+    pub agent: Option<Address>,
+    /// While a party is called for the caller: the outcome if it answers.
+    pub outcome: QueueOutcome,
+    pub inherited: Option<InheritedPlace>,
+    /// The headers of the caller that go to its agent, such as User-to-User.
+    pub context: Vec<ContextHeader>,
+    /// The queues that have sent the call on without letting it wait, the first one first.
+    pub turned_away: Vec<(Address, QueueOutcome)>,
+}
+
+/// The place that a caller has got by an attended transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InheritedPlace {
+    /// The call that has waited there.
+    pub call: CallRef,
+    /// The beginning of that wait, in Unix time.
+    pub since_ms: u64,
+}
+
+impl QueueVisit {
+    pub fn new(queue: Address, outcome: QueueOutcome) -> QueueVisit {
+        let (context, turned_away) = Default::default();
+        QueueVisit { queue, agent: None, outcome, inherited: None, context, turned_away }
+    }
+
+    /// The beginning of the wait, for a call that the queue has answered at this time.
+    pub fn since_ms(&self, answered_ms: u64) -> u64 {
+        self.inherited.map_or(answered_ms, |place| place.since_ms)
+    }
+}
