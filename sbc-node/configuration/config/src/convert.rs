@@ -162,7 +162,8 @@ fn file_config(
     let ban_set = guard::ban_set(cx, file, &guard.trusted);
     let cluster = file.cluster.as_ref().map(|c| cluster(cx, c.get_ref()));
     let (mut registrar, users) = registrar::convert(cx, file, node.shards).unzip();
-    let (queues, unlisted_users) = queues::convert(cx, file, &routing, registrar.as_ref());
+    let (queues, unlisted_users, unrouted_agents) =
+        queues::convert(cx, file, &routing, registrar.as_ref());
     if let Some(registrar) = &mut registrar {
         registrar.queues = Arc::new(queues);
     }
@@ -240,6 +241,7 @@ fn file_config(
         empty_prefixes: Vec::new(),
         mentioned,
         unlisted_users,
+        unrouted_agents,
         peer_names: Arc::default(),
     };
     config.peer_names = Arc::new(internal::names(&config));

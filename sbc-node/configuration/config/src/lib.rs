@@ -92,6 +92,7 @@ pub use diff::{Change, changed_entries, diff};
 pub use history::HistoryConfig;
 pub use mentioned::{Mentioned, warnings};
 pub use parse::{Document, Problem};
+pub use queues::RouteFault;
 pub use raw::{LogFormat, Origin};
 pub use registrar::changed_settings;
 pub use sbc_cdrs::CdrConfig;
@@ -204,6 +205,7 @@ pub struct Config {
     /// Names and own addresses, for the warnings of `check`.
     pub mentioned: Mentioned,
     unlisted_users: queues::UnlistedUsers,
+    unrouted_agents: queues::UnroutedAgents,
     /// The names that views show in place of the addresses of bots, centres and queues.
     pub peer_names: Arc<sbc_record::peers::PeerNames>,
 }

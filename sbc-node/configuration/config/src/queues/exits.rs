@@ -65,7 +65,7 @@ fn callback(cx: &mut Context<'_>, file: &File, text: &CallbackText) -> CallbackK
     }
 }
 
-fn key_of(cx: &mut Context<'_>, text: &Spanned<String>) -> char {
+pub(super) fn key_of(cx: &mut Context<'_>, text: &Spanned<String>) -> char {
     match text.get_ref().parse() {
         Ok(key @ ('0'..='9' | '*' | '#')) => key,
         Ok(_) | Err(_) => {

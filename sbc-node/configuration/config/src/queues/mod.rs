@@ -5,7 +5,9 @@
 
 mod exits;
 pub(super) mod raw;
+mod reach;
 mod targets;
+mod visit;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +19,8 @@ use sbc_core::routing::{NumberPattern, RoutingConfig};
 use toml::Spanned;
 
 use self::raw::{ParkText, QueueText, RingGroupText};
+pub use self::reach::RouteFault;
+pub(super) use self::reach::UnroutedAgents;
 use self::targets::Targets;
 use super::audio::sound_name;
 use super::convert::Context;
@@ -34,6 +38,11 @@ const RING_TIME: Duration = Duration::from_secs(20);
 pub(super) type UnlistedUsers = Vec<(Address, Problem)>;
 
 impl Config {
+    /// The agents of a queue to which no route leads.
+    pub fn unrouted_agents(&self, queue: &str) -> &[(Address, RouteFault)] {
+        self.unrouted_agents.get(queue).map_or(&[], Vec::as_slice)
+    }
+
     /// Warns of the members, agents and fallbacks that are not users. A configuration has the cluster's
     /// users only inside a node.
     pub fn missing_members(&self) -> Vec<Problem> {
@@ -170,7 +179,7 @@ pub(super) fn convert(
     file: &File,
     routing: &RoutingConfig,
     registrar: Option<&RegistrarConfig>,
-) -> (QueuePlan, UnlistedUsers) {
+) -> (QueuePlan, UnlistedUsers, UnroutedAgents) {
     let waiting = file.queue.iter().map(Spanned::span).chain(file.park.iter().map(Spanned::span));
     if let Some(span) = waiting.clone().next().filter(|_| file.calls.anchor_media == Some(false)) {
         cx.problem(
@@ -195,12 +204,14 @@ pub(super) fn convert(
     for text in file.ring_group.iter().map(Spanned::get_ref) {
         let domain = domain_of(cx, text.domain.as_ref(), &text.name, policy);
         let name = targets.own_name(cx, &text.name, &domain);
+        text.aliases.iter().for_each(|alias| targets.check_route_to(cx, alias));
         groups.insert(name.clone(), ring_group(cx, &mut targets, text, &name));
     }
     let mut queues = BTreeMap::new();
     for text in file.queue.iter().map(Spanned::get_ref) {
         let domain = domain_of(cx, text.domain.as_ref(), &text.name, policy);
         let name = targets.own_name(cx, &text.name, &domain);
+        text.aliases.iter().for_each(|alias| targets.check_route_to(cx, alias));
         queues.insert(name.clone(), queue(cx, file, &mut targets, text, &name));
     }
     for text in file.park.iter().map(Spanned::get_ref) {
@@ -218,7 +229,8 @@ pub(super) fn convert(
     }
     let plan = QueuePlan::new(groups, queues, &pickup_groups);
     targets.check_against(cx, &plan);
-    (plan, targets.unlisted)
+    let unrouted = targets.unrouted_agents(&plan);
+    (plan, targets.unlisted, unrouted)
 }
 
 fn ring_time(cx: &mut Context<'_>, text: Option<&Spanned<Span>>) -> Duration {
@@ -299,6 +311,8 @@ fn queue(
         fallback: targets.fallback(cx, text.fallback.as_ref(), name),
         priority: text.priority,
         priorities: text.priorities.iter().map(rule).collect(),
+        label: visit::label(cx, text),
+        acceptance: visit::acceptance(cx, file, text),
         ..plain
     };
     exits::add(cx, file, targets, (text, name), &mut queue);

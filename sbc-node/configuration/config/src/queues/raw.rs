@@ -115,6 +115,15 @@ pub(crate) struct QueueText {
     /// Other priorities for some calls. The first entry that matches applies.
     #[serde(default)]
     pub(super) priorities: Vec<PriorityText>,
+    /// A text before the caller's name on the phones of agents: `"Sales"` shows `Sales: Alice`. Default: none.
+    pub(super) label: Option<Spanned<String>>,
+    /// The `[[sound]]` that asks an agent at an outside number [to press a key](queue-visits.md#accepting-by-a-key),
+    /// so that a mailbox gets no caller. Default: none; whoever answers has the caller.
+    pub(super) accept_sound: Option<Spanned<String>>,
+    /// That key: `"0"` to `"9"`, `"*"` or `"#"`. Default: `"1"`.
+    pub(super) accept_key: Option<Spanned<String>>,
+    /// The time for that key, from the answer: 1s to 1m. Default: `"10s"`.
+    pub(super) accept_time: Option<Spanned<Span>>,
 }
 
 /// `[queue.leave]`

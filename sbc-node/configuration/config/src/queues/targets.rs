@@ -9,6 +9,7 @@ use sbc_core::registrar::is_public_number;
 use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig};
 use toml::Spanned;
 
+use super::reach::{Reach, RouteFault, UnroutedAgents};
 use super::{UnlistedUsers, is_name, name_in};
 use crate::convert::Context;
 use crate::raw::File;
@@ -21,6 +22,10 @@ pub(super) struct Targets<'a> {
     registrar: &'a RegistrarConfig,
     /// The cluster may have users that the file does not show.
     has_cluster: bool,
+    reach: Option<Reach<'a>>,
+    has_script: bool,
+    /// The place of the last name without a route. A range of slots gets one warning.
+    unrouted: Option<Range<usize>>,
     members: Vec<(Address, Range<usize>)>,
     /// The owner of each fallback, and its place.
     fallbacks: Vec<(Address, Range<usize>)>,
@@ -44,6 +49,9 @@ impl<'a> Targets<'a> {
             routing,
             registrar,
             has_cluster,
+            reach: Reach::new(routing, registrar),
+            has_script: file.script.is_some(),
+            unrouted: None,
             members: Vec::new(),
             fallbacks: Vec::new(),
             chosen: Vec::new(),
@@ -53,7 +61,7 @@ impl<'a> Targets<'a> {
 
     /// The address of a group, a queue or a slot.
     pub(super) fn own_name(
-        &self,
+        &mut self,
         cx: &mut Context<'_>,
         name: &Spanned<String>,
         domain: &str,
@@ -65,7 +73,27 @@ impl<'a> Targets<'a> {
             );
         }
         self.refuse_emergency(cx, name);
+        self.check_route_to(cx, name);
         format!("{}@{domain}", name.get_ref()).into()
+    }
+
+    /// Warns if no route leads to a name or an alias of a group, a queue or a slot.
+    pub(super) fn check_route_to(&mut self, cx: &mut Context<'_>, name: &Spanned<String>) {
+        let lack = self.deciding_routes().and_then(|reach| reach.lack(&name_in(name)));
+        if let Some(message) = lack
+            && self.unrouted.replace(name.span()) != Some(name.span())
+        {
+            cx.warning(name.span(), message);
+        }
+    }
+
+    /// `None` if a script may choose other targets.
+    fn deciding_routes(&self) -> Option<&Reach<'a>> {
+        self.reach.as_ref().filter(|_| !self.has_script)
+    }
+
+    pub(super) fn unrouted_agents(&self, plan: &QueuePlan) -> UnroutedAgents {
+        self.reach.as_ref().map(|reach| reach.unrouted_agents(plan)).unwrap_or_default()
     }
 
     pub(super) fn members(
@@ -77,7 +105,7 @@ impl<'a> Targets<'a> {
         let mut seen = HashSet::new();
         let mut all = Vec::new();
         for text in texts {
-            let member = self.party(cx, text, domain_in(of));
+            let member = self.party(cx, text, of);
             if !seen.insert(member.clone()) {
                 cx.problem(text.span(), format!("\"{}\" is there twice", text.get_ref()));
             }
@@ -95,7 +123,7 @@ impl<'a> Targets<'a> {
     ) -> Option<Address> {
         let text = text?;
         self.fallbacks.push((of.clone(), text.span()));
-        Some(self.party(cx, text, domain_in(of)))
+        Some(self.party(cx, text, of))
     }
 
     /// The party of a key. It makes no loop, because the caller has to press the key each time.
@@ -105,7 +133,7 @@ impl<'a> Targets<'a> {
         text: &Spanned<String>,
         of: &Address,
     ) -> Address {
-        let to = self.party(cx, text, domain_in(of));
+        let to = self.party(cx, text, of);
         if to == *of {
             cx.problem(text.span(), "the key leads back into the same queue");
         }
@@ -128,15 +156,20 @@ impl<'a> Targets<'a> {
         user
     }
 
-    /// A user, or a number that leaves by a trunk.
-    fn party(&mut self, cx: &mut Context<'_>, text: &Spanned<String>, domain: &str) -> Address {
-        let address = self.address(cx, text, domain);
+    /// A user, or a number that leaves by a trunk, which the group, queue or slot `by` calls.
+    fn party(&mut self, cx: &mut Context<'_>, text: &Spanned<String>, by: &str) -> Address {
+        let address = self.address(cx, text, domain_in(by));
         let name = &name_in(text);
         self.refuse_emergency(cx, text);
         if !self.registrar.users.knows(&address) && !is_public_number(name) && !self.has_route(name)
         {
             let message = format!("there is no user \"{address}\", and no route names that number");
             self.unknown(cx, text, &address, message);
+        }
+        if let Some(RouteFault { why, .. }) =
+            self.deciding_routes().and_then(|reach| reach.obstacle(by, &address))
+        {
+            cx.warning(text.span(), format!("no route leads from {by} to \"{name}\": {why}"));
         }
         address
     }

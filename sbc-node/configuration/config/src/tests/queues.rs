@@ -96,6 +96,10 @@ fn mistakes_are_named() {
         (queue("600", "domain = \"other.example\""), "is not served"),
         (queue("600", "[calls]\nanchor-media = false"), "anchor-media is off"),
         (park("709-701"), "a range rises"),
+        (queue("600", "label = \"\""), "a label has 1 to 32"),
+        (queue("600", "accept-key = \"1\""), "need an accept-sound"),
+        (queue("600", "accept-sound = \"music\"\naccept-key = \"12\""), "a key is one of"),
+        (queue("600", "accept-sound = \"music\"\naccept-time = \"2m\""), "accept-time is 1s to 1m"),
     ] {
         let problems = problems_in(&format!("{OFFICE}{entries}"));
         assert!(problems.iter().any(|it| it.contains(problem)), "{entries}: {problems:?}");
@@ -136,5 +140,45 @@ fn the_ways_out_of_a_queue_are_read_and_checked() {
     ] {
         let problems = format!("{:?}", problems_in(&(OFFICE.to_owned() + &queue("600", keys))));
         assert!(problems.contains(fault), "{keys}: {problems}");
+    }
+}
+
+#[test]
+fn a_missing_route_to_a_service_or_to_its_parties_is_a_warning() {
+    let services = group("500", "aliases = [\"+4930500\"]")
+        + &queue("600", "fallback = \"+4915112345\"")
+        + &park("701-709");
+    let warnings = |routes: &str| {
+        let routes =
+            format!("{routes}, {{ source = \"phones\", ruri = \"+491\", target = \"pbx\" }}");
+        let office = OFFICE.replace("{ target = \"phones\" }", &routes);
+        let doubts = good(&(office + &services)).mentioned.doubts.into_iter();
+        doubts.map(|it| it.message).filter(|it| it.contains("no route leads")).collect::<Vec<_>>()
+    };
+    let to_phones = |condition: &str| format!("{{ {condition}, target = \"phones\" }}");
+    let all = to_phones("for-users = true");
+    for (routes, expected) in [
+        (all.clone(), &[][..]),
+        (to_phones("ruri = [\"1\", \"6\", \"+4930\"]"), &["to \"500\":", "to \"701\":"]),
+        (to_phones("ruri = [\"1\", \"5\", \"6\", \"7\"]"), &["to \"+4930500\":"]),
+        (
+            to_phones("ruri = [\"5\", \"6\", \"7\", \"+4930\"]"),
+            &["from 500@example.com to \"10\": none takes", "from 600@example.com to \"10\""],
+        ),
+        (
+            format!("{{ name = \"bar\", user = \"600\", ruri = \"+\", reject = 403 }}, {all}"),
+            &["to \"+4915112345\": the route \"bar\" refuses its calls"],
+        ),
+        (
+            format!("{{ user = \"500\", target = \"pbx\" }}, {all}"),
+            &["sends its calls to \"pbx\", and not to its phones"],
+        ),
+        (format!("{{ from = \"+33\", reject = 403 }}, {all}"), &[]),
+    ] {
+        let found = warnings(&routes);
+        assert_eq!(found.len(), expected.len(), "{routes}: {found:#?}");
+        for words in expected {
+            assert!(found.iter().any(|it| it.contains(words)), "{routes}: {found:#?}");
+        }
     }
 }

@@ -113,7 +113,14 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
         (End::Redirected(old), End::Redirected(new)) => {
             Vec::from_iter(between_redirections(old, new, &route))
         }
-        (End::Served(old), End::Served(new)) if old == new => Vec::new(),
+        (End::Served(old), End::Served(new)) if old == new => {
+            let mut unrouted = after.unrouted_agents.iter();
+            let lost = unrouted.find(|agent| !before.unrouted_agents.contains(agent));
+            lost.map_or_else(Vec::new, |agent| {
+                let waits = served(new.as_deref());
+                one(Kind::Target, format!("{waits}, from which no route leads to agent {agent}"))
+            })
+        }
         (End::Served(old), End::Served(new)) => {
             let (old, new) = (being_served(old.as_deref()), served(new.as_deref()));
             one(Kind::Target, format!("{new} instead of {old}{route}"))

@@ -119,6 +119,7 @@ impl Replay<'_> {
         let mut limits = Limits::new(&config.routing)?;
         for call in calls.iter().take_while(|_| Instant::now() < self.deadline) {
             let mut outcome = player.play(call);
+            outcome.judge_wait(config);
             limits.apply(call, &mut outcome);
             if outcomes.send(outcome).is_err() {
                 break;

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use sbc_config::Config;
 use sbc_core::contract::CdrContact;
 use sbc_core::sip::{HeaderName, Message, NameAddr};
 use sbc_files::names;
@@ -21,6 +22,25 @@ pub(super) struct CallOutcome {
     /// A look-up, an application or the user directory would have been asked.
     pub(super) has_consulted: bool,
     pub(super) end: End,
+    /// The agents of the call's queue to which no route leads.
+    pub(super) unrouted_agents: Vec<Arc<str>>,
+}
+
+impl CallOutcome {
+    /// The replay ends with the wait, so the configuration says whether an agent could follow. A wait that
+    /// none can end counts as a refusal, unless a script may choose their targets.
+    pub(super) fn judge_wait(&mut self, config: &Config) {
+        let End::Served(Some(name)) = &self.end else { return };
+        let unrouted = config.unrouted_agents(name);
+        let queue = config.registrar.as_ref().and_then(|registrar| registrar.queues.queue(name));
+        let lost = unrouted.iter().filter(|(_, fault)| !fault.leads_elsewhere).count();
+        let has_none = queue.is_some_and(|it| !it.is_slot && it.agents.len() == lost);
+        if has_none && config.script.is_none() {
+            self.end = End::refused(480, format!("no route leads to the agents of queue {name}"));
+        } else {
+            self.unrouted_agents = unrouted.iter().map(|(agent, _)| agent.clone()).collect();
+        }
+    }
 }
 
 pub(super) enum End {

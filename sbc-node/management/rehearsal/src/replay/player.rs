@@ -96,6 +96,7 @@ impl Player {
                     is_emergency,
                     has_consulted: false,
                     end: End::refused(0, why),
+                    unrouted_agents: Vec::new(),
                 };
             }
         };
@@ -482,6 +483,7 @@ impl Run<'_> {
             is_emergency,
             has_consulted: self.has_consulted,
             end,
+            unrouted_agents: Vec::new(),
         }
     }
 

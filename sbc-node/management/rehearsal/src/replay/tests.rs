@@ -569,6 +569,29 @@ proptest! {
 }
 
 #[test]
+fn a_queue_that_loses_the_routes_to_its_agents_loses_its_calls() {
+    let queue = "[[sound]]\nname = 'music'\ntones = '440/1000'\n\
+                 [[queue]]\nname = '600'\nagents = ['bob', '+4915112345']\nmusic = 'music'\n[[group]]";
+    let queue = ("[[group]]", queue);
+    let running = Running::new(&[queue, ("ruri = \"bob\"", "ruri = ['bob', '600']")]);
+    let without_bob = ("ruri = \"bob\"", "ruri = '600'");
+    let report = running.replay(&[queue, without_bob], &[outbound("600")]);
+    let one = "1 call would wait in queue 600@example.com, from which no route leads to agent bob@example.com";
+    assert_eq!(lines(&report), [one]);
+    let only_bob = (", '+4915112345'", "");
+    let script = "[script]\nfile = \"policy.lua\"\ntime-limit = \"100ms\"\n";
+    let report = running.replay(&[queue, without_bob, only_bob, (script, "")], &[outbound("600")]);
+    assert_eq!(lines(&report), [one], "a carrier might serve it");
+    let barred =
+        ("name = \"outbound\"", "ruri = 'bob'\nreject = 403\n[[route]]\nname = 'outbound'");
+    let edits = [queue, without_bob, only_bob, (script, ""), barred];
+    let report = running.replay(&edits, &[outbound("600")]);
+    let all =
+        "1 answered call would be refused: no route leads to the agents of queue 600@example.com";
+    assert_eq!(lines(&report), [all]);
+}
+
+#[test]
 fn queues_and_bots_are_named_as_what_they_are() {
     let peers = "[[sound]]\nname = 'music'\ntones = '440/1000'\n\
                  [[queue]]\nname = '600'\nagents = 'bob'\nmusic = 'music'\n\
