@@ -19,7 +19,7 @@
 //! `plan` draws the faults and `faults` causes them. `call`, `phone`, `registrant`, `transactions` and
 //! `connections` are the load. They and `checks` find violations, which `report` keeps and `story`
 //! explains. `changes` changes the configuration meanwhile, and has the checks of its versions. `queue` has
-//! the callers and agents of a call queue, and their checks. `membership` is the operator who replaces members,
+//! the callers and agents of call queues, and their checks. `membership` is the operator who replaces members,
 //! `outage` a loss of power for hours, and `witness` has the checks of witnesses. `prepaid` is a charging server,
 //! with the checks of its sums. `texts` is a simulation of its own, of SMS.
 
@@ -63,14 +63,15 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use clock::Dice;
-use plan::{Bug, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
+use plan::{Bug, CENTRE_SEEDS, PREPAID_SEEDS, Plan, QUEUE_SEEDS};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
 
 /// The seeds of `make test`.
 const USUAL_SEEDS: u64 = 200;
-const USUAL_QUEUE_SEEDS: u64 = 40;
+const USUAL_QUEUE_SEEDS: u64 = 16;
+const USUAL_CENTRE_SEEDS: u64 = 60;
 const USUAL_PREPAID_SEEDS: u64 = 12;
 
 #[derive(PartialEq, Eq)]
@@ -166,7 +167,20 @@ fn calls_survive_faults_in_a_queue_and_keep_their_order() {
     let marks = play_without_violations(QUEUE_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
     if count >= USUAL_QUEUE_SEEDS {
         assert_reached(&marks, &Mark::OF_QUEUES);
-        assert!(marks[&Mark::Served] > 3 * count, "few callers have reached an agent");
+        assert!(marks[&Mark::Served] > 2 * count, "few callers have reached an agent");
+    }
+}
+
+#[test]
+fn no_agent_idles_beside_a_caller_whom_it_could_serve() {
+    if variable("SEED").is_some() {
+        return;
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_CENTRE_SEEDS);
+    let marks = play_without_violations(CENTRE_SEEDS + variable("FIRST_SEED").unwrap_or(0), count);
+    if count >= USUAL_CENTRE_SEEDS {
+        assert_reached(&marks, &Mark::OF_CENTRES);
+        assert!(marks[&Mark::Served] > count, "few callers have reached an agent");
     }
 }
 
@@ -215,7 +229,7 @@ fn play_without_violations(first: u64, count: u64) -> BTreeMap<Mark, u64> {
 
 #[test]
 fn a_seed_repeats_itself() {
-    for seed in (0..8).chain([QUEUE_SEEDS, PREPAID_SEEDS]) {
+    for seed in (0..8).chain([QUEUE_SEEDS, CENTRE_SEEDS, PREPAID_SEEDS]) {
         let [one, other] = [(); 2].map(|()| play(seed, None));
         let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
         let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);
@@ -237,11 +251,12 @@ fn the_checks_find_planted_bugs() {
         let mut violations = (0..60).flat_map(|seed| play(seed, Some(bug)).report.violations);
         assert!(violations.any(|violation| violation.kind == kind), "{bug:?} is not found");
     }
-    for (bug, mut missing) in [
-        (Bug::BlockedPorts, vec![Kind::CallerLost]),
-        (Bug::QueueOfEachNode, vec![Kind::Overtaken, Kind::ConnectedTwice]),
+    for (bug, first, mut missing) in [
+        (Bug::BlockedPorts, QUEUE_SEEDS, vec![Kind::CallerLost]),
+        (Bug::QueueOfEachNode, QUEUE_SEEDS, vec![Kind::Overtaken, Kind::ConnectedTwice]),
+        (Bug::IdleTier, CENTRE_SEEDS, vec![Kind::AgentIdles]),
     ] {
-        let seeds = QUEUE_SEEDS..QUEUE_SEEDS + 60;
+        let seeds = first..first + 200;
         let mut violations = seeds.flat_map(|seed| play(seed, Some(bug)).report.violations);
         let are_found = violations.any(|violation| {
             missing.retain(|kind| *kind != violation.kind);

@@ -124,7 +124,10 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
     let [carrier, pbx] = [OUTSIDE, INSIDE].map(network::peer);
     let queue_routes = match plan.agents {
         0 => "",
-        _ => r#", { ruri = "3", target = "pbx" }, { ruri = "6", target = "phones" }"#,
+        _ => concat!(
+            r#", { ruri = "3", target = "pbx" }, { ruri = "+49", target = "carrier" }"#,
+            r#", { ruri = ["6", "7", "user"], target = "phones" }"#
+        ),
     };
     let mut text = format!(
         r#"node = {{ name = "n{number}", shards = {shards} }}
@@ -152,11 +155,14 @@ fn configuration(plan: &Plan, index: usize, home: &Path) -> String {
         text += &crate::prepaid::configuration();
     }
     if plan.agents > 0 {
-        text += &crate::queue::configuration(plan.agents);
+        text += &plan.cast.configuration(plan.bug);
     }
     if plan.registrants > 0 || plan.agents > 0 {
         text += "[[trunk]]\nname = \"phones\"\ninterface = \"outside\"\n[registrar]\n\
                  trunk = \"phones\"\ndomains = \"example.com\"\nauth = false\nkeepalive = \"off\"\n";
+    }
+    if plan.agents > 0 {
+        text += "feature-codes.agent-login = \"45\"\n";
     }
     text += &format!("[cluster]\ndata = \"{home}/data\"\nlisten = \"10.3.0.1:7000\"\n");
     match plan.failover {

@@ -66,6 +66,8 @@ pub(crate) struct Phone {
     peer_sdp: Option<PeerSdp>,
     /// An INVITE or UPDATE, and the time at which the phone answers it.
     unanswered: Option<(Message, Duration)>,
+    /// The status with which it ends its ringing.
+    verdict: u16,
     dice: Dice,
 }
 
@@ -90,6 +92,7 @@ impl Phone {
             version: 0,
             peer_sdp: None,
             unanswered: None,
+            verdict: 200,
             dice,
             name,
         }
@@ -109,6 +112,19 @@ impl Phone {
         self.target = format!("sip:{number}@{sbc}");
         self.to = format!("<{}>", self.target);
         self.offer("INVITE", false);
+    }
+
+    /// Dials as a user of the registrar.
+    pub(crate) fn dial_as(&mut self, user: &str, number: &str, sbc: IpAddr) {
+        self.from = format!("<sip:{user}@example.com>;tag={}", self.name);
+        self.dial(number, sbc);
+    }
+
+    /// Like [`Phone::ring`], for this time and with this final status.
+    pub(crate) fn ring_for(&mut self, invite: &Message, time: Duration, status: u16) {
+        self.ring(invite);
+        self.unanswered = Some((invite.clone(), now() + time));
+        self.verdict = status;
     }
 
     /// Takes the INVITE that begins its call.
@@ -134,6 +150,12 @@ impl Phone {
         let target = format!("<sip:{number}@sbc.example.com>");
         let request = self.next_request("REFER").with("Refer-To", target);
         self.transactions.request(request);
+    }
+
+    pub(crate) fn press(&mut self, key: char) {
+        let info = self.next_request("INFO");
+        self.transactions
+            .request(info.with_body("application/dtmf-relay", format!("Signal={key}\r\n")));
     }
 
     pub(crate) fn cancel(&mut self) {
@@ -163,7 +185,12 @@ impl Phone {
 
     pub(crate) fn tick(&mut self) {
         if let Some((request, _)) = self.unanswered.take_if(|(_, at)| *at <= now()) {
-            self.accept(&request);
+            if self.state == State::Ringing && self.verdict != 200 {
+                self.state = State::Ended;
+                self.transactions.respond(self.response(&request, self.verdict));
+            } else {
+                self.accept(&request);
+            }
         }
         for timeout in self.transactions.tick() {
             match timeout {
@@ -185,6 +212,10 @@ impl Phone {
             }
         } else if message.method() == "ACK" {
             self.transactions.take_ack(message);
+            // RFC 3264 §4: the answer to the offer in its first 200.
+            if self.peer_sdp.is_none() && message.sdp().is_some() {
+                self.take_session(message);
+            }
         } else if self.transactions.take_request(message) {
             self.take_request(message);
         }
@@ -205,7 +236,7 @@ impl Phone {
             "CANCEL" if status == 481 && self.state != State::Talking => self.fail(status),
             "CANCEL" => {}
             "BYE" => self.notices.push(Notice::ByeAnswered),
-            "REFER" if status < 300 => {}
+            "REFER" | "INFO" if status < 300 => {}
             _ => self.refused(request, response, status),
         }
         if request.method() == "INVITE" && status >= 300 {

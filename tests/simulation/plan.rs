@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::changes::{self, Action};
 use crate::clock::{Dice, ms};
 use crate::network::{self, GROUPS, OUTSIDE};
+use crate::queue::Cast;
 use crate::transactions::TIMEOUT;
 
 /// The time by which a new cluster holds its addresses.
@@ -15,8 +16,12 @@ pub(crate) const READY: Duration = ms(900);
 const SHORT_MAX: Duration = ms(4_500);
 /// The seeds from this one on have more calls and more faults, on three founders. They find a rare fault sooner.
 const ROUGH_SEEDS: u64 = 1_000_000_000;
-/// The seeds from this one on have a call queue, and few other calls.
+/// The seeds from this one on have call queues, and few other calls.
 pub(crate) const QUEUE_SEEDS: u64 = 2_000_000_000;
+/// The seeds from this one on have only the queues, one or two short faults, and an early end.
+pub(crate) const CENTRE_SEEDS: u64 = 2_500_000_000;
+/// The longest fault of those seeds. The calls of a node that fails have moved by then.
+const BRIEF_MAX: Duration = ms(2_000);
 /// The seeds from this one on have prepaid calls, and no queue.
 pub(crate) const PREPAID_SEEDS: u64 = 3_000_000_000;
 
@@ -175,6 +180,8 @@ pub(crate) enum Bug {
     DoublesCdrs,
     /// The dispatchers of the call queue do not share their rows.
     QueueOfEachNode,
+    /// The second tier of a queue gets no caller.
+    IdleTier,
 }
 
 pub(crate) struct Plan {
@@ -195,8 +202,12 @@ pub(crate) struct Plan {
     /// Whether half of the callers use TCP.
     pub(crate) has_connections: bool,
     pub(crate) registrants: usize,
-    /// The agents of the call queue; 0 for no queue.
+    /// The agents of the queues that answer calls; 0 for no queue.
     pub(crate) agents: usize,
+    pub(crate) cast: Cast,
+    pub(crate) is_brief: bool,
+    /// The run lasts until all callers are served and all timers have run out, and then checks what is left.
+    pub(crate) runs_out: bool,
     pub(crate) is_prepaid: bool,
     /// The error of each machine's wall clock at the start, and the size of a step.
     pub(crate) wall_errors_ms: Vec<i64>,
@@ -299,8 +310,10 @@ impl Plan {
         let (calls, counts, sizes): (_, &[_], &[_]) = match seed {
             ..ROUGH_SEEDS | PREPAID_SEEDS.. => (16, &[1, 2, 2, 3, 4], &[3, 3, 3, 3, 4, 5]),
             ROUGH_SEEDS..QUEUE_SEEDS => (48, &[3, 4, 4], &[3]),
-            QUEUE_SEEDS..PREPAID_SEEDS => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
+            QUEUE_SEEDS..CENTRE_SEEDS => (2, &[1, 2, 2, 3, 4], &[3, 3, 3, 4]),
+            CENTRE_SEEDS..PREPAID_SEEDS => (0, &[1, 1, 2], &[3]),
         };
+        let is_brief = (CENTRE_SEEDS..PREPAID_SEEDS).contains(&seed);
         let failover = match dice.index(100) {
             0..12 => Failover::Fence,
             12..24 => Failover::Reinvite,
@@ -312,17 +325,21 @@ impl Plan {
         let founders = dice.pick(sizes);
         let has_witness = founders % 2 == 1 && dice.percent(35);
         // Without floating addresses the users are busy only before the faults, and need time for that.
-        let first_after = if floats { READY } else { READY + dice.ms(0..5_000) };
+        let first_after = if floats || is_brief { READY } else { READY + dice.ms(0..5_000) };
         let (next, count) = (first_after + dice.ms(700..1_700), dice.pick(counts));
         let mut script = Script { dice, has_witness, episodes: Vec::new(), next };
         // Callers know only the addresses of the founders, unless those float.
-        let rotates = floats && script.dice.percent(10);
+        let rotates = floats && !is_brief && script.dice.percent(10);
         let rotation = if rotates { script.add_absence(founders) } else { Rotation::default() };
         let wants_outage = agents == 0 && script.dice.percent(10);
         script.add_faults(count - usize::from(wants_outage));
         let outage =
             (wants_outage && LongBlackout.fits(&script.episodes)).then(|| script.add_outage());
-        script.add_correction(outage);
+        if is_brief {
+            script.episodes.iter_mut().for_each(|it| it.ends = it.ends.min(it.begins + BRIEF_MAX));
+        } else {
+            script.add_correction(outage);
+        }
         let episodes = script.episodes;
 
         let mut witnesses: Vec<bool> =
@@ -352,6 +369,9 @@ impl Plan {
             has_connections: floats && dice.percent(20),
             registrants: if may_register && dice.percent(40) { 4 } else { 0 },
             agents,
+            cast: Cast::default(),
+            is_brief,
+            runs_out: !is_brief || dice.percent(4),
             is_prepaid,
             wall_errors_ms,
             step_ms: dice.pick(&WALL_ERRORS_MS),
@@ -362,6 +382,11 @@ impl Plan {
             episodes,
             actions: Vec::new(),
         };
+        if is_brief {
+            plan.has_connections = false;
+            plan.registrants = if floats { agents + 1 } else { 0 };
+        }
+        plan.cast = Cast::draw(&plan, Dice(dice.0 ^ 2));
         if has_changes {
             plan.actions = changes::draw(&plan, dice);
             if dice.percent(25) && plan.machines() == founders && outage.is_none() {
@@ -426,6 +451,10 @@ impl fmt::Display for Plan {
         }
         write!(f, "shards = {shards}, {failover:?}, early-dialogs = {early_dialogs}, ")?;
         write!(f, "guardians = {}, {loss_percent} % of SIP lost, ", self.has_guardians)?;
-        write!(f, "TCP = {}, wall clocks {wall_errors_ms:?} ms off", self.has_connections)
+        write!(f, "TCP = {}, wall clocks {wall_errors_ms:?} ms off", self.has_connections)?;
+        if self.agents > 0 {
+            write!(f, "\n{:?}", self.cast)?;
+        }
+        Ok(())
     }
 }

@@ -52,7 +52,10 @@ impl Registrant {
             unasked: Vec::new(),
             acts_at: READY + dice.ms(0..300),
             // Its last change may be long before the last fault, or meet it.
-            rests_from: dice.pick(&plan.episodes).begins + dice.ms(20..1_500),
+            rests_from: match plan.is_brief && dice.percent(70) {
+                true => Duration::ZERO,
+                false => dice.pick(&plan.episodes).begins + dice.ms(20..1_500),
+            },
             dice,
         }
     }
@@ -60,6 +63,11 @@ impl Registrant {
     /// The address to which its latest request goes.
     pub(crate) fn sbc(&self) -> IpAddr {
         network::floating(OUTSIDE, self.group)
+    }
+
+    /// Whether it has a binding, and the time of the 200 for that; `None` while its request is open.
+    pub(crate) fn confirmed(&self) -> Option<(bool, Duration)> {
+        Some((self.is_registered, self.confirmed_at?))
     }
 
     fn has_work(&self) -> bool {

@@ -60,6 +60,13 @@ pub(crate) enum Kind {
     Overtaken,
     /// An agent has two callers, or a caller two agents.
     ConnectedTwice,
+    /// A free agent is not called, though a caller waits whom it could serve.
+    AgentIdles,
+    /// An agent is called that is away, or not in the caller's queue, or in a tier that is not due.
+    WrongAgent,
+    WrongAgentState,
+    /// An agent is called again and again for a caller that it refuses.
+    NoBackOff,
     /// The charging server has got more time than was talked, or two contents under one number.
     ChargedTwice,
     /// A charge differs from the CDR, though nothing has failed.
@@ -127,7 +134,19 @@ pub(crate) enum Mark {
     Served,
     /// The same, after its call went to another node while it waited.
     ServedAfterMove,
+    ServedAfterTransfer,
+    ServedBySecondTier,
+    /// An earlier caller still waits: this one is urgent, or the agent has refused that one, or it is not ready.
+    ServedByPriority,
+    ServedPastRefused,
+    ServedPastUnready,
+    CalledBack,
+    Parked,
+    Retrieved,
+    RangBack,
+    AgentAway,
     CallerGivesUp,
+    CallerVanishes,
     /// A credit session is closed, and its sum is that of the CDRs.
     TrueCharge,
     TrueChargeAfterMove,
@@ -141,6 +160,21 @@ impl Mark {
         [Mark::TrueCharge, Mark::TrueChargeAfterMove, Mark::SlowCreditAnswer];
     pub(crate) const OF_QUEUES: [Mark; 3] =
         [Mark::Served, Mark::ServedAfterMove, Mark::CallerGivesUp];
+    pub(crate) const OF_CENTRES: [Mark; 13] = [
+        Mark::Served,
+        Mark::ServedAfterMove,
+        Mark::ServedAfterTransfer,
+        Mark::ServedBySecondTier,
+        Mark::ServedByPriority,
+        Mark::ServedPastRefused,
+        Mark::ServedPastUnready,
+        Mark::CalledBack,
+        Mark::Parked,
+        Mark::Retrieved,
+        Mark::RangBack,
+        Mark::AgentAway,
+        Mark::CallerVanishes,
+    ];
     pub(crate) const ALL: [Mark; 43] = [
         Mark::ProtectedCall,
         Mark::UnprotectedCall,

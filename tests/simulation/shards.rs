@@ -99,7 +99,7 @@ impl Shards {
         self.broadcast(|| Input::Configure(Arc::clone(config)));
     }
 
-    fn broadcast(&self, input: impl Fn() -> Input) {
+    pub(crate) fn broadcast(&self, input: impl Fn() -> Input) {
         for handle in &self.parts.handles {
             assert!(handle.command(Command::Input(input())).is_ok(), "the queue has room");
         }

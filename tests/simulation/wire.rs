@@ -82,6 +82,7 @@ impl World {
     fn travel(&mut self, call: Option<usize>, text: String, arrival: Event) {
         let is_late = self.plan.loss_percent > 0 && self.is_late(&text);
         if now() < self.plan.losses_end() && self.dice.percent(self.plan.loss_percent) && !is_late {
+            self.centre.note_loss(&text);
             return tell(call, text + " (lost)");
         }
         tell(call, text);

@@ -33,6 +33,8 @@ pub(crate) const SILENCE: Duration = ms(600);
 /// The time within which the last calls end by themselves. One whose phones have both given up at another node
 /// rings for three minutes.
 const SETTLE_WITHIN: Duration = ms(200_000);
+/// The time for which a run that ends early follows the sound cluster after its last fault.
+const JUDGED_FOR: Duration = ms(2_000);
 
 /// The owner of a timer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,6 +152,11 @@ impl World {
     }
 
     pub(crate) fn run(&mut self) {
+        if !self.plan.runs_out {
+            self.run_until(self.plan.last_cure() + GRACE + JUDGED_FOR, World::is_centre_served);
+            self.report.length = now();
+            return;
+        }
         // Every call that is still up must have audio after the last cure.
         self.run_until(self.plan.last_cure() + GRACE, |_| false);
         if self.membership.is_rotating() {
@@ -157,9 +164,10 @@ impl World {
         }
         self.run_until(now() + TIMEOUT, World::must_serve);
         self.run_until(now() + SILENCE + 2 * PROBE_EVERY, |_| false);
-        if !self.centre.is_served() {
-            self.run_until(now() + SETTLE_WITHIN, |world| world.centre.is_served());
+        if !self.is_centre_served() {
+            self.run_until(now() + SETTLE_WITHIN, World::is_centre_served);
         }
+        self.check_served();
         tell(None, "all users hang up".to_owned());
         self.close_queue();
         for call in 0..self.calls.len() {

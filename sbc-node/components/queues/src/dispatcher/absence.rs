@@ -41,13 +41,15 @@ impl Dispatcher {
                     self.set_absence(now_ms, agent, absence);
                 }
             }
-            AgentReport::Registered(agent) => {
-                let pause = self.table.agent(&agent).and_then(|row| row.pause);
-                // The pause may be on its way to the log.
-                if pause == Some(Pause::Unreachable) || self.is_changing(&agent) {
-                    self.add_edit(now_ms, agent, Edit::Registered);
-                }
-            }
+            AgentReport::Registered(agent) => self.phone_registered(now_ms, agent),
+        }
+    }
+
+    fn phone_registered(&mut self, now_ms: u64, agent: Address) {
+        let pause = self.staff().row(&agent).pause;
+        // The pause may be on its way to the log.
+        if pause == Some(Pause::Unreachable) || self.is_changing(&agent) {
+            self.add_edit(now_ms, agent, Edit::Registered);
         }
     }
 
@@ -60,6 +62,10 @@ impl Dispatcher {
             Some(absence) => self.absent.insert(agent.clone(), absence),
             None => self.absent.remove(&agent),
         };
+        // The node of the REGISTER may not have known yet that a call of this one had missed the phone.
+        if before == Some(Absence::NoPhone) {
+            self.phone_registered(now_ms, agent.clone());
+        }
         let row = self.staff().row(&agent);
         let state = row.state(now_ms, absence);
         if state != row.state(now_ms, before) {

@@ -1,0 +1,97 @@
+//! One call of the staff: a call to an agent, a feature code, or the call of a colleague to the slot.
+
+use std::time::Duration;
+
+use crate::clock::{ms, now};
+use crate::phone::{Notice, Phone, State};
+
+/// The time after which somebody hangs up who hears nobody, or no outcome of a transfer.
+const PATIENCE: Duration = ms(8_000);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A queue calls the agent, whose phone will send this status.
+    Offer(u16),
+    /// The slot calls the agent that has parked the caller, also during another call.
+    RingBack(u16),
+    /// The agent logs out of the first queue.
+    Logout,
+    Pickup,
+}
+
+pub(super) struct Line {
+    pub(super) phone: Phone,
+    pub(super) purpose: Purpose,
+    pub(super) agent: Option<usize>,
+    /// For a pickup, it is known once they hear each other.
+    pub(super) caller: Option<usize>,
+    pub(super) began: Duration,
+    /// The time at which it transfers the caller, or else hangs up.
+    pub(super) acts_at: Duration,
+    pub(super) transfers_to: Option<&'static str>,
+    pub(super) was_heard: bool,
+    /// It had audio at the last check, in a sound cluster.
+    pub(super) is_connected: bool,
+    pub(super) has_referred: bool,
+    is_transferred: bool,
+    /// It has hung up on its caller.
+    pub(super) has_left: bool,
+}
+
+impl Line {
+    pub(super) fn new(
+        phone: Phone,
+        purpose: Purpose,
+        agent: Option<usize>,
+        caller: Option<usize>,
+    ) -> Line {
+        Line {
+            phone,
+            purpose,
+            agent,
+            caller,
+            began: now(),
+            acts_at: now() + PATIENCE,
+            transfers_to: None,
+            was_heard: false,
+            is_connected: false,
+            has_referred: false,
+            is_transferred: false,
+            has_left: false,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.phone.state != State::Ended || !self.phone.transactions.is_idle()
+    }
+
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self.purpose, Purpose::Offer(status) | Purpose::RingBack(status) if status != 200 && status != 408)
+    }
+
+    pub(super) fn deadline(&self) -> Duration {
+        if self.phone.state == State::Talking { self.acts_at } else { Duration::MAX }
+    }
+
+    pub(super) fn advance(&mut self) {
+        self.phone.tick();
+        for notice in std::mem::take(&mut self.phone.notices) {
+            if let Notice::Transferred(is_done) = notice {
+                self.is_transferred = is_done;
+                self.acts_at = now();
+            }
+        }
+        if self.deadline() <= now() {
+            match self.transfers_to.take() {
+                Some(target) => {
+                    self.has_referred = true;
+                    self.acts_at = now() + PATIENCE;
+                    self.phone.refer(target);
+                }
+                None => self.phone.hang_up(),
+            }
+        }
+        let sends_bye = self.phone.transactions.pending().any(|it| it.method() == "BYE");
+        self.has_left |= sends_bye && !self.is_transferred;
+    }
+}
