@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use media_dsp::Sound;
 use parking_lot::Mutex;
 use sbc_base::secret::Secret;
 use sbc_bot_types::{BotSettings, Parameters};
@@ -74,6 +75,7 @@ pub(crate) struct Health {
 pub struct Bot {
     pub(crate) settings: BotSettings,
     pub(crate) health: Arc<Health>,
+    pub(crate) music: Option<Sound>,
     /// `None` for `ws://`.
     tls: Option<Tls>,
 }
@@ -90,7 +92,12 @@ impl Bot {
             Some("wss") => Some(Tls::new(sbc_files::tls::authorities(settings.ca.as_deref())?)?),
             Some(_) | None => return Err(SetupError::Url),
         };
-        Ok(Bot { settings, health: Arc::default(), tls })
+        Ok(Bot { settings, health: Arc::default(), music: None, tls })
+    }
+
+    /// Gives it the sound that [`BotSettings::music`] names.
+    pub fn with_music(self, music: Option<Sound>) -> Bot {
+        Bot { music, ..self }
     }
 
     pub(crate) async fn connect(&self, handshake: &Handshake) -> Result<Socket, ConnectError> {

@@ -8,15 +8,21 @@ use sbc_sip::sip::{Message, Method};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::sbc::Path;
+use crate::session::Note;
 
 /// A call has two file descriptors, and a listener three.
 const CALLS_MAX: usize = 10_000;
-/// The SIP messages that wait for one call. The core repeats a request that is dropped.
+/// The mail that waits for one call. Its sender repeats a request or a note that is dropped.
 const INBOX_MAX: usize = 32;
 
+pub(crate) enum Mail {
+    Sip(Path, Box<Message>),
+    Note(Box<Note>),
+}
+
 /// It closes when the call is dropped.
-pub(crate) type Inbox = mpsc::Receiver<(Path, Message)>;
-type Sender = mpsc::Sender<(Path, Message)>;
+pub(crate) type Inbox = mpsc::Receiver<Mail>;
+type Sender = mpsc::Sender<Mail>;
 
 #[derive(Default)]
 pub(crate) struct Calls {
@@ -87,6 +93,16 @@ impl Calls {
             call.dialog = Dialog::Unreported(None);
         }
         Some((call.sender.clone(), call.tag.clone().filter(|_| is_back)))
+    }
+
+    /// Passes a note on, or tells its sender that no call has its address.
+    pub(crate) fn pass_on(&self, note: Box<Note>) {
+        let key = self.keys.get(note.to.as_str()).map_or(note.to.as_str(), |key| &**key);
+        match (self.all.get(key), note.returned()) {
+            (Some(call), _) => _ = call.sender.try_send(Mail::Note(note)),
+            (None, Some(returned)) => self.pass_on(Box::new(returned)),
+            (None, None) => {}
+        }
     }
 
     /// Takes the report of a shard. Returns whether the dialog is absent from `now` on.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use sbc_bot_types::NotCalled;
-use sbc_sip::sip::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::bot::Bot;
+use crate::calls::{Inbox, Mail};
 use crate::link::Link;
 use crate::sbc::{Path, Sbc};
-use crate::session::{Input, Output, Session};
+use crate::session::{Brief, Input, Note, Output, Session};
 
 /// The packets of the relay that are read for one frame.
 const PACKETS_MAX: usize = 64;
@@ -34,15 +34,24 @@ impl RtpPort {
     }
 }
 
+/// The other calls of the gateway.
+pub(crate) trait Others: Send + Sync {
+    /// Begins the briefing for the call that has this path.
+    fn brief(self: Arc<Self>, bot: Arc<Bot>, path: Path, brief: Box<Brief>);
+
+    fn pass_on(&self, note: Box<Note>);
+}
+
 pub(crate) struct Driver {
     pub(crate) session: Session,
     pub(crate) bot: Arc<Bot>,
     pub(crate) sbc: Arc<dyn Sbc>,
+    pub(crate) others: Arc<dyn Others>,
     pub(crate) path: Path,
     /// One for each track.
     pub(crate) ports: Vec<RtpPort>,
     /// It closes when the call has left this node.
-    pub(crate) inbox: mpsc::Receiver<(Path, Message)>,
+    pub(crate) inbox: Inbox,
     /// Tells the API whether an outgoing call has begun. `None` for a call to the bot.
     pub(crate) begun: Option<oneshot::Sender<Result<(), NotCalled>>>,
 }
@@ -60,10 +69,11 @@ impl Driver {
             let input = tokio::select! {
                 biased;
                 received = self.inbox.recv() => match received {
-                    Some((path, message)) => {
+                    Some(Mail::Sip(path, message)) => {
                         self.path = path;
-                        Input::Sip(Box::new(message))
+                        Input::Sip(message)
                     }
+                    Some(Mail::Note(note)) => Input::Note(note),
                     None => Input::Left,
                 },
                 () = &mut timer => {
@@ -104,6 +114,10 @@ impl Driver {
                         self.session.handle(Instant::now(), Input::Link(event));
                     }
                 }
+                Output::Brief(brief) => {
+                    Arc::clone(&self.others).brief(Arc::clone(&self.bot), self.path, brief)
+                }
+                Output::Note(note) => self.others.pass_on(note),
                 Output::Report(tag, report) => self.sbc.report(self.path, tag, report),
                 // The call goes on if nobody waits for this any more.
                 Output::Begun(result) => _ = self.begun.take().map(|begun| begun.send(result)),

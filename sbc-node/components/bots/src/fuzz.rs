@@ -22,7 +22,8 @@ pub fn fuzz_input(data: &[u8]) {
                     let reply = messages.mark(&mark);
                     assert!(serde_json::from_str::<serde::de::IgnoredAny>(&reply).is_ok());
                 }
-                Ok(Order::Clear | Order::Transfer { .. } | Order::Keys(_)) | Err(_) => {}
+                Ok(Order::Clear | Order::Keys(_)) | Err(_) => {}
+                Ok(Order::Transfer(_) | Order::Cancel | Order::Accept) => {}
             }
         }
     }

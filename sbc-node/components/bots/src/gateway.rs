@@ -17,11 +17,11 @@ use sbc_sip::sip::{self, Limits, Message, Method};
 use tokio::sync::oneshot;
 
 use crate::bot::Bot;
-use crate::calls::{Calls, Inbox};
-use crate::driver::{Driver, RtpPort};
+use crate::calls::{Calls, Inbox, Mail};
+use crate::driver::{Driver, Others, RtpPort};
 use crate::protocol::Role;
 use crate::sbc::{Path, Sbc};
-use crate::session::{Budget, Session, Setup, role};
+use crate::session::{Brief, Budget, Note, Session, Setup, prepare_sounds, role};
 
 /// A dialog may be on no shard for a moment, and a call may need one to close its WebSocket.
 const ABSENT_MAX: Duration = Duration::from_millis(500);
@@ -44,6 +44,7 @@ impl Gateway {
     pub fn start(sbc: Arc<dyn Sbc>, media: IpAddr) -> io::Result<Arc<Gateway>> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().thread_name("bots").enable_all().build()?;
+        runtime.spawn_blocking(prepare_sounds);
         let gateway = Arc::new(Gateway {
             sbc,
             media,
@@ -79,7 +80,7 @@ impl Gateway {
         let found = self.calls.lock().find(&message);
         match (found, message.method()) {
             (Some((call, unwatched)), _) => {
-                _ = call.try_send((path, message));
+                _ = call.try_send(Mail::Sip(path, Box::new(message)));
                 if let Some(tag) = unwatched {
                     self.watch(path, tag);
                 }
@@ -153,19 +154,29 @@ impl Gateway {
         let setup = Setup {
             stats: Arc::clone(&bot.health.stats),
             budget: self.budget.clone(),
+            music: bot.music.clone(),
             ..Setup::new(bot.settings.clone(), call, addresses, rand::random())
         };
         Some((setup, ports))
     }
 
-    async fn answer(&self, bot: Arc<Bot>, call: String, path: Path, invite: Message, inbox: Inbox) {
+    async fn answer(
+        self: Arc<Self>,
+        bot: Arc<Bot>,
+        call: String,
+        path: Path,
+        invite: Message,
+        inbox: Inbox,
+    ) {
         let Some((setup, ports)) = self.prepare(&bot, call, role(&invite)) else {
             return self.respond(path, &invite, 503, "No Port For The Bot");
         };
         match Session::invited(Instant::now(), setup, &invite) {
             Ok(session) => {
                 let sbc = Arc::clone(&self.sbc);
-                Driver { session, bot, sbc, path, ports, inbox, begun: None }.run().await;
+                Driver { session, bot, sbc, others: self, path, ports, inbox, begun: None }
+                    .run()
+                    .await;
             }
             Err((status, reason)) => self.respond(path, &invite, status, reason),
         }
@@ -188,13 +199,33 @@ impl Gateway {
         let inbox = self.calls.lock().admit_outgoing(&key);
         let inbox = inbox.ok_or_else(|| unavailable("the node has too many calls with bots"))?;
         let (sender, begun) = oneshot::channel();
-        let (sbc, path) = (Arc::clone(&self.sbc), new.path);
+        let (sbc, others, path) = (Arc::clone(&self.sbc), self.clone(), new.path);
         self.spawn(
             key,
-            Driver { session, bot, sbc, path, ports, inbox, begun: Some(sender) }.run(),
+            Driver { session, bot, sbc, others, path, ports, inbox, begun: Some(sender) }.run(),
         );
         begun.await.unwrap_or_else(|_| Err(unavailable("the node stops")))?;
         Ok(new.id)
+    }
+
+    /// The error is the status for the bot.
+    async fn begin_briefing(
+        self: &Arc<Self>,
+        bot: Arc<Bot>,
+        path: Path,
+        brief: &Brief,
+    ) -> Result<(), u16> {
+        let new = self.sbc.new_call_beside(path).await.ok_or(503u16)?;
+        let (setup, ports) = self.prepare(&bot, new.id.clone(), Role::Party).ok_or(503u16)?;
+        let session = Session::briefing(Instant::now(), setup, &new, brief).map_err(|_| 400u16)?;
+        let key: Arc<str> = new.call_id.into();
+        let inbox = self.calls.lock().admit_outgoing(&key).ok_or(503u16)?;
+        let (sbc, others) = (Arc::clone(&self.sbc), self.clone());
+        self.spawn(
+            key,
+            Driver { session, bot, sbc, others, path, ports, inbox, begun: None }.run(),
+        );
+        Ok(())
     }
 
     /// Closes all WebSockets, and blocks for a moment so that the bots learn why.
@@ -214,6 +245,20 @@ impl Gateway {
             Some(Alarm::new(AlarmKind::Service, format!("bot {}", bot.settings.trunk), cause))
         };
         self.bots.read().values().filter_map(alarm).collect()
+    }
+}
+
+impl Others for Gateway {
+    fn brief(self: Arc<Self>, bot: Arc<Bot>, path: Path, brief: Box<Brief>) {
+        self.runtime.clone().spawn(async move {
+            if let Err(status) = self.begin_briefing(bot, path, &brief).await {
+                self.pass_on(Box::new(brief.failure(status)));
+            }
+        });
+    }
+
+    fn pass_on(&self, note: Box<Note>) {
+        self.calls.lock().pass_on(note);
     }
 }
 

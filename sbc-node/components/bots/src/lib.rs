@@ -10,6 +10,7 @@
 //! takeover need no second implementation. A bot that is a recorder gets a SIPREC INVITE, and only listens.
 //! `session` has all decisions about a call, and no I/O.
 
+mod answering;
 mod bot;
 mod calls;
 mod driver;

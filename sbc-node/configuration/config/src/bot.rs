@@ -13,6 +13,7 @@ use sbc_http::Url;
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::audio::sound_name;
 use super::convert::Context;
 use super::internal::{keys_of_peers, peer_of};
 use super::secret::{HeaderText, SecretText, UrlText};
@@ -60,6 +61,13 @@ pub(super) struct Bot {
     /// The number to which the caller is transferred when the bot is lost, by the routes of this trunk.
     /// Default: the call ends.
     on_loss: Option<Spanned<String>>,
+    /// The `[[sound]]` that a caller hears during a [warm transfer](bot-transfers.md#warm-transfers).
+    /// Default: a simple tune.
+    music: Option<Spanned<String>>,
+    /// Tells the bot whether a person or an [answering machine](bot-transfers.md#answering-machines) has taken
+    /// its call. Default: `false`.
+    #[serde(default)]
+    detect_machines: bool,
 }
 
 pub(super) fn complete(config: &mut TrunkConfig, bot: &Bot) {
@@ -127,6 +135,8 @@ fn one(
         token: endpoint.token,
         timeout: cx.span(raw.timeout.as_ref(), defaults.timeout),
         on_loss: raw.on_loss.as_ref().map(|number| number.get_ref().as_str().into()),
+        music: raw.music.as_ref().map(|name| sound_name(cx, file, name)),
+        detects_machines: raw.detect_machines,
         ..defaults
     }
 }

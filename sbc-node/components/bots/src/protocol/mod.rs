@@ -3,9 +3,12 @@
 mod twilio;
 mod vonage;
 
+use std::time::Duration;
+
 use media_dsp::DtmfEvent;
 use sbc_bot_types::{BotProtocol, BotSettings, Parameters, Tracks};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 const TRACKS: [&str; 2] = ["inbound", "outbound"];
@@ -43,11 +46,29 @@ pub(crate) enum Order {
     /// The text that [`Messages::mark`] returns to the bot.
     Mark(String),
     Clear,
-    Transfer {
-        to: String,
-        headers: Parameters,
-    },
+    /// A bot that has asked for a transfer waits for its outcome, so a bad one gets a reply too.
+    Transfer(Result<Transfer, Mistake>),
+    /// Gives a transfer up.
+    Cancel,
+    /// The person of a briefing takes the caller.
+    Accept,
     Keys(String),
+}
+
+#[derive(Debug, Default, Deserialize, PartialEq, Eq)]
+pub(crate) struct Transfer {
+    pub(crate) to: String,
+    #[serde(default)]
+    pub(crate) headers: Parameters,
+    /// The time in which the target must answer.
+    #[serde(default, deserialize_with = "seconds")]
+    pub(crate) timeout: Option<Duration>,
+    /// The parameters for the briefing of a warm transfer.
+    pub(crate) briefing: Option<Parameters>,
+}
+
+fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    Ok(Option::<u64>::deserialize(from)?.map(Duration::from_secs))
 }
 
 /// The fault of a message, in words that quote nothing.
@@ -86,8 +107,6 @@ pub(crate) trait Messages: Send {
 
     /// An event that we add to the protocol. `content` is an object.
     fn notice(&mut self, event: &str, content: Value) -> String;
-
-    fn transfer_failed(&mut self, status: u16) -> String;
 
     fn stop(&mut self, names: &Names<'_>) -> Option<String>;
 }

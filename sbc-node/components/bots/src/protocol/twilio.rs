@@ -1,4 +1,4 @@
-//! The messages of Twilio's Media Streams, and the two that we add: `transfer` and `keys`.
+//! The messages of Twilio's Media Streams, and those that we add.
 
 use data_encoding::BASE64;
 use media_dsp::DtmfEvent;
@@ -13,9 +13,6 @@ struct Envelope {
     event: String,
     media: Option<Media>,
     mark: Option<Mark>,
-    to: Option<String>,
-    #[serde(default)]
-    headers: Parameters,
     keys: Option<String>,
 }
 
@@ -67,10 +64,9 @@ impl Messages for Twilio {
             }
             "mark" => Ok(Order::Mark(envelope.mark.ok_or("mark has no mark.name")?.name)),
             "clear" => Ok(Order::Clear),
-            "transfer" => {
-                let to = envelope.to.ok_or("transfer has no to")?;
-                Ok(Order::Transfer { to, headers: envelope.headers })
-            }
+            "transfer" => Ok(Order::Transfer(super::json(&text))),
+            "cancel" => Ok(Order::Cancel),
+            "accept" => Ok(Order::Accept),
             "keys" => Ok(Order::Keys(envelope.keys.ok_or("keys has no keys")?)),
             _ => Err("its event is unknown"),
         }
@@ -119,10 +115,6 @@ impl Messages for Twilio {
 
     fn notice(&mut self, event: &str, content: Value) -> String {
         self.message(event, &content)
-    }
-
-    fn transfer_failed(&mut self, status: u16) -> String {
-        self.message("transfer", &json!({ "status": status }))
     }
 
     fn stop(&mut self, names: &Names<'_>) -> Option<String> {

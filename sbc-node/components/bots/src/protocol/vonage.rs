@@ -1,4 +1,4 @@
-//! The messages of the WebSockets of Vonage's Voice API, and the two that we add: `transfer` and `keys`.
+//! The messages of the WebSockets of Vonage's Voice API, and those that we add.
 
 use media_dsp::DtmfEvent;
 use sbc_bot_types::Parameters;
@@ -12,9 +12,6 @@ struct Action {
     action: String,
     #[serde(default)]
     payload: Value,
-    to: Option<String>,
-    #[serde(default)]
-    headers: Parameters,
     keys: Option<String>,
 }
 
@@ -24,19 +21,19 @@ pub(super) struct Vonage {
 
 impl Messages for Vonage {
     fn read(&self, data: Data) -> Result<Order, Mistake> {
-        let action: Action = match data {
+        let text = match data {
             Data::Binary(audio) if audio.len().is_multiple_of(2) => return Ok(Order::Audio(audio)),
             // All later samples would be noise.
             Data::Binary(_) => return Err("its audio ends within a sample of 16 bits"),
-            Data::Text(text) => super::json(&text)?,
+            Data::Text(text) => text,
         };
+        let action: Action = super::json(&text)?;
         match action.action.as_str() {
             "notify" => Ok(Order::Mark(action.payload.to_string())),
             "clear" => Ok(Order::Clear),
-            "transfer" => {
-                let to = action.to.ok_or("transfer has no to")?;
-                Ok(Order::Transfer { to, headers: action.headers })
-            }
+            "transfer" => Ok(Order::Transfer(super::json(&text))),
+            "cancel" => Ok(Order::Cancel),
+            "accept" => Ok(Order::Accept),
             "keys" => Ok(Order::Keys(action.keys.ok_or("keys has no keys")?)),
             _ => Err("its action is unknown"),
         }
@@ -82,10 +79,6 @@ impl Messages for Vonage {
     fn notice(&mut self, event: &str, mut content: Value) -> String {
         content["event"] = format!("websocket:{event}").into();
         content.to_string()
-    }
-
-    fn transfer_failed(&mut self, status: u16) -> String {
-        json!({ "event": "websocket:transfer", "status": status }).to_string()
     }
 
     fn stop(&mut self, _: &Names<'_>) -> Option<String> {

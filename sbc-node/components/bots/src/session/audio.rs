@@ -59,7 +59,7 @@ impl Format {
     }
 }
 
-fn samples(linear: &[u8]) -> Vec<i16> {
+pub(super) fn samples(linear: &[u8]) -> Vec<i16> {
     linear.as_chunks().0.iter().copied().map(i16::from_le_bytes).collect()
 }
 

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use media_dsp::Sound;
 use sbc_bot_types::{BotReport, BotSettings, NotCalled, Parameters};
 use sbc_sip::sip::Message;
 
+use super::briefing::{Brief, Note};
 use super::playout::Budget;
 use crate::bot::ConnectError;
 use crate::protocol::Data;
@@ -27,12 +29,15 @@ pub struct Setup {
     pub(crate) seed: u64,
     pub(crate) stats: Arc<Stats>,
     pub(crate) budget: Budget,
+    /// The sound that [`BotSettings::music`] names.
+    pub(crate) music: Option<Sound>,
 }
 
 impl Setup {
     /// For a session with counters and a budget of its own.
     pub fn new(settings: BotSettings, call: String, ports: Vec<SocketAddr>, seed: u64) -> Setup {
-        Setup { settings, call, ports, seed, stats: Arc::default(), budget: Budget::default() }
+        let (stats, budget) = Default::default();
+        Setup { settings, call, ports, seed, stats, budget, music: None }
     }
 }
 
@@ -41,6 +46,7 @@ pub enum Input<'a> {
     /// A packet of the track with this index.
     Rtp(usize, &'a [u8]),
     Link(LinkEvent),
+    Note(Box<Note>),
     /// The deadline has come.
     Tick,
     /// The shards no longer have the call, and have sent no BYE.
@@ -102,6 +108,10 @@ pub enum Output {
     Link(LinkOrder),
     /// For the CDR of the call in which the core has this tag.
     Report(String, BotReport),
+    /// Begins the second session of a warm transfer.
+    Brief(Box<Brief>),
+    /// For the other session of that transfer.
+    Note(Box<Note>),
     /// An outgoing call has its first response, or has failed before.
     Begun(Result<(), NotCalled>),
 }

@@ -5,11 +5,11 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::audio::FRAME;
-use super::dialog::{is_context, is_target};
+use super::briefing::Briefing;
 use super::playout::{Cue, MARK_BYTES_MAX};
 use super::report::milliseconds;
 use super::{BotState, CallState, LinkOrder, Output, Session, voice};
-use crate::protocol::{Data, Messages, Mistake, Order};
+use crate::protocol::{Data, Messages, Mistake, Order, Transfer};
 use crate::stats::count;
 
 impl Session {
@@ -51,13 +51,21 @@ impl Session {
                 self.tell(|messages| messages.cleared());
                 true
             }
-            Order::Transfer { to, headers } if !is_target(&to) || !is_context(&headers) => {
-                self.ignore(
-                    "a transfer takes a number or a URI, and 1 KiB of X- headers and User-to-User",
-                );
-                return self.report_transfer(400);
+            Order::Transfer(transfer) => match transfer.and_then(Transfer::checked) {
+                Ok(transfer) => self.playout.add_cue(Cue::Transfer(Box::new(transfer))),
+                Err(mistake) => {
+                    self.ignore(mistake);
+                    return self.report_transfer(400);
+                }
+            },
+            Order::Cancel => {
+                (0..self.playout.drop_transfers()).for_each(|_| self.report_transfer(487));
+                return self.cancel_transfer(now);
             }
-            Order::Transfer { to, headers } => self.playout.add_cue(Cue::Transfer { to, headers }),
+            Order::Accept if self.briefing.is_none() => {
+                return self.ignore("only a briefing accepts");
+            }
+            Order::Accept => self.playout.add_cue(Cue::Accept),
             Order::Keys(keys) => match voice::keys(&keys) {
                 Some(keys) => self.playout.add_cue(Cue::Keys(keys)),
                 None => return self.ignore("keys are up to 64 of 0 to 9, *, #, A to D, w and W"),
@@ -77,14 +85,15 @@ impl Session {
             match cue {
                 Cue::Mark(name) => self.tell(|messages| Some(messages.mark(&name))),
                 Cue::Keys(keys) => self.voice.press(keys),
-                Cue::Transfer { to, headers } => self.transfer(now, &to, &headers),
+                Cue::Transfer(transfer) => self.transfer(now, *transfer),
+                Cue::Accept => self.briefing.iter_mut().for_each(Briefing::accept),
             }
         }
     }
 
     /// Sends the audio and the digits of each track. They are dropped while no WebSocket is open.
     pub(super) fn pass_on_hearing(&mut self, now: Instant) {
-        let wanted = self.tracks().indexes();
+        let (wanted, is_waiting) = (self.tracks().indexes(), self.is_waiting());
         let CallState::Up(tracks) = &mut self.call else { return };
         let mut messages = match &mut self.bot {
             BotState::Open { messages, .. } => Some(messages),
@@ -96,7 +105,14 @@ impl Session {
         };
         for (track, hearing) in tracks.iter_mut().enumerate() {
             self.reporter.add_dropped(hearing.tick(now));
-            while let Some(frame) = hearing.next_frame() {
+            while let Some(mut frame) = hearing.next_frame() {
+                if let Some(by) = self.answerer.as_mut().and_then(|it| it.hear(&frame)) {
+                    self.reporter.current.answered_by = Some(by);
+                }
+                // A model would reply to all that a caller says while it believes itself on hold.
+                if is_waiting {
+                    frame.fill(self.format.silence());
+                }
                 match &mut messages {
                     Some(messages) if wanted.contains(&track) => {
                         let audio = messages.media(track, frame);
@@ -107,6 +123,9 @@ impl Session {
                 }
             }
             while let Some(event) = hearing.next_dtmf() {
+                if let Some(briefing) = &mut self.briefing {
+                    briefing.hear_key(event);
+                }
                 let dtmf = messages.as_mut().and_then(|messages| messages.dtmf(event));
                 self.out.extend(dtmf.map(LinkOrder::Text).map(Output::Link));
             }
@@ -121,10 +140,6 @@ impl Session {
         {
             self.tell(|messages| Some(messages.notice("hold", json!({ "held": is_held }))));
         }
-    }
-
-    pub(super) fn report_transfer(&mut self, status: u16) {
-        self.tell(|messages| Some(messages.transfer_failed(status)));
     }
 
     pub(super) fn tell(&mut self, write: impl FnOnce(&mut dyn Messages) -> Option<String>) {

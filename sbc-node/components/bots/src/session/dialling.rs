@@ -41,6 +41,7 @@ impl Session {
         let mut session =
             Session::with(now, setup, CallState::Dialling(state), dialog, Role::Party, media);
         session.awaits_begin = true;
+        session.detect_if_configured();
         session.order(LinkOrder::Probe);
         Ok(session)
     }
@@ -77,6 +78,9 @@ impl Session {
         };
         if status >= 200 || matches!(state, Dialling::Calling { .. }) {
             self.request = None;
+        }
+        if let Some(briefing) = &mut self.briefing {
+            briefing.follow_response(status);
         }
         match status {
             ..200 => self.tell_begin(Ok(())),

@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
 use sbc_bot_types::{BotSettings, NotCalled, OutgoingCall, Parameters};
-use sbc_sip::sip::{self, Builder, HeaderName, Message, Method, Scheme, UriRef};
+use sbc_sip::sip::value::FromValue as _;
+use sbc_sip::sip::{self, Builder, HeaderName, Message, Method, NameAddr, Scheme, UriRef};
 
 use super::Refusal;
+use super::briefing::Errand;
 use super::invite::{headers, numbers, with_numbers};
 use crate::sbc::NewCall;
 
@@ -27,6 +29,8 @@ pub(super) const REPEAT_FOR: Duration = Duration::from_secs(32);
 
 pub(super) struct Dialog {
     pub(super) parameters: Parameters,
+    /// Set for a briefing. The Contact holds it too.
+    pub(super) errand: Option<Errand>,
     peer: SocketAddr,
     contact: String,
     call_id: String,
@@ -56,9 +60,11 @@ impl Dialog {
                 (parameters(invite, settings), format!("{};tag={tag}", header(HeaderName::To)?))
             }
         };
+        let errand = invite.to_tag().and_then(|_| errand(invite));
         Ok(Dialog {
-            contact: contact(peer, &parameters),
+            contact: contact(peer, &parameters, errand.as_ref()),
             parameters,
+            errand,
             peer,
             call_id: header(HeaderName::CallId)?.to_owned(),
             tag,
@@ -87,14 +93,15 @@ impl Dialog {
         let (peer, sbc) = (new.path.peer, new.sbc.ip());
         let context = call.parameters.clone().into_iter().chain(headers.clone()).collect();
         let mut parameters = with_numbers(context, caller.clone(), to.clone());
-        if pack(&parameters).len() > PARAMETER_BYTES_MAX {
+        if !fits(&parameters) {
             return Err(NotCalled::Headers);
         }
         add_fitting(&mut parameters, unless_fixed(settings.sip_headers.clone(), settings));
         let target = format!("sip:{}@{sbc}", sip::escape_user(to));
         Ok(Dialog {
-            contact: contact(peer, &parameters),
+            contact: contact(peer, &parameters, None),
             parameters,
+            errand: None,
             peer,
             call_id: new.call_id.clone(),
             tag: format!("{tag:x}"),
@@ -104,6 +111,35 @@ impl Dialog {
             target,
             seq: FIRST_SEQ,
         })
+    }
+
+    /// Makes an outgoing call the briefing of a [target](is_target).
+    pub(super) fn brief(&mut self, to: &str, errand: &Errand) {
+        self.target = self.uri_of(to);
+        self.remote = format!("<{}>", self.target);
+        self.contact = contact(self.peer, &self.parameters, Some(errand));
+        self.errand = Some(errand.clone());
+    }
+
+    /// The name by which the gateway finds this call.
+    pub(super) fn address(&self) -> &str {
+        if self.remote_tag.is_empty() { &self.call_id } else { &self.remote_tag }
+    }
+
+    /// The number at which the bot was called, or from which it has called.
+    pub(super) fn own_number(&self) -> Option<String> {
+        let uri = NameAddr::from_value(&self.local).ok()?.uri().ok()?;
+        Some(uri.user_decoded().into_owned()).filter(|number| !number.is_empty())
+    }
+
+    /// This dialog as the value of Target-Dialog (RFC 4538 §7).
+    pub(super) fn as_target(&self) -> String {
+        format!("{};local-tag={};remote-tag={}", self.call_id, self.remote_tag, self.tag)
+    }
+
+    /// This dialog as the value of Replaces in a URI (RFC 3891 §6.1). Its parts are hexadecimal digits.
+    pub(super) fn as_replaced(&self) -> String {
+        format!("{}%3Bto-tag%3D{}%3Bfrom-tag%3D{}", self.call_id, self.remote_tag, self.tag)
     }
 
     /// The INVITE of an outgoing call, and its CSeq.
@@ -173,11 +209,11 @@ impl Dialog {
         out
     }
 
-    /// The REFER that transfers the caller to a [target](is_target), and its CSeq.
-    pub(super) fn refer(&mut self, to: &str, headers: &Parameters) -> (Bytes, u32) {
+    /// The REFER for a URI, and its CSeq.
+    pub(super) fn refer(&mut self, uri: &str, headers: &Parameters) -> (Bytes, u32) {
         let (mut out, seq) = self.request(&Method::Refer);
         out.header(HeaderName::Contact, &self.contact);
-        out.header(HeaderName::ReferTo, format_args!("<{}>", self.uri_of(to)));
+        out.header(HeaderName::ReferTo, format_args!("<{uri}>"));
         for (name, value) in headers {
             out.other(name, value);
         }
@@ -251,18 +287,30 @@ fn add_fitting(all: &mut Parameters, more: Parameters) {
     more.sort_by_key(|(name, value)| name.len() + value.len());
     for (name, value) in more {
         all.insert(name.clone(), value);
-        if pack(all).len() > PARAMETER_BYTES_MAX {
+        if !fits(all) {
             all.remove(&name);
         }
     }
+}
+
+/// Whether the Contact has room for these parameters.
+pub(super) fn fits(parameters: &Parameters) -> bool {
+    pack(parameters).len() <= PARAMETER_BYTES_MAX
 }
 
 fn pack(parameters: &Parameters) -> Vec<u8> {
     serde_json::to_vec(parameters).unwrap_or_default()
 }
 
-fn contact(peer: SocketAddr, parameters: &Parameters) -> String {
-    format!("<sip:bot@{peer};p={}>", BASE64URL_NOPAD.encode(&pack(parameters)))
+fn contact(peer: SocketAddr, parameters: &Parameters, errand: Option<&Errand>) -> String {
+    let errand = errand.map(|Errand { caller, number }| format!(";for={caller}.{number}"));
+    let packed = BASE64URL_NOPAD.encode(&pack(parameters));
+    format!("<sip:bot@{peer};p={packed}{}>", errand.unwrap_or_default())
+}
+
+fn errand(invite: &Message) -> Option<Errand> {
+    let (caller, number) = invite.request_uri().ok()?.params().get("for")?.rsplit_once('.')?;
+    Some(Errand { caller: caller.to_owned(), number: number.parse().ok()? })
 }
 
 fn resumed(invite: &Message) -> Option<Parameters> {

@@ -10,7 +10,9 @@
 //!                                                      └─ the queue is played ─▶ Gone
 //! ```
 
+mod answerer;
 mod audio;
+mod briefing;
 mod contract;
 mod conversation;
 mod dialling;
@@ -18,6 +20,7 @@ mod dialog;
 mod digits;
 mod hearing;
 mod invite;
+mod music;
 mod offer;
 mod pacing;
 mod placeholders;
@@ -28,6 +31,7 @@ mod signalling;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod voice;
 
 use std::collections::VecDeque;
@@ -37,7 +41,10 @@ use bytes::Bytes;
 use sbc_bot_types::Parameters;
 use sbc_sip::sip::Message;
 
+use self::answerer::Answerer;
 use self::audio::{FRAME, Format};
+use self::briefing::Briefing;
+pub use self::briefing::{Brief, Note};
 pub use self::contract::{
     CloseCode, Handshake, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, Setup,
 };
@@ -45,6 +52,7 @@ use self::dialling::Dialling;
 use self::dialog::{Dialog, Repeated};
 use self::hearing::Hearing;
 pub(crate) use self::invite::role;
+pub(crate) use self::music::prepare_sounds;
 use self::offer::Media;
 use self::placeholders::Place;
 pub(crate) use self::playout::Budget;
@@ -52,8 +60,9 @@ use self::playout::Playout;
 use self::report::Reporter;
 use self::retries::Retries;
 use self::stream::{StreamEnd, StreamPlan};
+use self::transfer::Transfers;
 use self::voice::Voice;
-use crate::protocol::{Messages, Role};
+use crate::protocol::{Messages, Role, Transfer};
 use crate::sbc::NewCall;
 
 /// The frames that are made up for after a pause of the process. More would reach the caller as a burst.
@@ -118,8 +127,10 @@ pub struct Session {
     ok: Option<Repeated>,
     /// Our request that lacks its response.
     request: Option<Repeated>,
-    is_transferring: bool,
-    transfers: u32,
+    transfers: Transfers,
+    /// Set in the second session of a warm transfer.
+    briefing: Option<Briefing>,
+    answerer: Option<Box<Answerer>>,
     plan: StreamPlan,
     /// The stream continues one that was lost, or that another node had.
     is_resumed: bool,
@@ -156,6 +167,7 @@ impl Session {
         if invite.to_tag().is_some() {
             // The caller is connected already, and a failure is a loss like any other.
             session.is_resumed = true;
+            session.briefing = session.dialog.errand.clone().map(|it| Briefing::resumed(now, it));
             session.accept(now);
         } else {
             session.respond_to_invite(invite, 100);
@@ -167,6 +179,10 @@ impl Session {
 
     /// The first step of an incoming call, of an outgoing one at its answer, and after a takeover.
     fn begin(&mut self, now: Instant) {
+        // Its stream comes with a note.
+        if self.briefing.is_some() {
+            return;
+        }
         self.connects_since = now;
         let url = self.fill_in(&self.setup.settings.url, Place::Url);
         self.open_stream(now, StreamPlan { url, parameters: Parameters::new() });
@@ -182,9 +198,9 @@ impl Session {
         let is_lost = end == StreamEnd::Lost;
         self.end_call(is_lost);
         if let (true, Role::Party, Some(to)) =
-            (is_lost, self.role, self.setup.settings.on_loss.clone())
+            (is_lost && self.briefing.is_none(), self.role, self.setup.settings.on_loss.clone())
         {
-            self.refer(now, &to, &Parameters::new());
+            self.refer(now, &Transfer { to: to.to_string(), ..Transfer::default() });
         }
     }
 
@@ -213,8 +229,9 @@ impl Session {
             last_invite: None,
             ok: None,
             request: None,
-            is_transferring: false,
-            transfers: 0,
+            transfers: Transfers::default(),
+            briefing: None,
+            answerer: None,
             plan: StreamPlan::default(),
             is_resumed: false,
             connections: 0,
@@ -241,12 +258,16 @@ impl Session {
             }
             (Input::Rtp(..), _) => {}
             (Input::Link(event), _) => self.follow_link(now, event),
+            (Input::Note(note), _) => self.read_note(now, *note),
             (Input::Tick, _) => self.tick(now),
             (Input::Left, _) => {
                 self.order(LinkOrder::Close(CloseCode::Restart));
                 self.call = CallState::Over;
+                // It goes on elsewhere, and has not failed.
+                self.briefing = None;
             }
         }
+        self.lead_briefing(now);
     }
 
     pub fn poll(&mut self) -> Option<Output> {
@@ -273,6 +294,8 @@ impl Session {
         }
         self.pass_on_hearing(now);
         self.report_hold();
+        self.report_answerer();
+        self.watch_transfer(now);
         self.watch_link(now);
         self.ring(now);
         self.watch_dialling(now);
@@ -315,7 +338,8 @@ impl Session {
             self.playout.clear();
             self.voice.release();
         }
-        let is_busy = !self.playout.is_empty() || self.voice.is_dialling() || self.is_transferring;
+        let is_busy =
+            !self.playout.is_empty() || self.voice.is_dialling() || self.is_transferring();
         if is_busy || !matches!(self.call, CallState::Up(_)) {
             return;
         }

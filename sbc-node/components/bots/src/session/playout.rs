@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use sbc_bot_types::Parameters;
-
 use super::audio::{FRAME_TICKS, Format};
 use super::pacing::Pacing;
 use super::voice::Key;
+use crate::protocol::Transfer;
 
 /// Two minutes.
 pub(super) const AUDIO_TICKS_MAX: u32 = 120 * 8_000;
@@ -41,7 +40,8 @@ impl Budget {
 pub(super) enum Cue {
     Mark(String),
     Keys(Vec<Key>),
-    Transfer { to: String, headers: Parameters },
+    Transfer(Box<Transfer>),
+    Accept,
 }
 
 impl Cue {
@@ -49,7 +49,7 @@ impl Cue {
     fn cost(&self) -> usize {
         match self {
             Cue::Mark(name) => MARK_COST_BYTES + name.len(),
-            Cue::Keys(_) | Cue::Transfer { .. } => 2 * MARK_BYTES_MAX,
+            Cue::Keys(_) | Cue::Transfer(_) | Cue::Accept => 2 * MARK_BYTES_MAX,
         }
     }
 }
@@ -111,6 +111,20 @@ impl Playout {
         self.clear();
         while self.next_cue().is_some() {}
         queued
+    }
+
+    /// Drops the transfers that wait, and returns their number.
+    pub(super) fn drop_transfers(&mut self) -> usize {
+        let before = self.cues.len();
+        self.cues.retain(|(_, cue)| {
+            let is_transfer = matches!(cue, Cue::Transfer(_));
+            if is_transfer {
+                self.cue_bytes -= cue.cost();
+                self.budget.give_back(cue.cost());
+            }
+            !is_transfer
+        });
+        before - self.cues.len()
     }
 
     pub(super) fn queued(&self) -> Duration {

@@ -1,9 +1,9 @@
-//! The SIP of a session: answers the core's requests, and sends BYE and REFER. `dialling.rs` has our INVITE.
+//! The SIP of a session: answers the core's requests, and sends BYE. `dialling.rs` has our INVITE, and
+//! `transfer.rs` our REFER.
 
 use std::time::Instant;
 
 use bytes::Bytes;
-use sbc_bot_types::Parameters;
 use sbc_sip::sip::{HeaderName, Message, Method, dtmf_relay};
 
 use super::dialog::Repeated;
@@ -11,9 +11,6 @@ use super::hearing::Hearing;
 use super::invite::sdp;
 use super::offer::Media;
 use super::{CallState, Output, Session};
-
-/// Our CSeq must stay below that of the gateway after the next takeover.
-const TRANSFERS_MAX: u32 = 32;
 
 impl Session {
     pub(super) fn receive_sip(&mut self, now: Instant, message: &Message) {
@@ -34,9 +31,8 @@ impl Session {
             }
             Some(Method::Notify) => {
                 self.respond(message, 200);
-                // After a success the core sends BYE.
-                if let Some(status @ 300..) = status_in(message.body()) {
-                    self.fail_transfer(status);
+                if let Some(status) = status_in(message.body()) {
+                    self.follow_transfer(status);
                 }
             }
             Some(Method::Info) => {
@@ -165,7 +161,7 @@ impl Session {
         match self.call {
             CallState::Ending => self.call = CallState::Over,
             CallState::Dialling(_) if status == 408 => self.time_out(),
-            _ if status >= 300 => self.fail_transfer(status),
+            _ if status >= 300 => self.follow_refusal(seq, status),
             _ => {}
         }
     }
@@ -178,30 +174,6 @@ impl Session {
         self.send_request(now, seq, bye.finish());
         self.stop_bot();
         self.call = CallState::Ending;
-    }
-
-    /// Transfers the caller as the bot has asked.
-    pub(super) fn transfer(&mut self, now: Instant, to: &str, headers: &Parameters) {
-        if self.is_transferring {
-            return self.report_transfer(491);
-        }
-        if self.transfers == TRANSFERS_MAX {
-            return self.report_transfer(403);
-        }
-        self.transfers += 1;
-        self.refer(now, to, headers);
-    }
-
-    pub(super) fn refer(&mut self, now: Instant, to: &str, headers: &Parameters) {
-        self.is_transferring = true;
-        let (refer, seq) = self.dialog.refer(to, headers);
-        self.send_request(now, seq, refer);
-    }
-
-    fn fail_transfer(&mut self, status: u16) {
-        if std::mem::take(&mut self.is_transferring) {
-            self.report_transfer(status);
-        }
     }
 
     pub(super) fn repeat_sip(&mut self, now: Instant) {

@@ -22,7 +22,7 @@ const PING_EVERY: Duration = Duration::from_secs(5);
 const REFUSAL_WITHIN: Duration = Duration::from_millis(500);
 
 /// The WebSocket that a call is to have.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct StreamPlan {
     pub(super) url: String,
     /// They replace the call's parameters of the same names.

@@ -7,6 +7,7 @@ use media_dsp::{DtmfWriter, Header};
 use media_types::{Digit, EventFormat};
 
 use super::audio::{FRAME_TICKS, Format, FromBot};
+use super::music::Music;
 use super::playout::Playout;
 
 const DIGIT_MS: u16 = 120;
@@ -37,6 +38,7 @@ pub(super) struct Voice {
     converter: FromBot,
     keys: VecDeque<Key>,
     writer: Option<DtmfWriter>,
+    pub(super) music: Option<Music>,
 }
 
 impl Voice {
@@ -44,7 +46,7 @@ impl Voice {
         let converter = FromBot::new(format);
         let payload_type = converter.payload_type();
         let header = Header { marker: true, payload_type, ssrc, ..Header::default() };
-        Voice { header, converter, keys: VecDeque::new(), writer: None }
+        Voice { header, converter, keys: VecDeque::new(), writer: None, music: None }
     }
 
     /// Must not be called while it [is dialling](Voice::is_dialling).
@@ -101,7 +103,10 @@ impl Voice {
                 let header = Header { marker, payload_type, timestamp: digit.timestamp, ..header };
                 header.packet(digit.payload, 0)
             }),
-            None => Some(header.packet(&self.converter.convert(frame), 0)),
+            None => {
+                let music = self.music.as_mut().and_then(|music| music.cover(&frame));
+                Some(header.packet(&music.unwrap_or_else(|| self.converter.convert(frame)), 0))
+            }
         };
         self.writer.take_if(|writer| !writer.is_busy());
         self.header.marker = false;

@@ -63,7 +63,8 @@ impl Port for Bots {
 
 impl Component for Bots {
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
-        let bots = new.bots.iter().map(bot).collect::<anyhow::Result<Vec<Bot>>>()?;
+        let bots = new.bots.iter().map(|settings| bot(settings, new));
+        let bots = bots.collect::<anyhow::Result<Vec<Bot>>>()?;
         // A gateway without bots does nothing, so it may stay if the configuration is refused.
         let media = new.media.policy.internal.filter(|_| !bots.is_empty());
         if let (Some(media), None) = (media, self.gateway.get()) {
@@ -103,8 +104,10 @@ impl Source for Bots {
     }
 }
 
-fn bot(settings: &BotSettings) -> anyhow::Result<Bot> {
-    Bot::new(settings.clone()).with_context(|| format!("the bot of trunk \"{}\"", settings.trunk))
+fn bot(settings: &BotSettings, config: &Config) -> anyhow::Result<Bot> {
+    let music = settings.music.as_ref().and_then(|name| config.media.sounds.get(name).cloned());
+    let bot = Bot::new(settings.clone()).map(|bot| bot.with_music(music));
+    bot.with_context(|| format!("the bot of trunk \"{}\"", settings.trunk))
 }
 
 struct ToShards(Arc<Shards>);
@@ -126,6 +129,15 @@ impl Sbc for ToShards {
         Box::pin(async move {
             let (shard, InternalCall { interface, call_id, id, .. }) = name_call(&self.0).await?;
             let path = Path { shard, interface, peer };
+            Some(NewCall { path, sbc: INTERNAL, call_id, id: id.to_string() })
+        })
+    }
+
+    fn new_call_beside(&self, path: Path) -> BoxFuture<'_, Option<NewCall>> {
+        Box::pin(async move {
+            let shard = u32::try_from(path.shard).ok()?;
+            let named = self.0.ask_any(move |core, _, _| core.name_internal_call_at(shard)).await;
+            let InternalCall { call_id, id, .. } = named??;
             Some(NewCall { path, sbc: INTERNAL, call_id, id: id.to_string() })
         })
     }

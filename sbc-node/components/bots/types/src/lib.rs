@@ -100,6 +100,9 @@ pub struct BotSettings {
     pub token: Option<Secret>,
     pub timeout: Duration,
     pub on_loss: Option<Arc<str>>,
+    /// The name of the sound that a caller hears in a warm transfer.
+    pub music: Option<Arc<str>>,
+    pub detects_machines: bool,
 }
 
 impl BotSettings {
@@ -122,6 +125,8 @@ impl BotSettings {
             token: None,
             timeout: Duration::from_secs(3),
             on_loss: None,
+            music: None,
+            detects_machines: false,
         }
     }
 

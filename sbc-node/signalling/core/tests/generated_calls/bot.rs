@@ -174,6 +174,7 @@ impl Gateway {
                         self.orders.push(ComponentOrder::Bot(tag.into(), report))
                     }
                     Output::Link(LinkOrder::Audio(_)) | Output::Rtp(_) | Output::Begun(_) => {}
+                    Output::Brief(_) | Output::Note(_) => unreachable!("no step transfers warmly"),
                 }
                 event.into_iter().for_each(|event| call.session.handle(now, Input::Link(event)));
             }

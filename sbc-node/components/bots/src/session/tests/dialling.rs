@@ -35,7 +35,7 @@ fn connected() -> (World, Message) {
     (w, invite)
 }
 
-fn respond(w: &mut World, invite: &Message, status: u16) {
+pub(super) fn respond(w: &mut World, invite: &Message, status: u16) {
     let mut response = sip::response(invite, status, "", (status > 100).then_some("core"), None);
     response.header(HeaderName::Contact, "<sip:core@127.0.0.9>");
     let response = response.finish_with("application/sdp", OFFER.as_bytes());

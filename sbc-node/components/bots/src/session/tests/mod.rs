@@ -4,6 +4,7 @@ mod dialling;
 mod digits;
 mod life;
 mod timing;
+mod transfers;
 mod vonage;
 
 use std::sync::Arc;
@@ -66,6 +67,8 @@ struct World {
     binaries: Vec<Vec<u8>>,
     reports: Vec<BotReport>,
     begun: Vec<Result<(), NotCalled>>,
+    briefs: Vec<Brief>,
+    notes: Vec<Note>,
     answers_pings: bool,
 }
 
@@ -88,6 +91,8 @@ impl World {
             binaries,
             reports,
             begun,
+            briefs: Vec::new(),
+            notes: Vec::new(),
             answers_pings,
         };
         world.drain();
@@ -155,6 +160,8 @@ impl World {
                     assert_eq!(tag, "core");
                     self.reports.push(report);
                 }
+                Output::Brief(brief) => self.briefs.push(*brief),
+                Output::Note(note) => self.notes.push(*note),
                 Output::Begun(result) => self.begun.push(result),
                 Output::Link(order) => self.orders.push(order),
             }
@@ -636,7 +643,9 @@ fn a_listener_gets_both_tracks_in_one_law_and_no_dtmf_and_can_do_nothing_rfc7866
 }
 
 fn nonsense() -> impl Strategy<Value = String> {
-    let event = prop::sample::select(vec!["media", "mark", "clear", "transfer", "keys", "other"]);
+    let event = prop::sample::select(vec![
+        "media", "mark", "clear", "transfer", "cancel", "accept", "keys", "other",
+    ]);
     let text =
         prop_oneof![any::<String>(), "[0-9A-D*#]{0,70}", "X-[a-z]{1,3}", "([A-Za-z]{4}){0,99}"];
     let message = (event, text.clone(), text).prop_map(|(event, one, other)| {

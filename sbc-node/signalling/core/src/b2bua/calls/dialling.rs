@@ -41,7 +41,7 @@ impl CallTable {
         if request.flow.local == INTERNAL && request.message.has(HeaderName::TargetDialog) {
             briefing = self.briefing(cx, &request.message);
             if briefing.is_none() {
-                return refuse_call(cx, &request.incoming(), &Refuse::new(481, ""));
+                return refuse_call(cx, &request.incoming(), &Refuse::new(403, ""));
             }
         }
         if let Some(new) = Candidate::received(cx, request, briefing, self) {
@@ -49,7 +49,8 @@ impl CallTable {
         }
     }
 
-    /// The call that the Target-Dialog of a bot's INVITE names, if it is up on this shard.
+    /// The call that the Target-Dialog of a bot's INVITE names, if it is up on this shard, and the bot may
+    /// transfer it.
     fn briefing(&mut self, cx: &mut Cx<'_>, invite: &Message) -> Option<Box<Briefing>> {
         let named = invite.first::<value::DialogRef<'_>>(HeaderName::TargetDialog).ok()??;
         let dialog = cx.env.dialogs.find(named.to_tag)?;

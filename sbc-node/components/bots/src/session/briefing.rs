@@ -1,0 +1,283 @@
+//! The call in which the bot briefs a person for a warm transfer. It is an outgoing call with a session and a
+//! WebSocket of its own.
+//!
+//! ```text
+//! caller's session ── Brief ──▶ gateway ──▶ briefing's session
+//!                  ◀── its stage, at each change and five times a second ──
+//!                  ── Waits or Dismissed; the gateway's Absent ──▶
+//! ```
+//!
+//! A note has the whole state, so any may be lost. The only state for a takeover is the [`Errand`] in the
+//! briefing's Contact: the next node's session sends notes again, and these make the caller wait again.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use media_dsp::DtmfEvent;
+use sbc_bot_types::{NotCalled, OutgoingCall};
+
+use super::dialling::Dialling;
+use super::dialog::Dialog;
+use super::offer::Media;
+use super::stream::StreamPlan;
+use super::{BotState, CallState, Output, Session, Setup};
+use crate::protocol::{Role, Transfer};
+use crate::sbc::NewCall;
+
+const NOTE_EVERY: Duration = Duration::from_millis(200);
+const RING_FOR: Duration = Duration::from_secs(30);
+const TALK_MAX: Duration = Duration::from_secs(180);
+/// The time that the bot has to tell the person that nobody waits any more.
+const FAREWELL: Duration = Duration::from_secs(15);
+/// Two calls that move to another node do not leave at the same moment, nor arrive.
+const LEAVES_WITHIN: Duration = Duration::from_millis(600);
+const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
+
+/// The warm transfer that a briefing belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Errand {
+    /// The core's tag in the caller's dialog.
+    pub(super) caller: String,
+    /// Tells the transfers of one call apart.
+    pub(super) number: u64,
+}
+
+/// The order to begin a briefing on the shard of the caller's call.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Brief {
+    pub(super) errand: Errand,
+    /// The caller's dialog, for Target-Dialog.
+    pub(super) dialog: String,
+    pub(super) call_sid: String,
+    pub(super) from: String,
+    pub(super) transfer: Transfer,
+}
+
+impl Brief {
+    /// The note for a briefing that could not begin.
+    pub(crate) fn failure(&self, status: u16) -> Note {
+        let word = Word::Briefing { stage: Stage::Failed(status), replaces: String::new() };
+        Note {
+            to: self.errand.caller.clone(),
+            from: String::new(),
+            number: self.errand.number,
+            word,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Calling,
+    Ringing,
+    Talking,
+    Accepted,
+    /// With the status for the bot.
+    Failed(u16),
+}
+
+/// A message between the two sessions of a warm transfer. The core's tag names a session, and so does the
+/// Call-ID of an outgoing call.
+#[derive(PartialEq, Eq)]
+pub struct Note {
+    pub(crate) to: String,
+    from: String,
+    pub(super) number: u64,
+    word: Word,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Word {
+    /// `replaces` names the briefing's dialog, escaped for a URI.
+    Briefing {
+        stage: Stage,
+        replaces: String,
+    },
+    /// With the caller's stream. Its URL may hold credentials, so no Contact has it.
+    Waits(StreamPlan),
+    Dismissed,
+    Absent,
+}
+
+impl Note {
+    pub(super) fn reply(&self, word: Word) -> Note {
+        Note { to: self.from.clone(), from: self.to.clone(), number: self.number, word }
+    }
+
+    /// The reply if no session has the note's address. A reply gets none.
+    pub(crate) fn returned(&self) -> Option<Note> {
+        matches!(self.word, Word::Briefing { .. }).then(|| self.reply(Word::Absent))
+    }
+}
+
+impl fmt::Debug for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Note").field("to", &self.to).finish_non_exhaustive()
+    }
+}
+
+pub(super) struct Briefing {
+    errand: Errand,
+    stage: Stage,
+    /// The stage in the last note, and the time of the next.
+    told: (Stage, Instant),
+    /// The end of the present stage.
+    ends: Instant,
+    /// Until then the caller counts as waiting, even if the gateway has no such call.
+    expected_until: Instant,
+    is_abandoned: bool,
+    stream: Stream,
+}
+
+enum Stream {
+    Unknown,
+    Known(StreamPlan),
+    Begun,
+}
+
+impl Briefing {
+    fn new(now: Instant, errand: Errand, ends: Instant, expected_until: Instant) -> Briefing {
+        let (stage, stream) = (Stage::Calling, Stream::Unknown);
+        let told = (stage, now);
+        Briefing { errand, stage, told, ends, expected_until, is_abandoned: false, stream }
+    }
+
+    pub(super) fn resumed(now: Instant, errand: Errand) -> Briefing {
+        Briefing::new(now, errand, now + TALK_MAX, now + ARRIVES_WITHIN)
+    }
+
+    /// Takes a response to the INVITE.
+    pub(super) fn follow_response(&mut self, status: u16) {
+        match status {
+            180..200 if self.stage == Stage::Calling => self.stage = Stage::Ringing,
+            300.. => self.fail(status),
+            _ => {}
+        }
+    }
+
+    pub(super) fn hear_key(&mut self, event: DtmfEvent) {
+        match event {
+            DtmfEvent::Down(digit) if digit.key() == '1' => self.accept(),
+            DtmfEvent::Down(digit) if digit.key() == '2' && self.stage == Stage::Talking => {
+                self.fail(603);
+            }
+            DtmfEvent::Down(_) | DtmfEvent::Up(_) => {}
+        }
+    }
+
+    pub(super) fn accept(&mut self) {
+        if self.stage == Stage::Talking {
+            self.stage = Stage::Accepted;
+        }
+    }
+
+    /// The first cause counts.
+    fn fail(&mut self, status: u16) {
+        if !matches!(self.stage, Stage::Failed(_)) {
+            self.stage = Stage::Failed(status);
+        }
+    }
+}
+
+impl Session {
+    /// Calls the person of a warm transfer.
+    ///
+    /// # Errors
+    /// The parameters are too large.
+    pub fn briefing(
+        now: Instant,
+        setup: Setup,
+        new: &NewCall,
+        brief: &Brief,
+    ) -> Result<Session, NotCalled> {
+        let Transfer { to, headers, timeout, briefing } = &brief.transfer;
+        let mut parameters = briefing.clone().unwrap_or_default();
+        parameters.insert("briefing_for".to_owned(), brief.call_sid.clone());
+        let mut call = OutgoingCall {
+            to: to[..to.floor_char_boundary(64)].to_owned(),
+            caller: brief.from[..brief.from.floor_char_boundary(64)].to_owned(),
+            headers: headers.clone(),
+            parameters,
+            ..OutgoingCall::default()
+        };
+        let mut dialog = Dialog::outgoing(new, &call, &setup.settings, setup.seed)?;
+        dialog.brief(to, &brief.errand);
+        call.headers.insert("Target-Dialog".to_owned(), brief.dialog.clone());
+        let state = CallState::Dialling(Dialling::Connecting(call.headers));
+        let media = Media::first(&setup);
+        let mut session = Session::with(now, setup, state, dialog, Role::Party, media);
+        let ends = now + timeout.unwrap_or(RING_FOR);
+        session.briefing = Some(Briefing::new(now, brief.errand.clone(), ends, now));
+        session.detect_if_configured();
+        session.send_invite(now);
+        Ok(session)
+    }
+
+    /// Whether the person has accepted, and waits to be joined with the caller.
+    pub(super) fn is_accepted(&self) -> bool {
+        self.briefing.as_ref().is_some_and(|it| it.stage == Stage::Accepted && !it.is_abandoned)
+    }
+
+    pub(super) fn read_note(&mut self, now: Instant, note: Note) {
+        if let Word::Briefing { stage, replaces } = &note.word {
+            return self.follow_briefing(now, &note, *stage, replaces);
+        }
+        let Some(briefing) = self.briefing.as_mut().filter(|it| !it.is_abandoned) else { return };
+        match note.word {
+            Word::Waits(plan) => {
+                briefing.expected_until = now + LEAVES_WITHIN;
+                if matches!(briefing.stream, Stream::Unknown) && !plan.url.is_empty() {
+                    briefing.stream = Stream::Known(plan);
+                }
+            }
+            Word::Absent if now < briefing.expected_until => {}
+            Word::Absent | Word::Dismissed | Word::Briefing { .. } => {
+                briefing.is_abandoned = true;
+                let has_bot = matches!(self.bot, BotState::Open { .. });
+                briefing.ends = if has_bot { now + FAREWELL } else { now };
+                self.report_progress("abandoned");
+            }
+        }
+    }
+
+    /// Brings the briefing up to date with its call, and the call with it. It runs after each input.
+    pub(super) fn lead_briefing(&mut self, now: Instant) {
+        let Some(briefing) = &mut self.briefing else { return };
+        let is_up = matches!(self.call, CallState::Up(_));
+        if is_up
+            && matches!(briefing.stage, Stage::Calling | Stage::Ringing)
+            && !briefing.is_abandoned
+        {
+            briefing.stage = Stage::Talking;
+            briefing.ends = now + TALK_MAX;
+        }
+        if briefing.ends <= now {
+            briefing.fail(408);
+        }
+        if matches!(self.call, CallState::Ending | CallState::Over) {
+            briefing.fail(if self.reporter.current.is_lost { 503 } else { 603 });
+        }
+        let stage = briefing.stage;
+        if !briefing.is_abandoned && (briefing.told.0 != stage || briefing.told.1 <= now) {
+            briefing.told = (stage, now + NOTE_EVERY);
+            self.out.push_back(Output::Note(Box::new(Note {
+                to: briefing.errand.caller.clone(),
+                from: self.dialog.address().to_owned(),
+                number: briefing.errand.number,
+                word: Word::Briefing { stage, replaces: self.dialog.as_replaced() },
+            })));
+        }
+        match (stage, &mut self.call, &mut briefing.stream) {
+            (Stage::Failed(_), CallState::Dialling(Dialling::Calling { until }), _) => *until = now,
+            (Stage::Failed(_), CallState::Up(_), _) => self.hang_up(now, false),
+            (Stage::Talking, CallState::Up(_), Stream::Known(plan)) => {
+                let mut plan = std::mem::take(plan);
+                briefing.stream = Stream::Begun;
+                plan.parameters.retain(|name, _| !self.dialog.parameters.contains_key(name));
+                self.connects_since = now;
+                self.open_stream(now, plan);
+            }
+            (_, _, _) => {}
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! The transfers of a call's caller, by REFER. A warm one first has a second session, which `briefing.rs`
+//! describes, and then joins the two calls by a REFER with Replaces (RFC 5589 §7.3).
+//!
+//! ```text
+//! Idle ─ REFER ─▶ Cold ─ the target answers ──────────────────────▶ the core's BYE
+//!   └─▶ Waiting ─ the person accepts, REFER ─▶ Joining ───────────▶
+//! ```
+//!
+//! Each failure leads back to `Idle`. After a takeover, a note of the briefing leads to `Waiting`.
+
+use std::time::{Duration, Instant};
+
+use sbc_bot_types::Parameters;
+use serde_json::json;
+
+use super::briefing::{Brief, Errand, Note, Stage, Word};
+use super::dialog::{is_context, is_target};
+use super::music::{self, Music};
+use super::{CallState, Output, Session};
+use crate::protocol::{Mistake, Transfer};
+
+/// Our CSeq must stay below that of the gateway after the next takeover, which is 1,000 more.
+const TRANSFERS_MAX: u32 = 32;
+const JOINS_MAX: u8 = 20;
+const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+/// A briefing that sends no note for this time has gone to another node.
+const NOTE_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Transfers {
+    state: State,
+    /// The transfers that have begun on this node.
+    count: u32,
+    /// The status of the last transfer, if that has failed.
+    pub(super) last_failure: Option<u16>,
+}
+
+#[derive(Default)]
+enum State {
+    #[default]
+    Idle,
+    Cold {
+        /// The CSeq of the REFER.
+        seq: u32,
+        rings: bool,
+        end: End,
+    },
+    Waiting(Wait),
+    Joining(Wait, u32),
+}
+
+/// The end of a cold transfer whose target does not answer. The bot will get the status.
+#[derive(Clone, Copy)]
+enum End {
+    Never,
+    At(Instant, u16),
+    Asked(u16),
+}
+
+#[derive(Clone, Copy)]
+struct Wait {
+    /// See [`Errand::number`].
+    number: u64,
+    stage: Stage,
+    heard: Instant,
+    joins: u8,
+}
+
+impl Transfer {
+    pub(super) fn checked(self) -> Result<Transfer, Mistake> {
+        if !is_target(&self.to) || !is_context(&self.headers) {
+            return Err(
+                "a transfer takes a number or a URI, and 1 KiB of X- headers and User-to-User",
+            );
+        }
+        if self.timeout.is_some_and(|timeout| timeout.is_zero() || timeout > TIMEOUT_MAX) {
+            return Err("the timeout of a transfer is 1 to 600 seconds");
+        }
+        if self.briefing.as_ref().is_some_and(|texts| !super::dialog::fits(texts)) {
+            return Err("the briefing of a transfer exceeds 1 KiB");
+        }
+        Ok(self)
+    }
+}
+
+impl Session {
+    /// Whether the call must go on without a stream, because a transfer may still take it.
+    pub(super) fn is_transferring(&self) -> bool {
+        !matches!(self.transfers.state, State::Idle) || self.is_accepted()
+    }
+
+    /// Whether the caller waits for a person who is called or briefed.
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.transfers.state, State::Waiting(_) | State::Joining(..))
+    }
+
+    pub(super) fn transfer(&mut self, now: Instant, transfer: Transfer) {
+        if self.briefing.is_some() || self.transfers.count >= TRANSFERS_MAX {
+            return self.report_transfer(403);
+        }
+        if self.is_transferring() {
+            return self.report_transfer(491);
+        }
+        self.transfers.count += 1;
+        self.transfers.last_failure = None;
+        if transfer.briefing.is_none() {
+            return self.refer(now, &transfer);
+        }
+        let number = self.setup.seed.wrapping_add(self.transfers.count.into());
+        self.wait(now, number);
+        self.out.push_back(Output::Brief(Box::new(Brief {
+            errand: Errand { caller: self.dialog.remote_tag.clone(), number },
+            dialog: self.dialog.as_target(),
+            call_sid: self.setup.settings.call_sid(&self.setup.call),
+            from: self.dialog.own_number().unwrap_or_else(|| self.setup.settings.trunk.to_string()),
+            transfer,
+        })));
+    }
+
+    /// Begins a cold transfer, whatever their number.
+    pub(super) fn refer(&mut self, now: Instant, transfer: &Transfer) {
+        let seq = self.send_refer(now, &self.dialog.uri_of(&transfer.to), &transfer.headers);
+        let end = transfer.timeout.map_or(End::Never, |timeout| End::At(now + timeout, 408));
+        self.transfers.state = State::Cold { seq, rings: false, end };
+    }
+
+    fn send_refer(&mut self, now: Instant, uri: &str, headers: &Parameters) -> u32 {
+        let (refer, seq) = self.dialog.refer(uri, headers);
+        self.send_request(now, seq, refer);
+        seq
+    }
+
+    fn wait(&mut self, now: Instant, number: u64) {
+        let wait = Wait { number, stage: Stage::Calling, heard: now, joins: 0 };
+        self.transfers.state = State::Waiting(wait);
+        let sound = self.setup.music.clone().unwrap_or_else(|| music::TUNE.clone());
+        self.voice.music = Some(Music::new(sound, self.format));
+    }
+
+    /// Gives up the transfer that is under way, unless its target has the caller already.
+    pub(super) fn cancel_transfer(&mut self, now: Instant) {
+        match &mut self.transfers.state {
+            State::Cold { end: end @ (End::Never | End::At(..)), .. } => *end = End::At(now, 487),
+            // The briefing learns it in reply to its next note.
+            State::Waiting(_) => self.fail_transfer(487),
+            State::Idle | State::Cold { end: End::Asked(_), .. } | State::Joining(..) => {}
+        }
+    }
+
+    pub(super) fn watch_transfer(&mut self, now: Instant) {
+        match self.transfers.state {
+            // The core must have the first REFER before it can cancel its call.
+            State::Cold { seq, rings, end: End::At(at, status) }
+                if at <= now && self.request.is_none() =>
+            {
+                self.transfers.state = State::Cold { seq, rings, end: End::Asked(status) };
+                let uri = format!("{};method=CANCEL", self.dialog.uri_of("transfer"));
+                self.send_refer(now, &uri, &Parameters::new());
+            }
+            State::Waiting(wait) if wait.heard + NOTE_WITHIN <= now => self.fail_transfer(503),
+            State::Idle | State::Cold { .. } | State::Waiting(_) | State::Joining(..) => {}
+        }
+    }
+
+    /// The core has refused our request with this CSeq. If that was the cancellation, it came too late.
+    pub(super) fn follow_refusal(&mut self, refused: u32, status: u16) {
+        if let State::Cold { seq, .. } | State::Joining(_, seq) = self.transfers.state
+            && seq == refused
+        {
+            self.follow_transfer(status);
+        }
+    }
+
+    /// Takes the status in a NOTIFY. After a success the core sends BYE.
+    pub(super) fn follow_transfer(&mut self, status: u16) {
+        match (&mut self.transfers.state, status) {
+            (State::Cold { rings: rings @ false, .. }, 180..200) => {
+                *rings = true;
+                // With 183 the core plays the ringback of the caller's trunk.
+                if status == 180 {
+                    self.voice.music = Some(Music::new(music::RINGBACK.clone(), self.format));
+                }
+                self.report_progress("ringing");
+            }
+            (&mut State::Cold { end: End::Asked(status), .. }, 487) => self.fail_transfer(status),
+            (State::Cold { .. }, 300..) => self.fail_transfer(status),
+            // One of the two calls is in a re-INVITE. The next note causes another attempt.
+            (&mut State::Joining(wait, _), 491) if wait.joins < JOINS_MAX => {
+                self.transfers.state = State::Waiting(wait);
+            }
+            // The person has hung up.
+            (State::Joining(..), 481) => self.fail_transfer(603),
+            (State::Joining(..), 300..) => self.fail_transfer(status),
+            (State::Idle | State::Cold { .. } | State::Waiting(_) | State::Joining(..), _) => {}
+        }
+    }
+
+    /// Takes the note of a briefing, and replies to it.
+    pub(super) fn follow_briefing(
+        &mut self,
+        now: Instant,
+        note: &Note,
+        stage: Stage,
+        replaces: &str,
+    ) {
+        if !matches!(self.call, CallState::Up(_) | CallState::Answered) {
+            return self.reply(note, Word::Dismissed);
+        }
+        // Only another node can have begun this briefing.
+        if self.transfers.count == 0
+            && !self.is_transferring()
+            && !matches!(stage, Stage::Failed(_))
+        {
+            self.transfers.count = 1;
+            self.wait(now, note.number);
+        }
+        let (wait, is_joining) = match &mut self.transfers.state {
+            State::Waiting(wait) if wait.number == note.number => (wait, false),
+            State::Joining(wait, _) if wait.number == note.number => (wait, true),
+            State::Idle | State::Cold { .. } | State::Waiting(_) | State::Joining(..) => {
+                return self.reply(note, Word::Dismissed);
+            }
+        };
+        wait.heard = now;
+        let is_news = std::mem::replace(&mut wait.stage, stage) != stage;
+        let wait = *wait;
+        match stage {
+            // The join itself ends the briefing, so only the core knows its outcome.
+            _ if is_joining => {}
+            Stage::Failed(status) => return self.fail_transfer(status),
+            Stage::Ringing if is_news => self.report_progress("ringing"),
+            Stage::Talking if is_news => self.report_progress("briefing"),
+            Stage::Accepted => {
+                let uri = format!("{}?Replaces={replaces}", self.dialog.uri_of("briefing"));
+                let seq = self.send_refer(now, &uri, &Parameters::new());
+                self.transfers.state = State::Joining(Wait { joins: wait.joins + 1, ..wait }, seq);
+            }
+            Stage::Calling | Stage::Ringing | Stage::Talking => {}
+        }
+        self.reply(note, Word::Waits(self.plan.clone()));
+    }
+
+    fn reply(&mut self, note: &Note, word: Word) {
+        self.out.push_back(Output::Note(Box::new(note.reply(word))));
+    }
+
+    fn fail_transfer(&mut self, status: u16) {
+        self.transfers.state = State::Idle;
+        self.voice.music = None;
+        self.report_transfer(status);
+    }
+
+    pub(super) fn report_transfer(&mut self, status: u16) {
+        self.transfers.last_failure = Some(status);
+        self.tell(|messages| Some(messages.notice("transfer", json!({ "status": status }))));
+    }
+
+    pub(super) fn report_progress(&mut self, state: &str) {
+        self.tell(|messages| Some(messages.notice("transferring", json!({ "state": state }))));
+    }
+}
