@@ -4,21 +4,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_encoding::BASE64;
-use hmac::{Hmac, KeyInit as _, Mac as _};
 use media_dsp::Sound;
 use parking_lot::Mutex;
-use sbc_base::secret::Secret;
 use sbc_bot_types::{BotSettings, Parameters};
+use sbc_http::Url;
 use sbc_stream::{Stream, Tls};
-use sha1::Sha1;
 use socket2::SockRef;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::handshake::client::Request;
-use tokio_tungstenite::tungstenite::http::{HeaderName, HeaderValue, Uri, header};
+use tokio_tungstenite::tungstenite::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config, tungstenite};
 
+use crate::script::web::{USER_AGENT, Web, signature};
 use crate::session::Handshake;
 use crate::stats::{Stats, count};
 
@@ -26,8 +24,6 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 /// The kernel would otherwise keep minutes of audio for a bot that does not read.
 const SEND_BUFFER_BYTES: usize = 32 * 1024;
 const READ_BUFFER_BYTES: usize = 4 * 1024;
-/// The standard rules of web application firewalls refuse a request without one.
-const USER_AGENT: &str = "sbc";
 
 pub(crate) type Socket = WebSocketStream<Stream>;
 /// An error for the caller, and its cause for the operator.
@@ -46,6 +42,8 @@ pub enum SetupError {
     Authorities(#[from] io::Error),
     #[error(transparent)]
     Tls(#[from] rustls::Error),
+    #[error(transparent)]
+    Http(#[from] sbc_http::Error),
 }
 
 /// The reason why no WebSocket was opened. Callers may see these words, so they name no host.
@@ -69,6 +67,8 @@ pub(crate) struct Health {
     pub(crate) stats: Arc<Stats>,
     /// The cause, if the last attempt to connect has failed.
     pub(crate) failure: Mutex<Option<String>>,
+    /// The cause, if the last document of its webhook has failed.
+    pub(crate) webhook_failure: Mutex<Option<String>>,
 }
 
 /// A bot that is ready for calls.
@@ -76,7 +76,9 @@ pub struct Bot {
     pub(crate) settings: BotSettings,
     pub(crate) health: Arc<Health>,
     pub(crate) music: Option<Sound>,
-    /// `None` for `ws://`.
+    /// `None` unless its calls have a script.
+    pub(crate) web: Option<Arc<Web>>,
+    /// `None` if it can only have `ws://`.
     tls: Option<Tls>,
 }
 
@@ -86,18 +88,41 @@ impl Bot {
     /// # Errors
     /// See [`SetupError`].
     pub fn new(settings: BotSettings) -> Result<Bot, SetupError> {
-        let request = request(&settings, &settings.url, &settings.headers)?;
-        let tls = match request.uri().scheme_str() {
-            Some("ws") => None,
-            Some("wss") => Some(Tls::new(sbc_files::tls::authorities(settings.ca.as_deref())?)?),
-            Some(_) | None => return Err(SetupError::Url),
-        };
-        Ok(Bot { settings, health: Arc::default(), music: None, tls })
+        credentials(&settings, &settings.headers)?;
+        if settings.script.webhook.is_none() {
+            settings.url.as_str().into_client_request().map_err(|_| SetupError::Url)?;
+        }
+        let web = settings.has_script().then(|| Web::new(&settings)).transpose()?.map(Arc::new);
+        let mut tls = None;
+        if web.is_some() || !settings.url.starts_with("ws:") {
+            tls = Some(Tls::new(sbc_files::tls::authorities(settings.ca.as_deref())?)?);
+        }
+        Ok(Bot { settings, health: Arc::default(), music: None, web, tls })
     }
 
     /// Gives it the sound that [`BotSettings::music`] names.
     pub fn with_music(self, music: Option<Sound>) -> Bot {
         Bot { music, ..self }
+    }
+
+    fn request(&self, url: &str, headers: &Parameters) -> Result<Request, SetupError> {
+        let mut request = url.into_client_request().map_err(|_| SetupError::Url)?;
+        request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
+        if self.is_own(url) {
+            request.headers_mut().extend(credentials(&self.settings, headers)?);
+        }
+        if let Some(secret) = &self.settings.secret {
+            let value = HeaderValue::try_from(signature(secret, url, &Parameters::new()));
+            request
+                .headers_mut()
+                .insert("x-twilio-signature", value.map_err(|_| SetupError::Header)?);
+        }
+        Ok(request)
+    }
+
+    /// Whether a URL has a host of the configuration, and not one of its `hosts`.
+    fn is_own(&self, url: &str) -> bool {
+        self.web.as_ref().is_none_or(|web| Url::parse(url).is_ok_and(|url| web.hosts.is_own(&url)))
     }
 
     pub(crate) async fn connect(&self, handshake: &Handshake) -> Result<Socket, ConnectError> {
@@ -150,7 +175,7 @@ impl Bot {
     }
 
     async fn open(&self, handshake: &Handshake) -> Result<Socket, Failure> {
-        let request = request(&self.settings, &handshake.url, &handshake.headers);
+        let request = self.request(&handshake.url, &handshake.headers);
         let request = request.map_err(unreachable)?;
         let stream = self.reach(request.uri()).await?;
         match client_async_with_config(request, stream, Some(limits())).await {
@@ -176,36 +201,24 @@ fn unreachable(error: impl std::fmt::Display) -> Failure {
     (ConnectError::Unreachable, error.to_string())
 }
 
-fn request(settings: &BotSettings, url: &str, headers: &Parameters) -> Result<Request, SetupError> {
-    let mut request = url.into_client_request().map_err(|_| SetupError::Url)?;
-    request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
+/// The headers and the token of the trunk.
+fn credentials(settings: &BotSettings, headers: &Parameters) -> Result<HeaderMap, SetupError> {
+    let mut all = HeaderMap::new();
     for (name, value) in headers {
         let name = HeaderName::try_from(name).map_err(|_| SetupError::Header)?;
-        let value = HeaderValue::try_from(value).map_err(|_| SetupError::Header)?;
-        request.headers_mut().insert(name, value);
+        all.insert(name, HeaderValue::try_from(value).map_err(|_| SetupError::Header)?);
     }
-    let value = |text: String| HeaderValue::try_from(text).map_err(|_| SetupError::Token);
     if let Some(token) = &settings.token {
-        let bearer = value(format!("Bearer {}", token.expose()))?;
-        request.headers_mut().insert(header::AUTHORIZATION, bearer);
+        let bearer = HeaderValue::try_from(format!("Bearer {}", token.expose()));
+        all.insert(header::AUTHORIZATION, bearer.map_err(|_| SetupError::Token)?);
     }
-    if let Some(secret) = &settings.secret {
-        request.headers_mut().insert("x-twilio-signature", value(signature(secret, url))?);
-    }
-    Ok(request)
-}
-
-/// Twilio's signature of a request without parameters.
-fn signature(secret: &Secret, url: &str) -> String {
-    // HMAC takes keys of any length.
-    let Ok(mac) = Hmac::<Sha1>::new_from_slice(secret.expose().as_bytes()) else {
-        return String::new();
-    };
-    BASE64.encode(&mac.chain_update(url).finalize().into_bytes())
+    Ok(all)
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use sbc_base::secret::Secret;
+
     use super::*;
 
     pub(crate) fn settings(url: &str) -> BotSettings {
@@ -220,12 +233,27 @@ pub(crate) mod tests {
             ..settings("wss://bot.example.net/ws?tenant={trunk}")
         };
         let headers = [("X-Api-Key".to_owned(), "k".to_owned())].into();
-        let request = request(&settings, "wss://bot.example.net/ws?tenant=7", &headers);
+        let request = Bot::new(settings)
+            .expect("a bot")
+            .request("wss://bot.example.net/ws?tenant=7", &headers);
         let request = request.expect("a request");
         assert_eq!(request.headers()["user-agent"], "sbc");
         assert_eq!(request.headers()["x-api-key"], "k");
         assert_eq!(request.headers()["authorization"], "Bearer t0");
         assert_eq!(request.headers()["x-twilio-signature"], "n+DHf+DYV6InS/xQYgnu3rtz4Nk=");
+    }
+
+    #[test]
+    fn a_stream_to_another_host_gets_neither_the_token_nor_the_headers() {
+        let mut settings = BotSettings { token: Some(Secret::new("t0")), ..settings("") };
+        settings.script.webhook = Some("https://bot.example/twiml".to_owned());
+        let bot = Bot::new(settings).expect("a bot");
+        let headers = [("X-Api-Key".to_owned(), "k".to_owned())].into();
+        for (url, is_own) in [("wss://bot.example/ws", true), ("wss://other.example/ws", false)] {
+            let request = bot.request(url, &headers).expect("a request");
+            let has = |name| request.headers().contains_key(name);
+            assert_eq!([has("authorization"), has("x-api-key")], [is_own; 2]);
+        }
     }
 
     #[test]

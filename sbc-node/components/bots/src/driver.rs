@@ -12,7 +12,8 @@ use crate::bot::Bot;
 use crate::calls::{Inbox, Mail};
 use crate::link::Link;
 use crate::sbc::{Path, Sbc};
-use crate::session::{Brief, Input, Note, Output, Session};
+use crate::script_worker::ScriptWorker;
+use crate::session::{Brief, Input, Note, Output, ScriptEvent, Session};
 
 /// The packets of the relay that are read for one frame.
 const PACKETS_MAX: usize = 64;
@@ -52,6 +53,8 @@ pub(crate) struct Driver {
     pub(crate) ports: Vec<RtpPort>,
     /// It closes when the call has left this node.
     pub(crate) inbox: Inbox,
+    /// `None` for a call without a script.
+    pub(crate) worker: Option<ScriptWorker>,
     /// Tells the API whether an outgoing call has begun. `None` for a call to the bot.
     pub(crate) begun: Option<oneshot::Sender<Result<(), NotCalled>>>,
 }
@@ -79,8 +82,10 @@ impl Driver {
                 () = &mut timer => {
                     self.receive_rtp();
                     link.refill();
+                    self.worker.iter_mut().for_each(ScriptWorker::refill);
                     Input::Tick
                 }
+                event = next_of(&mut self.worker) => Input::Script(Box::new(event)),
                 event = link.next() => Input::Link(event),
             };
             self.session.handle(Instant::now(), input);
@@ -118,10 +123,22 @@ impl Driver {
                     Arc::clone(&self.others).brief(Arc::clone(&self.bot), self.path, brief)
                 }
                 Output::Note(note) => self.others.pass_on(note),
+                Output::Script(order) => {
+                    if let Some(worker) = &mut self.worker {
+                        worker.carry_out(*order);
+                    }
+                }
                 Output::Report(tag, report) => self.sbc.report(self.path, tag, report),
                 // The call goes on if nobody waits for this any more.
                 Output::Begun(result) => _ = self.begun.take().map(|begun| begun.send(result)),
             }
         }
+    }
+}
+
+async fn next_of(worker: &mut Option<ScriptWorker>) -> ScriptEvent {
+    match worker {
+        Some(worker) => worker.next().await,
+        None => std::future::pending().await,
     }
 }

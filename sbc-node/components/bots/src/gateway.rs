@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
 use sbc_bot_types::{NotCalled, OutgoingCall};
+use sbc_files::time::unix_ms;
 use sbc_sip::sip::{self, Limits, Message, Method};
 use tokio::sync::oneshot;
 
@@ -21,6 +22,10 @@ use crate::calls::{Calls, Inbox, Mail};
 use crate::driver::{Driver, Others, RtpPort};
 use crate::protocol::Role;
 use crate::sbc::{Path, Sbc};
+use crate::script::ledger::Ledger;
+use crate::script::row::{self, CallRow};
+use crate::script::speech::Speech;
+use crate::script_worker::ScriptWorker;
 use crate::session::{Brief, Budget, Note, Session, Setup, prepare_sounds, role};
 
 /// A dialog may be on no shard for a moment, and a call may need one to close its WebSocket.
@@ -32,16 +37,20 @@ pub struct Gateway {
     sbc: Arc<dyn Sbc>,
     /// The address of the calls' RTP ports.
     media: IpAddr,
-    runtime: tokio::runtime::Handle,
+    pub(crate) runtime: tokio::runtime::Handle,
     bots: RwLock<HashMap<SocketAddr, Arc<Bot>>>,
     calls: Mutex<Calls>,
     budget: Budget,
+    pub(crate) ledger: Arc<Ledger>,
+    speech: RwLock<Option<Arc<Speech>>>,
 }
 
 impl Gateway {
+    /// `node` is the id of this node in its cluster.
+    ///
     /// # Errors
     /// The threads cannot be started.
-    pub fn start(sbc: Arc<dyn Sbc>, media: IpAddr) -> io::Result<Arc<Gateway>> {
+    pub fn start(sbc: Arc<dyn Sbc>, media: IpAddr, node: u64) -> io::Result<Arc<Gateway>> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().thread_name("bots").enable_all().build()?;
         runtime.spawn_blocking(prepare_sounds);
@@ -52,6 +61,8 @@ impl Gateway {
             bots: RwLock::default(),
             calls: Mutex::default(),
             budget: Budget::default(),
+            ledger: Arc::new(Ledger::new(node)),
+            speech: RwLock::default(),
         });
         std::thread::Builder::new()
             .name("bots".to_owned())
@@ -59,8 +70,23 @@ impl Gateway {
         Ok(gateway)
     }
 
+    /// The rows of calls with scripts. They need a task that passes their writes on, and gives their news to
+    /// [`Gateway::take_rows`].
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    pub fn runtime(&self) -> &tokio::runtime::Handle {
+        &self.runtime
+    }
+
+    pub(crate) fn bot_of(&self, trunk: &str) -> Option<Arc<Bot>> {
+        self.bots.read().values().find(|bot| *bot.settings.trunk == *trunk).cloned()
+    }
+
     /// Replaces the bots. Calls that are up keep the settings with which they began.
-    pub fn configure(&self, new: Vec<Bot>) {
+    pub fn configure(&self, new: Vec<Bot>, speech: Option<Speech>) {
+        *self.speech.write() = speech.map(Arc::new);
         let mut bots = self.bots.write();
         let former = std::mem::take(&mut *bots);
         for mut bot in new {
@@ -68,6 +94,7 @@ impl Gateway {
                 bot.health = Arc::clone(&former.health);
                 if former.settings != bot.settings {
                     *bot.health.failure.lock() = None;
+                    *bot.health.webhook_failure.lock() = None;
                 }
             }
             bots.insert(bot.settings.peer, Arc::new(bot));
@@ -160,6 +187,26 @@ impl Gateway {
         Some((setup, ports))
     }
 
+    /// Gives a call its script, if its bot has one. `row` is that of a call that the Calls resource creates.
+    fn attach_script(
+        &self,
+        bot: &Arc<Bot>,
+        setup: &mut Setup,
+        role: Role,
+        row: Option<CallRow>,
+    ) -> Option<ScriptWorker> {
+        let mut key = row::key(&bot.settings.trunk, &setup.call);
+        if role == Role::Listener {
+            bot.settings.script.webhook.as_ref()?;
+            // The trunk may also talk in the call, and then has the row.
+            key.insert_str(0, "listener of ");
+        }
+        let speech = self.speech.read().clone();
+        let (worker, stored) = ScriptWorker::new(key, bot, bot.web.as_ref()?, &self.ledger, speech);
+        setup.script = Some((row.or(stored), unix_ms()));
+        Some(worker)
+    }
+
     async fn answer(
         self: Arc<Self>,
         bot: Arc<Bot>,
@@ -168,13 +215,14 @@ impl Gateway {
         invite: Message,
         inbox: Inbox,
     ) {
-        let Some((setup, ports)) = self.prepare(&bot, call, role(&invite)) else {
+        let Some((mut setup, ports)) = self.prepare(&bot, call, role(&invite)) else {
             return self.respond(path, &invite, 503, "No Port For The Bot");
         };
+        let worker = self.attach_script(&bot, &mut setup, role(&invite), None);
         match Session::invited(Instant::now(), setup, &invite) {
             Ok(session) => {
                 let sbc = Arc::clone(&self.sbc);
-                Driver { session, bot, sbc, others: self, path, ports, inbox, begun: None }
+                Driver { session, bot, sbc, others: self, path, ports, inbox, worker, begun: None }
                     .run()
                     .await;
             }
@@ -187,13 +235,22 @@ impl Gateway {
     /// # Errors
     /// See [`NotCalled`].
     pub async fn call(self: &Arc<Self>, call: OutgoingCall) -> Result<String, NotCalled> {
+        self.call_with(call, None).await
+    }
+
+    pub(crate) async fn call_with(
+        self: &Arc<Self>,
+        call: OutgoingCall,
+        row: Option<CallRow>,
+    ) -> Result<String, NotCalled> {
         let unavailable = |why: &str| NotCalled::Unavailable(why.to_owned());
-        let bot = self.bots.read().values().find(|bot| *bot.settings.trunk == call.trunk).cloned();
-        let bot = bot.ok_or(NotCalled::NoBot)?;
+        let bot = self.bot_of(&call.trunk).ok_or(NotCalled::NoBot)?;
         let new = self.sbc.new_call(bot.settings.peer).await;
         let new = new.ok_or_else(|| unavailable("the node does not answer"))?;
         let prepared = self.prepare(&bot, new.id.clone(), Role::Party);
-        let (setup, ports) = prepared.ok_or_else(|| unavailable("the node has no free port"))?;
+        let (mut setup, ports) =
+            prepared.ok_or_else(|| unavailable("the node has no free port"))?;
+        let worker = self.attach_script(&bot, &mut setup, Role::Party, row);
         let session = Session::calling(Instant::now(), setup, &new, call)?;
         let key: Arc<str> = new.call_id.into();
         let inbox = self.calls.lock().admit_outgoing(&key);
@@ -202,7 +259,8 @@ impl Gateway {
         let (sbc, others, path) = (Arc::clone(&self.sbc), self.clone(), new.path);
         self.spawn(
             key,
-            Driver { session, bot, sbc, others, path, ports, inbox, begun: Some(sender) }.run(),
+            Driver { session, bot, sbc, others, path, ports, inbox, worker, begun: Some(sender) }
+                .run(),
         );
         begun.await.unwrap_or_else(|_| Err(unavailable("the node stops")))?;
         Ok(new.id)
@@ -223,7 +281,8 @@ impl Gateway {
         let (sbc, others) = (Arc::clone(&self.sbc), self.clone());
         self.spawn(
             key,
-            Driver { session, bot, sbc, others, path, ports, inbox, begun: None }.run(),
+            Driver { session, bot, sbc, others, path, ports, inbox, worker: None, begun: None }
+                .run(),
         );
         Ok(())
     }
@@ -238,10 +297,11 @@ impl Gateway {
         }
     }
 
-    /// One for each bot to which the last attempt to connect has failed.
+    /// One for each bot to which the last attempt to connect has failed, or whose last document has.
     pub fn alarms(&self) -> Vec<Alarm> {
         let alarm = |bot: &Arc<Bot>| {
-            let cause = bot.health.failure.lock().clone()?;
+            let of_webhook = bot.health.webhook_failure.lock().clone();
+            let cause = of_webhook.or_else(|| bot.health.failure.lock().clone())?;
             Some(Alarm::new(AlarmKind::Service, format!("bot {}", bot.settings.trunk), cause))
         };
         self.bots.read().values().filter_map(alarm).collect()

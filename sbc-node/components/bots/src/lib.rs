@@ -8,17 +8,20 @@
 //!
 //! The core knows a bot only as the peer of a trunk, so limits, failover, transcoding, transfers and
 //! takeover need no second implementation. A bot that is a recorder gets a SIPREC INVITE, and only listens.
-//! `session` has all decisions about a call, and no I/O.
+//! `session` has all decisions about a call, and no I/O. `script` has the parts for webhooks and TwiML.
 
 mod answering;
 mod bot;
 mod calls;
+mod calls_resource;
 mod driver;
 pub mod fuzz;
 mod gateway;
 mod link;
 mod protocol;
 mod sbc;
+mod script;
+mod script_worker;
 pub mod session;
 mod stats;
 
@@ -26,3 +29,5 @@ pub use bot::{Bot, ConnectError, SetupError};
 pub use gateway::Gateway;
 pub use protocol::Data;
 pub use sbc::{NewCall, Path, Sbc};
+pub use script::ledger::Ledger;
+pub use script::speech::Speech;

@@ -13,6 +13,8 @@ pub(crate) struct Stats {
     pub(crate) ignored: AtomicU64,
     pub(crate) not_played: AtomicU64,
     pub(crate) not_sent: AtomicU64,
+    pub(crate) script_faults: AtomicU64,
+    pub(crate) callbacks_failed: AtomicU64,
 }
 
 pub(crate) fn count(counter: &AtomicU64) {
@@ -36,6 +38,10 @@ impl Stats {
             counter "sbc_bot_overflowed_messages" {trunk} = &self.not_played;
             /// Frames of 20 ms that were dropped because the bot did not read.
             counter "sbc_bot_unsent_frames" {trunk} = &self.not_sent;
+            /// Documents of TwiML that failed, and verbs that were skipped.
+            counter "sbc_bot_script_faults" {trunk} = &self.script_faults;
+            /// Callbacks that did not reach the bot.
+            counter "sbc_bot_callback_failures" {trunk} = &self.callbacks_failed;
         }
     }
 }

@@ -3,11 +3,13 @@
 //! To the core a bot is a SIP peer at an address that stands for its trunk's name. Each node derives the
 //! same address, so the dialog of a call finds its bot after a takeover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
-use sbc_bot_types::{BotProtocol, BotSettings, Parameters, Tracks};
+use sbc_bot_types::{
+    BotProtocol, BotSettings, HostPattern, HttpMethod, Parameters, ScriptSettings, Tracks,
+};
 use sbc_core::routing::{Transfers, TrunkConfig};
 use sbc_http::Url;
 use serde::Deserialize;
@@ -20,6 +22,8 @@ use super::secret::{HeaderText, SecretText, UrlText};
 use super::value::Span;
 use super::{Document, raw, services};
 
+const PASSWORD_BYTES_MIN: usize = 16;
+
 /// `[trunk.bot]`
 ///
 /// The trunk leads to a WebSocket server ([bots.md](bots.md)). It then has no `interface` and no `peers`.
@@ -27,8 +31,21 @@ use super::{Document, raw, services};
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Bot {
     /// `"wss://HOST/PATH"`, or `ws://…` without TLS. Path and query may have
-    /// [placeholders](bot-protocol.md#parameters-and-headers).
-    url: Spanned<UrlText>,
+    /// [placeholders](bot-protocol.md#parameters-and-headers). A bot has either this or `webhook`.
+    url: Option<Spanned<UrlText>>,
+    /// `"https://HOST/PATH"`, or `http://…`, which returns the [TwiML](bot-webhook.md) of each call.
+    webhook: Option<Spanned<UrlText>>,
+    /// `"POST"` or `"GET"`. Default: `"POST"`.
+    #[serde(default)]
+    webhook_method: HttpMethod,
+    /// Longest time for a document of TwiML, for speech, and for a callback. Default: `"5s"`.
+    webhook_timeout: Option<Spanned<Span>>,
+    /// A URL that learns the end of each call, except those that the Calls resource creates. Default: none.
+    status_callback: Option<Spanned<UrlText>>,
+    /// Further [hosts](bot-webhook.md#hosts) that TwiML and the Calls resource may name: `"cdn.example.net"`,
+    /// `"*.example.net"` or `"10.0.0.7:8765"`. Default: only the hosts and ports of the URLs above.
+    #[serde(default)]
+    hosts: Vec<Spanned<String>>,
     /// `"twilio"` for Twilio's Media Streams, at 8 kHz; `"vonage"` for Vonage's WebSockets.
     /// Default: `"twilio"`.
     #[serde(default)]
@@ -38,7 +55,8 @@ pub(super) struct Bot {
     /// The sides that a listener gets: `"inbound"` is the caller, `"outbound"` the callee. Default: `"both"`.
     #[serde(default)]
     tracks: Tracks,
-    /// `"AC"` and 32 hexadecimal digits. With it, `accountSid` and `callSid` have Twilio's form. Default: they are
+    /// `"AC"` and 32 hexadecimal digits. With it, `accountSid` and `callSid` have Twilio's form. With `secret`
+    /// too, it opens the [Calls resource](bot-webhook.md#the-calls-resource). Default: they are
     /// the trunk's name and the call's id.
     account_sid: Option<Spanned<String>>,
     /// Names and values for `customParameters` of each call. Default: none.
@@ -49,7 +67,7 @@ pub(super) struct Bot {
     headers: BTreeMap<String, Spanned<HeaderText>>,
     /// PEM file of authorities for its certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Signs the URL in `X-Twilio-Signature`, like Twilio's auth token. Default: none.
+    /// Signs each request in `X-Twilio-Signature`, like Twilio's auth token. Default: none.
     secret: Option<Spanned<SecretText>>,
     /// Sent as `Authorization: Bearer`. Default: none.
     token: Option<Spanned<SecretText>>,
@@ -78,12 +96,23 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<BotSettings
     let trunks = file.trunk.iter().map(Spanned::get_ref);
     // Otherwise only the first trunk of a class would show its faults, perhaps to a portal.
     for bot in file.class.iter().filter_map(|class| class.get_ref().bot.as_ref()) {
-        for (span, fault) in faults(bot.get_ref()) {
+        for (span, fault) in faults(bot) {
             cx.mistake(span, fault);
         }
     }
     let with_bot = trunks.filter_map(|trunk| Some((trunk, trunk.bot.as_ref()?)));
-    with_bot.map(|(trunk, bot)| one(cx, file, trunk, bot)).collect()
+    let mut accounts = BTreeSet::new();
+    let mut bots = Vec::new();
+    for (trunk, bot) in with_bot {
+        let settings = one(cx, file, trunk, bot);
+        if let Some((account, _)) = settings.credentials()
+            && !accounts.insert(account.to_owned())
+        {
+            cx.problem(trunk.name.span(), "another trunk has this account-sid, and also a secret");
+        }
+        bots.push(settings);
+    }
+    bots
 }
 
 fn one(
@@ -103,7 +132,7 @@ fn one(
         cx.problem(bot.span(), format!("a trunk with a bot takes no {key}"));
     }
     let raw = bot.get_ref();
-    for (span, fault) in faults(raw) {
+    for (span, fault) in faults(bot) {
         cx.problem(span, fault);
     }
     if let Some(number) = &raw.on_loss
@@ -115,10 +144,13 @@ fn one(
     if raw.protocol == BotProtocol::Vonage && file.recording.has_recorder_at(name) {
         cx.problem(bot.span(), "a listener gets two tracks, which only protocol \"twilio\" has");
     }
-    let Bot { url, ca, secret, token, .. } = raw;
+    let Bot { ca, secret, token, .. } = raw;
+    let defaults = BotSettings::new(name.into(), peer_of(name), String::new());
+    let Some(url) = raw.url.as_ref().or(raw.webhook.as_ref()) else { return defaults };
     let endpoint = services::credentials(cx, url, ca.as_ref(), secret.as_ref(), token.as_ref());
-    let defaults = BotSettings::new(name.into(), peer_of(name), endpoint.url);
     BotSettings {
+        url: text_of(raw.url.as_ref()).unwrap_or_default(),
+        script: script(cx, raw),
         protocol: raw.protocol,
         sample_rate_hz: raw
             .sample_rate
@@ -141,16 +173,33 @@ fn one(
     }
 }
 
+fn text_of(url: Option<&Spanned<UrlText>>) -> Option<String> {
+    url.map(|url| url.get_ref().expose().to_owned())
+}
+
+fn script(cx: &mut Context<'_>, raw: &Bot) -> ScriptSettings {
+    ScriptSettings {
+        webhook: text_of(raw.webhook.as_ref()),
+        method: raw.webhook_method,
+        timeout: cx.span(raw.webhook_timeout.as_ref(), ScriptSettings::default().timeout),
+        status_callback: text_of(raw.status_callback.as_ref()),
+        hosts: raw.hosts.iter().filter_map(|host| host.get_ref().parse().ok()).collect(),
+    }
+}
+
 fn exposed<K: AsRef<str>>(table: &BTreeMap<K, Spanned<HeaderText>>) -> Parameters {
     let entries = table.iter().map(|(name, value)| (name.as_ref(), value.get_ref().expose()));
     entries.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// The faults of a bot that do not depend on its trunk.
-fn faults(raw: &Bot) -> Vec<(Range<usize>, String)> {
-    let mut faults = Vec::new();
-    if let Err(fault) = check_url(raw.url.get_ref().expose()) {
-        faults.push((raw.url.span(), fault));
+fn faults(bot: &Spanned<Bot>) -> Vec<(Range<usize>, String)> {
+    let raw = bot.get_ref();
+    let mut faults = faults_of_script(bot);
+    if let Some(url) = &raw.url
+        && let Err(fault) = check_url(url.get_ref().expose())
+    {
+        faults.push((url.span(), fault));
     }
     if let Some(number) = &raw.on_loss
         && !(1..=64).contains(&number.get_ref().len())
@@ -173,6 +222,34 @@ fn faults(raw: &Bot) -> Vec<(Range<usize>, String)> {
         if let Err(fault) = check_header(raw, name, value.get_ref().expose()) {
             faults.push((value.span(), format!("the header {name:?} {fault}")));
         }
+    }
+    faults
+}
+
+fn faults_of_script(bot: &Spanned<Bot>) -> Vec<(Range<usize>, String)> {
+    let raw = bot.get_ref();
+    let mut faults = Vec::new();
+    if raw.url.is_some() == raw.webhook.is_some() {
+        faults.push((bot.span(), "a bot has either a url or a webhook".to_owned()));
+    }
+    for url in raw.webhook.iter().chain(&raw.status_callback) {
+        faults.extend(sbc_http::check(url.get_ref().expose()).err().map(|it| (url.span(), it)));
+    }
+    for host in &raw.hosts {
+        let fault = host.get_ref().parse::<HostPattern>().err();
+        faults.extend(fault.map(|fault| (host.span(), fault.to_string())));
+    }
+    let password = raw.secret.as_ref().filter(|_| raw.account_sid.is_some());
+    if let Some(password) = password.filter(|it| it.get_ref().expose().len() < PASSWORD_BYTES_MIN) {
+        let fault = format!(
+            "with account-sid, the secret is a password of at least {PASSWORD_BYTES_MIN} characters"
+        );
+        faults.push((password.span(), fault));
+    }
+    let runs_twiml = raw.webhook.is_some() || password.is_some();
+    if runs_twiml && raw.protocol != BotProtocol::Twilio {
+        let fault = "a webhook and the Calls resource need protocol \"twilio\"";
+        faults.push((bot.span(), fault.to_owned()));
     }
     faults
 }
@@ -208,7 +285,9 @@ fn check_header(raw: &Bot, name: &str, value: &str) -> Result<(), &'static str> 
 fn check_url(url: &str) -> Result<(), String> {
     let parsed = Url::parse(url).map_err(|error| format!("the url is not valid: {error}"))?;
     if !url.starts_with("wss://") && !url.starts_with("ws://") {
-        return Err("the url of a bot begins with wss:// or ws://".to_owned());
+        return Err(
+            "the url of a bot begins with wss:// or ws://; TwiML comes from webhook".to_owned()
+        );
     }
     if !parsed.username().is_empty() || parsed.password().is_some() {
         return Err("the url of a bot takes no user and password: use token or secret".to_owned());

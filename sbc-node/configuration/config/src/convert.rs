@@ -197,6 +197,7 @@ fn file_config(
         signer: stir::key(cx, file),
         services,
         bots: super::bot::convert(cx, file),
+        speech: file.speech.as_ref().and_then(|it| super::speech::convert(cx, it)),
         interconnect: super::interconnect::convert(cx, file),
         guard,
         ban_set,

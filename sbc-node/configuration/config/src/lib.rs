@@ -62,6 +62,7 @@ mod services;
 mod settings;
 mod sinks;
 mod snmp;
+mod speech;
 mod speed_dials;
 mod start;
 mod stir;
@@ -102,6 +103,7 @@ pub use sbc_edge::cluster::config::{
 pub use sbc_edge::telemetry::tap::Share;
 pub use sbc_health::thresholds::{AlarmThresholds, CallCheck};
 pub use snmp::{AgentxAddress, RootOid, SnmpConfig};
+pub use speech::{SpeechConfig, SpeechEngine};
 pub use start::check_start;
 pub use turn::TurnConfig;
 
@@ -138,6 +140,7 @@ pub struct Config {
     /// The services for new calls.
     pub services: sbc_policy::services::ServicesConfig,
     pub bots: Vec<sbc_bot_types::BotSettings>,
+    pub speech: Option<SpeechConfig>,
     pub interconnect: interconnect::InterconnectConfig,
     pub guard: sbc_core::guard::GuardConfig,
     pub ban_set: BanSetConfig,

@@ -51,6 +51,8 @@ const MACHINE_KEYS: &[(&str, Applied)] = &[
     // Interfaces need it for their countries.
     ("guard.country-file", Reload),
     ("metrics", Restart),
+    // It may name a program.
+    ("speech", Reload),
     ("snmp", Restart),
     ("admin", Restart),
     ("control", Restart),

@@ -63,6 +63,7 @@ pub(super) struct File {
     pub(super) cdr: Cdr,
     pub(super) log: Log,
     pub(super) metrics: Metrics,
+    pub(super) speech: Option<Spanned<super::speech::Speech>>,
     pub(super) snmp: Option<Spanned<super::snmp::Snmp>>,
     pub(super) trace: Option<Spanned<Trace>>,
     pub(super) hep: Option<Spanned<Hep>>,

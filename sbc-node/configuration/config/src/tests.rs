@@ -658,6 +658,7 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[cdr]", "[cdr]\n~"),
         ("[log]", "[log]\n~"),
         ("[metrics]", "[metrics]\n~"),
+        ("[speech]", "[speech]\n~"),
         ("[snmp]", "[snmp]\n~"),
         ("[admin]", "[admin]\n~"),
         ("[admin.tls]", "[admin.tls]\n~"),

@@ -3,7 +3,7 @@
 //! `applications.rs`, `provisioning.rs` with `users.rs`, and `versions.rs` have the requests of the three
 //! tokens, and `openapi/` describes them. Each request passes `scope.rs`, which checks its token, and `audit.rs`.
 //! A handler then has only a [`Login`], so it reaches the node by the `gate` of a method, or as an operator.
-//! `grpc.rs` serves gRPC to the tokens of tenants.
+//! `grpc.rs` serves gRPC to the tokens of tenants, and `twilio.rs` the Calls resource to bots.
 
 mod applications;
 mod audit;
@@ -13,6 +13,7 @@ mod grpc;
 mod openapi;
 mod provisioning;
 mod scope;
+mod twilio;
 mod users;
 mod versions;
 
@@ -71,7 +72,7 @@ pub fn start(
 }
 
 fn router(context: &Arc<Context>) -> Router {
-    Router::new()
+    let own = Router::new()
         .merge(applications::routes())
         .merge(provisioning::routes())
         .merge(users::routes())
@@ -80,8 +81,9 @@ fn router(context: &Arc<Context>) -> Router {
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn_with_state(Arc::clone(context), admit))
         // The description is the same on all nodes of a release, so it needs no token.
-        .route("/v1/openapi.json", get(openapi::serve))
-        .layer(map_response(fault::as_json))
+        .route("/v1/openapi.json", get(openapi::serve));
+    // Unknown paths go to the later router, and so need a token.
+    twilio::routes(context).merge(own).layer(map_response(fault::as_json))
 }
 
 /// Passes the requests that have the token of their path or that of a tenant, with their [`Login`].
@@ -95,7 +97,7 @@ async fn admit(State(context): State<Arc<Context>>, mut request: Request, next: 
     let tenant = match &holder {
         Holder::Operator(held) if *held == needed => None,
         Holder::Tenant(domain) if needed != Scope::Configuration => Some(domain.clone()),
-        Holder::Operator(_) | Holder::Tenant(_) => {
+        Holder::Operator(_) | Holder::Tenant(_) | Holder::Bot(_) => {
             let reason = format!("this needs the {} of [control]", needed.key());
             audit::refused(&context, &request, Some(&holder), &reason);
             return Fault::from(Status::permission_denied(reason)).into_response();

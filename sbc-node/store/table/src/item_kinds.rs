@@ -74,7 +74,7 @@ kinds! {
 
     ACME_REQUESTS = left_out("acme/request/");
     BOT_CALLS = left_out("bot/call/").at_most(150_000);
-    BOT_ERRANDS = left_out("bot/errand/").at_most(20_000);
+    BOT_DELEGATIONS = left_out("bot/delegation/").at_most(20_000);
     BOT_UPDATES = left_out("bot/update/").at_most(20_000);
     CDR_BUNDLES = left_out("cdr/bundle/");
     HELD_CDRS = left_out("cdr/held/");

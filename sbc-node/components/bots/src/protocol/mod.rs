@@ -111,6 +111,11 @@ pub(crate) trait Messages: Send {
     fn stop(&mut self, names: &Names<'_>) -> Option<String>;
 }
 
+/// Twilio's name for the connection with this id.
+pub(crate) fn stream_sid(id: u128) -> String {
+    format!("MZ{id:032x}")
+}
+
 /// `id` is unique to the connection.
 pub(crate) fn messages(settings: &BotSettings, id: u128, tracks: Tracks) -> Box<dyn Messages> {
     match settings.protocol {

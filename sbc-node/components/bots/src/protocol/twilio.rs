@@ -36,7 +36,7 @@ pub(super) struct Twilio {
 
 impl Twilio {
     pub(super) fn new(id: u128, tracks: Tracks) -> Twilio {
-        Twilio { sid: format!("MZ{id:032x}"), sequence: 0, tracks, chunks: [0; 2] }
+        Twilio { sid: super::stream_sid(id), sequence: 0, tracks, chunks: [0; 2] }
     }
 
     fn message(&mut self, event: &str, content: &Value) -> String {

@@ -13,6 +13,9 @@ use super::briefing::{Brief, Note};
 use super::playout::Budget;
 use crate::bot::ConnectError;
 use crate::protocol::Data;
+use crate::script::fault::Fault;
+use crate::script::row::{CallRow, Request, Update};
+use crate::script::verb::{Clip, Verb};
 use crate::stats::Stats;
 
 /// The status and the reason phrase with which an INVITE is refused.
@@ -31,13 +34,15 @@ pub struct Setup {
     pub(crate) budget: Budget,
     /// The sound that [`BotSettings::music`] names.
     pub(crate) music: Option<Sound>,
+    /// For a call with a script: its row if it has one already, and the time of day.
+    pub(crate) script: Option<(Option<CallRow>, u64)>,
 }
 
 impl Setup {
     /// For a session with counters and a budget of its own.
     pub fn new(settings: BotSettings, call: String, ports: Vec<SocketAddr>, seed: u64) -> Setup {
         let (stats, budget) = Default::default();
-        Setup { settings, call, ports, seed, stats, budget, music: None }
+        Setup { settings, call, ports, seed, stats, budget, music: None, script: None }
     }
 }
 
@@ -47,6 +52,7 @@ pub enum Input<'a> {
     Rtp(usize, &'a [u8]),
     Link(LinkEvent),
     Note(Box<Note>),
+    Script(Box<ScriptEvent>),
     /// The deadline has come.
     Tick,
     /// The shards no longer have the call, and have sent no BYE.
@@ -106,6 +112,7 @@ pub enum Output {
     /// A packet for the port of the first track.
     Rtp(Vec<u8>),
     Link(LinkOrder),
+    Script(Box<ScriptOrder>),
     /// For the CDR of the call in which the core has this tag.
     Report(String, BotReport),
     /// Begins the second session of a warm transfer.
@@ -127,6 +134,31 @@ pub enum LinkOrder {
     Ping,
     /// Also ends an attempt to connect. No event follows.
     Close(CloseCode),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum ScriptOrder {
+    /// Asks for a document. It replaces a former `Fetch` or `Load`, as `Load` does.
+    Fetch(Request),
+    Load(Clip),
+    /// No event follows for the last `Fetch` or `Load`.
+    Abandon,
+    /// Sends a callback, after all earlier ones.
+    Notify(Request),
+    Save(Box<CallRow>),
+    /// The row is no longer this node's.
+    Leave,
+    /// For the stream of `<Start>` with this number.
+    Link(u32, LinkOrder),
+}
+
+pub enum ScriptEvent {
+    Fetched(Result<Vec<Verb>, Fault>),
+    /// With µ-law.
+    Loaded(Result<Vec<u8>, Fault>),
+    /// It may come more than once.
+    Update(Box<Update>),
+    Link(u32, LinkEvent),
 }
 
 /// The request that opens a WebSocket. The credentials of the trunk are added to it.

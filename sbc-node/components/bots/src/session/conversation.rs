@@ -109,6 +109,9 @@ impl Session {
                 if let Some(by) = self.answerer.as_mut().and_then(|it| it.hear(&frame)) {
                     self.reporter.current.answered_by = Some(by);
                 }
+                if let Some(script) = &mut self.script {
+                    script.listen(track, &frame, &mut self.out);
+                }
                 // A model would reply to all that a caller says while it believes itself on hold.
                 if is_waiting {
                     frame.fill(self.format.silence());

@@ -42,7 +42,9 @@ impl Session {
             Session::with(now, setup, CallState::Dialling(state), dialog, Role::Party, media);
         session.awaits_begin = true;
         session.detect_if_configured();
-        session.order(LinkOrder::Probe);
+        if !session.dial_by_script(now) {
+            session.order(LinkOrder::Probe);
+        }
         Ok(session)
     }
 

@@ -27,6 +27,7 @@ mod placeholders;
 mod playout;
 mod report;
 mod retries;
+mod script;
 mod signalling;
 mod stream;
 #[cfg(test)]
@@ -46,7 +47,8 @@ use self::audio::{FRAME, Format};
 use self::briefing::Briefing;
 pub use self::briefing::{Brief, Note};
 pub use self::contract::{
-    CloseCode, Handshake, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, Setup,
+    CloseCode, Handshake, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, ScriptEvent,
+    ScriptOrder, Setup,
 };
 use self::dialling::Dialling;
 use self::dialog::{Dialog, Repeated};
@@ -59,6 +61,7 @@ pub(crate) use self::playout::Budget;
 use self::playout::Playout;
 use self::report::Reporter;
 use self::retries::Retries;
+use self::script::Script;
 use self::stream::{StreamEnd, StreamPlan};
 use self::transfer::Transfers;
 use self::voice::Voice;
@@ -132,6 +135,7 @@ pub struct Session {
     briefing: Option<Briefing>,
     answerer: Option<Box<Answerer>>,
     plan: StreamPlan,
+    script: Option<Box<Script>>,
     /// The stream continues one that was lost, or that another node had.
     is_resumed: bool,
     /// The number of WebSockets that the call has had on this node.
@@ -184,6 +188,9 @@ impl Session {
             return;
         }
         self.connects_since = now;
+        if self.begin_script(now) {
+            return;
+        }
         let url = self.fill_in(&self.setup.settings.url, Place::Url);
         self.open_stream(now, StreamPlan { url, parameters: Parameters::new() });
     }
@@ -195,6 +202,9 @@ impl Session {
 
     /// The stream is over, and its audio has been played.
     fn after_stream(&mut self, now: Instant, end: StreamEnd) {
+        if self.script_goes_on(end) {
+            return;
+        }
         let is_lost = end == StreamEnd::Lost;
         self.end_call(is_lost);
         if let (true, Role::Party, Some(to)) =
@@ -233,6 +243,7 @@ impl Session {
             briefing: None,
             answerer: None,
             plan: StreamPlan::default(),
+            script: None,
             is_resumed: false,
             connections: 0,
             retries: Retries::new(setup.settings.timeout),
@@ -252,22 +263,28 @@ impl Session {
     pub fn handle(&mut self, now: Instant, input: Input<'_>) {
         match (input, &mut self.call) {
             (_, CallState::Over) => {}
-            (Input::Sip(message), _) => self.receive_sip(now, &message),
+            (Input::Sip(message), _) => {
+                self.note_for_script(&message);
+                self.receive_sip(now, &message);
+            }
             (Input::Rtp(track, packet), CallState::Up(tracks)) => {
-                tracks[track].receive(now, packet)
+                return tracks[track].receive(now, packet);
             }
             (Input::Rtp(..), _) => {}
             (Input::Link(event), _) => self.follow_link(now, event),
             (Input::Note(note), _) => self.read_note(now, *note),
+            (Input::Script(event), _) => self.take_script_event(now, *event),
             (Input::Tick, _) => self.tick(now),
             (Input::Left, _) => {
                 self.order(LinkOrder::Close(CloseCode::Restart));
+                self.leave_script();
                 self.call = CallState::Over;
                 // It goes on elsewhere, and has not failed.
                 self.briefing = None;
             }
         }
         self.lead_briefing(now);
+        self.follow_script(now);
     }
 
     pub fn poll(&mut self) -> Option<Output> {
@@ -324,9 +341,11 @@ impl Session {
         if !stream.may_send {
             // The audio waits for the end of the hold, and its marks with it.
             self.voice.skip(1);
+            self.listen_to_voice(None);
             return self.playout.pause();
         }
         let packet = self.voice.next_packet(self.frame_at, &mut self.playout, stream.events);
+        self.listen_to_voice(packet.as_deref());
         self.out.extend(packet.map(Output::Rtp));
         self.carry_out_cues(now);
     }

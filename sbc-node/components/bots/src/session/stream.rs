@@ -113,6 +113,11 @@ impl Session {
         all
     }
 
+    /// The id of the connection with this number.
+    pub(super) fn stream_id(&self, connection: u32) -> u128 {
+        u128::from(self.setup.seed) << 64 | u128::from(connection)
+    }
+
     fn open(&mut self, now: Instant) {
         let report = &mut self.reporter.current;
         match report.connect_ms {
@@ -127,7 +132,7 @@ impl Session {
             parameters.insert("resumed".to_owned(), "true".to_owned());
         }
         self.connections += 1;
-        let id = u128::from(self.setup.seed) << 64 | u128::from(self.connections);
+        let id = self.stream_id(self.connections);
         let mut messages = protocol::messages(&self.setup.settings, id, self.tracks());
         let connected = messages.connected();
         let names = Names::new(&self.setup.settings, &self.setup.call);

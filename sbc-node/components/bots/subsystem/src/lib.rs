@@ -3,17 +3,23 @@
 //!
 //! This is a crate of its own, so that a change of the core does not rebuild the gateway.
 
+mod rows;
+
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use sbc_base::alarm::Alarm;
 use sbc_base::metrics::{Sample, Source};
-use sbc_bot_types::{BotReport, BotSettings, NotCalled, OutgoingCall};
-use sbc_bots::{Bot, Gateway, NewCall, Path, Sbc};
-use sbc_config::Config;
+use sbc_base::supervisor::supervised;
+use sbc_bot_types::{
+    BotReport, BotSettings, CallsError, CallsReply, CallsRequest, NotCalled, OutgoingCall,
+};
+use sbc_bots::{Bot, Gateway, Ledger, NewCall, Path, Sbc, Speech};
+use sbc_cluster::Handle;
+use sbc_config::{Config, SpeechConfig, SpeechEngine};
 use sbc_core::contract::{ComponentOrder, Event, Input, WatchReport};
 use sbc_core::net::{Flow, INTERNAL};
 use sbc_core::shard::InternalCall;
@@ -22,22 +28,41 @@ use sbc_edge::shard::shards::Shards;
 use sbc_runtime::bots::BotGateway;
 use sbc_runtime::ports::{PeerKind, Port, flow_of, name_call, send_to_core};
 use sbc_runtime::{Activation, Assembly, Component};
+use sbc_store::feed::Feed;
 use tokio::runtime::Runtime;
 
 struct Bots {
     shards: Arc<Shards>,
+    cluster: Option<Handle>,
     gateway: OnceLock<Arc<Gateway>>,
+    /// The rows are followed from the first bot with a script on.
+    rows: Once,
 }
 
 /// # Errors
 /// A bot cannot be used as configured.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
-    let bots = Bots { shards: Arc::clone(&node.shards), gateway: OnceLock::new() };
+    let bots = Bots {
+        shards: Arc::clone(&node.shards),
+        cluster: node.member.clone(),
+        gateway: OnceLock::new(),
+        rows: Once::new(),
+    };
     let bots: Arc<Bots> = node.add_with_metrics(bots);
     Arc::clone(&bots).prepare(&node.config, &node.config)?();
     node.put::<Arc<dyn BotGateway>>(bots.clone());
     node.add_port(bots);
     Ok(())
+}
+
+impl Bots {
+    fn follow_rows(&self, gateway: &Arc<Gateway>) {
+        let mut feed = Feed::new(self.cluster.clone(), Ledger::KINDS);
+        // A takeover may need its row before the task runs.
+        gateway.take_rows(&feed.news());
+        let task = rows::follow(Arc::clone(gateway), feed);
+        gateway.runtime().spawn(supervised("rows of bots", task));
+    }
 }
 
 impl Port for Bots {
@@ -65,16 +90,23 @@ impl Component for Bots {
     fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
         let bots = new.bots.iter().map(|settings| bot(settings, new));
         let bots = bots.collect::<anyhow::Result<Vec<Bot>>>()?;
+        let speech = new.speech.as_ref().map(speech).transpose()?;
+        let has_scripts = new.bots.iter().any(BotSettings::has_script);
         // A gateway without bots does nothing, so it may stay if the configuration is refused.
         let media = new.media.policy.internal.filter(|_| !bots.is_empty());
         if let (Some(media), None) = (media, self.gateway.get()) {
             let shards = Arc::new(ToShards(Arc::clone(&self.shards)));
-            let gateway = Gateway::start(shards, media.peer).context("the gateway to bots")?;
+            let node = self.cluster.as_ref().map_or(0, |cluster| cluster.id().0);
+            let gateway =
+                Gateway::start(shards, media.peer, node).context("the gateway to bots")?;
             self.gateway.get_or_init(|| gateway);
         }
         Ok(Box::new(move || {
             if let Some(gateway) = self.gateway.get() {
-                gateway.configure(bots);
+                if has_scripts {
+                    self.rows.call_once(|| self.follow_rows(gateway));
+                }
+                gateway.configure(bots, speech);
             }
         }))
     }
@@ -94,6 +126,18 @@ impl BotGateway for Bots {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'_, Result<String, NotCalled>> {
         Box::pin(async move { self.gateway.get().ok_or(NotCalled::NoBot)?.call(call).await })
     }
+
+    fn serve_calls<'a>(
+        &'a self,
+        trunk: &'a str,
+        request: CallsRequest,
+    ) -> BoxFuture<'a, CallsReply> {
+        Box::pin(async move {
+            let gateway = self.gateway.get();
+            let gateway = gateway.ok_or_else(|| CallsError::of_status(404, NotCalled::NoBot))?;
+            gateway.serve_calls(trunk, request, self.cluster.as_ref().and_then(rows::caller)).await
+        })
+    }
 }
 
 impl Source for Bots {
@@ -108,6 +152,13 @@ fn bot(settings: &BotSettings, config: &Config) -> anyhow::Result<Bot> {
     let music = settings.music.as_ref().and_then(|name| config.media.sounds.get(name).cloned());
     let bot = Bot::new(settings.clone()).map(|bot| bot.with_music(music));
     bot.with_context(|| format!("the bot of trunk \"{}\"", settings.trunk))
+}
+
+fn speech(SpeechConfig { engine, language }: &SpeechConfig) -> anyhow::Result<Speech> {
+    match engine {
+        SpeechEngine::Command(words) => Ok(Speech::command(words.clone(), language.clone())),
+        SpeechEngine::Service(url) => Speech::service(url, language.clone()).context("speech"),
+    }
 }
 
 struct ToShards(Arc<Shards>);

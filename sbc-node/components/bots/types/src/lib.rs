@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use media_types::AudioCodec;
 use sbc_base::secret::Secret;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 pub use self::script::{
     BadHostPattern, CallsError, CallsReply, CallsRequest, Form, HostPattern, HttpMethod, Phrase,
@@ -44,7 +44,7 @@ impl BotProtocol {
 }
 
 /// The sides of a call that a bot hears.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Tracks {
     Inbound,
@@ -78,7 +78,8 @@ pub struct BotSettings {
     pub trunk: Arc<str>,
     /// The address that stands for the bot in its trunk. No socket has it.
     pub peer: SocketAddr,
-    /// It may have placeholders, as the values of `parameters` and `headers` may.
+    /// It may have placeholders, as the values of `parameters` and `headers` may. It is empty if the bot
+    /// has a webhook.
     pub url: String,
     pub protocol: BotProtocol,
     /// The rate of linear samples.
@@ -103,6 +104,7 @@ pub struct BotSettings {
     /// The name of the sound that a caller hears in a warm transfer.
     pub music: Option<Arc<str>>,
     pub detects_machines: bool,
+    pub script: ScriptSettings,
 }
 
 impl BotSettings {
@@ -127,7 +129,19 @@ impl BotSettings {
             on_loss: None,
             music: None,
             detects_machines: false,
+            script: ScriptSettings::default(),
         }
+    }
+
+    /// The user and the password that open the Calls resource for this bot.
+    pub fn credentials(&self) -> Option<(&str, &Secret)> {
+        self.account.as_deref().zip(self.secret.as_ref())
+    }
+
+    /// Whether its calls have a script, and a row in the cluster.
+    pub fn has_script(&self) -> bool {
+        let ScriptSettings { webhook, status_callback, .. } = &self.script;
+        webhook.is_some() || status_callback.is_some() || self.credentials().is_some()
     }
 
     pub fn account_sid(&self) -> &str {

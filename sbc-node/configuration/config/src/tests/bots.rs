@@ -56,6 +56,8 @@ fn a_bot_reconnects_if_it_asks_for_that_or_has_on_loss() {
 fn keys_that_a_bot_cannot_have_are_named() {
     let with_url = |url: &str| bot("a", "").replace("wss://bot.example/ws", url);
     let with_keys = |keys: &str| bot("a", "").replace(" }", &format!(", {keys} }}"));
+    const ACCOUNT: &str = "account-sid = \"AC0123456789abcdef0123456789abcdef\"";
+    let credentials = format!("{ACCOUNT}, secret = \"0123456789abcdef\"");
     for (trunk, problem) in [
         (with_keys("sample-rate = 24000"), "only protocol \"vonage\""),
         (with_keys("protocol = \"vonage\", sample-rate = 44100"), "8000, 16000 or 24000"),
@@ -64,6 +66,18 @@ fn keys_that_a_bot_cannot_have_are_named() {
         (with_keys("headers = { \"X A\" = \"x\" }"), "has no valid name"),
         (with_keys("headers = { X-A = \"1\\nX-B: 2\" }"), "not printable ASCII"),
         (with_keys("token = \"t\", headers = { Authorization = \"Basic x\" }"), "set by token"),
+        (with_keys("webhook = \"https://bot.example/\""), "either a url or a webhook"),
+        ("[[trunk]]\nname = \"a\"\nbot = {}".to_owned(), "either a url or a webhook"),
+        (bot("a", "").replace("url", "webhook"), "neither https:// nor http://"),
+        (with_keys("hosts = [\"https://cdn.example\"]"), "a host is a name"),
+        (with_keys(&format!("{ACCOUNT}, secret = \"short\"")), "at least 16 characters"),
+        (with_keys(&format!("{credentials}, protocol = \"vonage\"")), "need protocol"),
+        (
+            (bot("a", "") + &bot("b", "")).replace(" }", &format!(", {credentials} }}")),
+            "another trunk has this account-sid",
+        ),
+        ("[speech]".to_owned(), "either a command or a url"),
+        ("[speech]\ncommand = [\"espeak-ng --stdout\"]".to_owned(), "each argument by itself"),
         (with_url("wss://{to}.example/"), "takes no placeholder"),
         (bot("a", "interface = \"out\""), "a trunk with a bot takes no interface"),
         (bot("a", "codecs = { allow = \"G722\" }"), "a trunk with a bot takes no codecs"),

@@ -32,6 +32,14 @@ name = "assistant"
 bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§", headers = { X-Api-Key = "§" }, parameters = { token = "§" } }
 
 [[trunk]]
+name = "scripted"
+bot = { webhook = "https://bot.example/?key=§", status-callback = "https://u:§@bot.example/" }
+
+[[class]]
+name = "scripts"
+bot = { webhook = "https://bot.example/?key=§", status-callback = "https://u:§@bot.example/" }
+
+[[trunk]]
 name = "texts"
 smpp = { server = "smsc.example:2775", system-id = "sbc", password = "§" }
 
@@ -125,6 +133,11 @@ accept-terms = true
 account-id = "customer"
 account-secret = "§AA"
 dns = { url = "https://u:§@dns.example/", secret = "§", token = "§" }
+
+[speech]
+url = "https://u:§@speech.example/"
+secret = "§"
+token = "§"
 
 [trace]
 endpoint = "http://u:§@otel.example:4317"

@@ -46,6 +46,8 @@ impl Scope {
 pub(super) enum Holder {
     Operator(Scope),
     Tenant(String),
+    /// The bot of this trunk, whose credentials are no token and open only `twilio.rs`.
+    Bot(String),
 }
 
 impl Holder {
@@ -76,6 +78,7 @@ impl Holder {
             Holder::Operator(Scope::Applications) => "application".to_owned(),
             Holder::Operator(scope) => scope.key().to_owned(),
             Holder::Tenant(domain) => format!("token of {domain}"),
+            Holder::Bot(trunk) => format!("bot of {trunk}"),
         }
     }
 }
@@ -89,6 +92,8 @@ pub(super) struct BodyLimit {
 
 impl BodyLimit {
     const COMMAND: BodyLimit = BodyLimit { bytes_max: 16 << 10, within: Duration::from_secs(15) };
+    /// A form with TwiML, which must fit into a row of the cluster.
+    const FORM: BodyLimit = BodyLimit { bytes_max: 48 << 10, ..BodyLimit::COMMAND };
     pub(super) const EDITS: BodyLimit =
         BodyLimit { bytes_max: 1 << 20, within: Duration::from_secs(15) };
     /// An import, or a configuration with its files.
@@ -102,6 +107,7 @@ impl BodyLimit {
             {
                 BodyLimit::BULK
             }
+            _ if matches!(holder, Holder::Bot(_)) => BodyLimit::FORM,
             _ if Scope::of_path(path) == Scope::Provisioning => BodyLimit::EDITS,
             _ => BodyLimit::COMMAND,
         }

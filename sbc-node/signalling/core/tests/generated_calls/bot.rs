@@ -173,7 +173,10 @@ impl Gateway {
                     Output::Report(tag, report) => {
                         self.orders.push(ComponentOrder::Bot(tag.into(), report))
                     }
-                    Output::Link(LinkOrder::Audio(_)) | Output::Rtp(_) | Output::Begun(_) => {}
+                    Output::Link(LinkOrder::Audio(_))
+                    | Output::Script(_)
+                    | Output::Rtp(_)
+                    | Output::Begun(_) => {}
                     Output::Brief(_) | Output::Note(_) => unreachable!("no step transfers warmly"),
                 }
                 event.into_iter().for_each(|event| call.session.handle(now, Input::Link(event)));

@@ -3,6 +3,7 @@
 mod dialling;
 mod digits;
 mod life;
+mod script;
 mod timing;
 mod transfers;
 mod vonage;
@@ -70,6 +71,7 @@ struct World {
     briefs: Vec<Brief>,
     notes: Vec<Note>,
     answers_pings: bool,
+    script: Vec<ScriptOrder>,
 }
 
 impl World {
@@ -94,6 +96,7 @@ impl World {
             briefs: Vec::new(),
             notes: Vec::new(),
             answers_pings,
+            script: Vec::new(),
         };
         world.drain();
         world
@@ -162,6 +165,7 @@ impl World {
                 }
                 Output::Brief(brief) => self.briefs.push(*brief),
                 Output::Note(note) => self.notes.push(*note),
+                Output::Script(order) => self.script.push(*order),
                 Output::Begun(result) => self.begun.push(result),
                 Output::Link(order) => self.orders.push(order),
             }

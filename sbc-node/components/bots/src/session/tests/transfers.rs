@@ -18,12 +18,12 @@ impl World {
         self.events(event).into_iter().map(|content| content[key].clone()).collect()
     }
 
-    fn notified(&mut self, status: u16) {
+    pub(super) fn notified(&mut self, status: u16) {
         self.core("NOTIFY", 2, &format!("SIP/2.0 {status} X\r\n"));
         assert_eq!(self.statuses(), [200]);
     }
 
-    fn refers_to(&mut self, status: u16) -> String {
+    pub(super) fn refers_to(&mut self, status: u16) -> String {
         self.responds("REFER", status).header(HeaderName::ReferTo).expect("a target").to_owned()
     }
 

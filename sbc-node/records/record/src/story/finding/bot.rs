@@ -23,7 +23,7 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
             Finding::new(
                 "bot-unreachable",
                 what,
-                "Check that the bot runs, and `url`, `ca` and `token` of its trunk. `sbcctl alarms` has the \
+                "Check that the bot runs, and `url` or `webhook`, `ca` and `token` of its trunk. `sbcctl alarms` has the \
                  cause of a failed connection. A second trunk in the route takes over such calls.",
             )
         }
@@ -45,6 +45,13 @@ pub(super) fn misbehaved(record: &ShownCall) -> Option<Finding> {
     let bot = record.bot.as_ref()?;
     let side = if bot.side == "a" { Side::Caller } else { Side::Callee };
     let trunk = &record.leg(side)?.trunk;
+    if let Some(fault) = &bot.script_fault {
+        return Finding::new(
+            "bot-script",
+            format!("The TwiML of trunk {trunk} did not run as written: {fault}."),
+            "The log has the details. Check the webhook's reply, `hosts` of the trunk, and `[speech]`.",
+        );
+    }
     let mistake = bot.mistake.as_ref().map(|mistake| format!("sent a bad message: {mistake}."));
     if bot.lost {
         let before = mistake.map(|mistake| format!(" It had {mistake}")).unwrap_or_default();

@@ -1,0 +1,323 @@
+//! The HTTP requests to the servers of a bot: for documents, for audio, and the callbacks. Each is signed as
+//! Twilio signs it.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sbc_base::secret::Secret;
+use sbc_bot_types::{BotSettings, HttpMethod, Parameters};
+use sbc_http::{Client, HttpResponse, RequestBuilder, Url};
+use sha1::Sha1;
+use tokio::sync::Semaphore;
+
+use super::clip::{self, FILE_BYTES_MAX};
+use super::fault::{Fault, Source, SourceError};
+use super::hosts::{Hosts, Scheme};
+use super::row::Request;
+use super::speech::Speech;
+use super::twiml::{self, DOCUMENT_BYTES_MAX};
+use super::verb::{Clip, Verb};
+
+/// The standard rules of web application firewalls refuse a request without one.
+pub(crate) const USER_AGENT: &str = "sbc";
+const REDIRECTIONS_MAX: usize = 3;
+/// A file may be large, and its server may be making it while it is read.
+const FILE_WITHIN: Duration = Duration::from_secs(15);
+/// The clips of one bot that are loaded at once, which bounds their memory. A slow server of one bot then
+/// delays no other bot.
+const CLIPS_MAX: usize = 32;
+/// The callbacks of one bot that wait or are being sent. Further ones are dropped.
+const CALLBACKS_MAX: usize = 1_000;
+
+/// The documents and the clips that a node reads at once. They must not take the processors from the audio.
+static PARSERS: Semaphore = Semaphore::const_new(2);
+static DECODERS: Semaphore = Semaphore::const_new(2);
+
+pub(crate) struct Web {
+    client: Client,
+    pub(crate) hosts: Arc<Hosts>,
+    secret: Option<Secret>,
+    token: Option<Secret>,
+    timeout: Duration,
+    clips: Semaphore,
+    /// The places of the callbacks that are under way.
+    pub(crate) callbacks: Arc<Semaphore>,
+}
+
+impl Web {
+    /// Reads the authorities, so it may block.
+    pub(crate) fn new(settings: &BotSettings) -> Result<Web, sbc_http::Error> {
+        Ok(Web {
+            client: Client::new(settings.ca.as_deref(), DOCUMENT_BYTES_MAX)?,
+            hosts: Arc::new(Hosts::of(settings)),
+            secret: settings.secret.clone(),
+            token: settings.token.clone(),
+            timeout: settings.script.timeout,
+            clips: Semaphore::new(CLIPS_MAX),
+            callbacks: Arc::new(Semaphore::new(CALLBACKS_MAX)),
+        })
+    }
+
+    pub(crate) async fn document(&self, request: Request) -> Result<Vec<Verb>, Fault> {
+        let fetching = self.fetch(Source::Webhook, request, DOCUMENT_BYTES_MAX);
+        let (url, response) = within(self.timeout, Source::Webhook, fetching).await?;
+        let hosts = Arc::clone(&self.hosts);
+        let verbs = parsed(move || twiml::read(&response.body, Some(&url), &hosts)).await;
+        verbs.unwrap_or(Err(Fault::NotXml))
+    }
+
+    /// Returns µ-law.
+    pub(crate) async fn clip(&self, clip: Clip, speech: Option<&Speech>) -> Result<Vec<u8>, Fault> {
+        let (source, time) = match clip {
+            Clip::Speech(_) => (Source::Speech, self.timeout),
+            Clip::File(_) => (Source::Play, self.timeout.max(FILE_WITHIN)),
+        };
+        let loading = async {
+            let turn = self.clips.acquire().await;
+            let (file, kind) = match clip {
+                Clip::Speech(utterance) => {
+                    let file = speech.ok_or(Fault::NoSpeech)?.speak(&utterance).await;
+                    (file.map_err(|error| source.fault(error))?, String::new())
+                }
+                Clip::File(target) => {
+                    let request = Request { target, fields: Parameters::new() };
+                    let (_, response) = self.fetch(source, request, FILE_BYTES_MAX).await?;
+                    let kind = response.header("content-type").unwrap_or_default().to_owned();
+                    (response.body, kind)
+                }
+            };
+            Ok((turn, file, kind))
+        };
+        let (_turn, file, kind) = within(time, source, loading).await?;
+        let decoded = computed(&DECODERS, move || clip::decode(&file, &kind)).await;
+        let decoded = decoded.unwrap_or_else(|| Err(SourceError::NoAudio("it is damaged".into())));
+        decoded.map_err(|error| source.fault(error))
+    }
+
+    /// Sends a callback, whose reply means nothing.
+    pub(crate) async fn notify(&self, request: Request) -> Result<(), Fault> {
+        let sending = self.fetch(Source::Webhook, request, DOCUMENT_BYTES_MAX);
+        within(self.timeout, Source::Webhook, sending).await.map(drop)
+    }
+
+    /// Follows redirections, and returns the last URL with its response.
+    async fn fetch(
+        &self,
+        source: Source,
+        Request { target, mut fields }: Request,
+        bytes_max: usize,
+    ) -> Result<(Url, HttpResponse), Fault> {
+        let mut url = self.hosts.admit(None, &target.url, Scheme::Http)?;
+        let mut method = target.method;
+        for _ in 0..=REDIRECTIONS_MAX {
+            let request = self.request(url.clone(), method, &fields);
+            let response = self.client.send_bounded(request, bytes_max).await;
+            let response = response.map_err(|error| source.fault(cause(&error)))?;
+            let location = match (response.status, response.header("location")) {
+                (200..=299, _) => return Ok((url, response)),
+                (301..=303 | 307 | 308, Some(location)) => location,
+                (status, _) => return Err(source.fault(SourceError::Status(status))),
+            };
+            url = self.hosts.admit(Some(&url), location, Scheme::Http)?;
+            // RFC 9110 §15.4: only 307 and 308 keep the method. The new URL of a GET has its own query.
+            if method == HttpMethod::Get || response.status < 307 {
+                method = HttpMethod::Get;
+                fields.clear();
+            }
+        }
+        Err(source.fault(SourceError::Redirects))
+    }
+
+    fn request(&self, mut url: Url, method: HttpMethod, fields: &Parameters) -> RequestBuilder {
+        let no_fields = Parameters::new();
+        let (mut request, signed) = match method {
+            HttpMethod::Get => {
+                if !fields.is_empty() {
+                    url.query_pairs_mut().extend_pairs(fields);
+                }
+                (self.client.get(url.clone()), &no_fields)
+            }
+            HttpMethod::Post => {
+                let mut body = form_urlencoded::Serializer::new(String::new());
+                let request = self.client.post(url.clone());
+                let request = request.header("Content-Type", "application/x-www-form-urlencoded");
+                (request.body(body.extend_pairs(fields).finish()), fields)
+            }
+        };
+        // The user and password of a URL go into Authorization, and Twilio signs without them.
+        let has_user = !url.username().is_empty();
+        let _ = (url.set_username(""), url.set_password(None));
+        if let Some(secret) = &self.secret {
+            request = request.header("X-Twilio-Signature", signature(secret, url.as_str(), signed));
+        }
+        if let (Some(token), false, true) = (&self.token, has_user, self.hosts.is_own(&url)) {
+            request = request.bearer_auth(token.expose());
+        }
+        request.header("User-Agent", USER_AGENT)
+    }
+}
+
+/// The value of `X-Twilio-Signature`. The fields are those of a POST.
+pub(crate) fn signature(secret: &Secret, url: &str, fields: &Parameters) -> String {
+    // HMAC takes keys of any length.
+    let Ok(mut mac) = Hmac::<Sha1>::new_from_slice(secret.expose().as_bytes()) else {
+        return String::new();
+    };
+    mac.update(url.as_bytes());
+    for (name, value) in fields {
+        mac.update(name.as_bytes());
+        mac.update(value.as_bytes());
+    }
+    BASE64.encode(&mac.finalize().into_bytes())
+}
+
+/// Reads TwiML beside the threads that carry audio. `None` if the reader has panicked.
+pub(crate) async fn parsed<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    computed(&PARSERS, read).await
+}
+
+async fn computed<T: Send + 'static>(
+    turns: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let turn = turns.acquire().await;
+    // The work keeps its turn if its call ends meanwhile.
+    let work = move || {
+        let _turn = turn;
+        work()
+    };
+    tokio::task::spawn_blocking(work).await.ok()
+}
+
+async fn within<T>(
+    time: Duration,
+    source: Source,
+    work: impl Future<Output = Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let result = tokio::time::timeout(time, work).await;
+    result.unwrap_or_else(|_| Err(source.fault(SourceError::Timeout)))
+}
+
+fn cause(error: &sbc_http::Error) -> SourceError {
+    if matches!(error, sbc_http::Error::TooLong(_)) {
+        return SourceError::TooLarge;
+    }
+    let innermost = std::iter::successors(error.source(), |&error| error.source()).last();
+    SourceError::Unreachable(innermost.map_or_else(|| error.to_string(), ToString::to_string))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::bot::tests::settings;
+    use crate::script::clip::tests::wav;
+    use crate::script::verb::Target;
+
+    const TWIML: &str = "200 OK\r\n\r\n<Response><Redirect>next</Redirect></Response>";
+
+    /// A server with one response for each request, and then silence. Returns its URL and the requests.
+    async fn server(responses: Vec<Vec<u8>>) -> (String, mpsc::Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let (sender, requests) = mpsc::channel(16);
+        tokio::spawn(async move {
+            for response in responses {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut request = Vec::new();
+                while !is_whole(&request) {
+                    request.push(stream.read_u8().await.unwrap());
+                }
+                sender.send(String::from_utf8(request).unwrap()).await.unwrap();
+                let _ = stream.write_all(&[b"HTTP/1.0 ", &response[..]].concat()).await;
+            }
+            sender.closed().await;
+        });
+        (url, requests)
+    }
+
+    fn is_whole(request: &[u8]) -> bool {
+        request.ends_with(if request.starts_with(b"POST") { b"To=%2B1" } else { b"\r\n\r\n" })
+    }
+
+    fn web(url: &str, timeout: Duration) -> Web {
+        let mut settings = settings(url);
+        settings.script.timeout = timeout;
+        settings.script.hosts = vec!["127.0.0.1".parse().unwrap()];
+        settings.secret = Some(Secret::new("12345"));
+        settings.token = Some(Secret::new("t0"));
+        Web::new(&settings).unwrap()
+    }
+
+    fn request(url: String, method: HttpMethod) -> Request {
+        let fields = [("To".to_owned(), "+1".to_owned())].into();
+        Request { target: Target { url, method }, fields }
+    }
+
+    #[test]
+    fn the_signature_is_the_one_that_twilios_library_computes() {
+        let fields = [("To", "+1 ä"), ("CallSid", "CA1"), ("Caller", "")];
+        let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let signature = signature(&Secret::new("12345"), "https://bot.example/a?b=1", &fields);
+        assert_eq!(signature, "3u8X+FOx8pdevJ6wn1+vSH0Qa2I=");
+    }
+
+    #[tokio::test]
+    async fn a_redirection_is_signed_again_and_only_the_bots_own_host_gets_the_token() {
+        let (other, mut at_other) = server(vec![TWIML.into()]).await;
+        let moved = format!("307 Moved\r\nLocation: {other}/b/c\r\n\r\n");
+        let (own, mut at_own) = server(vec![moved.into()]).await;
+        let request = request(format!("{own}/a"), HttpMethod::Post);
+        let signed = signature(&Secret::new("12345"), &format!("{other}/b/c"), &request.fields);
+        let verbs = web(&own, FILE_WITHIN).document(request).await;
+        let next = Target { url: format!("{other}/b/next"), method: HttpMethod::Post };
+        assert_eq!(verbs, Ok(vec![Verb::redirect(next)]));
+        assert!(at_own.recv().await.unwrap().contains("Bearer t0"));
+        let second = at_other.recv().await.unwrap();
+        assert!(second.contains(&signed) && !second.contains("Bearer"), "{second}");
+    }
+
+    #[tokio::test]
+    async fn a_get_has_its_fields_in_the_signed_url_and_a_file_has_none() {
+        let file = [&b"200 OK\r\n\r\n"[..], &wav(20)].concat();
+        let (url, mut requests) = server(vec![TWIML.into(), file]).await;
+        let web = web(&url, FILE_WITHIN);
+        let with_user = format!("{}/a?b=1", url.replace("//", "//u:p@"));
+        web.document(request(with_user, HttpMethod::Get)).await.unwrap();
+        let whole = format!("{url}/a?b=1&To=%2B1");
+        let signed = signature(&Secret::new("12345"), &whole, &Parameters::new());
+        let first = requests.recv().await.unwrap();
+        assert!(first.contains(&signed) && first.contains("Basic dTpw"), "{first}");
+        let clip = Clip::File(Target { url: format!("{url}/f"), method: HttpMethod::Get });
+        assert_eq!(web.clip(clip, None).await, Ok(vec![0xff; 160]));
+        assert!(requests.recv().await.unwrap().starts_with("GET /f HTTP"));
+    }
+
+    #[tokio::test]
+    async fn a_bad_webhook_fails_with_its_cause() {
+        let moved = |to: &str| format!("302 Moved\r\nLocation: {to}\r\n\r\n");
+        let huge = format!("200 OK\r\n\r\n{}", " ".repeat(DOCUMENT_BYTES_MAX + 1));
+        for (responses, cause) in [
+            (vec![], "Webhook Does Not Answer In Time"),
+            (vec!["500 Error\r\n\r\n".to_owned()], "Webhook Answers HTTP 500"),
+            (vec![huge], "Webhook Sends Too Much"),
+            (vec![moved("/"); 4], "Webhook Redirects Too Often"),
+            (vec![moved("http://other.invalid/")], "Host Is Not Among The Hosts Of The Bot"),
+            (vec!["200 OK\r\n\r\n{}".to_owned()], "TwiML Is Not XML"),
+        ] {
+            let timeout =
+                if responses.is_empty() { Duration::from_millis(20) } else { FILE_WITHIN };
+            let (url, _requests) = server(responses.into_iter().map(Vec::from).collect()).await;
+            let verbs = web(&url, timeout).document(request(url.clone(), HttpMethod::Post)).await;
+            assert_eq!(verbs.unwrap_err().to_string(), cause);
+        }
+    }
+}

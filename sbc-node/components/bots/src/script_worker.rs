@@ -1,0 +1,174 @@
+//! The I/O of a call's script: its requests, its row, and the WebSockets of `<Start>`.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, select_all};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::bot::Bot;
+use crate::link::Link;
+use crate::script::fault::{Fault, SourceError};
+use crate::script::ledger::Ledger;
+use crate::script::row::{CallRow, Request, Update};
+use crate::script::speech::Speech;
+use crate::script::web::Web;
+use crate::session::{LinkOrder, ScriptEvent, ScriptOrder};
+use crate::stats::count;
+
+/// The pause before the second attempt of a callback whose server could not be reached.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+pub(crate) struct ScriptWorker {
+    key: String,
+    bot: Arc<Bot>,
+    ledger: Arc<Ledger>,
+    speech: Option<Arc<Speech>>,
+    updates: watch::Receiver<Option<Update>>,
+    /// The document or the clip that the script waits for.
+    job: Option<BoxFuture<'static, ScriptEvent>>,
+    callbacks: Callbacks,
+    links: Vec<(u32, Link)>,
+}
+
+impl ScriptWorker {
+    /// Returns the row of the call too, if a node has written one.
+    pub(crate) fn new(
+        key: String,
+        bot: &Arc<Bot>,
+        web: &Arc<Web>,
+        ledger: &Arc<Ledger>,
+        speech: Option<Arc<Speech>>,
+    ) -> (ScriptWorker, Option<CallRow>) {
+        let (row, updates) = ledger.attach(&key);
+        let worker = ScriptWorker {
+            key,
+            bot: Arc::clone(bot),
+            ledger: Arc::clone(ledger),
+            speech,
+            updates,
+            job: None,
+            callbacks: Callbacks::new(bot, web),
+            links: Vec::new(),
+        };
+        (worker, row)
+    }
+
+    pub(crate) fn carry_out(&mut self, order: ScriptOrder) {
+        let (bot, web) = (Arc::clone(&self.bot), Arc::clone(&self.callbacks.web));
+        match order {
+            ScriptOrder::Fetch(request) => {
+                self.job = Some(Box::pin(async move {
+                    let verbs = web.document(request).await;
+                    *bot.health.webhook_failure.lock() = verbs.as_ref().err().map(Fault::in_full);
+                    ScriptEvent::Fetched(verbs)
+                }));
+            }
+            ScriptOrder::Load(clip) => {
+                let speech = self.speech.clone();
+                self.job = Some(Box::pin(async move {
+                    ScriptEvent::Loaded(web.clip(clip, speech.as_deref()).await)
+                }));
+            }
+            ScriptOrder::Abandon => self.job = None,
+            ScriptOrder::Notify(request) => self.callbacks.send(request),
+            ScriptOrder::Save(row) => self.ledger.save(&self.key, *row),
+            ScriptOrder::Leave => self.ledger.abandon(&self.key),
+            ScriptOrder::Link(id, order) => self.order_link(id, order),
+        }
+    }
+
+    fn order_link(&mut self, id: u32, order: LinkOrder) {
+        if matches!(order, LinkOrder::Connect(_)) {
+            self.links.push((id, Link::default()));
+        }
+        let is_last = matches!(order, LinkOrder::Close(_));
+        if let Some((_, link)) = self.links.iter_mut().find(|(own, _)| *own == id)
+            && link.carry_out(order, &self.bot).is_some()
+        {
+            count(&self.bot.health.stats.not_sent);
+        }
+        self.links.retain(|(own, _)| *own != id || !is_last);
+    }
+
+    /// Call it for each frame.
+    pub(crate) fn refill(&mut self) {
+        self.links.iter_mut().for_each(|(_, link)| link.refill());
+    }
+
+    /// It may be cancelled.
+    pub(crate) async fn next(&mut self) -> ScriptEvent {
+        let ScriptWorker { updates, job, links, .. } = self;
+        let update = async {
+            while updates.changed().await.is_ok() {
+                let update = updates.borrow_and_update().clone();
+                if let Some(update) = update {
+                    return ScriptEvent::Update(Box::new(update));
+                }
+            }
+            pending().await
+        };
+        let done = async {
+            let Some(running) = job else { return pending().await };
+            let event = running.await;
+            *job = None;
+            event
+        };
+        let linked = async {
+            if links.is_empty() {
+                return pending().await;
+            }
+            let events = links.iter_mut().map(|(id, link)| {
+                let id = *id;
+                link.next().map(move |event| ScriptEvent::Link(id, event)).boxed()
+            });
+            let events: Vec<BoxFuture<'_, ScriptEvent>> = events.collect();
+            select_all(events).await.0
+        };
+        tokio::select! {
+            biased;
+            event = update => event,
+            event = done => event,
+            event = linked => event,
+        }
+    }
+}
+
+/// Sends the callbacks of one call in their order. They outlast the call, and never delay it.
+pub(crate) struct Callbacks {
+    bot: Arc<Bot>,
+    web: Arc<Web>,
+    last: Option<JoinHandle<()>>,
+}
+
+impl Callbacks {
+    pub(crate) fn new(bot: &Arc<Bot>, web: &Arc<Web>) -> Callbacks {
+        Callbacks { bot: Arc::clone(bot), web: Arc::clone(web), last: None }
+    }
+
+    pub(crate) fn send(&mut self, request: Request) {
+        let Ok(place) = Arc::clone(&self.web.callbacks).try_acquire_owned() else {
+            return count(&self.bot.health.stats.callbacks_failed);
+        };
+        let (bot, web, former) = (Arc::clone(&self.bot), Arc::clone(&self.web), self.last.take());
+        self.last = Some(tokio::spawn(async move {
+            let _place = place;
+            if let Some(former) = former {
+                let _ = former.await;
+            }
+            let mut result = web.notify(request.clone()).await;
+            if matches!(result, Err(Fault::Source(_, SourceError::Unreachable(_)))) {
+                tokio::time::sleep(AGAIN_AFTER).await;
+                result = web.notify(request).await;
+            }
+            if let Err(fault) = result {
+                count(&bot.health.stats.callbacks_failed);
+                let (trunk, cause) = (&bot.settings.trunk, fault.in_full());
+                tracing::info!(%trunk, %cause, "a callback to a bot has failed");
+            }
+        }));
+    }
+}
