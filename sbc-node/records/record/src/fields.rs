@@ -308,7 +308,7 @@ macro_rules! cdr_fields {
                 first_audio_ms: Option<u64> = report.first_audio_ms,
                 /// The WebSockets that were opened after a loss.
                 reconnections: u64 = report.reconnections,
-                /// The audio that found the bot's queue full, or that the bot did not read in time.
+                /// The audio that was [dropped](bot-protocol.md#audio-in-time), in both directions.
                 dropped_ms: u64 = report.dropped_ms,
                 /// The code of the last WebSocket that ended before the call did: the bot's own, 1006 if the
                 /// connection broke or fell silent, 1002 for an invalid frame, 1009 for a message that is too

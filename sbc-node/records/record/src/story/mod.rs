@@ -1,5 +1,6 @@
 //! A CDR in an operator's words: the fault, if any, then the story of the call.
 
+mod bot;
 mod circumstances;
 mod finding;
 pub(crate) mod legacy;
@@ -122,6 +123,9 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
             None => "it took the call".to_owned(),
         };
         story.more(format!("Tried {}: {outcome}.", record.place(&attempt.trunk, attempt.peer)));
+        if let Some(said) = attempt.said.as_ref().filter(|_| !attempt.is_out_of_reach()) {
+            story.more(format!("It said: {said}."));
+        }
     }
     if record.ringing.is_some() {
         story.at(record.ringing, "It rang.".to_owned());
@@ -139,6 +143,7 @@ pub fn steps(record: &ShownCall) -> Vec<Step> {
     if record.is_answered() {
         media(record, &mut story);
     }
+    bot::course(record).into_iter().for_each(|line| story.more(line));
     story.0
 }
 

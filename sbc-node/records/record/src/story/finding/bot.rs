@@ -5,6 +5,7 @@ use super::target::last_failure;
 use crate::peers::PeerKind;
 use crate::record::Side;
 use crate::shown::{Place, ShownCall};
+use crate::story::bot::times;
 use crate::story::span;
 
 /// The gateway has refused the call. Its status is the SBC's own, and says nothing about the bot.
@@ -73,6 +74,16 @@ pub(super) fn misbehaved(record: &ShownCall) -> Option<Finding> {
             "Check that the bot speaks the `protocol` of its trunk.",
         );
     }
+    if bot.reconnections > 0 {
+        return Finding::new(
+            "bot-reconnected",
+            format!(
+                "The connection to the bot of trunk {trunk} was lost {}.",
+                times(bot.reconnections)
+            ),
+            "See the bot's log. A bot that hangs up by dropping its connection needs `reconnect = false`.",
+        );
+    }
     if bot.dropped_ms == 0 {
         return None;
     }
@@ -82,7 +93,7 @@ pub(super) fn misbehaved(record: &ShownCall) -> Option<Finding> {
             "{} of the audio between the SBC and the bot of trunk {trunk} was dropped.",
             span(bot.dropped_ms)
         ),
-        "Either the bot did not read in time, or it sent more than two minutes ahead. The metrics `sbc_bot_*` say \
-         which.",
+        "The metrics `sbc_bot_*` show a bot that does not read in time, or sends more than two minutes ahead. \
+         Otherwise the other side's packets came too late, or the bot left during a hold.",
     )
 }
