@@ -3,6 +3,8 @@
 
 #![expect(clippy::indexing_slicing, reason = "tests")]
 
+mod standing;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

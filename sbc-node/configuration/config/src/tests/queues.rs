@@ -182,3 +182,23 @@ fn a_missing_route_to_a_service_or_to_its_parties_is_a_warning() {
         }
     }
 }
+
+#[test]
+fn tiers_follow_the_agents_and_wait_no_less_than_the_tier_before() {
+    let tiers = "tiers = [{ agents = ['11', '900'], after = '30s' }, { agents = ['901'] }]";
+    let plan =
+        good(&(OFFICE.to_owned() + &queue("600", tiers))).registrar.expect("a registrar").queues;
+    let read = plan.queue("600@example.com").expect("a queue");
+    let tiers: Vec<_> =
+        read.tiers.iter().map(|it| (&*read.agents[it.first], it.after.as_secs())).collect();
+    assert_eq!(tiers, [("11@example.com", 30), ("901@example.com", 30)]);
+    for (tiers, fault) in [
+        ("{ agents = [] }", "at least one agent"),
+        ("{ agents = ['+493010'] }", "there twice"),
+        ("{ agents = ['11'], after = '9s' }, { agents = ['900'], after = '8s' }", "shorter"),
+    ] {
+        let problems =
+            problems_in(&(OFFICE.to_owned() + &queue("600", &format!("tiers = [{tiers}]"))));
+        assert!(problems.iter().any(|it| it.contains(fault)), "{tiers}: {problems:?}");
+    }
+}

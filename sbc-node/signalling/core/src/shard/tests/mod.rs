@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod adopt;
+mod agents;
 mod amr;
 mod anchor;
 mod announcements;
