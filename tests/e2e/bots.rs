@@ -1,5 +1,6 @@
 //! Calls to voice bots: audio and DTMF in both directions, transfers, listeners, a lost bot, and a lost node.
 
+mod kills;
 mod outgoing;
 mod python;
 pub(crate) mod server;

@@ -1,5 +1,7 @@
 //! Bots that others' libraries run: Pipecat in both protocols, and our example with `websockets`.
 
+mod shapes;
+
 use media_types::AudioCodec::{G722, Opus, Pcma, Pcmu};
 use sbc_kit::certificates::{Authority, for_names};
 use sbc_tests::bots::{python, start_echo};
