@@ -32,6 +32,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("ImportNumbersRequest.numbers", LENGTH)
         .field_attribute("ImportNumbersRequest.lines", "#[serde(skip)]")
         .field_attribute("ImportBlockedCallersRequest.callers", LENGTH)
+        .field_attribute("UploadSoundRequest.data", "#[serde(skip)]")
         .field_attribute("VersionFile.data", "#[serde(skip)]")
         .field_attribute("PutAccountRequest.password", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.

@@ -37,5 +37,5 @@ pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, le
 pub use resample::Resampler;
 pub use signal::Rate;
 pub use sorter::{Sorted, Sorter, SorterLimits};
-pub use sound::{Sound, SoundError, read_wav, resampled};
+pub use sound::{Mp3, Sound, SoundError, read_wav, resampled, without_id3};
 pub use transcode::{TimestampScale, Tones, Transcoded, Transcoder, TranscodingPlan};

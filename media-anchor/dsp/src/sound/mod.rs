@@ -3,6 +3,7 @@
 
 mod amr;
 mod error;
+mod mp3;
 mod pattern;
 mod raw;
 mod signature;
@@ -18,6 +19,7 @@ use media_types::{AmrBand, AmrFormat, AudioCodec, PacketTime};
 
 use self::amr::AmrTrack;
 pub use self::error::SoundError;
+pub use self::mp3::{Mp3, without_id3};
 pub use self::wav::read as read_wav;
 use crate::codec::amr::pack;
 use crate::codec::{Encoder, best_rate, join_frames};

@@ -6,6 +6,7 @@
 //! the provisioned text    trunks and groups of the API (provisioned.rs)
 //! ```
 
+pub mod entries;
 pub(crate) mod files;
 pub(crate) mod join;
 mod secrets;

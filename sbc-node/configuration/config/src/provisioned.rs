@@ -173,7 +173,7 @@ fn text_of(kind: Kind, name: &str, keys: &Table) -> String {
     text + "\n"
 }
 
-fn from_json(key: &str, json: &Json) -> Result<Value, String> {
+pub(crate) fn from_json(key: &str, json: &Json) -> Result<Value, String> {
     Ok(match json {
         Json::Null => return Err(format!("{key} is null: leave the key out")),
         Json::Bool(switch) => Value::Boolean(*switch),

@@ -35,6 +35,7 @@ pub(crate) enum Entrance {
 /// it may hold a password or DTMF digits.
 const SUBJECT_FIELDS: &[&str] = &[
     "id",
+    "section",
     "name",
     "role",
     "tenant",

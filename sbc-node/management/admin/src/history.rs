@@ -491,18 +491,18 @@ pub(crate) struct Query {
     page: String,
 }
 
+/// An end of a period in a query; 0 if it is open.
+pub(crate) fn time(text: Option<String>) -> Result<u64, Status> {
+    let Some(text) = text else { return Ok(0) };
+    Utc::parse(&text).map(|at| at.0).ok_or_else(|| {
+        Status::invalid_argument(format!("{text:?} is not a time such as 2026-12-21T10:00:00.000Z"))
+    })
+}
+
 impl TryFrom<Query> for pb::SearchCallsRequest {
     type Error = Status;
 
     fn try_from(query: Query) -> Result<Self, Status> {
-        let time = |text: Option<String>| match text {
-            None => Ok(0),
-            Some(text) => Utc::parse(&text).map(|at| at.0).ok_or_else(|| {
-                Status::invalid_argument(format!(
-                    "{text:?} is not a time such as 2026-12-21T10:00:00.000Z"
-                ))
-            }),
-        };
         Ok(pb::SearchCallsRequest {
             local: false,
             from_ms: time(query.from)?,
@@ -519,6 +519,7 @@ impl TryFrom<Query> for pb::SearchCallsRequest {
             score_below: query.score_below,
             limit: query.limit,
             page: query.page,
+            queues: None,
         })
     }
 }

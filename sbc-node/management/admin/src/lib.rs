@@ -21,6 +21,7 @@ mod cloud;
 mod cluster;
 mod configuration;
 mod convert;
+mod entries;
 mod erasure;
 mod events;
 mod export;

@@ -1,28 +1,35 @@
-//! `Queues`: list, set an agent.
+//! `Queues`: list, set an agent, report.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sbc_core::call_id::CallId;
 use sbc_core::queues::{Address, AgentChange, Queue};
+use sbc_export::queues::Tally;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::queues_server::Queues;
-use sbc_queues::{AgentState, AgentStatus, CallerStatus, Dispatcher, QueueStatus};
+use sbc_queues::{AgentState, AgentStatus, CallerStage, CallerStatus, Dispatcher, QueueStatus};
 use sbc_runtime::Context;
+use tokio::sync::Semaphore;
 use tonic::Status;
 
+use crate::history;
 use crate::service::service;
-use crate::tenant::Tenant;
+use crate::tenant::{Login, Tenant, Usage};
 
 const CALLERS: usize = 100;
 const CALLERS_MAX: usize = 20_000;
+
+/// Limits the reports that are made at once. Further ones are refused.
+static REPORTS: Semaphore = Semaphore::const_new(8);
 
 service! {
     Queues {
         fn list(pb::ListQueuesRequest) -> pb::ListQueuesReply = view() => confined(own_list);
         fn set_agent(pb::SetAgentRequest) -> pb::AgentInfo =
             operate(done, Limited(&[Standalone])) => confined(own_set_agent);
+        fn report(pb::QueueReportRequest) -> pb::QueueReport = view() => confined(own_report);
     }
 }
 
@@ -122,15 +129,21 @@ fn queue_info(
         wait_ms: caller.wait_ms,
         agent: caller.agent.as_deref().unwrap_or_default().to_owned(),
         refused_by: caller.refused_by.iter().map(ToString::to_string).collect(),
+        stage: caller.stage.as_str().to_owned(),
+        attempts: match caller.stage {
+            CallerStage::Callback { attempts } => attempts,
+            CallerStage::Waiting | CallerStage::Leaving => 0,
+        },
     };
     let present = agents.iter().filter(|agent| agent.is_present_in(&status.name));
     let idle = agents.iter().filter(|agent| agent.state_in(&status.name) == AgentState::Idle);
     pb::QueueInfo {
         name: status.name.to_string(),
         open: true,
-        waiting: count(status.callers.len()),
+        waiting: count(status.holding().count()),
+        callbacks: count(status.callers.len() - status.holding().count()),
         size: count(queue.size),
-        longest_wait_ms: status.callers.iter().map(|caller| caller.wait_ms).max().unwrap_or(0),
+        longest_wait_ms: status.holding().map(|caller| caller.wait_ms).max().unwrap_or(0),
         agents: count(agents.len()),
         agents_present: count(present.count()),
         agents_idle: count(idle.count()),
@@ -182,4 +195,57 @@ async fn own_set_agent(
 fn with_queues(dispatcher: &Dispatcher, now_ms: u64, agent: &Address) -> pb::AgentInfo {
     let queues = dispatcher.plan().queues_of(agent).iter().map(ToString::to_string).collect();
     pb::AgentInfo { queues, ..agent_info(&dispatcher.agent(now_ms, agent)) }
+}
+
+async fn report(
+    context: Arc<Context>,
+    request: pb::QueueReportRequest,
+) -> Result<pb::QueueReport, Status> {
+    report_for(Login::new(context, None), request).await
+}
+
+async fn own_report(
+    tenant: Tenant,
+    request: pb::QueueReportRequest,
+) -> Result<pb::QueueReport, Status> {
+    report_for(tenant.login(), request).await
+}
+
+/// Adds up the calls that this login finds in the history.
+pub(crate) async fn report_for(
+    login: Login,
+    mut request: pb::QueueReportRequest,
+) -> Result<pb::QueueReport, Status> {
+    let tenant = login.tenant()?;
+    let slot = tenant.as_ref().map(|tenant| tenant.slot(Usage::SearchExport)).transpose()?;
+    let turn = slot.is_none().then(|| REPORTS.try_acquire()).transpose();
+    let _turn =
+        turn.map_err(|_| Status::resource_exhausted("too many reports are made at once"))?;
+    let context = match &tenant {
+        Some(tenant) => tenant.context(),
+        None => login.clone().operator()?,
+    };
+    let plan = context.queues.read(|dispatcher| Arc::clone(dispatcher.plan()));
+    let mut queues: Vec<(&Address, &Queue)> = plan.queues().filter(|it| !it.1.is_slot).collect();
+    queues.retain(|(name, _)| tenant.as_ref().is_none_or(|tenant| tenant.has(name)));
+    if !request.name.is_empty() {
+        if let Some(tenant) = &tenant {
+            request.name = tenant.address(&request.name)?;
+        }
+        let only = find(queues.iter().map(|(name, _)| *name), &request.name, "queue")?;
+        queues.retain(|(name, _)| **name == only);
+        request.name = only.to_string();
+    }
+    let ms = |queue: &Queue| u64::try_from(queue.service_level.as_millis()).unwrap_or(u64::MAX);
+    let targets = queues.iter().map(|(name, queue)| (name.to_string(), ms(queue))).collect();
+    let mut tally = Tally::new(&request, targets, ms(&Queue::new("".into(), Vec::new())));
+    while let Some(search) = tally.request() {
+        let is_first = search.page.is_empty();
+        match history::gate::search(login.clone(), search).await {
+            Ok(page) => tally.add(page, |name| plan.is_slot(name)),
+            Err(status) if is_first => return Err(status),
+            Err(status) => tally.fail(status.message()),
+        }
+    }
+    Ok(tally.finish(if request.limit == 0 { CALLERS } else { request.limit as usize }))
 }

@@ -22,6 +22,7 @@ use sbc_proto::admin::v1::cdrs_server::CdrsServer;
 use sbc_proto::admin::v1::certificates_server::CertificatesServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
 use sbc_proto::admin::v1::config_server::ConfigServer;
+use sbc_proto::admin::v1::entries_server::EntriesServer;
 use sbc_proto::admin::v1::erasure_server::ErasureServer;
 use sbc_proto::admin::v1::events_server::EventsServer;
 use sbc_proto::admin::v1::export_server::ExportServer;
@@ -180,6 +181,10 @@ pub(crate) fn routes(context: &Arc<Context>, entrance: Entrance) -> anyhow::Resu
         .add_service(BackupServer::new(api.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(BansServer::new(api.clone()))
         .add_service(QueuesServer::new(api.clone()))
+        .add_service(
+            EntriesServer::new(api.clone())
+                .max_decoding_message_size(crate::entries::MESSAGE_BYTES_MAX),
+        )
         .add_service(CallsServer::new(api.clone()))
         .add_service(CdrsServer::new(api.clone()))
         .add_service(CertificatesServer::new(api.clone()))

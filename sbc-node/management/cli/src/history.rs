@@ -82,6 +82,7 @@ impl From<Search> for pb::SearchCallsRequest {
             score_below: search.score_below.unwrap_or_default(),
             limit: search.period.limit,
             page: search.page.unwrap_or_default(),
+            queues: None,
         }
     }
 }
@@ -170,7 +171,7 @@ pub(super) fn call_row(call: &pb::PastCall) -> [String; 9] {
 }
 
 /// `2026-12-21 10:00:00`.
-fn seconds(at_ms: u64) -> String {
+pub(super) fn seconds(at_ms: u64) -> String {
     Utc(at_ms).to_string().replace('T', " ").chars().take(19).collect()
 }
 

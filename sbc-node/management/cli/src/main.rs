@@ -32,6 +32,7 @@ mod lists;
 mod output;
 mod prompts;
 mod provisioning;
+mod queue_reports;
 mod queues;
 mod recording;
 mod registrations;

@@ -1,12 +1,18 @@
 //! `sbcctl queues`: queues, their callers and agents, and parked calls.
 
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
 use clap::Subcommand;
 use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::entries_client::EntriesClient;
 use sbc_proto::admin::v1::queues_client::QueuesClient;
 use tonic::transport::Channel;
 
+use super::Failure;
 use super::change::show_change;
 use super::output;
+use super::queue_reports::{self, Report};
 use super::run::{Done, show};
 
 #[derive(Subcommand)]
@@ -42,6 +48,29 @@ pub(super) enum Queues {
     Pause { agent: String },
     /// End the pause or the wrap-up of an agent.
     Resume { agent: String },
+    /// The service level of each queue in a past period, or the figures of its agents.
+    Report {
+        #[command(flatten)]
+        report: Report,
+        /// A row for each agent and queue.
+        #[arg(long)]
+        agents: bool,
+    },
+    /// The callers that gave up, and those whose callback has not reached them.
+    Abandoned {
+        #[command(flatten)]
+        report: Report,
+        /// Maximum number of rows.
+        #[arg(long, default_value_t = 100, conflicts_with = "csv")]
+        limit: u32,
+    },
+    /// Add or replace a sound of the cluster's configuration.
+    Upload {
+        /// The name by which queues and trunks know the sound.
+        name: String,
+        /// A WAV or MP3 file.
+        file: PathBuf,
+    },
 }
 
 pub(super) async fn run(channel: Channel, command: Queues, json: bool) -> Done {
@@ -53,6 +82,13 @@ pub(super) async fn run(channel: Channel, command: Queues, json: bool) -> Done {
         }
         Queues::Agents => return list(channel, all, json, agents).await,
         Queues::Parked => return list(channel, all, json, slots).await,
+        Queues::Report { report, agents } => {
+            return queue_reports::figures(channel, report, agents, json).await;
+        }
+        Queues::Abandoned { report, limit } => {
+            return queue_reports::abandoned(channel, report, limit, json).await;
+        }
+        Queues::Upload { name, file } => return upload(channel, name, &file, json).await,
         Queues::Login { agent, queue } => (agent, Some(true), None, queue),
         Queues::Logout { agent, queue } => (agent, Some(false), None, queue),
         Queues::Pause { agent } => (agent, None, Some(true), None),
@@ -71,6 +107,19 @@ pub(super) async fn run(channel: Channel, command: Queues, json: bool) -> Done {
     })
 }
 
+async fn upload(channel: Channel, name: String, path: &Path, json: bool) -> Done {
+    /// One more than a node takes, which then names the limit.
+    const BYTES_MAX: u64 = (64 << 20) + 1;
+    let mut data = Vec::new();
+    let read = std::fs::File::open(path).and_then(|it| it.take(BYTES_MAX).read_to_end(&mut data));
+    read.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
+    let request = pb::UploadSoundRequest { name, data: data.into() };
+    show_change(json, &client!(EntriesClient, channel).upload(request).await?, |reply| {
+        println!("version {} is in force", reply.version);
+        reply.notes.iter().for_each(|note| eprintln!("{note}"));
+    })
+}
+
 async fn list(
     channel: Channel,
     request: pb::ListQueuesRequest,
@@ -81,8 +130,16 @@ async fn list(
 }
 
 fn queues(reply: &pb::ListQueuesReply) {
-    let mut rows =
-        output::table(&["queue", "open", "waiting", "longest", "agents", "present", "idle"]);
+    let mut rows = output::table(&[
+        "queue",
+        "open",
+        "waiting",
+        "longest",
+        "agents",
+        "present",
+        "idle",
+        "callbacks",
+    ]);
     for queue in &reply.queues {
         rows.add_row([
             queue.name.as_str(),
@@ -96,6 +153,7 @@ fn queues(reply: &pb::ListQueuesReply) {
             &queue.agents.to_string(),
             &queue.agents_present.to_string(),
             &queue.agents_idle.to_string(),
+            &queue.callbacks.to_string(),
         ]);
     }
     rows.print();
@@ -113,6 +171,7 @@ fn queue(reply: &pb::ListQueuesReply) {
         "waited",
         "rings at",
         "refused by",
+        "stage",
     ]);
     for (position, caller) in (1..).zip(&queue.callers) {
         rows.add_row([
@@ -123,6 +182,7 @@ fn queue(reply: &pb::ListQueuesReply) {
             &output::duration(caller.wait_ms),
             output::or_dash(&caller.agent),
             output::or_dash(&caller.refused_by.join(" ")),
+            output::or_dash(&caller.stage),
         ]);
     }
     rows.print();

@@ -11,13 +11,15 @@ use crate::access::gate::Gate;
 use crate::access::{guard, login, prefix};
 use crate::assets;
 use crate::pages::edit::account::Account;
+use crate::pages::edit::queue::{Queue, RingGroup};
 use crate::pages::edit::rows::{BlockedCaller, Number};
 use crate::pages::edit::trunk::Trunk;
 use crate::pages::edit::user::User;
 use crate::pages::edit::{self, Subject};
 use crate::pages::{
     self, accounts, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers,
-    overview, quality, queues, registrations, routing, search, trunk_list, trunks, users, versions,
+    overview, quality, queue_report, queue_setup, queues, registrations, routing, search,
+    trunk_list, trunks, users, versions,
 };
 use crate::role::Role::{Administer, Operate, View};
 use crate::visit::Audience::{self, Everybody, Operators};
@@ -34,6 +36,7 @@ fn table() -> Vec<Route> {
         ("/calls", Everybody(View), get(live::show)),
         ("/calls/{id}", Everybody(View), get(call::show)),
         ("/queues", Everybody(View), get(queues::show)),
+        ("/queues/report", Everybody(View), get(queue_report::show)),
         ("/trunks", Operators(View), get(trunk_list::show)),
         ("/trunks/{name}", Operators(View), get(trunks::show)),
         ("/routes", Operators(View), get(routing::show)),
@@ -51,6 +54,7 @@ fn table() -> Vec<Route> {
         ("/blocked-callers", Operators(View), get(numbers::blocked_callers)),
         ("/export/calls/{id}/{format}", Everybody(View), get(export::call)),
         ("/export/search", Everybody(View), get(export::search)),
+        ("/export/queues/{table}", Everybody(View), get(export::queues)),
         // The node checks the right `recordings`, and audits a refusal too.
         ("/export/recordings/{id}/{part}", Everybody(View), get(export::recording)),
         ("/logout", Everybody(View), post(login::sign_out)),
@@ -68,6 +72,11 @@ fn table() -> Vec<Route> {
         ("/change/version", Operators(Administer), post(versions::change)),
         ("/export/backup", Operators(Administer), post(export::backup)),
         ("/accounts", Operators(Administer), get(accounts::show)),
+        (queue_setup::PATH, Operators(Administer), get(queue_setup::show)),
+        ("/change/sound", Operators(Administer), post(queue_setup::remove_sound)),
+        (guard::UPLOAD_PATH, Operators(Administer), post(queue_setup::upload)),
+        form::<Queue>(),
+        form::<RingGroup>(),
         form::<Account>(),
         form::<Trunk>(),
         form::<Number>(),

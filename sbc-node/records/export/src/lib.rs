@@ -7,9 +7,12 @@
 //! | `text` | the messages of a call for people |
 //! | `sheet` | CSV that is safe in a spreadsheet |
 //! | `search` | the pages of a search as such CSV, with notes about the calls that it lacks |
+//! | `queues` | the figures of queues and agents from the pages of a search, also as such CSV |
 
+mod pages;
 pub mod pcap;
 pub mod peers;
+pub mod queues;
 pub mod rungs;
 pub mod search;
 pub mod sheet;

@@ -4,15 +4,8 @@
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 
+use crate::pages::Pages;
 use crate::sheet::{self, BYTE_ORDER_MARK, Cell};
-
-/// The most calls of one file.
-const CALLS_MAX: usize = 100_000;
-/// The most pages, and the most notes, of one file. A page on which time ran out may have no call.
-const PAGES_MAX: usize = 1_000;
-const GAPS_MAX: usize = 100;
-/// The calls of one page.
-const PAGE_CALLS: u32 = 1_000;
 
 /// New columns go to the end.
 const COLUMNS: [&str; 20] = [
@@ -41,91 +34,43 @@ const COLUMNS: [&str; 20] = [
 /// Writes one file. Send each [`SearchSheet::request`] to the history, and give its reply to
 /// [`SearchSheet::add`], until there is no request.
 #[derive(Debug)]
-pub struct SearchSheet {
-    next: Option<pb::SearchCallsRequest>,
-    calls: usize,
-    pages: usize,
-    gaps: Vec<String>,
-}
+pub struct SearchSheet(Pages);
 
 impl SearchSheet {
     pub fn new(search: pb::SearchCallsRequest) -> SearchSheet {
-        let first = pb::SearchCallsRequest { local: false, limit: PAGE_CALLS, ..search };
-        SearchSheet { next: Some(first), calls: 0, pages: 0, gaps: Vec::new() }
+        SearchSheet(Pages::new(search))
     }
 
     /// The request for the next page; `None` after the last chunk.
     pub fn request(&self) -> Option<pb::SearchCallsRequest> {
-        self.next.clone()
+        self.0.next.clone()
     }
 
     /// Turns a page into the next chunk of the file.
-    pub fn add(&mut self, mut page: pb::SearchCallsReply) -> pb::ExportChunk {
-        self.note_coverage(&page);
-        let room = CALLS_MAX - self.calls;
-        let has_more = page.calls.len() > room || !page.next_page.is_empty();
-        page.calls.truncate(room);
-        self.calls += page.calls.len();
-        self.pages += 1;
-        let asked = self.next.take().unwrap_or_default();
-        if has_more && self.calls == CALLS_MAX {
-            let last = Utc(page.calls.last().map_or(0, |call| call.started_ms));
-            self.gaps.push(format!(
-                "a file has at most {CALLS_MAX} calls; export those until {last} in another one"
-            ));
-        } else if has_more && (page.next_page == asked.page || self.pages == PAGES_MAX) {
-            self.gaps.push("the search ran out of time; export a shorter period".to_owned());
-        } else if has_more {
-            self.next = Some(pb::SearchCallsRequest { page: page.next_page, ..asked });
-        }
-        self.chunk(&page.calls)
+    pub fn add(&mut self, page: pb::SearchCallsReply) -> pb::ExportChunk {
+        let calls = self.0.take(page);
+        self.chunk(&calls)
     }
 
     /// Ends the file because a page after the first has failed.
     pub fn fail(&mut self, why: &str) -> pb::ExportChunk {
-        self.next = None;
-        self.pages += 1;
-        self.gaps.push(format!("the search failed after {} calls: {why}", self.calls));
+        self.0.fail(why);
         self.chunk(&[])
-    }
-
-    fn note_coverage(&mut self, page: &pb::SearchCallsReply) {
-        if page.sampled {
-            self.note("some calls of these days were only counted: see [history]".to_owned());
-        }
-        let Some(coverage) = &page.coverage else { return };
-        for node in &coverage.missing {
-            self.note(format!("node {} was not searched: {}", node.node, node.reason));
-        }
-        for problem in &coverage.problems {
-            self.note(problem.clone());
-        }
-        // Only the first page has the latest calls.
-        if self.pages == 0 && coverage.behind_ms > 0 {
-            let seconds = coverage.behind_ms.div_ceil(1_000);
-            self.note(format!("the history lacks the calls that ended in the last {seconds} s"));
-        }
-    }
-
-    fn note(&mut self, gap: String) {
-        if self.gaps.len() < GAPS_MAX && !self.gaps.contains(&gap) {
-            self.gaps.push(gap);
-        }
     }
 
     fn chunk(&mut self, calls: &[pb::PastCall]) -> pb::ExportChunk {
         let mut chunk = pb::ExportChunk::default();
         let mut text = String::new();
-        if self.pages == 1 {
-            let name = if self.gaps.is_empty() { "calls.csv" } else { "calls-incomplete.csv" };
+        if self.0.pages == 1 {
+            let name = if self.0.gaps.is_empty() { "calls.csv" } else { "calls-incomplete.csv" };
             chunk.name = name.to_owned();
             text.push_str(BYTE_ORDER_MARK);
             text.push_str(&sheet::lines([COLUMNS.map(Cell::text)]));
         }
         text.push_str(&sheet::lines(calls.iter().map(row)));
-        if self.next.is_none() {
-            chunk.gaps = std::mem::take(&mut self.gaps);
-            text.push_str(&sheet::lines(chunk.gaps.iter().map(|gap| gap_row(gap))));
+        if self.0.next.is_none() {
+            chunk.gaps = std::mem::take(&mut self.0.gaps);
+            text.push_str(&sheet::gap_lines::<{ COLUMNS.len() }>(&chunk.gaps));
         }
         pb::ExportChunk { data: text.into(), ..chunk }
     }
@@ -158,15 +103,10 @@ fn row(call: &pb::PastCall) -> [Cell; COLUMNS.len()] {
     ]
 }
 
-fn gap_row(gap: &str) -> [Cell; COLUMNS.len()] {
-    let mut row: [Cell; COLUMNS.len()] = Default::default();
-    row[0] = Cell::text(&format!("INCOMPLETE: {gap}"));
-    row
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pages::{CALLS_MAX, PAGE_CALLS};
 
     fn page(calls: usize, next_page: &str) -> pb::SearchCallsReply {
         let call = pb::PastCall {
@@ -223,7 +163,7 @@ mod tests {
         let after_one_page = |calls_before| {
             let mut sheet = SearchSheet::new(Default::default());
             sheet.add(page(0, "9-1"));
-            SearchSheet { calls: calls_before, ..sheet }
+            SearchSheet(Pages { calls: calls_before, ..sheet.0 })
         };
         assert!(after_one_page(CALLS_MAX - 2).add(page(2, "")).gaps.is_empty());
         let cut = after_one_page(CALLS_MAX - 2).add(page(3, ""));

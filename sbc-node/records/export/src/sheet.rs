@@ -68,6 +68,14 @@ pub fn lines<const COLUMNS: usize>(rows: impl IntoIterator<Item = [Cell; COLUMNS
     String::from_utf8_lossy(&sheet.into_inner().unwrap_or_default()).into_owned()
 }
 
+/// The last rows of a file that may lack something, one for each reason.
+pub(crate) fn gap_lines<const COLUMNS: usize>(gaps: &[String]) -> String {
+    lines(gaps.iter().map(|gap| {
+        let mut note = Some(Cell::text(&format!("INCOMPLETE: {gap}")));
+        std::array::from_fn::<_, COLUMNS, _>(|_| note.take().unwrap_or_default())
+    }))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

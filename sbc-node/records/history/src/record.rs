@@ -130,6 +130,10 @@ impl<'a> Record<'a> {
         for user in distinct([text(&cdr.user), text(&cdr.called_user)]) {
             terms.insert(term::user(user));
         }
+        if let Some(queue) = &cdr.queue {
+            terms.insert(term::queue(&queue.name));
+            terms.extend(queue.turned_away.iter().map(|earlier| term::queue(&earlier.name)));
+        }
         let peers = cdr.ends().filter_map(|(_, peer)| peer);
         terms.extend(peers.map(|peer| term::address(peer.ip())));
         terms
@@ -310,11 +314,16 @@ impl<'a> Record<'a> {
                 name: queue.name.clone(),
                 is_slot: cdr.room().is_some_and(|room| room.kind == PeerKind::Slot),
                 outcome: queue.outcome.as_str().to_owned(),
-                wait_ms: cdr.wait_ms(),
+                // A caller may have inherited a part of its wait from the party that has transferred it.
+                wait_ms: cdr.wait_ms().map(|own_ms| own_ms.max(queue.wait_ms)),
                 agent: text(&queue.agent).to_owned(),
             }),
             ..pb::PastCall::default()
         };
+        for earlier in cdr.queue.iter().flat_map(|queue| &queue.turned_away) {
+            let (name, outcome) = (earlier.name.clone(), earlier.outcome.as_str().to_owned());
+            summary.turned_away.push(pb::QueueStay { name, outcome, ..Default::default() });
+        }
         if let Some(finding) = self.finding.clone() {
             summary.cause = finding.kind;
             summary.finding = finding.what;

@@ -161,6 +161,14 @@ pub(crate) fn end_of_users(domain: &str) -> String {
     whole('@', &domain.to_lowercase())
 }
 
+/// The beginning of the terms of all queues.
+pub(crate) const QUEUES: &str = "q";
+
+/// The term of the calls that have come to a queue, or that it has made.
+pub(crate) fn queue(address: &str) -> String {
+    whole('q', &address.to_lowercase())
+}
+
 pub(crate) fn address(ip: IpAddr) -> String {
     whole('p', &ip.to_canonical().to_string())
 }

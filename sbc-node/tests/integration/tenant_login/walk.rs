@@ -13,8 +13,8 @@ use super::hoster::{Calls, Hoster, MARKERS, OTHER, OTHERS_NUMBER, TOKEN};
 /// The methods that a tenant's login may use.
 const OPEN_METHODS: &str = "\
     Calls/Change Calls/Explain Calls/Hangup Calls/List Calls/Show Calls/Start Cdrs/Export Events/Watch \
-    Export/Call Export/Search History/Call History/Registrations History/Search \
-    Provisioning/ListNumbers Provisioning/Provision Queues/List Queues/SetAgent Registrations/List \
+    Export/Call Export/Queues Export/Search History/Call History/Registrations History/Search \
+    Provisioning/ListNumbers Provisioning/Provision Queues/List Queues/Report Queues/SetAgent Registrations/List \
     Registrations/Remove Registrations/SetWaiting Registrations/Show Users/Change Users/Export \
     Users/Import Users/IssueCredentials Users/List Users/PlanImport Users/Put Users/Remove Users/Set";
 /// The refusals of a whole method or route, and not of one value.
@@ -23,13 +23,14 @@ const CLOSED: [&str; 3] = ["this is for the operator", "this needs the", "only n
 /// The fields and parameters that name the object of a request.
 const NAMING: [&str; 8] = ["id", "name", "user", "aor", "from", "number", "filter", "q"];
 /// Values with which a request would change or reveal its object.
-const FILLING: [(&str, &str); 11] = [
+const FILLING: [(&str, &str); 12] = [
     ("action", "hold"),
     ("side", "caller"),
     ("to", "100"),
     ("target", "100"),
     ("kind", "number"),
     ("format", "text"),
+    ("table", "abandoned"),
     ("part", "1"),
     ("new", "1"),
     ("forward", "+4969999"),

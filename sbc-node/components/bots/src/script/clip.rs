@@ -1,15 +1,7 @@
 //! Turns the files of `<Play>` and `<Say>` into µ-law at 8 kHz.
 
-use std::io::Cursor;
-
-use media_dsp::{Encoder, Rate, read_wav, resampled};
+use media_dsp::{Encoder, Mp3, Rate, read_wav, resampled};
 use media_types::AudioCodec;
-use symphonia_bundle_mp3::{MpaDecoder, MpaReader};
-use symphonia_core::codecs::audio::well_known::CODEC_ID_MP3;
-use symphonia_core::codecs::audio::{AudioCodecParameters, AudioDecoder as _};
-use symphonia_core::errors::Error;
-use symphonia_core::formats::FormatReader as _;
-use symphonia_core::io::MediaSourceStream;
 
 use super::fault::SourceError;
 
@@ -27,7 +19,8 @@ pub(crate) fn decode(bytes: &[u8], kind: &str) -> Result<Vec<u8>, SourceError> {
         [b'R', b'I', b'F', b'F', ..] => read_wav(bytes).map_err(|error| error.to_string()),
         [_, ..] if is_raw => return Ok(bytes[..bytes.len().min(SECONDS_MAX * 8_000)].to_vec()),
         [b'I', b'D', b'3', ..] | [0xff, 0xe0..=0xff, ..] => {
-            read_mp3(behind_tag(bytes)).map_err(|error| error.to_string())
+            let read = Mp3::read(bytes, SECONDS_MAX).map(|mp3| (mp3.rate_hz, mp3.samples));
+            read.ok_or_else(|| "it has no frame of MP3".to_owned())
         }
         _ => Err("its first bytes are unknown".to_owned()),
     };
@@ -41,35 +34,6 @@ pub(crate) fn decode(bytes: &[u8], kind: &str) -> Result<Vec<u8>, SourceError> {
     let (mut encoder, mut ulaw) = (Encoder::new(AudioCodec::Pcmu, Rate::Narrow), Vec::new());
     samples.chunks(FRAME_SAMPLES).for_each(|frame| encoder.encode(frame, &mut ulaw));
     Ok(ulaw)
-}
-
-/// A picture in an ID3v2 tag may look like frames. The tag's size has seven bits in each byte.
-fn behind_tag(bytes: &[u8]) -> &[u8] {
-    let [b'I', b'D', b'3', _, _, _, a, b, c, d, rest @ ..] = bytes else { return bytes };
-    let size = [a, b, c, d].into_iter().fold(0, |size, byte| size << 7 | usize::from(byte & 0x7f));
-    rest.get(size..).unwrap_or_default()
-}
-
-fn read_mp3(bytes: &[u8]) -> Result<(u32, Vec<i16>), Error> {
-    let source = MediaSourceStream::new(Box::new(Cursor::new(bytes)), Default::default());
-    let mut reader = MpaReader::try_new(source, Default::default())?;
-    let mut parameters = AudioCodecParameters::new();
-    let mut decoder = MpaDecoder::try_new(parameters.for_codec(CODEC_ID_MP3), &Default::default())?;
-    let (mut rate_hz, mut samples, mut frame) = (8_000, Vec::new(), Vec::<i16>::new());
-    while samples.len() < SECONDS_MAX * rate_hz as usize
-        && let Ok(Some(packet)) = reader.next_packet()
-    {
-        // A damaged frame is left out.
-        let Ok(audio) = decoder.decode(&packet) else { continue };
-        rate_hz = audio.spec().rate();
-        audio.copy_to_vec_interleaved(&mut frame);
-        let blocks = frame.chunks(audio.num_planes().max(1));
-        samples.extend(blocks.map(|block| match *block {
-            [left, right] => left.midpoint(right),
-            _ => block[0],
-        }));
-    }
-    Ok((rate_hz, samples))
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! `Export`: a call, a search or a recording as a file. The crate `sbc-export` has the formats.
+//! `Export`: a call, a search, a report or a recording as a file. The crate `sbc-export` has the formats.
 
 mod recording;
 
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
+use sbc_export::queues::Table;
 use sbc_export::search::SearchSheet;
 use sbc_export::{pcap, text};
 use sbc_proto::admin::v1 as pb;
@@ -16,6 +17,7 @@ use tonic::Status;
 
 use self::recording::{own_recording, read_recording, recording};
 use crate::history;
+use crate::queues::report_for;
 use crate::service::{Replies, service};
 use crate::tenant::{Login, Tenant, Usage};
 
@@ -29,6 +31,8 @@ service! {
         fn call(pb::ExportCallRequest) -> pb::ExportChunk = audited_view() => confined(own_call);
         fn search(pb::SearchCallsRequest) -> Replies<pb::ExportChunk> =
             audited_view() => confined(own_search);
+        fn queues(pb::ExportQueuesRequest) -> pb::ExportChunk =
+            audited_view() => confined(own_queues);
         fn recording(pb::ExportRecordingRequest) -> Replies<pb::ExportChunk> =
             recordings() => confined(own_recording);
         fn read_recording(pb::ReadRecordingRequest) -> pb::ReadRecordingReply =
@@ -144,4 +148,28 @@ async fn search_for(
         Some((chunk, (login, sheet, permit)))
     });
     Ok(Box::pin(stream::iter([first]).chain(rest).map(Ok)))
+}
+
+async fn queues(
+    context: Arc<Context>,
+    request: pb::ExportQueuesRequest,
+) -> Result<pb::ExportChunk, Status> {
+    queues_for(Login::new(context, None), request).await
+}
+
+async fn own_queues(
+    tenant: Tenant,
+    request: pb::ExportQueuesRequest,
+) -> Result<pb::ExportChunk, Status> {
+    queues_for(tenant.login(), request).await
+}
+
+async fn queues_for(
+    login: Login,
+    pb::ExportQueuesRequest { report, table }: pb::ExportQueuesRequest,
+) -> Result<pb::ExportChunk, Status> {
+    let wrong = || Status::invalid_argument("the table is queues, agents or abandoned");
+    let table = Table::named(&table).ok_or_else(wrong)?;
+    let request = pb::QueueReportRequest { limit: u32::MAX, ..report.unwrap_or_default() };
+    Ok(table.sheet(report_for(login, request).await?))
 }

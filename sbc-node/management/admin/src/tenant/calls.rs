@@ -325,6 +325,11 @@ impl Tenant {
         }
         if is_own(&whole["queue"]["name"]) {
             shown["queue"] = only(&whole["queue"], QUEUE_FIELDS);
+            let earlier = items(&whole["queue"]["turned_away"]).filter(|it| is_own(&it["name"]));
+            let earlier: Vec<Value> = earlier.cloned().collect();
+            if !earlier.is_empty() {
+                shown["queue"]["turned_away"] = earlier.into();
+            }
         }
         if record.sms.is_some() {
             shown["sms"] = only(&whole["sms"], SMS_FIELDS);

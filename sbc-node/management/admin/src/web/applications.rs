@@ -38,6 +38,8 @@ pub(super) fn routes() -> Router {
         .route("/v1/users/{name}/credentials", post(credentials))
         .route("/v1/users/{name}/waiting", post(waiting))
         .route("/v1/queues", get(list_queues))
+        .route("/v1/queues/report", get(report_queues))
+        .route("/v1/export/queues/{table}", get(export_queues))
         .route("/v1/agents/{name}", post(set_agent))
 }
 
@@ -244,6 +246,39 @@ async fn list_queues(
     Query(QueueQuery { name, limit }): Query<QueueQuery>,
 ) -> Result<Json<pb::ListQueuesReply>, Fault> {
     Ok(Json(queues::gate::list(login, pb::ListQueuesRequest { name, limit }).await?))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ReportQuery {
+    name: String,
+    from: Option<String>,
+    to: Option<String>,
+    limit: u32,
+}
+
+impl ReportQuery {
+    fn request(self) -> Result<pb::QueueReportRequest, Status> {
+        let (from_ms, to_ms) = (history::time(self.from)?, history::time(self.to)?);
+        Ok(pb::QueueReportRequest { name: self.name, from_ms, to_ms, limit: self.limit })
+    }
+}
+
+async fn report_queues(
+    Extension(login): Extension<Login>,
+    Query(query): Query<ReportQuery>,
+) -> Result<Json<pb::QueueReport>, Fault> {
+    Ok(Json(queues::gate::report(login, query.request()?).await?))
+}
+
+async fn export_queues(
+    Extension(login): Extension<Login>,
+    Path(table): Path<String>,
+    Query(query): Query<ReportQuery>,
+) -> Result<impl IntoResponse, Fault> {
+    let request = pb::ExportQueuesRequest { report: Some(query.request()?), table };
+    let file = export::gate::queues(login, request).await?;
+    Ok(([(header::CONTENT_TYPE, "text/csv; charset=utf-8")], file.data))
 }
 
 #[derive(Default, Deserialize)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{FromRequest as _, Request, State};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
@@ -30,6 +31,11 @@ use crate::visit::{Audience, ChangeNotice, Visit};
 
 /// Enough for a configuration that is pasted to be checked.
 const FORM_BYTES_MAX: usize = 1 << 20;
+/// The only address that takes a file, and its limits.
+pub(crate) const UPLOAD_PATH: &str = "/upload/sound";
+const UPLOAD_BYTES_MAX: usize = 65 << 20;
+const UPLOAD_WITHIN: Duration = Duration::from_secs(180);
+const UPLOAD_FIELDS_MAX: usize = 8;
 pub(super) const FORM_WITHIN: Duration = Duration::from_secs(15);
 /// The outcome has to fit into a cookie.
 const OUTCOME_CHARS_MAX: usize = 450;
@@ -83,10 +89,22 @@ pub(crate) async fn guard(
     };
     let mut checked = check_audience(&visit, audience);
     if !is_reading(&parts) {
-        let form = read_form(&parts.headers, body).await;
-        checked = checked.and(check_form(&entrance, &visit, &parts.headers, form.as_ref()));
+        // Only a person who may upload makes the node hold a large body.
+        let is_upload = parts.uri.path() == UPLOAD_PATH
+            && checked.is_ok()
+            && entrance.check_origin(&parts.headers).is_ok();
+        let form = match is_upload {
+            true => read_upload(&parts.headers, body).await.ok_or(UPLOAD_FAULT),
+            false => read_form(&parts.headers, body).await.ok_or(FORM_FAULT),
+        };
+        checked = checked.and(check_form(&entrance, &visit, &parts.headers, &form));
         let (bytes, fields) = form.unwrap_or_default();
-        body = Body::from(bytes);
+        if is_upload {
+            parts.extensions.insert(Upload { file: bytes, fields: fields.clone() });
+            body = Body::empty();
+        } else {
+            body = Body::from(bytes);
+        }
         attempt.form = fields;
     }
     if let Err(why) = checked {
@@ -175,6 +193,35 @@ fn check_audience(visit: &Visit, audience: Audience) -> Result<(), String> {
 /// A form as it has arrived, and its fields.
 type SentForm = (Bytes, BTreeMap<String, String>);
 
+const FORM_FAULT: &str = "The form is larger than 1 MiB, or did not arrive completely.";
+const UPLOAD_FAULT: &str = "The file is larger than 64 MiB, or did not arrive completely.";
+
+/// A form with a file.
+#[derive(Clone)]
+pub(crate) struct Upload {
+    pub(crate) file: Bytes,
+    pub(crate) fields: BTreeMap<String, String>,
+}
+
+/// The file and the other fields of `multipart/form-data` (RFC 7578).
+async fn read_upload(headers: &HeaderMap, body: Body) -> Option<SentForm> {
+    let boundary = multer::parse_boundary(headers.get(CONTENT_TYPE)?.to_str().ok()?).ok()?;
+    let whole = tokio::time::timeout(UPLOAD_WITHIN, to_bytes(body, UPLOAD_BYTES_MAX)).await.ok()?;
+    let mut parts = multer::Multipart::new(futures_util::stream::iter([whole]), boundary);
+    let (mut file, mut fields) = SentForm::default();
+    for _ in 0..=UPLOAD_FIELDS_MAX {
+        let Some(part) = parts.next_field().await.ok()? else { return Some((file, fields)) };
+        let name = part.name()?.to_owned();
+        let value = part.bytes().await.ok()?;
+        match name.as_str() {
+            "file" => file = value,
+            _ if value.len() > FORM_BYTES_MAX => return None,
+            _ => _ = fields.insert(name, String::from_utf8_lossy(&value).into_owned()),
+        }
+    }
+    None
+}
+
 /// `None` if the form is too large or incomplete. A body of another type has no fields.
 async fn read_form(headers: &HeaderMap, body: Body) -> Option<SentForm> {
     let form =
@@ -191,10 +238,10 @@ fn check_form(
     entrance: &Entrance,
     visit: &Visit,
     headers: &HeaderMap,
-    form: Option<&SentForm>,
+    form: &Result<SentForm, &str>,
 ) -> Result<(), String> {
     entrance.check_origin(headers)?;
-    let (_, fields) = form.ok_or("The form is larger than 1 MiB, or did not arrive completely.")?;
+    let (_, fields) = form.as_ref().map_err(|fault| (*fault).to_owned())?;
     match fields.get("token").is_some_and(|token| secret::same(token, &visit.token)) {
         true => Ok(()),
         false => Err("The form belongs to another session. Load its page again.".to_owned()),

@@ -1,4 +1,4 @@
-//! Downloads: a call, a search, a recording, a backup. The node makes each file, checks the person's
+//! Downloads: a call, a search, a report, a recording, a backup. The node makes each file, checks the person's
 //! right and writes the audit entry.
 
 use std::time::Duration;
@@ -16,6 +16,7 @@ use sbc_proto::admin::v1::export_client::ExportClient;
 use serde::Deserialize;
 use tonic::{Status, Streaming};
 
+use super::queue_report;
 use super::refusal::{explanation, http_status};
 use super::search::Filters;
 use crate::ask::{Question, rpc};
@@ -47,6 +48,18 @@ pub(crate) async fn search(visit: Visitor, Query(filters): Query<Filters>) -> Re
     };
     match begin(&visit, rpc!(ExportClient.search(request))).await {
         Ok((head, body)) => attachment(&head.name, "text/csv; charset=utf-8", body),
+        Err(status) => refusal(&visit, &status),
+    }
+}
+
+pub(crate) async fn queues(
+    visit: Visitor,
+    Path(table): Path<String>,
+    Query(filter): Query<queue_report::Filter>,
+) -> Response {
+    let request = pb::ExportQueuesRequest { report: Some(filter.request()), table };
+    match visit.ask.patiently(rpc!(ExportClient.queues(request)), BEGIN_WITHIN).await {
+        Ok(file) => attachment(&file.name, "text/csv; charset=utf-8", file.data.into()),
         Err(status) => refusal(&visit, &status),
     }
 }

@@ -21,6 +21,8 @@ pub(crate) mod numbers;
 pub(crate) mod overview;
 mod period;
 pub(crate) mod quality;
+pub(crate) mod queue_report;
+pub(crate) mod queue_setup;
 pub(crate) mod queues;
 mod record;
 mod refusal;

@@ -9,8 +9,10 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::queues_client::QueuesClient;
 use serde::Deserialize;
 
+use super::edit::queue::Queue;
+use super::{edit, queue_report, queue_setup};
 use crate::ask::rpc;
-use crate::show::inline::{Inline, badge, join, text};
+use crate::show::inline::{Inline, badge, join, link, text};
 use crate::show::table::Table;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
@@ -24,6 +26,7 @@ const CALLERS_MAX: u32 = 50;
 #[template(path = "queues.html")]
 struct Page {
     frame: Frame,
+    links: Inline,
     queues: Table,
     waiting: String,
     callers: Table,
@@ -39,29 +42,38 @@ pub(crate) struct Only {
 
 pub(crate) async fn show(visit: Visitor, Query(Only { name }): Query<Only>) -> Response {
     let title = if name.is_empty() { "Queues".to_owned() } else { format!("Queue {name}") };
+    let mut links =
+        vec![link(address::with_query(queue_report::PATH, &[("name", &name)]), "Report")];
+    if visit.is_in(edit::audience::<Queue>()) {
+        links.push(link(queue_setup::PATH, "Set up"));
+    }
+    let is_filtered = !name.is_empty();
     let request = pb::ListQueuesRequest { name, limit: CALLERS_MAX };
     let reply = visit.ask.one(visit.ask.here(), rpc!(QueuesClient.list(request))).await;
     let is_known = reply.is_some();
     let known = |table: Table| if is_known { table } else { table.unknown() };
     let reply = reply.unwrap_or_default();
     let mut waiting = "Waiting callers".to_owned();
-    if reply.queues.iter().any(|queue| queue.waiting > CALLERS_MAX) {
+    if reply.queues.iter().any(|queue| queue.waiting + queue.callbacks > CALLERS_MAX) {
         waiting += &format!(": the first {CALLERS_MAX} of each queue");
     }
+    let only = reply.queues.first().filter(|_| is_filtered).map_or("", |queue| &queue.name);
     let page = Page {
         frame: visit.frame(PATH, title),
+        links: join(links, " "),
         queues: known(queues(&reply.queues)),
         waiting,
         callers: known(callers(&reply.queues)),
-        agents: known(agents(&visit, &reply.agents)),
+        agents: known(agents(&visit, &reply.agents, only)),
         parked: known(parked(&reply.slots)),
     };
     respond(StatusCode::OK, &page)
 }
 
 fn queues(all: &[pb::QueueInfo]) -> Table {
-    let titles = ["Queue", "State", "Waiting", "Longest wait", "Agents present", "Idle"];
-    let mut table = Table::new(&titles, "The configuration has no queue.").numbers(2..6);
+    let titles =
+        ["Queue", "State", "Waiting", "Callbacks", "Longest wait", "Agents present", "Idle"];
+    let mut table = Table::new(&titles, "The configuration has no queue.").numbers(2..7);
     for queue in all {
         let state = match queue {
             _ if !queue.forward.is_empty() => {
@@ -79,6 +91,7 @@ fn queues(all: &[pb::QueueInfo]) -> Table {
             text(&queue.name),
             state,
             text(words::count(queue.waiting.into())),
+            text(words::count(queue.callbacks.into())),
             text(longest),
             text(format!("{} of {}", queue.agents_present, queue.agents)),
             text(words::count(queue.agents_idle.into())),
@@ -96,21 +109,33 @@ fn callers(queues: &[pb::QueueInfo]) -> Table {
         for (position, caller) in (1..).zip(&queue.callers) {
             let priority =
                 if caller.priority == 0 { String::new() } else { caller.priority.to_string() };
+            let who = match (caller.stage.as_str(), caller.attempts) {
+                ("leaving", _) => text(&caller.caller).detail("is being put through"),
+                ("callback", 0) => text(&caller.caller).detail("callback"),
+                ("callback", tries) => {
+                    text(&caller.caller).detail(format!("callback, {tries} in vain"))
+                }
+                (_, _) => text(&caller.caller),
+            };
             let cells = [
-                text(&caller.caller),
+                who,
                 text(&queue.name),
                 text(&caller.agent),
                 text(words::count(position)),
                 text(priority),
                 text(words::span(caller.wait_ms)),
             ];
-            table.linked_row(address::call(&caller.call), cells);
+            match caller.stage == "callback" {
+                true => table.row(cells),
+                false => table.linked_row(address::call(&caller.call), cells),
+            }
         }
     }
     table
 }
 
-fn agents(visit: &Visit, all: &[pb::AgentInfo]) -> Table {
+/// `only` is the queue that the page shows; empty for all.
+fn agents(visit: &Visit, all: &[pb::AgentInfo], only: &str) -> Table {
     let titles = ["Agent", "State", "Queues", "Last call", ""];
     let table = Table::new(&titles, "No queue has an agent.").wide(2).numbers(3..5);
     let mut table = table.narrow(&[0, 1], &[3, 4]);
@@ -118,28 +143,35 @@ fn agents(visit: &Visit, all: &[pb::AgentInfo]) -> Table {
         let tone = match agent.state.as_str() {
             "idle" => Tone::Good,
             "ringing" | "talking" | "wrap-up" => Tone::Info,
-            "no-answer" | "unreachable" => Tone::Warn,
+            "no-answer" | "unreachable" | "declining" => Tone::Warn,
             _ => Tone::Plain,
         };
         let last = agent.idle_ms.map(|ms| format!("{} ago", words::span(ms)));
+        let mut state = badge(tone, &agent.state);
+        if !agent.logged_out_of.is_empty() {
+            state = state.detail(format!("logged out of {}", agent.logged_out_of.join(", ")));
+        }
         table.row([
             text(&agent.name),
-            badge(tone, &agent.state),
+            state,
             text(agent.queues.join(", ")),
             text(last.unwrap_or_default()),
-            buttons(visit, agent),
+            buttons(visit, agent, only),
         ]);
     }
     table
 }
 
-fn buttons(visit: &Visit, agent: &pb::AgentInfo) -> Inline {
+fn buttons(visit: &Visit, agent: &pb::AgentInfo, only: &str) -> Inline {
     let name = agent.name.as_str();
-    let button = |label, action| {
-        let fields = [("name", name), ("action", action)];
-        visit.button("/change/agent", label, &fields, &format!("{label} {name}?"))
+    let button = |label, action: &str| {
+        let queue = if matches!(action, "login" | "logout") { only } else { "" };
+        let fields = [("name", name), ("action", action), ("queue", queue)];
+        let scope =
+            if queue.is_empty() { String::new() } else { format!(", for queue {queue} only") };
+        visit.button("/change/agent", label, &fields, &format!("{label} {name}{scope}?"))
     };
-    if !agent.logged_in {
+    if !agent.logged_in || agent.logged_out_of.iter().any(|queue| queue == only) {
         return button("Log in", "login");
     }
     let pause = if agent.paused { button("Resume", "resume") } else { button("Pause", "pause") };
@@ -164,11 +196,12 @@ pub(crate) struct Change {
     back: String,
     name: String,
     action: String,
+    queue: String,
 }
 
 pub(crate) async fn change(
     visit: Visitor,
-    Form(Change { back, name, action }): Form<Change>,
+    Form(Change { back, name, action, queue }): Form<Change>,
 ) -> Response {
     let (logged_in, paused, done) = match action.as_str() {
         "login" => (Some(true), None, "is logged in"),
@@ -177,7 +210,7 @@ pub(crate) async fn change(
         "resume" => (None, Some(false), "takes calls again"),
         _ => return back_to(&back, Err(format!("There is no action {action:?} for an agent."))),
     };
-    let request = pb::SetAgentRequest { name, logged_in, paused, queue: String::new() };
+    let request = pb::SetAgentRequest { name, logged_in, paused, queue };
     let changed = visit.ask.change(visit.ask.here(), rpc!(QueuesClient.set_agent(request))).await;
     back_to(&back, changed.map(|agent| format!("Agent {} {done}.", agent.name)))
 }

@@ -112,15 +112,20 @@ impl Browser {
 
     pub(crate) async fn post(&mut self, path: &str, fields: &[(&str, &str)]) -> Page {
         let form = Url::parse_with_params("http://localhost", fields).unwrap();
+        let body = form.query().unwrap_or_default().to_owned();
+        self.post_as(path, "application/x-www-form-urlencoded", body).await
+    }
+
+    pub(crate) async fn post_as(&mut self, path: &str, media_type: &str, body: String) -> Page {
         let mut request = self.client.post(format!("{}{path}", self.base));
-        request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        request = request.header(header::CONTENT_TYPE, media_type);
         if let Some(host) = self.host {
             request = request.header(header::HOST, host);
         }
         if !self.origin.is_empty() {
             request = request.header(header::ORIGIN, &self.origin);
         }
-        self.send(request.body(form.query().unwrap_or_default().to_owned())).await
+        self.send(request.body(body)).await
     }
 
     pub(crate) async fn sign_in(&mut self, name: &str, password: &str) -> Page {

@@ -1,4 +1,4 @@
-//! The forms for trunks, numbers, blocked callers and users, and the long lists that lead to them.
+//! The forms for trunks, queues, sounds, numbers, blocked callers and users, and the long lists that lead to them.
 
 use sbc_console::Role;
 use sbc_proto::admin::v1 as pb;
@@ -7,7 +7,14 @@ use tonic::Status;
 
 use crate::browser::{Browser, Page, Site};
 
-const FORMS: [&str; 4] = ["/edit/trunk", "/edit/number", "/edit/blocked-caller", "/edit/user"];
+const FORMS: [&str; 6] = [
+    "/edit/queue",
+    "/edit/ring-group",
+    "/edit/trunk",
+    "/edit/number",
+    "/edit/blocked-caller",
+    "/edit/user",
+];
 const PROVISION: &str = "Provisioning/Provision";
 
 /// The hash of the stored values that a form carries.
@@ -167,4 +174,40 @@ async fn trunks_are_paged_and_filtered_within_their_period() {
     let next = page.html.split(r#"" rel="next""#).next().unwrap().rsplit('"').next().unwrap();
     assert!(["period=24h", "filter=T0", "page=3"].iter().all(|part| next.contains(part)), "{next}");
     browser.get("/trunks?filter=t0249").await.says(200, "1 trunk");
+}
+
+#[tokio::test]
+async fn a_queue_is_saved_on_the_version_that_its_form_has_read() {
+    let site = Site::start().await;
+    let mut browser = site.signed_in(Role::Administer).await;
+    let seen = opened(&mut browser, "/edit/queue?name=600").await;
+    let typed = |open| [("name", "600"), ("seen", &*seen), ("open", open), ("leave.key", "0")];
+    browser.submit("/edit/queue", &typed("daily")).await.says(400, "the field “Opening hours”");
+    browser.submit("/edit/queue", &typed("sat-sun")).await.says(200, "Queue 600 is saved.");
+    let sent = site.node(0).requests("Entries/Change").concat().replace('\\', "");
+    for part in [r#""leave":{"key":"0"}"#, r#""days":["sat","sun"]"#, "parent: Some(42)"] {
+        assert!(sent.contains(part), "{sent}");
+    }
+}
+
+#[tokio::test]
+async fn a_sound_is_uploaded_only_by_an_administrator_with_the_token_of_the_session() {
+    let site = Site::start().await;
+    for (role, has_token, is_taken) in [
+        (Role::Operate, true, false),
+        (Role::Administer, false, false),
+        (Role::Administer, true, true),
+    ] {
+        let mut browser = site.signed_in(role).await;
+        let token = if has_token { browser.token().await } else { String::new() };
+        let part = |(name, value): (&str, &str)| {
+            format!("--b\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
+        };
+        let file = "x".repeat(if is_taken { 2 << 20 } else { 2 });
+        let parts = [("token", &*token), ("name", "hello"), ("file", &*file)].map(part);
+        let body = parts.concat() + "--b--\r\n";
+        let page = browser.post_as("/upload/sound", "multipart/form-data; boundary=b", body).await;
+        assert_eq!(page.status, if is_taken { 303 } else { 403 });
+        assert_eq!(site.node(0).requests("Entries/Upload").len(), usize::from(is_taken));
+    }
 }

@@ -24,6 +24,35 @@ pub(crate) fn teach(node: &FakeNode) {
     teach_history(node);
     teach_changes(node);
     teach_provisioning(node);
+    teach_queues(node);
+}
+
+fn teach_queues(node: &FakeNode) {
+    node.on("Queues/Report", |_: pb::QueueReportRequest| {
+        let queue = pb::QueueFigures {
+            name: "600@x".to_owned(),
+            service_level: Some(75.0),
+            target_ms: 20_000,
+            ..Default::default()
+        };
+        let lost = pb::AbandonedCall { caller_name: hostile(""), ..Default::default() };
+        Ok(pb::QueueReport { queues: vec![queue], abandoned: vec![lost], ..Default::default() })
+    });
+    node.on("Entries/List", |_: pb::ListEntriesRequest| {
+        let entry = |section: &str, name: &str, keys: serde_json::Value| pb::DocumentEntry {
+            section: section.to_owned(),
+            name: name.to_owned(),
+            json: keys.to_string(),
+        };
+        let entries = vec![
+            entry("queue", "600", json!({ "agents": ["10", "11"], "fallback": hostile("") })),
+            entry("ring-group", "500", json!({ "members": "10", "fallback": hostile("") })),
+            entry("sound", "music", json!({ "file": "music.wav" })),
+        ];
+        Ok(pb::ListEntriesReply { version: 42, entries })
+    });
+    node.on("Entries/Change", |_: pb::ChangeEntryRequest| Ok(pb::ChangeEntryReply::default()));
+    node.on("Entries/Upload", |_: pb::UploadSoundRequest| Ok(pb::ChangeEntryReply::default()));
 }
 
 fn load() -> pb::NodeLoad {

@@ -9,7 +9,7 @@ use crate::browser::Site;
 use crate::sample::{HOSTILE, PAST_CALL};
 
 /// Each view, with words that it makes of the sample.
-const VIEWS: [(&str, &str); 29] = [
+const VIEWS: [(&str, &str); 33] = [
     ("/", "Calls now 14"),
     ("/search?q=4930123", "Trunk alpha does not allow this call."),
     ("/search?q=192.0.2.66", "192.0.2.66 is banned: it behaved like a scanner."),
@@ -36,6 +36,10 @@ const VIEWS: [(&str, &str); 29] = [
     ("/versions/41", "-a = 1 +a = 2"),
     ("/numbers", "The first 100 of 1,000,000 Next"),
     ("/blocked-callers", "+49666 spam"),
+    ("/queues/report?period=7d", "within 20 s"),
+    ("/queues/setup", "600 10, 11"),
+    ("/edit/queue?name=600", "Change queue 600"),
+    ("/edit/ring-group?name=500", "Change ring group 500"),
     ("/edit/trunk?name=acme", "Change trunk acme"),
     ("/edit/number?name=1", "Change number +4930555*"),
     ("/edit/blocked-caller?name=1", "Change blocked caller +49666"),

@@ -29,6 +29,8 @@ use crate::view::TenantView;
 const FEW: u64 = 500;
 /// A filter that fits more different numbers than this is read as one range of the index.
 const WHOLE_TERMS_MAX: usize = 64;
+/// Each name of a queue costs a query of its own.
+const QUEUE_NAMES_MAX: usize = 32;
 
 impl Reader {
     /// # Errors
@@ -361,6 +363,15 @@ fn term_filters(request: &pb::SearchCallsRequest) -> Result<Vec<Vec<String>>, Er
     let mut filters = Vec::new();
     if !request.user.trim().is_empty() {
         filters.push(vec![term::user_search(request.user.trim())]);
+    }
+    if let Some(pb::QueueFilter { names, any }) = &request.queues {
+        let names = names.iter().take(QUEUE_NAMES_MAX);
+        let mut beginnings: Vec<String> = names.clone().map(|name| term::user(name)).collect();
+        match any {
+            true => beginnings.push(term::QUEUES.to_owned()),
+            false => beginnings.extend(names.map(|name| term::queue(name))),
+        }
+        filters.push(beginnings);
     }
     let numbers: [(&str, &[Party]); 3] = [
         (request.called.trim(), &[Party::Called]),

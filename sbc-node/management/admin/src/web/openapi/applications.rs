@@ -16,6 +16,7 @@ pub(super) const MESSAGES: &[&str] = &[
     "NodeEvent",
     "ListQueuesReply",
     "AgentInfo",
+    "QueueReport",
 ];
 
 const ACTIONS: &[&str] = &[
@@ -124,7 +125,24 @@ fn users() -> Vec<Operation> {
 
 fn queues() -> Vec<Operation> {
     let switch = json!({ "type": ["boolean", "null"] });
+    let of_period = |id, request, summary| {
+        Operation::new(id, request, summary)
+            .query("name", string(), "Only this queue.")
+            .query("from", string(), "The beginning of the period, as 2026-12-21T10:00:00.000Z.")
+            .query("to", string(), "The end of the period.")
+    };
+    let tables = json!({ "enum": ["queues", "agents", "abandoned"] });
     vec![
+        of_period(
+            "reportQueues",
+            "GET /v1/queues/report",
+            "Service level, agents and lost callers",
+        )
+        .query("limit", whole(u32::MAX), "The most abandoned calls.")
+        .reply(200, reference("QueueReport")),
+        of_period("exportQueues", "GET /v1/export/queues/{table}", "A table of that report as CSV")
+            .segment("table", tables, "The part of the report.")
+            .reply_of(200, Some(("text/csv", json!({})))),
         Operation::new(
             "listQueues",
             "GET /v1/queues",

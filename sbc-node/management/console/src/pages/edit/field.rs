@@ -20,6 +20,11 @@ pub(crate) enum Kind {
     Class,
     /// Text, for which the browser suggests the names of trunks.
     Trunk,
+    /// Text, for which the browser suggests the names of sounds.
+    Sound,
+    /// Text, for which the browser suggests these words.
+    Choice(&'static [&'static str]),
+    Lines,
 }
 
 pub(crate) struct Field {
@@ -135,7 +140,7 @@ fn mention(field: &Field, typed: &Values, message: &str) -> Option<Mention> {
     let mut keys = vec![field.name.to_owned()];
     let mut values = Vec::new();
     match field.kind {
-        Kind::Text | Kind::Class | Kind::Trunk => {
+        Kind::Text | Kind::Class | Kind::Trunk | Kind::Sound | Kind::Choice(_) | Kind::Lines => {
             values = typed.list(field.name);
             values.push(typed.get(field.name).to_owned());
         }

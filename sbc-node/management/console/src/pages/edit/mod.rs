@@ -5,6 +5,8 @@
 
 pub(crate) mod account;
 mod field;
+mod notation;
+pub(crate) mod queue;
 pub(crate) mod rows;
 pub(crate) mod trunk;
 pub(crate) mod user;
@@ -34,7 +36,7 @@ use crate::visit::{Audience, Frame, Visit, Visitor, back_to};
 use field::{Field, Input, Kind, NAME, Values};
 
 /// A change returns when every living node runs it.
-const SAVE_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const SAVE_WITHIN: Duration = Duration::from_secs(60);
 /// The attempts at a change that loses its race with changes of other things.
 const ATTEMPTS_MAX: usize = 5;
 
@@ -90,7 +92,7 @@ fn add_words<S: Subject>() -> String {
 pub(crate) struct Original {
     /// Without secrets.
     values: Values,
-    /// The version of the configuration that was read, for a trunk.
+    /// The version of the configuration that was read, for an entry of it.
     version: Option<u64>,
     /// The tag of the row, for a number.
     tag: Option<String>,
@@ -151,11 +153,24 @@ impl Page {
 
     /// Adds the names that fields suggest. A form works without them, so a failure is not shown.
     async fn with_suggestions(mut self, ask: &Ask) -> Page {
+        let mut sounds = Vec::new();
+        if self.inputs.iter().any(|input| input.field.kind == Kind::Sound) {
+            let all = queue::entries(ask).await.unwrap_or_default().entries.into_iter();
+            sounds.extend(all.filter(|entry| entry.section == "sound").map(|sound| sound.name));
+        }
         for input in &mut self.inputs {
             let name: fn(pb::TrunkStatus) -> String = match input.field.kind {
                 Kind::Class => |trunk| trunk.class,
                 Kind::Trunk => |trunk| trunk.name,
-                Kind::Text | Kind::Password | Kind::Json | Kind::Checkbox => continue,
+                Kind::Sound => {
+                    input.suggestions.clone_from(&sounds);
+                    continue;
+                }
+                Kind::Choice(words) => {
+                    input.suggestions = words.iter().map(|word| (*word).to_owned()).collect();
+                    continue;
+                }
+                Kind::Text | Kind::Password | Kind::Json | Kind::Lines | Kind::Checkbox => continue,
             };
             let reply = ask.read(rpc!(TrunksClient.list(pb::ListTrunksRequest {}))).await;
             let names = reply.unwrap_or_default().trunks.into_iter().map(name);

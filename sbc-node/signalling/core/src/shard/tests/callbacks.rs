@@ -6,9 +6,10 @@ use super::basic::{SDP_A, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::contract::Cdr;
+use crate::contract::{Cdr, Input, MediaReport};
 use crate::guard::Zone;
-use crate::queues::{CallbackKey, LeaveKey, Queue, QueueOutcome, WithoutAgents};
+use crate::media::{Digit, Side};
+use crate::queues::{Acceptance, CallbackKey, LeaveKey, Queue, QueueOutcome, WithoutAgents};
 use crate::routing::RouteTarget;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -117,6 +118,27 @@ fn a_caller_that_does_not_answer_is_tried_again_and_lets_others_go_meanwhile() {
     c.assert_empty();
     let visits = c.h.w.cdrs.iter().filter_map(Cdr::queue);
     assert_eq!(visits.filter(|(it, _)| it.outcome == QueueOutcome::CalledBack).count(), 2);
+}
+
+#[test]
+fn the_mailbox_of_an_outside_agent_gets_no_callback() {
+    let timeout = Duration::from_secs(5);
+    let acceptance = Some(Acceptance { sound: "press".into(), key: '5', timeout });
+    let agents = addresses(&["+4915112345"]);
+    let mut c = paused(hoster(), Queue { agents, acceptance, ..queue() });
+    books(&mut c);
+    // The first offer, for the waiting caller, was cancelled.
+    caller_responds(&mut c, 200);
+    c.wait_s(12);
+    assert!(calls_back(&c).iter().all(|it| !it.request_uri_str().contains(CALLER)));
+    caller_responds(&mut c, 200);
+    let session = c.h.w.core.calls().filter_map(|call| call.media).last().unwrap();
+    let report = MediaReport::Digit { side: Side::B, digit: Digit::new('5', 120).unwrap() };
+    c.h.w.input(Input::MediaReport { session, report });
+    c.wait_s(1);
+    let invite = calls_back(&c).pop().unwrap();
+    assert!(invite.request_uri_str().contains(CALLER), "{}", c.h.w.ladder);
+    assert!(!String::from_utf8_lossy(invite.as_bytes()).contains("+4915112345"));
 }
 
 #[test]
