@@ -26,7 +26,7 @@ source tests/scripts/cache-folder.sh
 
 build=(gcc libc6-dev pkg-config libnftnl-dev libmnl-dev protobuf-compiler libprotobuf-dev clang libbpf-dev libopus-dev)
 linters=(git shellcheck python3-venv python3-pip)
-calls=(sip-tester sox socat nftables iproute2)
+calls=(sip-tester sox espeak-ng socat nftables iproute2)
 phones=(baresip-core chromium openssl)
 amr=(libopencore-amrnb0 libopencore-amrwb0 libvo-amrwbenc0)
 images=("${amr[@]}" buildah libcap2-bin libspandsp2 python3 tzdata)
@@ -142,7 +142,8 @@ python_linters() {
 
 # The versions are fixed, because Pipecat's interfaces change often.
 bot_tools() {
-    python_tools bot-tools pipecat-ai==1.15.0 fastapi==0.170.4 uvicorn==0.58.0 twilio==9.14.1 websockets==17.4
+    python_tools bot-tools pipecat-ai==1.15.0 fastapi==0.170.4 uvicorn==0.58.0 twilio==9.14.1 websockets==17.4 || return
+    tool bot-node from_npm_lock tests/peers/bots "$(sha256sum <tests/peers/bots/package-lock.json)"
 }
 
 deploy_tools() {

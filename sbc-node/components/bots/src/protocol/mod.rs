@@ -65,6 +65,9 @@ pub(crate) struct Transfer {
     pub(crate) timeout: Option<Duration>,
     /// The parameters for the briefing of a warm transfer.
     pub(crate) briefing: Option<Parameters>,
+    /// The gateway stays between the caller and the target. Only `<Dial>` asks for that.
+    #[serde(skip)]
+    pub(crate) is_bridge: bool,
 }
 
 fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {

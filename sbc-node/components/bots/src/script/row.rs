@@ -127,6 +127,8 @@ pub struct CallRow {
     pub(crate) fallback: Option<Target>,
     /// The streams of `<Start>` that are open.
     pub(crate) started: Vec<Stream>,
+    /// The first verb is a `<Dial>` whose target has answered in a second call of the gateway.
+    pub(crate) is_bridged: bool,
     /// The id of the last [`Update`] that was carried out.
     pub(crate) update: u64,
 }

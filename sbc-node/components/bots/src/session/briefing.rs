@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use media_dsp::DtmfEvent;
 use sbc_bot_types::{NotCalled, OutgoingCall};
 
+use super::bridge::Bridge;
 use super::dialling::Dialling;
 use super::dialog::Dialog;
 use super::offer::Media;
@@ -27,6 +28,7 @@ use crate::sbc::NewCall;
 const NOTE_EVERY: Duration = Duration::from_millis(200);
 const RING_FOR: Duration = Duration::from_secs(30);
 const TALK_MAX: Duration = Duration::from_secs(180);
+const BRIDGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// The time that the bot has to tell the person that nobody waits any more.
 const FAREWELL: Duration = Duration::from_secs(15);
 /// Two calls that move to another node do not leave at the same moment, nor arrive.
@@ -40,6 +42,8 @@ pub(super) struct Errand {
     pub(super) caller: String,
     /// Tells the transfers of one call apart.
     pub(super) number: u64,
+    /// The person talks with the caller at once, and with no bot: see `bridge.rs`.
+    pub(super) is_bridge: bool,
 }
 
 /// The order to begin a briefing on the shard of the caller's call.
@@ -72,6 +76,7 @@ pub(super) enum Stage {
     Ringing,
     Talking,
     Accepted,
+    Bridged,
     /// With the status for the bot.
     Failed(u16),
 }
@@ -81,9 +86,9 @@ pub(super) enum Stage {
 #[derive(PartialEq, Eq)]
 pub struct Note {
     pub(crate) to: String,
-    from: String,
+    pub(super) from: String,
     pub(super) number: u64,
-    word: Word,
+    pub(super) word: Word,
 }
 
 #[derive(PartialEq, Eq)]
@@ -97,6 +102,9 @@ pub(super) enum Word {
     Waits(StreamPlan),
     Dismissed,
     Absent,
+    /// A frame, and a DTMF digit, for the other side of a bridge.
+    Audio(Vec<u8>),
+    Key(char),
 }
 
 impl Note {
@@ -190,7 +198,7 @@ impl Session {
         new: &NewCall,
         brief: &Brief,
     ) -> Result<Session, NotCalled> {
-        let Transfer { to, headers, timeout, briefing } = &brief.transfer;
+        let Transfer { to, headers, timeout, briefing, .. } = &brief.transfer;
         let mut parameters = briefing.clone().unwrap_or_default();
         parameters.insert("briefing_for".to_owned(), brief.call_sid.clone());
         let mut call = OutgoingCall {
@@ -219,11 +227,22 @@ impl Session {
     }
 
     pub(super) fn read_note(&mut self, now: Instant, note: Note) {
-        if let Word::Briefing { stage, replaces } = &note.word {
-            return self.follow_briefing(now, &note, *stage, replaces);
+        match &note.word {
+            Word::Briefing { stage, replaces } => {
+                return self.follow_briefing(now, &note, *stage, replaces);
+            }
+            Word::Audio(frame) => return self.play_bridged(note.number, frame),
+            Word::Key(key) => return self.press_bridged(note.number, *key),
+            Word::Waits(_) | Word::Dismissed | Word::Absent => {}
         }
         let Some(briefing) = self.briefing.as_mut().filter(|it| !it.is_abandoned) else { return };
         match note.word {
+            Word::Waits(_) if briefing.stage == Stage::Bridged => {
+                briefing.expected_until = now + LEAVES_WITHIN;
+                self.bridge = Some(Bridge::to_sender_of(&note));
+                self.is_resumed = false;
+            }
+            Word::Audio(_) | Word::Key(_) => {}
             Word::Waits(plan) => {
                 briefing.expected_until = now + LEAVES_WITHIN;
                 if matches!(briefing.stream, Stream::Unknown) && !plan.url.is_empty() {
@@ -248,8 +267,9 @@ impl Session {
             && matches!(briefing.stage, Stage::Calling | Stage::Ringing)
             && !briefing.is_abandoned
         {
-            briefing.stage = Stage::Talking;
-            briefing.ends = now + TALK_MAX;
+            let is_bridge = briefing.errand.is_bridge;
+            briefing.stage = if is_bridge { Stage::Bridged } else { Stage::Talking };
+            briefing.ends = now + if is_bridge { BRIDGE_MAX } else { TALK_MAX };
         }
         if briefing.ends <= now {
             briefing.fail(408);

@@ -112,6 +112,7 @@ impl Session {
                 if let Some(script) = &mut self.script {
                     script.listen(track, &frame, &mut self.out);
                 }
+                self.out.extend(self.bridge.as_ref().map(|bridge| bridge.audio(&frame)));
                 // A model would reply to all that a caller says while it believes itself on hold.
                 if is_waiting {
                     frame.fill(self.format.silence());
@@ -126,6 +127,7 @@ impl Session {
                 }
             }
             while let Some(event) = hearing.next_dtmf() {
+                self.out.extend(self.bridge.as_ref().and_then(|bridge| bridge.dtmf(event)));
                 if let Some(briefing) = &mut self.briefing {
                     briefing.hear_key(event);
                 }

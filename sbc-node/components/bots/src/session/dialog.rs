@@ -303,14 +303,17 @@ fn pack(parameters: &Parameters) -> Vec<u8> {
 }
 
 fn contact(peer: SocketAddr, parameters: &Parameters, errand: Option<&Errand>) -> String {
-    let errand = errand.map(|Errand { caller, number }| format!(";for={caller}.{number}"));
+    let errand = errand.map(|Errand { caller, number, is_bridge }| {
+        format!(";for={caller}.{number}{}", if *is_bridge { ";bridge=1" } else { "" })
+    });
     let packed = BASE64URL_NOPAD.encode(&pack(parameters));
     format!("<sip:bot@{peer};p={packed}{}>", errand.unwrap_or_default())
 }
 
 fn errand(invite: &Message) -> Option<Errand> {
     let (caller, number) = invite.request_uri().ok()?.params().get("for")?.rsplit_once('.')?;
-    Some(Errand { caller: caller.to_owned(), number: number.parse().ok()? })
+    let is_bridge = invite.request_uri().ok()?.params().get("bridge").is_some();
+    Some(Errand { caller: caller.to_owned(), number: number.parse().ok()?, is_bridge })
 }
 
 fn resumed(invite: &Message) -> Option<Parameters> {

@@ -12,6 +12,7 @@
 
 mod answerer;
 mod audio;
+mod bridge;
 mod briefing;
 mod contract;
 mod conversation;
@@ -44,6 +45,7 @@ use sbc_sip::sip::Message;
 
 use self::answerer::Answerer;
 use self::audio::{FRAME, Format};
+use self::bridge::Bridge;
 use self::briefing::Briefing;
 pub use self::briefing::{Brief, Note};
 pub use self::contract::{
@@ -133,6 +135,8 @@ pub struct Session {
     transfers: Transfers,
     /// Set in the second session of a warm transfer.
     briefing: Option<Briefing>,
+    /// Set in both sessions of a bridged `<Dial>`, from its answer on.
+    bridge: Option<Bridge>,
     answerer: Option<Box<Answerer>>,
     plan: StreamPlan,
     script: Option<Box<Script>>,
@@ -241,6 +245,7 @@ impl Session {
             request: None,
             transfers: Transfers::default(),
             briefing: None,
+            bridge: None,
             answerer: None,
             plan: StreamPlan::default(),
             script: None,

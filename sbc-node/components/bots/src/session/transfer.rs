@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use sbc_bot_types::Parameters;
 use serde_json::json;
 
+use super::bridge::Bridge;
 use super::briefing::{Brief, Errand, Note, Stage, Word};
 use super::dialog::{is_context, is_target};
 use super::music::{self, Music};
@@ -103,13 +104,17 @@ impl Session {
         }
         self.transfers.count += 1;
         self.transfers.last_failure = None;
-        if transfer.briefing.is_none() {
+        if transfer.briefing.is_none() && !transfer.is_bridge {
             return self.refer(now, &transfer);
         }
         let number = self.setup.seed.wrapping_add(self.transfers.count.into());
+        let is_bridge = transfer.is_bridge;
         self.wait(now, number);
+        if is_bridge {
+            self.voice.music = Some(Music::new(music::RINGBACK.clone(), self.format));
+        }
         self.out.push_back(Output::Brief(Box::new(Brief {
-            errand: Errand { caller: self.dialog.remote_tag.clone(), number },
+            errand: Errand { caller: self.dialog.remote_tag.clone(), number, is_bridge },
             dialog: self.dialog.as_target(),
             call_sid: self.setup.settings.call_sid(&self.setup.call),
             from: self.dialog.own_number().unwrap_or_else(|| self.setup.settings.trunk.to_string()),
@@ -230,6 +235,10 @@ impl Session {
             Stage::Failed(status) => return self.fail_transfer(status),
             Stage::Ringing if is_news => self.report_progress("ringing"),
             Stage::Talking if is_news => self.report_progress("briefing"),
+            Stage::Bridged => {
+                self.voice.music = None;
+                self.bridge = Some(Bridge::to_sender_of(note));
+            }
             Stage::Accepted => {
                 let uri = format!("{}?Replaces={replaces}", self.dialog.uri_of("briefing"));
                 let seq = self.send_refer(now, &uri, &Parameters::new());
@@ -247,6 +256,7 @@ impl Session {
     fn fail_transfer(&mut self, status: u16) {
         self.transfers.state = State::Idle;
         self.voice.music = None;
+        self.bridge = None;
         self.report_transfer(status);
     }
 

@@ -21,6 +21,8 @@ use crate::script::ledger::LIVE_FOR;
 use crate::script::row::{CallRow, Request, Status, StatusCallback, Update};
 use crate::script::verb::{Target, Verb};
 
+const REJOIN_WITHIN: Duration = Duration::from_secs(5);
+
 /// The state of the first verb.
 enum Step {
     /// The outgoing call has no answer yet.
@@ -45,6 +47,10 @@ enum Step {
     Streaming(Option<u32>),
     Transferring {
         is_taken: bool,
+    },
+    /// After a takeover, the second call of a bridged `<Dial>` is expected. Without it the verb begins again.
+    Rejoining {
+        until: Instant,
     },
     /// The call ends, unless an update comes.
     Over,
@@ -79,12 +85,14 @@ impl Script {
 
     fn replace_verbs(&mut self, verbs: Vec<Verb>) {
         self.row.verbs = verbs.into();
+        self.row.is_bridged = false;
         self.step = Step::Next;
         self.has_changed = true;
     }
 
     fn next_verb(&mut self) {
         self.row.verbs.pop_front();
+        self.row.is_bridged = false;
         self.step = Step::Next;
         self.has_changed = true;
     }
@@ -170,6 +178,9 @@ impl Session {
                 session.conclude_detection(now, script, AnsweredBy::Unknown);
                 for stream in std::mem::take(&mut script.row.started) {
                     session.start_stream(script, stream, true);
+                }
+                if script.row.is_bridged {
+                    script.step = Step::Rejoining { until: now + REJOIN_WITHIN };
                 }
                 let is_in_stream =
                     matches!(script.row.verbs.front(), Some(Verb::Bot | Verb::Connect(_)));

@@ -52,8 +52,19 @@ impl Session {
             Step::Streaming(None) if matches!(self.bot, BotState::Open { .. }) => {
                 self.report_stream_start(script);
             }
-            Step::Transferring { is_taken: false } if !self.is_transferring() => {
-                self.follow_failed_dial(script);
+            &mut Step::Transferring { is_taken } if !self.is_transferring() => {
+                self.end_dial(script, is_taken);
+            }
+            Step::Transferring { is_taken: false } | Step::Rejoining { .. }
+                if self.bridge.is_some() =>
+            {
+                script.step = Step::Transferring { is_taken: true };
+                script.row.is_bridged = true;
+                script.has_changed = true;
+            }
+            Step::Rejoining { until } if *until <= now => {
+                script.step = Step::Next;
+                script.row.is_bridged = false;
             }
             Step::Dialling
             | Step::Next
@@ -64,6 +75,7 @@ impl Session {
             | Step::Starting { .. }
             | Step::Streaming(_)
             | Step::Transferring { .. }
+            | Step::Rejoining { .. }
             | Step::Over => {}
         }
     }
@@ -297,22 +309,30 @@ impl Session {
     fn begin_dial(&mut self, now: Instant, script: &mut Script, dial: Dial) {
         let Dial { to, headers, timeout_s, .. } = dial;
         let timeout = Some(Duration::from_secs(timeout_s.into()));
-        let Ok(transfer) = Transfer { to, headers, timeout, briefing: None }.checked() else {
+        let is_bridge = !script.started.is_empty();
+        let Ok(transfer) = Transfer { to, headers, timeout, briefing: None, is_bridge }.checked()
+        else {
             return self.fail_script(script, &Fault::Bad("Dial"));
         };
         script.step = Step::Transferring { is_taken: false };
         self.transfer(now, transfer);
     }
 
-    fn follow_failed_dial(&mut self, script: &mut Script) {
+    /// The target has not answered, or a bridged one has hung up.
+    fn end_dial(&mut self, script: &mut Script, is_taken: bool) {
+        // The other numbers of a `<Dial>` are not tried after an answer.
+        while is_taken && matches!(script.row.verbs.front(), Some(Verb::Dial(it)) if !it.is_last) {
+            script.next_verb();
+        }
         let Some(Verb::Dial(Dial { action: Some(action), is_last: true, .. })) =
             script.row.verbs.front()
         else {
             return script.next_verb();
         };
-        let status = self.transfers.last_failure.unwrap_or(500);
-        let mut fields = dial_fields(Status::of_failure(status));
-        fields.insert("DialSipResponseCode".to_owned(), status.to_string());
+        let sip_status = if is_taken { 200 } else { self.transfers.last_failure.unwrap_or(500) };
+        let status = if is_taken { Status::Completed } else { Status::of_failure(sip_status) };
+        let mut fields = dial_fields(status);
+        fields.insert("DialSipResponseCode".to_owned(), sip_status.to_string());
         script.replace_verbs(vec![Verb::Redirect { target: action.clone(), fields }]);
     }
 

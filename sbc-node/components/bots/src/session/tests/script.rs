@@ -37,14 +37,18 @@ fn with(verbs: &str) -> World {
     w
 }
 
-fn outgoing(fields: &str) -> (World, Message) {
-    let setup = scripted(Some(created(&format!("{CREATE}&{fields}")).unwrap()), None);
-    let new = NewCall {
+fn new_call(setup: &Setup) -> NewCall {
+    NewCall {
         path: Path { shard: 0, interface: InterfaceId(1), peer: setup.settings.peer },
         sbc: ([127, 0, 0, 9], 5_060).into(),
         call_id: "c".to_owned(),
         id: setup.call.clone(),
-    };
+    }
+}
+
+fn outgoing(fields: &str) -> (World, Message) {
+    let setup = scripted(Some(created(&format!("{CREATE}&{fields}")).unwrap()), None);
+    let new = new_call(&setup);
     let call = OutgoingCall { to: "1".into(), caller: "2".into(), ..OutgoingCall::default() };
     let now = Instant::now();
     let mut w = World::of(now, Session::calling(now, setup, &new, call).unwrap());
@@ -297,6 +301,67 @@ fn a_started_stream_gets_both_tracks_until_it_is_stopped() {
     assert!(w.sip.is_empty());
 }
 
+/// Passes the notes of two sessions on, and lets each side send its own sample.
+fn talk(sides: [&mut World; 2], frames: u16) {
+    let [caller, callee] = sides;
+    for frame in 0..frames {
+        for (w, sample) in [(&mut *caller, 1), (&mut *callee, 2)] {
+            w.caller(0, frame, 160 * u32::from(frame), &[sample; 160]);
+            w.frames(1);
+        }
+        for note in std::mem::take(&mut callee.notes) {
+            caller.handle(Input::Note(Box::new(note)));
+        }
+        for note in std::mem::take(&mut caller.notes) {
+            callee.handle(Input::Note(Box::new(note)));
+        }
+    }
+}
+
+#[test]
+fn a_started_stream_hears_a_dialled_call_also_after_a_takeover_and_the_script_goes_on() {
+    let dial = "<Dial action='/after'><Number>1</Number><Number>2</Number></Dial>";
+    let mut first = with(&format!("{START}{dial}"));
+    first.acknowledged();
+    first.event(ScriptEvent::Link(1, LinkEvent::Opened));
+    let (brief, setup) = (first.briefs.pop().expect("a second call"), scripted(None, None));
+    let new = new_call(&setup);
+    let mut second =
+        World::of(first.now, Session::briefing(first.now, setup, &new, &brief).unwrap());
+    let invite = second.sip.pop().expect("an INVITE");
+    second.callee(&invite, 200);
+    let check = |caller: &mut World, callee: &mut World| {
+        talk([&mut *caller, &mut *callee], 40);
+        assert!(caller.played().ends_with(&[2; 1_600]) && callee.played().ends_with(&[1; 1_600]));
+        let messages = caller.listened();
+        for (track, sample) in [("inbound", 1), ("outbound", 2)] {
+            let last = messages.iter().rfind(|it| it["media"]["track"] == track).expect("audio");
+            assert_eq!(last["media"]["payload"], BASE64.encode(&[sample; 160]));
+        }
+        assert!(callee.orders.is_empty() && caller.briefs.is_empty() && caller.sip.is_empty());
+    };
+    check(&mut first, &mut second);
+
+    let (mut caller, mut callee) =
+        (World::next_node(Some(first.row())), World::taken_over(&invite));
+    caller.event(ScriptEvent::Link(1, LinkEvent::Opened));
+    check(&mut caller, &mut callee);
+    caller.caller(101, 40, 6_400, &[5, 10, 0, 160]);
+    talk([&mut caller, &mut callee], 20);
+    assert!(
+        callee.packets.iter().any(|(header, event)| header.payload_type == 101 && event[0] == 5)
+    );
+    callee.core("BYE", 1_001, "");
+    talk([&mut caller, &mut callee], 1);
+    assert_eq!(caller.fetch().expect("the action").fields["DialCallStatus"], "completed");
+
+    let mut alone = World::next_node(Some(first.row()));
+    alone.frames(249);
+    assert!(alone.briefs.is_empty());
+    alone.frames(1);
+    assert_eq!(alone.briefs.len(), 1);
+}
+
 #[test]
 fn an_update_stops_the_stream_and_its_audio_once() {
     let mut w = with(CONNECT).connected();
@@ -441,8 +506,9 @@ fn the_next_node_goes_on_with_the_verb_that_was_under_way() {
     w.link(LinkEvent::HungUp);
     w.frames(1);
 
-    assert!(next(&w).refers_to(202).starts_with("<sip:1@"));
-    w.refers_to(404);
+    assert_eq!(next(&w).briefs.len(), 1);
+    let failure = w.briefs.pop().expect("a second call").failure(404);
+    w.handle(Input::Note(Box::new(failure)));
     let mut asking = next(&w);
     assert_eq!(asking.document("").fields["CallStatus"], "in-progress");
     asking.frames(12);

@@ -28,7 +28,7 @@ impl World {
     }
 
     /// The next node, which gets the re-INVITE for the Contact of this message.
-    fn taken_over(message: &Message) -> World {
+    pub(super) fn taken_over(message: &Message) -> World {
         let contact = message.contact().unwrap().unwrap().uri_str;
         let invite = request("INVITE", (contact, ";tag=7"), 1_000, "", OFFER);
         let mut w = World::invited(setup(None), &invite);
