@@ -559,9 +559,12 @@ pub(crate) mod tests {
         ) -> ReplicatedSetup {
             let [invite, changed, provisional] = messages;
             let [local, remote] = addresses;
+            let group = ringing_ms.map(|ring_ms| sbc_core::contract::GroupProgress {
+                ring_ms, rings_until_ms: ringing_ms, members: vec!["sip:11@x".into()], fallback: Some("sip:6@x".into()),
+            });
             ReplicatedSetup {
                 invite, changed, transport, local, remote, provisional, rseq, unacknowledged, ringing_ms,
-                failed, attempts,
+                failed, attempts, group,
             }
         }
     }

@@ -1,6 +1,8 @@
 //! The part of a replicated call that exists only before the final response: its early dialogs.
 
-use sbc_core::contract::{ReplicatedAttempt, ReplicatedFailure, ReplicatedFork, ReplicatedSetup};
+use sbc_core::contract::{
+    GroupProgress, ReplicatedAttempt, ReplicatedFailure, ReplicatedFork, ReplicatedSetup,
+};
 use sbc_proto::record::v1 as wire;
 
 use super::{RecordError, address_in, address_out, leg_in, leg_out, transport_in, transport_out};
@@ -26,6 +28,14 @@ pub(super) fn early_out(early: &ReplicatedSetup) -> wire::Early {
             .collect(),
         attempts: early.attempts.iter().map(attempt_out).collect(),
         changed: early.changed.clone(),
+        group: early.group.clone().map(
+            |GroupProgress { ring_ms, rings_until_ms, members, fallback }| wire::GroupProgress {
+                ring_ms,
+                rings_until_ms,
+                members,
+                fallback,
+            },
+        ),
     }
 }
 
@@ -77,6 +87,14 @@ pub(super) fn early_in(early: wire::Early) -> Result<ReplicatedSetup, RecordErro
         failed: early.failed.into_iter().map(failed_in).collect::<Result<_, _>>()?,
         attempts: early.attempts.into_iter().map(attempt_in).collect::<Result<_, _>>()?,
         changed: early.changed,
+        group: early.group.map(
+            |wire::GroupProgress { ring_ms, rings_until_ms, members, fallback }| GroupProgress {
+                ring_ms,
+                rings_until_ms,
+                members,
+                fallback,
+            },
+        ),
     })
 }
 

@@ -118,6 +118,8 @@ impl ReplicatedCall {
         step.apply_to_all(&mut self.billing.takeovers);
         step.apply_to_all(&mut self.billing.silent_since_ms);
         step.apply_to_all(self.early.iter_mut().flat_map(|early| &mut early.ringing_ms));
+        let group = self.early.as_mut().and_then(|early| early.group.as_mut());
+        step.apply_to_all(group.and_then(|group| group.rings_until_ms.as_mut()));
         let ends = self.sides.iter_mut().flat_map(|side| &mut side.end);
         step.apply_to_all(ends.map(|end| &mut end.at_ms));
         let plays = self.services.sides.iter_mut().flat_map(|side| &mut side.play);

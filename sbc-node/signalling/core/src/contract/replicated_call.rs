@@ -253,6 +253,20 @@ pub struct ReplicatedSetup {
     pub failed: Vec<ReplicatedFailure>,
     /// The attempts at the current target: one, or one for each of several contacts of a user.
     pub attempts: Vec<ReplicatedAttempt>,
+    /// Set while the targets are members of a ring group, which is then the user of the billing.
+    pub group: Option<GroupProgress>,
+}
+
+/// The progress of a call through its ring group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupProgress {
+    /// The ring time of a member.
+    pub ring_ms: u64,
+    /// Its end for the members that ring now, in Unix time; `None` until one has responded.
+    pub rings_until_ms: Option<u64>,
+    /// The URIs of the members that are left, in order, and that of the fallback.
+    pub members: Vec<String>,
+    pub fallback: Option<String>,
 }
 
 /// One contact or peer being tried.

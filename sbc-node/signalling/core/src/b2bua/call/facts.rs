@@ -84,6 +84,7 @@ impl Facts {
         Facts {
             ringing_ms: early.ringing_ms,
             attempts: failed.collect(),
+            has_members: early.group.is_some(),
             written,
             ..Facts::new(record.started_ms, record.dialled.as_str().into(), record.billing.clone())
         }
@@ -232,8 +233,8 @@ impl Facts {
     }
 
     /// The name of a target in the CDR, if the call has come to a ring group.
-    pub(crate) fn member(&self, number: &str) -> Option<Box<str>> {
-        self.has_members.then(|| number.into())
+    pub(crate) fn member(&self, leg: Option<&Leg>, number: &str) -> Option<Box<str>> {
+        self.has_members.then(|| leg.and_then(name_of).unwrap_or_else(|| number.into()))
     }
 
     /// A target has got no INVITE.
@@ -265,7 +266,7 @@ impl Facts {
     }
 
     fn attempt_on(&self, leg: &Leg, status: u16, cause: Option<AttemptCause>) -> CdrAttempt {
-        let member = if self.has_members { name_of(leg) } else { None };
+        let member = self.member(Some(leg), "");
         let trunk = leg.trunk.name().clone();
         CdrAttempt { trunk, peer: Some(leg.hop.target.addr), status, cause, said: None, member }
     }

@@ -116,6 +116,9 @@ impl CallTable {
                 let mut setup = restored_setup(cx, key, record, early, (server, plan), &found);
                 setup.search.redirections = redirections;
                 setup.restore_called_users(cx);
+                if let Some(progress) = &early.group {
+                    setup.resume_group(cx, progress);
+                }
                 restored_early_call(cx, key, record, early, written, setup, found)
             })?;
             cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });

@@ -454,7 +454,7 @@ impl Attempt {
         let trunk = hop.trunk.config.name.clone();
         let peer = self.leg.as_ref().map(|leg| leg.hop.target.addr);
         let said = failure.message.as_ref().and_then(explanation);
-        let member = facts.member(&hop.numbers.ruri);
+        let member = facts.member(self.leg.as_ref(), &hop.numbers.ruri);
         let attempt = CdrAttempt { trunk, peer, status, cause, said, member };
         let is_agent_absent = facts.billing().is_offer() && attempt.has_missed_callee();
         facts.target_failed(attempt, self.leg.as_ref());

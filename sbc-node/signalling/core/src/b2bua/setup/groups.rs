@@ -59,12 +59,15 @@ impl Dialer<'_> {
         for to in members {
             let is_together = group.order == RingOrder::All && !contacts.is_empty();
             let member = Some(Member { ring: group.ring, is_together });
-            let contact = search.contact_of(cx, Initiation::Member, name, to, "unconditional");
+            let contact =
+                search.contact_of(cx, Initiation::Member, name, uri_of(to), "unconditional");
             contacts.extend(contact.map(|contact| Contact { member, ..contact }));
         }
         let fallback = group.fallback.as_ref();
         let way = Initiation::GroupFallback;
-        contacts.extend(fallback.and_then(|to| search.contact_of(cx, way, name, to, "no-answer")));
+        contacts.extend(
+            fallback.and_then(|to| search.contact_of(cx, way, name, uri_of(to), "no-answer")),
+        );
         self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
     }
 
@@ -93,7 +96,7 @@ impl Dialer<'_> {
         let fallback = queue.fallback.as_ref().filter(|_| !queue.is_slot);
         let way = Initiation::GroupFallback;
         let contact =
-            fallback.and_then(|to| self.setup.search.contact_of(cx, way, name, to, reason));
+            fallback.and_then(|to| self.setup.search.contact_of(cx, way, name, uri_of(to), reason));
         self.divert(cx, number, Vec::from_iter(contact), failure);
     }
 
@@ -174,15 +177,14 @@ pub(crate) fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
 
 impl Search {
     /// The contact to which the group or queue `by` sends the call; `None` if it has come from there.
-    fn contact_of(
+    pub(super) fn contact_of(
         &self,
         cx: &Cx<'_>,
         way: Initiation,
         by: &UserId,
-        to: &str,
+        uri: String,
         reason: &str,
     ) -> Option<Contact> {
-        let uri = uri_of(to);
         let diverting = diverting_uri(cx, &self.invite, Some(by));
         if loops::returns(&self.invite, &diverting, &uri) {
             return None;

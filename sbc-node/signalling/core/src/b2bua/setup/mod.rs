@@ -25,6 +25,7 @@ mod end;
 pub(crate) mod failure;
 mod fallback;
 pub(crate) mod forward;
+mod group_progress;
 pub(crate) mod groups;
 pub(crate) mod invite;
 mod loops;

@@ -87,6 +87,7 @@ impl Replicator<'_> {
             ringing_ms: call.facts.ringing_ms(),
             failed: call.facts.attempts().iter().map(failed_record).collect(),
             attempts,
+            group: setup.group_progress(cx),
         };
         let a = lean(leg_record(cx, call.a), received.as_ref(), None);
         Some(ReplicatedCall { early: Some(Box::new(early)), ..self.basic_record(cx, a, b) })
@@ -331,6 +332,7 @@ impl Dialer<'_> {
         let started_ms = facts.ringing_ms().unwrap_or(facts.started_ms());
         let has_next_target = self.setup.search.has_next_target(cx);
         let ring_of_user = self.setup.trying().and_then(|trying| trying.ring);
+        let ring_of_member = self.setup.search.redirections.member_ring;
         let Some(attempt) = self.setup.attempt_mut(number) else { return };
         let Some(leg) = &attempt.leg else { return };
         let dest = match wire::destination(&leg.hop) {
@@ -343,7 +345,8 @@ impl Dialer<'_> {
         if record.proceeding {
             let all = ring_of_user.or(leg.trunk.config.ring_timeout).unwrap_or(ring_default);
             let rung = Duration::from_millis(cx.unix_ms().saturating_sub(started_ms));
-            attempt.ring_until = Some(cx.now + all.saturating_sub(rung));
+            // A member has the rest of its own ring time already.
+            attempt.ring_until.get_or_insert(cx.now + all.saturating_sub(rung));
             if attempt.forks.is_empty() {
                 attempt.await_progress(cx.now, has_next_target);
             }
@@ -352,7 +355,9 @@ impl Dialer<'_> {
                 attempt.alerted_at = Some(cx.now.checked_sub(rung).unwrap_or(cx.now));
             }
             attempt.arm_ringing(cx, key);
-        } else if let Some(left) = leg.trunk.config.failover.no_answer {
+        } else if let Some(left) =
+            leg.trunk.config.failover.no_answer.into_iter().chain(ring_of_member).min()
+        {
             attempt.timer = Some(cx.arm(cx.now + left, key, CallTimer::Attempt(number)));
         }
         let request = ClientRequest {

@@ -7,6 +7,7 @@ use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::consult::Question;
+use crate::contract::{Command, GroupChange, HandOverRound, Input};
 use crate::queues::{RingGroup, RingOrder};
 use crate::registrar::UserSettings;
 use crate::sip::HeaderName;
@@ -57,6 +58,30 @@ fn members_ring_in_turn_for_their_ring_time_and_then_the_fallback() {
     c.responds(A102, 180);
     c.wait_s(15);
     c.takes(A102, &caller);
+}
+
+#[test]
+fn a_call_that_moves_while_a_member_rings_goes_on_with_the_others_and_the_fallback() {
+    let (members, ring) = (addresses(&["101", "100"]), Duration::from_secs(10));
+    let group =
+        RingGroup { members, order: RingOrder::Listed, ring, fallback: Some(address("102")) };
+    let groups = vec![("500", group)];
+    let mut c = Centre::begin(Services { groups, address_group: 1, ..Services::default() });
+    let caller = c.caller("500");
+    for (phone, before) in [(A101, [0, 1, 0]), (A100, [1, 1, 0])] {
+        c.responds(phone, 180);
+        c.wait_s(4);
+        let w = &mut c.h.w;
+        assert_eq!(w.core.hand_over(w.now, &mut w.anchor, &[1], HandOverRound::Last), 0);
+        assert!(w.core.calls().next().is_none(), "the call is only its record");
+        w.input(Input::Command(Command::Group { group: 1, change: GroupChange::Held }));
+        c.wait_s(5);
+        assert_eq!(offers(&c), before);
+        c.wait_s(2);
+    }
+    c.takes(A102, &caller);
+    c.hangs_up(&caller);
+    c.assert_empty();
 }
 
 #[test]
