@@ -346,7 +346,7 @@ pub(super) enum Log {
 
 #[derive(Subcommand)]
 pub(super) enum Node {
-    /// No new calls; those in progress go on.
+    /// No new calls; those in progress go on. Floating addresses move to other nodes, with the calls.
     Drain {
         /// Take calls again.
         #[arg(long, conflicts_with = "wait")]

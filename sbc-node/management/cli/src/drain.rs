@@ -136,6 +136,23 @@ pub(super) async fn say_awaited_moves(
     *said = awaited;
 }
 
+/// Begins the hand-over of a node with floating addresses, if another node can take them. At a node that
+/// refuses new calls, they would refuse theirs for the whole cluster.
+pub(super) async fn give_up_addresses(channel: Channel) {
+    let mut cluster = client!(ClusterClient, channel);
+    let Ok(status) = cluster.status(pb::ClusterStatusRequest {}).await else { return };
+    if !status.get_ref().addresses.is_empty() && has_heir(status.get_ref()) {
+        begin_move(&mut cluster).await;
+    }
+}
+
+/// If the quorum is lost now, the calls stay here until they end.
+async fn begin_move(cluster: &mut ClusterClient<Channel>) {
+    if let Err(status) = cluster.drain(pb::ClusterDrainRequest { node: 0, undo: false }).await {
+        eprintln!("sbcctl: calls cannot be moved: {}", status.message());
+    }
+}
+
 /// Makes the node refuse new calls. With `moves`, the other nodes begin to take over its calls.
 /// Returns whether there are nodes that can.
 pub(super) async fn begin(
@@ -149,10 +166,7 @@ pub(super) async fn begin(
     }
     let can_move = can_move(cluster).await;
     if moves && can_move {
-        // If the quorum is lost now, the calls stay here until they end.
-        if let Err(status) = cluster.drain(pb::ClusterDrainRequest { node: 0, undo: false }).await {
-            eprintln!("sbcctl: calls cannot be moved: {}", status.message());
-        }
+        begin_move(cluster).await;
     }
     // Refuse new calls last: a call that begins before the hand-over moves with the others.
     node.drain(pb::DrainRequest { undo: false }).await?;

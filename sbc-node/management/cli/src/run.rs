@@ -131,6 +131,9 @@ pub(super) async fn run(args: Args) -> Done {
             drain::run(channel, order).await
         }
         Command::Node(Node::Drain { undo, .. }) => {
+            if !undo {
+                drain::give_up_addresses(channel.clone()).await;
+            }
             let request = pb::DrainRequest { undo };
             let reply = client!(NodeClient, channel).drain(request).await?;
             show_change(json, &reply, |r| println!("{}, {} calls in progress", r.state, r.calls))
