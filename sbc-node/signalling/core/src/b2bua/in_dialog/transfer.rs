@@ -45,7 +45,7 @@ use crate::b2bua::offer_answer::transfer::{audio_place, offer_of, stand_in};
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::{Record, Replaced};
-use crate::media::{Latch, Side};
+use crate::media::Side;
 use crate::net::{Flow, INTERNAL};
 use crate::presence::uri_of;
 use crate::routing::Field;
@@ -493,7 +493,7 @@ impl Bridge<'_> {
         // The gateway to bots plays a ringback of its own after 180, unless we play one (RFC 3960 §3.2).
         let trunks = [by, by.other()].map(|side| self.leg(side).map(|leg| &leg.trunk.config));
         let status = match (status, trunks) {
-            (180..200, [Some(own), Some(other)]) if own.latch == Latch::Internal => {
+            (180..200, [Some(own), Some(other)]) if own.is_bot() => {
                 if other.audio.ringback.is_some() { 183 } else { 180 }
             }
             (_, _) => status,

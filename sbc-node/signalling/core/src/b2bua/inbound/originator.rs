@@ -12,7 +12,6 @@ use crate::b2bua::message::emergency::is_exempt;
 use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
-use crate::media::Latch;
 use crate::registrar::is_public_number;
 use crate::routing::{Field, FromNames, Phones, Plan, RouteQuery, Transfers, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
@@ -136,7 +135,7 @@ impl Originator {
         let is_pbx = config.trusted && config.transfers == Transfers::CarryOut;
         let is_own =
             replaced.far.as_ref().is_some_and(|(trunk, _)| trunk == self.owner.trunk.name());
-        self.owner.outsider.is_some() && (is_pbx || config.latch == Latch::Internal) && is_own
+        self.owner.outsider.is_some() && (is_pbx || config.is_bot()) && is_own
     }
 
     /// Treats the dialog in a REFER of this party as unknown, if the party may not replace it.

@@ -4,8 +4,9 @@ use super::super::basic::{SDP_A, sdp};
 use super::super::hoster::*;
 use super::super::world::*;
 use super::Scenario;
-use super::stage::{BOT, NUMBER, Stage};
+use super::stage::{BOT, NUMBER, Stage, settings};
 use crate::contract::CdrLeg;
+use crate::sip::Message;
 use crate::user_id::UserId;
 
 fn with_bot() -> Stage {
@@ -16,16 +17,33 @@ fn with_bot() -> Stage {
     s
 }
 
+fn last_notify(s: &Stage) -> Message {
+    s.c.got(Who::C, s.bot_invite().call_id().unwrap(), "NOTIFY").pop().unwrap()
+}
+
+#[test]
+fn a_bot_learns_by_183_that_the_trunk_of_its_caller_has_a_ringback() {
+    let mut settings = settings(Scenario::BotTransfer, NUMBER, None);
+    settings.one.audio.ringback = Some("music".into());
+    let mut s = Stage::begin(settings, Scenario::BotTransfer, None, NUMBER);
+    s.c.dials(A100, BOT);
+    s.settle();
+    s.bot_answers();
+    s.bot_transfers(NUMBER);
+    s.carrier_responds(180, "").unwrap();
+    assert!(last_notify(&s).body().starts_with(b"SIP/2.0 183"), "{}", s.ladder());
+}
+
 #[test]
 fn a_bot_cancels_a_transfer_that_rings_and_keeps_its_caller() {
     let mut s = with_bot();
     let first = s.up().unwrap().id;
     s.bot_transfers(NUMBER);
     let invite = s.carrier_responds(180, "").unwrap();
+    assert!(last_notify(&s).body().starts_with(b"SIP/2.0 180"), "{}", s.ladder());
     s.bot_requests("REFER", "Refer-To: <sip:192.0.2.9;method=CANCEL>\n");
     assert_eq!(s.c.got(Who::A, invite.call_id().unwrap(), "CANCEL").len(), 1, "{}", s.ladder());
-    let notified = s.c.got(Who::C, s.bot_invite().call_id().unwrap(), "NOTIFY");
-    assert!(notified.last().unwrap().body().starts_with(b"SIP/2.0 487"), "{}", s.ladder());
+    assert!(last_notify(&s).body().starts_with(b"SIP/2.0 487"), "{}", s.ladder());
     assert_eq!(s.up().unwrap().id, first);
 
     s.bot_transfers("101");
