@@ -4,17 +4,8 @@
 //! The target is reached as that of the bot's REFER would be: by the rules of the first call's owner, and
 //! at that owner's cost.
 
-use super::invite::{self, Accepted, CallService, NewCall};
-use crate::b2bua::call::Owner;
+use super::invite::{self, Accepted, Briefing, CallService, NewCall};
 use crate::b2bua::env::{Candidate, Cx};
-use crate::call_id::CallId;
-
-/// The call for which a person is briefed.
-pub(crate) struct Briefing {
-    pub(crate) of: CallId,
-    /// The bot, as the transferor in that call.
-    pub(crate) owner: Owner,
-}
 
 impl Candidate {
     /// Accepts the INVITE without a plan. Its target comes to the gate as the call's first redirection.

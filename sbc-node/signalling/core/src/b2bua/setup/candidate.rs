@@ -8,8 +8,7 @@
 //! its caller has got 100 Trying and may cancel. Emergency calls wait for nobody.
 
 use super::announce::announcement;
-use super::briefing::Briefing;
-use super::invite::{self, Accepted, CallService, NewCall, NotYet};
+use super::invite::{self, Accepted, Briefing, CallService, NewCall, NotYet};
 use super::{blocked, codes, pickup, users, verstat};
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,

@@ -5,10 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::briefing::Briefing;
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
-    Peer, Redirections, Setup, Stay,
+    Owner, Peer, Redirections, Setup, Stay,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
@@ -16,6 +15,7 @@ use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::inbound::permission;
 use crate::b2bua::message::uas::{remote_target, uas_dialog};
 use crate::b2bua::message::{body, charging_vector, dialect, gate, wire};
+use crate::call_id::CallId;
 use crate::contract::{Billing, Destination, DialogName, Refused, Replaced};
 use crate::grounds::Grounds;
 use crate::ids::ShardHint;
@@ -45,6 +45,13 @@ pub(crate) enum CallService {
     Confirm,
     /// The caller hears why it is refused.
     Announce(Box<Refuse>),
+}
+
+/// The call for which a person is briefed.
+pub(crate) struct Briefing {
+    pub(crate) of: CallId,
+    /// The bot, as the transferor in that call.
+    pub(crate) owner: Owner,
 }
 
 /// The data that an accepted INVITE needs to become a call.

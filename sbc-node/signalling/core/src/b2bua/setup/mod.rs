@@ -14,7 +14,7 @@ pub(crate) mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
 mod blocked;
-pub(crate) mod briefing;
+mod briefing;
 pub(crate) mod callback;
 pub(crate) mod candidate;
 pub(crate) mod clearance;
