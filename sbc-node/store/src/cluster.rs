@@ -14,15 +14,15 @@ use sbc_cdrs::sinks::NasAddress;
 use sbc_cdrs::writer::CdrSink;
 use sbc_cluster::{CommandResult, Dialog, Handle, NodeId, Tables};
 use sbc_core::contract::{
-    AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced, ResolveId,
-    ShardAddress, StoreId, WallClock, Written,
+    AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced,
+    ReplicatedCall, ResolveId, ShardAddress, StoreId, WallClock, Written,
 };
 use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
 use sbc_core::routing::CapacityRequest;
 use sbc_core::shares::{self, Requester};
 use sbc_edge::cluster::config::FailoverMode;
-use sbc_edge::cluster::keys::{call_of, lookup};
+use sbc_edge::cluster::keys::{call_of, dialog_key, lookup};
 use sbc_edge::shard::delivery::Delivery;
 use sbc_edge::shard::run::Forwarding;
 use sbc_edge::transport::remote_flow;
@@ -200,6 +200,14 @@ impl ClusterStore {
         Forwarding::Forwarded
     }
 
+    /// Whether a new call must wait for the first lease. Without the offset of its times, a node with
+    /// another wall clock would bill the difference.
+    fn is_too_early(&self, call: &ReplicatedCall) -> bool {
+        call.clock_offset_ms.is_none()
+            && !self.handle.has_had_lease()
+            && self.handle.read(|tables| tables.dialog(&dialog_key(call.id)).is_none())
+    }
+
     /// Has another node send a message on a flow of its own.
     fn send_by(&self, node: NodeId, flow: &Flow, data: &Bytes) -> bool {
         let message = link::transmit(flow, data, &self.names);
@@ -225,6 +233,7 @@ impl Store for ClusterStore {
             // The shard has yet to learn of that end. Its write could follow the delete of the dialog, and
             // the call would get a second CDR.
             Record::Call(call) if self.delivery.end_elsewhere(call.id).is_some() => return false,
+            Record::Call(call) if self.is_too_early(&call) => return false,
             Record::Call(mut call) => {
                 if call.early.is_none() && call.billing.nas.is_none() {
                     call.billing.nas = self.nas.load().as_deref().copied();
@@ -483,7 +492,8 @@ mod tests {
             stats: Arc::default(),
         });
         let generated = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
-        let call = Box::new(generated.expect("a call").current());
+        let call = generated.expect("a call").current();
+        let call = Box::new(ReplicatedCall { clock_offset_ms: Some(0), ..call });
         let is_written = || store.write(0, StoreId(1), None, Record::Call(call.clone()));
 
         delivery.note_end_elsewhere(call.id, EndElsewhere::Final);

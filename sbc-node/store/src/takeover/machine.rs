@@ -325,7 +325,10 @@ impl Parts {
 
     fn follow_quorum(&mut self, step: &mut Step<'_, impl Host>) {
         match (self.quorum, step.facts.has_lease()) {
-            (Quorum::Awaited { .. }, true) => self.quorum = Quorum::Held,
+            (Quorum::Awaited { .. }, true) => {
+                self.quorum = Quorum::Held;
+                step.broadcast(CoreCommand::FirstLease);
+            }
             (Quorum::Awaited { until }, false) if step.now >= until => {
                 self.quorum = Quorum::Missed;
                 tracing::warn!("no quorum since the start: calls are unprotected");
@@ -334,6 +337,7 @@ impl Parts {
             (Quorum::Missed, true) => {
                 self.quorum = Quorum::Held;
                 step.broadcast(CoreCommand::NoMajority(false));
+                step.broadcast(CoreCommand::FirstLease);
             }
             (Quorum::Held, false) => {
                 self.quorum = Quorum::Lost;

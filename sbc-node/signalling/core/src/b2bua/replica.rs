@@ -44,6 +44,7 @@ impl Replicator<'_> {
         let services = services_record(call, cx, &b);
         let mut billing = call.facts.billing().clone();
         note_secrets(cx, &mut billing, call, b.user.as_ref());
+        self.replica.is_undated = cx.env.clock.offset_ms.is_none();
         ReplicatedCall {
             id: call.key.id,
             shard_hash: call.hint.0,

@@ -14,6 +14,8 @@ pub(crate) struct Replica {
     pub(crate) is_outdated: bool,
     /// The last write has failed, or was made without a majority.
     pub(crate) is_unconfirmed: bool,
+    /// The last record does not say how far its times are from the cluster's clock.
+    pub(crate) is_undated: bool,
     /// The record has the end of the call, and stays until the peers have our BYEs.
     pub(crate) has_end: bool,
 }

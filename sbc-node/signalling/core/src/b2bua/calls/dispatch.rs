@@ -464,6 +464,12 @@ impl CallTable {
                 self.write_unconfirmed(cx);
             }
             Command::TakeOver => cx.env.node.takeover_begins(cx.now),
+            Command::FirstLease => {
+                let is_undated = |key: CallKey| self.slots[key.index as usize].replica.is_undated;
+                for key in self.keys_where(|call| is_undated(call.key)) {
+                    self.with(cx, key, |call, _| call.replica.outdate());
+                }
+            }
             Command::NoMajority(on) => {
                 cx.env.node.lacks_majority = *on;
                 if !on {

@@ -505,3 +505,17 @@ fn a_bye_that_waits_for_dtmf_is_passed_on_by_the_next_node() {
     w.expect(Who::A, "BYE");
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Callee);
 }
+
+#[test]
+fn a_call_from_before_the_first_lease_is_written_again_with_its_offset() {
+    let (mut w, _) = call_with(settings(1));
+    let before = w.records.len();
+    assert_eq!(w.records[before - 1].clock_offset_ms, None);
+    let unix_ms = w.records[before - 1].written_ms.expect("a time");
+    w.core.follow_clock(crate::contract::WallClock { at: w.now, unix_ms, offset_ms: Some(7_000) });
+    for _ in 0..2 {
+        w.input(Input::Command(Command::FirstLease));
+    }
+    assert_eq!(w.records.len(), before + 1);
+    assert!(w.records[before].clock_offset_ms.is_some());
+}
