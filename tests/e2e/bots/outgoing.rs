@@ -28,6 +28,14 @@ name = "down"
 bot = { url = "ws://10.2.0.10:8081/" }
 
 [[trunk]]
+name = "by-rest"
+bot = { url = "ws://10.2.0.10:8080/", account-sid = "AC11111111111111111111111111111111", secret = "the secret of a bot" }
+
+[[route]]
+source = "by-rest"
+target = "customer"
+
+[[trunk]]
 name = "customer"
 interface = "access"
 peers = "10.1.0.10:5070"
@@ -45,6 +53,19 @@ fn post(three: &Three, node: usize, call: &Value) -> (u16, Value) {
     let stream = stream_in(&three.ns(node), "127.0.0.1:8088");
     stream.set_read_timeout(Some(LONG)).expect("a timeout");
     let response = http::ask(stream, "POST /v1/calls", &[&http::bearer(TOKEN)], &call.to_string());
+    let response = response.expect("a response");
+    (http::status(&response), serde_json::from_str(http::body(&response)).expect("JSON"))
+}
+
+/// A request with the credentials of the trunk `by-rest`.
+fn ask_as_bot(three: &Three, node: usize, request: &str, form: &str) -> (u16, Value) {
+    const ACCOUNT: &str = "AC11111111111111111111111111111111";
+    let stream = stream_in(&three.ns(node), "127.0.0.1:8088");
+    stream.set_read_timeout(Some(LONG)).expect("a timeout");
+    let credentials = BASE64.encode(format!("{ACCOUNT}:the secret of a bot").as_bytes());
+    let request = request.replace("/Calls", &format!("/2010-04-01/Accounts/{ACCOUNT}/Calls"));
+    let response =
+        http::ask(stream, &request, &[&format!("Authorization: Basic {credentials}")], form);
     let response = response.expect("a response");
     (http::status(&response), serde_json::from_str(http::body(&response)).expect("JSON"))
 }
@@ -70,6 +91,17 @@ fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_
 
     let (status, reply) = post(&three, holder % 3 + 1, &call);
     assert_eq!(status, 503, "a node without the addresses: {reply}");
+
+    let [second, third] = [holder % 3 + 1, (holder + 1) % 3 + 1];
+    let (status, created) = ask_as_bot(&three, second, "POST /Calls.json", "To=4777&From=2000");
+    assert_eq!(status, 201, "{created}");
+    callee.invited();
+    callee.answer();
+    assert_eq!(server.next().first("start")["callSid"], created["sid"]);
+    let update = format!("POST /Calls/{}.json", created["sid"].as_str().expect("a sid"));
+    assert_eq!(ask_as_bot(&three, third, &update, "Status=completed").1["status"], "completed");
+    callee.gone();
+    assert_eq!(ask_as_bot(&three, holder, "GET /v1/calls", "").0, 401);
 
     let (status, reply) = post(&three, holder, &call);
     assert_eq!(status, 202, "{reply}");

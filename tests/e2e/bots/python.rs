@@ -1,5 +1,6 @@
 //! Bots that others' libraries run: Pipecat in both protocols, and our example with `websockets`.
 
+mod calls_resource;
 mod shapes;
 
 use media_types::AudioCodec::{G722, Opus, Pcma, Pcmu};
