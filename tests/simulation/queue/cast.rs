@@ -24,6 +24,8 @@ pub(super) enum Habit {
     Answers,
     /// It sends this status to the unwanted callers, and answers the others.
     Blocks(u16),
+    /// It is busy at its first call.
+    BusyOnce,
     Declines(u16),
     RingsOut,
 }
@@ -76,9 +78,10 @@ pub(crate) struct Cast {
 impl Agent {
     fn willing(number: usize, plan: &Plan, dice: &mut Dice) -> Agent {
         let has_phone = number < plan.registrants && dice.percent(50);
-        let habit = match dice.percent(35) {
-            true => Habit::Blocks(dice.pick(&[433, 433, 488, 603, 486])),
-            false => Habit::Answers,
+        let habit = match dice.index(100) {
+            0..35 => Habit::Blocks(dice.pick(&[433, 433, 488, 603, 486])),
+            35..45 => Habit::BusyOnce,
+            _ => Habit::Answers,
         };
         let forwards = has_phone && dice.percent(20);
         Agent {

@@ -11,7 +11,7 @@ use sbc_core::queues::Absence;
 use sbc_queues::{AgentState, AgentStatus, CallerStatus, Pause};
 
 use super::caller::{Callback, Caller};
-use super::cast::{Device, Habit, QUEUES, Setting, URGENT, URGENT_PRIORITY};
+use super::cast::{Device, Habit, QUEUES, RING_TIME, Setting, URGENT, URGENT_PRIORITY};
 use super::line::{Line, Purpose};
 use crate::clock::{ms, now};
 use crate::phone::State;
@@ -29,6 +29,9 @@ const HELD: Duration = ms(3_000);
 const REPEATED_WITHIN: Duration = ms(4_000);
 /// The time after which a change of a caller is in the log of a sound cluster.
 const WRITTEN_WITHIN: Duration = ms(300);
+/// The first rest of an agent that has not taken a caller, and the longest.
+const REST: Duration = ms(5_000);
+const REST_MAX: Duration = ms(60_000);
 /// An agent gets a caller that it refuses twice at most in this time, unless a fault makes the queue forget.
 const BACK_OFF: Duration = ms(14_000);
 
@@ -73,6 +76,17 @@ impl World {
     fn has_refused(&self, agent: usize, caller: usize) -> bool {
         let is_shown = self.centre.evidence.refused.contains(&(agent, caller));
         self.refusals(agent, caller).next().is_some() || is_shown
+    }
+
+    /// Whether the manual lets the queue keep a caller from an agent. A fault may look like a refusal.
+    fn is_barred(&self, agent: usize, caller: usize) -> bool {
+        let (mut until, mut factor) = (Duration::ZERO, 1);
+        for line in self.refusals(agent, caller) {
+            let is_for_good = matches!(line.purpose, Purpose::Offer(433 | 488));
+            until = line.began + RING_TIME + factor * if is_for_good { 6 * REST } else { REST };
+            factor *= 2;
+        }
+        now() < until || (!self.plan.is_gentle() && self.has_refused(agent, caller))
     }
 
     fn priority_of(&self, caller: &Caller, queue: usize) -> u8 {
@@ -302,6 +316,7 @@ impl World {
         {
             for agent in 0..self.plan.cast.agents.len() {
                 found.extend(self.untruth(agent));
+                found.extend(self.rest(agent));
                 if self.is_idle(agent) && !self.may_hold_agents() {
                     let callers = (0..music.len())
                         .filter(|it| music[*it] || self.centre.callers[*it].awaits_callback());
@@ -365,7 +380,7 @@ impl World {
         if !is_waiting
             || is_excused
             || has_line
-            || self.has_refused(agent, number)
+            || self.is_barred(agent, number)
             || self.leaves(agent, queue)
         {
             return None;
@@ -428,12 +443,21 @@ impl World {
         ))
     }
 
+    /// An agent rests. Only one that keeps declining does so for long.
+    fn rest(&self, agent: usize) -> Option<Suspicion> {
+        let (name, calls) = (&self.plan.cast.agents[agent].name, self.lines_of(agent).count());
+        let longest = if self.plan.is_gentle() { REST } else { REST_MAX };
+        let text = format!("{name} rests after {calls} calls");
+        let rests = self.centre.evidence.shown[agent].state == AgentState::WrapUp;
+        rests.then_some((Kind::WrongAgentState, text, longest + PATIENCE))
+    }
+
     /// Whether the cluster has answered for a caller that waits, and an agent would take it.
     fn is_owed_agent(&self, caller: &Caller) -> bool {
         let Some(queue) = caller.queue else { return false };
         let would_take = |(agent, shown): (usize, &AgentStatus)| {
             let is_willing = match self.plan.cast.agents[agent].habit {
-                Habit::Answers => true,
+                Habit::Answers | Habit::BusyOnce => true,
                 Habit::Blocks(_) => !caller.is_unwanted,
                 Habit::Declines(_) | Habit::RingsOut => false,
             };

@@ -189,7 +189,8 @@ impl World {
         let (part, caller) = (&self.plan.cast.agents[agent], &self.centre.callers[number]);
         let status = match part.habit {
             Habit::Blocks(status) if caller.is_unwanted => status,
-            Habit::Answers | Habit::Blocks(_) => 200,
+            Habit::BusyOnce if self.centre.lines.iter().all(|it| it.agent != Some(agent)) => 486,
+            Habit::Answers | Habit::Blocks(_) | Habit::BusyOnce => 200,
             Habit::Declines(status) => status,
             Habit::RingsOut => 408,
         };

@@ -11,6 +11,8 @@ pub(crate) const RETRY_MS: u64 = 5_000;
 pub(crate) const REST_MAX_MS: u64 = 60_000;
 /// The callers in a row that an agent may decline before its rest grows.
 const DECLINES_FREE: u32 = 2;
+/// The callers in a row that its phone may refuse without a rest. Beyond them the phone is at fault.
+const REFUSALS_FREE: u32 = 8;
 /// The most calls that the row of an agent names. Further ones are entered when there is room; the agent is busy anyway.
 const CALLS_MAX: usize = 16;
 
@@ -75,10 +77,19 @@ impl AgentRow {
     fn missed(&mut self, now_ms: u64, miss: Miss, misses_max: u32, is_repeated: bool) {
         let (pause, rest_ms) = match miss {
             Miss::NotCalled => return,
-            Miss::Refused => (None, 0),
+            // The standing of that caller keeps it from coming too often.
+            Miss::Refused if is_repeated => return,
+            Miss::Refused => {
+                self.declines.refused = self.declines.refused.saturating_add(1);
+                // The agent has seen nothing of the call, so it keeps its place among the idle ones.
+                let Some(beyond) = self.declines.refused.checked_sub(REFUSALS_FREE + 1) else {
+                    return;
+                };
+                (None, doubled(RETRY_MS, beyond, REST_MAX_MS))
+            }
             Miss::Declined => {
                 // One caller that the phone blocks must not lengthen the wait of the others.
-                let Declines { calls, callers } = &mut self.declines;
+                let Declines { calls, callers, .. } = &mut self.declines;
                 *calls = calls.saturating_add(1);
                 *callers = callers.saturating_add(u32::from(!is_repeated));
                 (None, doubled(RETRY_MS, callers.saturating_sub(DECLINES_FREE), REST_MAX_MS))
@@ -97,14 +108,21 @@ impl AgentRow {
         self.rests_until_ms = now_ms + rest_ms;
     }
 
-    /// Whether it has declined its last calls, and would have been called again by now if a caller waited.
+    /// Whether it has not taken its last calls. One that was only busy would have been called again by now.
     pub(crate) fn is_declining(&self, now_ms: u64) -> bool {
-        self.declines.calls > 1 && now_ms < self.rests_until_ms.saturating_add(REST_MAX_MS)
+        let is_recent = now_ms < self.rests_until_ms.saturating_add(REST_MAX_MS);
+        (self.declines.calls > 1 && is_recent) || self.declines.refused > DECLINES_FREE
     }
 
     /// The end of its last call; 0 if it has had none.
     pub(crate) fn last_call_ms(&self) -> u64 {
         self.last_call_ms.unwrap_or(self.idle_since_ms)
+    }
+
+    /// Whether it is in none of its `queues`. A new configuration may have taken those that it was in.
+    pub(crate) fn is_out_of(&self, queues: &[Address]) -> bool {
+        self.is_logged_out
+            || (!self.left.is_empty() && !queues.iter().any(|queue| self.is_in(queue)))
     }
 
     pub(crate) fn is_in(&self, queue: &str) -> bool {
@@ -157,14 +175,14 @@ impl AgentRow {
     }
 
     /// The state that the shards get. It has the end of the last call only if `is_timed`.
-    pub(crate) fn sign(&self, is_timed: bool) -> AgentSign {
+    pub(crate) fn sign(&self, queues: &[Address], is_timed: bool) -> AgentSign {
         let idle_since_ms = match (is_timed, self.calls.is_empty()) {
             (false, _) => 0,
             (true, true) => self.idle_since_ms,
             (true, false) => u64::MAX,
         };
         AgentSign {
-            is_logged_out: self.is_logged_out,
+            is_logged_out: self.is_out_of(queues),
             left: self.left.clone(),
             is_paused: self.pause.is_some(),
             idle_since_ms,
@@ -178,6 +196,15 @@ mod tests {
 
     fn missed(miss: Miss) -> Edit {
         Edit::Missed { miss, misses_max: 0, is_repeated: false }
+    }
+
+    #[test]
+    fn an_agent_that_loses_the_only_queue_that_it_is_in_is_logged_out() {
+        let queues: [Address; 2] = ["a".into(), "b".into()];
+        let change = AgentChange { logged_in: Some(false), queue: Some("a".into()), paused: None };
+        let mut row = AgentRow::default();
+        row.edit(1, &Edit::Wish(change), &queues);
+        assert!(!row.is_out_of(&queues) && row.is_out_of(&["a".into()]));
     }
 
     #[test]

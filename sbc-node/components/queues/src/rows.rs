@@ -124,9 +124,12 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// The calls that an agent has declined since it last talked, and the different callers among them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Declines {
     pub(crate) calls: u32,
     pub(crate) callers: u32,
+    /// The different callers that its phone has refused.
+    pub(crate) refused: u32,
 }
 
 /// The reason for a pause.
@@ -216,11 +219,16 @@ impl AgentRow {
         (!is_away).then_some(self.rests_until_ms)
     }
 
-    pub(crate) fn state(&self, now_ms: u64, absence: Option<Absence>) -> AgentState {
+    pub(crate) fn state(
+        &self,
+        now_ms: u64,
+        queues: &[Address],
+        absence: Option<Absence>,
+    ) -> AgentState {
         let talks = |call: &Engagement| matches!(call.role, Role::Talks | Role::Serves { .. });
         match (self.pause, absence) {
             _ if self.calls.iter().any(talks) => AgentState::Talking,
-            _ if self.is_logged_out => AgentState::LoggedOut,
+            _ if self.is_out_of(queues) => AgentState::LoggedOut,
             (Some(pause @ (Pause::Wanted | Pause::NoAnswer)), _) => AgentState::Paused(pause),
             (_, Some(Absence::DoNotDisturb)) => AgentState::DoNotDisturb,
             (_, Some(Absence::Forwarded)) => AgentState::Forwarded,

@@ -117,8 +117,8 @@ pub(crate) fn agent(now_ms: u64, name: &Address, staff: Staff<'_>) -> AgentStatu
     let own = staff.plan.queues_of(name);
     AgentStatus {
         name: name.clone(),
-        state: row.state(now_ms, absence),
-        is_logged_in: !row.is_logged_out,
+        state: row.state(now_ms, own, absence),
+        is_logged_in: !row.is_out_of(own),
         logged_out_of: row.left.iter().filter(|queue| own.contains(queue)).cloned().collect(),
         pause: row.pause,
         absence,

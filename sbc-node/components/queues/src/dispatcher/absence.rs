@@ -67,8 +67,9 @@ impl Dispatcher {
             self.phone_registered(now_ms, agent.clone());
         }
         let row = self.staff().row(&agent);
-        let state = row.state(now_ms, absence);
-        if state != row.state(now_ms, before) {
+        let queues = self.plan.queues_of(&agent);
+        let state = row.state(now_ms, queues, absence);
+        if state != row.state(now_ms, queues, before) {
             self.out.push_back(Output::Event(QueueEvent::Agent { agent, state }));
         }
     }

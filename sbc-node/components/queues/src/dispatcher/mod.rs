@@ -226,7 +226,9 @@ impl Dispatcher {
 
     fn show_agent(&mut self, agent: &Address) {
         let row = self.table.agent(agent);
-        let sign = row.map(|row| row.sign(self.plan.is_timed(agent))).unwrap_or_default();
+        let sign = row
+            .map(|row| row.sign(self.plan.queues_of(agent), self.plan.is_timed(agent)))
+            .unwrap_or_default();
         let former = match sign == AgentSign::default() {
             true => self.signs.remove(agent),
             false => self.signs.insert(agent.clone(), sign.clone()),

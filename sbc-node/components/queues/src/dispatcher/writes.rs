@@ -90,9 +90,11 @@ impl Dispatcher {
         if next == row {
             return self.drop_edits(agent, edits);
         }
+        let queues = self.plan.queues_of(agent);
         let absence = self.absent.get(agent).copied();
-        let state = next.state(now_ms, absence);
-        let is_news = state != row.state(now_ms, absence) && self.plan.agent(agent).is_some();
+        let state = next.state(now_ms, queues, absence);
+        let is_news =
+            state != row.state(now_ms, queues, absence) && self.plan.agent(agent).is_some();
         let event = is_news.then(|| QueueEvent::Agent { agent: agent.clone(), state });
         next.version = next.version.wrapping_add(1);
         let open = OpenWrite { edits, event, ..OpenWrite::default() };

@@ -1,6 +1,7 @@
 //! The environment of a call: transactions, timers, identifiers, routing, the media anchor and the
 //! queue of outputs. Each shard has one [`Env`] and one [`Users`]; operations get them in a [`Cx`].
 
+mod agents;
 mod bugs;
 mod client_result;
 mod dialog_lookups;
@@ -22,6 +23,7 @@ mod waiting;
 mod watches;
 mod wiretap;
 
+pub(crate) use agents::*;
 pub(crate) use bugs::*;
 pub(crate) use client_result::ClientResult;
 pub(crate) use dialog_lookups::*;

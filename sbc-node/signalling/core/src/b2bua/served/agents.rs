@@ -1,11 +1,11 @@
 //! The agents of queues as users: their phones and settings for the dispatcher, and its signs on their keys.
 
-use crate::b2bua::env::{Cx, queue_plan};
+use crate::b2bua::env::{Cx, absence, queue_plan, read_key};
 use crate::b2bua::inbound::permission::first_trunk;
 use crate::b2bua::setup::users;
 use crate::contract::{RegistrarConfig, WatchReport};
-use crate::queues::{Absence, Address, AgentReport, QueuePlan, QueueSign};
-use crate::registrar::{AgentCode, AgentSwitch, Device, KnownUsers, UserSettings};
+use crate::queues::{Absence, Address, AgentReport, QueueSign};
+use crate::registrar::{AgentCode, Device, KnownUsers};
 use crate::routing::{FromNames, RouteQuery};
 use crate::script::Hook;
 use crate::sip::Method;
@@ -59,24 +59,6 @@ fn survey(cx: &mut Cx<'_>, agents: &[Address]) {
     }
 }
 
-/// The setting that takes a user out of its groups and queues.
-pub(crate) fn absence(
-    config: &RegistrarConfig,
-    aor: &str,
-    settings: &UserSettings,
-) -> Option<Absence> {
-    if settings.do_not_disturb {
-        return Some(Absence::DoNotDisturb);
-    }
-    let to = settings.always.as_deref()?;
-    let (_, domain) = aor.rsplit_once('@')?;
-    let to = if to.contains('@') { to.to_owned() } else { format!("{to}@{domain}") };
-    // An agent forwards its number to its queue so that all callers wait in one line.
-    let own = config.queues.queues_of(config.users.main_address(aor));
-    let to = config.users.resolve(&to);
-    own.iter().all(|queue| **queue != *to).then_some(Absence::Forwarded)
-}
-
 /// Whether all calls to an agent would go to its phones, and it has none. Only a call can tell that for
 /// an outside number, or if a script chooses the targets.
 fn lacks_phone(cx: &Cx<'_>, config: &RegistrarConfig, agent: &str) -> bool {
@@ -124,27 +106,6 @@ fn show_keys(cx: &mut Cx<'_>, agent: &str) {
     for key in keys {
         super::note_settings(cx, &format!("{key}@{domain}"));
     }
-}
-
-/// The queue with this name among those of an agent.
-pub(crate) fn queue_named(plan: &QueuePlan, agent: &str, name: &str) -> Option<Address> {
-    let is_named = |queue: &&Address| queue.rsplit_once('@').is_some_and(|(own, _)| own == name);
-    plan.queues_of(agent).iter().find(is_named).cloned()
-}
-
-/// The agent that a key of this domain names, and its queue if the key is the login for one.
-pub(crate) fn read_key(
-    plan: &QueuePlan,
-    switch: AgentSwitch,
-    name: &str,
-    domain: &str,
-) -> Option<(Address, Option<Address>)> {
-    if let Some(agent) = plan.agent(&format!("{name}@{domain}")) {
-        return Some((agent.clone(), None));
-    }
-    let (agent, queue) = name.rsplit_once('*').filter(|_| switch == AgentSwitch::Login)?;
-    let agent = plan.agent(&format!("{agent}@{domain}"))?;
-    Some((agent.clone(), Some(queue_named(plan, agent, queue)?)))
 }
 
 /// Whether the BLF key of an agent is lit; `None` if the address is not such a key.

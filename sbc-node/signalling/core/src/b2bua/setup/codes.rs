@@ -7,9 +7,8 @@ use super::clearance;
 use super::forward::settings_of;
 use super::invite::{self, Accepted, CallService, NewCall};
 use crate::b2bua::call::{Answered, Leg, Setup};
-use crate::b2bua::env::{Candidate, Cx, Refuse, queue_plan};
+use crate::b2bua::env::{Candidate, Cx, Refuse, queue_named, queue_plan, read_key};
 use crate::b2bua::message::{body, wire};
-use crate::b2bua::served::agents;
 use crate::contract::Event;
 use crate::dialog::Dialog;
 use crate::media::StreamKind;
@@ -75,9 +74,8 @@ fn set_agent(
 ) -> Result<(), Refuse> {
     let agent = agent_of(cx, candidate)?;
     let plan = queue_plan(cx).ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
-    let own_queue = |name: &str| {
-        agents::queue_named(plan, &agent, name).filter(|_| switch == AgentSwitch::Login)
-    };
+    let own_queue =
+        |name: &str| queue_named(plan, &agent, name).filter(|_| switch == AgentSwitch::Login);
     let (is_on, queue) = match code {
         AgentCode::Set(is_on) => (*is_on, None),
         AgentCode::Leave(name) => (
@@ -86,7 +84,7 @@ fn set_agent(
         ),
         AgentCode::Key(name) => {
             let domain = agent.rsplit_once('@').map_or("", |(_, domain)| domain);
-            match (agents::read_key(plan, switch, name, domain), own_queue(name)) {
+            match (read_key(plan, switch, name, domain), own_queue(name)) {
                 (Some((owner, queue)), _) if owner == agent => {
                     (!cx.users.queues.is_on(&agent, switch, queue.as_ref()), queue)
                 }

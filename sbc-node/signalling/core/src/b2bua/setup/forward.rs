@@ -9,9 +9,8 @@ use std::sync::Arc;
 use super::clearance::target_uri;
 use super::loops;
 use crate::b2bua::call::{CallAccount, CalledUser, Failure, Search, Setup, Trying};
-use crate::b2bua::env::{Cx, users_trunk_on};
+use crate::b2bua::env::{Cx, absence, users_trunk_on};
 use crate::b2bua::parts::Dialer;
-use crate::b2bua::served::agents;
 use crate::contract::{AttemptCause, Replaced};
 use crate::queues::Absence;
 use crate::registrar::{LocatedContact, Unreached, UserSettings};
@@ -110,7 +109,7 @@ impl Dialer<'_> {
         // A member that is away is left out of its group.
         let is_member = self.setup.search.redirections.member_ring.is_some();
         let config = cx.env.config.registrar.as_ref();
-        let away = match config.and_then(|it| agents::absence(it, called.user.aor(), &settings)) {
+        let away = match config.and_then(|it| absence(it, called.user.aor(), &settings)) {
             Some(Absence::DoNotDisturb) => Some(AttemptCause::DoNotDisturb),
             Some(Absence::Forwarded) if is_member => Some(AttemptCause::Forwarded),
             Some(Absence::Forwarded | Absence::NoPhone) | None => None,

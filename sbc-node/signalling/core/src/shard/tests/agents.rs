@@ -90,6 +90,16 @@ fn refusals_back_off_until_the_agent_resumes() {
 }
 
 #[test]
+fn a_phone_that_can_take_no_caller_is_shown_as_declining_and_rests() {
+    let mut c = with(vec![("600", queue(&["100"]))]);
+    for _ in 0..20 {
+        c.caller("600");
+    }
+    assert_eq!(refuses_for(&mut c, A100, 488, 14), 10);
+    assert_eq!(c.state(A100), AgentState::Declining);
+}
+
+#[test]
 fn only_a_phone_that_rings_out_pauses_its_agent() {
     let no_answer = AgentState::Paused(Pause::NoAnswer);
     for (progress, end, wanted) in [
