@@ -179,9 +179,9 @@ impl InviteDialog {
         self.ok.as_ref().is_some_and(|ok| !ok.is_inherited())
     }
 
-    /// Our 2xx with the answer to the offer in this INVITE, while it has no ACK.
-    pub(crate) fn unacknowledged_answer(&self, seq: u32) -> Option<Bytes> {
-        let ok = self.ok.as_ref().filter(|ok| ok.invite.seq == seq && !ok.invite.is_offerless)?;
+    /// Our 2xx to this INVITE, while it has no ACK.
+    pub(crate) fn unacknowledged_ok(&self, seq: u32) -> Option<Bytes> {
+        let ok = self.ok.as_ref().filter(|ok| ok.invite.seq == seq)?;
         Some(ok.response.data.clone())
     }
 

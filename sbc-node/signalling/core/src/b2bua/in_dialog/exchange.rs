@@ -329,7 +329,7 @@ impl Bridge<'_> {
     ) -> Option<SessionFailure> {
         let seq = message.cseq().map_or(0, |cseq| cseq.number);
         let leg = self.leg_mut(side)?;
-        let is_for_fixed = leg.sdp.is_fixed() && leg.dialog.unacknowledged_answer(seq).is_some();
+        let is_for_fixed = leg.sdp.is_fixed() && leg.dialog.unacknowledged_ok(seq).is_some();
         let Some(invite) = leg.dialog.ack_received(seq) else {
             // The 2xx was another node's, and no re-INVITE can ask this peer for its answer again.
             if is_for_fixed && self.phase.up().is_some() {

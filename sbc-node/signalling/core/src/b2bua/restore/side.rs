@@ -161,8 +161,11 @@ fn request_record(leg: &Leg, pending: &PendingRequest, ok: Option<&Bytes>) -> Re
 /// given up.
 fn answered_record(cx: &Cx<'_>, leg: &Leg, pending: &PendingRequest) -> Option<ReplicatedRequest> {
     let seq = pending.request.cseq().ok()?.number;
-    let response =
-        cx.env.txn.kept_final(pending.server).or_else(|| leg.dialog.unacknowledged_answer(seq))?;
+    // A peer that takes no re-INVITE repeats the answer in its ACK only for a repeated 2xx. The next node asks
+    // any other one by an offer of its own.
+    let is_repeated = leg.sdp.is_fixed() || !leg.dialog.awaits_answer_in_ack();
+    let unacknowledged = leg.dialog.unacknowledged_ok(seq).filter(|_| is_repeated);
+    let response = cx.env.txn.kept_final(pending.server).or(unacknowledged)?;
     let ok = response.starts_with(b"SIP/2.0 2").then_some(&response);
     let record = ReplicatedRequest { is_answered: true, ..request_record(leg, pending, ok) };
     // The SDP of the 2xx is missing or no longer in force, so the record cannot repeat it.
