@@ -15,6 +15,7 @@ use super::encryption::{self, LegSdp};
 use super::formats::{self, is_audio};
 use super::in_dialog::keep_declined;
 use super::media::Media;
+use super::offer::pad_to;
 use crate::b2bua::call::{Leg, Negotiation, Review};
 use crate::b2bua::env::Cx;
 use crate::media::Side;
@@ -95,6 +96,12 @@ impl Media {
         let wanted = a.sdp.local().cloned()?;
         let known = self.keep_first_answer(cx, (&mut *a, b), first)?;
         let mut offer = Sdp::parse(&wanted).ok()?;
+        // RFC 3264 §8: the caller may have added a line since the offer that the target has got.
+        if let Ok(ours) = Sdp::parse(&known)
+            && ours.media().len() > offer.media().len()
+        {
+            pad_to(&mut offer, &ours);
+        }
         let can_convert = !self.direct.is_on && (self.is_transcoded() || cx.anchor.can_transcode());
         let difference = difference(&LegSdp::new(&a.sdp), &LegSdp::new(&b.sdp), &offer);
         let offer = a.sdp.redraft(&mut offer);
