@@ -4,7 +4,7 @@
 use super::encryption::LegSdp;
 use super::formats;
 use super::media::Media;
-use super::passing::{Refusal, not_acceptable};
+use super::passing::{Passing, Refusal, not_acceptable};
 use super::streams::side_spec;
 use crate::b2bua::call::{CallBandwidth, Leg, Phase};
 use crate::media::{Side, StreamKind};
@@ -52,14 +52,24 @@ impl Media {
         leg: &Leg,
     ) -> Result<(), Refusal> {
         let Some(max_kbps) = leg.trunk.config.max_kbps else { return Ok(()) };
-        // A transferee has its bandwidth in the call that it is still in.
-        if self.is_emergency || leg.sdp.is_stand_in() || !offer.has_active_stream() {
+        if self.is_emergency || !offer.has_active_stream() {
+            return Ok(());
+        }
+        let sizing = offer.sizing(side_spec(leg).ipv6);
+        // A transferee has its bandwidth in the call that it is still in, and its audio goes on in any case.
+        if leg.sdp.is_stand_in() {
+            let free_kbps = BandwidthUse::new(leg.trunk.bandwidth()).room_kbps(max_kbps);
+            let room_kbps = free_kbps.saturating_add(agreed_kbps(leg));
+            for media in offer.media_mut().iter_mut().filter(|it| it.kind() == StreamKind::Video) {
+                if media.kbps_with(None, sizing) > room_kbps {
+                    media.reject();
+                }
+            }
             return Ok(());
         }
         let refusal = if self.is_renegotiating() { not_acceptable(REASON) } else { NO_BANDWIDTH };
         let bandwidth = self.bandwidth.get_or_insert_default();
         bandwidth.basis = None;
-        let sizing = offer.sizing(side_spec(leg).ipv6);
         let is_admitted = bandwidth.use_of(side, leg).is_some_and(|used| {
             let kbps = narrow(offer, used.room_kbps(max_kbps), sizing);
             kbps.is_some_and(|kbps| used.raise(kbps, max_kbps))
@@ -102,6 +112,25 @@ impl Media {
             }
         }
     }
+}
+
+/// The places of the video in a further offer that states no more than its writer has stated before. That
+/// may have been in an answer, which is not admitted, so the offer may lose such a stream and go on.
+pub(super) fn unraised_video(offer: &Sdp<'_>, p: &Passing<'_>) -> Vec<usize> {
+    if p.writer.trunk.config.max_kbps.or(p.reader.trunk.config.max_kbps).is_none() {
+        return Vec::new();
+    }
+    let Some(Ok(former)) = p.writer.sdp.in_force().1.map(|text| Sdp::parse(text)) else {
+        return Vec::new();
+    };
+    let kbps = |sdp: &Sdp<'_>, index: usize| {
+        let video = sdp.media().get(index).filter(|media| media.kind() == StreamKind::Video)?;
+        Some(video.kbps_with(None, sdp.sizing(false)))
+    };
+    let is_unraised = |index: &usize| {
+        kbps(offer, *index).zip(kbps(&former, *index)).is_some_and(|(new, old)| new <= old)
+    };
+    (0..offer.media().len()).filter(is_unraised).collect()
 }
 
 /// Removes the codecs and streams that need more than `room_kbps`, the audio last. Returns the bandwidth

@@ -11,7 +11,8 @@ use super::passing::{
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
 use super::{
-    demand, downgrade, dtmf, early_offer, fax, formats, hold_music, ice, processing, transcode,
+    bandwidth, demand, downgrade, dtmf, early_offer, fax, formats, hold_music, ice, processing,
+    transcode,
 };
 use crate::b2bua::call::{FormerSecurity, Leg, Offer, Offered, StreamState};
 use crate::b2bua::env::Cx;
@@ -104,8 +105,10 @@ impl Media {
         }
         sdp.decline_unrelayed();
         self.decline_msrp(cx, sdp, p.writer);
+        let mut dispensable = Vec::new();
         if self.is_renegotiating() && p.role != Role::OurOffer {
             downgrade::decline_plain(p.writer, sdp, &self.streams);
+            dispensable = bandwidth::unraised_video(sdp, p);
         }
         let is_guess = early_offer::is_answer_to_ours(cx, p);
         let guessed = if is_guess { early_offer::guess_codecs(sdp, p) } else { Default::default() };
@@ -138,7 +141,7 @@ impl Media {
             }
         }
         let nothing_left = asked.contains(&true) && !sdp.has_active_stream();
-        if nothing_left || self.loses_stream(sdp, &asked) {
+        if nothing_left || self.loses_stream(sdp, &asked, &dispensable) {
             return Err(refused.unwrap_or(not_acceptable("No Acceptable Media")));
         }
         self.open_session(cx)?;
@@ -209,13 +212,12 @@ impl Media {
 
     /// Whether we had to decline a running stream in an in-dialog offer. The peer would lose that
     /// stream, instead of only having its change refused.
-    fn loses_stream(&self, sdp: &Sdp<'_>, asked: &[bool]) -> bool {
-        let mut streams = sdp.media().iter().zip(asked).zip(&self.streams);
-        let declined =
-            |((media, asked), state): ((&crate::sdp::Media<'_>, &bool), &StreamState)| {
-                *asked && media.port() == 0 && state.is_running()
-            };
-        self.is_renegotiating() && streams.any(declined)
+    fn loses_stream(&self, sdp: &Sdp<'_>, asked: &[bool], dispensable: &[usize]) -> bool {
+        let mut streams = sdp.media().iter().zip(asked).zip(&self.streams).enumerate();
+        self.is_renegotiating()
+            && streams.any(|(index, ((media, asked), state))| {
+                *asked && media.port() == 0 && state.is_running() && !dispensable.contains(&index)
+            })
     }
 
     /// Gives one stream its ports on the reader's side. `remote` is the writer's address, and `early` the
