@@ -40,7 +40,7 @@ impl Step {
 }
 
 pub(crate) fn scripts() -> Vec<(&'static str, Script)> {
-    [transfers(), set_ups(), takeovers(), inherited_offers()].concat()
+    [transfers(), set_ups(), takeovers(), inherited_offers(), dialects(), bandwidth()].concat()
 }
 
 fn transfers() -> Vec<(&'static str, Script)> {
@@ -372,6 +372,73 @@ fn inherited_offers() -> Vec<(&'static str, Script)> {
             script(
                 &[(&[Pcma], &[LateOffer, TrunkTranscodes, TrunkRequiresRecording])],
                 &[by(0, Call), by(0, Action::Update(Hold)).crashing(4).losing(8)],
+            ),
+        ),
+    ]
+}
+
+fn dialects() -> Vec<(&'static str, Script)> {
+    let turning: &[Feature] = &[TurnsInPrack, Supports100rel, TrunkNoReinvite];
+    let adding: &[Feature] = &[
+        TurnsInPrack,
+        OffersTwice,
+        Chats,
+        TrunkOneDialog,
+        Preconditions,
+        Supports100rel,
+        Feature::Update,
+        EarlyMedia,
+    ];
+    vec![
+        (
+            "the target of a transfer from a trunk with national numbers transfers the call again",
+            script(
+                &[PLAIN, (&[Pcma], &[TrunkNationalNumbers]), PLAIN, (&[Pcma], &[TrunkTrusted])],
+                &[by(0, Call), by(1, Transfer(Blind)), by(1, Transfer(Blind))],
+            ),
+        ),
+        (
+            "the node dies at the ACK in which a peer without re-INVITE moves its media",
+            script(
+                &[(&[Pcma], &[NewPorts, TrunkNoReinvite])],
+                &[by(0, Call), by(0, Invite(AskForOffer)).crashing(2)],
+            ),
+        ),
+        (
+            "the fax of a peer without re-INVITE loses its ports",
+            script(
+                &[(&[Pcma], &[T38, TrunkNoReinvite]), (&[Pcma], &[T38])],
+                &[by(0, Call), by(0, Invite(Fax)), by(0, TakeoverByReinvite)],
+            ),
+        ),
+        (
+            "a caller with one early dialog drops a codec in its PRACK, and is transferred",
+            script(
+                &[(&[Pcmu, Pcma], turning), (&[Pcma], &[Supports100rel, EarlyMedia])],
+                &[by(0, Call), by(1, Transfer(Blind))],
+            ),
+        ),
+        (
+            "a caller with one early dialog adds a stream in its PRACK",
+            script(&[(&[Opus, Pcma], adding)], &[by(0, Call)]),
+        ),
+    ]
+}
+
+fn bandwidth() -> Vec<(&'static str, Script)> {
+    let light: (&[Codec], &[Feature]) = (&[Pcma], &[Video]);
+    let heavy: (&[Codec], &[Feature]) = (&[Pcma], &[Video, VideoByAs]);
+    let limited: (&[Codec], &[Feature]) = (&[Pcma], &[Video, VideoByTias, TrunkLimitsBandwidth]);
+    vec![
+        (
+            "a peer holds with the video of its answer, for which its trunk has no room",
+            script(&[light, limited], &[by(0, Call), by(1, Invite(Hold))]),
+        ),
+        (
+            "such a peer is transferred to a target that takes that video, and then consults",
+            script(
+                &[light, limited, heavy],
+                &[by(0, Call), by(0, Transfer(Blind)), by(1, Transfer(Attended))],
             ),
         ),
     ]

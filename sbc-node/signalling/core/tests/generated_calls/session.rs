@@ -140,6 +140,8 @@ pub(crate) struct Session {
     last_sent: Option<Sdp>,
     /// The encryption of the audio and its protocol, once the trunk or an answer has set them.
     scheme: Option<(Scheme, String)>,
+    /// That of the last video, which the SBC may have offered with encryption beside plain audio.
+    video_scheme: Option<(Scheme, String)>,
     key_number: u32,
     /// Whether the last chat has had TLS.
     has_chat_tls: Option<bool>,
@@ -176,6 +178,7 @@ impl Session {
             open: None,
             last_sent: None,
             scheme: is_set.then(|| preferred.named()),
+            video_scheme: None,
             key_number: 0,
             has_chat_tls: None,
             planned_codec: None,
@@ -321,6 +324,8 @@ impl Session {
             put(main, self.offered_stream(main, Kind::Audio, &codecs, &scheme, wishes));
         }
         if has_video {
+            let keeps = scheme.0 == Scheme::Plain && change != Change::Unencrypted;
+            let scheme = self.video_scheme.clone().filter(|_| keeps).unwrap_or(scheme);
             put(video, self.offered_stream(video, Kind::Video, &[Codec::Vp8], &scheme, wishes));
         }
         if self.party.has(Feature::Chats) && !wishes.faxes {
@@ -650,6 +655,9 @@ impl Session {
                 if !self.numbers.contains(&(index, *format)) {
                     self.numbers.push((index, *format));
                 }
+            }
+            if own.kind == Kind::Video {
+                self.video_scheme = Some((Agreed { own, sbc }.scheme(), own.protocol.clone()));
             }
             if own.kind == Kind::Message {
                 let had_tls = self.has_chat_tls.replace(chat::has_tls(own)) == Some(true);
