@@ -28,6 +28,10 @@ name = "down"
 bot = { url = "ws://10.2.0.10:8081/" }
 
 [[trunk]]
+name = "closed"
+bot = { url = "ws://10.2.0.10:8080/closed" }
+
+[[trunk]]
 name = "by-rest"
 bot = { url = "ws://10.2.0.10:8080/", account-sid = "AC11111111111111111111111111111111", secret = "the secret of a bot" }
 
@@ -43,7 +47,7 @@ sources = "10.1.0.10:5070"
 headers = { pass = "X-Case" }
 
 [[route]]
-source = "assistant"
+source = ["assistant", "closed"]
 ruri = "4"
 target = "customer"
 "#;
@@ -103,6 +107,17 @@ fn a_bot_calls_by_its_routes_and_limits_outlives_its_node_and_has_its_faults_in_
     callee.gone();
     assert_eq!(ask_as_bot(&three, holder, "GET /v1/calls", "").0, 401);
 
+    // Only the first callee of a bot that refuses its WebSocket is disturbed.
+    let closed = json!({ "trunk": "closed", "to": "4777", "caller": "2000" });
+    assert_eq!(post(&three, holder, &closed).0, 202);
+    callee.invited();
+    callee.answer();
+    callee.gone();
+    let (status, reply) = post(&three, holder, &closed);
+    assert!(status == 503 && reply.to_string().contains("HTTP 403"), "{status} {reply}");
+
+    drop(callee);
+    let mut callee = Softphone::new(&three.net.ns("out"), own, sbc, Pcma, CALLEE_HZ);
     let (status, reply) = post(&three, holder, &call);
     assert_eq!(status, 202, "{reply}");
     let invite = callee.invited();

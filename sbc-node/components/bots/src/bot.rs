@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use media_dsp::Sound;
@@ -17,7 +18,6 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config, tungstenite};
 
 use crate::script::web::{USER_AGENT, Web, signature};
-use crate::session::Handshake;
 use crate::stats::{Stats, count};
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -61,12 +61,29 @@ pub enum ConnectError {
     Protocol,
 }
 
+/// The request that opens a WebSocket. The credentials of the trunk are added to it.
+#[derive(PartialEq, Eq)]
+pub struct Handshake {
+    pub(crate) url: String,
+    pub(crate) headers: Parameters,
+    pub(crate) within: Duration,
+}
+
+/// The URL and the headers may hold credentials.
+impl std::fmt::Debug for Handshake {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handshake").field("within", &self.within).finish_non_exhaustive()
+    }
+}
+
 /// The part of a bot that outlasts changes of its settings.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) stats: Arc<Stats>,
     /// The cause, if the last attempt to connect has failed.
     pub(crate) failure: Mutex<Option<String>>,
+    /// The server has refused a handshake since the last one that succeeded.
+    refuses: AtomicBool,
     /// The cause, if the last document of its webhook has failed.
     pub(crate) webhook_failure: Mutex<Option<String>>,
 }
@@ -126,19 +143,29 @@ impl Bot {
     }
 
     pub(crate) async fn connect(&self, handshake: &Handshake) -> Result<Socket, ConnectError> {
-        let socket = self.attempt(handshake.within, self.open(handshake)).await?;
+        let socket = self.attempt(handshake.within, self.open(handshake)).await;
+        if let Err(ConnectError::Refused(_) | ConnectError::Protocol) = socket {
+            self.health.refuses.store(true, Ordering::Relaxed);
+        }
+        let socket = socket?;
+        self.health.refuses.store(false, Ordering::Relaxed);
         count(&self.health.stats.connected);
         *self.health.failure.lock() = None;
         Ok(socket)
     }
 
-    /// Finds out whether the bot's server takes connections. A WebSocket would begin a conversation.
-    pub(crate) async fn probe(&self) -> Result<(), ConnectError> {
+    /// Finds out whether the bot's server takes connections. A WebSocket makes some bots begin a conversation, so
+    /// only a server that has refused one gets the handshake. Each callee would otherwise answer to silence.
+    pub(crate) async fn probe(&self, handshake: &Handshake) -> Result<(), ConnectError> {
+        if self.health.refuses.load(Ordering::Relaxed) {
+            _ = self.connect(handshake).await?.close(None).await;
+            return Ok(());
+        }
         let reached = async {
-            let uri: Uri = self.settings.url.parse().map_err(unreachable)?;
+            let uri: Uri = handshake.url.parse().map_err(unreachable)?;
             self.reach(&uri).await.map(drop)
         };
-        self.attempt(self.settings.timeout, reached).await
+        self.attempt(handshake.within, reached).await
     }
 
     /// Limits the time of an attempt, and notes its failure.

@@ -25,7 +25,7 @@ mod script_worker;
 pub mod session;
 mod stats;
 
-pub use bot::{Bot, ConnectError, SetupError};
+pub use bot::{Bot, ConnectError, Handshake, SetupError};
 pub use gateway::Gateway;
 pub use protocol::Data;
 pub use sbc::{NewCall, Path, Sbc};

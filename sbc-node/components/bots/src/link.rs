@@ -53,9 +53,9 @@ impl Link {
                     Ok(Connection::new(bot.connect(&handshake).await?, &bot.health.stats))
                 }));
             }
-            (LinkOrder::Probe, _) => {
+            (LinkOrder::Probe(handshake), _) => {
                 let bot = Arc::clone(bot);
-                *self = Link::Probing(Box::pin(async move { bot.probe().await }));
+                *self = Link::Probing(Box::pin(async move { bot.probe(&handshake).await }));
             }
             (LinkOrder::Close(code), _) => {
                 if let Link::Open(connection) = std::mem::take(self) {

@@ -2,16 +2,15 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use media_dsp::Sound;
-use sbc_bot_types::{BotReport, BotSettings, NotCalled, Parameters};
+use sbc_bot_types::{BotReport, BotSettings, NotCalled};
 use sbc_sip::sip::Message;
 
 use super::briefing::{Brief, Note};
 use super::playout::Budget;
-use crate::bot::ConnectError;
+use crate::bot::{ConnectError, Handshake};
 use crate::protocol::Data;
 use crate::script::fault::Fault;
 use crate::script::row::{CallRow, Request, Update};
@@ -126,8 +125,8 @@ pub enum Output {
 #[derive(Debug, PartialEq, Eq)]
 pub enum LinkOrder {
     Connect(Handshake),
-    /// Connects to the bot's server, and opens no WebSocket.
-    Probe,
+    /// Finds out whether the handshake is likely to succeed, and leaves no WebSocket open.
+    Probe(Handshake),
     /// A message that may be dropped.
     Audio(Data),
     Text(String),
@@ -159,21 +158,6 @@ pub enum ScriptEvent {
     /// It may come more than once.
     Update(Box<Update>),
     Link(u32, LinkEvent),
-}
-
-/// The request that opens a WebSocket. The credentials of the trunk are added to it.
-#[derive(PartialEq, Eq)]
-pub struct Handshake {
-    pub(crate) url: String,
-    pub(crate) headers: Parameters,
-    pub(crate) within: Duration,
-}
-
-/// The URL and the headers may hold credentials.
-impl std::fmt::Debug for Handshake {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handshake").field("within", &self.within).finish_non_exhaustive()
-    }
 }
 
 /// RFC 6455 §7.4.1, and the registry of IANA.

@@ -9,8 +9,11 @@ use super::briefing::Briefing;
 use super::playout::{Cue, MARK_BYTES_MAX};
 use super::report::milliseconds;
 use super::{BotState, CallState, LinkOrder, Output, Session, voice};
-use crate::protocol::{Data, Messages, Mistake, Order, Transfer};
+use crate::protocol::{Data, Messages, Mistake, Order, Role, Transfer};
 use crate::stats::count;
+
+/// 1.5 s, which leaves room in the link's outbox.
+const FIRST_WORDS_MAX: usize = 75;
 
 impl Session {
     pub(super) fn read(&mut self, now: Instant, data: Data) {
@@ -91,9 +94,11 @@ impl Session {
         }
     }
 
-    /// Sends the audio and the digits of each track. They are dropped while no WebSocket is open.
+    /// Sends the audio and the digits of each track. Without an open WebSocket they are dropped, except for the
+    /// first words before a new stream: a callee says hello while its bot connects.
     pub(super) fn pass_on_hearing(&mut self, now: Instant) {
         let (wanted, is_waiting) = (self.tracks().indexes(), self.is_waiting());
+        let is_opening = matches!(self.bot, BotState::Connecting | BotState::Waiting { .. });
         let CallState::Up(tracks) = &mut self.call else { return };
         let mut messages = match &mut self.bot {
             BotState::Open { messages, .. } => Some(messages),
@@ -123,6 +128,13 @@ impl Session {
                         self.out.push_back(Output::Link(LinkOrder::Audio(audio)));
                     }
                     None if self.is_resumed => self.reporter.add_dropped(FRAME),
+                    None if is_opening && self.role == Role::Party => {
+                        match self.first_words.len() {
+                            0 if self.format.is_quiet(&frame) => {}
+                            ..FIRST_WORDS_MAX => self.first_words.push_back(frame),
+                            _ => self.reporter.add_dropped(FRAME),
+                        }
+                    }
                     Some(_) | None => {}
                 }
             }

@@ -8,6 +8,7 @@ use sbc_sip::sip::{Message, Method, StartLine};
 
 use super::dialog::{Dialog, REPEAT_FOR};
 use super::offer::Media;
+use super::placeholders::Place;
 use super::{CallState, LinkOrder, NewCall, Output, Session, Setup, invite};
 use crate::protocol::Role;
 
@@ -43,7 +44,9 @@ impl Session {
         session.awaits_begin = true;
         session.detect_if_configured();
         if !session.dial_by_script(now) {
-            session.order(LinkOrder::Probe);
+            let url = session.fill_in(&session.setup.settings.url, Place::Url);
+            session
+                .order(LinkOrder::Probe(session.handshake(&url, session.setup.settings.timeout)));
         }
         Ok(session)
     }

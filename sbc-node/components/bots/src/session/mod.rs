@@ -49,8 +49,7 @@ use self::bridge::Bridge;
 use self::briefing::Briefing;
 pub use self::briefing::{Brief, Note};
 pub use self::contract::{
-    CloseCode, Handshake, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, ScriptEvent,
-    ScriptOrder, Setup,
+    CloseCode, Input, LinkEvent, LinkOrder, Loss, Output, Refusal, ScriptEvent, ScriptOrder, Setup,
 };
 use self::dialling::Dialling;
 use self::dialog::{Dialog, Repeated};
@@ -142,6 +141,8 @@ pub struct Session {
     script: Option<Box<Script>>,
     /// The stream continues one that was lost, or that another node had.
     is_resumed: bool,
+    /// The caller's frames that wait for the stream to open, from the first sound on.
+    first_words: VecDeque<Vec<u8>>,
     /// The number of WebSockets that the call has had on this node.
     connections: u32,
     retries: Retries,
@@ -250,6 +251,7 @@ impl Session {
             plan: StreamPlan::default(),
             script: None,
             is_resumed: false,
+            first_words: VecDeque::new(),
             connections: 0,
             retries: Retries::new(setup.settings.timeout),
             playout: Playout::new(format, setup.budget.clone()),

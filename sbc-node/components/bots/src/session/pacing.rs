@@ -53,6 +53,8 @@ pub(super) struct Pacing {
     /// The quiet frames in a row that were played last.
     quiet: u32,
     has_arrived: bool,
+    /// The present utterance has been [`AHEAD`], so the gap after it is the wait for the next sentence.
+    was_ahead: bool,
     window: Window,
     /// The audio of a bot in real time that has stayed in the queue, beyond the lead, for a whole window.
     surplus: Duration,
@@ -66,6 +68,7 @@ impl Pacing {
             steady: 0,
             quiet: 0,
             has_arrived: false,
+            was_ahead: false,
             window: Window::NEW,
             surplus: Duration::ZERO,
         }
@@ -100,6 +103,7 @@ impl Pacing {
             Flow::Dry(frames) => Flow::Dry(frames.saturating_add(1)),
             Flow::Filling(frames) => Flow::Filling(frames.saturating_sub(1)),
         };
+        self.was_ahead |= queued >= AHEAD;
         match self.flow {
             Flow::Filling(1..) if queued < AHEAD => false,
             Flow::Filling(_) | Flow::Playing => {
@@ -113,8 +117,9 @@ impl Pacing {
 
     /// The frames for which audio waits that comes after `dry` frames without any.
     fn wait_after(&mut self, dry: u32) -> u32 {
+        let was_ahead = std::mem::take(&mut self.was_ahead);
         // A gap in a pause of the speech is not heard.
-        if dry > HOLE_MAX || self.quiet > 0 {
+        if was_ahead || dry > HOLE_MAX || self.quiet > 0 {
             return self.lead;
         }
         self.lead = LEAD_MAX.min(self.lead + dry + MARGIN);

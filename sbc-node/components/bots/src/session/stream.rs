@@ -9,9 +9,8 @@ use super::audio::FRAME;
 use super::placeholders::Place;
 use super::report::milliseconds;
 use super::retries::Retries;
-use super::{
-    BotState, CallState, CloseCode, Handshake, LinkEvent, LinkOrder, Loss, Output, Session,
-};
+use super::{BotState, CallState, CloseCode, LinkEvent, LinkOrder, Loss, Output, Session};
+use crate::bot::Handshake;
 use crate::protocol::{self, Names, Role};
 use crate::stats::count;
 
@@ -40,6 +39,7 @@ impl Session {
     /// Connects to the bot. A call that rings is answered once the bot has taken it.
     pub(super) fn open_stream(&mut self, now: Instant, plan: StreamPlan) {
         self.plan = plan;
+        self.first_words.clear();
         self.retries = Retries::new(self.setup.settings.timeout);
         if self.is_resumed {
             self.retries.note_loss(now);
@@ -71,7 +71,12 @@ impl Session {
             LinkEvent::Failed(error) => match self.call {
                 CallState::Ringing(_) => self.stream_refused(now, &error.to_string()),
                 CallState::Dialling(_) => self.fail_call(NotCalled::Unavailable(error.to_string())),
-                _ => self.retry(now),
+                _ => {
+                    if self.retries.attempts() == 0 && self.setup.settings.reconnects {
+                        self.retries.note_loss(now);
+                    }
+                    self.retry(now);
+                }
             },
             LinkEvent::Data(data) => {
                 self.note_life();
@@ -136,9 +141,12 @@ impl Session {
         let mut messages = protocol::messages(&self.setup.settings, id, self.tracks());
         let connected = messages.connected();
         let names = Names::new(&self.setup.settings, &self.setup.call);
-        let start = messages.start(&names, &parameters, self.retries.attempts());
+        let attempt = if self.is_resumed { self.retries.attempts() } else { 0 };
+        let start = messages.start(&names, &parameters, attempt);
         let texts = connected.into_iter().chain([start]);
         self.out.extend(texts.map(LinkOrder::Text).map(Output::Link));
+        let words = self.first_words.drain(..).map(|frame| messages.media(0, frame));
+        self.out.extend(words.map(LinkOrder::Audio).map(Output::Link));
         self.started.get_or_insert(now);
         self.bot = BotState::Open {
             messages,

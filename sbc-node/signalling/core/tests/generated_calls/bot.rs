@@ -159,7 +159,7 @@ impl Gateway {
                         let refused = LinkEvent::Failed(ConnectError::Unreachable);
                         event = Some(if self.is_down { refused } else { LinkEvent::Opened });
                     }
-                    Output::Link(LinkOrder::Probe) => event = Some(LinkEvent::Reached),
+                    Output::Link(LinkOrder::Probe(_)) => event = Some(LinkEvent::Reached),
                     Output::Link(LinkOrder::Ping) => event = Some(LinkEvent::Pong),
                     Output::Link(LinkOrder::Close(_)) => call.is_open = false,
                     Output::Link(LinkOrder::Text(text)) => {

@@ -29,7 +29,7 @@ fn calling(to: &str, (name, value): (&str, &str)) -> Result<World, NotCalled> {
 /// The call once the probe has reached the bot, and its INVITE.
 fn connected() -> (World, Message) {
     let mut w = calling("+4940777", ("X-Case", "17")).expect("a session");
-    assert!(w.sip.is_empty() && w.orders == [LinkOrder::Probe]);
+    assert!(w.sip.is_empty() && matches!(w.orders[..], [LinkOrder::Probe(_)]));
     w.link(LinkEvent::Reached);
     let invite = w.sip.pop().expect("an INVITE");
     (w, invite)
@@ -120,12 +120,33 @@ fn a_call_that_rings_too_long_is_cancelled_and_an_answer_that_crosses_is_hung_up
 }
 
 #[test]
-fn the_callee_of_a_bot_that_refuses_at_the_answer_goes_to_on_loss() {
+fn a_bot_that_refuses_at_the_answer_is_tried_again_as_for_a_new_call_until_on_loss() {
+    for accepts in [true, false] {
+        let (mut w, invite) = connected();
+        respond(&mut w, &invite, 200);
+        for wait in [0, 50, 100] {
+            w.link(LinkEvent::Failed(ConnectError::Refused(503)));
+            w.frames(wait);
+        }
+        w.link(if accepts { LinkEvent::Opened } else { LinkEvent::Failed(ConnectError::Timeout) });
+        w.frames(1);
+        assert_eq!(methods(&mut w), ["ACK", "REFER"][..if accepts { 1 } else { 2 }]);
+        assert!(w.events("start").iter().all(|it| it["customParameters"]["resumed"].is_null()));
+    }
+}
+
+#[test]
+fn a_slow_bot_gets_the_first_words_of_its_callee_as_far_as_they_are_kept() {
     let (mut w, invite) = connected();
     respond(&mut w, &invite, 200);
-    w.link(LinkEvent::Failed(ConnectError::Refused(503)));
-    w.frames(1);
-    assert_eq!(methods(&mut w), ["ACK", "REFER"]);
+    for number in 0..100 {
+        w.caller(0, number, u32::from(number) * 160, &[if number < 20 { SILENCE } else { 1 }; 160]);
+        w.frames(1);
+    }
+    w.link(LinkEvent::Opened);
+    w.frames(5);
+    assert_eq!(runs(&w.heard()), [(1, 75 * 160)]);
+    assert_eq!(w.reports.last().map(|report| report.dropped_ms), Some(100));
 }
 
 #[test]

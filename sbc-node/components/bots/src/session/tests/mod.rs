@@ -21,8 +21,8 @@ use serde_json::{Value, json};
 use super::pacing::FIRST_LEAD;
 use super::playout::{AUDIO_TICKS_MAX, CUES_BYTES_MAX, MARK_COST_BYTES};
 use super::*;
-use crate::bot::ConnectError;
 use crate::bot::tests::settings;
+use crate::bot::{ConnectError, Handshake};
 use crate::protocol::Data;
 
 const SILENCE: u8 = 0xff;

@@ -50,6 +50,19 @@ fn the_pauses_of_a_bot_that_sends_ahead_keep_their_length() {
     assert_eq!(runs(&w.played()), [(1, 8_000), (SILENCE, 8_000)].repeat(3));
 }
 
+#[test]
+fn a_gap_between_sentences_that_were_sent_ahead_does_not_lengthen_the_lead() {
+    let mut w = World::up(None);
+    w.says(&[1; 8_000]);
+    w.frames(65);
+    w.says(&[1; 8_000]);
+    w.frames(90);
+    w.played();
+    w.says(&[2; 160]);
+    w.frames(10);
+    assert_eq!(runs(&w.played())[0], LEAD);
+}
+
 fn hold(w: &mut World, seq: u32, direction: &str) {
     w.core("INVITE", seq, &format!("{OFFER}a={direction}\r\n"));
     w.core("ACK", seq, "");
