@@ -230,6 +230,10 @@ impl InviteDialog {
         let is_of_interval = failure.status() == Some(422);
         let is_refresh = matches!(request.method, Method::Invite | Method::Update);
         let is_repeated = match failure.status() {
+            // The sender of a PRACK may have our 200 already, so nobody else would repeat it.
+            Some(500) if request.method == Method::Prack => {
+                request.seq < self.local_seq && request.retries.take_overtaking()
+            }
             Some(422 | 500) if !is_refresh => false,
             // RFC 3261 §12.2.2: the request was lost at first, and a later one has overtaken it.
             Some(500) => {
