@@ -76,8 +76,8 @@ impl Negotiator<'_> {
         if !self.media.is_transcoded() && !shares_codecs(offer, &known) {
             return None;
         }
-        let (_, leg, other) = self.sides(side)?;
-        if drops_unreadable_codec(leg, other, offer) {
+        let (media, leg, other) = self.sides(side)?;
+        if drops_unreadable_codec(leg, other, offer) || (media.is_direct() && moves(leg, offer)) {
             return None;
         }
         let known = narrowed(&known, offer)?;
@@ -290,6 +290,14 @@ fn drops_unreadable_codec(leg: &Leg, other: &Leg, offer: &[u8]) -> bool {
         encryption::is_end_to_end(&near, &far, index)
             && sent.iter().any(|codec| !formats::has(&offered, codec))
     })
+}
+
+/// Whether `offer` has another address for a stream than the peer of a leg had.
+fn moves(leg: &Leg, offer: &[u8]) -> bool {
+    let known = LegSdp::new(&leg.sdp);
+    let (Some(known), Ok(offer)) = (known.theirs(), Sdp::parse(offer)) else { return false };
+    let mut streams = known.streams().zip(offer.streams());
+    streams.any(|(was, is)| was.active && is.active && was.rtp != is.rtp)
 }
 
 fn is_unanswerable(leg: &Leg) -> bool {
