@@ -159,7 +159,25 @@ fn transfers() -> Vec<(&'static str, Script)> {
 }
 
 fn set_ups() -> Vec<(&'static str, Script)> {
+    let reserving = |it| [it, Preconditions, Supports100rel, Feature::Update, EarlyMedia];
     vec![
+        (
+            "an UPDATE overtakes the PRACK that follows a refused one",
+            script(
+                &[(&[Pcma], &reserving(MovesInPrack)), (&[Pcma], &reserving(RefusesPrackOffers))],
+                &[by(0, Call).losing(10)],
+            ),
+        ),
+        (
+            "a caller with direct media moves in a PRACK that the callee cannot get",
+            script(
+                &[
+                    (&[Pcma], &[Requires100rel, MovesInPrack, TrunkDirectMedia]),
+                    (&[Pcma], &[EarlyMedia, TrunkDirectMedia]),
+                ],
+                &[by(0, Call)],
+            ),
+        ),
         (
             "a recorded caller has agreed on video in another early dialog, and owes its answer",
             script(
@@ -402,6 +420,20 @@ fn dialects() -> Vec<(&'static str, Script)> {
             script(
                 &[(&[Pcma], &[NewPorts, TrunkNoReinvite])],
                 &[by(0, Call), by(0, Invite(AskForOffer)).crashing(2)],
+            ),
+        ),
+        (
+            "a peer without re-INVITE has fewer lines than the other side, and gets its 2xx again",
+            script(
+                &[(&[Pcma], &[TrunkNoReinvite]), (&[Pcma], &[Video])],
+                &[by(0, Call), by(0, Glare(Hold)).apart(24), by(0, Invite(AskForOffer)).cut_off(1)],
+            ),
+        ),
+        (
+            "a peer without re-INVITE picks up a caller that only listens, and is transferred",
+            script(
+                &[(&[Pcma], &[OnlyListens]), USER, (&[Pcma], &[Registers, TrunkNoReinvite])],
+                &[by(0, Pickup), by(0, Transfer(Attended))],
             ),
         ),
         (

@@ -245,7 +245,9 @@ fn fill(
     asking.remember();
     payload_types::keep_meanings(&asking, index, media, false);
     let own = answer.asked.stream(index)?.direction;
-    let theirs = other.stream(index)?.direction;
+    // Nothing could take a restriction of a fixed session back (`directions.rs`).
+    let theirs =
+        if leg.sdp.is_fixed() { Direction::SendRecv } else { other.stream(index)?.direction };
     let sends = own.receives() && theirs.sends();
     media.set_direction(Direction::new(sends, own.sends() && theirs.receives()));
     Some(())

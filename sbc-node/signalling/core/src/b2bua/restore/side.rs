@@ -74,7 +74,10 @@ pub(crate) fn mark_unsettled(call: CallView<'_>, legs: [&mut ReplicatedLeg; 2]) 
     for (side, leg) in Side::BOTH.into_iter().zip(legs) {
         if call.phase.up().is_some() && is_unsettled(call, side) {
             UNANNOUNCED.clone_into(&mut leg.contact);
-            let padded = leg.sdp_local.as_ref().and_then(|ours| with_offered_streams(call, ours));
+            // A peer that takes no re-INVITE gets no offer of the other side, but may get our 2xx again.
+            let is_fixed = call.leg(side).is_some_and(|leg| leg.sdp.is_fixed());
+            let ours = leg.sdp_local.as_ref().filter(|_| !is_fixed);
+            let padded = ours.and_then(|ours| with_offered_streams(call, ours));
             leg.sdp_local = padded.or(leg.sdp_local.take());
         } else if call.phase.up().is_some() && expects_own_offer(call, side) {
             UNANNOUNCED.clone_into(&mut leg.contact);
