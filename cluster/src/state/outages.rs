@@ -102,10 +102,17 @@ impl Tables {
 
     /// The claim of the wall clock that is furthest ahead, among those that have gained in an outage.
     fn doubt(&self, after: &pb::WallClocks) -> Option<pb::OutageDoubt> {
-        let agreed_ms = self.wall_clocks()?.agreed_ms;
+        let before = self.wall_clocks()?;
+        let agreed_ms = before.agreed_ms;
+        let is_same = |a_ms: i64, b_ms: i64| a_ms.abs_diff(b_ms) <= SAME_WITHIN_MS;
         let has_gained = |clock: &&pb::WallClock| {
             let before_ms = self.wall_offset_ms(NodeId(clock.node)).unwrap_or(agreed_ms);
-            clock.offset_ms > before_ms.max(agreed_ms).saturating_add_unsigned(SAME_WITHIN_MS)
+            // A wrong clock that now shows what another one showed all along has only been set.
+            let was_set = !is_same(before_ms, agreed_ms)
+                && before.nodes.iter().any(|other| is_same(other.offset_ms, clock.offset_ms));
+            !was_set
+                && clock.offset_ms
+                    > before_ms.max(agreed_ms).saturating_add_unsigned(SAME_WITHIN_MS)
         };
         let claimed_ms = after.nodes.iter().filter(has_gained).map(|it| it.offset_ms).max()?;
         Some(pb::OutageDoubt { agreed_ms, claimed_ms })
@@ -183,6 +190,16 @@ mod tests {
         assert_eq!(corrections(&[]), [0; 0]);
         assert_eq!(corrections(&[confirmed, confirmed]), [2 * HOUR_MS]);
         assert_eq!(corrections(&[([0; 3], 0), confirmed]), [0; 0], "a step after its withdrawal");
+    }
+
+    #[test]
+    fn a_wrong_clock_that_is_set_during_an_outage_does_not_make_it_longer() {
+        let mut cluster = TestTables::new(3);
+        cluster.move_clock(9_000, &[-50 * AHEAD_MS, AHEAD_MS, 0], 0);
+        for now_ms in [HOUR_MS, HOUR_MS + 1_000] {
+            cluster.move_clock(now_ms, &[AHEAD_MS, AHEAD_MS, 0], AHEAD_MS);
+        }
+        assert_eq!(cluster.tables().outages().corrections().count(), 0);
     }
 
     #[test]
