@@ -162,6 +162,13 @@ struct Entry {
     inherited_from: Option<u64>,
 }
 
+impl Entry {
+    /// Whether this node only looks for the CDR of a removed node, to release its item. It writes nothing.
+    fn is_look(&self) -> bool {
+        self.inherited_from.is_some() && !self.has_item
+    }
+}
+
 /// The place that keeps a CDR over a restart until it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Storage {
@@ -338,6 +345,8 @@ impl Ledger {
         for call in self.calls_where(|entry| entry.stage == Stage::Searching) {
             if found.binary_search(&call).is_ok() {
                 self.leave_to_others(replica, call);
+            } else if self.entries.get(&call).is_some_and(Entry::is_look) {
+                self.settle(call);
             } else if self.entries.get(&call).is_some_and(may_wait) {
                 self.enter(replica, call, Stage::InDoubt { since: now + SEARCH_AGAIN });
             } else {
@@ -376,6 +385,7 @@ impl Ledger {
     pub(super) fn note_ended_until(&mut self, until: Instant) {
         let is_due = |entry: &Entry| {
             entry.storage == Storage::Memory
+                && entry.inherited_from.is_none()
                 && entry.since <= until
                 && !matches!(entry.stage, Stage::Written { .. } | Stage::Done | Stage::Releasing)
         };
@@ -449,11 +459,16 @@ impl Ledger {
         for cdr in held.iter().filter(|cdr| !members.contains(&cdr.holder)) {
             let since = before.get(&cdr.holder).copied().unwrap_or(now);
             self.removed.insert(cdr.holder, since);
-            if now >= since + INHERIT_AFTER
+            // The first look is at once, because the nodes with the copies may be replaced next.
+            let is_first = !before.contains_key(&cdr.holder);
+            if (is_first || now >= since + INHERIT_AFTER)
                 && replica.owner(cdr.call) == DialogOwner::Nobody
                 && let Some(entry) = self.insert(now, end_of(cdr, Doubt::LostDisk))
             {
                 entry.inherited_from = Some(cdr.holder);
+                if is_first {
+                    entry.stage = Stage::InDoubt { since: now };
+                }
             }
         }
     }
@@ -481,7 +496,8 @@ impl Ledger {
                 std::cmp::Ordering::Greater => PATIENCE,
                 std::cmp::Ordering::Less => 2 * PATIENCE,
             });
-            if now >= since + patience.max().unwrap_or_default() && lines.len() < SEARCH_MAX {
+            let is_due = entry.is_look() || now >= since + patience.max().unwrap_or_default();
+            if is_due && lines.len() < SEARCH_MAX {
                 entry.stage = Stage::Searching;
                 lines.push(entry.end.line.clone());
             }
@@ -526,7 +542,10 @@ impl Ledger {
                     (Stage::Deleting, Proposal::DeleteDialog)
                 }
             },
-            Stage::Done => (Stage::Releasing, Proposal::Release(self.holder)),
+            Stage::Done => {
+                let holder = entry.inherited_from.filter(|_| entry.is_look());
+                (Stage::Releasing, Proposal::Release(holder.unwrap_or(self.holder)))
+            }
             Stage::Holding
             | Stage::Inheriting
             | Stage::Deleting

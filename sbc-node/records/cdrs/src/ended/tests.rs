@@ -396,6 +396,18 @@ fn the_cdr_of_a_node_is_inherited_only_after_its_removal() {
 }
 
 #[test]
+fn the_item_of_a_removed_node_goes_at_once_if_a_member_has_its_cdr() {
+    let mut world = World::new();
+    world.end(0, true, Doubt::Never);
+    world.steps(0, &UNTIL_WRITTEN);
+    world.nodes[0] = Node { is_cut_off: true, ..Node::new(0) };
+    world.nodes[2].file.push("n0".into());
+    world.tables.removed = Some(0);
+    assert_eq!(world.run_for(5), ["n0"]);
+    assert!(world.is_clean());
+}
+
+#[test]
 fn a_node_that_has_lost_its_disk_waits_for_the_one_with_the_copy_but_not_forever() {
     for (absent_s, wanted) in [(100, vec!["copy"]), (130, vec!["n0", "copy"])] {
         let mut world = World::new();
