@@ -40,7 +40,7 @@ target = "assistant"
 ruri = "3"
 target = "scripted"
 "#;
-const PERSONS: u16 = 4;
+const PERSONS: u16 = 5;
 const CONNECT: &str = r#"<Connect><Stream url="ws://10.2.0.10:8080/"/></Connect>"#;
 
 /// The person with the number 41 is at port 5110, and so on.
@@ -88,6 +88,13 @@ impl Webhook {
     }
 }
 
+fn talk(caller: &mut Softphone, person: &mut Softphone) {
+    std::thread::scope(|scope| {
+        scope.spawn(|| caller.follow_until_it_hears(CALLEE_HZ));
+        person.follow_until_it_hears(CALLER_HZ);
+    });
+}
+
 fn parameters(bot: &Connection) -> Value {
     bot.first("start")["customParameters"].clone()
 }
@@ -104,8 +111,8 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
         let sbc = ([10, net, 0, 100], 5_060).into();
         Softphone::new(ns, ([10, net, 0, 10], port).into(), sbc, codec, hz)
     };
-    let [mut cold, mut rings, mut briefed, mut dialled] =
-        [1, 2, 3, PERSONS].map(|number| phone(&inside, 2, 5_100 + 10 * number, Pcma, CALLEE_HZ));
+    let [mut cold, mut rings, mut briefed, mut dialled, mut joined] =
+        [1, 2, 3, 4, PERSONS].map(|number| phone(&inside, 2, 5_100 + 10 * number, Pcma, CALLEE_HZ));
     let holder = three.holder();
     let mut callers = BTreeMap::new();
     let mut call = |number: u16, script: Option<&str>| {
@@ -121,6 +128,7 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
         (21, "41", &Value::Null, &mut cold),
         (22, "42", &briefing, &mut rings),
         (23, "43", &briefing, &mut briefed),
+        (25, "45", &briefing, &mut joined),
     ] {
         call(number, None);
         let bot = server.next();
@@ -129,6 +137,14 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
         person.respond("180 Ringing");
         assert_eq!(bot.first("transferring")["state"], "ringing");
     }
+    // The two calls become one, whose re-INVITEs get no response before the kill.
+    joined.answer();
+    let bot = server.next();
+    bot.first("start");
+    bot.send(&json!({ "event": "accept" }));
+    bot.first("stop");
+    joined.invited();
+
     briefed.answer();
     let bot = server.next();
     assert_eq!(parameters(&bot)["summary"], "Invoice 17");
@@ -145,33 +161,41 @@ fn a_kill_loses_no_answered_call_in_any_state_of_a_transfer_or_a_script() {
     call(33, Some(&format!(r#"<Play digits="1"/><Pause length="5"/>{CONNECT}"#)));
     call(34, Some(r#"<Play digits="1"/><Redirect>/later</Redirect>"#));
     let _unanswered = webhook.next();
-    callers[&23].handset.wait_hears(MUSIC_HZ);
+    let [mut waiting, mut joining] = [23, 25].map(|it| callers.remove(&it).expect("a caller"));
+    joining.invited();
+    waiting.handset.wait_hears(MUSIC_HZ);
 
     three.kill(holder);
+    talk(&mut joining, &mut joined);
     webhook.replies(CONNECT);
+    dialled.invited();
+    dialled.respond("486 Busy Here");
     let called = |bot: Arc<Connection>| {
         (parameters(&bot)["to_number"].as_str().expect("a number").to_owned(), bot)
     };
     let bots = BTreeMap::from_iter((0..8).map(|_| called(server.next())));
     assert_eq!(Vec::from_iter(bots.keys()), ["21", "22", "23", "31", "32", "33", "34", "43"]);
     assert_eq!(parameters(&bots["43"])["briefing_for"], bots["23"].first("start")["callSid"]);
-    let mut waiting = callers.remove(&23).expect("the caller");
+    // No node knows the calls that rang.
+    for person in [&mut cold, &mut rings] {
+        person.answer();
+        person.gone();
+    }
     callers.values().for_each(|caller| wait_echo(caller, 600));
     waiting.handset.wait_hears(MUSIC_HZ);
     wait_echo(&briefed, CALLEE_HZ);
 
     briefed.handset.press_as_events("1");
-    std::thread::scope(|scope| {
-        scope.spawn(|| waiting.follow_until_it_hears(CALLEE_HZ));
-        briefed.follow_until_it_hears(CALLER_HZ);
-    });
+    talk(&mut waiting, &mut briefed);
     bots["23"].first("stop");
     bots["43"].first("stop");
     waiting.hang_up();
     briefed.gone();
+    joining.hang_up();
+    joined.gone();
     callers.values_mut().for_each(Softphone::hang_up);
-    // Seven callers, the briefing, and the call that it has made.
+    // Eight callers, two briefings, and the two calls that these have made.
     let cdrs =
-        wait_for("the CDRs", LONG, || Some(three.answered_cdrs()).filter(|all| all.len() >= 9));
-    assert_eq!(Vec::from_iter(cdrs.into_values()), [1; 9]);
+        wait_for("the CDRs", LONG, || Some(three.answered_cdrs()).filter(|all| all.len() >= 12));
+    assert_eq!(Vec::from_iter(cdrs.into_values()), [1; 12]);
 }

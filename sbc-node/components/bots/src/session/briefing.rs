@@ -218,6 +218,7 @@ impl Session {
         session.briefing = Some(Briefing::new(now, brief.errand.clone(), ends, now));
         session.detect_if_configured();
         session.send_invite(now);
+        session.call = CallState::Dialling(Dialling::Calling { until: ends });
         Ok(session)
     }
 

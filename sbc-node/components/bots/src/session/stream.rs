@@ -155,6 +155,7 @@ impl Session {
             awaits_pong: false,
             knows_hold: false,
         };
+        self.retell_transfer();
         if let CallState::Up(tracks) = &mut self.call {
             tracks.iter_mut().for_each(|hearing| hearing.restart(now));
         }

@@ -17,7 +17,7 @@ use super::bridge::Bridge;
 use super::briefing::{Brief, Errand, Note, Stage, Word};
 use super::dialog::{is_context, is_target};
 use super::music::{self, Music};
-use super::{CallState, Output, Session};
+use super::{BotState, CallState, Output, Session};
 use crate::protocol::{Mistake, Transfer};
 
 /// Our CSeq must stay below that of the gateway after the next takeover, which is 1,000 more.
@@ -34,6 +34,9 @@ pub(super) struct Transfers {
     count: u32,
     /// The status of the last transfer, if that has failed.
     pub(super) last_failure: Option<u16>,
+    /// For a connection that resumes the stream: the state of the transfer, or a failure that none has heard.
+    progress: Option<&'static str>,
+    untold_failure: Option<u16>,
 }
 
 #[derive(Default)]
@@ -97,6 +100,7 @@ impl Session {
 
     pub(super) fn transfer(&mut self, now: Instant, transfer: Transfer) {
         if self.briefing.is_some() || self.transfers.count >= TRANSFERS_MAX {
+            self.transfers.last_failure = Some(403);
             return self.report_transfer(403);
         }
         if self.is_transferring() {
@@ -257,15 +261,30 @@ impl Session {
         self.transfers.state = State::Idle;
         self.voice.music = None;
         self.bridge = None;
+        self.transfers.last_failure = Some(status);
+        self.transfers.progress = None;
+        if self.is_resumed && !matches!(self.bot, BotState::Open { .. }) {
+            self.transfers.untold_failure = Some(status);
+        }
         self.report_transfer(status);
     }
 
     pub(super) fn report_transfer(&mut self, status: u16) {
-        self.transfers.last_failure = Some(status);
         self.tell(|messages| Some(messages.notice("transfer", json!({ "status": status }))));
     }
 
-    pub(super) fn report_progress(&mut self, state: &str) {
+    /// Brings a new connection up to date.
+    pub(super) fn retell_transfer(&mut self) {
+        if let Some(status) = self.transfers.untold_failure.take().filter(|_| self.is_resumed) {
+            self.report_transfer(status);
+        }
+        if let Some(state) = self.transfers.progress {
+            self.report_progress(state);
+        }
+    }
+
+    pub(super) fn report_progress(&mut self, state: &'static str) {
+        self.transfers.progress = Some(state);
         self.tell(|messages| Some(messages.notice("transferring", json!({ "state": state }))));
     }
 }

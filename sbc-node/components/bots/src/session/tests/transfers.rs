@@ -95,6 +95,17 @@ fn a_cancellation_that_comes_too_late_fails_nothing_and_one_that_comes_early_sen
 }
 
 #[test]
+fn a_failure_during_a_reconnection_reaches_the_next_connection() {
+    let mut w = ringing_transfer(&json!({ "event": "transfer", "to": "1" }), 180);
+    w.link(LinkEvent::Lost(Loss::Broken));
+    w.notified(486);
+    w.texts.clear();
+    w.link(LinkEvent::Opened);
+    let events = w.texts.iter().map(|text| &text["event"]);
+    assert_eq!(Vec::from_iter(events), ["connected", "start", "transfer"]);
+}
+
+#[test]
 fn a_transfer_with_a_wrong_field_gets_400() {
     let large = json!({ "summary": "x".repeat(1_024) });
     for (key, value) in [
@@ -296,9 +307,10 @@ fn music_and_briefing_go_on_after_one_takeover_and_after_the_next() {
         let [mut caller, mut person] = warm.first.each_ref().map(World::taken_over);
         let first = [&mut caller, &mut person].map(|w| w.sip.pop().expect("a 200"));
         caller.frames(1);
-        caller.link(LinkEvent::Opened);
         warm = Warm { caller, person, first };
         warm.frames(2);
+        warm.caller.link(LinkEvent::Opened);
+        assert_eq!(warm.caller.values("transferring", "state"), json!(["briefing"]));
         assert_eq!(warm.person.handshake().url, "ws://bot/");
         warm.person.link(LinkEvent::Opened);
         let parameters = &warm.person.events("start")[0]["customParameters"];
