@@ -382,3 +382,20 @@ fn a_successor_on_another_node_has_the_place_in_a_full_queue_and_its_predecessor
     two.pass_s(1);
     assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
 }
+
+#[test]
+fn the_agent_of_a_transferor_waits_for_the_successor_and_not_for_the_next_caller() {
+    let mut two = Two::new(&["a"], 5);
+    for call in [1, 2] {
+        two.waits(0, call, 0);
+        two.pass_s(0);
+    }
+    two.orders.clear();
+    // The successor's call is on another shard, whose report comes later.
+    two.report(0, 1, CallReport::Moved);
+    two.pass_s(0);
+    let waiting = Some(WaitingCaller { succeeds: Some(CallRef(1)), ..two.arrival(0, None) });
+    two.report(0, 3, CallReport::State(CallState { waiting, parties: Vec::new() }));
+    two.pass_s(1);
+    assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
+}

@@ -112,8 +112,8 @@ impl Dispatcher {
             self.out.push_back(Output::Event(joined));
         }
         // The callers behind it need not wait for the end of its greeting.
-        let standing =
-            Standing::new(self.plan.queue(queue).is_some_and(|it| it.greeting.is_some()));
+        let has_greeting = self.plan.queue(queue).is_some_and(|it| it.greeting.is_some());
+        let standing = Standing::new(has_greeting && waiting.succeeds.is_none());
         // A caller that calls again before it is called back has its former place.
         if let Some(ticket) = self.ticket(queue, caller) {
             since_ms = ticket.since_ms;

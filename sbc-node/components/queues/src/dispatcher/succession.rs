@@ -16,15 +16,19 @@ impl Dispatcher {
         }
     }
 
-    /// Hangs up on the transferor whose place the caller `call` has taken, if that waits on this node. The
-    /// node that has carried the transfer out cannot reach it.
+    /// The row of the caller `call` is in the log, so its transferor's place and agent are free for it. A
+    /// transferor that still waits on this node is hung up, because the node of the transfer cannot reach it.
     pub(super) fn end_predecessor(&mut self, now_ms: u64, call: CallRef) {
         let Some(former) = self.table.caller(call).and_then(|row| row.succeeds) else { return };
-        let mut order = None;
+        if self.caller(former).is_some() {
+            let mut order = None;
+            self.change_claim(former, |caller| {
+                order = Some(caller.hang_up(now_ms, QueueOutcome::Transferred));
+            });
+            self.out.extend(order.map(|order| Output::Order(former, order)));
+        } else if self.calls.contains_key(&call) && !self.calls.contains_key(&former) {
+            self.ended.insert(former, now_ms);
+        }
         self.mark_rows_of(former);
-        self.change_claim(former, |caller| {
-            order = Some(caller.hang_up(now_ms, QueueOutcome::Transferred))
-        });
-        self.out.extend(order.map(|order| Output::Order(former, order)));
     }
 }

@@ -20,7 +20,8 @@ pub enum CallReport {
     State(CallState),
     /// The call has ended, or concerns no queue and no agent any more.
     Over,
-    /// The call has left this node, and may go on at another.
+    /// The call has left this node, and may go on at another; or another call is about to have its place.
+    /// Its rows stay meanwhile.
     Moved,
     /// The end of the [`QueueOrder::CallBack`] with this serial, under the number that the order had.
     CalledBack(u32, CallbackResult),

@@ -8,21 +8,22 @@
 //! Until then the offer stays in its set-up, and its caller hears the music.
 
 use super::call::Call;
-use crate::b2bua::call::{Awaited, Step};
+use crate::b2bua::call::{Awaited, Leg, Step};
 use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::media_services::Prompt;
 use crate::b2bua::message::reason::EndHeaders;
-use crate::b2bua::setup::groups::is_outside;
 use crate::b2bua::view::CallView;
 use crate::contract::{EndCause, EndedBy};
-use crate::media::Side;
+use crate::media::{Latch, Side};
 use crate::queues::Acceptance;
 
-/// The question for the party that has answered a call; `None` if it is connected at once.
-pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>) -> Option<Acceptance> {
+/// The question for the party on leg `b`, which has answered; `None` if it is connected at once, as a
+/// registered phone and a bot are.
+pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<Acceptance> {
     let visit = call.facts.billing().queue.as_ref().filter(|_| call.is_offer())?;
     let acceptance = queue_plan(cx)?.queue(&visit.queue)?.acceptance.as_ref()?;
-    is_outside(cx, visit.agent.as_ref()?).then(|| acceptance.clone())
+    let is_outside = !b.trunk.config.users && b.trunk.config.latch != Latch::Internal;
+    is_outside.then(|| acceptance.clone())
 }
 
 impl Call {

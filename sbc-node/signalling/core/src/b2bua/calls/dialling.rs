@@ -191,7 +191,7 @@ impl CallTable {
 /// Leg `b` has answered. The 2xx for the caller waits for a transferee, the recording and the commit.
 pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
     let key = call.key();
-    let question = acceptance::question_for(cx, call.view());
+    let question = acceptance::question_for(cx, call.view(), &b);
     let Phase::Setup(setup) = &mut call.phase else { return cx.bug("a call is answered twice") };
     if let Some(question) = question {
         call.facts.answered(cx.unix_ms());

@@ -156,6 +156,13 @@ impl Referral {
     }
 }
 
+/// Whether a group, a queue, a slot or a transfer by the SBC has brought the parties of a call together.
+fn is_handed_on(cx: &Cx<'_>, call: CallView<'_>) -> bool {
+    let billing = call.facts.billing();
+    let by_service = billing.user.as_deref().zip(queue_plan(cx));
+    billing.transfer_of.is_some() || by_service.is_some_and(|(user, plan)| plan.serves(user))
+}
+
 /// The address of the user, group, queue or slot that a URI names, if the party may reach it.
 fn user_of(cx: &Cx<'_>, by: &Originator, uri: UriRef<'_>) -> Option<String> {
     let users = &cx.env.config.registrar.as_ref()?.users;
@@ -250,11 +257,12 @@ impl Bridge<'_> {
         if referral.is_into_waiting_room(cx, &referrer, uri) {
             return self.carry_out(cx, side, &pending, referral);
         }
-        // A carrier cannot call a group or a queue by its extension, nor the colleague of an agent.
+        // A carrier cannot call a group or a queue by its extension, nor a colleague of the user that the SBC has
+        // chosen for it.
         if way == Initiation::Transfer && to.user.is_none() && !is_upstream(cx, from, to) {
             let target = referral.target(cx, &from.trunk, uri);
             let is_to_colleague =
-                self.view().is_offer() && user_of(cx, &referrer, target).is_some();
+                is_handed_on(cx, self.view()) && user_of(cx, &referrer, target).is_some();
             if is_to_colleague || referral.is_to_service(cx, &referrer, uri) {
                 return self.carry_out(cx, side, &pending, referral);
             }

@@ -42,7 +42,7 @@ fn number_to_call(call: CallView<'_>, domain: &str) -> Option<Address> {
     if call.is_private(Side::A) {
         return None;
     }
-    let shown = UriRef::parse(wire::uri_of(&call.waiting_room()?.dialog.local)).ok()?;
+    let shown = UriRef::parse(wire::uri_of(call.waiting_name()?)).ok()?;
     let number = shown.user_decoded();
     let is_own =
         call.a.user.as_ref().is_some_and(|it| it.name() == number && it.domain() == domain);
@@ -59,7 +59,7 @@ pub(super) fn report_end(cx: &mut Cx<'_>, call: CallView<'_>) {
     let Some(known) = cx.users.queues.calls.get_mut(&call.key.id) else { return };
     let Some((ticket, order)) = known.callback.take().map(|callback| *callback) else { return };
     let facts = call.facts;
-    let result = if facts.answered_ms().is_none() {
+    let result = if !facts.is_completed() {
         CallbackResult::AgentMissed(known.miss(cx.now, facts.status()))
     } else if facts.ended_by() == Some(EndedBy::Sbc(EndCause::Transferred)) {
         CallbackResult::Connected

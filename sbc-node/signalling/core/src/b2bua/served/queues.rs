@@ -37,7 +37,10 @@ pub(crate) fn sound(cx: &mut Cx<'_>, call: CallView<'_>) -> Option<Order> {
     if is_playing {
         return None;
     }
-    let greeting = queue.greeting.as_ref().filter(|_| is_new && takeovers(call) == 0);
+    // During a greeting, the agents of an inherited place would go to the callers behind it.
+    let is_inherited = call.facts.billing().queue.as_ref().is_some_and(|it| it.inherited.is_some());
+    let greeting =
+        queue.greeting.as_ref().filter(|_| is_new && takeovers(call) == 0 && !is_inherited);
     // The music goes on behind announcements, and does not begin again after each.
     let (sound, began_ms) = match greeting {
         Some(greeting) => (greeting, cx.unix_ms()),
@@ -80,7 +83,10 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     };
     if state == CallState::default() && known.is_none_or(|known| known.callback.is_none()) {
         if cx.users.queues.calls.remove(&id).is_some() {
-            let has_moved = call.progress() == Progress::Ending && call.may_have_moved(cx);
+            let visit = call.facts.billing().queue.as_ref();
+            let has_left_place = visit.is_some_and(|it| it.outcome == QueueOutcome::Transferred);
+            let has_moved =
+                call.progress() == Progress::Ending && (has_left_place || call.may_have_moved(cx));
             report(cx, id, if has_moved { CallReport::Moved } else { CallReport::Over });
         }
         return;

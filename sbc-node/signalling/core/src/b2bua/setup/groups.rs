@@ -170,7 +170,7 @@ impl Dialer<'_> {
 }
 
 /// Whether a member is a number in another network.
-pub(crate) fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
+fn is_outside(cx: &Cx<'_>, member: &str) -> bool {
     let is_user = cx.env.config.registrar.as_ref().is_some_and(|own| own.users.knows(member));
     !is_user && is_public_number(member.rsplit_once('@').map_or(member, |(name, _)| name))
 }

@@ -26,7 +26,7 @@ pub(crate) mod failure;
 mod fallback;
 pub(crate) mod forward;
 mod group_progress;
-pub(crate) mod groups;
+mod groups;
 pub(crate) mod invite;
 mod loops;
 mod one_dialog;

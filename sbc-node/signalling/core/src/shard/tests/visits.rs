@@ -165,15 +165,20 @@ fn rfc5589_7_an_attended_transfer_gives_the_caller_the_place_and_the_wait_of_its
 #[test]
 fn an_attended_transfer_while_the_agent_rings_is_no_missed_call() {
     for is_to_target in [false, true] {
-        let mut c = with(vec![("600", queue(&["101"]))]);
+        let mut c =
+            with(vec![("600", Queue { greeting: Some("hello".into()), ..queue(&["101"]) })]);
         let (caller, mut first) = reception(&mut c);
         let mut second = consults(&mut c, &mut first, "600");
+        c.sound_ends(&second.call_id);
         let former = c.responds(A101, 180);
+        let later = c.caller("600");
+        c.sound_ends(&later);
         completes(&mut c, [&mut first, &mut second], "600", is_to_target);
         let cancel = c.got(Who::B, former.call_id().unwrap(), "CANCEL").pop().unwrap();
         assert!(cancel.header(HeaderName::Reason).unwrap().contains("cause=200"));
         assert_eq!((c.state(A101), c.offers(A101)), (AgentState::Ringing, 2));
         c.takes(A101, &caller);
+        c.hangs_up(&later);
         c.hangs_up(&caller);
         c.assert_empty();
     }
@@ -188,7 +193,8 @@ fn a_carrier_gets_no_refer_to_a_group_a_queue_or_the_colleague_of_an_agent() {
     end.transfers(&mut c, "+4930111100", None);
     let mut end = End::called(Who::B, &c.takes(A100, &caller));
     end.transfers(&mut c, "+4930111500", None);
-    c.takes(A102, &caller);
+    End::called(Who::B, &c.takes(A102, &caller)).transfers(&mut c, "+4930111101", None);
+    c.takes(A101, &caller);
     assert!(c.got(Who::A, &caller, "REFER").is_empty());
 }
 
