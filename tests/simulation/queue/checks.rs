@@ -104,10 +104,12 @@ impl World {
         let recent =
             self.refusals(agent, number).filter(|line| line.began + BACK_OFF > now()).count();
         let faults = self.plan.episodes.iter().filter(|episode| episode.begins <= now()).count();
+        // After a 488 the SBC offers further codecs once.
+        let invites = if part.habit == Habit::Blocks(488) { 2 } else { 1 };
         let queue = caller.queue.filter(|_| !caller.is_transferred);
         let found = if part.is_away() {
             Some((Kind::WrongAgent, "though it is away".to_owned()))
-        } else if recent > 1 + faults {
+        } else if recent >= invites * (2 + faults) {
             Some((Kind::NoBackOff, "whom it keeps refusing".to_owned()))
         } else if let Some(queue) = queue {
             let wrong = self.unfitness(agent, caller, queue);

@@ -276,7 +276,7 @@ impl World {
         let caller = &mut callers[number];
         if caller.hears(&sound, is_cluster_sound) && !*is_closed {
             self.report.mark(Mark::Parked);
-            intents.push((now() + dice.ms(0..1_500), caller.sbc, Purpose::Pickup, None));
+            intents.push((now() + dice.ms(0..2_800), caller.sbc, Purpose::Pickup, None));
         }
         QUEUES.contains(&&*sound)
     }

@@ -42,11 +42,15 @@ fn an_agent_that_cannot_take_one_caller_gets_the_next_at_once() {
     for status in [433, 488, 607] {
         let mut c = with(vec![("600", queue(&["100"]))]);
         let [first, second] = ["600"; 2].map(|name| c.caller(name));
-        c.responds(A100, status);
+        // After a 488 the SBC offers further codecs once.
+        let invites = if status == 488 { 2 } else { 1 };
+        for _ in 0..invites {
+            c.responds(A100, status);
+        }
         c.takes(A100, &second);
         c.hangs_up(&second);
         c.wait_s(29);
-        assert_eq!((c.offers(A100), c.state(A100)), (2, AgentState::Idle), "{status}");
+        assert_eq!((c.offers(A100), c.state(A100)), (invites + 1, AgentState::Idle), "{status}");
         c.wait_s(2);
         c.takes(A100, &first);
     }
@@ -77,10 +81,10 @@ fn a_greeting_holds_no_agent() {
 #[test]
 fn refusals_back_off_until_the_agent_resumes() {
     // One caller comes after 0, 5, 15, 35 and 75 s. With many, the agent rests for 5, 5, 10, 20 and 40 s.
-    for (callers, calls_max) in [(1, 5), (8, 10)] {
+    for (callers, calls_max) in [(1, 5), (8, 9)] {
         let mut c = with(vec![("600", queue(&["100"]))]);
         let all: Vec<String> = (0..callers).map(|_| c.caller("600")).collect();
-        let calls = refuses_for(&mut c, A100, 486, 120);
+        let calls = refuses_for(&mut c, A100, 486, 110);
         assert!((5..=calls_max).contains(&calls), "{calls} calls for {callers} callers");
         assert_eq!(c.state(A100), AgentState::Declining);
         c.dials(A100, "%2346%23");
@@ -95,7 +99,7 @@ fn a_phone_that_can_take_no_caller_is_shown_as_declining_and_rests() {
     for _ in 0..20 {
         c.caller("600");
     }
-    assert_eq!(refuses_for(&mut c, A100, 488, 14), 10);
+    assert_eq!(refuses_for(&mut c, A100, 433, 14), 10);
     assert_eq!(c.state(A100), AgentState::Declining);
 }
 
