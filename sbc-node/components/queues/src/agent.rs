@@ -2,13 +2,9 @@
 
 use sbc_queue_types::{Address, AgentChange, AgentSign, CallRef, Miss};
 
+use crate::back_off::{REST_MAX_MS, RETRY_MS, doubled};
 use crate::rows::{AgentRow, Declines, Engagement, Pause, Role};
 
-/// The rest of an agent that has not taken a caller.
-pub(crate) const RETRY_MS: u64 = 5_000;
-/// The longest rest of an agent that keeps declining, and that of an unreachable one. An outside number
-/// never registers, so only a call shows that it is back.
-pub(crate) const REST_MAX_MS: u64 = 60_000;
 /// The callers in a row that an agent may decline before its rest grows.
 const DECLINES_FREE: u32 = 2;
 /// The callers in a row that its phone may refuse without a rest. Beyond them the phone is at fault.
@@ -27,10 +23,6 @@ pub(crate) enum Edit {
         is_repeated: bool,
     },
     Registered,
-}
-
-pub(crate) fn doubled(first_ms: u64, times: u32, max_ms: u64) -> u64 {
-    first_ms.saturating_mul(2u64.saturating_pow(times)).min(max_ms)
 }
 
 impl AgentRow {

@@ -16,6 +16,7 @@
 //! write and a restart therefore need no steps of their own.
 
 mod agent;
+mod back_off;
 mod caller;
 mod contract;
 mod dispatcher;

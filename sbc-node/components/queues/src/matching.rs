@@ -133,7 +133,9 @@ impl<'a> Candidates<'a> {
             if waited_ms < it.after_ms {
                 continue;
             }
-            let Some(prospect) = standing.prospect(now_ms, it.agent, it.row) else { continue };
+            let prospect =
+                standing.prospect(now_ms, it.agent, it.row.resumed_ms, it.row.last_call_ms());
+            let Some(prospect) = prospect else { continue };
             if prospect == Prospect::Untried && it.row.pause.is_none() {
                 return Some((prospect, it.agent));
             }

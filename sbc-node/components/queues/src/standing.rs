@@ -3,8 +3,7 @@
 use sbc_queue_types::{Address, Miss};
 use serde::{Deserialize, Serialize};
 
-use crate::agent::{REST_MAX_MS, RETRY_MS, doubled};
-use crate::rows::AgentRow;
+use crate::back_off::{REST_MAX_MS, RETRY_MS, doubled};
 
 /// A caller whose call is being changed keeps its turn for this time. That covers a re-INVITE, and two
 /// repetitions of a lost message.
@@ -87,18 +86,24 @@ impl Standing {
         before > 0
     }
 
-    /// `None` while the agent is not to get this caller.
-    pub(crate) fn prospect(&self, now_ms: u64, agent: &str, row: &AgentRow) -> Option<Prospect> {
+    /// `None` while the agent is not to get this caller. The times are those of its row.
+    pub(crate) fn prospect(
+        &self,
+        now_ms: u64,
+        agent: &str,
+        resumed_ms: u64,
+        last_call_ms: u64,
+    ) -> Option<Prospect> {
         let Some(miss) = self.misses.iter().find(|it| *it.agent == *agent) else {
             return Some(Prospect::Untried);
         };
-        if row.resumed_ms > miss.at_ms {
+        if resumed_ms > miss.at_ms {
             return Some(Prospect::Untried);
         }
         if now_ms < miss.barred_until_ms {
             return None;
         }
-        if miss.refusals > 1 && row.last_call_ms() <= miss.at_ms {
+        if miss.refusals > 1 && last_call_ms <= miss.at_ms {
             return Some(Prospect::Doubtful(miss.at_ms));
         }
         Some(Prospect::Tried(miss.at_ms))
