@@ -44,6 +44,7 @@ pub(crate) fn stay(names: &PeerNames, call: &CallSummary, now_ms: u64) -> Option
         outcome: outcome.to_owned(),
         wait_ms: call.answered_ms.filter(|_| !is_offer).map(|at| now_ms.saturating_sub(at)),
         agent: visit.agent.as_deref().unwrap_or_default().to_owned(),
+        ..Default::default()
     })
 }
 

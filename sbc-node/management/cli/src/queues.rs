@@ -56,7 +56,7 @@ pub(super) enum Queues {
         #[arg(long)]
         agents: bool,
     },
-    /// The callers that gave up, and those whose callback has not reached them.
+    /// The callers that gave up, were hung up on, or were not reached by their callback.
     Abandoned {
         #[command(flatten)]
         report: Report,

@@ -176,7 +176,16 @@ impl Ask {
     /// # Errors
     /// The node's code, with its reason in words.
     pub(crate) async fn read<T>(&self, question: impl Question<T>) -> Result<T, Status> {
-        let result = self.send(self.here(), &question, HISTORY_WITHIN).await;
+        self.read_within(question, HISTORY_WITHIN).await
+    }
+
+    /// [`Ask::read`] for something that takes up to `limit`.
+    pub(crate) async fn read_within<T>(
+        &self,
+        question: impl Question<T>,
+        limit: Duration,
+    ) -> Result<T, Status> {
+        let result = self.send(self.here(), &question, limit).await;
         result.map_err(|status| {
             let is_unanswered =
                 [Code::Unimplemented, Code::DeadlineExceeded].contains(&status.code());

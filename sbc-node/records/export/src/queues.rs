@@ -138,7 +138,13 @@ impl Tally {
             self.reached.extend(tail(&call.caller));
         }
         let reached = tail(&call.caller).is_some_and(|number| self.reached.contains(&number));
-        if stay.outcome == "abandoned" || (stay.outcome == "callback" && !reached) {
+        let is_lost = match stay.outcome.as_str() {
+            "abandoned" => true,
+            "callback" => !reached,
+            "timeout" | "full" | "unattended" | "other" => stay.is_unserved,
+            _ => false,
+        };
+        if is_lost {
             self.abandoned.push(pb::AbandonedCall {
                 call: call.id.clone(),
                 queue: stay.name.clone(),
@@ -170,9 +176,11 @@ impl Tally {
             queue,
             ..Default::default()
         });
-        agent.offered += u64::from(is_offer);
-        agent.answered += u64::from(is_offer && is_answered);
-        agent.missed += u64::from(is_offer && !is_answered && call.status != CANCELLED);
+        if is_offer && !stay.is_unsent {
+            agent.offered += 1;
+            agent.answered += u64::from(is_answered);
+            agent.missed += u64::from(call.outcome == "missed" && call.status != CANCELLED);
+        }
         agent.called_back += u64::from(is_called_back);
         agent.talk_ms = agent.talk_ms.saturating_add(call.duration_ms);
     }
@@ -311,7 +319,7 @@ mod tests {
     fn stay(name: &str, outcome: &str, wait_s: u64) -> pb::QueueStay {
         let (name, outcome) = (name.to_owned(), outcome.to_owned());
         let wait_ms = Some(wait_s * 1_000);
-        pb::QueueStay { name, outcome, wait_ms, agent: "10@x".to_owned(), is_slot: false }
+        pb::QueueStay { name, outcome, wait_ms, agent: "10@x".to_owned(), ..Default::default() }
     }
 
     fn wait(caller: &str, outcome: &str, wait_s: u64) -> pb::PastCall {
@@ -329,6 +337,11 @@ mod tests {
         }
     }
 
+    fn changed(mut call: pb::PastCall, change: fn(&mut pb::QueueStay)) -> pb::PastCall {
+        change(call.queue.as_mut().unwrap());
+        call
+    }
+
     fn rows(table: Table) -> Vec<String> {
         let targets = vec![("5@x".to_owned(), 20_000), ("6@x".to_owned(), 10_000)];
         let mut tally = Tally::new(&Default::default(), targets, 20_000);
@@ -340,6 +353,10 @@ mod tests {
             talk("offer", 200, "10"),
             talk("offer", 408, "10"),
             talk("offer", 487, "10"),
+            pb::PastCall { outcome: "failed".to_owned(), ..talk("offer", 503, "10") },
+            changed(talk("offer", 200, "10"), |stay| stay.is_unsent = true),
+            changed(wait("4", "timeout", 20), |stay| stay.is_unserved = true),
+            wait("5", "timeout", 20),
             wait("+49303333333", "answered", 10),
             pb::PastCall {
                 turned_away: vec![stay("5@x", "full", 0)],
@@ -369,14 +386,14 @@ mod tests {
     fn the_service_level_counts_each_caller_of_the_opening_hours_once() {
         let wanted = [
             "5@x,1,0,0,20000,0,,0,0,0,0,1,0,0,0,0,0,0",
-            "6@x,7,2,1,10000,17,10500,30000,120000,2,0,0,1,0,0,2,1,0",
+            "6@x,9,2,1,10000,12,10500,30000,180000,2,2,0,1,0,0,2,1,0",
         ];
         assert_eq!(rows(Table::Queues), wanted);
     }
 
     #[test]
-    fn an_agent_has_not_missed_a_caller_that_gave_up() {
-        assert_eq!(rows(Table::Agents), ["10@x,6@x,3,1,1,1,120000"]);
+    fn an_agent_has_missed_only_the_calls_that_it_left_ringing_or_declined() {
+        assert_eq!(rows(Table::Agents), ["10@x,6@x,4,1,1,1,180000"]);
     }
 
     #[test]
@@ -385,6 +402,7 @@ mod tests {
         let ends: Vec<_> = rows.iter().map(|row| row.split_once("Z,").unwrap().1).collect();
         let wanted = [
             "'0302222222,,callback,6000,no",
+            "4,,timeout,20000,no",
             "'0303333333,,abandoned,30000,yes",
             "anonymous,,abandoned,1000,no",
         ];

@@ -317,6 +317,12 @@ impl<'a> Record<'a> {
                 // A caller may have inherited a part of its wait from the party that has transferred it.
                 wait_ms: cdr.wait_ms().map(|own_ms| own_ms.max(queue.wait_ms)),
                 agent: text(&queue.agent).to_owned(),
+                is_unserved: match cdr.wait_ms() {
+                    Some(_) => cdr.cause != Some(EndCause::Transferred),
+                    None => cdr.answered.is_none(),
+                },
+                // A node that takes a call over does not know its attempts.
+                is_unsent: cdr.attempts.is_empty() && cdr.takeovers.is_empty(),
             }),
             ..pb::PastCall::default()
         };

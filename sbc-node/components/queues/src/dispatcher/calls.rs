@@ -115,13 +115,15 @@ impl Dispatcher {
         let has_greeting = self.plan.queue(queue).is_some_and(|it| it.greeting.is_some());
         let standing = Standing::new(has_greeting && waiting.succeeds.is_none());
         // A caller that calls again before it is called back has its former place.
+        let mut priority = self.plan.queue(queue).map_or(0, |it| it.priority_of(caller, dialled));
         if let Some(ticket) = self.ticket(queue, caller) {
             since_ms = ticket.since_ms;
+            priority = priority.max(ticket.priority);
         }
         let mut row = CallerRow {
             standing,
             queue: queue.clone(),
-            priority: self.plan.queue(queue).map_or(0, |queue| queue.priority_of(caller, dialled)),
+            priority,
             since_ms,
             caller: caller.clone(),
             node: self.node,

@@ -20,7 +20,7 @@ pub(super) enum AudioError {
     TooLong,
     #[error("the file is {0}; save it as WAV or MP3")]
     OtherFormat(&'static str),
-    #[error("the file is neither WAV nor MP3")]
+    #[error("the file does not begin as a WAV or MP3 file does; save it as one of them")]
     Unknown,
     #[error("the MP3 file is damaged, or is joined from parts of different formats; save it again")]
     Damaged,
@@ -37,6 +37,9 @@ pub(super) fn to_wav(file: &[u8]) -> Result<Vec<u8>, AudioError> {
         return Err(AudioError::TooLarge);
     }
     let audio = without_id3(file);
+    // Some taggers overwrite a tag with zeros. MP4 begins with fewer.
+    let zeros = audio.iter().take_while(|byte| **byte == 0).count();
+    let audio = if zeros > 3 { &audio[zeros..] } else { audio };
     let (rate_hz, samples) = match read_wav(audio) {
         Ok(read) => read,
         Err(SoundError::OtherFormat("MP3")) => read_mp3(audio)?,
@@ -94,6 +97,7 @@ mod tests {
         let tagged: [&[u8]; 6] =
             [b"ID3\x03\0\0\0\0\x10\0", &TONE[..2_048], &[0; 100], TONE, b"TAG", &[b' '; 125]];
         assert_eq!(heard(&tagged.concat()), (ms, hz));
+        assert_eq!(heard(&[&[0; 512], TONE].concat()), (ms, hz));
         assert_eq!(heard(&to_wav(TONE).unwrap()), (ms, hz));
         assert!(heard(&[TONE, TONE].concat()).0 >= 2 * ms);
     }

@@ -63,7 +63,7 @@ impl Filter {
 
 pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
     let question = rpc!(QueuesClient.report(filter.request()));
-    let report = match visit.ask.patiently(question, REPORT_WITHIN).await {
+    let report = match visit.ask.read_within(question, REPORT_WITHIN).await {
         Ok(report) => report,
         Err(status) => {
             return visit.problem(http_status(&status), "No report", explanation(&status));
@@ -162,13 +162,14 @@ fn agents(all: &[pb::AgentFigures]) -> Table {
 
 fn abandoned(all: &[pb::AbandonedCall]) -> Table {
     let titles = ["Caller", "Time", "Queue", "State", "Waited"];
-    let table = Table::new(&titles, "No caller gave up in this period.").numbers(4..5);
+    let table = Table::new(&titles, "No caller was lost in this period.").numbers(4..5);
     let mut table = table.narrow(&[0, 1], &[3, 4]);
     for call in all {
         let state = match call.outcome.as_str() {
             _ if call.reached => badge(Tone::Good, "reached since"),
             "callback" => badge(Tone::Warn, "not called back"),
-            _ => badge(Tone::Warn, "gave up"),
+            "abandoned" => badge(Tone::Warn, "gave up"),
+            outcome => badge(Tone::Warn, format!("hung up on: {outcome}")),
         };
         let cells = [
             text(format!("{} {}", call.caller, call.caller_name).trim_end()),

@@ -16,8 +16,8 @@ use crate::media::{Play, PlayMode, Side};
 use crate::queues::{CallReport, CallbackOrder, CallbackResult, QueueOutcome, QueueVisit};
 use crate::user_id::UserId;
 
-/// The time for which the caller's phone rings.
-const RING: Duration = Duration::from_secs(40);
+/// The caller's phone rings no longer, since an agent waits meanwhile.
+const RING_MAX: Duration = Duration::from_secs(40);
 
 impl CallTable {
     /// Calls the agent. `ticket` is the number under which the end is reported.
@@ -50,7 +50,8 @@ impl Call {
         let agent = Some(order.agent.clone());
         let visit =
             QueueVisit { agent, ..QueueVisit::new(order.queue.clone(), QueueOutcome::CalledBack) };
-        let target = TargetKind::Member(Member { ring: RING, is_together: false }, Box::new(visit));
+        let ring = cx.env.config.calls.ring_timeout.min(RING_MAX);
+        let target = TargetKind::Member(Member { ring, is_together: false }, Box::new(visit));
         self.bridge().connect_callback(cx, UserId::new(&*order.queue), &order.to, target)?;
         // The call to the caller takes the place of this one in the queue's limits.
         self.give_up_permits();
