@@ -74,6 +74,12 @@ fn explain(record: &ShownCall, cause: &EndCause) -> Option<(String, &'static str
             "The ladder shows whose refresh is missing. If calls always end after the same time, look for a \
              firewall that forgets the connection.",
         ),
+        EndCause::MediaTimeout if record.bot.is_some() => (
+            "No audio came from the other side of the bot for so long that the call was ended."
+                .to_owned(),
+            "Check whether that phone lost the network. The bot's own audio does not count. `media-timeout` \
+             sets the time.",
+        ),
         EndCause::MediaTimeout => (
             "No audio came from either side for so long that the call was ended.".to_owned(),
             "Check whether the phones lost the network, or send their audio by another route. `media-timeout` \

@@ -150,6 +150,7 @@ mod tests {
             (bot(json!({ "lost": true, "close_code": 1_011 })), "bot-lost", "with code 1011"),
             (bot(json!({ "mistake": "it is not JSON" })), "bot-message", "alpha sent a bad"),
             (bot(json!({ "lost": true, "script_fault": "Loop" })), "bot-script", "written: Loop."),
+            (record(json!({ "cause": "media-timeout", "bot": {} })), "media-timeout", "of the bot"),
             (bot(json!({ "reconnections": 1 })), "bot-reconnected", "was lost once"),
             (bot(json!({ "dropped_ms": 1_500 })), "bot-audio", "1.5 s of the audio"),
             (
