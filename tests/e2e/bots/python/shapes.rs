@@ -86,7 +86,7 @@ fn bots_in_the_shapes_of_public_ones_run_with_only_another_base_url() {
     const TEST: &str = "the shapes of public bots";
     let Some(python) = python(TEST).filter(|_| can_make_namespaces(TEST)) else { return };
     let folder = tempfile::tempdir().expect("a folder");
-    let (dir, authority) = (folder.path(), Authority::default());
+    let (dir, authority) = (folder.path(), Authority::named("the bots' authority"));
     authority.issue(&for_names(&[HOST])).write(dir, "bot");
     authority.issue(&for_names(&[NODE])).write(dir, "node");
     authority.write(&dir.join("ca.pem"));

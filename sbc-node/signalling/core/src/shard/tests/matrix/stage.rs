@@ -390,7 +390,9 @@ impl Stage {
             all.as_flattened().iter().sum::<usize>()
         };
         let legs = [&call.a].into_iter().chain(&call.b);
-        let legs = legs.filter(|leg| *leg.leg.trunk != *TrunkConfig::WAITING_ROOM);
+        // The queues and the bot are inside the process, and their trunks have no timer.
+        let legs =
+            legs.filter(|leg| ![TrunkConfig::WAITING_ROOM, "two"].contains(&&*leg.leg.trunk));
         let before: Vec<_> = legs.map(|leg| (leg, requests(self, leg))).collect();
         for _ in 0..SESSION.as_secs() / 5 {
             self.c.h.w.ms(5_000);
