@@ -97,7 +97,7 @@ impl Dialog {
             return Err(NotCalled::Headers);
         }
         add_fitting(&mut parameters, unless_fixed(settings.sip_headers.clone(), settings));
-        let target = format!("sip:{}@{sbc}", sip::escape_user(to));
+        let target = uri_at(to, &sbc.to_string());
         Ok(Dialog {
             contact: contact(peer, &parameters, None),
             parameters,
@@ -225,9 +225,7 @@ impl Dialog {
         if is_uri(to) {
             return to.to_owned();
         }
-        let sbc = UriRef::parse(&self.target).map_or("invalid", |uri| uri.host());
-        let (user, host) = to.rsplit_once('@').filter(is_address).unwrap_or((to, sbc));
-        format!("sip:{}@{host}", sip::escape_user(user))
+        uri_at(to, UriRef::parse(&self.target).map_or("invalid", |uri| uri.host()))
     }
 }
 
@@ -242,6 +240,12 @@ fn is_uri(to: &str) -> bool {
     to.len() <= URI_BYTES_MAX
         && to.bytes().all(is_plain)
         && UriRef::parse(to).is_ok_and(|uri| uri.scheme() != Scheme::Other)
+}
+
+/// The URI of a number or a user at the SBC, or of a user with its domain.
+fn uri_at(to: &str, sbc: &str) -> String {
+    let (user, host) = to.rsplit_once('@').filter(is_address).unwrap_or((to, sbc));
+    format!("sip:{}@{host}", sip::escape_user(user))
 }
 
 /// Whether the parts of a target are those of `100@b.example`.

@@ -47,9 +47,11 @@ fn new_call(setup: &Setup) -> NewCall {
 }
 
 fn outgoing(fields: &str) -> (World, Message) {
-    let setup = scripted(Some(created(&format!("{CREATE}&{fields}")).unwrap()), None);
+    let row = created(&format!("{fields}&{CREATE}")).unwrap();
+    let (to, caller) = (row.to.clone(), row.from.clone());
+    let setup = scripted(Some(row), None);
     let new = new_call(&setup);
-    let call = OutgoingCall { to: "1".into(), caller: "2".into(), ..OutgoingCall::default() };
+    let call = OutgoingCall { to, caller, ..OutgoingCall::default() };
     let now = Instant::now();
     let mut w = World::of(now, Session::calling(now, setup, &new, call).unwrap());
     let invite = w.sip.pop().expect("an INVITE");
@@ -416,6 +418,29 @@ fn an_outgoing_call_asks_for_its_script_at_the_answer_and_reports_each_status() 
     assert_eq!(w.callbacks("CallStatus"), ["initiated", "ringing", "in-progress", "completed"]);
     assert_eq!(w.callbacks("SequenceNumber"), ["0", "1", "2", "3"]);
     assert_eq!(w.callbacks("Timestamp")[0], "Tue, 14 Nov 2023 22:13:20 +0000");
+}
+
+#[test]
+fn an_outgoing_call_may_go_to_a_number_as_people_write_it_or_to_a_uri() {
+    for (to, uri) in
+        [("(030)+555-1", "sip:0305551@127.0.0.9"), ("sip:a@b.example", "sip:a@b.example")]
+    {
+        assert_eq!(outgoing(&format!("To={to}")).1.request_uri_str(), uri);
+    }
+}
+
+#[test]
+fn a_listener_gets_the_first_stream_of_its_webhook_and_has_no_row() {
+    let mut w = listening(scripted(None, None));
+    w.document("<Say>a</Say><Redirect>/next</Redirect>");
+    w.document("<Say>a</Say><Start><Stream url='/text'/></Start><Dial>1</Dial>");
+    assert_eq!(w.handshake().url, "wss://bot.example/text");
+    w.link(LinkEvent::Opened);
+    assert_eq!(w.events("start")[0]["tracks"], json!(["inbound"]));
+    w.core("ACK", 1, "");
+    w.core("BYE", 2, "");
+    assert_eq!(w.statuses(), [100, 200, 200]);
+    assert!(w.script.iter().all(|order| *order == ScriptOrder::Abandon), "{:?}", w.script);
 }
 
 #[test]
