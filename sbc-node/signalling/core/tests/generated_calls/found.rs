@@ -467,6 +467,19 @@ fn bandwidth() -> Vec<(&'static str, Script)> {
             script(&[light, limited], &[by(0, Call), by(1, Invite(Hold))]),
         ),
         (
+            "a peer adds such video in the place of a stream that only a former target had",
+            script(
+                &[
+                    (
+                        &[Pcma],
+                        &[Supports100rel, LateOffer, VideoFirst, VideoByAs, TrunkLimitsBandwidth],
+                    ),
+                    (&[Pcma], &[Supports100rel, VideoFirst]),
+                ],
+                &[by(0, ForwardedCall), by(1, Invite(AskForOffer))],
+            ),
+        ),
+        (
             "such a peer is transferred to a target that takes that video, and then consults",
             script(
                 &[light, limited, heavy],

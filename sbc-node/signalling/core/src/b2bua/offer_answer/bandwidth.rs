@@ -114,8 +114,8 @@ impl Media {
     }
 }
 
-/// The places of the video in a further offer that states no more than its writer has stated before. That
-/// may have been in an answer, which is not admitted, so the offer may lose such a stream and go on.
+/// The places of the video in a further offer that is new, or states no more than its writer has stated
+/// before. That may have been in an answer, which is not admitted, so the offer may lose such a stream and go on.
 pub(super) fn unraised_video(offer: &Sdp<'_>, p: &Passing<'_>) -> Vec<usize> {
     if p.writer.trunk.config.max_kbps.or(p.reader.trunk.config.max_kbps).is_none() {
         return Vec::new();
@@ -128,7 +128,7 @@ pub(super) fn unraised_video(offer: &Sdp<'_>, p: &Passing<'_>) -> Vec<usize> {
         Some(video.kbps_with(None, sdp.sizing(false)))
     };
     let is_unraised = |index: &usize| {
-        kbps(offer, *index).zip(kbps(&former, *index)).is_some_and(|(new, old)| new <= old)
+        kbps(offer, *index).is_some_and(|new| kbps(&former, *index).is_none_or(|old| new <= old))
     };
     (0..offer.media().len()).filter(is_unraised).collect()
 }
