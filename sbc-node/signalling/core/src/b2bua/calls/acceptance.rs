@@ -17,6 +17,8 @@ use crate::contract::{EndCause, EndedBy};
 use crate::media::{Latch, Side};
 use crate::queues::Acceptance;
 
+const NOT_ACCEPTED: &str = "Not Accepted";
+
 /// The question for the party on leg `b`, which has answered; `None` if it is connected at once, as a
 /// registered phone and a bot are.
 pub(super) fn question_for(cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> Option<Acceptance> {
@@ -54,7 +56,7 @@ impl Call {
             return;
         };
         if services.last_digit.is_none_or(|last| last.digit.key() != key) {
-            return self.drop_agent(cx, 603, "Not Accepted");
+            return self.drop_agent(cx, 603, NOT_ACCEPTED);
         }
         self.media.end_services(cx);
         let call = self.key();
@@ -65,6 +67,11 @@ impl Call {
         cx.env
             .transfers
             .extend(setup.referred.as_ref().map(|it| Step::Answered { by: it.by, call }));
+    }
+
+    /// The agent or its mailbox has ended the call without a key, and needs no BYE.
+    pub(super) fn agent_hung_up(&mut self, cx: &mut Cx<'_>) {
+        self.fail(cx, 603, NOT_ACCEPTED, None, None, EndedBy::Callee);
     }
 
     fn drop_agent(&mut self, cx: &mut Cx<'_>, status: u16, reason: &str) {

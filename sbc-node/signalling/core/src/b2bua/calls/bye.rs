@@ -73,6 +73,9 @@ impl Call {
                     dialer.fork_hangs_up(cx, fork, &pending.request);
                 }
             }
+            (Phase::Setup(_), Side::B) if self.view().awaited_key().is_some() => {
+                self.agent_hung_up(cx);
+            }
             (Phase::Setup(setup), Side::A)
                 if setup.forks().count() > 1 && !setup.has_one_dialog =>
             {

@@ -20,10 +20,15 @@ fn queue(agents: &[&str]) -> Queue {
     Queue::new("music".into(), addresses(agents))
 }
 
-/// The phones' trunk has the default, which passes a REFER on. Only the carrier's accepts `X-Case`.
+/// The phones' trunk has the default, which passes a REFER on.
 fn with(queues: Vec<(&'static str, Queue)>) -> Centre {
+    with_transfers(Transfers::Pass, queues)
+}
+
+/// Only the carrier's trunk accepts `X-Case`, and only that of the phones passes it.
+fn with_transfers(transfers: Transfers, queues: Vec<(&'static str, Queue)>) -> Centre {
     let mut settings = hoster();
-    settings.one.transfers = Transfers::Pass;
+    settings.one.transfers = transfers;
     settings.one.headers.pass = vec!["X-*".into()];
     settings.pbx.headers.accept = vec!["X-Case".into()];
     let ring = Duration::from_secs(20);
@@ -120,9 +125,8 @@ fn reception(c: &mut Centre) -> (String, End) {
 /// It holds that call, and dials a queue or a slot.
 fn consults(c: &mut Centre, first: &mut End, name: &str) -> End {
     first.sends(c, "INVITE", &sdp(&format!("{}a=sendonly\n", SDP_B.replace("bob 1 1", "bob 1 2"))));
-    c.dials(A100, name);
+    assert_eq!(c.dials(A100, name), Some(200), "{}", c.h.w.ladder);
     c.wait_s(1);
-    assert_eq!(A100.status(&c.h.w), Some(200), "{}", c.h.w.ladder);
     End::calling(c)
 }
 
@@ -256,7 +260,8 @@ fn the_agent_gets_the_name_of_the_queue_and_the_headers_of_the_caller_also_after
 
 #[test]
 fn no_header_of_a_caller_reaches_another_tenant_or_a_trunk_that_does_not_pass_it() {
-    let mut c = with(vec![("600", queue(&["100"])), ("601", queue(&[MOBILE]))]);
+    let queues = vec![("600", queue(&["100"])), ("601", queue(&[MOBILE]))];
+    let mut c = with_transfers(Transfers::CarryOut, queues);
     let caller = c.h.carrier_dials("sip:+4930111600@10.0.0.9", "X-Case: 17\n");
     c.settle();
     End::called(Who::B, &c.takes(A100, &caller)).transfers(&mut c, "+4940222100", None);
