@@ -157,7 +157,10 @@ impl Two {
         let offers = orders.filter_map(|(call, order)| match order {
             QueueOrder::Call { to, .. } => Some((*call, &**to)),
             QueueOrder::CallBack(order) => Some((*call, &*order.agent)),
-            QueueOrder::Announce(_) | QueueOrder::Withdraw | QueueOrder::HangUp(_) => None,
+            QueueOrder::Announce(_)
+            | QueueOrder::Withdraw
+            | QueueOrder::CallOff
+            | QueueOrder::HangUp(_) => None,
         });
         offers.collect()
     }

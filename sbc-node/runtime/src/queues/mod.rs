@@ -219,7 +219,7 @@ impl Queues {
             Output::Order(call, order) => {
                 let call = CallId(call.0);
                 let shard = match order {
-                    QueueOrder::CallBack(_) => {
+                    QueueOrder::CallBack(_) | QueueOrder::CallOff => {
                         usize::from(call.0.to_le_bytes()[0]).checked_rem(self.shards.len())
                     }
                     _ => self.calls.shard_of(call),

@@ -5,7 +5,8 @@
 //! adopts the ticket by a write that fails if the row has changed.
 
 use sbc_queue_types::{
-    Address, CallRef, CallReport, CallState, CallbackResult, Miss, QueueOutcome, WaitingCaller,
+    Address, CallRef, CallReport, CallState, CallbackResult, Miss, QueueOrder, QueueOutcome,
+    WaitingCaller,
 };
 
 use super::Dispatcher;
@@ -144,10 +145,13 @@ impl Dispatcher {
 
     /// Ends a ticket whose caller waits in the queue again, in the ticket's place.
     fn yield_to(&mut self, now_ms: u64, call: CallRef, ticket: CallRef) {
-        let Some(held) = self.caller(ticket).filter(|held| held.agent().is_none()) else { return };
+        let Some(held) = self.caller(ticket) else { return };
         let is_heir =
             self.table.caller(call).is_some_and(|row| row.since_ms == held.waiting().since_ms);
         if is_heir && held.callback().is_some_and(|callback| callback.asked_in != call) {
+            if held.agent().is_some() {
+                self.out.push_back(Output::Order(ticket, QueueOrder::CallOff));
+            }
             self.end_ticket(now_ms, ticket, CallbackEnd::Returned);
         }
     }

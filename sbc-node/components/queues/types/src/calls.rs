@@ -85,6 +85,9 @@ pub enum QueueOrder {
     HangUp(QueueOutcome),
     /// Its number is that of no call, and any shard may carry it out.
     CallBack(Box<CallbackOrder>),
+    /// Ends the calls of the `CallBack` with this number, unless the caller has answered. It goes to the same
+    /// shard.
+    CallOff,
 }
 
 /// The state of the cluster that a shard needs for new calls and for BLF.

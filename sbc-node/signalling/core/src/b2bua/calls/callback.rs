@@ -10,8 +10,11 @@ use super::call::Call;
 use crate::b2bua::call::{Member, Obstacle, TargetKind};
 use crate::b2bua::env::{Cx, OfferProgress, new_call_id, queue_plan};
 use crate::b2bua::served::queues::report;
+use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::setup::callback::AgentCall;
+use crate::b2bua::view::CallViews;
 use crate::call_id::CallId;
+use crate::contract::EndedBy;
 use crate::media::{Play, PlayMode, Side};
 use crate::queues::{CallReport, CallbackOrder, CallbackResult, QueueOutcome, QueueVisit};
 use crate::user_id::UserId;
@@ -35,6 +38,16 @@ impl CallTable {
         known.offer = Some(progress);
         known.callback = Some(Box::new((ticket, order.clone())));
         self.with_dialer(cx, key, |dialer, cx| dialer.try_next(cx));
+    }
+
+    /// Ends the attempt for a ticket. The agent has missed nothing.
+    pub(super) fn call_off(&mut self, cx: &mut Cx<'_>, ticket: CallId) {
+        let mut calls = cx.users.queues.calls.iter();
+        let found = calls.find(|(_, it)| it.callback.as_ref().is_some_and(|it| it.0 == ticket));
+        let Some(key) = found.and_then(|(id, _)| self.key_of(*id)) else { return };
+        self.with(cx, key, |call, cx| {
+            call.end(cx, EndedBy::Caller, Some(Side::A), Some(ELSEWHERE))
+        });
     }
 }
 

@@ -23,6 +23,9 @@ impl CallTable {
         if let QueueOrder::CallBack(order) = order {
             return self.call_back(cx, id, order);
         }
+        if *order == QueueOrder::CallOff {
+            return self.call_off(cx, id);
+        }
         let key = self.key_of(id).filter(|_| cx.users.queues.calls.contains_key(&id));
         match key {
             Some(key) if *order == QueueOrder::Withdraw => self.withdraw_offer(cx, key),
@@ -96,7 +99,7 @@ impl Call {
                 self.facts.queue_result(None, *outcome);
                 self.dismiss(cx, &queue, *outcome);
             }
-            QueueOrder::Withdraw | QueueOrder::CallBack(_) => {}
+            QueueOrder::Withdraw | QueueOrder::CallBack(_) | QueueOrder::CallOff => {}
             QueueOrder::Call { serial, to, ring, outcome } => {
                 let agent = ring.map(|_| to.clone());
                 let offer = QueueVisit {

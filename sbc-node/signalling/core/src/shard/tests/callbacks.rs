@@ -183,6 +183,28 @@ fn a_caller_that_calls_again_has_its_former_place_and_is_not_called_back() {
 }
 
 #[test]
+fn a_caller_that_calls_again_during_an_attempt_ends_it() {
+    for has_agent_answered in [false, true] {
+        let mut c = paused(hoster(), queue());
+        books(&mut c);
+        c.dials(A100, "%2346%23");
+        let first = c.responds(A100, if has_agent_answered { 200 } else { 180 });
+        let ringing = has_agent_answered.then(|| caller_responds(&mut c, 180));
+        let again = c.caller("600");
+        c.wait_s(1);
+        let end = if has_agent_answered { "BYE" } else { "CANCEL" };
+        assert_eq!(c.got(Who::B, first.call_id().unwrap(), end).len(), 1, "{}", c.h.w.ladder);
+        if let Some(ringing) = ringing {
+            assert_eq!(c.got(Who::A, ringing.call_id().unwrap(), "CANCEL").len(), 1);
+        }
+        c.takes(A100, &again);
+        c.hangs_up(&again);
+        c.assert_empty();
+        assert_eq!(calls_back(&c).len(), usize::from(has_agent_answered));
+    }
+}
+
+#[test]
 fn a_callback_that_waits_too_long_is_given_up() {
     let mut queue = queue();
     queue.callback.as_mut().unwrap().wait_max = Duration::from_secs(10);
