@@ -93,6 +93,12 @@ impl Gateway {
                 tracing::info!(%call, %trunk, %to, "a bot has started a call");
                 Ok(row.resource(&bot.settings, &call))
             }
+            // A callee may refuse at once, and a bot expects that in its callback.
+            Err(NotCalled::Refused { call, status, .. })
+                if Status::of_failure(status) != Status::Failed =>
+            {
+                Ok(row.resource(&bot.settings, &call))
+            }
             Err(why @ (NotCalled::Number | NotCalled::Headers)) => {
                 Err(CallsError::bad_request(BAD_NUMBER, why))
             }

@@ -60,11 +60,11 @@ impl ScriptWorker {
     pub(crate) fn carry_out(&mut self, order: ScriptOrder) {
         let (bot, web) = (Arc::clone(&self.bot), Arc::clone(&self.callbacks.web));
         match order {
-            ScriptOrder::Fetch(request) => {
+            ScriptOrder::Fetch(mut request) => {
                 self.job = Some(Box::pin(async move {
-                    let verbs = web.document(request).await;
+                    let verbs = web.document(&mut request).await;
                     *bot.health.webhook_failure.lock() = verbs.as_ref().err().map(Fault::in_full);
-                    ScriptEvent::Fetched(verbs)
+                    ScriptEvent::Fetched(verbs, request.cookies)
                 }));
             }
             ScriptOrder::Load(clip) => {

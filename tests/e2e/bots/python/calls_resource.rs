@@ -138,8 +138,8 @@ fn twilios_libraries_create_fetch_and_update_only_their_own_calls_on_any_node() 
         assert_eq!(guesser.ask(&three, third, ["fetch", &sid], &none)["code"], 20_003);
 
         if method == "GET" {
-            let ringing = sid_of(creator.ask(&three, holder, ["create", ""], &call("5", method)));
             let mut absent = phone(5_080);
+            let ringing = sid_of(creator.ask(&three, holder, ["create", ""], &call("5", method)));
             absent.invited();
             absent.respond("180 Ringing");
             assert_eq!(creator.ask(&three, third, ["fetch", &ringing], &none)["to"], "5");

@@ -7,6 +7,7 @@
 //! ```
 
 pub(crate) mod clip;
+pub(crate) mod cookies;
 pub(crate) mod fault;
 pub(crate) mod forms;
 pub(crate) mod hosts;

@@ -8,6 +8,7 @@ use sbc_table::{JsonRow, Kind, item_kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::cookies::Cookies;
 use super::verb::{Stream, Target, Verb};
 
 const API_VERSION: &str = "2010-04-01";
@@ -98,6 +99,7 @@ pub(crate) struct Detection {
 pub struct Request {
     pub(crate) target: Target,
     pub(crate) fields: Parameters,
+    pub(crate) cookies: Cookies,
 }
 
 /// Only the node that has the call writes it. Its key is [`key`].
@@ -125,6 +127,7 @@ pub struct CallRow {
     pub(crate) verbs: VecDeque<Verb>,
     /// It is asked in place of the next document, if that fails.
     pub(crate) fallback: Option<Target>,
+    pub(crate) cookies: Cookies,
     /// The streams of `<Start>` that are open.
     pub(crate) started: Vec<Stream>,
     /// The first verb is a `<Dial>` whose target has answered in a second call of the gateway.
@@ -201,6 +204,7 @@ impl CallRow {
             self.started.clear();
             self.callback = None;
             self.fallback = None;
+            self.cookies = Cookies::default();
             self.detection = None;
         }
         request
@@ -245,6 +249,7 @@ impl CallRow {
         Request {
             target,
             fields: fields.map(|(name, value)| (name.into(), value.into())).collect(),
+            cookies: self.cookies.clone(),
         }
     }
 

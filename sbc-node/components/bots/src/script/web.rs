@@ -14,6 +14,7 @@ use sha1::Sha1;
 use tokio::sync::Semaphore;
 
 use super::clip::{self, FILE_BYTES_MAX};
+use super::cookies::Cookies;
 use super::fault::{Fault, Source, SourceError};
 use super::hosts::{Hosts, Scheme};
 use super::row::Request;
@@ -24,6 +25,8 @@ use super::verb::{Clip, Verb};
 /// The standard rules of web application firewalls refuse a request without one.
 pub(crate) const USER_AGENT: &str = "sbc";
 const REDIRECTIONS_MAX: usize = 3;
+/// The cookies that are read of one response.
+const COOKIES_MAX: usize = 16;
 /// A file may be large, and its server may be making it while it is read.
 const FILE_WITHIN: Duration = Duration::from_secs(15);
 /// The clips of one bot that are loaded at once, which bounds their memory. A slow server of one bot then
@@ -61,7 +64,8 @@ impl Web {
         })
     }
 
-    pub(crate) async fn document(&self, request: Request) -> Result<Vec<Verb>, Fault> {
+    /// It leaves the new cookies in the request.
+    pub(crate) async fn document(&self, request: &mut Request) -> Result<Vec<Verb>, Fault> {
         let fetching = self.fetch(Source::Webhook, request, DOCUMENT_BYTES_MAX);
         let (url, response) = within(self.timeout, Source::Webhook, fetching).await?;
         let hosts = Arc::clone(&self.hosts);
@@ -83,8 +87,9 @@ impl Web {
                     (file.map_err(|error| source.fault(error))?, String::new())
                 }
                 Clip::File(target) => {
-                    let request = Request { target, fields: Parameters::new() };
-                    let (_, response) = self.fetch(source, request, FILE_BYTES_MAX).await?;
+                    let mut request =
+                        Request { target, fields: Parameters::new(), cookies: Cookies::default() };
+                    let (_, response) = self.fetch(source, &mut request, FILE_BYTES_MAX).await?;
                     let kind = response.header("content-type").unwrap_or_default().to_owned();
                     (response.body, kind)
                 }
@@ -98,8 +103,8 @@ impl Web {
     }
 
     /// Sends a callback, whose reply means nothing.
-    pub(crate) async fn notify(&self, request: Request) -> Result<(), Fault> {
-        let sending = self.fetch(Source::Webhook, request, DOCUMENT_BYTES_MAX);
+    pub(crate) async fn notify(&self, mut request: Request) -> Result<(), Fault> {
+        let sending = self.fetch(Source::Webhook, &mut request, DOCUMENT_BYTES_MAX);
         within(self.timeout, Source::Webhook, sending).await.map(drop)
     }
 
@@ -107,15 +112,21 @@ impl Web {
     async fn fetch(
         &self,
         source: Source,
-        Request { target, mut fields }: Request,
+        Request { target, fields, cookies }: &mut Request,
         bytes_max: usize,
     ) -> Result<(Url, HttpResponse), Fault> {
         let mut url = self.hosts.admit(None, &target.url, Scheme::Http)?;
         let mut method = target.method;
         for _ in 0..=REDIRECTIONS_MAX {
-            let request = self.request(url.clone(), method, &fields);
+            let mut request = self.request(url.clone(), method, fields);
+            if let Some(header) = cookies.header(&url) {
+                request = request.header("Cookie", header);
+            }
             let response = self.client.send_bounded(request, bytes_max).await;
             let response = response.map_err(|error| source.fault(cause(&error)))?;
+            for header in response.headers.get_all("set-cookie").iter().take(COOKIES_MAX) {
+                cookies.set(&url, header.to_str().unwrap_or_default());
+            }
             let location = match (response.status, response.header("location")) {
                 (200..=299, _) => return Ok((url, response)),
                 (301..=303 | 307 | 308, Some(location)) => location,
@@ -259,7 +270,7 @@ mod tests {
 
     fn request(url: String, method: HttpMethod) -> Request {
         let fields = [("To".to_owned(), "+1".to_owned())].into();
-        Request { target: Target { url, method }, fields }
+        Request { target: Target { url, method }, fields, cookies: Cookies::default() }
     }
 
     #[test]
@@ -275,9 +286,9 @@ mod tests {
         let (other, mut at_other) = server(vec![TWIML.into()]).await;
         let moved = format!("307 Moved\r\nLocation: {other}/b/c\r\n\r\n");
         let (own, mut at_own) = server(vec![moved.into()]).await;
-        let request = request(format!("{own}/a"), HttpMethod::Post);
+        let mut request = request(format!("{own}/a"), HttpMethod::Post);
         let signed = signature(&Secret::new("12345"), &format!("{other}/b/c"), &request.fields);
-        let verbs = web(&own, FILE_WITHIN).document(request).await;
+        let verbs = web(&own, FILE_WITHIN).document(&mut request).await;
         let next = Target { url: format!("{other}/b/next"), method: HttpMethod::Post };
         assert_eq!(verbs, Ok(vec![Verb::redirect(next)]));
         assert!(at_own.recv().await.unwrap().contains("Bearer t0"));
@@ -291,7 +302,7 @@ mod tests {
         let (url, mut requests) = server(vec![TWIML.into(), file]).await;
         let web = web(&url, FILE_WITHIN);
         let with_user = format!("{}/a?b=1", url.replace("//", "//u:p@"));
-        web.document(request(with_user, HttpMethod::Get)).await.unwrap();
+        web.document(&mut request(with_user, HttpMethod::Get)).await.unwrap();
         let whole = format!("{url}/a?b=1&To=%2B1");
         let signed = signature(&Secret::new("12345"), &whole, &Parameters::new());
         let first = requests.recv().await.unwrap();
@@ -299,6 +310,19 @@ mod tests {
         let clip = Clip::File(Target { url: format!("{url}/f"), method: HttpMethod::Get });
         assert_eq!(web.clip(clip, None).await, Ok(vec![0xff; 160]));
         assert!(requests.recv().await.unwrap().starts_with("GET /f HTTP"));
+    }
+
+    #[tokio::test]
+    async fn a_cookie_of_one_document_goes_with_the_next_request() {
+        let first = TWIML.replace("OK", "OK\r\nSet-Cookie: session=abc; Path=/");
+        let (url, mut requests) = server(vec![first.into(), TWIML.into()]).await;
+        let web = web(&url, FILE_WITHIN);
+        let mut request = request(url, HttpMethod::Post);
+        for has_cookie in [false, true] {
+            web.document(&mut request).await.unwrap();
+            let sent = requests.recv().await.unwrap();
+            assert_eq!(sent.contains("cookie: session=abc\r\n"), has_cookie, "{sent}");
+        }
     }
 
     #[tokio::test]
@@ -316,7 +340,8 @@ mod tests {
             let timeout =
                 if responses.is_empty() { Duration::from_millis(20) } else { FILE_WITHIN };
             let (url, _requests) = server(responses.into_iter().map(Vec::from).collect()).await;
-            let verbs = web(&url, timeout).document(request(url.clone(), HttpMethod::Post)).await;
+            let verbs =
+                web(&url, timeout).document(&mut request(url.clone(), HttpMethod::Post)).await;
             assert_eq!(verbs.unwrap_err().to_string(), cause);
         }
     }

@@ -12,6 +12,7 @@ use super::briefing::{Brief, Note};
 use super::playout::Budget;
 use crate::bot::{ConnectError, Handshake};
 use crate::protocol::Data;
+use crate::script::cookies::Cookies;
 use crate::script::fault::Fault;
 use crate::script::row::{CallRow, Request, Update};
 use crate::script::verb::{Clip, Verb};
@@ -152,7 +153,7 @@ pub enum ScriptOrder {
 }
 
 pub enum ScriptEvent {
-    Fetched(Result<Vec<Verb>, Fault>),
+    Fetched(Result<Vec<Verb>, Fault>, Cookies),
     /// With µ-law.
     Loaded(Result<Vec<u8>, Fault>),
     /// It may come more than once.

@@ -212,7 +212,10 @@ impl Session {
 
     pub(super) fn take_script_event(&mut self, now: Instant, event: ScriptEvent) {
         self.with_script(|session, script| match event {
-            ScriptEvent::Fetched(verbs) => session.take_document(now, script, verbs),
+            ScriptEvent::Fetched(verbs, cookies) => {
+                script.row.cookies = cookies;
+                session.take_document(now, script, verbs);
+            }
             ScriptEvent::Loaded(audio) => session.take_clip(now, script, audio),
             ScriptEvent::Update(update) => session.take_update(now, script, *update),
             ScriptEvent::Link(id, event) => session.follow_started(script, id, &event),

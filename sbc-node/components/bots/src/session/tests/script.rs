@@ -72,7 +72,7 @@ impl World {
 
     fn document(&mut self, verbs: &str) -> Request {
         let request = self.fetch().expect("a request");
-        self.event(ScriptEvent::Fetched(response(verbs)));
+        self.event(ScriptEvent::Fetched(response(verbs), request.cookies.clone()));
         request
     }
 
@@ -411,7 +411,10 @@ fn an_outgoing_call_asks_for_its_script_at_the_answer_and_reports_each_status() 
     let asked = w.fetch().expect("a request");
     assert_eq!(asked.fields["Direction"], "outbound-api");
     assert_eq!(asked.fields["CallStatus"], "in-progress");
-    w.event(ScriptEvent::Fetched(Err(Fault::NotXml)));
+    let mut cookies = asked.cookies;
+    cookies.set(&asked.target.url.parse().unwrap(), "a=1");
+    w.event(ScriptEvent::Fetched(Err(Fault::NotXml), cookies.clone()));
+    assert_eq!(w.row().cookies, cookies);
     assert_eq!(w.document("<Pause length='60'/>").target.url, "https://bot.example/spare");
     w.frames(112);
     w.responds("BYE", 200);
