@@ -254,7 +254,7 @@ pub(crate) struct Setup {
     /// A bot calls for the owner of another call (`setup/briefing.rs`).
     pub(crate) is_briefing: bool,
     /// `None` unless the call comes from a queue or a slot, or its caller means to park another call.
-    pub(crate) stay: Option<Box<Stay>>,
+    pub(crate) stay: Option<Box<QueueStay>>,
     /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
     /// `None` unless a party of the call is prepaid.
@@ -265,19 +265,19 @@ pub(crate) struct Setup {
 
 /// The relation of a new call to a wait in a queue or a slot.
 #[derive(Debug)]
-pub(crate) enum Stay {
+pub(crate) enum QueueStay {
     /// The caller has waited, and brings these headers.
     Ends(Vec<ContextHeader>),
     /// The caller holds a call and has dialled an empty slot, which answers it for an attended transfer.
     Reserves,
 }
 
-impl Stay {
+impl QueueStay {
     /// The headers that the caller brings from a queue or a slot.
     pub(crate) fn context(&self) -> &[ContextHeader] {
         match self {
-            Stay::Ends(context) => context,
-            Stay::Reserves => &[],
+            QueueStay::Ends(context) => context,
+            QueueStay::Reserves => &[],
         }
     }
 }

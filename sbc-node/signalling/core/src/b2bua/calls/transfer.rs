@@ -9,7 +9,7 @@ use super::call::Call;
 use super::{CallTable, visit};
 use crate::b2bua::call::{
     Begin, CallKey, CallTimer, ConnectedIdentity, Facts, FlowRecovery, FormerSession, Initiation,
-    JoinOffer, Leg, Peer, Phase, Recording, Redirections, Referred, Setup, Stage, Stay, Step,
+    JoinOffer, Leg, Peer, Phase, QueueStay, Recording, Redirections, Referred, Setup, Stage, Step,
     Taker, TargetKind, TransferTarget,
 };
 use crate::b2bua::ending::last_record;
@@ -313,7 +313,7 @@ impl CallTable {
                 }
                 if !context.is_empty() {
                     call.facts.context_brought(&context);
-                    setup.stay = Some(Box::new(Stay::Ends(context)));
+                    setup.stay = Some(Box::new(QueueStay::Ends(context)));
                 }
             }
             if let Some(mut dialer) = call.dialer()

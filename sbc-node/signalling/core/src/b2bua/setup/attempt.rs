@@ -10,7 +10,7 @@ use super::parts::Invite;
 use super::visit;
 use super::{preconditions, users};
 use crate::b2bua::call::{
-    Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, Recipient, Scripted, Stay,
+    Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, QueueStay, Recipient, Scripted,
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
@@ -246,7 +246,7 @@ impl Dialer<'_> {
             replaced: setup.replaced.as_ref(),
             diverted: &search.redirections.diverted,
             transferor: setup.referred.as_ref().and_then(|referred| referred.diverting(hop)),
-            context: setup.stay.as_deref().map_or(&[][..], Stay::context),
+            context: setup.stay.as_deref().map_or(&[][..], QueueStay::context),
             attestation: setup.attestation,
             vector: self.account.facts.billing().vector.as_deref(),
             offer: offer.as_deref(),

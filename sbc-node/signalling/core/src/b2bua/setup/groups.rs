@@ -7,7 +7,7 @@
 use super::redirect::diverting_uri;
 use super::{loops, users, visit};
 use crate::b2bua::call::{
-    Contact, Diverted, Failure, Initiation, Member, Owner, Redirection, Search, Stay,
+    Contact, Diverted, Failure, Initiation, Member, Owner, QueueStay, Redirection, Search,
 };
 use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
@@ -112,7 +112,7 @@ impl Dialer<'_> {
     /// behind it. A user that dials the slot picks its call up, or reserves it (`pickup.rs`).
     fn is_parked_in(&self, cx: &Cx<'_>, slot: &UserId) -> bool {
         let redirections = &self.setup.search.redirections;
-        let reserves = matches!(self.setup.stay.as_deref(), Some(Stay::Reserves));
+        let reserves = matches!(self.setup.stay.as_deref(), Some(QueueStay::Reserves));
         if (self.setup.referred.is_none() && !reserves) || redirections.followed > 0 {
             return false;
         }
@@ -129,7 +129,7 @@ impl Dialer<'_> {
         mut visit: QueueVisit,
     ) {
         let from = self.setup.referred.as_ref().map_or(&self.account.a.trunk, |it| &it.trunk);
-        let brought = self.setup.stay.as_deref().map_or(&[][..], Stay::context);
+        let brought = self.setup.stay.as_deref().map_or(&[][..], QueueStay::context);
         let context = visit::context_of(self.setup.invite(), &from.config, brought);
         let room = cx.env.routing.table().trunk_of_leg(TrunkConfig::WAITING_ROOM).cloned();
         let at = self.setup.attempt(number).map(|attempt| attempt.hop);

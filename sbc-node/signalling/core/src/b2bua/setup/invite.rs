@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::b2bua::call::{
     CallKey, ConnectedIdentity, Facts, FinalRefusal, FraudEntry, Initiation, Leg, Negotiation,
-    Owner, Peer, Redirections, Setup, Stay,
+    Owner, Peer, QueueStay, Redirections, Setup,
 };
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse, Routed};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
@@ -396,7 +396,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     let caller = a.user.is_some().then(|| accepted.originator.caller_id().clone());
     let mut setup = Setup {
         replaced: accepted.replaced,
-        stay: candidate.reserves_slot().then(|| Box::new(Stay::Reserves)),
+        stay: candidate.reserves_slot().then(|| Box::new(QueueStay::Reserves)),
         named: candidate.named.clone(),
         attestation: candidate.findings.identity.as_ref().and_then(|found| found.attestation),
         received: received.clone(),
