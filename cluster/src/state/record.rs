@@ -191,7 +191,7 @@ impl DialogKey {
 
     /// The node's rank for this dialog. If the owner is gone, the node with the highest rank takes
     /// the dialog.
-    pub(crate) fn rank(&self, node: NodeId) -> u64 {
+    pub fn rank(&self, node: NodeId) -> u64 {
         spread(self.hash(), node.0)
     }
 }

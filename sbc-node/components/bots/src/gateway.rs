@@ -273,7 +273,7 @@ impl Gateway {
         path: Path,
         brief: &Brief,
     ) -> Result<(), u16> {
-        let new = self.sbc.new_call_beside(path).await.ok_or(503u16)?;
+        let new = self.sbc.new_call_beside(path, &brief.call_sid).await.ok_or(503u16)?;
         let (setup, ports) = self.prepare(&bot, new.id.clone(), Role::Party).ok_or(503u16)?;
         let session = Session::briefing(Instant::now(), setup, &new, brief).map_err(|_| 400u16)?;
         let key: Arc<str> = new.call_id.into();

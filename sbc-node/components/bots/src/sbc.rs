@@ -40,8 +40,8 @@ pub trait Sbc: Send + Sync + 'static {
     /// Names a call of the bot with this [`Path::peer`]. `None` if no shard answers.
     fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>>;
 
-    /// The same for a call on the shard of this path.
-    fn new_call_beside(&self, path: Path) -> BoxFuture<'_, Option<NewCall>>;
+    /// The same for a call that stays with the one of this path and id: on its shard, and in a takeover.
+    fn new_call_beside(&self, path: Path, call: &str) -> BoxFuture<'_, Option<NewCall>>;
 
     /// Has a shard report the dialog in which it has this tag: now, and when the dialog leaves it. The reports
     /// go to [`Gateway::follow_dialog`](crate::Gateway::follow_dialog), and none is lost.

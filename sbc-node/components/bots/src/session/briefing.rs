@@ -52,7 +52,7 @@ pub struct Brief {
     pub(super) errand: Errand,
     /// The caller's dialog, for Target-Dialog.
     pub(super) dialog: String,
-    pub(super) call_sid: String,
+    pub(crate) call_sid: String,
     pub(super) from: String,
     pub(super) transfer: Transfer,
 }

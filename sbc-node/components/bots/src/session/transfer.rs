@@ -30,6 +30,8 @@ const NOTE_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct Transfers {
     state: State,
+    /// It begins once the core has ended the one that the bot has cancelled.
+    next: Option<Box<Transfer>>,
     /// The transfers that have begun on this node.
     count: u32,
     /// The status of the last transfer, if that has failed.
@@ -90,7 +92,9 @@ impl Transfer {
 impl Session {
     /// Whether the call must go on without a stream, because a transfer may still take it.
     pub(super) fn is_transferring(&self) -> bool {
-        !matches!(self.transfers.state, State::Idle) || self.is_accepted()
+        !matches!(self.transfers.state, State::Idle)
+            || self.transfers.next.is_some()
+            || self.is_accepted()
     }
 
     /// Whether the caller waits for a person who is called or briefed.
@@ -102,6 +106,12 @@ impl Session {
         if self.briefing.is_some() || self.transfers.count >= TRANSFERS_MAX {
             self.transfers.last_failure = Some(403);
             return self.report_transfer(403);
+        }
+        if let (State::Cold { end: End::At(_, 487) | End::Asked(487), .. }, None) =
+            (&self.transfers.state, &self.transfers.next)
+        {
+            self.transfers.next = Some(Box::new(transfer));
+            return;
         }
         if self.is_transferring() {
             return self.report_transfer(491);
@@ -148,6 +158,9 @@ impl Session {
 
     /// Gives up the transfer that is under way, unless its target has the caller already.
     pub(super) fn cancel_transfer(&mut self, now: Instant) {
+        if self.transfers.next.take().is_some() {
+            self.report_transfer(487);
+        }
         match &mut self.transfers.state {
             State::Cold { end: end @ (End::Never | End::At(..)), .. } => *end = End::At(now, 487),
             // The briefing learns it in reply to its next note.
@@ -157,6 +170,11 @@ impl Session {
     }
 
     pub(super) fn watch_transfer(&mut self, now: Instant) {
+        if matches!((&self.transfers.state, &self.call), (State::Idle, CallState::Up(_)))
+            && let Some(next) = self.transfers.next.take()
+        {
+            self.transfer(now, *next);
+        }
         match self.transfers.state {
             // The core must have the first REFER before it can cancel its call.
             State::Cold { seq, rings, end: End::At(at, status) }

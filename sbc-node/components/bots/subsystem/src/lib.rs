@@ -3,6 +3,7 @@
 //!
 //! This is a crate of its own, so that a change of the core does not rebuild the gateway.
 
+mod heirs;
 mod rows;
 
 use std::net::SocketAddr;
@@ -30,6 +31,8 @@ use sbc_runtime::ports::{PeerKind, Port, flow_of, name_call, send_to_core};
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
 use tokio::runtime::Runtime;
+
+use self::heirs::Heirs;
 
 struct Bots {
     shards: Arc<Shards>,
@@ -95,7 +98,10 @@ impl Component for Bots {
         // A gateway without bots does nothing, so it may stay if the configuration is refused.
         let media = new.media.policy.internal.filter(|_| !bots.is_empty());
         if let (Some(media), None) = (media, self.gateway.get()) {
-            let shards = Arc::new(ToShards(Arc::clone(&self.shards)));
+            let shards = Arc::new(ToShards {
+                shards: Arc::clone(&self.shards),
+                cluster: self.cluster.clone(),
+            });
             let node = self.cluster.as_ref().map_or(0, |cluster| cluster.id().0);
             let gateway =
                 Gateway::start(shards, media.peer, node).context("the gateway to bots")?;
@@ -161,15 +167,18 @@ fn speech(SpeechConfig { engine, language }: &SpeechConfig) -> anyhow::Result<Sp
     }
 }
 
-struct ToShards(Arc<Shards>);
+struct ToShards {
+    shards: Arc<Shards>,
+    cluster: Option<Handle>,
+}
 
 impl Sbc for ToShards {
     fn send(&self, Path { shard, interface, peer }: Path, data: Bytes) {
-        send_to_core(&self.0, shard, flow_of(interface, peer), data);
+        send_to_core(&self.shards, shard, flow_of(interface, peer), data);
     }
 
     fn report(&self, path: Path, tag: String, report: BotReport) {
-        if let Some(shard) = self.0.handles.get(path.shard) {
+        if let Some(shard) = self.shards.handles.get(path.shard) {
             // With a full queue the CDR has an earlier report.
             let order = Box::new(ComponentOrder::Bot(tag.into(), report));
             let _ = shard.command(Command::Input(Input::Order(order)));
@@ -178,22 +187,28 @@ impl Sbc for ToShards {
 
     fn new_call(&self, peer: SocketAddr) -> BoxFuture<'_, Option<NewCall>> {
         Box::pin(async move {
-            let (shard, InternalCall { interface, call_id, id, .. }) = name_call(&self.0).await?;
+            let (shard, InternalCall { interface, call_id, id, .. }) =
+                name_call(&self.shards).await?;
             let path = Path { shard, interface, peer };
             Some(NewCall { path, sbc: INTERNAL, call_id, id: id.to_string() })
         })
     }
 
-    fn new_call_beside(&self, path: Path) -> BoxFuture<'_, Option<NewCall>> {
+    fn new_call_beside(&self, path: Path, call: &str) -> BoxFuture<'_, Option<NewCall>> {
+        let heirs = call.parse().ok().map(|call| Heirs::new(self.cluster.as_ref(), call));
         Box::pin(async move {
             let shard = u32::try_from(path.shard).ok()?;
-            let named = self.0.ask_any(move |core, _, _| core.name_internal_call_at(shard)).await;
+            let heirs = heirs?;
+            let named = self.shards.ask_any(move |core, _, _| {
+                heirs.closest(|| core.name_internal_call_at(shard), |call| call.id)
+            });
+            let named = named.await;
             let InternalCall { call_id, id, .. } = named??;
             Some(NewCall { path, sbc: INTERNAL, call_id, id: id.to_string() })
         })
     }
 
     fn watch(&self, path: Path, tag: Arc<str>) -> BoxFuture<'_, ()> {
-        Box::pin(self.0.order(path.shard, ComponentOrder::WatchDialog(tag)))
+        Box::pin(self.shards.order(path.shard, ComponentOrder::WatchDialog(tag)))
     }
 }

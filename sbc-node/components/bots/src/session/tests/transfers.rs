@@ -95,6 +95,19 @@ fn a_cancellation_that_comes_too_late_fails_nothing_and_one_that_comes_early_sen
 }
 
 #[test]
+fn a_transfer_right_behind_a_cancellation_waits_for_it() {
+    let mut w = ringing_transfer(&json!({ "event": "transfer", "to": "100" }), 180);
+    w.bot(&json!({ "event": "cancel" }));
+    w.bot(&json!({ "event": "transfer", "to": "101" }));
+    w.frames(1);
+    assert!(w.refers_to(202).ends_with(";method=CANCEL>"));
+    w.notified(487);
+    w.frames(1);
+    assert!(w.refers_to(202).starts_with("<sip:101@"));
+    assert_eq!(w.values("transfer", "status"), json!([487]));
+}
+
+#[test]
 fn a_failure_during_a_reconnection_reaches_the_next_connection() {
     let mut w = ringing_transfer(&json!({ "event": "transfer", "to": "1" }), 180);
     w.link(LinkEvent::Lost(Loss::Broken));

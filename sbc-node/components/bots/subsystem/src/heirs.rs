@@ -1,0 +1,68 @@
+//! Keeps a briefing with its caller's call when their node dies. A call without floating addresses goes to the node
+//! that ranks highest for its id, so the briefing gets an id for which the nodes rank alike.
+
+use std::cmp::Reverse;
+
+use sbc_cluster::{Handle, NodeId};
+use sbc_core::call_id::CallId;
+use sbc_edge::cluster::keys::dialog_key;
+
+/// With ten other nodes, all of these miss the first heir once in 10^11 times.
+const CANDIDATES_MAX: usize = 256;
+
+/// The other nodes, in the order in which they would take a call over.
+pub(crate) struct Heirs(Vec<NodeId>);
+
+impl Heirs {
+    pub(crate) fn new(cluster: Option<&Handle>, call: CallId) -> Heirs {
+        let others = cluster.map(|cluster| {
+            let mut all = cluster.read(|tables| Vec::from_iter(tables.nodes().map(|(id, _)| id)));
+            all.retain(|id| *id != cluster.id());
+            all
+        });
+        Heirs::ranked(others.unwrap_or_default(), call)
+    }
+
+    fn ranked(mut nodes: Vec<NodeId>, call: CallId) -> Heirs {
+        nodes.sort_by_key(|node| Reverse(dialog_key(call).rank(*node)));
+        Heirs(nodes)
+    }
+
+    /// The candidate that has the most of the first heirs in common with these.
+    pub(crate) fn closest<T>(
+        &self,
+        next: impl FnMut() -> Option<T>,
+        id: impl Fn(&T) -> CallId,
+    ) -> Option<T> {
+        let mut best: Option<(usize, T)> = None;
+        for candidate in std::iter::from_fn(next).take(CANDIDATES_MAX) {
+            let Heirs(own) = Heirs::ranked(self.0.clone(), id(&candidate));
+            let shared = own.iter().zip(&self.0).take_while(|(one, other)| one == other).count();
+            if shared == own.len() {
+                return Some(candidate);
+            }
+            if best.as_ref().is_none_or(|(most, _)| shared > *most) {
+                best = Some((shared, candidate));
+            }
+        }
+        best.map(|(_, candidate)| candidate)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_briefing_has_the_heirs_of_its_call_and_in_a_large_cluster_the_first_one() {
+        for (others, same) in [(0, 0), (2, 2), (4, 4), (10, 1)] {
+            let nodes = Vec::from_iter((1..=others).map(NodeId));
+            let mut ids = (1_000..).map(CallId);
+            for call in (1..=20).map(CallId) {
+                let heirs = Heirs::ranked(nodes.clone(), call);
+                let briefing = heirs.closest(|| ids.next(), |id| *id).unwrap();
+                assert_eq!(Heirs::ranked(nodes.clone(), briefing).0[..same], heirs.0[..same]);
+            }
+        }
+    }
+}
