@@ -192,10 +192,6 @@ impl Queues {
         if !news.is_empty() {
             inputs.push(Input::Rows(news));
         }
-        if Instant::now() >= *next_sweep {
-            *next_sweep = Instant::now() + SWEEP_EVERY;
-            inputs.extend(vanished(feed, &dispatcher));
-        }
         inputs.extend(others);
         let mut reports = Vec::new();
         for (call, mut report) in calls {
@@ -208,6 +204,12 @@ impl Queues {
             inputs.push(Input::Calls(reports));
         }
         dispatcher.handle(now_ms, inputs);
+        // The sweep follows the news, which may show that another node has just adopted a callback.
+        if Instant::now() >= *next_sweep {
+            *next_sweep = Instant::now() + SWEEP_EVERY;
+            let lost = vanished(feed, &dispatcher);
+            dispatcher.handle(now_ms, lost);
+        }
         let outputs = std::iter::from_fn(|| dispatcher.poll()).collect();
         let wait_ms = dispatcher.deadline().map(|at_ms| at_ms.saturating_sub(now_ms));
         (outputs, wait_ms.map(Duration::from_millis))

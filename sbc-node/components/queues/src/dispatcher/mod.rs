@@ -106,7 +106,12 @@ impl Dispatcher {
     /// The calls in rows that no node may answer for: they have left this node, or their node is dead.
     /// Ask about once a second, and report those without a replicated record as [`Input::Vanished`].
     pub fn suspects(&self, is_alive: impl Fn(u64) -> bool) -> Vec<CallRef> {
-        let orphans = self.table.calls().filter(|(_, node)| *node == self.node || !is_alive(*node));
+        let orphans = self.table.calls().filter(|(call, node)| {
+            // The row of an agent may still name the former node of a callback.
+            let ticket = self.table.caller(*call).filter(|row| row.callback.is_some());
+            let node = ticket.map_or(*node, |row| row.node);
+            node == self.node || !is_alive(node)
+        });
         orphans.map(|(call, _)| call).filter(|call| !self.calls.contains_key(call)).collect()
     }
 
