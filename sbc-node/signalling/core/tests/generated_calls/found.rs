@@ -480,6 +480,27 @@ fn bandwidth() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "an early offer has lost such video, and the 2xx has no SDP",
+            script(
+                &[
+                    (&[Pcma], &[Update, TrunkLimitsBandwidth, Video]),
+                    (
+                        &[Pcma],
+                        &[
+                            Sdes,
+                            Supports100rel,
+                            Update,
+                            EarlyMedia,
+                            TrunkSecurity,
+                            VideoByCt,
+                            Video,
+                        ],
+                    ),
+                ],
+                &[by(1, CallWithEarlyUpdate)],
+            ),
+        ),
+        (
             "such a peer is transferred to a target that takes that video, and then consults",
             script(
                 &[light, limited, heavy],
