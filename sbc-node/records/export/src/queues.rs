@@ -15,6 +15,8 @@ use crate::sheet::{self, BYTE_ORDER_MARK, Cell};
 const TAIL_DIGITS: usize = 8;
 /// The status of a call to an agent whose caller has left meanwhile.
 const CANCELLED: u32 = 487;
+/// The status with which the SBC itself ends the call to an agent that has not pressed its key.
+const DECLINED: u32 = 603;
 
 /// Makes one report. Send each [`Tally::request`] to the history, and give its reply to [`Tally::add`], until
 /// there is no request.
@@ -179,7 +181,8 @@ impl Tally {
         if is_offer && !stay.is_unsent {
             agent.offered += 1;
             agent.answered += u64::from(is_answered);
-            agent.missed += u64::from(call.outcome == "missed" && call.status != CANCELLED);
+            let is_missed = call.outcome == "missed" && call.status != CANCELLED;
+            agent.missed += u64::from(is_missed || call.status == DECLINED);
         }
         agent.called_back += u64::from(is_called_back);
         agent.talk_ms = agent.talk_ms.saturating_add(call.duration_ms);
@@ -354,6 +357,7 @@ mod tests {
             talk("offer", 408, "10"),
             talk("offer", 487, "10"),
             pb::PastCall { outcome: "failed".to_owned(), ..talk("offer", 503, "10") },
+            pb::PastCall { outcome: "failed".to_owned(), ..talk("offer", 603, "10") },
             changed(talk("offer", 200, "10"), |stay| stay.is_unsent = true),
             changed(wait("4", "timeout", 20), |stay| stay.is_unserved = true),
             wait("5", "timeout", 20),
@@ -393,7 +397,7 @@ mod tests {
 
     #[test]
     fn an_agent_has_missed_only_the_calls_that_it_left_ringing_or_declined() {
-        assert_eq!(rows(Table::Agents), ["10@x,6@x,4,1,1,1,180000"]);
+        assert_eq!(rows(Table::Agents), ["10@x,6@x,5,1,2,1,180000"]);
     }
 
     #[test]

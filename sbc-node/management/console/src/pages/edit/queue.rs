@@ -17,7 +17,11 @@ type Keys = Map<String, Value>;
 const MORE: &str = "more";
 
 const QUEUE_FIELDS: &[Field] = &[
-    Field::text(NAME, "Name", "Its extension. With several tenants: `600@b.example`"),
+    Field::text(
+        NAME,
+        "Name",
+        "Its extension, which a route must take. With several tenants: `600@b.example`",
+    ),
     Field::text("agents", "Agents", "Users and outside numbers: `10, 11, +4915112345`"),
     Field::text("music", "Music", "The sound while callers wait.").of(Kind::Sound),
     Field::text("greeting", "Greeting", "Callers hear it to its end first.").of(Kind::Sound),
@@ -97,7 +101,11 @@ const QUEUE_FIELDS: &[Field] = &[
 
 const GROUP_FIELDS: &[Field] =
     &[
-        Field::text(NAME, "Name", "Its extension. With several tenants: `500@b.example`"),
+        Field::text(
+            NAME,
+            "Name",
+            "Its extension, which a route must take. With several tenants: `500@b.example`",
+        ),
         Field::text("members", "Members", "Users and outside numbers: `10, 11, +4915112345`"),
         Field::text("aliases", "Further numbers", "They reach it too: `+493055500`"),
         Field::text("caller-id", "Caller ID", "Its number in calls to outside numbers."),
@@ -201,12 +209,17 @@ fn of_keys(fields: &'static [Field]) -> impl Iterator<Item = &'static str> {
     fields.iter().map(|field| field.name).filter(|name| ![NAME, MORE].contains(name))
 }
 
+/// Whether a key is a table whose own keys have fields.
+fn is_way_out(key: &str) -> bool {
+    matches!(key, "leave" | "callback")
+}
+
 /// The keys with those of each table as `table.key`.
 fn flattened(keys: Keys) -> Keys {
     let mut flat = Keys::new();
     for (key, value) in keys {
         match value {
-            Value::Object(inner) if matches!(key.as_str(), "leave" | "callback") => {
+            Value::Object(inner) if is_way_out(&key) => {
                 flat.extend(inner.into_iter().map(|(own, value)| (format!("{key}.{own}"), value)));
             }
             value => _ = flat.insert(key, value),
@@ -258,7 +271,10 @@ fn keys_of(fields: &'static [Field], typed: &Values) -> Result<Keys, Refusal> {
             return Err(Refusal::Field(MORE, format!("`{key}` is also given by a field above")));
         }
     }
-    Ok(nested(keys))
+    // Without its key, a way out is off, whatever else is left of it.
+    let mut keys = nested(keys);
+    keys.retain(|name, value| !is_way_out(name) || value.get("key").is_some());
+    Ok(keys)
 }
 
 #[cfg(test)]
@@ -278,5 +294,13 @@ mod tests {
         let values = values_of(QUEUE_FIELDS, "600", keys.as_object().unwrap().clone());
         assert_eq!((values.get("callback.key"), values.get("tiers")), ("#", "30s: 11"));
         assert_eq!(keys_of(QUEUE_FIELDS, &values).ok().map(Value::Object), Some(keys));
+    }
+
+    #[test]
+    fn an_empty_key_turns_callbacks_off() {
+        let keys = json!({ "music": "m", "callback": { "accepted": "a", "attempts": 2 } });
+        let values = values_of(QUEUE_FIELDS, "600", keys.as_object().unwrap().clone());
+        let saved = keys_of(QUEUE_FIELDS, &values).ok().map(Value::Object);
+        assert_eq!(saved, Some(json!({ "music": "m" })));
     }
 }
