@@ -416,6 +416,16 @@ fn dialects() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
+            "the node dies while an offer adds a stream, and the next one repeats an earlier 2xx",
+            script(
+                &[
+                    (&[Pcma], &[Feature::Update]),
+                    (&[Pcma], &[VideoFirst, Feature::Update, TrunkNoReinvite]),
+                ],
+                &[by(0, Call), by(1, Glare(Hold)).crashing(3)],
+            ),
+        ),
+        (
             "the node dies at the ACK in which a peer without re-INVITE moves its media",
             script(
                 &[(&[Pcma], &[NewPorts, TrunkNoReinvite])],
@@ -483,13 +493,13 @@ fn bandwidth() -> Vec<(&'static str, Script)> {
             "an early offer has lost such video, and the 2xx has no SDP",
             script(
                 &[
-                    (&[Pcma], &[Update, TrunkLimitsBandwidth, Video]),
+                    (&[Pcma], &[Feature::Update, TrunkLimitsBandwidth, Video]),
                     (
                         &[Pcma],
                         &[
                             Sdes,
                             Supports100rel,
-                            Update,
+                            Feature::Update,
                             EarlyMedia,
                             TrunkSecurity,
                             VideoByCt,

@@ -164,8 +164,14 @@ pub(crate) fn catch_panics() {
 
 fn play_once(script: &Script, takes_over: bool, has_ladder: bool) -> Run {
     let world = World::new(&script.parties, has_ladder);
-    let mut stage =
-        Stage { world, media: Media::default(), legs: None, is_recorded: false, takes_over };
+    let mut stage = Stage {
+        world,
+        media: Media::default(),
+        legs: None,
+        is_recorded: false,
+        has_consulted: false,
+        takes_over,
+    };
     let mut run = Run::default();
     for step in &script.steps {
         PANIC.set(Some(String::new()));
@@ -190,6 +196,7 @@ pub(crate) struct Stage {
     /// The two ends of the call, while it is up.
     pub(crate) legs: Option<[Leg; 2]>,
     pub(crate) is_recorded: bool,
+    has_consulted: bool,
     /// `false` plays [`Action::Takeover`] as a pause.
     takes_over: bool,
 }
@@ -225,7 +232,10 @@ impl Stage {
         if self.media.check_direct(&self.world, legs)? {
             self.world.count("steps with direct media");
         }
-        if crate::chat::check(&self.world, legs, false)? {
+        // An attended transfer drops a chat, also for peers that refuse its re-INVITE.
+        self.has_consulted |= step.action == Action::Transfer(Transfer::Attended);
+        let is_dropped = self.has_consulted && self.world.relay.msrp.iter().flatten().count() == 0;
+        if !is_dropped && crate::chat::check(&self.world, legs, false)? {
             self.world.count("steps with a chat");
         }
         crate::bandwidth::check_use(&self.world, legs)?;

@@ -355,7 +355,11 @@ fn complete(
         return agent.answer(cx, pending, if is_refer { 500 } else { 491 }, &[]);
     };
     // The bytes are the same, so a peer that has the 2xx takes this for a retransmission.
-    let data = [&head[..], &sdp[..]].concat().into();
+    let mut data = Bytes::from([&head[..], &sdp[..]].concat());
+    // The record may have added lines for an open offer.
+    if let Ok(sent) = sip::parse(data.clone(), &Limits::default()) {
+        data.truncate(head.len() + sent.body().len());
+    }
     if !pending.is_invite() {
         return agent.respond(cx, pending, 200, data);
     }
