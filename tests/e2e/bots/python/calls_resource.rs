@@ -17,6 +17,7 @@ use crate::codecs::softphone::Softphone;
 
 const OWN: [&str; 2] = ["AC11111111111111111111111111111111", "the secret of assistant"];
 const OTHER: [&str; 2] = ["AC22222222222222222222222222222222", "the secret of another bot"];
+/// The phones respond only when the client's process has ended, which takes seconds on a busy machine.
 const BOTS: &str = r#"
 [[trunk]]
 name = "assistant"
@@ -37,12 +38,14 @@ name = "customer"
 interface = "access"
 peers = "10.1.0.10:5070"
 sources = "10.1.0.10:5070"
+failover = { no-answer = "off" }
 
 [[trunk]]
 name = "absent"
 interface = "access"
 peers = "10.1.0.10:5080"
 sources = "10.1.0.10:5080"
+failover = { no-answer = "off" }
 
 [[route]]
 source = "assistant"

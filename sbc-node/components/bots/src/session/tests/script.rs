@@ -428,7 +428,7 @@ fn an_outgoing_call_may_go_to_a_number_as_people_write_it_or_to_a_uri() {
     for (to, uri) in
         [("(030)+555-1", "sip:0305551@127.0.0.9"), ("sip:a@b.example", "sip:a@b.example")]
     {
-        assert_eq!(outgoing(&format!("To={to}")).1.request_uri_str(), uri);
+        assert_eq!(outgoing(&format!("To={to}&{URL}")).1.request_uri_str(), uri);
     }
 }
 
