@@ -51,24 +51,30 @@ pub(crate) struct OfferProgress {
     /// The agent is a user of the registrar.
     is_user: bool,
     alerted_at: Option<Instant>,
-    has_final_response: bool,
+    /// The highest final status that a peer has sent.
+    final_status: Option<u16>,
 }
 
 impl OfferProgress {
     pub(crate) fn new(cx: &Cx<'_>, agent: &str, ring: Duration) -> OfferProgress {
         let is_user = cx.env.config.registrar.as_ref().is_some_and(|it| it.users.has(agent));
-        OfferProgress { began: cx.now, ring, is_user, alerted_at: None, has_final_response: false }
+        OfferProgress { began: cx.now, ring, is_user, alerted_at: None, final_status: None }
     }
 }
 
 impl ReportedCall {
     /// The call to a party has failed with this status.
     pub(crate) fn miss(&mut self, now: Instant, status: u16) -> Miss {
+        // The 6xx of a member ends its call with 486.
+        let status = match self.offer.and_then(|offer| offer.final_status) {
+            Some(own @ 600..) if status == 486 => own,
+            Some(_) | None => status,
+        };
         let ringing = self.offer.take().map(|offer| Ringing {
             allowed: offer.ring,
             passed: now.saturating_duration_since(offer.began),
             rang: offer.alerted_at.map(|at| now.saturating_duration_since(at)),
-            is_from_phone: offer.is_user && offer.has_final_response,
+            is_from_phone: offer.is_user && offer.final_status.is_some(),
         });
         Miss::of(status, ringing.unwrap_or_default())
     }
@@ -98,7 +104,7 @@ impl Queues {
         let Some(offer) = self.calls.get_mut(&by).and_then(|it| it.offer.as_mut()) else { return };
         match response.status() {
             Some(180) => _ = offer.alerted_at.get_or_insert(now),
-            Some(300..) => offer.has_final_response = true,
+            status @ Some(300..) => offer.final_status = offer.final_status.max(status),
             Some(_) | None => {}
         }
     }

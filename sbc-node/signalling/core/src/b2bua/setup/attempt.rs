@@ -401,6 +401,9 @@ impl Dialer<'_> {
         let is_member = search.redirections.member_ring.is_some();
         // A member declines only for itself.
         if is_member && failure.status >= 600 {
+            if let (Some(referred), Some(response)) = (&self.setup.referred, &failure.message) {
+                cx.users.queues.note_response(referred.by.id, cx.now, response);
+            }
             failure.status = 486;
         }
         // Its ring time is not repeated by another trunk.
