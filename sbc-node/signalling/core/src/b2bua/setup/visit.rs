@@ -73,6 +73,10 @@ pub(super) fn show_queue(
 ) {
     let visit = billing.queue.as_ref().filter(|_| billing.is_offer() && to.trunk.config.users);
     let (Some(visit), Some(callee)) = (visit, callee) else { return };
+    // The name of a queue is an extension, which no other tenant may see.
+    if to.numbers.is_apart {
+        return;
+    }
     let queue = UserId::new(&*visit.queue);
     // A registered PBX finds its extension in To.
     let registrar = cx.users.registrar.as_ref();
