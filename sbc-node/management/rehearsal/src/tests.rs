@@ -254,7 +254,7 @@ fn the_examples_give_the_expected_results() {
         ("policy", 14),
         ("lcr", 9),
         ("residential", 8),
-        ("office", 5),
+        ("office", 7),
         ("balancer", 5),
         ("phones-pbx", 7),
         ("tenants", 6),
