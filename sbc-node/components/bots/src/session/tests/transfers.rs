@@ -256,7 +256,8 @@ fn a_bot_accepts_after_its_last_words_and_may_close_at_once() {
 
 #[test]
 fn the_bot_has_its_caller_again_however_the_person_declines() {
-    let ways: [(fn(&mut Warm), u16); 4] = [
+    type WayToDecline = fn(&mut Warm);
+    let ways: [(WayToDecline, u16); 4] = [
         (|warm| warm.presses(2), 603),
         (|warm| warm.person.core("BYE", 2, ""), 603),
         (|warm| warm.person.link(LinkEvent::HungUp), 603),
