@@ -490,7 +490,7 @@ fn bandwidth() -> Vec<(&'static str, Script)> {
             ),
         ),
         (
-            "an early offer has lost such video, and the 2xx has no SDP",
+            "an early offer would lose such video, and the caller cannot get it",
             script(
                 &[
                     (&[Pcma], &[Feature::Update, TrunkLimitsBandwidth, Video]),

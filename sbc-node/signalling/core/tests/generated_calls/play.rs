@@ -169,7 +169,7 @@ fn play_once(script: &Script, takes_over: bool, has_ladder: bool) -> Run {
         media: Media::default(),
         legs: None,
         is_recorded: false,
-        has_consulted: false,
+        has_dropped_chat: false,
         takes_over,
     };
     let mut run = Run::default();
@@ -196,7 +196,7 @@ pub(crate) struct Stage {
     /// The two ends of the call, while it is up.
     pub(crate) legs: Option<[Leg; 2]>,
     pub(crate) is_recorded: bool,
-    has_consulted: bool,
+    has_dropped_chat: bool,
     /// `false` plays [`Action::Takeover`] as a pause.
     takes_over: bool,
 }
@@ -233,9 +233,9 @@ impl Stage {
             self.world.count("steps with direct media");
         }
         // An attended transfer drops a chat, also for peers that refuse its re-INVITE.
-        self.has_consulted |= step.action == Action::Transfer(Transfer::Attended);
-        let is_dropped = self.has_consulted && self.world.relay.msrp.iter().flatten().count() == 0;
-        if !is_dropped && crate::chat::check(&self.world, legs, false)? {
+        self.has_dropped_chat |= step.action == Action::Transfer(Transfer::Attended);
+        self.has_dropped_chat &= self.world.relay.msrp.iter().flatten().count() == 0;
+        if !self.has_dropped_chat && crate::chat::check(&self.world, legs, false)? {
             self.world.count("steps with a chat");
         }
         crate::bandwidth::check_use(&self.world, legs)?;
