@@ -316,11 +316,13 @@ fn an_overruled_end_leaves_the_call_alone_when_it_comes_back() {
 fn an_end_is_not_overruled_once_its_delete_is_under_way() {
     let mut world = World::new();
     world.end(0, false, Doubt::Never);
-    world.steps(0, &[Event::Commit, Event::Answer, Event::Commit]);
+    world.steps(0, &[Event::Commit, Event::Answer]);
+    let view = View { tables: &world.tables, node: 0, has_lease: true };
+    world.nodes[0].ledger.overruled(world.now, &view, CALL);
+    world.step(0, Event::Commit);
     let view = View { tables: &world.tables, node: 0, has_lease: true };
     let node = &mut world.nodes[0];
     node.answers.clear();
-    node.ledger.overruled(world.now, &view, CALL);
     node.ledger.answered(world.now, &view, CALL, Err(ProposeError::Timeout));
     assert_eq!(world.settle(), ["n0"]);
 }
