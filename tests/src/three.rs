@@ -85,6 +85,12 @@ pub struct Three {
     pub variables: [Vec<String>; 3],
 }
 
+/// SIPp's option to accept an UPDATE at any point. After an outage, a side whose audio follows its re-INVITE late
+/// gets one.
+fn answers_refreshes(scenario: &str) -> &'static str {
+    if scenario.contains("reinvited") { " -aa" } else { "" }
+}
+
 impl Three {
     pub fn with(plan: Plan) -> Three {
         Three::without_nodes(plan).with_nodes()
@@ -452,7 +458,9 @@ impl Three {
     ) -> Callers {
         let from = self.say(&format!("10.1.0.10:{port}"));
         let own = self.say("-i 10.1.0.10 -mi 10.1.0.10");
-        let args = format!("{own} -p {port} -s {number} {}", self.say(&format!("{to}:5060")));
+        let refreshes = answers_refreshes(scenario);
+        let to = self.say(&format!("{to}:5060"));
+        let args = format!("{own}{refreshes} -p {port} -s {number} {to}");
         let (ns, dir) = (self.net.ns("out"), self.dir.path());
         Callers::start(&ns, dir, name, scenario, (&from, count, rate), &args)
     }
@@ -546,7 +554,9 @@ impl Load {
         let before = three.answered_cdrs().len();
         let ports = three.dir.path().join("callee.ports");
         drop(std::fs::remove_file(&ports));
-        let args = format!("-m {count} -l {count} -trace_logs -log_file {}", ports.display());
+        let refreshes = answers_refreshes(scenario);
+        let log = ports.display();
+        let args = format!("-m {count} -l {count}{refreshes} -trace_logs -log_file {log}");
         let callee = three.callee(&format!("uas-{scenario}.xml"), &args);
         let scenario = format!("uac-{scenario}.xml");
         let caller = three.callers(("caller", &scenario), (to, 1234), 5060, (count, rate));
