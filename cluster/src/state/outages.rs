@@ -107,7 +107,7 @@ impl Tables {
         let is_same = |a_ms: i64, b_ms: i64| a_ms.abs_diff(b_ms) <= SAME_WITHIN_MS;
         let has_gained = |clock: &&pb::WallClock| {
             let before_ms = self.wall_offset_ms(NodeId(clock.node)).unwrap_or(agreed_ms);
-            // A wrong clock that now shows what another one showed all along has only been set.
+            // A wrong clock that now agrees with another member was corrected. That is no missed time.
             let was_set = !is_same(before_ms, agreed_ms)
                 && before.nodes.iter().any(|other| is_same(other.offset_ms, clock.offset_ms));
             !was_set

@@ -39,7 +39,7 @@ const ABSENT_PATIENCE: Duration = Duration::from_secs(120);
 const SEARCH_AGAIN: Duration = Duration::from_secs(2);
 /// The time after which the CDRs of a removed node are inherited, unless it has joined again.
 const INHERIT_AFTER: Duration = Duration::from_secs(60);
-/// The longest time by which the CDR of an overruled end may follow that news, as it waits for the relay.
+/// The longest wait for the CDR of an overruled end. A CDR can come late because it waits for the relay.
 const OVERRULED_FOR: Duration = Duration::from_secs(10);
 
 /// A call that has ended.
@@ -275,7 +275,7 @@ impl Ledger {
             self.overruled.insert(call, now);
             return;
         };
-        // A delete of this node may take the dialog, and no other node writes a CDR then.
+        // If this node's own delete has removed the dialog, no other node will write the CDR.
         let may_be_deleted = entry.has_deleted
             || entry.end.doubt == Doubt::LostDisk
             || replica.owner(call) == DialogOwner::Nobody;

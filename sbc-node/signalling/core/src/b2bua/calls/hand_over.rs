@@ -192,8 +192,8 @@ impl CallTable {
         }
     }
 
-    /// Ends the call to which a transfer has given a leg of the call in `record`, if no record knows of that
-    /// transfer. A node finds such a call when it gets the former one back soon after a stall.
+    /// Ends an uncommitted call that has taken a leg of `record` by a transfer. That happens when a node
+    /// completes a transfer after a stall, and then gets the original call back.
     pub(super) fn undo_transfer(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
         for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
             let holder = cx.env.dialogs.find(&leg.dialog.local_tag).map(|dialog| dialog.call);

@@ -85,7 +85,7 @@ impl Negotiator<'_> {
         let unasked = self.leg(side.other())?.sdp.clone();
         let running: Vec<bool> = self.media.streams().iter().map(|it| it.is_running()).collect();
         let answer = self.cross_sdp(cx, side, Role::Offer, offer).and_then(|crossed| {
-            // The other side could not learn that a stream has gone, as for `max-kbps`.
+            // `max-kbps` may have removed a stream, and the other side cannot be told.
             if loses_running_stream(offer, &crossed, &running) {
                 return Err(super::passing::not_acceptable("No Acceptable Media"));
             }
