@@ -79,8 +79,8 @@ impl Reports {
         alarms
     }
 
-    /// Only a majority declares a member down. One that is up may still lack its link to this node, and then the
-    /// two are no majority when the leader fails.
+    /// The members that are down, or that this node cannot reach. The leader may still reach such a member, so
+    /// nothing else shows that the two would form no majority without it.
     fn member_alarms(&self) -> Vec<Alarm> {
         let Some(cluster) = &self.cluster else { return Vec::new() };
         let handle = &cluster.handle;

@@ -343,6 +343,10 @@ impl Caller {
         QueueOrder::HangUp(outcome)
     }
 
+    pub(crate) fn give_way(&mut self) {
+        self.step = Step::HungUp;
+    }
+
     /// The announcement of its position, if that is due. `ahead` callers wait before it.
     pub(crate) fn announce(
         &mut self,

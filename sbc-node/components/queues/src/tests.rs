@@ -103,8 +103,14 @@ impl Two {
     }
 
     fn waits_with(&mut self, node: usize, call: u64, takeovers: usize, wish: Option<CallerWish>) {
-        let waiting = Some(self.arrival(takeovers, wish));
-        self.report(node, call, CallReport::State(CallState { waiting, parties: Vec::new() }));
+        let waiting = self.arrival(takeovers, wish);
+        self.report(node, call, CallReport::State(waiting.into()));
+    }
+
+    /// Call 3 takes the place of call 1.
+    fn succeeds(&mut self, node: usize) {
+        let waiting = WaitingCaller { succeeds: Some(CallRef(1)), ..self.arrival(0, None) };
+        self.report(node, 3, CallReport::State(waiting.into()));
     }
 
     fn arrival(&mut self, takeovers: usize, wish: Option<CallerWish>) -> WaitingCaller {
@@ -167,6 +173,7 @@ impl Two {
             QueueOrder::Announce(_)
             | QueueOrder::Withdraw
             | QueueOrder::CallOff
+            | QueueOrder::GiveWay
             | QueueOrder::HangUp(_) => None,
         });
         offers.collect()
@@ -344,16 +351,30 @@ fn a_successor_on_another_node_has_the_place_in_a_full_queue_and_its_predecessor
         two.waits(0, call, 0);
         two.pass_s(1);
     }
-    let waiting = Some(WaitingCaller { succeeds: Some(CallRef(1)), ..two.arrival(0, None) });
-    two.report(1, 3, CallReport::State(CallState { waiting, parties: Vec::new() }));
+    two.succeeds(1);
     two.pass_s(0);
-    let hang_up = QueueOrder::HangUp(QueueOutcome::Transferred);
-    assert_eq!(std::mem::take(&mut two.orders), [(1, hang_up)]);
+    assert_eq!(std::mem::take(&mut two.orders), [(1, QueueOrder::GiveWay)]);
     two.report(0, 1, CallReport::Over);
     two.pass_s(5);
     two.configure(&["a"], 2);
     two.pass_s(1);
     assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
+}
+
+#[test]
+fn a_transferor_gives_way_also_if_its_node_learns_of_its_call_after_the_successor() {
+    for is_answered in [false, true] {
+        let mut two = Two::new(&[], 5);
+        two.succeeds(1);
+        two.pass_s(1);
+        let (call, state) = match is_answered {
+            false => (1, two.arrival(1, None).into()),
+            true => (2, CallState { ended_wait: Some(CallRef(1)), ..CallState::default() }),
+        };
+        two.report(0, call, CallReport::State(state));
+        two.pass_s(1);
+        assert_eq!(two.orders, [(call, QueueOrder::GiveWay)]);
+    }
 }
 
 #[test]
@@ -367,8 +388,7 @@ fn the_agent_of_a_transferor_waits_for_the_successor_and_not_for_the_next_caller
     // The successor's call is on another shard, whose report comes later.
     two.report(0, 1, CallReport::Moved);
     two.pass_s(0);
-    let waiting = Some(WaitingCaller { succeeds: Some(CallRef(1)), ..two.arrival(0, None) });
-    two.report(0, 3, CallReport::State(CallState { waiting, parties: Vec::new() }));
+    two.succeeds(0);
     two.pass_s(1);
     assert!(matches!(two.orders[..], [(3, QueueOrder::Call { .. })]), "{:?}", two.orders);
 }

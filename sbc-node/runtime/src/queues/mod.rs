@@ -13,7 +13,7 @@ use sbc_config::Config;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{ComponentOrder, Event, WatchReport};
 use sbc_core::queues::{
-    Address, AgentChange, CallRef, CallReport, CallState, QueueOrder, QueueOutcome, QueuePlan,
+    Address, AgentChange, CallRef, CallReport, CallState, QueueOrder, QueuePlan,
 };
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
@@ -228,11 +228,6 @@ impl Queues {
                 };
                 if let Some(shard) = shard {
                     driver.order(shard, ComponentOrder::Queue(call, order));
-                } else if order == QueueOrder::HangUp(QueueOutcome::Transferred) {
-                    // The wait is over, and only the shard of its agent's call knows that call.
-                    for shard in 0..self.shards.len() {
-                        driver.order(shard, ComponentOrder::Queue(call, order.clone()));
-                    }
                 }
             }
             Output::Sign(sign) => {

@@ -8,8 +8,7 @@
 //! are callers that are not ready, so they hold no agent for long, and they expire.
 
 use sbc_queue_types::{
-    Address, CallRef, CallReport, CallState, CallbackResult, Miss, QueueOrder, QueueOutcome,
-    WaitingCaller,
+    Address, CallRef, CallReport, CallbackResult, Miss, QueueOrder, QueueOutcome, WaitingCaller,
 };
 
 use super::Dispatcher;
@@ -269,5 +268,5 @@ impl Dispatcher {
 }
 
 fn state_of(waiting: WaitingCaller) -> CallReport {
-    CallReport::State(CallState { waiting: Some(waiting), parties: Vec::new() })
+    CallReport::State(waiting.into())
 }

@@ -19,11 +19,12 @@ const ENDED_MS: u64 = 2_000;
 pub(super) struct LocalCall {
     pub(super) caller: Option<Caller>,
     parties: Vec<(Address, Role)>,
+    pub(super) ended_wait: Option<CallRef>,
 }
 
 impl LocalCall {
     pub(super) fn of(caller: Caller) -> LocalCall {
-        LocalCall { caller: Some(caller), parties: Vec::new() }
+        LocalCall { caller: Some(caller), ..LocalCall::default() }
     }
 
     /// The role that the row of an agent should have for this call.
@@ -57,8 +58,10 @@ impl Dispatcher {
             match report {
                 CallReport::State(state) => {
                     self.ended.remove(&call);
+                    let wait = state.ended_wait.unwrap_or(call);
                     let local = self.local_call(now_ms, call, state, former);
                     self.put_call(call, local);
+                    self.give_way(now_ms, wait);
                     self.follow_key(now_ms, call);
                 }
                 CallReport::Over => _ = self.ended.insert(call, now_ms + ENDED_MS),
@@ -71,7 +74,7 @@ impl Dispatcher {
         &mut self,
         now_ms: u64,
         call: CallRef,
-        CallState { waiting, parties }: CallState,
+        CallState { waiting, parties, ended_wait }: CallState,
         former: Option<Caller>,
     ) -> LocalCall {
         let role = |part| match part {
@@ -94,7 +97,7 @@ impl Dispatcher {
         if let Some(caller) = &mut caller {
             caller.review(now_ms);
         }
-        LocalCall { caller, parties }
+        LocalCall { caller, parties, ended_wait }
     }
 
     fn new_caller(&mut self, now_ms: u64, call: CallRef, waiting: WaitingCaller) -> Caller {

@@ -182,7 +182,9 @@ impl Dispatcher {
                     let since_ms = self.table.caller(*call).map_or(0, |row| row.since_ms);
                     self.newest_ms = self.newest_ms.max(since_ms);
                     self.follow_ticket_row(now_ms, *call);
-                    self.end_predecessor(now_ms, *call);
+                    if let Some(former) = self.table.caller(*call).and_then(|row| row.succeeds) {
+                        self.give_way(now_ms, former);
+                    }
                 }
                 RowKey::Agent(agent) => self.show_agent(agent),
             }

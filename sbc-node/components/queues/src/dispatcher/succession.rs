@@ -1,8 +1,9 @@
 //! A caller that takes the place of another, by an attended transfer.
 
-use sbc_queue_types::{CallRef, QueueOrder, QueueOutcome};
+use sbc_queue_types::{CallRef, QueueOrder};
 
 use super::Dispatcher;
+use crate::caller::Caller;
 use crate::contract::Output;
 use crate::rows::CallerRow;
 
@@ -16,25 +17,19 @@ impl Dispatcher {
         }
     }
 
-    /// The row of the caller `call` is in the log, so its transferor's place and agent are free for it. A
-    /// transferor that still waits on this node is hung up, because the node of the transfer cannot reach it.
-    pub(super) fn end_predecessor(&mut self, now_ms: u64, call: CallRef) {
-        let Some(former) = self.table.caller(call).and_then(|row| row.succeeds) else { return };
+    /// Frees the place and the agent of the caller `former`, if the log has its successor. The node of the transfer
+    /// cannot reach a call of another node, so each node ends its own. Runs when the row or the call changes.
+    pub(super) fn give_way(&mut self, now_ms: u64, former: CallRef) {
+        let Some(successor) = self.table.successor_of(former) else { return };
         if self.caller(former).is_some() {
-            let mut order = None;
-            self.change_claim(former, |caller| {
-                order = Some(caller.hang_up(now_ms, QueueOutcome::Transferred));
-            });
-            self.out.extend(order.map(|order| Output::Order(former, order)));
-        } else if self.calls.contains_key(&call) {
-            if !self.calls.contains_key(&former) {
-                self.ended.insert(former, now_ms);
-            }
-        } else if self.ended.contains_key(&former) {
-            // An agent has answered the transferor a moment too late, and would wait for the caller in vain.
-            self.out
-                .push_back(Output::Order(former, QueueOrder::HangUp(QueueOutcome::Transferred)));
+            self.change_claim(former, Caller::give_way);
+            self.out.push_back(Output::Order(former, QueueOrder::GiveWay));
+        } else if self.calls.contains_key(&successor) && !self.calls.contains_key(&former) {
+            self.ended.insert(former, now_ms);
         }
+        // An agent that has answered the transferor a moment too late would wait for the caller in vain.
+        let served = self.calls.iter().filter(|(_, local)| local.ended_wait == Some(former));
+        self.out.extend(served.map(|(call, _)| Output::Order(*call, QueueOrder::GiveWay)));
         self.mark_rows_of(former);
     }
 }

@@ -45,8 +45,8 @@ fn a_callback_outlives_its_node_and_is_made_once_before_later_callers() {
 fn a_caller_that_returns_before_its_callback_is_adopted_is_not_called_back() {
     let mut two = booked();
     replace_first_node(&mut two);
-    let waiting = Some(WaitingCaller { caller: "+49".into(), ..two.arrival(0, None) });
-    two.report(1, 2, CallReport::State(CallState { waiting, parties: Vec::new() }));
+    let waiting = WaitingCaller { caller: "+49".into(), ..two.arrival(0, None) };
+    two.report(1, 2, CallReport::State(waiting.into()));
     two.pass_s(1);
     two.sweeps(0, &[1, 7]);
     two.pass_s(1);

@@ -8,7 +8,7 @@ impl Two {
     fn changes(&mut self, node: usize, call: u64, change: impl FnOnce(&mut WaitingCaller)) {
         let mut waiting = self.arrival(0, None);
         change(&mut waiting);
-        let state = CallState { waiting: Some(waiting), parties: Vec::new() };
+        let state = CallState::from(waiting);
         self.report(node, call, CallReport::State(state));
         self.pass_s(0);
     }

@@ -32,6 +32,14 @@ pub struct CallState {
     pub waiting: Option<WaitingCaller>,
     /// The agents and members that take part in the call.
     pub parties: Vec<(Address, Part)>,
+    /// The call in which its caller has waited, if a queue's agent has answered this one.
+    pub ended_wait: Option<CallRef>,
+}
+
+impl From<WaitingCaller> for CallState {
+    fn from(waiting: WaitingCaller) -> CallState {
+        CallState { waiting: Some(waiting), ..CallState::default() }
+    }
 }
 
 /// The part of an agent in a call.
@@ -65,7 +73,7 @@ pub struct WaitingCaller {
     pub failed: Option<(u32, Miss)>,
 }
 
-/// An order for a call that waits.
+/// An order of the dispatcher for a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueOrder {
     /// Calls a party in the name of the queue. Once it answers, it takes the queue's place in the call.
@@ -83,6 +91,8 @@ pub enum QueueOrder {
     Withdraw,
     /// The caller first hears the sound for this outcome, if it has one. A second order does not wait for that.
     HangUp(QueueOutcome),
+    /// Ends the call of a transferor whose place another caller has now, also if an agent has just answered it.
+    GiveWay,
     /// Its number is that of no call, and any shard may carry it out.
     CallBack(Box<CallbackOrder>),
     /// Ends the calls of the `CallBack` with this number, unless the caller has answered. It goes to the same

@@ -29,27 +29,10 @@ impl CallTable {
         let key = self.key_of(id).filter(|_| cx.users.queues.calls.contains_key(&id));
         match key {
             Some(key) if *order == QueueOrder::Withdraw => self.withdraw_offer(cx, key),
+            Some(key) if *order == QueueOrder::GiveWay => _ = self.with(cx, key, Call::give_way),
             Some(key) => _ = self.with(cx, key, |call, cx| call.take_order(cx, order)),
-            None if *order == QueueOrder::HangUp(QueueOutcome::Transferred) => {
-                self.end_served(cx, id);
-                report(cx, id, CallReport::Moved);
-            }
             // The dispatcher may have missed the last report.
             None => report(cx, id, CallReport::Moved),
-        }
-    }
-
-    /// Ends the call in which the caller that has waited as call `id` talks to its agent.
-    fn end_served(&mut self, cx: &mut Cx<'_>, id: CallId) {
-        let is_served = |key: &CallKey| {
-            self.get(*key)
-                .is_some_and(|it| it.is_offer() && it.facts.billing().transfer_of == Some(id))
-        };
-        let ids = cx.users.queues.calls.keys();
-        let served = ids.filter_map(|known| self.key_of(*known)).find(is_served);
-        if let Some(key) = served {
-            let by = EndedBy::Sbc(EndCause::Transferred);
-            self.with(cx, key, |call, cx| call.end(cx, by, None, None));
         }
     }
 
@@ -109,15 +92,14 @@ impl Call {
                 let (began_ms, mode) = (cx.unix_ms(), PlayMode::Replace);
                 self.play(cx, Play { sound: sound.clone(), began_ms, repeat: false, mode });
             }
-            QueueOrder::HangUp(QueueOutcome::Transferred) => {
-                self.facts.queue_result(None, QueueOutcome::Transferred);
-                self.end(cx, EndedBy::Sbc(EndCause::Transferred), None, None);
-            }
             QueueOrder::HangUp(outcome) => {
                 self.facts.queue_result(None, *outcome);
                 self.dismiss(cx, &queue, *outcome);
             }
-            QueueOrder::Withdraw | QueueOrder::CallBack(_) | QueueOrder::CallOff => {}
+            QueueOrder::Withdraw
+            | QueueOrder::GiveWay
+            | QueueOrder::CallBack(_)
+            | QueueOrder::CallOff => {}
             QueueOrder::Call { serial, to, ring, outcome } => {
                 let agent = ring.map(|_| to.clone());
                 let offer = QueueVisit {
@@ -138,6 +120,13 @@ impl Call {
                 }
             }
         }
+    }
+
+    fn give_way(&mut self, cx: &mut Cx<'_>) {
+        if self.queue().is_some() {
+            self.facts.queue_result(None, QueueOutcome::Transferred);
+        }
+        self.end(cx, EndedBy::Sbc(EndCause::Transferred), None, None);
     }
 
     /// Lets the caller hear the queue's last word, or else the announcement for a refusal, and hangs up.

@@ -9,7 +9,9 @@ use crate::b2bua::view::{CallView, Order, Progress};
 use crate::call_id::CallId;
 use crate::contract::{RegistrarConfig, WatchReport};
 use crate::media::{Play, PlayMode, Side};
-use crate::queues::{Address, CallReport, CallState, Part, Queue, QueueOutcome, WaitingCaller};
+use crate::queues::{
+    Address, CallRef, CallReport, CallState, Part, Queue, QueueOutcome, WaitingCaller,
+};
 use crate::sip::UriRef;
 use crate::transaction::ClientId;
 
@@ -79,6 +81,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
         Some(config) if call.progress() != Progress::Ending => CallState {
             waiting: known.and_then(|known| waiting(config, call, known)),
             parties: parties(config, call),
+            ended_wait: ended_wait(call),
         },
         Some(_) | None => CallState::default(),
     };
@@ -96,7 +99,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
         }
         return;
     }
-    // A call that is forwarded has had no party for a moment.
+    // An agent's phone that forwards the call leaves it without a party, but it goes on: its end is no longer due.
     cx.users.queues.cancelled.retain(|call| call.id != id);
     let is_agent = |party: &Address| queue_plan(cx).is_some_and(|it| it.agent(party).is_some());
     let setup = call.setup().filter(|_| state.parties.iter().any(|(party, _)| is_agent(party)));
@@ -175,6 +178,16 @@ fn waiting(
     })
 }
 
+fn ended_wait(call: CallView<'_>) -> Option<CallRef> {
+    let wait = call.facts.billing().transfer_of.filter(|_| call.is_offer() && is_answered(call));
+    wait.map(|wait| CallRef(wait.0))
+}
+
+/// An agent that must press a key to accept has not answered before that.
+fn is_answered(call: CallView<'_>) -> bool {
+    call.facts.answered_ms().is_some() && call.awaited_key().is_none()
+}
+
 fn number_in(name: &str) -> Box<str> {
     let Ok(uri) = UriRef::parse(wire::uri_of(name)) else { return Box::default() };
     let user = uri.user_decoded();
@@ -183,7 +196,7 @@ fn number_in(name: &str) -> Box<str> {
 
 /// The agents and the members of ring groups in a call.
 fn parties(config: &RegistrarConfig, call: CallView<'_>) -> Vec<(Address, Part)> {
-    let is_answered = call.facts.answered_ms().is_some() && call.awaited_key().is_none();
+    let is_answered = is_answered(call);
     let mut parties: Vec<(Address, Part)> = Vec::new();
     // Only the offer says which outside number or bot is the agent.
     if let Some(visit) = &call.facts.billing().queue

@@ -48,17 +48,14 @@ impl Dialer<'_> {
     /// knows only the queue's number. Returns `false` for any other INVITE.
     fn reach_agent(&mut self, cx: &mut Cx<'_>, number: u16, plan: &QueuePlan) -> bool {
         let offer = self.setup.replaced.as_ref().and_then(|replaced| replaced.offer.as_deref());
-        // After an overflow, the agent is one of another queue than the one that was dialled.
         let Some(offer) = offer.cloned() else { return false };
+        // The dialled queue may have sent the caller on to another, so the offer says whose agent it is.
         let name = &UserId::new(&*offer.queue);
         let Some((agent, queue)) = offer.agent.as_ref().zip(plan.queue(name.aor())) else {
             return false;
         };
-        let member = Some(Member { ring: queue.ring, is_together: false });
-        let to = uri_of(agent);
-        let contact =
-            self.setup.search.contact_of(cx, Initiation::Member, name, to, "unconditional");
-        let contacts = Vec::from_iter(contact.map(|contact| Contact { member, ..contact }));
+        let member = Member { ring: queue.ring, is_together: false };
+        let contacts = Vec::from_iter(self.setup.search.member_of(cx, name, agent, member));
         self.account.facts.queued(offer);
         self.divert(cx, number, contacts, Failure::own(480, AttemptCause::Forwarded));
         true
@@ -80,10 +77,12 @@ impl Dialer<'_> {
         let mut contacts = Vec::new();
         for to in members {
             let is_together = group.order == RingOrder::All && !contacts.is_empty();
-            let member = Some(Member { ring: group.ring, is_together });
-            let contact =
-                search.contact_of(cx, Initiation::Member, name, uri_of(to), "unconditional");
-            contacts.extend(contact.map(|contact| Contact { member, ..contact }));
+            contacts.extend(search.member_of(
+                cx,
+                name,
+                to,
+                Member { ring: group.ring, is_together },
+            ));
         }
         let fallback = group.fallback.as_ref();
         let way = Initiation::GroupFallback;
@@ -216,6 +215,11 @@ impl Search {
         let trunk = first_trunk(cx)?.clone();
         let forwarder = Owner::new(None, trunk.clone(), Some(by.clone()));
         Some(Contact { diverted, ..Contact::new(way, uri.into(), trunk, Some(forwarder)) })
+    }
+
+    fn member_of(&self, cx: &Cx<'_>, by: &UserId, to: &str, member: Member) -> Option<Contact> {
+        let contact = self.contact_of(cx, Initiation::Member, by, uri_of(to), "unconditional")?;
+        Some(Contact { member: Some(member), ..contact })
     }
 
     /// Sets the plan of a member aside, until all that ring with it have theirs.

@@ -188,8 +188,20 @@ fn an_agent_gets_its_next_caller_when_its_phone_has_stopped_ringing_or_stays_sil
 
 #[test]
 fn an_invite_to_the_queue_that_replaces_a_served_call_goes_to_its_agent() {
-    let mut c = with(queue(&["100"]));
+    replace_served_call(with(queue(&["100"])));
+}
+
+#[test]
+fn such_an_invite_finds_the_agent_of_the_queue_to_which_the_caller_was_sent_on() {
+    let (wait_max, fallback) = (Duration::from_secs(3), Some(address("601")));
+    let first = Queue { wait_max, fallback, ..queue(&["103"]) };
+    let queues = vec![("600", first), ("601", queue(&["100"]))];
+    replace_served_call(Centre::begin(Services { queues, ..Services::default() }));
+}
+
+fn replace_served_call(mut c: Centre) {
     let caller = c.caller("600");
+    c.wait_s(4);
     let served = c.takes(A100, &caller);
     let dialog =
         format!("{};to-tag=phone;from-tag={}", served.call_id().unwrap(), served.from_tag());
@@ -206,8 +218,8 @@ fn an_agent_is_freed_that_has_answered_a_transferor_whose_place_is_gone() {
     let [transferor, next] = ["600"; 2].map(|name| c.caller(name));
     c.takes(A100, &transferor);
     let wait = c.h.w.cdrs.iter().find(|cdr| cdr.a.call_id == transferor).unwrap().call;
-    let order = QueueOrder::HangUp(QueueOutcome::Transferred);
-    c.h.w.order(ComponentOrder::Queue(wait, order));
+    let served = c.h.w.records.iter().rfind(|it| it.billing.transfer_of == Some(wait)).unwrap().id;
+    c.h.w.order(ComponentOrder::Queue(served, QueueOrder::GiveWay));
     c.wait_s(1);
     assert_eq!(c.got(Who::A, &transferor, "BYE").len(), 1, "{}", c.h.w.ladder);
     c.takes(A100, &next);

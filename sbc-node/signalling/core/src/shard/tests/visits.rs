@@ -328,6 +328,25 @@ fn presses(c: &mut Centre, key: char) {
 }
 
 #[test]
+fn an_outside_agent_is_not_asked_again_for_a_call_that_replaces_the_one_it_has_accepted() {
+    let mut c = asking(MOBILE);
+    let caller = c.caller("600");
+    let agent = is_asked(&mut c, &caller);
+    presses(&mut c, '1');
+    let first = c.h.carrier_got().unwrap();
+    let dialog = format!("{};to-tag=phone;from-tag={}", agent.call_id, first.from_tag());
+    let rest = format!("Replaces: {dialog}\n{}", sdp(SDP_B));
+    A101.sends(&mut c.h.w, "INVITE", "sip:600@a.example", &rest);
+    c.settle();
+    let invite = c.h.carrier_got().unwrap();
+    assert_eq!(invite.header(HeaderName::Replaces), Some(&*dialog), "{}", c.h.w.ladder);
+    c.h.w.answer(Who::A, &invite, 200, "again", &sdp(SDP_B));
+    c.settle();
+    let is_ok = |it: &Message| it.status() == Some(200) && it.cseq().unwrap().method == "INVITE";
+    assert!(received(&c.h.w, Who::B).iter().any(is_ok), "{}", c.h.w.ladder);
+}
+
+#[test]
 fn an_outside_agent_gets_the_caller_by_its_key_in_the_media_or_by_info() {
     for is_by_info in [false, true] {
         let mut c = asking(MOBILE);
