@@ -108,7 +108,7 @@ fn cdrs_and_history_leave_the_log_its_room_on_a_filling_volume() {
     });
     call("waits-for-room");
     wait_for("history to stop", LONG, || alarms().contains("reserved for the").then_some(()));
-    wait_for("a write to the log", LONG, || node.try_ctl("cluster token"));
+    node.join_token();
     assert!(!cdrs().contains("waits-for-room"));
 
     std::fs::remove_file(filler).expect("room");

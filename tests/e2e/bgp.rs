@@ -73,11 +73,10 @@ fn bird(net: &Net, dir: &Path, name: &str, config: &str) -> Proc {
 fn start_node(net: &Net, dir: &Path, number: usize, first: Option<&Node>) -> Node {
     let config = example("bgp.toml").replace("/var/lib/sbc", "@DIR@");
     let (alone, _) = config.split_once("[cluster.join]").expect("a section");
-    let config = match first.map(|node| node.ctl("cluster token")) {
-        Some(reply) => config.replace(
-            "token-file = \"/etc/sbc/join.token\"",
-            &format!("token = {}", reply["token"]),
-        ),
+    let config = match first.map(Node::join_token) {
+        Some(token) => {
+            config.replace("token-file = \"/etc/sbc/join.token\"", &format!("token = \"{token}\""))
+        }
         None => alone.to_owned(),
     };
     let config =

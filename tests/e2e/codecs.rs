@@ -112,7 +112,7 @@ fn a_transcoded_call_goes_on_without_a_jump_when_its_node_is_killed() {
     let mut call = Call { caller, callee }.connect();
     call.wait_both_hear();
     // The log is ordered: once this later write is committed, so is the call.
-    three.node(owner).order("cluster token");
+    three.node(owner).join_token();
 
     three.kill(owner);
     let next = three.survivor(owner);

@@ -55,7 +55,7 @@ fn with_keys(config: &str, trunk: &str, keys: &str) -> String {
 fn kill_holder(three: &mut Three, calls: u64) -> usize {
     let holder = three.holder();
     // The log is ordered: once this later write is committed, so are the calls.
-    three.node(holder).order("cluster token");
+    three.node(holder).join_token();
     three.kill(holder);
     let survivor = three.survivor(holder);
     three.wait_carried(&[survivor], calls);

@@ -296,8 +296,7 @@ impl OnHosts {
         let mut nodes: Vec<Option<Node>> = Vec::new();
         for number in 1..=3 {
             let join = nodes.first().and_then(Option::as_ref).map_or_else(String::new, |first| {
-                let token = first.ctl("cluster token");
-                let token = token["token"].as_str().expect("a token");
+                let token = first.join_token();
                 format!("join = {{ token = \"{token}\", seeds = [\"10.3.0.11\"] }}")
             });
             let name = format!("n{number}");

@@ -215,7 +215,7 @@ fn survive(failover: &'static str) {
     let dialog = recorder.invite(1).call_id;
     recorder.labels[0].hears(CALLER_HZ);
     // The log is ordered: once this later write is committed, so is the recorder's dialog.
-    three.node(owner).order("cluster token");
+    three.node(owner).join_token();
 
     three.kill(owner);
     let others: Vec<usize> = (1..=3).filter(|number| *number != owner).collect();

@@ -61,8 +61,7 @@ impl Shared {
         let mut shared = Shared { net, dir, nodes: Vec::new(), authority };
         for number in 1..=3 {
             let join = shared.nodes.first().map_or_else(String::new, |first| {
-                let token = first.ctl("cluster token");
-                let token = token["token"].as_str().expect("a token");
+                let token = first.join_token();
                 format!("join = {{ token = \"{token}\", seeds = [\"10.3.0.11\"] }}")
             });
             let name = format!("n{number}");

@@ -97,8 +97,8 @@ impl Fleet {
         let mut nodes: Vec<Node> = Vec::new();
         for node in 0..self.sizes[cluster] {
             let join = nodes.first().map_or(String::new(), |first| {
-                let token = &first.ctl("cluster token")["token"];
-                format!("join = {{ token = {token}, seeds = \"{}\" }}", own_address(cluster, 0))
+                let token = first.join_token();
+                format!("join = {{ token = \"{token}\", seeds = \"{}\" }}", own_address(cluster, 0))
             });
             let (name, config) = (name(cluster, node), self.config(cluster, node, &join));
             nodes.push(Node::start(&self.net.ns(&name), self.dir.path(), &name, &config));

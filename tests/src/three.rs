@@ -183,8 +183,7 @@ impl Three {
         let join = match self.nodes.iter().flatten().next() {
             None => String::new(),
             Some(node) => {
-                let token = node.ctl("cluster token");
-                let token = token["token"].as_str().expect("a token").to_owned();
+                let token = node.join_token();
                 format!(
                     "join = {{ token = \"{token}\", seeds = [\"10.3.0.11\", \"10.3.0.12\", \"10.3.0.13\"] }}"
                 )

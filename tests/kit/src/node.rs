@@ -181,6 +181,14 @@ impl Node {
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("sbcctl {words}: {error}: {out}"))
     }
 
+    /// A token for a new member. It is a write to the log, so it waits for a majority, which a busy machine may
+    /// have cost the cluster.
+    pub fn join_token(&self) -> String {
+        wait_for("a write to the log", Duration::from_secs(60), || {
+            self.try_ctl("cluster token")?["token"].as_str().map(str::to_owned)
+        })
+    }
+
     /// Whether the node relays media in the kernel. If not, records that part of the calling test as
     /// skipped.
     pub fn has_kernel_relay(&self) -> bool {
