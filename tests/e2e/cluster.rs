@@ -49,6 +49,9 @@ fn calls_survive_the_death_of_their_node() {
     three.wait_carried(&[survivor], load.total());
     went("owner and leader killed", &load, new_calls);
     load.end(&three);
+    for cdr in three.node(survivor).cdrs() {
+        assert!(cdr["source"].is_string() && cdr["transport"] == "udp", "{cdr}");
+    }
 }
 
 /// Two of three nodes carry calls. If one of them dies, its calls continue at the node that gets
@@ -105,6 +108,10 @@ fn ringing_calls_survive_the_death_of_their_node() {
     ringing.end(&three);
     assert_eq!(counter(&three, survivor, "sbc_calls_adopted"), total);
     assert_eq!(counter(&three, survivor, "sbc_calls_adopt_failed"), 0);
+    for cdr in three.node(survivor).cdrs() {
+        let source = cdr["source"].as_str().unwrap_or_default();
+        assert!(source.starts_with("10.1.0.10:") && cdr["transport"] == "udp", "{cdr}");
+    }
 }
 
 /// A node that was suspended for longer than its lease gives up its addresses when it wakes up, and

@@ -101,6 +101,8 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
             seq: answer.seq,
         }),
         early: call.early.as_deref().map(early::early_out),
+        source: address_out(call.billing.source.map(|(_, address)| address)),
+        source_transport: call.billing.source.map_or(0, |(by, _)| transport_out(by).into()),
         route: call.billing.route.to_string(),
         number: call.billing.number.to_string(),
         user: call.billing.user.as_deref().unwrap_or_default().to_owned(),
@@ -634,7 +636,7 @@ pub(crate) mod tests {
             early in proptest::option::of(early().boxed()),
             billing in ("[ -~]{0,9}", "[ -~]{0,9}", proptest::option::of("[ -~]{1,9}")),
             transfer_of in proptest::option::of(1u64..),
-            nas in proptest::option::of(any::<IpAddr>()),
+            (nas, source) in (any::<Option<IpAddr>>(), proptest::option::of((transport(), address()).boxed())),
         ) -> ReplicatedCall {
             ReplicatedCall {
                 services: Default::default(),
@@ -649,7 +651,7 @@ pub(crate) mod tests {
                 early: early.map(Box::new),
                 recording: recording.map(Box::new),
                 billing: Billing {
-                    source: None,
+                    source,
                     takeovers: vec![7, 9],
                     silent_since_ms: Some(8),
                     contacts: Box::default(),

@@ -103,8 +103,8 @@ macro_rules! cdr_fields {
                 /// The values that the script has written by `req.record` ([script.md](script.md)), such as
                 /// `{"account":"7"}`.
                 [billing] fields: BTreeMap<String, String> = cdr.billing.fields,
-                /// The address and port that the INVITE came from. Absent after a takeover or a transfer, and for a
-                /// call that the SBC began.
+                /// The address and port that the INVITE came from. Absent after a transfer, for a call that the SBC
+                /// began, and for one that was taken over from or by an earlier release.
                 [routing] source: Option<SocketAddr> = IfAny(cdr.billing.source.map(|(_, address)| address)),
                 /// With `source`: `udp`, `tcp`, `tls`, `ws`, `wss` or `sctp`.
                 [routing] transport: Option<String> = IfAny(cdr.billing.source.map(|(by, _)| by.as_str())),

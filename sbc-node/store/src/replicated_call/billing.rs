@@ -6,13 +6,15 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::Billing;
 use sbc_proto::record::v1 as wire;
 
-use super::{charging_vector, queue};
+use super::{address_in, charging_vector, queue, transport_in};
 
 /// The billing data without the address for RADIUS, which may be malformed.
 pub(super) fn take_from(call: &mut wire::Call) -> Billing {
     let name = |name: &str| (!name.is_empty()).then(|| name.into());
+    // A later release may know more transports. That must not cost the call.
+    let transport = transport_in(call.source_transport).ok();
     Billing {
-        source: None,
+        source: transport.zip(address_in(&call.source, "source").ok().flatten()),
         route: call.route.as_str().into(),
         number: call.number.as_str().into(),
         user: name(&call.user),

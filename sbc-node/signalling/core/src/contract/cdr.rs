@@ -230,7 +230,7 @@ pub const TAKEOVERS_MAX: usize = 16;
 /// The billing data of a call besides times and addresses. It moves with the call to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Billing {
-    /// The transport and the address that the caller's INVITE came from. Other nodes do not get them.
+    /// The transport and the address that the caller's INVITE came from.
     pub source: Option<(Transport, SocketAddr)>,
     /// The route that was chosen; empty if there was none.
     pub route: Arc<str>,
