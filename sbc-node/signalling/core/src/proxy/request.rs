@@ -241,7 +241,8 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     if is_front {
         front::add_users(&mut query, directory, source, message);
     }
-    if follows_invite {
+    // The table of a front knows that rule itself.
+    if follows_invite && !is_front {
         query.method = Some(&Method::Invite);
     }
     // A limit must not hide the target that has the INVITE.

@@ -18,6 +18,12 @@ fn register(lab: &mut Lab, phone: Party, aor: &str) {
     lab.take(phone, "SIP/2.0 200");
 }
 
+/// The CANCEL of an INVITE, or the ACK of its failure without the To tag.
+fn following(invite: &str, method: &str) -> String {
+    let (head, _) = invite.split_once("Content-Type").unwrap();
+    format!("{}Content-Length: 0\r\n\r\n", head.replace("INVITE", method))
+}
+
 fn faults(lab: &Lab, node: usize, fault: SealFault) -> u64 {
     lab.nodes[node].core.stats().seal_faults[fault as usize]
 }
@@ -72,13 +78,62 @@ fn a_cancel_reaches_the_callee() {
     let text = lab.request(CARRIER, "INVITE", NUMBERS, "");
     let invite = lab.take(PBX, "INVITE");
     lab.answer(PBX, &invite, 180);
-    let (head, _) = text.split_once("Content-Type").unwrap();
-    lab.send(CARRIER, format!("{}Content-Length: 0\r\n\r\n", head.replace("INVITE", "CANCEL")));
+    lab.send(CARRIER, following(&text, "CANCEL"));
     lab.take(CARRIER, "SIP/2.0 487");
     lab.take(PBX, "CANCEL");
     lab.answer(PBX, &invite, 487);
     lab.take(PBX, "ACK");
     assert!(lab.nodes.iter().all(|node| node.core.stats().seal_faults == [0; 5]));
+}
+
+#[test]
+fn the_next_node_of_a_front_passes_the_answer_of_a_ringing_call() {
+    let mut lab = Lab::new(SHARED);
+    register(&mut lab, ANN, "ann@a.example");
+    for (called, callee) in [("+4930111111@sip.example.com", ANN), (NUMBERS[1], CARRIER)] {
+        let caller = if callee == ANN { CARRIER } else { ANN };
+        lab.request(caller, "INVITE", ["ann@a.example", called], "");
+        let invite = lab.take(callee, "INVITE");
+        lab.answer(callee, &invite, 180);
+        lab.replace_front(SHARED);
+        lab.answer(callee, &invite, 200);
+        let ok = lab.take(caller, "SIP/2.0 200");
+        lab.in_dialog(caller, "ACK", &ok);
+        lab.take(callee, "ACK");
+        lab.hang_up(callee, &invite, caller);
+    }
+}
+
+#[test]
+fn the_next_node_of_a_front_cancels_a_call_in_a_cell_that_gets_no_new_ones() {
+    let to_ann = "+4930111111@sip.example.com";
+    for (called, callee) in [(NUMBERS[1], PBX), (to_ann, ANN)] {
+        for is_drained in [true, false] {
+            let mut lab = Lab::new(SHARED);
+            register(&mut lab, ANN, "ann@a.example");
+            let text = lab.request(CARRIER, "INVITE", [NUMBERS[0], called], "");
+            let invite = lab.take(callee, "INVITE");
+            lab.answer(callee, &invite, 180);
+            let cell = if lab.nodes[1].core.stats().attempts > 0 { 1 } else { 2 };
+            lab.replace_front(SHARED);
+            let table = lab.nodes[FRONT].core.routing().table().clone();
+            let trunk = table.trunk_by_name(["cell:a", "cell:b"][cell - 1]).unwrap();
+            trunk.set_enabled(!is_drained);
+            // A node that drains fails its probes too.
+            lab.nodes[cell].is_dead = !is_drained;
+            lab.wait(8);
+            lab.nodes[cell].is_dead = false;
+            assert!(!trunk.is_up());
+
+            lab.send(CARRIER, following(&text, "CANCEL"));
+            let refusal = lab.take(CARRIER, "SIP/2.0 487");
+            let to = format!("To: {}", refusal.header(HeaderName::To).unwrap());
+            lab.send(CARRIER, following(&text, "ACK").replace(&format!("To: <sip:{called}>"), &to));
+            lab.wait(2);
+            assert!(lab.outside.iter().all(|it| it.2.status() != Some(487)), "the ACK is lost");
+            assert_eq!(lab.nodes[cell].cdrs[0].status, 487);
+        }
+    }
 }
 
 #[test]

@@ -52,6 +52,7 @@ pub(super) struct Datagram {
 
 pub(super) struct Lab {
     pub(super) now: Instant,
+    clock: WallClock,
     /// The front, and then the cells.
     pub(super) nodes: Vec<Node>,
     pub(super) link: Vec<Datagram>,
@@ -70,38 +71,48 @@ fn core_config(
     (config.core(running, &keys, now).unwrap(), config)
 }
 
+impl Node {
+    fn start(seed: u8, text: &str, now: Instant, clock: WallClock) -> Node {
+        let (mut core, config) = core_config(text, None, now);
+        let guard = Arc::new(Guard::new(config.guard, now));
+        // Without a guard, the front passes on all that the cells must judge.
+        core.guard = (seed > 0).then(|| guard.clone());
+        let mut core = Core::new(Arc::new(core), [seed; 32], clock);
+        core.probe_trunks(now, 0);
+        core.sample(u64::MAX);
+        let sides = config.media.interfaces.iter().filter_map(|side| {
+            Some((SideSpec { interface: side.id, ipv6: false, group: 0 }, side.v4?.advertise))
+        });
+        let (anchor, interfaces) = (FakeAnchor::stateless(sides.collect()), config.interfaces);
+        Node {
+            core,
+            guard,
+            anchor,
+            interfaces,
+            is_dead: false,
+            moved_to: None,
+            cdrs: Vec::new(),
+            traces: Vec::new(),
+        }
+    }
+}
+
 impl Lab {
     pub(super) fn new(shared: &str) -> Lab {
         let now = Instant::now();
-        let node = |(seed, text): (u8, String)| {
-            let (mut core, config) = core_config(&text, None, now);
-            let guard = Arc::new(Guard::new(config.guard, now));
-            // Without a guard, the front passes on all that the cells must judge.
-            core.guard = (seed > 0).then(|| guard.clone());
-            let mut core =
-                Core::new(Arc::new(core), [seed; 32], WallClock::new(now, 1_800_000_000_000));
-            core.probe_trunks(now, 0);
-            core.sample(u64::MAX);
-            let sides = config.media.interfaces.iter().filter_map(|side| {
-                Some((SideSpec { interface: side.id, ipv6: false, group: 0 }, side.v4?.advertise))
-            });
-            let (anchor, interfaces) = (FakeAnchor::stateless(sides.collect()), config.interfaces);
-            Node {
-                core,
-                guard,
-                anchor,
-                interfaces,
-                is_dead: false,
-                moved_to: None,
-                cdrs: Vec::new(),
-                traces: Vec::new(),
-            }
-        };
+        let clock = WallClock::new(now, 1_800_000_000_000);
+        let node = |(seed, text): (u8, String)| Node::start(seed, &text, now, clock);
         let nodes =
             (0..).zip([front(shared), cell(1, shared), cell(2, shared)]).map(node).collect();
-        let mut lab = Lab { now, nodes, link: Vec::new(), outside: VecDeque::new(), branches: 0 };
+        let mut lab =
+            Lab { now, clock, nodes, link: Vec::new(), outside: VecDeque::new(), branches: 0 };
         lab.wait(2);
         lab
+    }
+
+    /// Another node takes the place of the front. It has the same keys, and no transactions.
+    pub(super) fn replace_front(&mut self, shared: &str) {
+        self.nodes[FRONT] = Node::start(0, &front(shared), self.now, self.clock);
     }
 
     pub(super) fn reload(&mut self, node: usize, text: &str) {

@@ -19,7 +19,7 @@ use crate::routing::{
     Hop, Numbers, Plan, ProxyOptions, Reject, RejectCause, RouteQuery, Trunk, TrunkId,
 };
 use crate::servers::{Availability, Server};
-use crate::sip::percent_decode;
+use crate::sip::{Method, percent_decode};
 
 /// The name of the route in the events of a front.
 const ROUTE: &str = "(fleet)";
@@ -80,21 +80,34 @@ impl Table {
         if source.config.interface == front.fleet.link {
             return Err(Reject::new(403, "Forbidden", RejectCause::NoRoute));
         }
-        let home = self.home(&front.fleet, source, query);
+        // The node that has forwarded the INVITE of these is gone (RFC 3261 §16.10). Their call may ring in a
+        // cell or at a node that has begun to drain since, so they also go where no new call would.
+        let follows_invite = matches!(query.method, Some(Method::Cancel | Method::Ack));
+        let method = if follows_invite { Some(&Method::Invite) } else { query.method };
+        let home = self.home(&front.fleet, source, &RouteQuery { method, ..*query });
         let mut cells: SmallVec<[(f64, &Arc<Trunk>); 8]> = SmallVec::new();
         for (cell, id) in front.fleet.cells.iter().zip(&front.cells) {
             let Some(trunk) = self.trunk(*id) else { continue };
             // A cell that drains keeps the calls that no other one can take.
-            if home.map_or(trunk.is_up(), |home| *home == cell.name) {
+            if home.map_or(follows_invite || trunk.is_up(), |home| *home == cell.name) {
                 cells.push((claim_of_trunk(query.call_id, &cell.name, cell.weight), trunk));
             }
         }
         cells.sort_by(|one, other| other.0.total_cmp(&one.0));
         let mut hops: SmallVec<[((Availability, usize), Hop); 4]> = SmallVec::new();
         let numbers = Numbers::of(&RouteQuery { foreign: &[], ..*query }, &source.config);
-        let per_cell = if cells.len() > 1 { ADDRESSES_TRIED_MAX } else { MAX_HOPS };
-        for (_, trunk) in cells.into_iter().take(CELLS_TRIED_MAX) {
-            let mut peers = self.peers(now, trunk);
+        let per_cell =
+            if cells.len() > 1 && !follows_invite { ADDRESSES_TRIED_MAX } else { MAX_HOPS };
+        let mut tried = 0;
+        for (_, trunk) in cells {
+            if tried == CELLS_TRIED_MAX {
+                break;
+            }
+            tried += usize::from(trunk.is_up());
+            let mut peers = match follows_invite {
+                true => (0..trunk.config.peers.len()).map(|at| (Availability::Open, at)).collect(),
+                false => self.peers(now, trunk),
+            };
             let claim =
                 |peer: usize| claim_of_trunk(query.call_id, &format!("{}{peer}", trunk.name()), 1);
             peers.sort_by_cached_key(|(state, peer)| {
