@@ -1,9 +1,11 @@
 //! A front and its cells with real peers. The tests of `clusters` have three nodes for each.
 
+mod peers;
+
 use std::time::Duration;
 
 use sbc_tests::baresip::{Baresip, Phone};
-use sbc_tests::fleet::{CALLER, FRONT, Fleet, TRUNKS};
+use sbc_tests::fleet::{CALLER, FRONT, Fleet, Shape, TRUNKS};
 use sbc_tests::sipp::{Callers, Sipp};
 use sbc_tests::three::LONG;
 use sbc_tests::{can_make_namespaces, wait_for};
@@ -52,7 +54,7 @@ fn cells_see_the_real_trunks_and_phones_behind_their_front() {
     if !can_make_namespaces("a fleet") {
         return;
     }
-    let fleet = Fleet::start(&[1, 1, 1], 2, &format!("{TENANT}{TRUNKS}"));
+    let fleet = Fleet::start(Shape::Floating, &[1, 1, 1], 2, &format!("{TENANT}{TRUNKS}"));
     let _callee = fleet.callee("uas-ring-answer.xml", "-d 0");
     // All of 30 calls go to one cell once in 500 million runs.
     let args = format!("-m 30 -r 100 -d 0 -t t1 {CALLER}");
@@ -87,6 +89,11 @@ fn cells_see_the_real_trunks_and_phones_behind_their_front() {
 }
 
 mod clusters {
+    use sbc_kit::command::{outcome, run};
+    use sbc_kit::until;
+    use sbc_tests::node::Node;
+
+    use super::peers::{Fate, Peers};
     use super::*;
 
     const CALLS: u64 = 40;
@@ -114,7 +121,7 @@ mod clusters {
         if !can_make_namespaces("deaths in a fleet") {
             return;
         }
-        let mut fleet = Fleet::start(&[3, 3, 1], 2, TRUNKS);
+        let mut fleet = Fleet::start(Shape::Floating, &[3, 3, 1], 2, TRUNKS);
         let callee = fleet.callee("uas-bare.xml", &format!("-m {CALLS}"));
         let callers = standing(&fleet, "callers");
         let in_first = fleet.calls(1);
@@ -155,7 +162,7 @@ mod clusters {
         if !can_make_namespaces("the loss of a cell") {
             return;
         }
-        let mut fleet = Fleet::start(&[1, 3, 1], 2, TRUNKS);
+        let mut fleet = Fleet::start(Shape::Floating, &[1, 3, 1], 2, TRUNKS);
         let _callee = fleet.callee("uas-bare.xml", "");
         let callers = standing(&fleet, "callers");
         let in_second = fleet.calls(2);
@@ -174,21 +181,100 @@ mod clusters {
         assert!(cdrs.iter().all(|cdr| cdr["status"] == 200 && cdr["cause"].is_null()), "{cdrs:?}");
     }
 
+    /// Waits until all nodes of the first cell have the records of all its calls.
+    fn wait_replicated(fleet: &Fleet) {
+        until("the nodes of the cell to know its calls", LONG, || {
+            let states: Vec<_> =
+                fleet.clusters[1].iter().map(|it| it.ctl("cluster status")).collect();
+            let calls = fleet.calls(1);
+            states.iter().all(|it| it["dialogs"] == calls && it["applied"] == states[0]["applied"])
+        });
+    }
+
+    #[test]
+    fn calls_ring_on_through_the_death_of_their_node_in_a_cell_and_then_in_the_front() {
+        if !can_make_namespaces("ringing calls in a fleet") {
+            return;
+        }
+        let mut fleet = Fleet::start(Shape::EarlyDialogs, &[3, 3, 1], 2, TRUNKS);
+        let mut peers = Peers::start(&fleet);
+        let calls = peers.begin(&Fate::ALL);
+        wait_replicated(&fleet);
+        let dead = fleet.kill_holder(1);
+        peers.end(calls, &fleet, &dead);
+
+        let calls = peers.begin(&Fate::ALL);
+        fleet.holder(FRONT).order("trunks disable cell:cell2");
+        let dead = fleet.kill_holder(FRONT);
+        peers.end(calls, &fleet, &dead);
+    }
+
+    #[test]
+    fn calls_ring_on_through_the_death_of_both_their_nodes_at_once() {
+        if !can_make_namespaces("two deaths in a fleet") {
+            return;
+        }
+        let mut fleet = Fleet::start(Shape::EarlyDialogs, &[3, 3, 1], 2, TRUNKS);
+        let mut peers = Peers::start(&fleet);
+        let calls = peers.begin(&Fate::ALL);
+        wait_replicated(&fleet);
+        let dead = fleet.kill_holder(1);
+        fleet.kill_holder(FRONT);
+        peers.end(calls, &fleet, &dead);
+    }
+
+    #[test]
+    fn cells_without_floating_addresses_keep_their_calls_through_a_drain_and_two_deaths() {
+        if !can_make_namespaces("deaths in the fleet of the template") {
+            return;
+        }
+        let mut fleet = Fleet::start(Shape::Template, &[3, 3, 1], 2, TRUNKS);
+        let mut peers = Peers::start(&fleet);
+        let calls = peers.begin(&Fate::ALL);
+        fleet.clusters[1][0].order("node drain");
+        let dead = fleet.kill_holder(FRONT);
+        until("the front to shun the node", LONG, || fleet.probed(1)[0] == "down");
+        peers.end(calls, &fleet, &dead);
+
+        fleet.clusters[1][0].order("node drain --undo");
+        until("the node to get calls again", LONG, || fleet.probed(1)[0] == "up");
+        // Such a cell loses the ringing calls of a node.
+        let calls = peers.begin(&Fate::ANSWERED.repeat(3));
+        wait_replicated(&fleet);
+        assert_ne!(fleet.holder(1).ctl("status")["calls"], 0);
+        let dead = fleet.kill_holder(1);
+        peers.end(calls, &fleet, &dead);
+    }
+
     #[test]
     fn a_cell_is_added_and_another_drained_under_load_without_a_failed_call() {
         if !can_make_namespaces("a further cell") {
             return;
         }
-        let mut fleet = Fleet::start(&[1, 1, 3], 1, TRUNKS);
+        let mut fleet = Fleet::start(Shape::Template, &[1, 3, 3], 1, TRUNKS);
         let _callee = fleet.callee("uas-ring-answer.xml", "-d 0");
         let load = fleet.load(20, Duration::from_secs(3_600));
-        let answered =
-            |fleet: &Fleet, cell| fleet.holder(cell).metric("sbc_calls_answered_total", "");
-        wait_for("calls in the first cell", LONG, || (answered(&fleet, 1) > 20).then_some(()));
+        let is_busy = |node: &Node| node.metric("sbc_calls_answered_total", "") > 5;
+        until("calls at each node of the first cell", LONG, || {
+            fleet.clusters[1].iter().all(is_busy)
+        });
         fleet.add_cell();
-        wait_for("calls in the new cell", LONG, || (answered(&fleet, 2) > 20).then_some(()));
-        fleet.holder(FRONT).order("trunks disable cell:cell1");
-        wait_for("the first cell to be empty", LONG, || (fleet.calls(1) == 0).then_some(()));
+        until("calls at each node of the new cell", LONG, || fleet.clusters[2].iter().all(is_busy));
+        run(&mut fleet.sbcctl("cell drain cell1 --timeout 60s"));
+        assert_eq!(fleet.calls(1), 0);
+
+        // A node that the command cannot reach may have ringing calls, until its cluster knows it as down.
+        let unlisted = fleet.clusters[1].remove(2);
+        fleet.list_nodes();
+        let (code, _, errors) = outcome(&mut fleet.sbcctl("cell drain cell1 --timeout 1s"));
+        assert!(code == 1 && errors.contains("no answer from c1n2"), "{errors}");
+        fleet.clusters[1].insert(0, unlisted);
+        fleet.list_nodes();
+        fleet.kill_holder(1);
+        run(&mut fleet.sbcctl("cell drain cell1 --timeout 60s"));
+        // The first node of that cell in the file is dead.
+        run(&mut fleet.sbcctl("callers block +4940666"));
+
         // SIPp then begins no further call, and waits for the others.
         load.proc.signal(nix::sys::signal::Signal::SIGUSR1);
         load.expect_success(LONG);

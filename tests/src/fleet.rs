@@ -6,18 +6,20 @@
 //! phones 10.1.0.11 ─┴─ …
 //! ```
 
+use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use sbc_kit::command::run;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::net::{Net, wait_listening};
-use crate::node::{Node, write_config};
+use crate::node::Node;
 use crate::sipp::Sipp;
 use crate::three::LONG;
 use crate::usage::{Usage, limit_raft_thread};
-use crate::wait_for;
+use crate::{binary, wait_for};
 
 /// The number of the front among the clusters. The cells follow it.
 pub const FRONT: usize = 0;
@@ -42,6 +44,18 @@ source = "outside"
 target = "inside"
 "#;
 
+/// The ways to run the clusters. The address of the front always floats.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    /// Each cell has one floating address.
+    Floating,
+    /// The same with `early-dialogs`.
+    EarlyDialogs,
+    /// As `sbc-node init` writes them: each node of a cell has its own address, and the clusters keep the
+    /// configuration.
+    Template,
+}
+
 pub struct Fleet {
     /// The nodes of each cluster that are running.
     pub clusters: Vec<Vec<Node>>,
@@ -49,6 +63,7 @@ pub struct Fleet {
     pub dir: TempDir,
     /// The number of nodes of each cluster. One node is no cluster, and has the floating address as its own.
     sizes: Vec<usize>,
+    shape: Shape,
     /// The cells that the configuration has.
     cells: usize,
     /// The shared sections besides `[fleet]`. Keys at their beginning belong to the last cell.
@@ -65,7 +80,7 @@ fn own_address(cluster: usize, node: usize) -> String {
 
 impl Fleet {
     /// Starts the front and the first `cells` cells. `sizes` has room for those that are added later.
-    pub fn start(sizes: &[usize], cells: usize, shared: &str) -> Fleet {
+    pub fn start(shape: Shape, sizes: &[usize], cells: usize, shared: &str) -> Fleet {
         let mut members = vec![("out".to_owned(), "10.1.0.10/24".to_owned())];
         members.push(("phones".to_owned(), "10.1.0.11/24".to_owned()));
         members.push(("in".to_owned(), "10.1.0.20/24".to_owned()));
@@ -82,7 +97,7 @@ impl Fleet {
         net.bridge("sw", &members);
         let dir = tempfile::tempdir().expect("temporary directory");
         let (sizes, shared) = (sizes.to_vec(), shared.to_owned());
-        let mut fleet = Fleet { clusters: Vec::new(), net, dir, sizes, cells, shared };
+        let mut fleet = Fleet { clusters: Vec::new(), net, dir, sizes, shape, cells, shared };
         fleet.clusters = std::thread::scope(|scope| {
             let fleet = &fleet;
             let starting: Vec<_> =
@@ -90,6 +105,7 @@ impl Fleet {
             starting.into_iter().map(|it| it.join().expect("a cluster")).collect()
         });
         fleet.wait_for_cells();
+        fleet.list_nodes();
         fleet
     }
 
@@ -114,8 +130,22 @@ impl Fleet {
         nodes
     }
 
+    /// Whether the nodes of a cluster take SIP at their own addresses.
+    fn has_own_addresses(&self, cluster: usize) -> bool {
+        self.shape == Shape::Template && cluster != FRONT && self.sizes[cluster] > 1
+    }
+
+    fn address(&self, cluster: usize, node: usize) -> String {
+        match self.has_own_addresses(cluster) {
+            true => own_address(cluster, node),
+            false => format!("10.1.0.10{cluster}"),
+        }
+    }
+
     fn config(&self, cluster: usize, node: usize, join: &str) -> String {
-        let address = format!("10.1.0.10{cluster}");
+        let address = self.address(cluster, node);
+        let kept_in =
+            if self.shape == Shape::Template { "configuration = \"cluster\"" } else { "" };
         let (role, public, link) = match cluster {
             FRONT => (String::new(), "mode = \"proxy\"", "mode = \"proxy\""),
             _ => (format!("cell = \"cell{cluster}\""), "media.ports = \"20000-59999\"", ""),
@@ -126,6 +156,7 @@ impl Fleet {
 name = "{name}"
 shards = 2
 drain-time = "2s"
+{kept_in}
 {role}
 
 [admin]
@@ -146,50 +177,91 @@ listen = "udp://{address}:5090"
 "#,
             name = name(cluster, node)
         );
-        if self.sizes[cluster] > 1 {
-            text += &format!(
-                "[cluster]\ndata = \"@DIR@/raft\"\nlisten = \"{}:7000\"\nfailover = \"address\"\n{join}\n\
-                 [[cluster.address]]\naddress = \"{address}\"\ndevice = \"to-sw\"\n",
-                own_address(cluster, node)
-            );
+        if self.sizes[cluster] > 1 || self.shape == Shape::Template {
+            text += "[cluster]\ndata = \"@DIR@/raft\"\n";
         }
-        text += "[fleet]\nkey = \"a key for tests only\"\naddress = \"10.1.0.100\"\nfront = \"10.1.0.100\"\n";
-        text.extend((1..=self.cells).map(cell_section));
+        if self.sizes[cluster] > 1 {
+            text += &format!("listen = \"{}:7000\"\n{join}\n", own_address(cluster, node));
+            let early = self.shape == Shape::EarlyDialogs && cluster != FRONT;
+            text += &match self.has_own_addresses(cluster) {
+                true => "failover = \"reinvite\"\n".to_owned(),
+                false => format!(
+                    "failover = \"address\"\nearly-dialogs = {early}\n\
+                     [[cluster.address]]\naddress = \"{address}\"\ndevice = \"to-sw\"\n"
+                ),
+            };
+        }
+        text + &self.document()
+    }
+
+    /// The sections that all clusters share.
+    fn document(&self) -> String {
+        let mut text = "[fleet]\nkey = \"a key for tests only\"\naddress = \"10.1.0.100\"\nfront = \"10.1.0.100\"\n".to_owned();
+        for cell in 1..=self.cells {
+            let mut peers: Vec<String> =
+                (0..self.sizes[cell]).map(|node| self.address(cell, node)).collect();
+            peers.dedup();
+            text += &format!("[[fleet.cell]]\nname = \"cell{cell}\"\npeers = {peers:?}\n");
+        }
         text + &self.shared
     }
 
-    /// Waits until all clusters have their addresses, and the front takes its cells for up.
+    /// Waits until all clusters have their addresses, and the front takes those of its cells for up.
     fn wait_for_cells(&self) {
         for cell in 1..=self.cells {
             self.holder(cell);
         }
         wait_for("the front to see its cells", LONG, || {
-            let up = self.holder(FRONT).metric("sbc_trunk_up", "cell:");
-            (up == self.cells as u64).then_some(())
+            let states: Vec<Value> = (1..=self.cells).flat_map(|cell| self.probed(cell)).collect();
+            states.iter().all(|state| state == "up").then_some(())
         });
     }
 
-    /// Starts the next cell, and then gives the other cells and the front its section.
+    /// The state of each address of a cell, as the front has it.
+    pub fn probed(&self, cell: usize) -> Vec<Value> {
+        let listed = self.holder(FRONT).ctl("trunks list");
+        let mut trunks = listed["trunks"].as_array().expect("a list").iter();
+        let trunk = trunks.find(|it| it["name"] == format!("cell:cell{cell}")).expect("the cell");
+        trunk["peers"].as_array().expect("a list").iter().map(|it| it["state"].clone()).collect()
+    }
+
+    /// Starts the next cell, and applies a document with it to the fleet. That needs [`Shape::Template`].
     pub fn add_cell(&mut self) {
         self.cells += 1;
-        let added = self.start_cluster(self.cells);
-        let before = cell_section(self.cells - 1);
-        for node in self.clusters.iter().rev().flatten() {
-            let text = std::fs::read_to_string(node.dir.join("sbc.toml")).expect("the node's file");
-            write_config(
-                &node.dir,
-                &text.replace(&before, &(before.clone() + &cell_section(self.cells))),
-            );
-            node.order("config reload");
-        }
-        self.clusters.push(added);
+        self.clusters.push(self.start_cluster(self.cells));
+        self.list_nodes();
+        std::fs::write(self.dir.path().join("shared.toml"), self.document()).expect("a document");
+        run(&mut self.sbcctl("config apply shared.toml --watch 0"));
         self.wait_for_cells();
     }
 
-    /// The place of the running node that has a cluster's floating address.
+    /// Writes the fleet's file, with the nodes that are in [`Fleet::clusters`] now.
+    pub fn list_nodes(&self) {
+        let mut text = String::new();
+        for (cluster, nodes) in self.clusters.iter().enumerate() {
+            let sockets: Vec<_> = nodes.iter().map(Node::socket).collect();
+            text += &match cluster {
+                FRONT => format!("[[front]]\nname = \"front\"\nnodes = {sockets:?}\n"),
+                _ => format!("[[cell]]\nname = \"cell{cluster}\"\nnodes = {sockets:?}\n"),
+            };
+        }
+        std::fs::write(self.dir.path().join("fleet.toml"), text).expect("the fleet's file");
+    }
+
+    /// `sbcctl --fleet` with these words.
+    pub fn sbcctl(&self, words: &str) -> Command {
+        let mut command = Command::new(binary("sbcctl"));
+        command
+            .current_dir(self.dir.path())
+            .args(["--fleet", "fleet.toml"])
+            .args(words.split_whitespace());
+        command
+    }
+
+    /// The place of the running node that has a cluster's floating address, or else of the first one.
     fn holder_at(&self, cluster: usize) -> usize {
         let nodes = &self.clusters[cluster];
-        if self.sizes[cluster] == 1 {
+        if self.sizes[cluster] == 1 || self.has_own_addresses(cluster) {
             return 0;
         }
         wait_for("a holder of the floating address", LONG, || {
@@ -262,7 +334,7 @@ impl Saturation {
         // those says nothing.
         let sizes: Vec<usize> = [1].into_iter().chain(vec![3; cells]).collect();
         let shared = format!("{TRUNKS}\n[overload]\ncpu-low = 0.999\ncpu-high = 1.0\n");
-        let fleet = Fleet::start(&sizes, cells, &shared);
+        let fleet = Fleet::start(Shape::Floating, &sizes, cells, &shared);
         for cell in 1..=cells {
             let holder = fleet.holder(cell);
             wait_for("the holder to lead", LONG, || {
@@ -296,8 +368,4 @@ impl Saturation {
             bytes_per_call: count("sbc_cluster_record_bytes_total") / answered,
         }
     }
-}
-
-fn cell_section(cell: usize) -> String {
-    format!("[[fleet.cell]]\nname = \"cell{cell}\"\npeers = \"10.1.0.10{cell}\"\n")
 }
