@@ -7,6 +7,7 @@ use sbc_kit::ports::free_local;
 use sbc_kit::{PATIENCE, http, until};
 
 use super::{Cell, FRONT, Place, Site, fleet_section};
+use crate::applications;
 use crate::remote::issue;
 use crate::tenant_login::clients::Browser;
 use crate::tenant_login::hoster::PASSWORD;
@@ -36,8 +37,12 @@ fn one_console_merges_the_cells_within_the_rights_of_each_login_and_names_a_sile
     let authority = Authority::default();
     authority.write(&site.path("ca.pem"));
     issue(&authority, site.dir.path(), "own");
-    let (console, admin) = (free_local(), free_local());
-    let of_east = format!("[console]\nlisten = \"{console}\"\nfleet = \"../fleet.toml\"");
+    let (console, admin, control) = (free_local(), free_local(), free_local());
+    let of_east = format!(
+        "[console]\nlisten = \"{console}\"\nfleet = \"../fleet.toml\"\n\
+         [control]\nlisten = \"{control}\"\ntoken = \"token-of-the-operator\"\n\
+         tenant-tokens = {{ \"east.example\" = \"token-of-east.example\", \"west.example\" = \"token-of-west.example\" }}"
+    );
     let of_west = format!(
         "listen = \"{admin}\"\n\
          tls = {{ ca = \"../ca.pem\", certificate = \"../own.pem\", key = \"../own.key\" }}\n[history]"
@@ -49,6 +54,9 @@ fn one_console_merges_the_cells_within_the_rights_of_each_login_and_names_a_sile
             .replace('\n', "\r\n")
     });
     site.expect("config plan shared.toml", 0, "the fleet's file lacks the front");
+    site.expect("cell drain west", 1, "because these live there: tenant west.example");
+    let status = |token| applications::ask(control, token, "GET /v1/calls", "").0;
+    assert_eq!(["token-of-east.example", "token-of-west.example"].map(status), [200, 403]);
     let [viewer, operator, tenant] =
         ["vic --role view", "olga --role operate", "tina --role administer --tenant west.example"]
             .map(|account| {

@@ -63,7 +63,7 @@ pub(super) async fn run(all: &[Cell], command: CellCommand, json: bool) -> Done 
     }
     let is_guarded = !undo && !accept_losses;
     match fronts.is_empty() {
-        true => switch_nodes(&cell, &others, undo, is_guarded).await?,
+        true => switch_nodes(&cell, &name, &others, undo, is_guarded).await?,
         false => switch_fronts(&fronts, &name, &others, undo, is_guarded).await?,
     }
     if !undo {
@@ -137,13 +137,13 @@ async fn switch_fronts(
 }
 
 /// No other cell can serve the tenants and trunks that live in this one, so their calls would still come.
-async fn check_residents(fronts: &[Cell], name: &str) -> Done {
+async fn check_residents(asked: &[Cell], name: &str) -> Done {
     let show = async |channel: Channel| {
         Ok(client!(ConfigClient, channel).show(pb::ShowConfigRequest {}).await?.into_inner().toml)
     };
-    let Answers { replies, gaps } = ask::each_cell(fronts, show).await;
+    let Answers { replies, gaps } = ask::each_cell(asked, show).await;
     gaps.report()?;
-    let mut residents = replies.iter().map(|front| Document::read(&front.reply).residents(name));
+    let mut residents = replies.iter().map(|it| Document::read(&it.reply).residents(name));
     let Some(residents) = residents.find(|residents| !residents.is_empty()) else { return Ok(()) };
     Err(Failure::Refused(format!(
         "a stop of {name} would lose calls (--accept-losses permits that), because these live there: {}",
@@ -156,12 +156,19 @@ async fn status(channel: Channel) -> Result<pb::StatusReply, Failure> {
 }
 
 /// Without a front, the cell answers 503, and its peers try the next one (RFC 3263 §4.3).
-async fn switch_nodes(cell: &[Cell], others: &[Cell], undo: bool, is_guarded: bool) -> Done {
+async fn switch_nodes(
+    cell: &[Cell],
+    name: &str,
+    others: &[Cell],
+    undo: bool,
+    is_guarded: bool,
+) -> Done {
     if is_guarded {
         let nodes = ask::each_node(others, status).await.replies;
         if !nodes.iter().any(|node| node.reply.state == "running") {
             return Err(last_cell());
         }
+        check_residents(cell, name).await?;
     }
     let switch =
         async |channel| Ok(client!(NodeClient, channel).drain(pb::DrainRequest { undo }).await?);
