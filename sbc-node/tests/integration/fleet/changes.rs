@@ -12,6 +12,8 @@ use super::{COMMAND_WITHIN, Cell, Place, Site, peer};
 
 const APPLY: &str = "config apply shared.toml --watch 0";
 const NONE: [&str; 0] = [];
+/// The file that ends [`Fault::Hold`].
+const RESUMED: &str = "resumed";
 
 fn two_cells() -> (Site, [Cell; 2]) {
     let site = Site::new();
@@ -38,24 +40,52 @@ enum Fault {
     Stall,
     /// The node is lost to the command.
     Close,
+    /// The same, when the node has carried the request out.
+    LoseReply,
+    /// The request waits for [`resume`].
+    Hold,
 }
 
 /// Passes the bytes of one connection on. The fault meets the first request after `log` has `line`.
 fn relay(listener: UnixListener, node: PathBuf, log: PathBuf, line: &'static str, fault: Fault) {
-    let (mut client, _) = listener.accept().unwrap();
+    let (client, _) = listener.accept().unwrap();
     drop(listener);
-    let mut node = UnixStream::connect(node).unwrap();
-    let (mut replies, mut back) = (node.try_clone().unwrap(), client.try_clone().unwrap());
-    std::thread::spawn(move || std::io::copy(&mut replies, &mut back));
-    let mut bytes = [0; 4_096];
-    while let Ok(count @ 1..) = client.read(&mut bytes) {
-        if !std::fs::read_to_string(&log).unwrap().contains(line) {
-            node.write_all(&bytes[..count]).unwrap();
-        } else if fault == Fault::Close {
-            break;
+    let node = UnixStream::connect(node).unwrap();
+    let pass = |mut from: &UnixStream, mut to: &UnixStream, is_faulty: bool| {
+        let mut bytes = [0; 4_096];
+        while let Ok(count @ 1..) = from.read(&mut bytes) {
+            if is_faulty && std::fs::read_to_string(&log).is_ok_and(|log| log.contains(line)) {
+                match fault {
+                    Fault::Stall => continue,
+                    Fault::Close | Fault::LoseReply => break,
+                    Fault::Hold => {
+                        until("resume", COMMAND_WITHIN, || log.with_file_name(RESUMED).exists())
+                    }
+                }
+            }
+            if to.write_all(&bytes[..count]).is_err() {
+                break;
+            }
         }
-    }
-    drop(node.shutdown(Shutdown::Both));
+        drop(to.shutdown(Shutdown::Both));
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| pass(&node, &client, fault == Fault::LoseReply));
+        pass(&client, &node, fault != Fault::LoseReply);
+    });
+}
+
+/// Lets a command go on, which must end with `code` and say all of `texts`.
+#[track_caller]
+fn resume(site: &Site, mut command: Proc, code: i32, texts: &[&str]) {
+    std::fs::write(site.path(RESUMED), "").unwrap();
+    let ended = command.wait(COMMAND_WITHIN).code();
+    std::fs::remove_file(site.path(RESUMED)).unwrap();
+    let output = command.output();
+    assert!(
+        ended == Some(code) && texts.iter().all(|it| output.contains(it)),
+        "{ended:?}: {output}"
+    );
 }
 
 /// Runs a command until it has printed `line`, and kills it before its next request.
@@ -242,4 +272,58 @@ fn provisioning_reaches_all_cells_and_is_completed_by_a_repetition() {
     call.hang_up();
     site.expect("cell drain west --undo", 0, "west: running");
     site.call(cells[1].place.sip, "100").hang_up();
+}
+
+#[test]
+fn a_change_that_meets_another_or_loses_a_node_says_what_each_cell_keeps() {
+    let (site, mut cells) = two_cells();
+    let apply_in = |cell: &Cell, file: &str| {
+        cell.order(&format!("config apply {}", site.path(file).display()))
+    };
+    let write_mend = |name: &str| {
+        let text = format!("{}{}", site.routing, trunk(name, ""));
+        std::fs::write(site.path("mend.toml"), text).unwrap();
+    };
+    let overtaken = "west: somebody else has changed its document since the plan";
+
+    // A second command cannot enter a rollout. A colleague's change of a later cell stops it, and stays.
+    site.write_document(&trunk("new", ""));
+    write_mend("first-mend");
+    let command = relayed(&site, &cells, APPLY, "east: version", Fault::Hold);
+    site.expect("config apply mend.toml --watch 0", 1, "nothing has changed");
+    apply_in(&cells[1], "mend.toml");
+    resume(&site, command, 1, &[overtaken, "east: taken back", "no cell keeps the change"]);
+    assert_eq!([have(&cells, "new"), have(&cells, "first-mend")], [[false; 2], [false, true]]);
+
+    // An earlier run has left the document in east.
+    apply_in(&cells[0], "shared.toml");
+    write_mend("second-mend");
+    let command = relayed(&site, &cells, APPLY, "[west]", Fault::Hold);
+    apply_in(&cells[1], "mend.toml");
+    resume(&site, command, 1, &[overtaken, "the document stays in east"]);
+
+    // The deadline has five minutes, and half a minute for each cell.
+    let began_ms = sbc_files::time::unix_ms();
+    let deadline_ms = site.json(APPLY)["cells"][1]["reply"]["confirm_by_ms"].as_u64().unwrap();
+    assert!(deadline_ms >= began_ms + 360_000, "{began_ms}, {deadline_ms}");
+
+    // West has got the same number by another change, as a restored cell has.
+    let totals =
+        |cells: &[Cell; 2]| cells.each_ref().map(|it| it.ctl("numbers list")["total"].clone());
+    std::fs::write(site.path("numbers.csv"), "number,to\n+4930111,new\n+4930222,new\n").unwrap();
+    cells[1].order(&format!("numbers import {}", site.path("numbers.csv").display()));
+    cells[0].order("numbers set +4930111 --to new");
+    cells[0].order("numbers set +4930222 --to new");
+    site.expect("config rollback", 1, "the cells now differ in the numbers");
+    site.expect("numbers set +4930222 --to new", 0, "1 added");
+
+    // A lost reply must not lead to a second rollback.
+    site.expect("numbers set +4930333 --to new", 0, "[west]");
+    let command = relayed(&site, &cells, "config rollback", "[east]", Fault::LoseReply);
+    resume(&site, command, 0, &["[west]"]);
+    assert_eq!(totals(&cells), [2, 2]);
+    site.expect("numbers set +4930333 --to new", 0, "[west]");
+    let command = relayed(&site, &cells, "config rollback", "[east]", Fault::Hold);
+    cells[1].node.proc.kill();
+    resume(&site, command, 1, &["the rollback has stopped there"]);
 }

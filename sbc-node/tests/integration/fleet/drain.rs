@@ -36,13 +36,16 @@ fn a_cell_is_added_and_drained_under_load_without_a_failed_call() {
     let [front, east, west] = [FRONT, "east", "west"].map(Place::new);
     site.write_document(&fleet_section(front, &[(east, "")]));
     let [front, east] = site.start([(front, ""), (east, "")]);
-    site.expect("numbers set +4930111 --to pbx", 0, "[front]");
+    let numbers = ["numbers set +4930111 --to pbx", "numbers set +4930222 --to pbx"];
+    numbers.iter().for_each(|set| site.expect(set, 0, "[front]"));
 
     let both = fleet_section(front.place, &[(east.place, ""), (west, "")]);
     site.write_document(&both);
     let [west] = site.start([(west, "")]);
-    site.expect(APPLY, 1, "the new cell west does not have the numbers of front");
-    site.expect("numbers set +4930111 --to pbx", 0, "1 added");
+    for set in numbers {
+        site.expect(APPLY, 1, "the new cell west does not have the numbers of front");
+        site.expect(set, 0, "1 added");
+    }
     let mut apply = spawn(APPLY);
     load(&site, &front, || !apply.running());
     assert!(apply.wait(PATIENCE).success(), "{}", apply.output());
@@ -50,7 +53,8 @@ fn a_cell_is_added_and_drained_under_load_without_a_failed_call() {
 
     let mut drain = spawn("cell drain west");
     load(&site, &front, || drain.output().contains("calls left"));
-    // A change of the configuration does not end the drain.
+    // A change of the configuration does not end the drain. Only a new cell must have all numbers.
+    front.order("numbers set +4930333 --to pbx");
     site.write_document(&format!("{RESIDENT}{both}"));
     site.expect(APPLY, 0, "front: version");
     for _ in 0..12 {
