@@ -2,6 +2,7 @@
 
 mod calls;
 mod lab;
+mod names;
 
 use super::*;
 

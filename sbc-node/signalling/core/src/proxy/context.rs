@@ -26,6 +26,7 @@ use super::request::{Request, Targets, follows_invite, has_further_via};
 use super::response::{learn, without_own_via};
 use super::token::{Credentials, Party, Reach};
 use crate::contract::Output;
+use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
 use crate::net::{Destination, SendError, Target, Transmit, Transport};
 use crate::routing::{Caller, Claimed, Claims, Hop, Plan};
@@ -219,6 +220,8 @@ impl Context {
     /// Counts a call in the rates of a route's target, and sends the request there.
     fn claim(&mut self, cx: &mut Cx<'_>, at: usize) {
         let group = self.group(cx);
+        let has_next_cell =
+            cx.directory.is_front() && self.manner != Manner::Broadcast && self.has_next_target(cx);
         let (Some(plan), Some(fork)) = (self.targets.plan(), self.forks.get_mut(at)) else {
             return;
         };
@@ -233,6 +236,9 @@ impl Context {
             }
         }
         fork.ways = next_hop::of_hop(cx, hop, group, self.request.needs_tls(cx));
+        if has_next_cell {
+            fork.ways.truncate(ADDRESSES_TRIED_MAX);
+        }
         self.advance(cx, at, None);
     }
 

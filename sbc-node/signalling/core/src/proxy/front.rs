@@ -74,10 +74,9 @@ pub(super) fn current_flow(
     request: &Message,
 ) -> Flow {
     let table = cx.routing.table();
-    let is_link = table.fleet.as_ref().is_some_and(|fleet| fleet.link == flow.interface);
     let key = || request.header(HeaderName::CallId).unwrap_or("");
     let alive = trunk
-        .filter(|_| is_link)
+        .filter(|_| table.is_link(flow.interface))
         .and_then(|cell| table.link_address(cx.now, cell, Some(flow.remote), key()));
     Flow { remote: alive.unwrap_or(flow.remote), ..flow }
 }

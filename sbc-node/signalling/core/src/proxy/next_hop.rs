@@ -36,6 +36,13 @@ pub(super) enum Pick {
 pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, group: u32, sips: bool) -> Ways {
     let peer = hop.peer();
     let Some(ip) = hop.ip() else {
+        if let Some(mut known) = cx.routing.table().known_on_link(&hop.trunk, hop.peer)
+            && let Some(affinity) = hop.affinity
+        {
+            let claim = |target: &Target| affinity.claim(target.addr, 1);
+            known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
+            return of_servers(cx, hop, group, known);
+        }
         let query = ResolveQuery { sips, ..hop.resolve_query() };
         return smallvec![NextHop::Name(Box::new((query, Pick::All)))];
     };

@@ -118,6 +118,11 @@ pub(super) fn examine(
         request.options.stateless = token.is_stateless || onward.is_some();
         return Ok(Some((request, Targets::Party(token.receiver))));
     }
+    // The seal has proved the sender, whose address the DNS may not have yet.
+    if onward.is_none() && request.is(Method::Options) && cx.routing.table().is_link(flow.interface)
+    {
+        return answer_probe(cx, &flow, message).map(|()| None);
+    }
     let source = source.ok_or_else(|| Refusal::of(cx.routing.unknown_source()))?;
     if let Some(onward) = onward {
         check(message)?;
@@ -129,18 +134,22 @@ pub(super) fn examine(
     if message.to_tag().is_some() && !is_new(message) && !request.is(Method::Ack) {
         return Err(Refusal::new(403, "it is inside a dialog, but lacks the Route of the proxy"));
     }
-    let is_probe = is_probe(cx, &request, &source);
-    if is_probe || request.is_call() {
-        refuse_while_draining(cx, &flow)?;
+    if is_probe(cx, &request, &source) {
+        return answer_probe(cx, &flow, message).map(|()| None);
     }
-    if is_probe {
-        let response = cx.own_response(&flow, message, 200, "").finish();
-        cx.answer_statelessly(&flow, message, response);
-        return Ok(None);
+    if request.is_call() {
+        refuse_while_draining(cx, &flow)?;
     }
     check(message)?;
     let plan = route(cx, &mut request, &source)?;
     Ok(Some((request, Targets::Plan(plan))))
+}
+
+fn answer_probe(cx: &mut Cx<'_>, flow: &Flow, probe: &Message) -> Result<(), Box<Refusal>> {
+    refuse_while_draining(cx, flow)?;
+    let response = cx.own_response(flow, probe, 200, "").finish();
+    cx.answer_statelessly(flow, probe, response);
+    Ok(())
 }
 
 fn refuse_route(cx: &mut Cx<'_>, fault: RouteFault, is_from_trunk: bool) -> Box<Refusal> {

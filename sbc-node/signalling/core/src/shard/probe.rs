@@ -193,8 +193,14 @@ impl Prober {
         if !matches!(self.probes.get(index).map(|p| &p.state), Some(State::Resolving)) {
             return true;
         }
-        let mut targets = result.as_deref().unwrap_or_default().to_vec();
         let Some((trunk, peer)) = self.trunk(index) else { return true };
+        let mut targets = match result {
+            Ok(targets) => targets.clone(),
+            Err(ResolveError::NotFound) => Vec::new(),
+            Err(ResolveError::Timeout) => {
+                cx.routing.table().known_on_link(&trunk, peer).unwrap_or_default()
+            }
+        };
         if !targets.is_empty() {
             cx.routing.learn(cx.now, &trunk, peer, &targets);
         }

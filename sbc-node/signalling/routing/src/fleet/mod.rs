@@ -24,6 +24,9 @@ use crate::net::InterfaceId;
 /// The trunk by which a cell knows its front. No trunk of a file can have a colon in its name.
 pub const FRONT_TRUNK: &str = "fleet:front";
 
+/// The addresses of a cell that a request tries while it has another cell left.
+pub const ADDRESSES_TRIED_MAX: usize = 2;
+
 /// An address counts as alive for this long after its last datagram. The probes need as long to find it dead.
 const HEARD_TIME: Duration = Duration::from_secs(3);
 const HEARD_MAX: usize = 4_096;

@@ -106,8 +106,15 @@ impl PeerAddresses {
     }
 
     /// Stores the targets that a peer resolved to. An address that belongs to another trunk stays
-    /// with that trunk.
-    pub(super) fn set(&self, now: Instant, trunk: &Trunk, peer: usize, targets: &[Target]) {
+    /// with that trunk, except on the link of a fleet, where a new pod may get that of another cell's former one.
+    pub(super) fn set(
+        &self,
+        now: Instant,
+        trunk: &Trunk,
+        peer: usize,
+        targets: &[Target],
+        is_link: bool,
+    ) {
         let interface = trunk.config.interface;
         let Some(name) = trunk.config.peers.get(peer).map(|peer| peer.host.clone()) else { return };
         let mut swept = self.swept.lock();
@@ -123,7 +130,7 @@ impl PeerAddresses {
             let addr = target.addr.ip().to_canonical();
             if !sources.contains(&addr) {
                 let is_free = self.source(interface, addr).is_none_or(|id| id == trunk.id);
-                if !is_free || sources.len() >= PER_PEER_MAX {
+                if !(is_free || is_link) || sources.len() >= PER_PEER_MAX {
                     continue;
                 }
                 sources.push(addr);

@@ -655,9 +655,9 @@ impl Table {
             }
             Some(_) | None => self.resolved_source(flow.interface, ip).or(configured),
         };
-        match &self.front {
-            Some(front) if known.is_none() => front.phones_of(flow.interface),
-            Some(_) | None => known,
+        match known {
+            Some(_) => known,
+            None => self.stranger_in_fleet(flow),
         }
     }
 
@@ -668,7 +668,7 @@ impl Table {
 
     /// See [`Routing::learn`](super::Routing::learn).
     pub(super) fn learn(&self, now: Instant, trunk: &Trunk, peer: usize, targets: &[net::Target]) {
-        self.addresses.set(now, trunk, peer, targets);
+        self.addresses.set(now, trunk, peer, targets, self.is_link(trunk.config.interface));
     }
 
     /// Forgets the resolved addresses of removed peers. Called once this table is in force.

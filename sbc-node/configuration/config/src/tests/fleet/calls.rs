@@ -95,7 +95,7 @@ fn the_next_node_of_a_front_passes_the_answer_of_a_ringing_call() {
         lab.request(caller, "INVITE", ["ann@a.example", called], "");
         let invite = lab.take(callee, "INVITE");
         lab.answer(callee, &invite, 180);
-        lab.replace_front(SHARED);
+        lab.replace(FRONT, &front(SHARED));
         lab.answer(callee, &invite, 200);
         let ok = lab.take(caller, "SIP/2.0 200");
         lab.in_dialog(caller, "ACK", &ok);
@@ -115,7 +115,7 @@ fn the_next_node_of_a_front_cancels_a_call_in_a_cell_that_gets_no_new_ones() {
             let invite = lab.take(callee, "INVITE");
             lab.answer(callee, &invite, 180);
             let cell = if lab.nodes[1].core.stats().attempts > 0 { 1 } else { 2 };
-            lab.replace_front(SHARED);
+            lab.replace(FRONT, &front(SHARED));
             let table = lab.nodes[FRONT].core.routing().table().clone();
             let trunk = table.trunk_by_name(["cell:a", "cell:b"][cell - 1]).unwrap();
             trunk.set_enabled(!is_drained);

@@ -1,7 +1,7 @@
 //! The cores of a front and two cells on virtual time. The link between them delivers at once.
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use sbc_core::contract::{
@@ -53,6 +53,8 @@ pub(super) struct Datagram {
 pub(super) struct Lab {
     pub(super) now: Instant,
     clock: WallClock,
+    /// The answers of the DNS.
+    pub(super) names: BTreeMap<&'static str, Result<Vec<IpAddr>, ResolveError>>,
     /// The front, and then the cells.
     pub(super) nodes: Vec<Node>,
     pub(super) link: Vec<Datagram>,
@@ -104,15 +106,22 @@ impl Lab {
         let node = |(seed, text): (u8, String)| Node::start(seed, &text, now, clock);
         let nodes =
             (0..).zip([front(shared), cell(1, shared), cell(2, shared)]).map(node).collect();
-        let mut lab =
-            Lab { now, clock, nodes, link: Vec::new(), outside: VecDeque::new(), branches: 0 };
+        let mut lab = Lab {
+            now,
+            clock,
+            nodes,
+            names: BTreeMap::new(),
+            link: Vec::new(),
+            outside: VecDeque::new(),
+            branches: 0,
+        };
         lab.wait(2);
         lab
     }
 
-    /// Another node takes the place of the front. It has the same keys, and no transactions.
-    pub(super) fn replace_front(&mut self, shared: &str) {
-        self.nodes[FRONT] = Node::start(0, &front(shared), self.now, self.clock);
+    /// Replaces a node by one that has nothing but this file.
+    pub(super) fn replace(&mut self, node: usize, text: &str) {
+        self.nodes[node] = Node::start(u8::try_from(node).unwrap(), text, self.now, self.clock);
     }
 
     pub(super) fn reload(&mut self, node: usize, text: &str) {
@@ -153,9 +162,11 @@ impl Lab {
                 Output::Resolve { id, query } => {
                     let transport = query.transport.unwrap_or(Transport::Udp);
                     let port = query.port.unwrap_or(transport.default_port());
-                    let result = query.host.parse().map_err(|_| ResolveError::NotFound);
-                    let result =
-                        result.map(|ip| vec![Target::new(transport, SocketAddr::new(ip, port))]);
+                    let literal = query.host.parse::<IpAddr>().ok().map(|ip| Ok(vec![ip]));
+                    let found = literal.or_else(|| self.names.get(&*query.host).cloned());
+                    let target = |ip| Target::new(transport, SocketAddr::new(ip, port));
+                    let result = found.unwrap_or(Err(ResolveError::NotFound));
+                    let result = result.map(|all| all.into_iter().map(target).collect());
                     self.feed(at, Input::Resolved { id, result });
                 }
                 Output::Shard { input, .. } => self.feed(at, *input),

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::{MAX_HOPS, Table};
 use crate::affinity::{Affinity, claim_of_trunk};
-use crate::fleet::{Fleet, Role, trunk_of_cell};
+use crate::fleet::{ADDRESSES_TRIED_MAX, FRONT_TRUNK, Fleet, Role, trunk_of_cell};
 use crate::grounds::Grounds;
 use crate::net::{DomainId, Flow, InterfaceId, Target};
 use crate::routing::{
@@ -25,8 +25,6 @@ use crate::sip::{Method, percent_decode};
 const ROUTE: &str = "(fleet)";
 /// The cells that one request may try. Each one that refuses a call writes a CDR.
 const CELLS_TRIED_MAX: usize = 3;
-/// The addresses that it tries of each, unless only one cell can take it.
-const ADDRESSES_TRIED_MAX: usize = 2;
 
 /// The tables that only a front has.
 #[derive(Debug)]
@@ -61,14 +59,36 @@ impl FrontIndex {
         }
         Some(index)
     }
-
-    /// The trunk of a source that no other trunk has. Its cell authenticates it.
-    pub(super) fn phones_of(&self, interface: InterfaceId) -> Option<TrunkId> {
-        self.phones.get(&interface).copied()
-    }
 }
 
 impl Table {
+    /// Whether an interface is the link of a fleet.
+    pub fn is_link(&self, interface: InterfaceId) -> bool {
+        self.fleet.as_ref().is_some_and(|fleet| fleet.link == interface)
+    }
+
+    /// The trunk of a source that no trunk lists. A front leaves it to a cell, which authenticates it as a phone. On
+    /// the link of a cell, its seal has proved it a node of the front, which the DNS may not have yet.
+    pub(super) fn stranger_in_fleet(&self, flow: &Flow) -> Option<TrunkId> {
+        if let Some(front) = &self.front {
+            return front.phones.get(&flow.interface).copied();
+        }
+        if !self.is_link(flow.interface) || flow.transport.is_fronted() {
+            return None;
+        }
+        self.trunk_names.get(FRONT_TRUNK).copied()
+    }
+
+    /// The addresses that the name of a front or cell had at its last probe, so that a failure of the DNS stops no
+    /// call. `None` for any other trunk, and before the first answer.
+    pub fn known_on_link(&self, trunk: &Trunk, peer: usize) -> Option<Vec<Target>> {
+        if !self.is_link(trunk.config.interface) {
+            return None;
+        }
+        let servers = self.addresses.servers((trunk.id, peer))?;
+        Some(servers.iter().map(|server| Target::new(server.transport, server.addr)).collect())
+    }
+
     /// The plan of a front for a request from outside.
     pub(super) fn route_to_cells(
         &self,
@@ -213,7 +233,11 @@ impl Table {
         wanted: Option<SocketAddr>,
         key: &str,
     ) -> Option<SocketAddr> {
-        if self.fleet.as_ref().zip(wanted).is_some_and(|(fleet, it)| fleet.has_heard(now, it)) {
+        if let Some((fleet, addr)) = self.fleet.as_ref().zip(wanted)
+            && fleet.has_heard(now, addr)
+            // The address of a node that is gone may belong to another cell by now.
+            && self.resolved_source(fleet.link, addr.ip()).is_none_or(|id| id == trunk.id)
+        {
             return wanted;
         }
         let mut all: SmallVec<[(bool, SocketAddr); 4]> = SmallVec::new();
