@@ -36,6 +36,9 @@ pub(crate) struct Args {
     /// Our private key (PEM).
     #[arg(long, global = true)]
     pub(super) key: Option<PathBuf>,
+    /// The name in the node's certificate, if that is not the host of --endpoint.
+    #[arg(long, global = true, value_name = "NAME", requires = "endpoint")]
+    pub(super) server_name: Option<String>,
     /// All clusters that this file lists instead: their status, calls and registrations, changes
     /// of their configuration, provisioning, and `cell`.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]

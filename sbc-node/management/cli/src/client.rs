@@ -30,7 +30,8 @@ pub(super) async fn connect(args: &Args) -> Result<Channel, Failure> {
     let address =
         match (args.endpoint.clone(), args.ca.clone(), args.cert.clone(), args.key.clone()) {
             (Some(url), Some(ca), Some(cert), Some(key)) => {
-                Address::Remote(url, Some(Credentials { ca, cert, key }))
+                let server_name = args.server_name.clone();
+                Address::Remote(url, Some(Credentials { ca, cert, key, server_name }))
             }
             (Some(_), ..) => {
                 return Err(Failure::Refused("--endpoint needs --ca, --cert and --key".into()));

@@ -23,6 +23,8 @@ pub struct Credentials {
     pub ca: PathBuf,
     pub cert: PathBuf,
     pub key: PathBuf,
+    /// The name that a node's certificate must have; `None` for the host of its address.
+    pub server_name: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,13 +88,14 @@ async fn local(socket: &Path) -> Result<Channel, ConnectError> {
 }
 
 async fn remote(url: &str, credentials: &Credentials) -> Result<Channel, ConnectError> {
-    let Credentials { ca, cert, key } = credentials;
+    let Credentials { ca, cert, key, server_name } = credentials;
     let bad = |error: &str| ConnectError::Unusable(format!("{url}: {error}"));
     let config = tls::client(ca, cert, key).map_err(|e| ConnectError::Unusable(e.to_string()))?;
     let uri: Uri = url.parse().map_err(|_| bad("not a URI"))?;
     let host = uri.host().ok_or_else(|| bad("no host"))?.trim_matches(['[', ']']).to_owned();
     let port = uri.port_u16().ok_or_else(|| bad("no port"))?;
-    let name = ServerName::try_from(host.clone()).map_err(|e| bad(&e.to_string()))?;
+    let name = server_name.as_ref().unwrap_or(&host).clone();
+    let name = ServerName::try_from(name).map_err(|e| bad(&e.to_string()))?;
     let connector = TlsConnector::from(Arc::clone(&config));
     let dial = service_fn(move |_: Uri| {
         let (connector, host, name) = (connector.clone(), host.clone(), name.clone());

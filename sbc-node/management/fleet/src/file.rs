@@ -25,12 +25,14 @@ pub struct FileError {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct RawFleet {
     /// The files for mutual TLS, as in `--ca`, `--cert` and `--key`. A cell may name its own.
     ca: Option<PathBuf>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
+    /// As `--server-name`.
+    server_name: Option<String>,
     #[serde(default)]
     cell: Vec<RawCell>,
     #[serde(default)]
@@ -38,7 +40,7 @@ struct RawFleet {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct RawCell {
     name: String,
     /// `https://HOST:PORT` or the path of a management socket.
@@ -46,6 +48,7 @@ struct RawCell {
     ca: Option<PathBuf>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
+    server_name: Option<String>,
 }
 
 /// The cells of a file in their order, and then its fronts. Blocks.
@@ -91,6 +94,7 @@ fn credentials(fleet: &RawFleet, cell: &RawCell, folder: &Path) -> Option<Creden
         ca: folder.join(cell.ca.as_ref().or(fleet.ca.as_ref())?),
         cert: folder.join(cell.cert.as_ref().or(fleet.cert.as_ref())?),
         key: folder.join(cell.key.as_ref().or(fleet.key.as_ref())?),
+        server_name: cell.server_name.as_ref().or(fleet.server_name.as_ref()).cloned(),
     })
 }
 
@@ -116,11 +120,22 @@ mod tests {
         assert_eq!(kinds, [("zürich", false), ("west", false), ("front", true)]);
         let remote = |url: &str, ca: &str| {
             let (cert, key) = ("/etc/sbc/me.pem".into(), "/keys/me.key".into());
-            Address::Remote(url.to_owned(), Some(Credentials { ca: ca.into(), cert, key }))
+            let credentials = Credentials { ca: ca.into(), cert, key, server_name: None };
+            Address::Remote(url.to_owned(), Some(credentials))
         };
         assert_eq!(cells[0].nodes[1], remote("https://b:1", "/etc/sbc/ca.pem"));
         assert_eq!(cells[1].nodes, [remote("https://c:1", "/etc/sbc/west.pem")]);
         assert_eq!(cells[2].nodes, [Address::Socket("/run/sbc/admin.sock".into())]);
+    }
+
+    #[test]
+    fn the_name_of_the_certificates_is_that_of_the_cell_or_else_of_the_fleet() {
+        let cells = cells(format!("server-name = \"all\"\n{FILE}server-name = \"own\"\n")).unwrap();
+        let names = [0, 1].map(|at| match &cells[at].nodes[0] {
+            Address::Remote(_, credentials) => credentials.clone()?.server_name,
+            Address::Socket(_) => None,
+        });
+        assert_eq!(names, [Some("all".to_owned()), Some("own".to_owned())]);
     }
 
     #[test]
