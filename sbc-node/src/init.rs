@@ -6,8 +6,14 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair,
+};
 use sbc_config::combine::{self, Choices, Part};
-use sbc_config::template::{CELL, File, Kind, Own, Question, TEMPLATES, Template, WITNESS};
+use sbc_config::template::{
+    CELL, FLEET_FILE, File, Kind, Own, Question, TEMPLATES, Template, WITNESS,
+};
 use sbc_core::digest::Algorithm;
 use sbc_files::replace::{Access, replace_file};
 
@@ -19,6 +25,9 @@ const PASSWORD_SYMBOLS: usize = 14;
 const PACKAGED: &str = include_str!("../../deploy/examples/minimal.toml");
 /// The schema that the package brings, for editors.
 const SCHEMA: &str = "/usr/share/sbc/sbc.schema.json";
+
+/// The name in the certificate that all nodes of a fleet show to `sbcctl` and the console.
+const FLEET_NODE: &str = "node.fleet";
 
 /// Prints a line. Ignores errors, because the files are written even if the output is closed.
 macro_rules! say {
@@ -89,6 +98,7 @@ pub fn run(init: &Init) -> Result<(), String> {
         let (other, owner) = match named {
             File::Witness => (witness_file(file), "the witness's"),
             File::Cell(name, _) => (cell_file(file, name), "a cell's"),
+            File::FleetFile => (fleet_file(file), "the fleet's"),
             File::Certificate(_) | File::JoinKey | File::FleetKey | File::EchoBot => continue,
         };
         if other == *file || other.exists() && !init.force {
@@ -299,6 +309,7 @@ impl Draft {
                 File::Certificate(example) => certificate(file, value_of(values, example))?,
                 File::JoinKey => key(file, "join.key")?,
                 File::FleetKey => key(file, "fleet.key")?,
+                File::FleetFile => fleet(file, values)?,
                 File::Cell(name, nodes) => cell(file, name, nodes, values)?,
                 File::EchoBot => echo_bot(file)?,
                 File::Witness => witness(file, values)?,
@@ -404,6 +415,52 @@ fn cell(
     create(&path, &CELL.fill(&values))?;
     say!("{}: written; in that cell, it takes the place of sbc.toml", path.display());
     Ok(())
+}
+
+fn fleet_file(config: &Path) -> PathBuf {
+    config.with_file_name("fleet.toml")
+}
+
+/// Writes the list of a fleet's nodes beside the configuration, and its certificates unless they are there.
+fn fleet(config: &Path, values: &[(&str, String)]) -> Result<(), String> {
+    if !config.with_file_name("admin-ca.pem").exists() {
+        for (name, text) in admin_files().map_err(|error| error.to_string())? {
+            let path = config.with_file_name(name);
+            create(&path, &text)?;
+            say!("{}: written", path.display());
+        }
+    }
+    let mut values = values.to_vec();
+    values.push(("@name", FLEET_NODE.to_owned()));
+    let path = fleet_file(config);
+    create(&path, &FLEET_FILE.fill(&values))?;
+    say!("{}: written; it lists the nodes for `sbcctl --fleet` and the console", path.display());
+    Ok(())
+}
+
+/// The names and texts of the files for mutual TLS. The nodes' certificate is no client's, so the machine of a cell
+/// cannot manage the others. The authority comes last, and its key is not kept.
+fn admin_files() -> Result<[(&'static str, String); 5], rcgen::Error> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "fleet");
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    let issue = |name: &str, purpose| -> Result<_, rcgen::Error> {
+        let mut params = CertificateParams::new([name.to_owned()])?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.extended_key_usages = vec![purpose];
+        let key = KeyPair::generate()?;
+        Ok((params.signed_by(&key, &authority)?.pem(), key.serialize_pem()))
+    };
+    let (node, node_key) = issue(FLEET_NODE, ExtendedKeyUsagePurpose::ServerAuth)?;
+    let (operator, operator_key) = issue("operator", ExtendedKeyUsagePurpose::ClientAuth)?;
+    Ok([
+        ("admin.pem", node),
+        ("admin.key", node_key),
+        ("operator.pem", operator),
+        ("operator.key", operator_key),
+        ("admin-ca.pem", authority.pem()),
+    ])
 }
 
 /// Writes the example of a voice bot beside the configuration, unless it is there.

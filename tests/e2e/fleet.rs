@@ -89,6 +89,8 @@ fn cells_see_the_real_trunks_and_phones_behind_their_front() {
 }
 
 mod clusters {
+    mod template;
+
     use sbc_kit::command::{outcome, run};
     use sbc_kit::until;
     use sbc_tests::node::Node;

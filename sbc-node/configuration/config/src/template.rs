@@ -68,6 +68,8 @@ pub enum File {
     Witness,
     /// `fleet.key`: the secret of a front and its cells.
     FleetKey,
+    /// `fleet.toml`, from [`FLEET_FILE`], and the certificates for mutual TLS with the nodes that it lists.
+    FleetFile,
     /// `cell-NAME.toml`: the configuration of a cell, from [`CELL`]. It has the name, and the examples of its nodes.
     Cell(&'static str, [&'static str; 3]),
 }
@@ -364,7 +366,13 @@ pub const TEMPLATES: &[Template] = &[
             CARRIER,
         ],
         users: &[],
-        files: &[File::JoinKey, File::FleetKey, File::Cell("a", CELL_A), File::Cell("b", CELL_B)],
+        files: &[
+            File::JoinKey,
+            File::FleetKey,
+            File::FleetFile,
+            File::Cell("a", CELL_A),
+            File::Cell("b", CELL_B),
+        ],
     },
 ];
 
@@ -383,6 +391,15 @@ pub const CELL: Template = Template {
     name: "cell",
     about: "a cell of a fleet",
     text: concat!(include_str!("template/fleet-cell.toml"), include_str!("template/fleet.toml")),
+    ..WITNESS
+};
+
+/// The list of the nodes of the template `fleet`, for `sbcctl --fleet` and the console. It takes the answers of that
+/// template, and a value for `@name`.
+pub const FLEET_FILE: Template = Template {
+    name: "fleet-file",
+    about: "the nodes of a fleet",
+    text: include_str!("template/fleet-file.toml"),
     ..WITNESS
 };
 

@@ -78,6 +78,12 @@ fn a_fleet_gets_a_file_for_each_cell_with_the_shared_part_of_the_front() {
         let (code, out, errors) = sbc_node(&["check", dir.path().join(name).to_str().unwrap()]);
         assert_eq!(code, 0, "{out}{errors}");
     }
+    let listed = read("fleet.toml");
+    let listed: Vec<_> = listed.split('"').filter(|it| it.starts_with("https:")).collect();
+    assert_eq!(
+        listed,
+        [5, 6, 7, 8, 9, 10, 2, 3, 4].map(|host| format!("https://192.0.2.{host}:5443"))
+    );
     assert!(read("fleet.key") != read("join.key") && read("join-a.key") != read("join.key"));
 }
 
