@@ -49,10 +49,11 @@ witness:
 
 # Several clusters behind one address (docs/operation/fleet.md). The pods of this release become its front, and each cell is
 # a further set. All have the values of this file. A cell has no Services and no TLS, so a trunk with TLS needs
-# `through-front`. Choose this at the install: an upgrade cannot change `enabled`.
+# `through-front`. The front has the console for all. Choose this at the install: an upgrade cannot change `enabled`.
 fleet:
   enabled: false
-  # The host by which peers know the front, such as sip.example.net. If empty, its name inside Kubernetes.
+  # The host by which peers know the front, such as sip.example.net. If empty, its name inside Kubernetes, which
+  # only peers in Kubernetes can use.
   address: ""
   # `weight` and `tenants` are those of [[fleet.cell]]. `values` replaces values for one cell, such as its floating addresses:
   #   - {name: c, weight: 2, tenants: [c.example], values: {replicas: 5}}
@@ -139,6 +140,7 @@ existingSecret: ""
 # files:   each pod reads `config` and `files` when it starts.
 # cluster: a hook applies trunks, routes and the other shared sections as a version of the cluster's configuration.
 #          No pod restarts, and the release fails if the cluster refuses the change. Provisioning needs this.
+#          A fleet always has it.
 configuration: files
 # With `configuration: cluster`: apply a change although past calls would fail, or emergency calls go another way.
 acceptLosses: false
@@ -153,7 +155,7 @@ admin:
   port: 7443
   # A Secret with the keys ca.crt, tls.crt and tls.key. The certificate serves as server and as client, and names the
   # Service NAME-peers in full. If empty, the chart makes one and keeps it. With tools that only render the chart
-  # (helm template, Argo CD) make one and name it here.
+  # (helm template, Argo CD) make one and name it here. A fleet's cells use that of the front.
   existingSecret: ""
 
 # The HTTP API for applications and portals, by HTTPS behind the Service NAME-control. Its tokens stand in `config`:

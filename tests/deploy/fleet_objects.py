@@ -52,6 +52,33 @@ def objects(manifests):
         secrets = [source["secret"]["name"] for source in sources if "secret" in source]
         check(f"fleet: {name} has the fleet's key and a join key of its own",
               secrets[:2] == [f"{name}-join", "voice-sbc-fleet"])
+        check(f"fleet: the release may manage {name}", {"port": "admin", "protocol": "TCP"} in rule["ports"], rule)
+        check(f"fleet: {name} has the one certificate and the fleet's file", "voice-sbc-admin" in secrets
+              and "voice-sbc-fleet" in [source["configMap"]["name"] for source in sources if "configMap" in source])
+
+
+def management(manifests, files):
+    listed = tomllib.loads(one(manifests, "ConfigMap", "voice-sbc-fleet")["data"]["fleet.toml"])
+    nodes = {cluster["name"]: cluster["nodes"] for cluster in listed["front"] + listed["cell"]}
+    check("fleet: its file lists all pods", [len(each) for each in nodes.values()] == [3, 3, 5], nodes)
+    check("fleet: by their names",
+          nodes["b"][4] == "https://voice-sbc-cell-b-4.voice-sbc-cell-b-peers.voice.svc.cluster.local:7443", nodes)
+    check("fleet: each cluster keeps versions", all(f["node"]["configuration"] == "cluster" for f in files.values()))
+    consoles = [file.get("console", {}).get("fleet") for file in files.values()]
+    check("fleet: only the front has a console, for all cells", consoles == ["fleet.toml", None, None], consoles)
+    check("fleet: all keep the history for it", all("history" in file for file in files.values()))
+
+
+def further_cell():
+    def pods(cells):
+        _, manifests, front = rendered_with("pod", {"fleet": {"enabled": True, "cells": [{"name": n} for n in cells]}})
+        return [one(manifests, "StatefulSet", name)["spec"]["template"] for name in [FRONT, CELLS[0]]], front
+
+    (before, front), (after, _) = pods("a"), pods("ab")
+    check("fleet: a further cell replaces no pod", before == after)
+    advertised = [interface.get("advertise") for interface in front["interface"]]
+    wanted = ["voice-sbc-inside.voice.svc.cluster.local", "voice-sbc-peers.voice.svc.cluster.local", None]
+    check("fleet: the front gives peers no address of a pod", advertised == wanted, advertised)
 
 
 def run():
@@ -64,6 +91,9 @@ def run():
         check(f"fleet: {name} has the shared sections", all(file[key] == files[FRONT][key] for key in SHARED))
         configuration(name, manifests, name=name)
     check("fleet: each cell knows its name", [file["node"].get("cell") for file in files.values()] == [None, "a", "b"])
+
+    management(manifests, files)
+    further_cell()
 
     def floating(host):
         return {"cluster": {"addresses": [{"address": f"192.0.2.{host}", "device": "lo"}]},

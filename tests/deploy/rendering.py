@@ -115,7 +115,7 @@ def configuration(mode, manifests, pod_ip="10.1.2.3", data=None, name="voice-sbc
     """The node itself reads what the chart wrote for it."""
     with tempfile.TemporaryDirectory() as place:
         data = data or config_map(manifests, name)["sbc.toml"]
-        admin, files = one(manifests, "Secret", f"{name}-admin"), config_map(manifests, f"{name}-files")
+        admin, files = one(manifests, "Secret", "voice-sbc-admin"), config_map(manifests, f"{name}-files")
         for name in ("inside", "both"):
             with open(os.path.join(place, f"address-{name}"), "w") as file:
                 file.write("203.0.113.7\n")

@@ -1,6 +1,6 @@
 # A front and two cells, with a tenant in each.
 image: {repository: registry.example/sbc}
-configuration: cluster
+console: {enabled: true, tlsSecret: console}
 fleet:
   enabled: true
   address: sip.example.net

@@ -88,6 +88,7 @@ third of the room that the log, the history and the recordings leave, because th
 {{- $console = concat $console (include "sbc.certificateKeys" (list "console" .) | fromJsonArray) -}}
 {{- if .accountsSecret }}{{ $console = append $console (dict "key" "accounts" "value" (quote "console/accounts") "fixed" "console.accountsSecret") }}{{ end -}}
 {{- if .url }}{{ $console = append $console (dict "key" "url" "value" (quote .url)) }}{{ end -}}
+{{- if $.fleet }}{{ $console = append $console (dict "key" "fleet" "value" (quote "fleet.toml")) }}{{ end -}}
 {{- end -}}
 {{- $control := list -}}
 {{- with include "sbc.control" . | fromJson -}}

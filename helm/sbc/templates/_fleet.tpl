@@ -5,13 +5,14 @@ own. The front has the release's names and Services, and a cell has `-cell-NAME`
 
 {{/*
 The value `fleet` in JSON, or nothing if it is off. `helm upgrade --reuse-values` from an earlier chart brings no defaults
-for it.
+for it. `front` and `frontHost` are the names of the release's own set and of its pods.
 */}}
 {{- define "sbc.fleet" -}}
 {{- $given := deepCopy (default dict .Values.fleet) -}}
 {{- if $given.enabled -}}
 {{- $secret := default (printf "%s-fleet" (include "sbc.fullname" .)) $given.existingSecret -}}
 {{- $cells := list (dict "name" "a") (dict "name" "b") -}}
+{{- $given = merge $given (dict "front" (include "sbc.fullname" .) "frontHost" (include "sbc.peers" .)) -}}
 {{- merge $given (dict "port" 5090 "keys" (list "key") "secret" $secret "cells" $cells) | toJson -}}
 {{- else -}}
 {}
@@ -31,6 +32,7 @@ for it.
 {{- end -}}
 {{- $section := include "sbc.fleetSection" (list $fleet $clusters) -}}
 {{- range $clusters -}}
+{{- $_ := set .Values "configuration" "cluster" -}}
 {{- $_ := set .Values "config" (printf "%s\n%s\n" $root.Values.config $section) -}}
 {{- $binds := default (list "pod") (include "sbc.linkAddresses" . | fromJsonArray) -}}
 {{- $link := dict "name" "fleet" "isLink" true "bind" $binds "listen" (list (printf "udp:%d" (int $fleet.port))) -}}
@@ -45,16 +47,37 @@ for it.
 
 {{/* The values of the front in JSON: (list . FLEET). It has no media. */}}
 {{- define "sbc.frontValues" -}}
-{{- $values := (first .).Values | toJson | fromJson -}}
+{{- $root := first . -}}
+{{- $fleet := last . -}}
+{{- $values := $root.Values | toJson | fromJson -}}
 {{- $_ := set $values.kernelMedia "enabled" false -}}
-{{- $values = mergeOverwrite $values (default dict (last .).frontValues) -}}
+{{- $values = mergeOverwrite $values (default dict $fleet.frontValues) -}}
 {{- range $values.interfaces -}}
 {{- $_ := set (unset . "media") "config" (printf "mode = \"proxy\"\n%s" (default "" .config)) -}}
+{{- /* Peers keep Record-Route for a whole call, so it must not name a pod's address. */ -}}
+{{- $isOfPod := and (eq (include "sbc.binds" .) `["pod"]`) (ne $values.network.mode "hostNetwork") -}}
+{{- if and $isOfPod (eq (default "bind" (default dict .advertise).from) "bind") -}}
+{{- $_ := set . "advertise" (dict "from" "literal" "value" (include "sbc.frontHost" (list $root $fleet .))) -}}
+{{- end -}}
 {{- end -}}
 {{ toJson $values }}
 {{- end -}}
 
-{{/* The values of a cell in JSON: (list . CELL). The front has the Services, the certificates and the public addresses. */}}
+{{/* The host by which the peers of an interface reach any pod of the front: (list . FLEET INTERFACE). */}}
+{{- define "sbc.frontHost" -}}
+{{- $root := first . -}}
+{{- $fleet := index . 1 -}}
+{{- $service := default dict (last .).service -}}
+{{- if and $service.enabled (eq (default "ClusterIP" $service.type) "ClusterIP") (not $service.splitProtocols) -}}
+{{- $name := (include "sbc.services" (dict "root" $root "interface" (last .)) | fromJsonArray | first).name -}}
+{{- printf "%s.%s.svc.%s" $name $root.Release.Namespace $root.Values.clusterDomain -}}
+{{- else -}}
+{{- /* Each interface has its own ports. */ -}}
+{{- regexReplaceAll `^([^:]*|\[.*\]):[0-9]+$` (default $fleet.frontHost $fleet.address) "${1}" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The values of a cell in JSON: (list . CELL). The front has the Services, the certificates, the public addresses and the console. */}}
 {{- define "sbc.cellValues" -}}
 {{- $root := first . -}}
 {{- $cell := last . -}}
@@ -66,9 +89,11 @@ for it.
 {{- if $values.serviceAccount.name }}{{ $_ := set $values.serviceAccount "create" false }}{{ end -}}
 {{- range list "prometheusRule" "dashboard" }}{{ $_ := set (get $values.metrics .) "enabled" false }}{{ end -}}
 {{- $_ := set $values "certificates" list -}}
-{{- range $server := list "console" "control" -}}
-{{- with get $values $server }}{{ if .certificateName }}{{ $_ := set . "enabled" false }}{{ end }}{{ end -}}
+{{- with $values.control }}{{ if .certificateName }}{{ $_ := set . "enabled" false }}{{ end }}{{ end -}}
+{{- if dig "fleet" "frontValues" "console" "enabled" (dig "console" "enabled" false $values) $values -}}
+{{- $_ := set $values "history" (set (default dict $values.history) "enabled" true) -}}
 {{- end -}}
+{{- with $values.console }}{{ $_ := set . "enabled" false }}{{ end -}}
 {{- range $interface := $values.interfaces -}}
 {{- $plain := list -}}
 {{- range .listen }}{{ if regexMatch "^(udp|tcp):" . }}{{ $plain = append $plain . }}{{ end }}{{ end -}}
@@ -110,6 +135,26 @@ tenants = {{ default list .tenants | toJson }}
 {{- end }}
 {{- end -}}
 
+{{/* The file for `sbcctl --fleet` and the console, from the clusters. */}}
+{{- define "sbc.fleetFile" -}}
+# Written by the chart.
+ca = "admin/ca.crt"
+cert = "admin/tls.crt"
+key = "admin/tls.key"
+server-name = {{ quote (first .).fleet.frontHost }}
+{{- range $cluster := . }}
+{{- $port := int (include "sbc.admin" . | fromJson).port }}
+
+[[{{ ternary "cell" "front" (hasKey . "cell") }}]]
+name = {{ default "front" .cell | quote }}
+nodes = [
+{{- range until (int (include "sbc.replicas" .)) }}
+  "https://{{ include "sbc.fullname" $cluster }}-{{ . }}.{{ include "sbc.peers" $cluster }}:{{ $port }}",
+{{- end }}
+]
+{{- end }}
+{{- end -}}
+
 {{- define "sbc.checkFleet" -}}
 {{- $front := first . -}}
 {{- with include "sbc.once" (list $front "sbc.liveToml") -}}
@@ -121,6 +166,7 @@ tenants = {{ default list .tenants | toJson }}
 {{- $addresses := list -}}
 {{- range $cluster := rest . -}}
 {{- if has .cell $names }}{{ fail (printf "fleet.cells: there are two of the name %s" .cell) }}{{ end -}}
+{{- if eq .cell "front" }}{{ fail "fleet.cells: the name front is that of the front" }}{{ end -}}
 {{- $names = append $names .cell -}}
 {{- range .Values.cluster.addresses -}}
 {{- if or (has . $front.Values.cluster.addresses) (has .address $addresses) -}}

@@ -75,11 +75,11 @@ for it.
 {{- end -}}
 {{- end -}}
 
-{{/* The value `admin` in JSON, with the name of its Secret; nothing unless the hook needs the endpoint. */}}
+{{/* The value `admin` in JSON, with the name of its Secret; nothing unless the hook needs the endpoint. A fleet has one Secret. */}}
 {{- define "sbc.admin" -}}
 {{- if eq (default "files" .Values.configuration) "cluster" -}}
 {{- $given := default dict .Values.admin -}}
-{{- $secret := default (printf "%s-admin" (include "sbc.fullname" .)) $given.existingSecret -}}
+{{- $secret := default (printf "%s-admin" (default (include "sbc.fullname" .) (default dict .fleet).front)) $given.existingSecret -}}
 {{- merge (deepCopy $given) (dict "port" 7443 "secret" $secret) | toJson -}}
 {{- else -}}
 {}

@@ -3,7 +3,7 @@
 ---
 {{- $name := include "sbc.fullname" . }}
 {{- with $admin := include "sbc.admin" . | fromJson }}
-{{- if not .existingSecret }}
+{{- if not (or .existingSecret $.cell) }}
 {{- $data := dig "data" dict (default dict (lookup "v1" "Secret" $.Release.Namespace .secret)) }}
 {{- if not $data }}
 {{- $peers := include "sbc.peers" $ }}
@@ -62,6 +62,9 @@ spec:
           command: [/usr/bin/sbcctl]
           args:
             - --endpoint=https://{{ include "sbc.peers" $ }}:{{ int $admin.port }}
+            {{- if $.cell }}
+            - --server-name={{ $.fleet.frontHost }}
+            {{- end }}
             - --ca=/etc/sbc/admin/ca.crt
             - --cert=/etc/sbc/admin/tls.crt
             - --key=/etc/sbc/admin/tls.key

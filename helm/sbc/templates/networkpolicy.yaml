@@ -41,9 +41,10 @@ spec:
               app.kubernetes.io/instance: {{ $.Release.Name }}
       {{- end }}
     {{- with .fleet }}
-    # The front and its cells.
+    # The front and its cells, with `sbcctl --fleet` and the console.
     - ports:
         - {port: {{ int .port }}, protocol: UDP}
+        - {port: admin, protocol: TCP}
       from:
         - podSelector:
             matchLabels:

@@ -28,7 +28,12 @@ spec:
   updateStrategy:
     type: RollingUpdate
   {{- if include "sbc.since" (list . "1.23") }}
+  {{- if and .fleet (not .Values.cluster.addresses) }}
+  # The other clusters find a new pod by the DNS, which Kubernetes caches for 30 s. The next pod stays until then.
+  minReadySeconds: 30
+  {{- else }}
   minReadySeconds: 5
+  {{- end }}
   {{- end }}
   selector:
     matchLabels:
@@ -235,6 +240,11 @@ spec:
           - configMap:
               name: {{ include "sbc.configName" . }}
               items: [{key: sbc.toml, path: sbc.toml}]
+          {{- with .fleet }}
+          - configMap:
+              name: {{ .front }}-fleet
+              items: [{key: fleet.toml, path: fleet.toml}]
+          {{- end }}
           {{- if and .Values.files (not $admin) }}
           {{- include "sbc.fileSource" (list . (include "sbc.filesName" .)) | nindent 10 }}
           {{- end }}
