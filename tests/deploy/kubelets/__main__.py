@@ -2,7 +2,7 @@
 
 Usage, as root: FORMER=COMMIT PYTHONPATH=tests/deploy python3 -m kubelets BINARIES
 FORMER is the commit of the last release, and FORMER_BIN a folder with its binaries. Without that folder they are built
-from the commit. ONLY="NAME …" chooses stories of `stories.py`.
+from the commit. ONLY="NAME …" chooses among those of `stories.py` and `fleet`.
 Prints one line per check and ends with "N checks"; exits 1 at the first that fails.
 
 Everything runs in namespaces of its own: the network has no way out, and all processes end with this one.
@@ -17,13 +17,13 @@ import tempfile
 
 import control_plane
 
-from . import images
+from . import fleet, images, stories
 from .machine import Machine
 from .phones import Phones
 from .release import FORMER_TREE, Release
-from .stories import STORIES
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
+STORIES = {**stories.STORIES, "fleet": fleet.story}
 
 
 def former_binaries(commit, tree):

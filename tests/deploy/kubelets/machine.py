@@ -18,7 +18,7 @@ NAME = "worker"
 API = "10.96.0.1"
 GATEWAY = "10.97.0.1"
 # For all stories: the volume of a deleted claim is not used again.
-VOLUMES = 14
+VOLUMES = 22
 # A kubelet sets these for the whole kernel, unless it finds them so.
 SYSCTLS = {"vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,
            "kernel/keys/root_maxkeys": 1_000_000, "kernel/keys/root_maxbytes": 25_000_000}

@@ -33,6 +33,7 @@ class Leg:
         self.address, self.call_id, self.rtp = address, call_id, bound(address, 0)
         self.sent = self.heard = 0
         self.target = self.peer = self.media = self.to = None
+        self.routes = []
         self.is_ended = False
 
     def learn(self, message, source):
@@ -54,10 +55,11 @@ class Leg:
         return self.message([
             f"{method} {self.target} SIP/2.0", f"Via: SIP/2.0/UDP {CALLER};branch=z9hG4bK{self.call_id}{method}",
             f"From: <sip:100@{CALLER}>;tag=caller", f"To: {self.to}", f"Call-ID: {self.call_id}",
-            f"CSeq: {cseq} {method}", "Max-Forwards: 70"], method == "INVITE")
+            f"CSeq: {cseq} {method}", "Max-Forwards: 70", *(f"Route: {route}" for route in self.routes)],
+            method == "INVITE")
 
     def answer(self, request):
-        copied = re.findall(r"(?mi)^((?:Via|From|Call-ID|CSeq):.*?)\r$", request)
+        copied = re.findall(r"(?mi)^((?:Via|Record-Route|From|Call-ID|CSeq):.*?)\r$", request)
         to = header(request, "To")
         to += "" if "tag=" in to else ";tag=callee"
         return self.message(["SIP/2.0 200 OK", *copied, f"To: {to}"], request.startswith("INVITE"))
@@ -73,6 +75,10 @@ class Phones:
     def __init__(self):
         self.sip = {address: bound(address, 5060) for address in (CALLER, CALLEE)}
         self.legs = {}
+        # There is no kube-proxy: for the name of a Service, a function that gives the address of one of its pods.
+        self.services = {}
+        # The first lines of all final responses that were no success.
+        self.refusals = []
         threading.Thread(target=self.serve, daemon=True).start()
 
     def serve(self):
@@ -98,28 +104,41 @@ class Phones:
         method = header(message, "CSeq").split()[1]
         is_response, is_success = message.startswith("SIP/2.0"), message.startswith("SIP/2.0 200")
         if is_response and not is_success:
+            self.refusals += re.findall(r"\ASIP/2.0 [3-6].*", message)
             return
         leg.learn(message, source)
         leg.is_ended |= method == "BYE"
         if is_response and method == "INVITE":
             leg.to = header(message, "To")
-            udp.sendto(leg.request("ACK", 1), source)
+            leg.routes = re.findall("<.*?>", "".join(re.findall(r"(?mi)^Record-Route:.*", message)))[::-1]
+            udp.sendto(leg.request("ACK", 1), self.next_hop(leg))
         elif not is_response and method != "ACK":
             udp.sendto(leg.answer(message), source)
 
+    def next_hop(self, leg):
+        host, port = leg.peer
+        if leg.routes:
+            host, port = re.match(r"<sip:(?:.*@)?([^:;>]+):(\d+)", leg.routes[0]).groups()
+        return self.services[host]() if host in self.services else host, int(port)
+
     def repeat(self, leg, method, cseq, is_done):
         request = leg.request(method, cseq)
-        wait_for(f"{method} is answered", lambda: is_done() or not self.sip[CALLER].sendto(request, leg.peer))
+
+        def send():
+            return self.sip[CALLER].sendto(request, self.next_hop(leg))
+
+        wait_for(f"{method} is answered", lambda: is_done() or not send())
 
     def call(self, address):
         leg = Leg(CALLER, secrets.token_hex(8))
         leg.target, leg.to, leg.peer = f"sip:200@{address}", f"<sip:200@{address}>", (address, OUTSIDE_PORT)
         self.legs[leg.call_id] = leg
         self.repeat(leg, "INVITE", 1, lambda: leg.media)
+        return leg
 
     def carriers(self):
         """The addresses of the pods that have the calls."""
-        return {leg.peer[0] for leg in self.legs.values()}
+        return {leg.media[0] for leg in self.legs.values()}
 
     def check_audio(self, when):
         """No call has ended, and each is heard in both directions."""
@@ -128,8 +147,11 @@ class Phones:
         ended = [leg.call_id for leg in wanted if leg.is_ended]
         check(f"{when}: all {len(wanted)} legs are heard", wanted and not ended, ended)
 
+    def hang_up_one(self, leg):
+        self.repeat(leg, "BYE", 2, lambda: leg.is_ended)
+
     def hang_up(self):
         for leg in [leg for leg in self.legs.values() if leg.address == CALLER]:
-            self.repeat(leg, "BYE", 2, lambda leg=leg: leg.is_ended)
+            self.hang_up_one(leg)
         wait_for("each BYE reaches the callee", lambda: all(leg.is_ended for leg in self.legs.values()))
         self.legs = {}

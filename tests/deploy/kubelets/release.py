@@ -70,7 +70,7 @@ class Release:
         status = json.loads(self.sbcctl(pod, "-o", "json", "cluster", "status") or "{}")
         return {node.get("name"): (node["state"], node["role"]) for node in status.get("nodes", [])}
 
-    def pods(self, names="sbc,sbc-witness"):
+    def pods(self, names="sbc,sbc-witness,sbc-cell-a,sbc-cell-b,sbc-cell-c"):
         found = self.api.get(f"{CORE}/pods?labelSelector=app.kubernetes.io/name+in+({names})")["items"]
         return {pod["metadata"]["name"]: pod for pod in found}
 
@@ -88,8 +88,8 @@ class Release:
         found = self.api.get(f"{CORE}/configmaps?labelSelector=app.kubernetes.io/instance%3Dvoice")["items"]
         return {each["metadata"]["name"]: each.get("data") for each in found}
 
-    def is_settled(self):
-        found = self.api.get(f"/apis/apps/v1/namespaces/{NS}/statefulsets/voice-sbc")
+    def is_settled(self, name="voice-sbc"):
+        found = self.api.get(f"/apis/apps/v1/namespaces/{NS}/statefulsets/{name}")
         status = found["status"]
         counts = {status.get(key) for key in ("replicas", "availableReplicas", "updatedReplicas")}
         is_seen = status.get("observedGeneration") == found["metadata"]["generation"]
