@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use media_types::AudioCodec::Pcma;
+use sbc_kit::command::text;
 use sbc_kit::http;
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::net::{ip, stream_in};
@@ -163,7 +164,9 @@ fn states(node: &Node) -> Vec<String> {
 fn cluster(failover: &'static str) -> Three {
     let edit = |_: &Path, config: String| {
         let config = versions::turned_on(&config);
-        format!("{config}{SOUNDS}\n[control]\nlisten = \"127.0.0.1:8088\"\ntoken = \"{TOKEN}\"\n")
+        format!(
+            "{config}{SOUNDS}\n[history]\n[control]\nlisten = \"127.0.0.1:8088\"\ntoken = \"{TOKEN}\"\n"
+        )
     };
     let plan = Plan { routes: OFFICE, edit, failover, media_timeout_s: 5, ..Plan::default() };
     let three = Three::with(plan);
@@ -325,6 +328,20 @@ fn callers_at_different_nodes_wait_in_one_line_also_without_floating_addresses()
     }
     wait_listed(three.node(3), "600", &[]);
     follows_new_versions(&three);
+    reports_all_callers(three.node(2));
+}
+
+fn reports_all_callers(node: &Node) {
+    let report = wait_for("the history to have all callers", LONG, || {
+        let report = node.try_ctl("queues report")?;
+        (report["queues"][0]["calls"] == 5).then_some(report)
+    });
+    let queue = &report["queues"][0];
+    assert_eq!([&queue["answered"], &queue["closed"]], [4, 1], "{report}");
+    let csv = text(&node.run_ctl("queues report --agents --csv"));
+    for row in ["ann@example.com,600@example.com,3,3,0", "ben@example.com,600@example.com,1,1,0"] {
+        assert!(csv.contains(row), "{csv}");
+    }
 }
 
 /// A version gives a waiting caller another agent. The next one removes the queue, and ends the wait of its caller.

@@ -8,6 +8,7 @@
 //!   └─ key ─────▶ Books ─ its ticket is in the log ─▶ HungUp
 //! ```
 //!
+//! A transferor goes to `HungUp` from any step, once another caller has its place (`dispatcher/succession.rs`).
 //! The ticket of a callback is a caller without a call (`dispatcher/callbacks.rs`).
 
 use std::time::Duration;
@@ -119,7 +120,7 @@ impl Caller {
             Some(_) => self.row.is_aside,
             None => is_leaving && !queue.is_some_and(|queue| queue.is_slot),
         };
-        (self.step != Step::HungUp).then(|| CallerRow { is_aside, ..self.row.clone() })
+        (!self.is_hung_up()).then(|| CallerRow { is_aside, ..self.row.clone() })
     }
 
     pub(crate) fn waiting(&self) -> &WaitingCaller {
@@ -337,14 +338,19 @@ impl Caller {
     }
 
     pub(crate) fn hang_up(&mut self, now_ms: u64, outcome: QueueOutcome) -> QueueOrder {
-        self.next_order_ms = now_ms + GOODBYE_MS;
-        self.step = Step::HungUp;
-        self.overdue = Some((outcome, Exit::End));
+        self.end_wait(now_ms, outcome);
         QueueOrder::HangUp(outcome)
     }
 
-    pub(crate) fn give_way(&mut self) {
+    /// Its call has got an order to end. If it goes on nevertheless, [`Caller::leave_if_due`] hangs it up.
+    pub(crate) fn end_wait(&mut self, now_ms: u64, outcome: QueueOutcome) {
+        self.next_order_ms = now_ms + GOODBYE_MS;
         self.step = Step::HungUp;
+        self.overdue = Some((outcome, Exit::End));
+    }
+
+    pub(crate) fn is_hung_up(&self) -> bool {
+        self.step == Step::HungUp
     }
 
     /// The announcement of its position, if that is due. `ahead` callers wait before it.

@@ -33,8 +33,6 @@ pub(crate) struct Table {
     lines: BTreeMap<Address, BTreeSet<Place>>,
     /// The callers that are not in their line.
     aside: BTreeMap<Address, BTreeSet<Place>>,
-    /// The caller that has taken the place of each transferor.
-    successors: BTreeMap<CallRef, CallRef>,
     /// The agents whose rows name each call.
     engaged: BTreeMap<CallRef, Vec<(Address, Role)>>,
 }
@@ -69,14 +67,10 @@ impl Table {
             if line.is_empty() {
                 lines.remove(&old.queue);
             }
-            if let Some(former) = old.succeeds {
-                self.successors.remove(&former);
-            }
         }
         if let Some(row) = row {
             let lines = if row.is_aside { &mut self.aside } else { &mut self.lines };
             lines.entry(row.queue.clone()).or_default().insert(Place::of(call, &row));
-            self.successors.extend(row.succeeds.map(|former| (former, call)));
             self.callers.insert(call, row);
         }
     }
@@ -130,10 +124,6 @@ impl Table {
 
     pub(crate) fn caller(&self, call: CallRef) -> Option<&CallerRow> {
         self.callers.get(&call)
-    }
-
-    pub(crate) fn successor_of(&self, former: CallRef) -> Option<CallRef> {
-        self.successors.get(&former).copied()
     }
 
     pub(crate) fn agent(&self, agent: &str) -> Option<&AgentRow> {

@@ -363,10 +363,14 @@ fn a_successor_on_another_node_has_the_place_in_a_full_queue_and_its_predecessor
 
 #[test]
 fn a_transferor_gives_way_also_if_its_node_learns_of_its_call_after_the_successor() {
-    for is_answered in [false, true] {
+    for (is_answered, is_successor_gone) in [(false, false), (true, false), (false, true)] {
         let mut two = Two::new(&[], 5);
         two.succeeds(1);
         two.pass_s(1);
+        if is_successor_gone {
+            two.report(1, 3, CallReport::Over);
+            two.pass_s(5);
+        }
         let (call, state) = match is_answered {
             false => (1, two.arrival(1, None).into()),
             true => (2, CallState { ended_wait: Some(CallRef(1)), ..CallState::default() }),

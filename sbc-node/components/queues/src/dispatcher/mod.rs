@@ -16,6 +16,7 @@ use sbc_table::RowNews;
 
 use self::absence::Survey;
 use self::calls::LocalCall;
+use self::succession::Succession;
 use self::writes::OpenWrite;
 use crate::agent::Edit;
 use crate::contract::{Input, Output};
@@ -44,6 +45,8 @@ pub struct Dispatcher {
     engagements: BTreeMap<Address, BTreeSet<CallRef>>,
     /// Calls that are over, while rows name them and at least until this time.
     ended: BTreeMap<CallRef, u64>,
+    /// The transferors whose places other callers have taken.
+    successions: BTreeMap<CallRef, Succession>,
     /// The edits that are not in the log yet, each with its deadline.
     edits: BTreeMap<Address, Vec<(u64, Edit)>>,
     /// The rows that may differ from this node's calls and edits.
@@ -182,9 +185,7 @@ impl Dispatcher {
                     let since_ms = self.table.caller(*call).map_or(0, |row| row.since_ms);
                     self.newest_ms = self.newest_ms.max(since_ms);
                     self.follow_ticket_row(now_ms, *call);
-                    if let Some(former) = self.table.caller(*call).and_then(|row| row.succeeds) {
-                        self.give_way(now_ms, former);
-                    }
+                    self.note_successor(now_ms, *call);
                 }
                 RowKey::Agent(agent) => self.show_agent(agent),
             }
@@ -215,6 +216,7 @@ impl Dispatcher {
     fn tick(&mut self, now_ms: u64) {
         self.dirty.append(&mut self.failed);
         self.ended.retain(|call, until_ms| *until_ms > now_ms || self.table.names(*call));
+        self.forget_successions(now_ms);
         self.edits.retain(|agent, edits| {
             // The edits of an open write must stay: it removes them by their number when it is applied.
             if !self.open.contains_key(&RowKey::Agent(agent.clone())) {

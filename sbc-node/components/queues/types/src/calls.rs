@@ -32,7 +32,7 @@ pub struct CallState {
     pub waiting: Option<WaitingCaller>,
     /// The agents and members that take part in the call.
     pub parties: Vec<(Address, Part)>,
-    /// The call in which its caller has waited, if a queue's agent has answered this one.
+    /// The call whose transfer has connected this one to a queue's agent: as a rule, the caller's wait.
     pub ended_wait: Option<CallRef>,
 }
 

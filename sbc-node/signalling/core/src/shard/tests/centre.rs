@@ -75,7 +75,7 @@ impl Centre {
         centre
     }
 
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         1_000_000 + u64::try_from((self.h.w.now - self.h.w.t0).as_millis()).unwrap()
     }
 

@@ -8,10 +8,10 @@ use super::basic::{SDP_B, sdp};
 use super::centre::*;
 use super::hoster::*;
 use super::world::*;
-use crate::contract::{
-    AdoptMode, Command, ComponentOrder, EndCause, EndedBy, GroupChange, HandOverRound, Input,
+use crate::contract::{AdoptMode, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input};
+use crate::queues::{
+    AgentOrder, CallRef, CallReport, PriorityRule, Queue, QueueOutcome, WaitingCaller,
 };
-use crate::queues::{AgentOrder, PriorityRule, Queue, QueueOrder, QueueOutcome};
 use crate::routing::Schedule;
 use crate::sip::HeaderName;
 
@@ -218,9 +218,23 @@ fn an_agent_is_freed_that_has_answered_a_transferor_whose_place_is_gone() {
     let [transferor, next] = ["600"; 2].map(|name| c.caller(name));
     c.takes(A100, &transferor);
     let wait = c.h.w.cdrs.iter().find(|cdr| cdr.a.call_id == transferor).unwrap().call;
-    let served = c.h.w.records.iter().rfind(|it| it.billing.transfer_of == Some(wait)).unwrap().id;
-    c.h.w.order(ComponentOrder::Queue(served, QueueOrder::GiveWay));
-    c.wait_s(1);
+    let successor = WaitingCaller {
+        queue: address("600"),
+        since_ms: c.now_ms(),
+        caller: "1".into(),
+        dialled: "600".into(),
+        succeeds: Some(CallRef(wait.0)),
+        parker: None,
+        takeovers: 0,
+        wish: None,
+        is_free: false,
+        failed: None,
+    };
+    // Its call is on another shard, and ends at once.
+    for report in [CallReport::State(successor.into()), CallReport::Over] {
+        c.h.w.for_queues.push(sbc_queues::Input::Calls(vec![(CallRef(1), report)]));
+        c.wait_s(1);
+    }
     assert_eq!(c.got(Who::A, &transferor, "BYE").len(), 1, "{}", c.h.w.ladder);
     c.takes(A100, &next);
 }
