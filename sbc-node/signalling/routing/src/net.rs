@@ -344,6 +344,22 @@ pub struct Listener {
     pub group: u32,
 }
 
+impl Listener {
+    /// The Warning of a `sips:` request that is refused here (RFC 5630 §5.3).
+    pub fn sips_warning(&self) -> String {
+        format!("380 {} \"SIPS Not Allowed\"", self.advertise_host)
+    }
+}
+
+/// A peer or a URI, read as a destination.
+#[derive(Debug)]
+pub enum NextHop {
+    Address(Target),
+    Name(ResolveQuery),
+    /// Not a SIP URI, or a transport that we do not support or must not use.
+    Unusable,
+}
+
 /// The role of the SBC on an interface. No request passes from one role to the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -21,6 +21,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use sbc_base::backoff::Backoff;
 
 use crate::net::{Destination, InterfaceId, Target, Transport};
+use crate::sip::Message;
 
 /// Maximum number of servers in trouble that are remembered. Further ones count as open.
 const SERVERS_MAX: usize = 4_096;
@@ -191,6 +192,15 @@ impl Servers {
             }
         }
         self.count.store(all.len(), Ordering::Relaxed);
+    }
+
+    /// Closes a server if its response asks for a pause (RFC 3261 §21.5.4).
+    pub fn note_failure(&self, now: Instant, server: Server, response: &Message) {
+        if response.status() == Some(503)
+            && let Some(wait) = response.retry_after()
+        {
+            self.close(now, server, now + wait);
+        }
     }
 
     /// A server asks for no requests before `until`.

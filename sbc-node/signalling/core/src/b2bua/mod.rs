@@ -72,10 +72,10 @@ pub(crate) use env::{
 };
 pub(crate) use inbound::refusal::{record_refused, refuse, refuse_insecure};
 pub(crate) use inbound::refused;
+pub(crate) use message::auth;
 pub(crate) use message::dialect::{contact as our_contact, contact_host};
 pub(crate) use message::local::{Running, finish_local};
 pub(crate) use message::wire::routes_in;
-pub(crate) use message::{auth, secure};
 pub(crate) use outside::cache;
 pub(crate) use recording::Recordings;
 pub(crate) use setup::users;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use hashbrown::HashSet;
 
@@ -15,6 +16,7 @@ use crate::queues::QueuePlan;
 use crate::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays, UserSettings, Users};
 use crate::routing::Table;
 use crate::rules::Rules;
+use crate::servers::Server;
 use crate::sip::Method;
 use crate::stir::Signer;
 use crate::user_id::UserId;
@@ -63,6 +65,16 @@ pub struct Config {
     pub registrar: Option<RegistrarConfig>,
     /// BLF, presence, MWI and stored messages; needs a registrar. `None` turns them off.
     pub presence: Option<Arc<presence::Policy>>,
+}
+
+impl Config {
+    /// Lets all shards know that a server has not answered a request from an address of `group`. That proves
+    /// nothing while the cloud may have dropped the packets of the group.
+    pub(crate) fn note_silence(&self, now: Instant, server: Server, group: u32) {
+        if !self.elsewhere.was_undelivered(group, now, self.transactions.timers.f) {
+            self.routing.servers().note_silence(now, server);
+        }
+    }
 }
 
 /// The registrar of a node, shared by its shards.

@@ -21,8 +21,8 @@ use super::failure::{Failure, Failures, Verdict};
 use super::fork::{Fork, OpenBranch, Progress, Stage};
 use super::forward::{self, Departure};
 use super::front;
-use super::next_hop::{self, NextHop, Pick, is_bound_to_flow};
-use super::request::{Request, Targets, follows_invite, has_further_via};
+use super::next_hop::{self, Pick, Way, is_bound_to_flow};
+use super::request::{Request, Targets, follows_invite};
 use super::response::{learn, without_own_via};
 use super::token::{Credentials, Party, Reach};
 use crate::contract::Output;
@@ -235,7 +235,10 @@ impl Context {
                 return self.end(cx, at, Failure::Own(503), false);
             }
         }
-        fork.ways = next_hop::of_hop(cx, hop, group, self.request.needs_tls(cx));
+        let Some(ways) = next_hop::of_hop(cx, hop, group, self.request.needs_tls(cx)) else {
+            return self.end(cx, at, Failure::Own(480), false);
+        };
+        fork.ways = ways;
         if has_next_cell {
             fork.ways.truncate(ADDRESSES_TRIED_MAX);
         }
@@ -256,13 +259,13 @@ impl Context {
             && !fork.ways.is_empty()
         {
             match fork.ways.remove(0) {
-                NextHop::Name(lookup) => {
+                Way::Name(lookup) => {
                     let (query, pick) = *lookup;
                     fork.enter(cx, Stage::Resolving(pick));
                     let id = Ticket::new(self.id, at).question();
                     return cx.outbox.outputs.push_back(Output::Resolve { id, query });
                 }
-                NextHop::To(dest) => match self.send(cx, at, dest) {
+                Way::To(dest) => match self.send(cx, at, dest) {
                     Ok(()) if self.manner == Manner::Broadcast => {}
                     Ok(()) => return,
                     Err(status) => failure = failure.or(Some(Failure::Own(status))),
@@ -436,7 +439,7 @@ impl Context {
     ) {
         let status = response.status().unwrap_or(500);
         // RFC 3261 §16.7, step 3. Some callees take the Via of their 487 from the CANCEL.
-        let may_pass = has_further_via(&response);
+        let may_pass = response.has_further_via();
         if status / 100 == 2 && may_pass {
             return self.answered(cx, at, client, &response);
         }

@@ -8,9 +8,7 @@ use bytes::Bytes;
 
 use super::directory::Directory;
 use super::recent::Recent;
-use crate::contract::{
-    Destination, Event, Output, Proxied, ProxyStats, ResolveId, SendToken, WallClock,
-};
+use crate::contract::{Event, Output, Proxied, ProxyStats, ResolveId, SendToken, WallClock};
 use crate::grounds::Grounds;
 use crate::net::Flow;
 use crate::redact;
@@ -175,12 +173,8 @@ impl Cx<'_> {
 
     /// Sends a response without a transaction. An ACK gets none.
     pub(super) fn answer_statelessly(&mut self, flow: &Flow, request: &Message, response: Bytes) {
-        if request.method() == Some(&Method::Ack) {
-            return;
-        }
-        match request.via() {
-            Ok(_) => self.txn.answer_apart(flow, request, response),
-            Err(_) => self.txn.transmit(Destination::Flow(*flow), response),
+        if request.method() != Some(&Method::Ack) {
+            self.txn.answer_apart(flow, request, response);
         }
     }
 

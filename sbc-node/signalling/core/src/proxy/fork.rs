@@ -10,13 +10,9 @@ use super::token::{Reach, TrunkMark};
 use crate::net::{Destination, SendError};
 use crate::routing::Trunk;
 use crate::servers::Server;
-use crate::sip::HeaderName;
-use crate::sip::value::RetryAfter;
 use crate::timer::TimerKey;
 use crate::transaction::ClientId;
 
-/// The longest pause that a server gets for asking.
-const PAUSE_MAX_S: u32 = 3_600;
 /// A cell sends its 100 to other requests than INVITE only after 3.5 s (RFC 4320 §4.1), and they cannot be cancelled.
 const CELL_TRYING: Duration = Duration::from_secs(5);
 
@@ -144,17 +140,11 @@ impl Fork {
             Failure::Silent
             | Failure::Unsent(SendError::Unreachable | SendError::Timeout | SendError::Tls(_)) => {
                 let group = cx.directory.socket_to(&branch.dest).map_or(0, |it| it.listener.group);
-                let timeout = cx.txn.config().timers.f;
-                if !cx.directory.config.elsewhere.was_undelivered(group, cx.now, timeout) {
-                    cx.routing.servers().note_silence(cx.now, server);
-                }
+                cx.directory.config.note_silence(cx.now, server, group);
             }
             // The 503 of a cell may concern only one of its trunks.
-            Failure::Response(response) if failure.status() == 503 && !cx.directory.is_front() => {
-                if let Ok(Some(wait)) = response.first::<RetryAfter>(HeaderName::RetryAfter) {
-                    let pause = Duration::from_secs(wait.delay_s.min(PAUSE_MAX_S).into());
-                    cx.routing.servers().close(cx.now, server, cx.now + pause);
-                }
+            Failure::Response(response) if !cx.directory.is_front() => {
+                cx.routing.servers().note_failure(cx.now, server, response);
             }
             Failure::Response(_) | Failure::Timeout | Failure::Unsent(_) | Failure::Own(_) => {}
         }

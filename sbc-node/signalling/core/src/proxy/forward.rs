@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::directory::{Directory, Socket};
-use super::request::{MAX_BREADTH, Request, has_further_via, is_new, is_sips};
+use super::request::{MAX_BREADTH, Request, is_new};
 use super::token::{Credentials, Party, Reach, Responder, Sealed, TrunkMark, VIA_PARAM, ViaToken};
 use crate::ids::Branch;
 use crate::net::{Destination, Transport};
@@ -179,7 +179,7 @@ fn add_record_route(
     let caller = sender(directory, request, arrival, own_reach);
     let callee = Party { flow: socket.mark_flow(&socket.flow_to(dest)), trunk, reach };
     let token = &directory.signer.seal_dialog(message, &caller, &callee, request.options.stateless);
-    let is_sips = is_sips(message);
+    let is_sips = message.wants_tls();
     edit.prepend(HeaderName::RecordRoute, OwnUri { socket, token, is_sips, has_ob: false });
     // Each side needs the address and the transport at which it reaches the proxy (RFC 5658).
     if !std::ptr::eq(socket, arrival) {
@@ -191,7 +191,7 @@ fn add_record_route(
 /// RFC 5626 §5.3.2.
 fn asks_for_its_flow(request: &Message) -> bool {
     let has_ob = |line: &str| memchr::memmem::find(line.as_bytes(), b";ob").is_some();
-    if !request.header(HeaderName::Contact).is_some_and(has_ob) || has_further_via(request) {
+    if !request.header(HeaderName::Contact).is_some_and(has_ob) || request.has_further_via() {
         return false;
     }
     let contact = request.contact().ok().flatten().and_then(|contact| contact.uri().ok());
@@ -206,14 +206,14 @@ fn add_path(
     departure: &Departure<'_>,
 ) {
     let message = &request.message;
-    let has_ob = !has_further_via(message);
+    let has_ob = !message.has_further_via();
     // Another proxy before us has the phone's flow, and its own address in the next Path.
     let is_bound = has_ob || !message.has(HeaderName::Path);
     let reach = if is_bound { Reach::Flow } else { Reach::Source };
     let phone = sender(directory, request, arrival, reach);
     let token = &directory.signer.seal_path(&phone, departure.trunk, request.options.stateless);
     let socket = departure.socket;
-    edit.prepend(HeaderName::Path, OwnUri { socket, token, is_sips: is_sips(message), has_ob });
+    edit.prepend(HeaderName::Path, OwnUri { socket, token, is_sips: message.wants_tls(), has_ob });
     // Many phones omit the tag, and a registrar may then refuse the Path (RFC 3327 §5.3). Some read only the
     // first Supported.
     if !message.lists(HeaderName::Supported, "path") {

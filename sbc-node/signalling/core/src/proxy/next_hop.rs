@@ -5,7 +5,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::cx::Cx;
 use super::token::Reach;
-use crate::net::{Destination, Flow, InterfaceId, ResolveQuery, Target, Transport};
+use crate::net::{Destination, Flow, InterfaceId, NextHop, ResolveQuery, Target, Transport};
 use crate::routing::{Hop, Peer, Trunk};
 use crate::sip::{Scheme, UriRef};
 
@@ -13,13 +13,13 @@ use crate::sip::{Scheme, UriRef};
 const ADDRESSES_MAX: usize = 16;
 
 #[derive(Debug)]
-pub(super) enum NextHop {
+pub(super) enum Way {
     To(Destination),
     Name(Box<(ResolveQuery, Pick)>),
 }
 
 /// The ways to one target, best first.
-pub(super) type Ways = SmallVec<[NextHop; 2]>;
+pub(super) type Ways = SmallVec<[Way; 2]>;
 
 /// The use of the addresses that a name has.
 #[derive(Clone, Copy, Debug)]
@@ -32,26 +32,26 @@ pub(super) enum Pick {
     OfTrunk(Flow),
 }
 
-/// The ways to the target of a route, from an address of `group` if there is one.
-pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, group: u32, sips: bool) -> Ways {
-    let peer = hop.peer();
-    let Some(ip) = hop.ip() else {
-        if let Some(mut known) = cx.routing.table().known_on_link(&hop.trunk, hop.peer)
-            && let Some(affinity) = hop.affinity
-        {
-            let claim = |target: &Target| affinity.claim(target.addr, 1);
-            known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
-            return of_servers(cx, hop, group, known);
+/// The ways to the target of a route, from an address of `group` if there is one. `None` if `sips` forbids
+/// its transport.
+pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, group: u32, sips: bool) -> Option<Ways> {
+    match hop.next_hop(sips) {
+        NextHop::Unusable => None,
+        NextHop::Name(query) => {
+            if let Some(mut known) = cx.routing.table().known_on_link(&hop.trunk, hop.peer)
+                && let Some(affinity) = hop.affinity
+            {
+                let claim = |target: &Target| affinity.claim(target.addr, 1);
+                known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
+                return Some(of_servers(cx, hop, group, known));
+            }
+            Some(smallvec![Way::Name(Box::new((query, Pick::All)))])
         }
-        let query = ResolveQuery { sips, ..hop.resolve_query() };
-        return smallvec![NextHop::Name(Box::new((query, Pick::All)))];
-    };
-    let transport = peer.transport.unwrap_or(if sips { Transport::Tls } else { Transport::Udp });
-    let target = Target::new(transport, (ip, peer.port.unwrap_or(transport.default_port())).into());
-    if cx.routing.servers().are_well() {
-        return near(cx, hop, group, target).into_iter().collect();
+        NextHop::Address(target) if cx.routing.servers().are_well() => {
+            Some(near(cx, hop, group, target).into_iter().collect())
+        }
+        NextHop::Address(target) => Some(of_servers(cx, hop, group, vec![target])),
     }
-    of_servers(cx, hop, group, vec![target])
 }
 
 /// The ways to the servers of a route's target, those in trouble last.
@@ -61,10 +61,10 @@ pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, group: u32, mut targets: Vec<Ta
 }
 
 /// Both sides of a request use one address group, so that one node has both after a takeover.
-fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<NextHop> {
+fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<Way> {
     let interface = cx.directory.interface(hop.trunk.config.interface)?;
     let target = interface.from_group(target, group);
-    Some(NextHop::To(Destination::Target { interface: interface.id, target }))
+    Some(Way::To(Destination::Target { interface: interface.id, target }))
 }
 
 /// The ways to the party of a token: its connection, the address in `uri` if its trunk has that, and the
@@ -78,7 +78,7 @@ pub(super) fn of_party(
 ) -> Ways {
     let mut ways = Ways::new();
     if flow.conn.is_some() {
-        ways.push(NextHop::To(Destination::Flow(*flow)));
+        ways.push(Way::To(Destination::Flow(*flow)));
     }
     if !is_bound_to_flow(reach, trunk)
         && let Some((trunk, uri)) = trunk.zip(uri)
@@ -97,13 +97,7 @@ pub(super) fn is_bound_to_flow(reach: Reach, trunk: Option<&Trunk>) -> bool {
 }
 
 /// `None` if the URI is unusable, or adds nothing to the party's flow.
-fn of_uri(
-    cx: &Cx<'_>,
-    flow: &Flow,
-    reach: Reach,
-    trunk: &Trunk,
-    uri: &UriRef<'_>,
-) -> Option<NextHop> {
+fn of_uri(cx: &Cx<'_>, flow: &Flow, reach: Reach, trunk: &Trunk, uri: &UriRef<'_>) -> Option<Way> {
     let transport = transport_of(uri, flow.transport)?;
     let Some(ip) = uri.ip() else {
         // Only a connection that the party has opened leaves us without an address to send to.
@@ -116,12 +110,12 @@ fn of_uri(
             interface: flow.interface,
             affinity: None,
         };
-        return Some(NextHop::Name(Box::new((query, Pick::OfTrunk(*flow)))));
+        return Some(Way::Name(Box::new((query, Pick::OfTrunk(*flow)))));
     };
     let addr = (ip, uri.port().unwrap_or(transport.default_port())).into();
     let target = Target { transport, addr, ..Target::of_flow(flow) };
     let is_known = flow.conn.is_none() && target == Target::of_flow(flow);
-    if is_known || !is_address_of(cx, trunk, flow, &target) {
+    if is_known || !may_reach(cx, trunk, flow, &target) {
         return None;
     }
     Some(of_address(flow.interface, target, reach, Some(trunk)))
@@ -144,12 +138,7 @@ fn transport_of(uri: &UriRef<'_>, now: Transport) -> Option<Transport> {
 }
 
 /// A certificate must be valid for the name by which the trunk knows its peer (RFC 5922 §7).
-fn of_address(
-    interface: InterfaceId,
-    target: Target,
-    reach: Reach,
-    trunk: Option<&Trunk>,
-) -> NextHop {
+fn of_address(interface: InterfaceId, target: Target, reach: Reach, trunk: Option<&Trunk>) -> Way {
     let peer = match trunk {
         Some(trunk) if target.transport.is_secure() => named_peer(trunk, reach),
         Some(_) | None => None,
@@ -158,9 +147,9 @@ fn of_address(
         Some(peer) => {
             let query =
                 ResolveQuery { transport: Some(target.transport), ..peer.resolve_query(interface) };
-            NextHop::Name(Box::new((query, Pick::DomainFor(interface, target))))
+            Way::Name(Box::new((query, Pick::DomainFor(interface, target))))
         }
-        None => NextHop::To(Destination::Target { interface, target }),
+        None => Way::To(Destination::Target { interface, target }),
     }
 }
 
@@ -179,13 +168,13 @@ pub(super) fn picked(cx: &Cx<'_>, pick: Pick, trunk: Option<&Trunk>, targets: &[
         (Pick::DomainFor(interface, target), _) => {
             let target = targets.first().map(|found| Target { domain: found.domain, ..target });
             let dest = target.map(|target| Destination::Target { interface, target });
-            dest.map(NextHop::To).into_iter().collect()
+            dest.map(Way::To).into_iter().collect()
         }
         (Pick::OfTrunk(flow), Some(trunk)) => {
-            let own = targets.iter().filter(|target| is_address_of(cx, trunk, &flow, target));
+            let own = targets.iter().filter(|target| may_reach(cx, trunk, &flow, target));
             let own = own.take(ADDRESSES_MAX).map(|it| Target { local: Some(flow.local), ..*it });
             let interface = flow.interface;
-            own.map(|target| NextHop::To(Destination::Target { interface, target })).collect()
+            own.map(|target| Way::To(Destination::Target { interface, target })).collect()
         }
         (Pick::OfTrunk(_), None) | (Pick::All, _) => Ways::new(),
     }
@@ -203,11 +192,11 @@ pub(super) fn names_trunk(cx: &Cx<'_>, uri: &UriRef<'_>, trunk: &Trunk, arrival:
     let target =
         Target::new(transport, (ip, uri.port().unwrap_or(transport.default_port())).into());
     let flow = Flow { interface: config.interface, remote: (ip, 0).into(), ..*arrival };
-    is_address_of(cx, trunk, &flow, &target)
+    may_reach(cx, trunk, &flow, &target)
 }
 
 /// Whether an address on the interface of `flow` belongs to a trunk, or to another one of its group.
-fn is_address_of(cx: &Cx<'_>, trunk: &Trunk, flow: &Flow, target: &Target) -> bool {
+fn may_reach(cx: &Cx<'_>, trunk: &Trunk, flow: &Flow, target: &Target) -> bool {
     if cx.directory.listens_at(target.addr) {
         return false;
     }

@@ -55,7 +55,7 @@ impl Request {
     /// Whether a route may send it on only over TLS (RFC 5630 §5.3). A token's flows are given, and a
     /// front is one element with its cells.
     pub(super) fn needs_tls(&self, cx: &Cx<'_>) -> bool {
-        self.loop_print.is_some() && is_sips(&self.message) && !cx.directory.is_front()
+        self.loop_print.is_some() && self.message.wants_tls() && !cx.directory.is_front()
     }
 }
 
@@ -72,10 +72,6 @@ pub(crate) fn is_new(request: &Message) -> bool {
 /// Whether a request takes the way of an earlier INVITE, and has no server transaction of its own.
 pub(super) fn follows_invite(request: &Message) -> bool {
     matches!(request.method(), Some(Method::Ack | Method::Cancel))
-}
-
-pub(super) fn is_sips(request: &Message) -> bool {
-    request.request_uri_str().get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("sips:"))
 }
 
 /// `None` for a request that the proxy has answered itself.
@@ -232,11 +228,11 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     if !follows_invite && !source.is_enabled() {
         return Err(Refusal::new(503, "its trunk is disabled"));
     }
-    if is_sips(message) && !request.flow.transport.is_secure() {
-        let host = cx.directory.socket_of(&request.flow).map_or("-", |socket| &*socket.address);
-        let warning = format!("380 {host} \"SIPS Not Allowed\"");
+    if message.wants_tls() && !request.flow.transport.is_secure() {
+        let socket = cx.directory.socket_of(&request.flow);
+        let warning = socket.map(|it| (HeaderName::Warning, it.listener.sips_warning()));
         let why = "it is for a sips: URI, but came without TLS";
-        return Err(Refusal::with(480, why, HeaderName::Warning, warning));
+        return Err(Box::new(Refusal { header: warning, ..*Refusal::new(480, why) }));
     }
     let unix_s = cx.clock.unix_ms(cx.now) / 1_000;
     let mut query = RouteQuery::read(message, source, unix_s).map_err(|fault| {
@@ -309,7 +305,7 @@ fn detect_loop(
     let print = signer.loop_print(request, source.name(), next_route);
     let vias = request.all::<Via<'_>>(HeaderName::Via).flatten();
     let mut own = vias.filter_map(|via| signer.open_via(&via, request));
-    if has_further_via(request) && own.any(|token| token.loop_print == Some(print)) {
+    if request.has_further_via() && own.any(|token| token.loop_print == Some(print)) {
         cx.outbox.stats.loops += 1;
         return Err(Refusal::new(
             482,
@@ -317,10 +313,6 @@ fn detect_loop(
         ));
     }
     Ok(print)
-}
-
-pub(super) fn has_further_via(message: &Message) -> bool {
-    message.values(HeaderName::Via).nth(1).is_some()
 }
 
 fn breadth(request: &Message) -> Result<u32, Box<Refusal>> {

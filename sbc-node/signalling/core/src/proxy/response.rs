@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::cx::Cx;
 use super::next_hop::stands_for;
-use super::request::has_further_via;
 use super::token::{Credentials, ViaToken, concerns_register};
 use crate::contract::Output;
 use crate::digest::refused_credentials;
@@ -45,7 +44,7 @@ pub(super) fn is_from_responder(cx: &Cx<'_>, flow: &Flow, token: &ViaToken) -> b
 /// Forwards a response by the token in our Via alone. No other Via decides where it goes.
 pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     // RFC 3261 §16.7, step 3: it answers a request of the proxy itself.
-    if !has_further_via(response) {
+    if !response.has_further_via() {
         return;
     }
     let Some(flow) = cx.directory.flow(&token.flow) else { return };

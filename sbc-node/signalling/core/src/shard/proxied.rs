@@ -120,16 +120,9 @@ fn receive(
             request(proxy, cx, flow, message, onward)
         }
         Received::Valid(response) => proxy.message(view(cx), flow, response, None),
-        Received::Invalid(message, reject) => {
-            cx.env.stats.malformed(reject.defect);
-            refuse(proxy, cx, &flow, &message, &Refuse::new(reject.status, &reject.reason));
-        }
-        Received::Unparseable(data, error) => {
-            cx.env.stats.malformed(error.kind.into());
-            let why = Refuse::new(error.kind.status(), &format!("Bad Request: {}", error.kind));
-            match sip::salvage(data, &cx.env.config.limits) {
-                Some(message) => refuse(proxy, cx, &flow, &message, &why),
-                None => cx.env.stats.dropped += 1,
+        Received::Invalid(..) | Received::Unparseable(..) => {
+            if let Some((request, why)) = received.count_malformed(cx.env) {
+                refuse(proxy, cx, &flow, &request, &why);
             }
         }
         // The proxy sends no keepalives.
@@ -155,7 +148,7 @@ fn request(
 
 /// Answers a request that does not reach the proxy. No CDR records it.
 fn refuse(proxy: &mut Proxy, cx: &mut Cx<'_>, flow: &Flow, message: &Message, why: &Refuse) {
-    if !message.is_request() || message.method() == Some(&Method::Ack) {
+    if message.method() == Some(&Method::Ack) {
         return;
     }
     let with_rport = super::users::with_rport(cx, flow, message);

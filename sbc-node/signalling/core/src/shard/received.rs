@@ -6,9 +6,9 @@ use super::guarded;
 use super::stateless_register::StatelessRegister;
 use super::stun_pings::StunPings;
 use crate::b2bua::{
-    Cx, Refuse, acknowledge_inherited_failure, holds_back, record_refused, refused,
+    Cx, Env, Refuse, acknowledge_inherited_failure, holds_back, record_refused, refused,
 };
-use crate::contract::{Destination, Input, MessageOwner};
+use crate::contract::{Input, MessageOwner};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, HeaderName, Limits, Message, Method, ParseError, Reject};
@@ -67,22 +67,36 @@ impl Received {
     ) {
         match self {
             Received::Valid(message) => valid(cx, registers, flow, message),
-            Received::Invalid(message, reject) => {
-                cx.env.stats.malformed(reject.defect);
-                refuse_malformed(cx, &flow, &message, reject.status, &reject.reason);
-            }
-            Received::Unparseable(data, error) => {
-                cx.env.stats.malformed(error.kind.into());
-                match sip::salvage(data, &cx.env.config.limits) {
-                    Some(message) => {
-                        let reason = format!("Bad Request: {}", error.kind);
-                        refuse_malformed(cx, &flow, &message, error.kind.status(), &reason);
-                    }
-                    None => cx.env.stats.dropped += 1,
+            Received::Stun(data) => pings.handle_response(cx, &flow, &data),
+            Received::Invalid(..) | Received::Unparseable(..) => {
+                if let Some((request, why)) = self.count_malformed(cx.env) {
+                    cx.on_error(&request, &why.reason);
+                    answer_alone(cx, &flow, &request, &why);
                 }
             }
-            Received::Stun(data) => pings.handle_response(cx, &flow, &data),
         }
+    }
+
+    /// Counts a malformed message. Returns it with its refusal, unless it gets none: a response, an ACK, or a
+    /// text without a Via.
+    pub(super) fn count_malformed(self, env: &mut Env) -> Option<(Message, Refuse)> {
+        let (message, why) = match self {
+            Received::Valid(_) | Received::Stun(_) => return None,
+            Received::Invalid(message, reject) => {
+                env.stats.malformed(reject.defect);
+                (message, Refuse::new(reject.status, &reject.reason))
+            }
+            Received::Unparseable(data, error) => {
+                env.stats.malformed(error.kind.into());
+                let message = sip::salvage(data, &env.config.limits);
+                env.stats.dropped += u64::from(message.is_none());
+                (
+                    message?,
+                    Refuse::new(error.kind.status(), &format!("Bad Request: {}", error.kind)),
+                )
+            }
+        };
+        (*message.method()? != Method::Ack).then_some((message, why))
     }
 }
 
@@ -167,15 +181,6 @@ fn asks_for_its_invite(cx: &Cx<'_>, message: &Message) -> bool {
     may && cx.may_be_on_another_node() && !cx.env.txn.is_retransmission(message)
 }
 
-/// Answers a request that is invalid; drops responses and ACKs.
-fn refuse_malformed(cx: &mut Cx<'_>, flow: &Flow, message: &Message, status: u16, reason: &str) {
-    if !message.is_request() || message.method() == Some(&Method::Ack) {
-        return;
-    }
-    cx.on_error(message, reason);
-    answer_alone(cx, flow, message, &Refuse::new(status, reason));
-}
-
 /// Refuses a request without a transaction. A refused call is recorded.
 pub(super) fn answer_alone(cx: &mut Cx<'_>, flow: &Flow, message: &Message, why: &Refuse) {
     if message.method() == Some(&Method::Ack) {
@@ -193,10 +198,7 @@ pub(super) fn answer_alone(cx: &mut Cx<'_>, flow: &Flow, message: &Message, why:
         out.header(HeaderName::Server, &*cx.env.config.product);
     }
     let answer = out.finish();
-    match message.via() {
-        Ok(_) => cx.env.txn.answer_apart(flow, message, answer.clone()),
-        Err(_) => cx.env.txn.transmit(Destination::Flow(*flow), answer.clone()),
-    }
+    cx.env.txn.answer_apart(flow, message, answer.clone());
     match message.method() {
         Some(Method::Invite) if message.to_tag().is_none() => {
             record_refused(cx, flow, message, why, Some(&answer));

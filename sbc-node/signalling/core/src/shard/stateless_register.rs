@@ -7,7 +7,6 @@
 use rand::Rng;
 
 use super::{register_replies, users};
-use crate::b2bua::secure::wants_tls;
 use crate::b2bua::{AnsweredRegister, Cx, ReplyPath};
 use crate::net::Flow;
 use crate::registrar::{Access, Registrar, RegistrarReply};
@@ -43,7 +42,7 @@ impl StatelessRegister {
             && message.to_tag().is_none()
             && cx.users.registrar.as_ref().is_some_and(asks_nobody)
             && users::registers(cx, flow)
-            && !wants_tls(message)
+            && !message.wants_tls()
             && !cx.env.txn.knows(key)
     }
 

@@ -16,7 +16,7 @@ use crate::ids::Branch;
 use crate::net::{Destination, SendError};
 use crate::net::{Flow, Transport};
 use crate::servers::Server;
-use crate::sip::{self, HeaderName, Lines, Message, Method};
+use crate::sip::{self, Lines, Message, Method};
 
 /// Set in a token's index when the request went by TCP because of its size. No table index reaches
 /// this bit.
@@ -308,7 +308,8 @@ impl<O: Copy> TransactionLayer<O> {
         let matched = found.filter(|&index| {
             self.clients.get(index).is_some_and(|(_, client)| client.method.as_str() == method)
         });
-        let misrouted = !self.is_proxy() && has_more_vias(&message);
+        // RFC 3261 §8.1.3.3: a response with more than one Via is not for a user agent.
+        let misrouted = !self.is_proxy() && message.has_further_via();
         match matched {
             Some(index) if !misrouted => {
                 // A server with several addresses may answer from another one.
@@ -669,14 +670,6 @@ impl<O: Copy> TransactionLayer<O> {
         }
         client.timers.clear(&mut self.wheel);
     }
-}
-
-/// RFC 3261 §8.1.3.3: a response with more than one Via is not for us.
-fn has_more_vias(response: &Message) -> bool {
-    let line = response.header(HeaderName::Via).unwrap_or("");
-    response.is_repeated(HeaderName::Via)
-        || (memchr::memchr(b',', line.as_bytes()).is_some()
-            && sip::List::new(line).nth(1).is_some())
 }
 
 fn invite_input(cause: &Cause) -> Option<ict::Input> {

@@ -449,8 +449,9 @@ impl<O: Copy> TransactionLayer<O> {
 
     /// Answers a request that has no transaction and stores nothing.
     pub fn answer_apart(&mut self, flow: &Flow, request: &Message, data: Bytes) {
-        if let Ok(via) = request.via() {
-            self.transmit(self.reply_route(flow, &via).dest, data);
+        match request.via() {
+            Ok(via) => self.transmit(self.reply_route(flow, &via).dest, data),
+            Err(_) => self.transmit(Destination::Flow(*flow), data),
         }
     }
 

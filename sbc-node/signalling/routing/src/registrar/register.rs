@@ -15,7 +15,7 @@ use super::table::Bindings;
 use super::upstream::{self, CheckedRegister, Granted, device_key};
 use crate::net::Flow;
 use crate::sip::value::{Contact, FromValue};
-use crate::sip::{HeaderName, Message, Method, NameAddr, Scheme, UriRef, escape_user, unquote};
+use crate::sip::{HeaderName, Message, Method, NameAddr, Scheme, escape_user, is_sips, unquote};
 use crate::text::push_number;
 
 /// Option tags that a REGISTER may have in Require.
@@ -417,14 +417,13 @@ fn contact_wish<'a>(
 /// RFC 5630 §5.2: a `sips:` Contact needs a `sips:` Request-URI, and `sips:` in every Path value
 /// or, without Path, a connection with TLS.
 fn secure_all_the_way(flow: &Flow, message: &Message) -> bool {
-    let is_sips = |uri: &str| UriRef::parse(uri).is_ok_and(|uri| uri.scheme() == Scheme::Sips);
     let hop = |path: &str| NameAddr::from_value(path).is_ok_and(|path| is_sips(path.uri_str));
     let mut path = message.values(HeaderName::Path).peekable();
     let secure = match path.peek() {
         None => flow.transport.is_secure(),
         Some(_) => path.all(hop),
     };
-    secure && is_sips(message.request_uri_str())
+    secure && message.wants_tls()
 }
 
 /// Computes the bindings after the request: the old ones, with the contacts of the request added,

@@ -56,7 +56,7 @@ use smallvec::SmallVec;
 
 use crate::affinity::Affinity;
 use crate::grounds::Grounds;
-use crate::net::{Flow, ResolveQuery, Target};
+use crate::net::{Flow, NextHop, ResolveQuery, Target, Transport};
 use crate::registrar::KnownUsers;
 use crate::servers::Servers;
 use crate::sip::Method;
@@ -316,6 +316,21 @@ impl Hop {
     pub fn resolve_query(&self) -> ResolveQuery {
         let query = self.peer().resolve_query(self.trunk.config.interface);
         ResolveQuery { affinity: self.affinity, ..query }
+    }
+
+    /// The peer as a destination. With `sips` it is unusable if it is configured without TLS.
+    pub fn next_hop(&self, sips: bool) -> NextHop {
+        let peer = self.peer();
+        if sips && peer.transport.is_some_and(|t| !t.is_secure()) {
+            return NextHop::Unusable;
+        }
+        let Some(ip) = self.ip() else {
+            return NextHop::Name(ResolveQuery { sips, ..self.resolve_query() });
+        };
+        let default = if sips { Transport::Tls } else { Transport::Udp };
+        let transport = peer.transport.unwrap_or(default);
+        let port = peer.port.unwrap_or(transport.default_port());
+        NextHop::Address(Target::new(transport, (ip, port).into()))
     }
 
     /// A copy of this hop that uses another trunk of phones.

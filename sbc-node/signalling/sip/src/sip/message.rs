@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -11,7 +12,7 @@ use super::index::{Index, Line};
 use super::method::Method;
 use super::name::{HeaderName, Repeat};
 use super::scan::{List, Params, number, number_u32, trim};
-use super::uri::UriRef;
+use super::uri::{UriRef, is_sips};
 use super::value::{CSeq, ContentType, FromValue, NameAddr, ValueError, Via};
 use crate::lines::{any, position};
 
@@ -263,6 +264,11 @@ impl Message {
         UriRef::parse(self.request_uri_str())
     }
 
+    /// Whether it is a request for a `sips:` URI (RFC 5630).
+    pub fn wants_tls(&self) -> bool {
+        is_sips(self.request_uri_str())
+    }
+
     /// Whether the request line has exactly one SP around its URI and nothing else blank.
     pub(super) fn start_is_well_formed(&self) -> bool {
         match &self.0.start {
@@ -389,6 +395,13 @@ impl Message {
         Ok(Via { transport, host, port, params: Params(self.text(params)) })
     }
 
+    /// Whether a Via follows the topmost one.
+    pub fn has_further_via(&self) -> bool {
+        let line = self.header(HeaderName::Via).unwrap_or("");
+        self.is_repeated(HeaderName::Via)
+            || (memchr::memchr(b',', line.as_bytes()).is_some() && List::new(line).nth(1).is_some())
+    }
+
     /// The branch of the topmost Via; empty where there is none.
     pub fn branch(&self) -> &str {
         self.0.via.as_ref().map_or("", |hop| self.text(hop.branch))
@@ -475,6 +488,13 @@ impl Message {
                 number_u32(trim(text)).map(Some).ok_or(HeaderError::Bad(name, ValueError::Number))
             }
         }
+    }
+
+    /// The time in Retry-After, an hour at most. Whatever follows its number is ignored.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let digits =
+            self.header(HeaderName::RetryAfter)?.split(|c: char| !c.is_ascii_digit()).next()?;
+        Some(Duration::from_secs(digits.parse::<u64>().ok()?.min(3_600)))
     }
 
     /// The first Contact; `None` when absent. `*` gives an error: see [`super::value::Contact`].

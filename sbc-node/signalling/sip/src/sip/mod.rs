@@ -43,7 +43,7 @@ pub use reply::{ack_for_failure, cancel, malformed_response, response};
 pub(crate) use scan::quoted_end;
 pub use scan::{List, Params, is_token, is_token_byte, percent_decode, quote, unquote};
 pub use stream::{Frame, Framer, StreamError};
-pub use uri::{Scheme, Uri, UriRef};
+pub use uri::{Scheme, Uri, UriRef, is_sips};
 pub(crate) use uri_eq::digits;
 pub use uri_eq::escape_user;
 pub use validate::{Defect, Reject, validate, validate_for_proxy};

@@ -317,3 +317,8 @@ impl WriteValue for Uri {
         out.str(&self.0);
     }
 }
+
+/// Whether a text is a `sips:` URI.
+pub fn is_sips(uri: &str) -> bool {
+    uri.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("sips:"))
+}

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{Cx, Purpose, Sent};
-use crate::b2bua::message::{secure, wire};
+use crate::b2bua::message::wire;
 use crate::contract::Destination;
 use crate::dialog::Dialog;
 use crate::ids::Branch;
-use crate::net::{Flow, Target, Transport};
-use crate::sip::{Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr};
+use crate::net::{Flow, NextHop, Target, Transport};
+use crate::sip::{Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, is_sips};
 use crate::transaction::ClientId;
 
 /// Sends ACK and BYE for a 2xx that belongs to no call, using only the response itself
@@ -93,7 +93,7 @@ fn stray_dialog(cx: &Cx<'_>, message: &Message, flow: Option<&Flow>) -> Option<(
         remote_seq: None,
         target: message.contact().ok()??.uri_str.into(),
         routes: wire::route_set(message, true),
-        secure: secure::is_sips(to.uri_str),
+        secure: is_sips(to.uri_str),
     };
     let path = match flow {
         Some(flow) => wire::hop_of_flow(flow),
@@ -122,8 +122,8 @@ fn path_of_via(cx: &Cx<'_>, message: &Message, dialog: &Dialog) -> Option<PeerPa
         // The trunk is unknown, so the ACK takes the way of the INVITE.
         let fixed = Some(listener.transport).filter(|transport| *transport == Transport::Tcp);
         return match wire::next_hop(dialog, &path, fixed) {
-            wire::NextHop::Address(target) => Some(PeerPath { target, ..path }),
-            wire::NextHop::Name(_) | wire::NextHop::Unusable => None,
+            NextHop::Address(target) => Some(PeerPath { target, ..path }),
+            NextHop::Name(_) | NextHop::Unusable => None,
         };
     }
     None

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use crate::b2bua::call::{CallKey, CallTimer, Established, JoinOffer, Joining, Step, slot};
 use crate::b2bua::env::Cx;
-use crate::b2bua::message::wire;
 use crate::b2bua::offer_answer::formats::is_same_session;
 use crate::b2bua::offer_answer::transfer::{is_audible, offer_former_codecs};
 use crate::b2bua::parts::Bridge;
@@ -68,7 +67,7 @@ impl Bridge<'_> {
         };
         let status = response.status().unwrap_or(500);
         // RFC 3261 §14: the peer asks for the same offer later.
-        if status == 491 || (status == 500 && wire::retry_after(response).is_some()) {
+        if status == 491 || (status == 500 && response.retry_after().is_some()) {
             return false;
         }
         let former = match replace(&mut joining.offers[slot(side)], JoinOffer::Accepted) {

@@ -8,8 +8,8 @@ use crate::b2bua::call::{
     Exchange, ExchangeKind, Phase, Request, SessionFailure, allows, method_bit, slot,
 };
 use crate::b2bua::env::Cx;
+use crate::b2bua::message::body;
 use crate::b2bua::message::reason::cause;
-use crate::b2bua::message::{body, wire};
 use crate::b2bua::offer_answer::in_dialog::own_offer;
 use crate::b2bua::offer_answer::release;
 use crate::b2bua::parts::Bridge;
@@ -172,7 +172,7 @@ impl Bridge<'_> {
             491 => {}
             // RFC 3261 §14.2: the peer still works on a re-INVITE of the node before us.
             500 if is_up && agent.leg.moved && message.header(HeaderName::RetryAfter).is_some() => {
-                let wait = wire::retry_after(message).unwrap_or(RETRY_MAX);
+                let wait = message.retry_after().unwrap_or(RETRY_MAX);
                 agent.leg.dialog.refresh_at(cx.now + wait.clamp(RETRY_MIN, RETRY_MAX));
             }
             405 | 501 if !is_invite => {

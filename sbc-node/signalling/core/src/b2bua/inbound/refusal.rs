@@ -158,7 +158,7 @@ fn answer_refused(cx: &mut Cx<'_>, incoming: &Incoming<'_>, refuse: &Refuse) -> 
 pub(crate) fn refuse_insecure(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> bool {
     let message = incoming.message;
     let flow = &incoming.flow;
-    if flow.transport.is_secure() || !secure::wants_tls(message) {
+    if flow.transport.is_secure() || !message.wants_tls() {
         return false;
     }
     let known = message.to_tag().is_some()

@@ -4,20 +4,13 @@
 //! A leg with `secure` in its dialog has a `sips:` Contact. With or without that, a leg that has TLS
 //! keeps it (`Leg::move_to`), and `wire.rs` reads the URIs of its next hops accordingly.
 
-use super::wire::{self, NextHop};
+use super::wire;
 use crate::b2bua::call::{Leg, PendingRequest};
 use crate::b2bua::env::Cx;
-use crate::contract::ResolveQuery;
-use crate::net::{Flow, Target, Transport};
+use crate::net::Flow;
 use crate::registrar::{LocatedContact, Reach};
-use crate::routing::Hop;
 use crate::sip::value::FromValue;
-use crate::sip::{Builder, HeaderName, Message, Method, NameAddr};
-
-/// Whether a text is a `sips:` URI.
-pub(crate) fn is_sips(uri: &str) -> bool {
-    uri.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("sips:"))
-}
+use crate::sip::{Builder, HeaderName, Message, Method, NameAddr, is_sips};
 
 /// The URI by which a `sips:` call goes on to another target (RFC 5630 §5.3). A `tel:` URI gets our host
 /// on `leg` (RFC 3261 §19.1.6), and a service URN stays as it is. `None` if the leg has lost its listener.
@@ -32,11 +25,6 @@ pub(crate) fn as_sips(cx: &Cx<'_>, leg: &Leg, uri: &str) -> Option<String> {
     }
 }
 
-/// Whether a request is for a `sips:` URI.
-pub(crate) fn wants_tls(request: &Message) -> bool {
-    is_sips(request.request_uri_str())
-}
-
 /// Whether the dialog that a request creates is secure on its sender's side (RFC 3261 §12.1.1).
 /// This depends on its Request-URI and on its topmost Record-Route or, without one, its Contact.
 pub(crate) fn makes_secure(request: &Message, flow: &Flow) -> bool {
@@ -48,7 +36,7 @@ pub(crate) fn makes_secure(request: &Message, flow: &Flow) -> bool {
         Some(route) => NameAddr::from_value(route).ok(),
         None => request.contact().ok().flatten(),
     };
-    wants_tls(request) || named.is_some_and(|named| is_sips(named.uri_str))
+    request.wants_tls() || named.is_some_and(|named| is_sips(named.uri_str))
 }
 
 /// Whether the response to a request would carry a session of a leg with TLS in the clear. Other
@@ -66,8 +54,7 @@ pub(crate) fn exposes_session(leg: &Leg, pending: &PendingRequest) -> bool {
 
 /// The Warning of a refused `sips:` request (RFC 5630 §5.3).
 pub(crate) fn not_allowed(cx: &Cx<'_>, flow: &Flow) -> Option<String> {
-    let host = &cx.listener(&wire::hop_of_flow(flow))?.advertise_host;
-    Some(format!("380 {host} \"SIPS Not Allowed\""))
+    Some(cx.listener(&wire::hop_of_flow(flow))?.sips_warning())
 }
 
 /// Adds the Warning about a refused `sips:` request to a response.
@@ -75,22 +62,6 @@ pub(crate) fn warn(cx: &Cx<'_>, flow: &Flow, out: &mut Builder) {
     if let Some(warning) = not_allowed(cx, flow) {
         out.header(HeaderName::Warning, warning);
     }
-}
-
-/// The next hop to a trunk's peer. With `sips` it is unusable if the peer is configured with another
-/// transport than TLS.
-pub(crate) fn next_hop(hop: &Hop, sips: bool) -> NextHop {
-    let peer = hop.peer();
-    if sips && peer.transport.is_some_and(|t| !t.is_secure()) {
-        return NextHop::Unusable;
-    }
-    let Some(ip) = hop.ip() else {
-        return NextHop::Name(ResolveQuery { sips, ..hop.resolve_query() });
-    };
-    let default = if sips { Transport::Tls } else { Transport::Udp };
-    let transport = peer.transport.unwrap_or(default);
-    let port = peer.port.unwrap_or(transport.default_port());
-    NextHop::Address(Target::new(transport, (ip, port).into()))
 }
 
 /// Whether a contact may get a request for a `sips:` URI (RFC 5630 §5.3): it must have a `sips:`

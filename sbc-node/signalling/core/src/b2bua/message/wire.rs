@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::dialect;
 use crate::b2bua::call::{Leg, Peer, PeerPath, PeerPreconditions, method_bit};
@@ -11,7 +10,7 @@ use crate::b2bua::env::Cx;
 use crate::contract::{Destination, ResolveQuery};
 use crate::dialog::Dialog;
 use crate::ids::{Branch, ShardHint};
-use crate::net::{Flow, Host, InterfaceId, Target, Transport};
+use crate::net::{Flow, Host, InterfaceId, NextHop, Target, Transport};
 use crate::registrar::FlowKey;
 use crate::routing::{Transfers, TrunkConfig};
 use crate::sip::value::FromValue;
@@ -279,14 +278,6 @@ pub(crate) fn routes_in(message: &Message, name: HeaderName) -> Vec<Box<str>> {
 /// Longer route sets are cut. No real path has more hops.
 const MAX_ROUTES: usize = 24;
 
-/// The next hop's URI, read as a destination.
-pub(crate) enum NextHop {
-    Address(Target),
-    Name(ResolveQuery),
-    /// Not a SIP URI, or a transport that we do not support. The current hop stays in use.
-    Unusable,
-}
-
 /// Reads the next hop of a dialog. Addresses need no lookup (RFC 3263). `fixed` replaces any transport but TLS:
 /// a port for UDP takes TCP too (RFC 3261 §18.2.1).
 pub(crate) fn next_hop(dialog: &Dialog, hop: &PeerPath, fixed: Option<Transport>) -> NextHop {
@@ -481,12 +472,4 @@ pub(crate) fn uac_dialog(
         routes: Vec::new(),
         secure: false,
     }
-}
-
-/// Retry-After of a response, an hour at most.
-pub(crate) fn retry_after(message: &Message) -> Option<Duration> {
-    let value = message.header(HeaderName::RetryAfter)?;
-    let digits: String = value.chars().take_while(char::is_ascii_digit).collect();
-    let seconds: u64 = digits.parse().ok()?;
-    Some(Duration::from_secs(seconds.min(3600)))
 }

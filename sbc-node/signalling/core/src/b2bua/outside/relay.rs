@@ -19,8 +19,7 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{demands, refusal, tenancy};
 use crate::b2bua::message::body::{any_body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::wire::{self, NextHop};
-use crate::b2bua::message::{auth, dialect, refer_to, secure};
+use crate::b2bua::message::{auth, dialect, refer_to, secure, wire};
 use crate::b2bua::setup::clearance::barring;
 use crate::b2bua::setup::failure::{held_back, mapped, relayed_status};
 use crate::b2bua::setup::outgoing::outgoing_dialog;
@@ -28,7 +27,7 @@ use crate::b2bua::setup::{redirect, users};
 use crate::b2bua::{hooks, served};
 use crate::contract::{RETURN_PATH_HEADER, ResolveError, TEXT_SENDER_HEADER};
 use crate::dialog::Dialog;
-use crate::net::{INTERNAL, Target};
+use crate::net::{INTERNAL, NextHop, Target};
 use crate::registrar::LocatedContact;
 use crate::routing::{Field, Plan, RouteQuery, Transfers, Trunk};
 use crate::servers::Server;
@@ -48,7 +47,7 @@ type Branch = (Plan, Option<(usize, LocatedContact)>);
 impl Relay {
     /// Takes the contacts of the called user, best first.
     fn take_contacts(&mut self, cx: &Cx<'_>, mut found: Vec<LocatedContact>) {
-        if secure::wants_tls(&self.request) {
+        if self.request.wants_tls() {
             let all = found.len();
             found.retain(secure::may_be_given);
             if found.len() < all {
@@ -301,7 +300,7 @@ impl Relays {
                 relay.failure = Some(503);
                 continue;
             }
-            match secure::next_hop(hop, secure::wants_tls(&relay.request)) {
+            match hop.next_hop(relay.request.wants_tls()) {
                 NextHop::Address(target) => relay.addresses.push(target),
                 NextHop::Name(query) => {
                     cx.resolve(query, whom);

@@ -9,10 +9,9 @@ use crate::b2bua::call::{
     Leg, Negotiation, PeerPath, Recorder, RecorderSession, RecorderState, Recording,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, ResolveFor};
-use crate::b2bua::message::secure;
-use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::message::wire;
 use crate::contract::{RecordingFailure, RecordingState, RecordingTarget, ResolveError, ResolveId};
-use crate::net::{Host, Target};
+use crate::net::{Host, NextHop, Target};
 use crate::routing::{Claims, Hop, Plan, RECORDERS_MAX, RecordMode};
 use crate::servers::Server;
 use crate::sip::escape_user;
@@ -99,7 +98,7 @@ impl Recorder {
             };
         };
         self.tried.push((hop.trunk.id, hop.peer));
-        match secure::next_hop(&hop, false) {
+        match hop.next_hop(false) {
             NextHop::Address(target) => self.take_addresses(cx, &hop, vec![target]),
             NextHop::Name(query) => {
                 let id = cx.resolve(query, ResolveFor::Recorder { call: scope.call });

@@ -8,17 +8,16 @@ use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{Cx, PendingDelivery, Purpose, Sent, queue_plan};
 use crate::b2bua::inbound::{permission, tenancy};
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::wire::{self, NextHop};
-use crate::b2bua::message::{identity, secure};
+use crate::b2bua::message::{identity, wire};
 use crate::b2bua::setup::outgoing::push_local_name;
 use crate::b2bua::setup::users;
 use crate::ids::ShardHint;
-use crate::net::{Flow, Host};
+use crate::net::{Flow, Host, NextHop};
 use crate::presence::{Ask, Envelope, NotifyResult, PresenceReply, StoredMessage, uri_of};
 use crate::registrar::{Device, LocatedContact, PushTarget, contact_key};
 use crate::routing::{Hop, Trunk};
 use crate::sip::value::Date;
-use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Message, Method, bare_user};
+use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Message, Method, bare_user, is_sips};
 use crate::user_id::UserId;
 
 /// The names and headers of a MESSAGE for the phones of `aor`; `None` for other requests. `hop` is the
@@ -192,7 +191,7 @@ fn write(
     let to = uri_of(&format!("{}@{domain}", if is_in_block { called } else { name }));
     let mut dialog =
         wire::uac_dialog(cx, hint, [(**from).into(), format!("<{to}>").into(), "".into()]);
-    dialog.secure = secure::is_sips(&contact.uri);
+    dialog.secure = is_sips(&contact.uri);
     users::point(cx, contact, (Some(&UserId::new(aor)), called), &mut dialog, &mut hop);
     let method = Method::Message;
     let seq = dialog.next_seq();

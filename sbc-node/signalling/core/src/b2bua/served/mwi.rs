@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::message::{secure, wire};
+use crate::b2bua::message::wire;
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::Flow;
 use crate::presence::{Mwi, Notify, Package, WatcherRoute, uri_of};
 use crate::registrar::Phone;
+use crate::sip::is_sips;
 
 /// Sends the state of a mailbox to the user's phones on this node that have no subscription, or only
 /// to the one on a flow.
@@ -29,7 +30,7 @@ pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>) 
 fn unsolicited(cx: &mut Cx<'_>, aor: &str, phone: Phone, waiting: Mwi) -> Notify {
     let hint = ShardHint(cx.env.node.shard());
     let name: Arc<str> = format!("<{}>", uri_of(aor)).into();
-    let secure = secure::is_sips(&phone.contact);
+    let secure = is_sips(&phone.contact);
     let dialog = wire::uac_dialog(cx, hint, [name.clone(), name, phone.contact.into()]);
     Notify {
         dialog: Dialog { local_seq: 1, routes: phone.path, secure, ..dialog },

@@ -2,10 +2,10 @@
 
 use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{self, Cx, Purpose, Sent};
-use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::message::wire;
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
-use crate::net::{Flow, Target};
+use crate::net::{Flow, NextHop, Target};
 use crate::presence::{Notify, NotifyResult, WatcherKey, WatcherRoute};
 use crate::sip::{HeaderName, MAX_FORWARDS, Method};
 use crate::transaction;

@@ -14,8 +14,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
-use crate::b2bua::message::wire::{self, NextHop};
-use crate::b2bua::message::{body, charging_vector};
+use crate::b2bua::message::{body, charging_vector, wire};
 use crate::b2bua::offer_answer::Media;
 use crate::b2bua::offer_answer::bandwidth::NO_BANDWIDTH;
 use crate::b2bua::offer_answer::demand::may_demand_srtp;
@@ -26,7 +25,7 @@ use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, CdrAttempt, ResolveError};
 use crate::grounds::LimitReached;
 use crate::media::Side;
-use crate::net::{SendError, Target};
+use crate::net::{NextHop, SendError, Target};
 use crate::routing::{Hop, MediaSecurity, TrunkConfig};
 use crate::servers::Server;
 use crate::sip::{self, HeaderName, Lines, MAX_FORWARDS, Message, Method, UriRef};
@@ -542,20 +541,16 @@ fn codecs_in_conflict(invite: &Message, to: &TrunkConfig) -> Option<String> {
 /// Reports to all shards that the server of a leg does not answer, or has asked not to be sent
 /// requests (RFC 3261 §21.5.4).
 fn note_server(cx: &Cx<'_>, leg: &Leg, failure: &Failure) {
-    let servers = cx.env.routing.servers();
     let server = Server::new(leg.hop.interface, &leg.hop.target);
     let silent = matches!(
         failure.cause,
         Some(AttemptCause::Silent | AttemptCause::Unreachable | AttemptCause::Tls(_))
     );
-    let group = cx.listener(&leg.hop).map_or(0, |listener| listener.group);
-    let timeout = cx.env.txn.config().timers.f;
-    if silent && !cx.env.config.elsewhere.was_undelivered(group, cx.now, timeout) {
-        servers.note_silence(cx.now, server);
-    } else if failure.status == 503
-        && let Some(wait) = failure.message.as_ref().and_then(wire::retry_after)
-    {
-        servers.close(cx.now, server, cx.now + wait);
+    if silent {
+        let group = cx.listener(&leg.hop).map_or(0, |listener| listener.group);
+        cx.env.config.note_silence(cx.now, server, group);
+    } else if let (503, Some(response)) = (failure.status, &failure.message) {
+        cx.env.routing.servers().note_failure(cx.now, server, response);
     }
 }
 

@@ -61,7 +61,7 @@ impl Search {
         let by = Originator::of_call(cx, call.a, &self.redirections, contact.forwarder.as_ref());
         let user = contact.forwarder.as_ref().and_then(Owner::payer).map(Arc::from);
         if matches!(contact.clearance, Clearance::LookedUp) {
-            if secure::wants_tls(&self.invite) {
+            if self.invite.wants_tls() {
                 let uri = secure::as_sips(cx, call.a, &contact.uri);
                 contact.uri = uri.ok_or_else(|| Refuse::new(480, ""))?.into();
             }

@@ -12,7 +12,6 @@ use crate::b2bua::call::{
 use crate::b2bua::env::{Cx, queue_plan};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::permission::first_trunk;
-use crate::b2bua::message::secure;
 use crate::b2bua::parts::Dialer;
 use crate::contract::AttemptCause;
 use crate::presence::uri_of;
@@ -165,7 +164,7 @@ impl Dialer<'_> {
         self.account.facts.queued(visit);
         *hop = hop.by_trunk(&room);
         name.name().clone_into(&mut hop.numbers.ruri);
-        let next_hop = secure::next_hop(hop, false);
+        let next_hop = hop.next_hop(false);
         if let Some(trying) = self.setup.trying_mut() {
             // A caller that waits takes no call of the phones' trunk.
             trying.permits.retain(|(hop, _)| Some(*hop) != at);

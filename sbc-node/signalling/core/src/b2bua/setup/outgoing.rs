@@ -13,7 +13,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::dialect::write_caller;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{body, charging_vector, early_media, identity, refer_to, secure, wire};
+use crate::b2bua::message::{body, charging_vector, early_media, identity, refer_to, wire};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Host, Target};
@@ -52,7 +52,7 @@ pub(crate) fn outgoing_dialog(
             tenant_domain(cx, callee).or_else(|| kept_domain(cx, config, request.request_uri_str()))
         }
     };
-    let sips = secure::wants_tls(request);
+    let sips = request.wants_tls();
     let scheme = if sips { "sips:" } else { "sip:" };
     let numbers = &to.numbers;
     let dialect = &config.dialect;

@@ -8,12 +8,11 @@ use super::users::{locate, lookup_of, next_hop, own_targets};
 use crate::b2bua::call::{Attempt, CalledUser, Leg, STAND_IN_TAG, Trying};
 use crate::b2bua::env::{Cx, NO_ATTEMPT, PendingAdmission, PendingPhones, ResolveFor};
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::message::secure;
-use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::message::{secure, wire};
 use crate::b2bua::parts::Dialer;
 use crate::consult::WakeCall;
 use crate::contract::Locate;
-use crate::net::Target;
+use crate::net::{NextHop, Target};
 use crate::registrar::{Device, LocatedContact, PushTarget};
 use crate::routing::{Claims, Plan};
 use crate::sip::{Lines, UriRef};
@@ -60,7 +59,7 @@ impl Dialer<'_> {
             return;
         }
         let search = &mut self.setup.search;
-        if secure::wants_tls(&search.invite) {
+        if search.invite.wants_tls() {
             let all = found.len();
             found.retain(secure::may_be_given);
             search.insecure |= found.len() < all;

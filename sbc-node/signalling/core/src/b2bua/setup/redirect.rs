@@ -32,14 +32,13 @@ use crate::b2bua::inbound::originator::public_number_of;
 use crate::b2bua::inbound::{permission, tenancy};
 use crate::b2bua::message::hide::{Crossing, Hosted};
 use crate::b2bua::message::refer_to;
-use crate::b2bua::message::secure;
 use crate::b2bua::parts::Dialer;
 use crate::contract::{AttemptCause, Billing, Refused};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;
 use crate::routing::{Claimed, Claims, Permit, Plan, Redirects, Trunk, called};
 use crate::sip::value::FromValue;
-use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef};
+use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef, is_sips};
 use crate::user_id::UserId;
 
 /// Redirections followed in one call, so that two servers that point at each other do not loop.
@@ -213,7 +212,7 @@ impl Search {
         for (_, uri) in contacts_of(message) {
             let Ok(parsed) = UriRef::parse(uri) else { continue };
             // A call to a `sips:` URI does not go on without TLS.
-            let clear = secure::wants_tls(&self.invite) && !secure::is_sips(uri);
+            let clear = self.invite.wants_tls() && !is_sips(uri);
             let known = is_ours(cx, &trunk, parsed) || trunk_of(cx, &trunk, parsed).is_some();
             let returns = user.as_ref().is_some_and(|user| {
                 loops::returns(&self.invite, &diverting, uri)

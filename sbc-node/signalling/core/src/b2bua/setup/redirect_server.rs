@@ -169,7 +169,7 @@ struct RedirectedCall<'a> {
 
 impl RedirectedCall<'_> {
     fn to_targets(&self, cx: &Cx<'_>, plan: &Plan) -> Response {
-        let sips = secure::wants_tls(self.message);
+        let sips = self.message.wants_tls();
         let is_usable = |hop: &&Hop| !sips || hop.peer().transport.is_none_or(|t| t.is_secure());
         // A PASSporT is not encrypted, so it is for trunks that may see the caller (RFC 3323 §4.1).
         let may_see = |hop: &Hop| identity::shown_name(self.message, &hop.trunk.config).is_some();

@@ -8,10 +8,9 @@ use crate::b2bua::call::{
     Attempt, CallKey, Facts, Failure, FinalRefusal, Search, Setup, Stage, Trying,
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, PendingAdmission};
-use crate::b2bua::message::secure;
-use crate::b2bua::message::wire::NextHop;
 use crate::b2bua::parts::Dialer;
 use crate::contract::AttemptCause;
+use crate::net::NextHop;
 use crate::routing::{Claims, TrunkConfig};
 
 /// The result of looking for the next redirection.
@@ -183,9 +182,9 @@ impl Search {
         let hop = self.plan.targets.get(index)?;
         self.next_hop += 1;
         self.targets += 1;
-        let sips = secure::wants_tls(&self.invite);
+        let sips = self.invite.wants_tls();
         // A registered user is reached at its contacts.
-        let next_hop = (!hop.trunk.config.users).then(|| secure::next_hop(hop, sips));
+        let next_hop = (!hop.trunk.config.users).then(|| hop.next_hop(sips));
         let admitted = if matches!(next_hop, Some(NextHop::Unusable)) {
             self.insecure = true;
             Err((480, AttemptCause::Insecure))

@@ -12,19 +12,18 @@ use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{
     Cx, Incoming, Refuse, ResolveFor, Sender, Waiter, users_trunk, users_trunk_on,
 };
-use crate::b2bua::message::wire::{self, NextHop};
-use crate::b2bua::message::{identity, secure};
+use crate::b2bua::message::{identity, wire};
 use crate::b2bua::refused;
 use crate::contract::{Input, Locate};
 use crate::dialog::Dialog;
 use crate::grounds::Grounds;
-use crate::net::{Target, Transport};
+use crate::net::{NextHop, Target, Transport};
 use crate::registrar::{
     Device, FlowKey, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply,
 };
 use crate::routing::{Hop, Plan, RejectCause, Trunk, TrunkId};
 use crate::sip::value::FromValue;
-use crate::sip::{Message, Method, NameAddr, Uri, UriRef, escape_user};
+use crate::sip::{Message, Method, NameAddr, Uri, UriRef, escape_user, is_sips};
 use crate::user_id::UserId;
 
 /// The sender of a request outside dialogs: a trunk, or a user of the registrar. On the users'
@@ -268,7 +267,7 @@ pub(crate) fn look_up(cx: &Cx<'_>, ask: &Locate) -> Vec<LocatedContact> {
 pub(crate) fn next_hop(contact: &LocatedContact) -> NextHop {
     let interface = match contact.reach {
         // A contact registered without TLS cannot be reached by its `sips:` URI.
-        Reach::Flow(flow) if secure::is_sips(&contact.uri) && !flow.transport.is_secure() => {
+        Reach::Flow(flow) if is_sips(&contact.uri) && !flow.transport.is_secure() => {
             return NextHop::Unusable;
         }
         Reach::Flow(flow) => {
@@ -278,7 +277,7 @@ pub(crate) fn next_hop(contact: &LocatedContact) -> NextHop {
     };
     let path = contact.path.first().and_then(|p| NameAddr::from_value(p).ok());
     let next = path.map_or(&*contact.uri, |p| p.uri_str);
-    let sips = secure::is_sips(&contact.uri);
+    let sips = is_sips(&contact.uri);
     // A contact that has registered over TLS is called over TLS, whatever its URI or its Path says.
     wire::next_hop_of(next, interface, Transport::Udp, sips || contact.transport.is_secure())
 }

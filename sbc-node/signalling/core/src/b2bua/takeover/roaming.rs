@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::b2bua::call::{Leg, PeerPath};
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::message::wire;
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::setup::users;
 use crate::media::Side;
-use crate::net::{Destination, Flow};
+use crate::net::{Destination, Flow, NextHop};
 use crate::registrar::{PhoneMove, Reach};
 
 /// The time after which a phone in another network is asked for its media address. Most apps send a
