@@ -17,20 +17,21 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::cx::{Cx, Refusal, Ticket};
-use super::failure::{Failure, Failures, Verdict};
+use super::directory::Socket;
+use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
 use super::fork::{Fork, OpenBranch, Progress, Stage};
 use super::forward::{self, Departure};
 use super::front;
 use super::next_hop::{self, Pick, Way, is_bound_to_flow};
 use super::request::{Request, Targets, follows_invite};
 use super::response::{learn, without_own_via};
-use super::token::{Credentials, Party, Reach};
+use super::token::{Credentials, Party, Reach, Siblings};
 use crate::contract::Output;
 use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
 use crate::net::{Destination, SendError, Target, Transmit, Transport};
 use crate::routing::{Caller, Claimed, Claims, Hop, Plan};
-use crate::sip::{Builder, HeaderName, Lines, Message, Method};
+use crate::sip::{Builder, HeaderName, Lines, Message, Method, has_cookie};
 use crate::transaction::{ClientId, ClientRequest, Large, ServerId, UDP_LIMIT};
 
 /// A CANCEL for all targets is repeated for this many T1.
@@ -99,7 +100,8 @@ impl Context {
             }
         } else if self.request.breadth.is_some() {
             self.manner = Manner::Broadcast;
-            if self.request.is(Method::Cancel) {
+            if self.request.is(Method::Cancel) && self.request.branches.is_none() {
+                cx.recent.note_cancel(cx.directory.signer.request_print(message));
                 let response = cx.own_response(flow, message, 200, "").finish();
                 cx.answer_statelessly(flow, message, response);
             }
@@ -312,9 +314,13 @@ impl Context {
         let hint = cx.txn.ids_ref().hints().of_call_id(call_id.as_bytes());
         let print = directory.signer.request_print(message);
         let branch = Branch::derived(hint, directory.signer.branch(print, fork.mark, &target));
+        if !self.request.goes_by(branch) {
+            return Ok(());
+        }
         let Fork { mark: trunk, reach, breadth, .. } = *fork;
         let hop = self.targets.hop(fork.hop);
-        let departure = Departure { socket, dest, branch, trunk, reach, hop, breadth };
+        let siblings = self.siblings(cx, fork, socket);
+        let departure = Departure { socket, dest, branch, trunk, reach, hop, breadth, siblings };
         let data = forward::write(directory, &self.request, &departure).ok_or(500_u16)?;
         let large = large(cx, fork, &dest, &data);
         let is_datagram = large == Large::Udp
@@ -356,6 +362,23 @@ impl Context {
         }
         cx.outbox.stats.stateless_requests += 1;
         Ok(())
+    }
+
+    /// The other branches of a routed INVITE, for a node that inherits it. That node would neither reach a
+    /// caller with a connection, nor match the CANCEL of an RFC 2543 peer.
+    fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket) -> Option<Siblings> {
+        let Request { message, flow, options, breadth, .. } = &self.request;
+        if fork.hop.is_none() || options.stateless || !self.request.is(Method::Invite) {
+            return None;
+        }
+        let has_more = self.has_next_target(cx) || !fork.ways.is_empty();
+        let has_successor = has_more && cx.directory.is_here(socket);
+        let is_alone = self.forks.len() == 1 && !has_successor;
+        if is_alone || flow.transport.is_reliable() || !has_cookie(message.branch()) {
+            return None;
+        }
+        let at_once = if breadth.is_some() { u8::try_from(self.forks.len()).ok()? } else { 1 };
+        Some(Siblings { at_once, has_successor })
     }
 
     fn is_first_branch(&self, at: usize) -> bool {
@@ -499,7 +522,7 @@ impl Context {
         }
         let trunk = fork.trunk.as_ref().map(|trunk| trunk.name().clone());
         self.forward_final(cx, response, without_own_via(response).finish(), trunk);
-        self.close(cx, Some("SIP;cause=200;text=\"Call completed elsewhere\""));
+        self.close(cx, Some(200));
     }
 
     /// The transaction of a branch has ended without a final response.
@@ -607,7 +630,7 @@ impl Context {
             self.claim(cx, self.forks.len() - 1);
         } else if status >= 600 && self.search == Search::Open {
             self.search = Search::Closed;
-            self.cancel_forks(cx, &Lines::reason(&format!("SIP;cause={status}")));
+            self.cancel_forks(cx, &reason_for_cancel(status));
         }
     }
 
@@ -710,11 +733,15 @@ impl Context {
         self.close(cx, None);
     }
 
-    /// Ends the context, and cancels its open branches with this Reason (RFC 3326).
-    pub(super) fn close(&mut self, cx: &mut Cx<'_>, reason: Option<&str>) {
+    /// Ends the context, and cancels its open branches. `cause` is the status for their Reason.
+    pub(super) fn close(&mut self, cx: &mut Cx<'_>, cause: Option<u16>) {
         for fork in &mut self.forks {
             if let Some(branch) = fork.open_branch() {
-                cx.txn.cancel(cx.now, branch.client, reason.map(Lines::reason).unwrap_or_default());
+                cx.txn.cancel(
+                    cx.now,
+                    branch.client,
+                    cause.map(reason_for_cancel).unwrap_or_default(),
+                );
             }
             fork.enter(cx, Stage::Ended);
         }

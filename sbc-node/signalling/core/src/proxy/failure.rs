@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::response::without_own_via;
 use crate::net::SendError;
 use crate::routing::FailoverPolicy;
-use crate::sip::{HeaderName, Message};
+use crate::sip::{HeaderName, Lines, Message};
 
 const CHALLENGES: [HeaderName; 2] = [HeaderName::WwwAuthenticate, HeaderName::ProxyAuthenticate];
 
@@ -122,6 +122,14 @@ impl Failures {
             }
             (status, _) => Verdict::Own(status),
         }
+    }
+}
+
+/// The Reason for the other branches of one that has ended the search with this status (RFC 3326).
+pub(super) fn reason_for_cancel(status: u16) -> Lines {
+    match status {
+        ..300 => Lines::reason("SIP;cause=200;text=\"Call completed elsewhere\""),
+        300.. => Lines::reason(&format!("SIP;cause={status}")),
     }
 }
 

@@ -5,7 +5,10 @@ use bytes::Bytes;
 
 use super::directory::{Directory, Socket};
 use super::request::{MAX_BREADTH, Request, is_new};
-use super::token::{Credentials, Party, Reach, Responder, Sealed, TrunkMark, VIA_PARAM, ViaToken};
+use super::token::{
+    Credentials, Party, Reach, Responder, Sealed, Siblings, TrunkMark, VIA_PARAM, ViaToken,
+    uri_param,
+};
 use crate::ids::Branch;
 use crate::net::{Destination, Transport};
 use crate::routing::{Hop, called, is_service};
@@ -25,6 +28,7 @@ pub(super) struct Departure<'a> {
     pub(super) hop: Option<&'a Hop>,
     /// Its part of the request's Max-Breadth, if the request is forked.
     pub(super) breadth: Option<u32>,
+    pub(super) siblings: Option<Siblings>,
 }
 
 /// `None` if a reload has removed the listener that the request came to.
@@ -56,16 +60,16 @@ pub(super) fn write(
         responder: Responder { trunk: departure.trunk, host },
         reply_port: arrival.flow_to(&reply).remote.port(),
         loop_print: request.loop_print,
+        siblings: departure.siblings,
         credentials: Credentials::of(message),
         is_stateless: request.options.stateless,
     };
     let branch = departure.branch.token();
     let branch = branch.as_str();
     let token = directory.signer.seal_via(&token, branch, message);
-    edit.prepend(
-        HeaderName::Via,
-        (&*departure.socket.via, branch, ";rport;", VIA_PARAM, "=", token),
-    );
+    let uri = departure.siblings.and_then(|_| uri_param(message));
+    let params = (";rport;", VIA_PARAM, "=", token, uri);
+    edit.prepend(HeaderName::Via, (&*departure.socket.via, branch, params));
     edit.note_source(request.flow.remote);
     let hops = message.max_forwards().ok().flatten();
     edit.set(HeaderName::MaxForwards, hops.map_or(MAX_FORWARDS, |hops| hops.saturating_sub(1)));

@@ -15,6 +15,7 @@
 //! | `context.rs`, `fork.rs`, `failure.rs` | a request's targets, its timers, CANCEL and the best response |
 //! | `forward.rs` | the copy of a request, with Via, Record-Route and Path |
 //! | `response.rs` | responses without a transaction |
+//! | `inherited.rs` | calls with several branches that another node has begun |
 //! | `request.rs`, `route_set.rs` | the checks of a request, its Route and its route |
 //! | `next_hop.rs` | the only source of the addresses that requests go to |
 //! | `front.rs` | the requests of a fleet's cells |
@@ -28,6 +29,7 @@ mod failure;
 mod fork;
 mod forward;
 mod front;
+mod inherited;
 mod next_hop;
 mod recent;
 mod request;
@@ -45,6 +47,7 @@ use context::Context;
 use cx::{Cx, Outbox, Ticket};
 use directory::Directory;
 use failure::Failure;
+use inherited::{InheritedCalls, OwnRequest};
 use recent::Recent;
 
 pub(crate) use cx::{RefusalReport, ShardView};
@@ -73,6 +76,7 @@ pub(crate) struct Proxy {
 #[derive(Default)]
 struct Contexts {
     open: HashMap<u64, Box<Context>>,
+    inherited: InheritedCalls,
     last_id: u64,
 }
 
@@ -128,7 +132,7 @@ impl Proxy {
         if message.is_request() {
             contexts.request(&mut cx, flow, message, onward);
         } else {
-            receive_response(&mut cx, flow, message);
+            contexts.response(&mut cx, flow, message);
         }
         contexts.settle(&mut cx);
     }
@@ -190,6 +194,7 @@ impl Proxy {
         contexts.settle(&mut cx);
         while let Some((_, ticket)) = cx.timers.pop(cx.now) {
             contexts.with(ticket, |context| context.timer(&mut cx, ticket.fork()));
+            contexts.inherited.timer(&mut cx, ticket);
         }
         contexts.settle(&mut cx);
     }
@@ -212,7 +217,7 @@ impl Proxy {
     pub(crate) fn stats(&self) -> ProxyStats {
         let layer = self.txn.stats();
         ProxyStats {
-            open_requests: self.contexts.open.len() as u64,
+            open_requests: (self.contexts.open.len() + self.contexts.inherited.len()) as u64,
             transactions: (layer.clients + layer.servers) as u64,
             ..self.outbox.stats
         }
@@ -257,7 +262,26 @@ impl Contexts {
             return cx.refuse(&flow, message, refusal);
         }
         self.last_id += 1;
-        let mut context = Context::new(self.last_id, request, targets);
+        self.begin(cx, Context::new(self.last_id, request, targets), has_room);
+    }
+
+    /// Sends the ACK or CANCEL of an inherited call, if it has the route of its INVITE.
+    fn send_own(&mut self, cx: &mut Cx<'_>, own: OwnRequest) {
+        let Ok(Some((mut request, targets))) = request::examine(cx, own.flow, &own.message, None)
+        else {
+            return;
+        };
+        if request.loop_print != own.loop_print || request.breadth.is_none() {
+            return;
+        }
+        request.branches = Some(own.branches);
+        let has_room = self.open.len() < cx.txn.config().max_servers;
+        self.last_id += 1;
+        self.begin(cx, Context::new(self.last_id, request, targets), has_room);
+    }
+
+    /// Begins the context with the last id, and keeps it if it has to wait.
+    fn begin(&mut self, cx: &mut Cx<'_>, mut context: Context, has_room: bool) {
         context.begin(cx);
         if context.is_over() {
             return;
@@ -300,6 +324,7 @@ impl Contexts {
                 Event::Cancelled { id, message, .. } => {
                     if let Some(owner) = cx.txn.owner(id) {
                         self.with(owner, |context| context.cancel(cx, Some(&message)));
+                        self.inherited.cancel(cx, owner, message);
                     }
                 }
                 // An RFC 2543 peer gives the ACK of a 2xx the Via of its INVITE (RFC 6026 §7.1).
@@ -317,27 +342,33 @@ impl Contexts {
                 | Event::ServerTransportError { owner: None, .. } => {}
             }
         }
+        while let Some(own) = self.inherited.poll_request() {
+            self.send_own(cx, own);
+        }
     }
-}
 
-fn receive_response(cx: &mut Cx<'_>, flow: Flow, response: Message) {
-    let is_cancel = response.cseq().is_ok_and(|cseq| cseq.method == "CANCEL");
-    let branch = Branch::parse(response.branch().as_bytes());
-    let branch = branch.filter(|branch| cx.txn.has_client(*branch, is_cancel));
-    let dest = branch.and_then(|branch| cx.txn.destination_of(branch));
-    if dest.is_some_and(|dest| Server::at(&dest).addr.ip() == flow.remote.ip()) {
-        return cx.txn.handle_message(cx.now, flow, response);
-    }
-    match response::token_of(cx, &response).filter(|it| response::is_from_responder(cx, &flow, it))
-    {
-        Some(_) if branch.is_some() => cx.txn.handle_message(cx.now, flow, response),
-        Some(token) => response::pass(cx, &response, &token),
-        None => cx.outbox.stats.forged_responses += 1,
+    fn response(&mut self, cx: &mut Cx<'_>, flow: Flow, response: Message) {
+        let is_cancel = response.cseq().is_ok_and(|cseq| cseq.method == "CANCEL");
+        let branch = Branch::parse(response.branch().as_bytes());
+        let branch = branch.filter(|branch| cx.txn.has_client(*branch, is_cancel));
+        let dest = branch.and_then(|branch| cx.txn.destination_of(branch));
+        if dest.is_some_and(|dest| Server::at(&dest).addr.ip() == flow.remote.ip()) {
+            return cx.txn.handle_message(cx.now, flow, response);
+        }
+        let token = response::token_of(cx, &response);
+        let Some(token) = token.filter(|it| response::is_from_responder(cx, &flow, it)) else {
+            cx.outbox.stats.forged_responses += 1;
+            return;
+        };
+        if branch.is_some() {
+            cx.txn.handle_message(cx.now, flow, response);
+        } else if !self.inherited.response(cx, &response, &token, &mut self.last_id) {
+            response::pass(cx, &response, &token);
+        }
     }
 }
 
 /// Whether it is a 2xx to an INVITE, the only response that may follow a final one (RFC 3261 §16.7, step 5).
 fn is_answer(response: &Message) -> bool {
-    response.status().is_some_and(|status| status / 100 == 2)
-        && response.cseq().is_ok_and(|cseq| cseq.method == "INVITE")
+    response.status().is_some_and(|status| status / 100 == 2) && response::answers_invite(response)
 }

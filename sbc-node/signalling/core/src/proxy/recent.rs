@@ -7,6 +7,8 @@ const CALLS: usize = 1 << 14;
 /// The retransmissions of an INVITE and their time, with the default T1 (RFC 3261 §17.1.1.2).
 const REPEATS: u8 = 6;
 const REPEATS_FOR: Duration = Duration::from_secs(32);
+/// A CANCEL replaces an earlier one with the same place, whose 487 may then wait for other branches.
+const CANCELS: usize = 1 << 12;
 const BROADCASTS_PER_SECOND: u32 = 100;
 
 #[derive(Clone, Copy)]
@@ -19,13 +21,15 @@ struct AdmittedCall {
 pub(super) struct Recent {
     /// Empty until the first stateless call.
     calls: Vec<AdmittedCall>,
+    /// The prints of CANCELs without a transaction. Empty until the first one.
+    cancels: Vec<u64>,
     second_began: Instant,
     broadcasts: u32,
 }
 
 impl Recent {
     pub(super) fn new(now: Instant) -> Recent {
-        Recent { calls: Vec::new(), second_began: now, broadcasts: 0 }
+        Recent { calls: Vec::new(), cancels: Vec::new(), second_began: now, broadcasts: 0 }
     }
 
     pub(super) fn has_calls(&self) -> bool {
@@ -34,18 +38,29 @@ impl Recent {
 
     pub(super) fn note_call(&mut self, now: Instant, print: u64) {
         self.calls.resize(CALLS, AdmittedCall { print: 0, at: now, repeats_left: 0 });
-        if let Some(call) = self.calls.get_mut(place_of(print)) {
+        if let Some(call) = self.calls.get_mut(place_of(print, CALLS)) {
             *call = AdmittedCall { print, at: now, repeats_left: REPEATS };
         }
     }
 
     /// Whether an INVITE repeats one that the limits have admitted. Each copy is counted.
     pub(super) fn admit_repeat(&mut self, now: Instant, print: u64) -> bool {
-        let Some(call) = self.calls.get_mut(place_of(print)) else { return false };
+        let Some(call) = self.calls.get_mut(place_of(print, CALLS)) else { return false };
         let is_repeat =
             call.print == print && call.repeats_left > 0 && now <= call.at + REPEATS_FOR;
         call.repeats_left -= u8::from(is_repeat);
         is_repeat
+    }
+
+    pub(super) fn note_cancel(&mut self, request_print: u64) {
+        self.cancels.resize(CANCELS, 0);
+        if let Some(place) = self.cancels.get_mut(place_of(request_print, CANCELS)) {
+            *place = request_print;
+        }
+    }
+
+    pub(super) fn was_cancelled(&self, request_print: u64) -> bool {
+        self.cancels.get(place_of(request_print, CANCELS)) == Some(&request_print)
     }
 
     /// Whether a further CANCEL or ACK of a stranger may go to all targets of its route.
@@ -59,6 +74,6 @@ impl Recent {
     }
 }
 
-fn place_of(print: u64) -> usize {
-    usize::try_from(print % CALLS as u64).unwrap_or(0)
+fn place_of(print: u64, places: usize) -> usize {
+    usize::try_from(print % places as u64).unwrap_or(0)
 }

@@ -7,6 +7,7 @@ use super::front::{self, Onward};
 use super::next_hop::{names_trunk, stands_for};
 use super::route_set::{RouteFault, RouteSet, uri_of};
 use super::token::{Party, RouteToken};
+use crate::ids::Branch;
 use crate::net::Flow;
 use crate::routing::{Field, Plan, ProxyOptions, RouteQuery, Trunk, is_exempt};
 use crate::sip::{HeaderName, Message, Method, Via};
@@ -31,6 +32,8 @@ pub(super) struct Request {
     pub(super) breadth: Option<u32>,
     /// A cell has chosen the address of its party.
     pub(super) is_addressed: bool,
+    /// Set for an ACK or a CANCEL of an inherited call, which goes only to these branches and gets no response.
+    pub(super) branches: Option<Branches>,
     /// It repeats an INVITE that has gone on without a transaction.
     is_repeat: bool,
 }
@@ -42,7 +45,21 @@ pub(super) enum Targets {
     Party(Party),
 }
 
+#[derive(Debug)]
+pub(super) enum Branches {
+    Only(Branch),
+    AllBut(Vec<Branch>),
+}
+
 impl Request {
+    pub(super) fn goes_by(&self, branch: Branch) -> bool {
+        match &self.branches {
+            None => true,
+            Some(Branches::Only(only)) => *only == branch,
+            Some(Branches::AllBut(others)) => !others.contains(&branch),
+        }
+    }
+
     pub(super) fn is(&self, method: Method) -> bool {
         self.message.method() == Some(&method)
     }
@@ -97,6 +114,7 @@ pub(super) fn examine(
         loop_print: None,
         breadth: None,
         is_addressed: false,
+        branches: None,
         is_repeat: false,
     };
     if cx.recent.has_calls() && request.is_call() {

@@ -57,7 +57,7 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     let is_success = status / 100 == 2;
     let needs_server = if is_success { flow.transport.is_reliable() } else { !token.is_stateless };
     if needs_server
-        && response.cseq().is_ok_and(|cseq| cseq.method == "INVITE")
+        && answers_invite(response)
         && let Ok(copy) = sip::parse(data.clone(), &Limits::NONE)
         && let Some(server) = cx.txn.server_for(&copy)
     {
@@ -76,13 +76,21 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     let dest = if flow.transport.is_reliable() {
         Destination::Flow(flow)
     } else {
-        let addr = SocketAddr::new(flow.remote.ip(), token.reply_port);
-        let target = Target { addr, ..Target::of_flow(&flow) };
+        let target = Target::of_flow(&reply_flow(&flow, token));
         Destination::Target { interface: flow.interface, target }
     };
     cx.txn.transmit(dest, data);
     cx.outbox.stats.stateless_responses += 1;
     learn(cx, &flow, token.credentials, response);
+}
+
+/// The way of responses to a sender over UDP.
+pub(super) fn reply_flow(flow: &Flow, token: &ViaToken) -> Flow {
+    Flow { remote: SocketAddr::new(flow.remote.ip(), token.reply_port), ..*flow }
+}
+
+pub(super) fn answers_invite(response: &Message) -> bool {
+    response.cseq().is_ok_and(|cseq| cseq.method == "INVITE")
 }
 
 /// Takes note of a response that goes to the sender on `flow`, whose request had these credentials.

@@ -6,7 +6,7 @@
 //!
 //! | token | fields | also signed |
 //! |---|---|---|
-//! | Via | flow; responder; port for responses, if it is another; loop print, if a route chose the target | branch, Call-ID, whether it is a REGISTER |
+//! | Via | flow; responder; port for responses, if it is another; loop print, if a route chose the target; siblings, if it may have any | branch, Call-ID, whether it is a REGISTER |
 //! | Record-Route | caller, callee | Call-ID, the caller's tag |
 //! | Path | phone; the registrar's trunk | |
 //!
@@ -25,6 +25,9 @@ use crate::sip::{HeaderName, Message, Method, NameAddr, Out, Via, WriteValue, ha
 
 /// The parameter of our Via that holds its token.
 pub(super) const VIA_PARAM: &str = "pxy";
+/// The parameter that has the sender's Request-URI in base64url, if the token has siblings and To has another
+/// URI. The loop print vouches for it.
+const URI_PARAM: &str = "pxu";
 /// A user part of this length in a Route for the proxy is taken for a token.
 pub(super) const ROUTE_TOKEN_MIN: usize = 24;
 
@@ -38,6 +41,8 @@ const ADJACENT: u8 = 4;
 const REPLY_PORT: u8 = 2;
 const AUTHORIZATION: u8 = 4;
 const PROXY_AUTHORIZATION: u8 = 8;
+/// In the byte of the siblings, above their number.
+const SUCCESSOR: u8 = 0x80;
 
 /// The first byte of a flow has the place of its transport in this list, and the two flags below.
 const TRANSPORTS: [Transport; 6] = [
@@ -168,6 +173,15 @@ pub(super) struct Responder {
     pub(super) host: [u8; 4],
 }
 
+/// The other branches of an INVITE, as far as they are known when one begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Siblings {
+    /// The number of targets that ring at once, with this one. Max-Breadth keeps it below 128.
+    pub(super) at_once: u8,
+    /// The proxy may cancel this branch and go on to another.
+    pub(super) has_successor: bool,
+}
+
 /// All that a response needs without a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ViaToken {
@@ -177,6 +191,8 @@ pub(super) struct ViaToken {
     /// The port for a response over UDP (RFC 3261 §18.2.2).
     pub(super) reply_port: u16,
     pub(super) loop_print: Option<u32>,
+    /// Only with a loop print.
+    pub(super) siblings: Option<Siblings>,
     pub(super) credentials: Credentials,
     pub(super) is_stateless: bool,
 }
@@ -337,6 +353,7 @@ impl Signer {
         }
         if let Some(print) = token.loop_print {
             fields.extend_from_slice(&print.to_be_bytes());
+            fields.extend(token.siblings.map(|it| it.at_once | flag(it.has_successor, SUCCESSOR)));
         }
         self.seal(Purpose::Via, &via_texts(branch, request), fields)
     }
@@ -355,11 +372,17 @@ impl Signer {
             0 => flow.remote.port(),
             _ => u16::from_be_bytes(reader.take()?),
         };
+        let loop_print = reader.take().map(u32::from_be_bytes);
+        let siblings = reader.take::<1>().map(|[byte]| Siblings {
+            at_once: byte & !SUCCESSOR,
+            has_successor: byte & SUCCESSOR != 0,
+        });
         Some(ViaToken {
             flow,
             responder,
             reply_port,
-            loop_print: reader.take().map(u32::from_be_bytes),
+            loop_print,
+            siblings,
             credentials: Credentials(flags & (AUTHORIZATION | PROXY_AUTHORIZATION)),
             is_stateless: flags & STATELESS != 0,
         })
@@ -443,6 +466,17 @@ impl Signer {
             is_adjacent: flags & ADJACENT != 0,
         })
     }
+}
+
+/// The end of our Via from which [`uri_in`] reads the Request-URI; `None` if To has the same.
+pub(super) fn uri_param(request: &Message) -> Option<String> {
+    let uri = request.request_uri_str();
+    let differs = request.to().ok()?.uri_str != uri;
+    differs.then(|| format!(";{URI_PARAM}={}", BASE64URL_NOPAD.encode(uri.as_bytes())))
+}
+
+pub(super) fn uri_in(via: &Via<'_>) -> Option<String> {
+    String::from_utf8(BASE64URL_NOPAD.decode(via.params.get(URI_PARAM)?.as_bytes()).ok()?).ok()
 }
 
 /// The guard learns from the responses to a REGISTER, so no other response may pass for one.
