@@ -22,17 +22,17 @@ use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
 use super::fork::{Fork, OpenBranch, Progress, Stage};
 use super::forward::{self, Departure};
 use super::front;
-use super::next_hop::{self, Pick, Way, is_bound_to_flow};
+use super::next_hop::{self, Needs, Pick, Way, is_bound_to_flow};
 use super::request::{Request, Targets, follows_invite};
 use super::response::{learn, without_own_via};
 use super::token::{Credentials, Party, Reach, Siblings};
 use crate::contract::Output;
 use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
-use crate::net::{Destination, SendError, Target, Transmit, Transport};
-use crate::routing::{Caller, Claimed, Claims, Hop, Plan};
+use crate::net::{Destination, SendError, Target, Transmit};
+use crate::routing::{Caller, Claimed, Claims, Plan};
 use crate::sip::{Builder, HeaderName, Lines, Message, Method, has_cookie};
-use crate::transaction::{ClientId, ClientRequest, Large, ServerId, UDP_LIMIT};
+use crate::transaction::{ClientId, ClientRequest, Large, ServerId};
 
 /// A CANCEL for all targets is repeated for this many T1.
 const BROADCAST_T1: u32 = 8;
@@ -214,16 +214,17 @@ impl Context {
             && self.targets.hop(Some(self.forks.len())).is_some()
     }
 
-    /// The address group at which the request has arrived.
-    fn group(&self, cx: &Cx<'_>) -> u32 {
-        cx.directory.socket_of(&self.request.flow).map_or(0, |socket| socket.listener.group)
+    fn needs(&self, cx: &Cx<'_>) -> Needs {
+        let group = cx.directory.socket_of(&self.request.flow).map_or(0, |it| it.listener.group);
+        let is_broadcast = self.manner == Manner::Broadcast;
+        Needs { group, tls: self.request.needs_tls(cx), is_broadcast }
     }
 
     /// Counts a call in the rates of a route's target, and sends the request there.
     fn claim(&mut self, cx: &mut Cx<'_>, at: usize) {
-        let group = self.group(cx);
+        let needs = self.needs(cx);
         let has_next_cell =
-            cx.directory.is_front() && self.manner != Manner::Broadcast && self.has_next_target(cx);
+            cx.directory.is_front() && !needs.is_broadcast && self.has_next_target(cx);
         let (Some(plan), Some(fork)) = (self.targets.plan(), self.forks.get_mut(at)) else {
             return;
         };
@@ -237,7 +238,7 @@ impl Context {
                 return self.end(cx, at, Failure::Own(503), false);
             }
         }
-        let Some(ways) = next_hop::of_hop(cx, hop, group, self.request.needs_tls(cx)) else {
+        let Some(ways) = next_hop::of_hop(cx, hop, needs) else {
             return self.end(cx, at, Failure::Own(480), false);
         };
         fork.ways = ways;
@@ -278,11 +279,11 @@ impl Context {
     }
 
     pub(super) fn resolved(&mut self, cx: &mut Cx<'_>, at: usize, targets: &[Target]) {
-        let group = self.group(cx);
+        let needs = self.needs(cx);
         let Some(fork) = self.forks.get_mut(at) else { return };
         let Stage::Resolving(pick) = *fork.stage() else { return };
         let mut ways = match (pick, self.targets.hop(fork.hop)) {
-            (Pick::All, Some(hop)) => next_hop::of_servers(cx, hop, group, targets.to_vec()),
+            (Pick::All, Some(hop)) => next_hop::of_servers(cx, hop, needs, targets.to_vec()),
             (pick, _) => next_hop::picked(cx, pick, fork.trunk.as_deref(), targets),
         };
         if self.manner == Manner::Broadcast
@@ -322,7 +323,7 @@ impl Context {
         let siblings = self.siblings(cx, fork, socket);
         let departure = Departure { socket, dest, branch, trunk, reach, hop, breadth, siblings };
         let data = forward::write(directory, &self.request, &departure).ok_or(500_u16)?;
-        let large = large(cx, fork, &dest, &data);
+        let large = fork.large(cx, &dest, &data);
         let is_datagram = large == Large::Udp
             && !target.transport.is_reliable()
             && !self.request.flow.transport.is_reliable();
@@ -749,19 +750,6 @@ impl Context {
     }
 }
 
-impl Targets {
-    fn plan(&self) -> Option<&Plan> {
-        match self {
-            Targets::Plan(plan) => Some(plan),
-            Targets::Party(_) => None,
-        }
-    }
-
-    fn hop(&self, place: Option<usize>) -> Option<&Hop> {
-        self.plan()?.targets.get(place?)
-    }
-}
-
 /// The sender has its 200 and repeats nothing, so a CANCEL gets a short transaction if there is room for one.
 fn broadcast(cx: &mut Cx<'_>, request: ClientRequest<Ticket>) {
     if request.method == Method::Ack
@@ -773,21 +761,4 @@ fn broadcast(cx: &mut Cx<'_>, request: ClientRequest<Ticket>) {
     let timeout = Some(cx.txn.config().timers.t1 * BROADCAST_T1);
     // The table has room.
     let _ = cx.txn.send_request(cx.now, ClientRequest { timeout, large: Large::Udp, ..request });
-}
-
-/// Whether a request goes by TCP because it is too large for UDP (RFC 3261 §18.1.1).
-fn large(cx: &Cx<'_>, fork: &Fork, dest: &Destination, data: &Bytes) -> Large {
-    let Destination::Target { interface, target } = *dest else { return Large::Udp };
-    if data.len() <= UDP_LIMIT
-        || target.transport != Transport::Udp
-        || is_bound_to_flow(fork.reach, fork.trunk.as_deref())
-        || !cx.directory.interface(interface).is_some_and(|it| it.large_by_tcp)
-    {
-        return Large::Udp;
-    }
-    let target = Target { transport: Transport::Tcp, ..target };
-    match cx.directory.socket_to(&Destination::Target { interface, target }) {
-        Some(socket) => Large::Tcp { sent_by: socket.address.clone() },
-        None => Large::Udp,
-    }
 }

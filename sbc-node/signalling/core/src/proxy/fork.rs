@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use super::cx::{Cx, Ticket};
 use super::failure::Failure;
-use super::next_hop::{Pick, Ways};
+use super::next_hop::{Pick, Ways, is_bound_to_flow};
 use super::token::{Reach, TrunkMark};
-use crate::net::{Destination, SendError};
+use crate::net::{Destination, SendError, Target, Transport};
 use crate::routing::Trunk;
 use crate::servers::Server;
 use crate::timer::TimerKey;
-use crate::transaction::ClientId;
+use crate::transaction::{ClientId, Large, UDP_LIMIT};
 
 /// A cell sends its 100 to other requests than INVITE only after 3.5 s (RFC 4320 §4.1), and they cannot be cancelled.
 const CELL_TRYING: Duration = Duration::from_secs(5);
@@ -94,6 +94,23 @@ impl Fork {
     /// The trunk, if a route has chosen it. Its policy and its health do not concern the party of a token.
     pub(super) fn routed_trunk(&self) -> Option<&Trunk> {
         self.hop.and(self.trunk.as_deref())
+    }
+
+    /// Whether a request goes by TCP because it is too large for UDP (RFC 3261 §18.1.1).
+    pub(super) fn large(&self, cx: &Cx<'_>, dest: &Destination, data: &[u8]) -> Large {
+        let Destination::Target { interface, target } = *dest else { return Large::Udp };
+        if data.len() <= UDP_LIMIT
+            || target.transport != Transport::Udp
+            || is_bound_to_flow(self.reach, self.trunk.as_deref())
+            || !cx.directory.interface(interface).is_some_and(|it| it.large_by_tcp)
+        {
+            return Large::Udp;
+        }
+        let target = Target { transport: Transport::Tcp, ..target };
+        match cx.directory.socket_to(&Destination::Target { interface, target }) {
+            Some(socket) => Large::Tcp { sent_by: socket.address.clone() },
+            None => Large::Udp,
+        }
     }
 
     /// The time at which the proxy gives a branch up. `None` leaves that to its transaction.

@@ -32,10 +32,19 @@ pub(super) enum Pick {
     OfTrunk(Flow),
 }
 
-/// The ways to the target of a route, from an address of `group` if there is one. `None` if `sips` forbids
-/// its transport.
-pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, group: u32, sips: bool) -> Option<Ways> {
-    match hop.next_hop(sips) {
+/// The demands of a request on the ways to a route's target.
+#[derive(Clone, Copy)]
+pub(super) struct Needs {
+    /// The address group at which it has arrived.
+    pub(super) group: u32,
+    pub(super) tls: bool,
+    /// It also goes to servers that have asked for a pause.
+    pub(super) is_broadcast: bool,
+}
+
+/// The ways to the target of a route; `None` if it lacks TLS that is needed.
+pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
+    match hop.next_hop(needs.tls) {
         NextHop::Unusable => None,
         NextHop::Name(query) => {
             if let Some(mut known) = cx.routing.table().known_on_link(&hop.trunk, hop.peer)
@@ -43,21 +52,27 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, group: u32, sips: bool) -> Option<W
             {
                 let claim = |target: &Target| affinity.claim(target.addr, 1);
                 known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
-                return Some(of_servers(cx, hop, group, known));
+                return Some(of_servers(cx, hop, needs, known));
             }
             Some(smallvec![Way::Name(Box::new((query, Pick::All)))])
         }
         NextHop::Address(target) if cx.routing.servers().are_well() => {
-            Some(near(cx, hop, group, target).into_iter().collect())
+            Some(near(cx, hop, needs.group, target).into_iter().collect())
         }
-        NextHop::Address(target) => Some(of_servers(cx, hop, group, vec![target])),
+        NextHop::Address(target) => Some(of_servers(cx, hop, needs, vec![target])),
     }
 }
 
 /// The ways to the servers of a route's target, those in trouble last.
-pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, group: u32, mut targets: Vec<Target>) -> Ways {
-    cx.routing.arrange(cx.now, hop, &mut targets);
-    targets.into_iter().take(ADDRESSES_MAX).filter_map(|it| near(cx, hop, group, it)).collect()
+pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, needs: Needs, mut targets: Vec<Target>) -> Ways {
+    if !needs.is_broadcast {
+        cx.routing.arrange(cx.now, hop, &mut targets);
+    }
+    targets
+        .into_iter()
+        .take(ADDRESSES_MAX)
+        .filter_map(|it| near(cx, hop, needs.group, it))
+        .collect()
 }
 
 /// Both sides of a request use one address group, so that one node has both after a takeover.

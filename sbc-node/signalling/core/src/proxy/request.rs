@@ -9,7 +9,7 @@ use super::route_set::{RouteFault, RouteSet, uri_of};
 use super::token::{Party, RouteToken};
 use crate::ids::Branch;
 use crate::net::Flow;
-use crate::routing::{Field, Plan, ProxyOptions, RouteQuery, Trunk, is_exempt};
+use crate::routing::{Field, Hop, Plan, ProxyOptions, RouteQuery, Trunk, is_exempt};
 use crate::sip::{HeaderName, Message, Method, Via};
 use crate::transaction::UDP_LIMIT;
 
@@ -43,6 +43,19 @@ pub(super) struct Request {
 pub(super) enum Targets {
     Plan(Plan),
     Party(Party),
+}
+
+impl Targets {
+    pub(super) fn plan(&self) -> Option<&Plan> {
+        match self {
+            Targets::Plan(plan) => Some(plan),
+            Targets::Party(_) => None,
+        }
+    }
+
+    pub(super) fn hop(&self, place: Option<usize>) -> Option<&Hop> {
+        self.plan()?.targets.get(place?)
+    }
 }
 
 #[derive(Debug)]
@@ -264,8 +277,8 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     if is_front {
         front::add_users(&mut query, directory, source, message);
     }
-    // The table of a front knows that rule itself.
-    if follows_invite && !is_front {
+    query.follows_invite = follows_invite;
+    if follows_invite {
         query.method = Some(&Method::Invite);
     }
     // A limit must not hide the target that has the INVITE.

@@ -1,10 +1,13 @@
 //! Another node with the same key continues ringing and answered calls.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sbc_core::contract::ProxyKey;
 use sbc_core::elsewhere::Elsewhere;
 use sbc_core::net::{Host, Transport};
+use sbc_core::servers::Server;
 use sbc_core::sip::HeaderName;
 
 use crate::text::{Dialog, Text};
@@ -50,6 +53,19 @@ fn a_cancel_and_the_ack_of_a_failure_find_the_target_that_rings() {
     let failure = w.reply(&second, 487).one("487>carrier");
     let acks = w.send(CARRIER, &invite().ack(&failure)).is("ACK>app1 ACK>app2 ACK>app3");
     assert_eq!(acks[1].branch(), second.branch());
+}
+
+#[test]
+fn a_cancel_also_finds_a_target_that_would_get_no_new_call() {
+    let mut w = World::with(|setup| setup.routing.groups[0].max_trunks = Some(NonZeroUsize::MIN));
+    let sent = w.send(CARRIER, &invite()).one("INVITE>app1");
+    w.take_over();
+    w.config.routing.trunk_by_name("app1").expect("a trunk").set_enabled(false);
+    let until = w.now + Duration::from_secs(60);
+    w.config.routing.servers().close(w.now, Server::at(&sent.transmit.dest), until);
+    let step =
+        w.send(CARRIER, &invite().cancel()).is("200>carrier CANCEL>app2 CANCEL>app1 CANCEL>app3");
+    assert_eq!(step[2].branch(), sent.branch());
 }
 
 #[test]

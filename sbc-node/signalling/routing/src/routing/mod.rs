@@ -132,6 +132,9 @@ pub struct RouteQuery<'a> {
     /// The message declares an emergency (Resource-Priority `esnet`, RFC 4412 and RFC 7135; or
     /// `urn:service:sos`). Routing recognises configured emergency numbers by itself.
     pub emergency: bool,
+    /// A proxy routes a CANCEL or an ACK like its INVITE, whose transaction it lacks (RFC 3261 §16.10). The call
+    /// may ring where no new one would go.
+    pub follows_invite: bool,
     /// The time of the request, for prices and for routes with hours.
     pub unix_s: u64,
     /// The user's caller ID, which is shown to targets other than phones.

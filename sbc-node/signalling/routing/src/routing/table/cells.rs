@@ -19,7 +19,7 @@ use crate::routing::{
     Hop, Numbers, Plan, ProxyOptions, Reject, RejectCause, RouteQuery, Trunk, TrunkId,
 };
 use crate::servers::{Availability, Server};
-use crate::sip::{Method, percent_decode};
+use crate::sip::percent_decode;
 
 /// The name of the route in the events of a front.
 const ROUTE: &str = "(fleet)";
@@ -100,11 +100,8 @@ impl Table {
         if source.config.interface == front.fleet.link {
             return Err(Reject::new(403, "Forbidden", RejectCause::NoRoute));
         }
-        // The node that has forwarded the INVITE of these is gone (RFC 3261 §16.10). Their call may ring in a
-        // cell or at a node that has begun to drain since, so they also go where no new call would.
-        let follows_invite = matches!(query.method, Some(Method::Cancel | Method::Ack));
-        let method = if follows_invite { Some(&Method::Invite) } else { query.method };
-        let home = self.home(&front.fleet, source, &RouteQuery { method, ..*query });
+        let follows_invite = query.follows_invite;
+        let home = self.home(&front.fleet, source, query);
         let mut cells: SmallVec<[(f64, &Arc<Trunk>); 8]> = SmallVec::new();
         for (cell, id) in front.fleet.cells.iter().zip(&front.cells) {
             let Some(trunk) = self.trunk(*id) else { continue };

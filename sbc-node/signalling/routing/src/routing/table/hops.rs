@@ -244,6 +244,42 @@ impl Table {
         hops
     }
 
+    /// [`Table::hops`], followed by the peers that it passes over: those that are disabled, down or beyond
+    /// `max-trunks`.
+    pub(super) fn all_hops(
+        &self,
+        now: Instant,
+        group: &Group,
+        seeker: Seeker<'_>,
+        numbers: &Numbers,
+        rng: &mut impl Rng,
+    ) -> SmallVec<[Hop; 1]> {
+        let mut hops = self.hops(now, group, seeker, numbers.clone(), rng);
+        let trunks = group.members.iter().filter_map(|(_, id)| self.trunk(*id));
+        for trunk in trunks.filter(|trunk| trunk.config.mode == seeker.mode) {
+            for peer in 0..trunk.config.peers.len() {
+                if hops.len() >= MAX_HOPS {
+                    return hops;
+                }
+                if hops.iter().any(|hop| hop.trunk.id == trunk.id && hop.peer == peer) {
+                    continue;
+                }
+                let mut numbers = numbers.clone();
+                numbers.translate(&trunk.config.translate_out);
+                hops.push(Hop {
+                    trunk: trunk.clone(),
+                    peer,
+                    numbers,
+                    plain: None,
+                    chosen: None,
+                    together: false,
+                    affinity: None,
+                });
+            }
+        }
+        hops
+    }
+
     /// The trunks of a group that can take the call and are not `taken`, in their order for it.
     pub(super) fn usable(
         &self,

@@ -64,7 +64,11 @@ impl Table {
         // Each copy of a stateless request must find the same target, so a limit refuses it and never diverts it.
         let passes_limits = emergency || route.config.proxy.stateless;
         let seeker = Seeker { query, mode, emergency: passes_limits, is_signed };
-        let mut targets = self.hops(now, &group, seeker, numbers, rng);
+        let mut targets = if query.follows_invite && !route.config.proxy.stateless {
+            self.all_hops(now, &group, seeker, &numbers, rng)
+        } else {
+            self.hops(now, &group, seeker, numbers, rng)
+        };
         if route.config.proxy.stateless {
             // A retransmission, the CANCEL and the ACK must reach the same server (RFC 3261 §16.11).
             for hop in &mut targets {
