@@ -256,3 +256,17 @@ fn probes_take_a_target_out() {
     w.send(CARRIER, &invite()).is("INVITE>app2");
     w.reload(|setup| setup.trunk("app1").probe = None);
 }
+
+#[test]
+fn the_requests_of_one_call_id_ask_for_the_addresses_of_a_name_in_one_order() {
+    let mut w =
+        World::with(|setup| setup.trunk("app1").peers = vec![peer("pool.example", Transport::Udp)]);
+    let again = invite().replace("z9hG4bK1", "z9hG4bK2").with("CSeq: 2 INVITE");
+    let [first, second, other] = [invite(), again, invite().numbered(1)].map(|text| {
+        w.send(CARRIER, &text).is("");
+        let Some(Output::Resolve { id, query }) = w.outputs.pop() else { panic!("no question") };
+        w.input(Input::Resolved { id, result: Err(ResolveError::NotFound) }).is("INVITE>app2");
+        query.affinity.expect("a key")
+    });
+    assert!(first == second && first != other);
+}

@@ -306,7 +306,7 @@ pub struct Hop {
     pub chosen: Option<Arc<Destination>>,
     /// It rings together with the target before it.
     pub together: bool,
-    /// Orders the addresses of the peer's name, if the group has a hashing order or the route is stateless.
+    /// Orders the addresses of the peer's name, if the group has a hashing order or the trunk is a proxy's.
     pub affinity: Option<Affinity>,
 }
 

@@ -69,8 +69,9 @@ impl Table {
         } else {
             self.hops(now, &group, seeker, numbers, rng)
         };
-        if route.config.proxy.stateless {
-            // A retransmission, the CANCEL and the ACK must reach the same server (RFC 3261 §16.11).
+        if matches!(mode, Mode::Proxy) {
+            // The answer to a challenge must reach the server that has the nonce. On a stateless route, so must
+            // a retransmission, the CANCEL and the ACK (RFC 3261 §16.11).
             for hop in &mut targets {
                 hop.affinity.get_or_insert_with(|| Affinity::of(query.call_id));
             }
