@@ -179,7 +179,7 @@ impl Context {
             let flow = front::current_flow(cx, flow, fork.trunk.as_deref(), message);
             let uri = routes.next_route(message).or_else(|| routes.target(message));
             let uri = uri.filter(|_| !self.request.is_addressed);
-            fork.ways = next_hop::of_party(cx, &flow, party.reach, fork.trunk.as_deref(), uri);
+            fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri);
         }
         self.forks.push(fork);
         self.advance(cx, 0, None);

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::directory::{Directory, Socket};
+use super::next_hop::{is_bound_to_flow, is_usual_port};
 use super::request::{MAX_BREADTH, Request, is_new};
 use super::token::{
     Credentials, Party, Reach, Responder, Sealed, Siblings, TrunkMark, VIA_PARAM, ViaToken,
@@ -181,7 +182,8 @@ fn add_record_route(
     let Departure { socket, ref dest, trunk, reach, .. } = *departure;
     let own_reach = if asks_for_its_flow(message) { Reach::Flow } else { Reach::Source };
     let caller = sender(directory, request, arrival, own_reach);
-    let callee = Party { flow: socket.mark_flow(&socket.flow_to(dest)), trunk, reach };
+    let flow = socket.mark_flow(&socket.flow_to(dest));
+    let callee = Party { flow, trunk, reach, own_port: None };
     let token = &directory.signer.seal_dialog(message, &caller, &callee, request.options.stateless);
     let is_sips = message.wants_tls();
     edit.prepend(HeaderName::RecordRoute, OwnUri { socket, token, is_sips, has_ob: false });
@@ -228,7 +230,24 @@ fn add_path(
 
 fn sender(directory: &Directory, request: &Request, arrival: &Socket, reach: Reach) -> Party {
     let trunk = request.source.as_ref().map(|source| directory.signer.trunk(source.name()));
-    Party { flow: arrival.mark_flow(&request.flow), trunk: trunk.unwrap_or_default(), reach }
+    let is_bound = is_bound_to_flow(reach, request.source.as_deref());
+    let own_port = if is_bound { None } else { own_port(request) };
+    let flow = arrival.mark_flow(&request.flow);
+    Party { flow, trunk: trunk.unwrap_or_default(), reach, own_port }
+}
+
+/// The port at which a sender listens, unless that is the port of its flow or a usual one. The Contact counts
+/// only if no element before the sender can have written it.
+fn own_port(Request { message, flow, .. }: &Request) -> Option<u16> {
+    let mut port = message.via().ok()?.port;
+    if flow.conn.is_none() && port.is_none_or(|port| port == flow.remote.port()) {
+        return None;
+    }
+    if !message.has_further_via() {
+        let contact = message.contact().ok().flatten().and_then(|contact| contact.uri().ok());
+        port = contact.and_then(|uri| uri.port()).or(port);
+    }
+    port.filter(|port| *port != flow.remote.port() && !is_usual_port(*port))
 }
 
 /// The proxy's value of Record-Route or Path at one listener.

@@ -48,7 +48,8 @@ pub(super) fn party(
         return Err(Refusal::new(500, "the front has no listener for the transport of its peer"));
     };
     let trunk = cx.directory.signer.trunk(trunk.name());
-    Ok(Party { flow: socket.mark_flow(&socket.flow_to(&dest)), trunk, reach: Reach::peer(at) })
+    let flow = socket.mark_flow(&socket.flow_to(&dest));
+    Ok(Party { flow, trunk, reach: Reach::peer(at), own_port: None })
 }
 
 /// Adds the facts by which the routes find the cell of a user.

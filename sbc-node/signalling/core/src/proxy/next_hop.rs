@@ -4,7 +4,7 @@
 use smallvec::{SmallVec, smallvec};
 
 use super::cx::Cx;
-use super::token::Reach;
+use super::token::{Party, Reach};
 use crate::net::{Destination, Flow, InterfaceId, NextHop, ResolveQuery, Target, Transport};
 use crate::routing::{Hop, Peer, Trunk};
 use crate::sip::{Scheme, UriRef};
@@ -87,10 +87,11 @@ fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<Way> {
 pub(super) fn of_party(
     cx: &Cx<'_>,
     flow: &Flow,
-    reach: Reach,
+    party: &Party,
     trunk: Option<&Trunk>,
     uri: Option<UriRef<'_>>,
 ) -> Ways {
+    let reach = party.reach;
     let mut ways = Ways::new();
     if flow.conn.is_some() {
         ways.push(Way::To(Destination::Flow(*flow)));
@@ -98,7 +99,7 @@ pub(super) fn of_party(
     if !is_bound_to_flow(reach, trunk)
         && let Some((trunk, uri)) = trunk.zip(uri)
     {
-        ways.extend(of_uri(cx, flow, reach, trunk, &uri));
+        ways.extend(of_uri(cx, flow, party, trunk, &uri));
     }
     if flow.conn.is_none() {
         ways.push(of_address(flow.interface, Target::of_flow(flow), reach, trunk));
@@ -112,8 +113,13 @@ pub(super) fn is_bound_to_flow(reach: Reach, trunk: Option<&Trunk>) -> bool {
 }
 
 /// `None` if the URI is unusable, or adds nothing to the party's flow.
-fn of_uri(cx: &Cx<'_>, flow: &Flow, reach: Reach, trunk: &Trunk, uri: &UriRef<'_>) -> Option<Way> {
+fn of_uri(cx: &Cx<'_>, flow: &Flow, party: &Party, trunk: &Trunk, uri: &UriRef<'_>) -> Option<Way> {
     let transport = transport_of(uri, flow.transport)?;
+    // The party's own port is as good as that of its flow.
+    let mut named = *flow;
+    if let Some(port) = party.own_port.filter(|own| uri.port().is_none_or(|port| port == *own)) {
+        named.remote.set_port(port);
+    }
     let Some(ip) = uri.ip() else {
         // Only a connection that the party has opened leaves us without an address to send to.
         flow.conn?;
@@ -125,15 +131,15 @@ fn of_uri(cx: &Cx<'_>, flow: &Flow, reach: Reach, trunk: &Trunk, uri: &UriRef<'_
             interface: flow.interface,
             affinity: None,
         };
-        return Some(Way::Name(Box::new((query, Pick::OfTrunk(*flow)))));
+        return Some(Way::Name(Box::new((query, Pick::OfTrunk(named)))));
     };
     let addr = (ip, uri.port().unwrap_or(transport.default_port())).into();
     let target = Target { transport, addr, ..Target::of_flow(flow) };
     let is_known = flow.conn.is_none() && target == Target::of_flow(flow);
-    if is_known || !may_reach(cx, trunk, flow, &target) {
+    if is_known || !may_reach(cx, trunk, &named, &target) {
         return None;
     }
-    Some(of_address(flow.interface, target, reach, Some(trunk)))
+    Some(of_address(flow.interface, target, party.reach, Some(trunk)))
 }
 
 /// The transport by which a dialog on `now` goes on to a URI. It keeps a stream unless the URI names another
@@ -231,9 +237,13 @@ fn may_reach(cx: &Cx<'_>, trunk: &Trunk, flow: &Flow, target: &Target) -> bool {
 /// The other party writes the URI, and must not reach any other service of a host by it.
 fn is_sip_port(trunk: &Trunk, port: u16) -> bool {
     let config = &trunk.config;
-    [Transport::Udp, Transport::Tls].iter().any(|it| it.default_port() == port)
+    is_usual_port(port)
         || config.peers.iter().any(|peer| peer.port == Some(port))
         || config.sources.iter().any(|source| source.port == Some(port))
+}
+
+pub(super) fn is_usual_port(port: u16) -> bool {
+    [Transport::Udp, Transport::Tls].iter().any(|it| it.default_port() == port)
 }
 
 /// Whether a trunk may take the part of another. The servers of a group take over each other's dialogs and

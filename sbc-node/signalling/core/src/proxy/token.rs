@@ -7,8 +7,8 @@
 //! | token | fields | also signed |
 //! |---|---|---|
 //! | Via | flow; responder; port for responses, if it is another; loop print, if a route chose the target; siblings, if it may have any | branch, Call-ID, whether it is a REGISTER |
-//! | Record-Route | caller, callee | Call-ID, the caller's tag |
-//! | Path | phone; the registrar's trunk | |
+//! | Record-Route | caller, callee; the caller's own port, if any | Call-ID, the caller's tag |
+//! | Path | phone; the registrar's trunk; the phone's own port, if any | |
 //!
 //! Ids differ between nodes, so a token names interfaces, listeners and trunks by hashes, its *marks*.
 
@@ -117,6 +117,8 @@ pub(super) struct Party {
     pub(super) flow: FlowMark,
     pub(super) trunk: TrunkMark,
     pub(super) reach: Reach,
+    /// The port at which a sender has said that it listens, if its flow has another one.
+    pub(super) own_port: Option<u16>,
 }
 
 /// A token of Record-Route or Path, in the direction of one request.
@@ -404,6 +406,7 @@ impl Signer {
         let mut fields = Fields::from_slice(&[VERSION | flags]);
         put_party(&mut fields, caller);
         put_party(&mut fields, callee);
+        fields.extend(caller.own_port.into_iter().flat_map(u16::to_be_bytes));
         self.seal(Purpose::Dialog, &texts, fields)
     }
 
@@ -417,6 +420,7 @@ impl Signer {
         let mut fields = Fields::from_slice(&[VERSION | PATH | flag(is_stateless, STATELESS)]);
         put_party(&mut fields, phone);
         fields.extend_from_slice(&registrar.0);
+        fields.extend(phone.own_port.into_iter().flat_map(u16::to_be_bytes));
         self.seal(Purpose::Path, &[], fields)
     }
 
@@ -431,10 +435,12 @@ impl Signer {
         let mut reader = Reader(token.signed());
         let [flags] = reader.take()?;
         let is_stateless = flags & STATELESS != 0;
-        let first = reader.party()?;
+        let mut first = reader.party()?;
         if flags & PATH != 0 {
+            let sender = TrunkMark(reader.take()?);
+            first.own_port = reader.take().map(u16::from_be_bytes);
             let path = RouteToken {
-                sender: TrunkMark(reader.take()?),
+                sender,
                 sender_flow: None,
                 receiver: first,
                 is_stateless,
@@ -444,6 +450,7 @@ impl Signer {
             return self.verifies(Purpose::Path, &[], &token).then_some(path);
         }
         let second = reader.party()?;
+        first.own_port = reader.take().map(u16::from_be_bytes);
         let is_callers = |tag| self.verifies(Purpose::Dialog, &[call_id(request), tag], &token);
         let from_tag = request.from_tag();
         // Without a To tag it would be a new request that passes by the routes.
@@ -565,6 +572,6 @@ impl Reader<'_> {
             [1] => Reach::Source,
             [code] => Reach::Peer(code - 2),
         };
-        Some(Party { flow, trunk, reach })
+        Some(Party { flow, trunk, reach, own_port: None })
     }
 }

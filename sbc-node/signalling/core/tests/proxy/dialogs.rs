@@ -230,3 +230,26 @@ fn a_party_with_tls_cannot_change_its_session_in_the_clear() {
     w.in_dialog(&caller, "INVITE", 2).is("403>carrier");
     w.in_dialog(&caller, "BYE", 3).is("BYE>app1");
 }
+
+#[test]
+fn a_caller_is_reached_at_the_port_that_it_has_named_itself_and_at_no_other() {
+    let behind_another =
+        "Via: SIP/2.0/TCP 192.0.2.1:5080;branch=z9hG4bK1, SIP/2.0/UDP x;branch=z9hG4bK2";
+    let flow = connected(CARRIER, Transport::Tcp);
+    let text = Text::request("INVITE", flow);
+    let foreign = text.with(behind_another).with("Contact: <sip:192.0.2.1:6379>");
+    for text in [text.with("Contact: <sip:192.0.2.1:5080>"), foreign] {
+        let mut w = World::new();
+        let (_, callee) = w.call(flow, &text);
+        w.take_over();
+        let info = callee.request("INFO", 1).to("sip:192.0.2.1:6379;transport=tcp");
+        let lost = w.send(APP1, &info).one("INFO>carrier");
+        w.fail(&lost, SendError::Closed).is("500>app1");
+        let bye = callee.request("BYE", 2).to("sip:192.0.2.1:5080;transport=tcp");
+        let lost = w.send(APP1, &bye).one("BYE>carrier");
+        assert_eq!(w.fail(&lost, SendError::Closed).one("BYE>carrier").flow.remote.port(), 5080);
+    }
+    let (mut w, flow) = (World::new(), udp([192, 0, 2, 1], 40_000));
+    let (_, callee) = w.call(flow, &Text::request("INVITE", flow).replace(":40000", ":5080"));
+    assert_eq!(w.in_dialog(&callee, "BYE", 1).one("BYE>carrier").flow.remote.port(), 5080);
+}
