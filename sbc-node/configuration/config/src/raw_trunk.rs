@@ -93,7 +93,8 @@ pub(super) struct Trunk {
     /// The kbit/s that the media of all its calls may take in each direction
     /// ([mobile.md](mobile.md#admission-by-bandwidth)). Default: no limit.
     pub(super) max_kbps: Option<u32>,
-    /// Host of R-URI and To in requests to it. Default: the peer's host.
+    /// Host of R-URI and To in requests to it; a proxy changes only the R-URI. Default: the peer's host, or in a
+    /// proxy the host that the request has.
     pub(super) domain: Option<String>,
     /// Host of From and identity headers in requests to it. Default: the SBC's advertised one.
     pub(super) from_domain: Option<String>,

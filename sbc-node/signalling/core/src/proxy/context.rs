@@ -181,6 +181,9 @@ impl Context {
             let uri = uri.filter(|_| !self.request.is_addressed);
             fork.ways = next_hop::of_party(cx, &flow, &party, fork.trunk.as_deref(), uri);
         }
+        if let Some(way) = next_hop::of_moved_party(cx, message, &party) {
+            fork.ways.insert(0, way);
+        }
         self.forks.push(fork);
         self.advance(cx, 0, None);
     }

@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::directory::Directory;
+use super::moved::MovedParties;
 use super::recent::Recent;
 use crate::contract::{Event, Output, Proxied, ProxyStats, ResolveId, SendToken, WallClock};
 use crate::grounds::Grounds;
@@ -145,6 +146,7 @@ pub(super) struct Cx<'a> {
     pub(super) timers: &'a mut TimerWheel<Ticket>,
     pub(super) outbox: &'a mut Outbox,
     pub(super) recent: &'a mut Recent,
+    pub(super) moved: &'a mut MovedParties,
 }
 
 impl Cx<'_> {

@@ -19,7 +19,7 @@
 //! | `request.rs`, `route_set.rs` | the checks of a request, its Route and its route |
 //! | `next_hop.rs` | the only source of the addresses that requests go to |
 //! | `front.rs` | the requests of a fleet's cells |
-//! | `cx.rs`, `directory.rs`, `recent.rs` | the state that all requests share |
+//! | `cx.rs`, `directory.rs`, `recent.rs`, `moved.rs` | the state that all requests share |
 //! | `token.rs` | branches and tokens |
 
 mod context;
@@ -30,6 +30,7 @@ mod fork;
 mod forward;
 mod front;
 mod inherited;
+mod moved;
 mod next_hop;
 mod recent;
 mod request;
@@ -48,6 +49,7 @@ use cx::{Cx, Outbox, Ticket};
 use directory::Directory;
 use failure::Failure;
 use inherited::{InheritedCalls, OwnRequest};
+use moved::MovedParties;
 use recent::Recent;
 
 pub(crate) use cx::{RefusalReport, ShardView};
@@ -69,6 +71,7 @@ pub(crate) struct Proxy {
     timers: TimerWheel<Ticket>,
     outbox: Outbox,
     recent: Recent,
+    moved: MovedParties,
     contexts: Contexts,
 }
 
@@ -90,6 +93,7 @@ impl Proxy {
             timers: TimerWheel::new(now),
             outbox: Outbox::default(),
             recent: Recent::new(now),
+            moved: MovedParties::default(),
             contexts: Contexts::default(),
         }
     }
@@ -229,8 +233,11 @@ impl Proxy {
 
     fn split<'a>(&'a mut self, view: ShardView<'a>) -> (Cx<'a>, &'a mut Contexts) {
         let ShardView { now, clock, routing, is_draining } = view;
-        let Proxy { directory, txn, timers, outbox, recent, contexts } = self;
-        (Cx { now, clock, routing, is_draining, directory, txn, timers, outbox, recent }, contexts)
+        let Proxy { directory, txn, timers, outbox, recent, moved, contexts } = self;
+        (
+            Cx { now, clock, routing, is_draining, directory, txn, timers, outbox, recent, moved },
+            contexts,
+        )
     }
 }
 

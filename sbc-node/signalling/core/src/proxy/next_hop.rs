@@ -7,7 +7,7 @@ use super::cx::Cx;
 use super::token::{Party, Reach};
 use crate::net::{Destination, Flow, InterfaceId, NextHop, ResolveQuery, Target, Transport};
 use crate::routing::{Hop, Peer, Trunk};
-use crate::sip::{Scheme, UriRef};
+use crate::sip::{Message, Scheme, UriRef};
 
 /// The most addresses of one name that a request tries.
 const ADDRESSES_MAX: usize = 16;
@@ -105,6 +105,15 @@ pub(super) fn of_party(
         ways.push(of_address(flow.interface, Target::of_flow(flow), reach, trunk));
     }
     ways
+}
+
+/// The flow from which a party has sent its last request, if its token has another.
+pub(super) fn of_moved_party(cx: &Cx<'_>, request: &Message, party: &Party) -> Option<Way> {
+    let flow = cx.directory.flow(&cx.moved.flow(&cx.directory.signer, request, &party.flow)?)?;
+    Some(Way::To(match flow.conn {
+        Some(_) => Destination::Flow(flow),
+        None => Destination::Target { interface: flow.interface, target: Target::of_flow(&flow) },
+    }))
 }
 
 /// Whether a party gets requests only by the flow that it has opened, as one behind NAT does.

@@ -74,6 +74,6 @@ impl Recent {
     }
 }
 
-fn place_of(print: u64, places: usize) -> usize {
+pub(super) fn place_of(print: u64, places: usize) -> usize {
     usize::try_from(print % places as u64).unwrap_or(0)
 }

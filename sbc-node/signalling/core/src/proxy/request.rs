@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::cx::{Cx, Refusal};
 use super::front::{self, Onward};
-use super::next_hop::{names_trunk, stands_for};
+use super::next_hop::{is_bound_to_flow, names_trunk, stands_for};
 use super::route_set::{RouteFault, RouteSet, uri_of};
 use super::token::{Party, RouteToken};
 use crate::ids::Branch;
@@ -142,6 +142,7 @@ pub(super) fn examine(
         if exposes_session(&request, &token) {
             return Err(Refusal::new(403, "its dialog began over TLS, but it came without"));
         }
+        follow_sender(cx, &request, &token);
         request.options.stateless = token.is_stateless || onward.is_some();
         return Ok(Some((request, Targets::Party(token.receiver))));
     }
@@ -201,6 +202,21 @@ fn may_use(cx: &Cx<'_>, request: &Request, token: &RouteToken) -> bool {
     }
     let trunks = request.source.as_ref().zip(cx.directory.trunk(token.sender));
     trunks.is_some_and(|(source, named)| stands_for(cx, source, named))
+}
+
+/// A party that is bound to its flow gets the further requests of its dialog where its last one came from.
+fn follow_sender(cx: &mut Cx<'_>, request: &Request, token: &RouteToken) {
+    if is_bound_to_flow(token.sender_reach, request.source.as_deref())
+        && let Some(first) = &token.sender_flow
+        && let Some(socket) = cx.directory.socket_of(&request.flow)
+    {
+        cx.moved.note(
+            &cx.directory.signer,
+            &request.message,
+            first,
+            socket.mark_flow(&request.flow),
+        );
+    }
 }
 
 /// Whether a party with TLS changes its session in the clear. It may still end the dialog so.

@@ -60,9 +60,10 @@ impl RouteSet {
                         (Some(opened), None) => token = Some(opened),
                         // A spiral through an element that has not stayed in the path.
                         (Some(opened), Some(first)) if first.leads_to(&opened) => {
-                            let RouteToken { sender, sender_flow, .. } = *first;
+                            let RouteToken { sender, sender_flow, sender_reach, .. } = *first;
                             *first = opened;
                             (first.sender, first.sender_flow) = (sender, sender_flow);
+                            first.sender_reach = sender_reach;
                         }
                         (None, _) if is_ours() => return Err(RouteFault::Forged),
                         (_, _) => break,

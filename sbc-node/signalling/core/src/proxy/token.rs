@@ -73,6 +73,7 @@ enum Purpose {
     Trace = 9,
     Host = 10,
     Repeat = 11,
+    Party = 12,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -127,6 +128,7 @@ pub(super) struct RouteToken {
     pub(super) sender: TrunkMark,
     /// `None` in a Path.
     pub(super) sender_flow: Option<FlowMark>,
+    pub(super) sender_reach: Reach,
     pub(super) receiver: Party,
     pub(super) is_stateless: bool,
     is_from_caller: bool,
@@ -333,6 +335,13 @@ impl Signer {
         u32::from_be_bytes(head(&self.hash(Purpose::Loop, &texts, &[]).to_be_bytes()))
     }
 
+    /// A secret number for the party that has begun the dialog of a request on this flow.
+    pub(super) fn party_print(&self, request: &Message, flow: &FlowMark) -> u64 {
+        let mut fields = Fields::new();
+        put_flow(&mut fields, flow);
+        self.hash(Purpose::Party, &[call_id(request)], &fields)
+    }
+
     /// The number in the To tag of the proxy's own responses. The ACK of one has the same.
     pub(super) fn tag(&self, request: &Message) -> u64 {
         self.hash(Purpose::Tag, &[request.branch(), call_id(request)], &[])
@@ -442,6 +451,7 @@ impl Signer {
             let path = RouteToken {
                 sender,
                 sender_flow: None,
+                sender_reach: Reach::Source,
                 receiver: first,
                 is_stateless,
                 is_from_caller: false,
@@ -467,6 +477,7 @@ impl Signer {
         Some(RouteToken {
             sender: sender.trunk,
             sender_flow: Some(sender.flow),
+            sender_reach: sender.reach,
             receiver,
             is_stateless,
             is_from_caller,

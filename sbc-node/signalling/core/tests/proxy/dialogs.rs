@@ -1,7 +1,7 @@
 //! Requests inside dialogs: Record-Route (RFC 5658), strict routers, transports and next hops.
 
 use sbc_core::contract::{Destination, Input};
-use sbc_core::net::{DomainId, Flow, SendError, Target, Transport};
+use sbc_core::net::{ConnId, DomainId, Flow, SendError, Target, Transport};
 use sbc_core::routing::RouteTarget;
 use sbc_core::sip::HeaderName;
 
@@ -252,4 +252,33 @@ fn a_caller_is_reached_at_the_port_that_it_has_named_itself_and_at_no_other() {
     let (mut w, flow) = (World::new(), udp([192, 0, 2, 1], 40_000));
     let (_, callee) = w.call(flow, &Text::request("INVITE", flow).replace(":40000", ":5080"));
     assert_eq!(w.in_dialog(&callee, "BYE", 1).one("BYE>carrier").flow.remote.port(), 5080);
+}
+
+#[test]
+fn a_dialog_follows_a_party_that_is_bound_to_its_flow() {
+    let (tcp, tls) = (connected(PHONE, Transport::Tcp), connected(PHONE, Transport::Tls));
+    let reconnected = |flow| Flow { conn: Some(ConnId(8)), ..flow };
+    let elsewhere = udp([198, 51, 100, 8], 5060);
+    for (first, next, follows) in [
+        (PHONE, udp([198, 51, 100, 7], 40_002), true),
+        (PHONE, elsewhere, true),
+        (PHONE, tcp, true),
+        (tls, reconnected(tls), true),
+        (tls, PHONE, false),
+        (CARRIER, udp([192, 0, 2, 2], 5060), false),
+    ] {
+        for is_stateless in [false, true] {
+            let mut w = World::with(|setup| setup.options().stateless = is_stateless);
+            let (mut caller, callee) = w.call(first, &Text::request("INVITE", first));
+            let (_, other) = w.call(first, &Text::request("INVITE", first).numbered(1));
+            caller.flow = next;
+            w.in_dialog(&caller, "UPDATE", 2).is("UPDATE>app1");
+            let expected = if follows { next } else { first };
+            assert_eq!(w.in_dialog(&callee, "INFO", 1).0[0].flow, expected);
+            assert_eq!(w.in_dialog(&other, "INFO", 2).0[0].flow, first);
+            caller.flow = first;
+            w.in_dialog(&caller, "UPDATE", 3).is("UPDATE>app1");
+            assert_eq!(w.in_dialog(&callee, "BYE", 3).0[0].flow, first);
+        }
+    }
 }

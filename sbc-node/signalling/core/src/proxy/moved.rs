@@ -1,0 +1,58 @@
+//! Parties of dialogs that are bound to a flow, and have changed it: by a new network, NAT port or connection.
+//!
+//! A Record-Route cannot change, so only this node knows. The table has a fixed size.
+
+use super::recent::place_of;
+use super::token::{FlowMark, Signer};
+use crate::sip::Message;
+
+/// A party replaces an earlier one with the same place, which the token then leads to its first flow again.
+const PLACES: usize = 1 << 14;
+
+/// The print of each party, and its last flow. Empty until the first one moves.
+#[derive(Default)]
+pub(super) struct MovedParties(Vec<Option<(u64, FlowMark)>>);
+
+impl MovedParties {
+    /// A request has come by `flow` from the party whose token has `first`.
+    pub(super) fn note(
+        &mut self,
+        signer: &Signer,
+        request: &Message,
+        first: &FlowMark,
+        flow: FlowMark,
+    ) {
+        // A dialog never loses TLS.
+        if first.transport.is_secure() && !flow.transport.is_secure() {
+            return;
+        }
+        let has_moved = flow != *first;
+        if has_moved {
+            self.0.resize(PLACES, None);
+        } else if self.0.is_empty() {
+            return;
+        }
+        let print = signer.party_print(request, first);
+        let Some(place) = self.0.get_mut(place_of(print, PLACES)) else { return };
+        if has_moved {
+            *place = Some((print, flow));
+        } else {
+            place.take_if(|(own, _)| *own == print);
+        }
+    }
+
+    /// The last flow of the party whose token has `first`, if that is another one.
+    pub(super) fn flow(
+        &self,
+        signer: &Signer,
+        request: &Message,
+        first: &FlowMark,
+    ) -> Option<FlowMark> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let print = signer.party_print(request, first);
+        let (own, flow) = (*self.0.get(place_of(print, PLACES))?)?;
+        (own == print).then_some(flow)
+    }
+}
