@@ -111,15 +111,14 @@ pub(super) fn learn(cx: &mut Cx<'_>, flow: &Flow, credentials: Credentials, resp
     if !cx.routing.identify(flow).is_some_and(|trunk| trunk.is_open()) {
         return;
     }
-    let source = flow.remote.ip();
+    let name = if is_register { response.to() } else { response.from() };
+    let user = name.ok().and_then(|name| name.uri().ok()?.user()).unwrap_or("");
     if let Some(until) = until {
-        guard.auth_succeeded(source);
-        guard.registered(cx.now, flow, until);
+        guard.logged_in(cx.now, flow, user, until);
     } else if status == 404 {
-        let user = response.to().ok().and_then(|to| to.uri().ok()?.user());
-        guard.unknown_user(cx.now, source, user.unwrap_or(""));
+        guard.unknown_user(cx.now, flow.remote.ip(), user);
     } else if refused_credentials(response).is_some_and(|name| credentials.has(name)) {
-        guard.auth_failed(cx.now, source);
+        guard.credentials_refused(cx.now, flow, user);
     }
 }
 

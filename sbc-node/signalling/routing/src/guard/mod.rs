@@ -487,6 +487,26 @@ impl Guard {
         self.stripe(flow.remote.ip()).users.add(now, flow, until);
     }
 
+    /// A registrar behind the proxy has accepted `user` over this flow, until `until`.
+    pub fn logged_in(&self, now: Instant, flow: &Flow, user: &str, until: Instant) {
+        self.auth_succeeded(flow.remote.ip());
+        self.registered(now, flow, until);
+        self.stripe(flow.remote.ip()).logins.add(now, self.login(flow, user), until);
+    }
+
+    /// A server behind the proxy has refused the credentials of `user`. If that one is logged in, only its
+    /// nonce was old: many servers do not say so by `stale`.
+    pub fn credentials_refused(&self, now: Instant, flow: &Flow, user: &str) {
+        let is_logged_in = self.stripe(flow.remote.ip()).logins.has(now, self.login(flow, user));
+        if !is_logged_in {
+            self.auth_failed(now, flow.remote.ip());
+        }
+    }
+
+    fn login(&self, flow: &Flow, user: &str) -> u64 {
+        self.hasher.hash_one((flow.remote, flow.transport, user))
+    }
+
     /// Counts a new call of `user` (a trunk's name or an address of record) to `number`, and
     /// returns the finding of the fraud profiles. Whatever the finding, the call is counted until
     /// [`Guard::call_ended`].

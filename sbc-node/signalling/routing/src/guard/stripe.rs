@@ -14,6 +14,7 @@ pub(super) struct Stripe {
     pub(super) pike: Pike,
     pub(super) dictionary: Dictionary,
     pub(super) users: UserFlows,
+    pub(super) logins: Logins,
     /// The configuration before its bounds were divided among the stripes.
     configured: (PikeConfig, DictionaryConfig),
 }
@@ -25,6 +26,7 @@ impl Stripe {
             pike: Pike::new(pike(config, count), now),
             dictionary: Dictionary::new(dictionary(config, count)),
             users: UserFlows::new(config.user_allowance, MAX_FLOWS.div_ceil(count)),
+            logins: Logins { max: MAX_FLOWS.div_ceil(count), until: HashMap::new() },
             configured: (config.pike, config.dictionary),
         }
     }
@@ -108,6 +110,29 @@ impl UserFlows {
             *full_at = next;
         }
         fits
+    }
+}
+
+/// The users that a registrar behind the proxy has accepted, each by a hash with its flow. If the table is
+/// full, new ones are not noted.
+#[derive(Debug)]
+pub(super) struct Logins {
+    max: usize,
+    until: HashMap<u64, Instant>,
+}
+
+impl Logins {
+    pub(super) fn add(&mut self, now: Instant, login: u64, until: Instant) {
+        if self.until.remove(&login).is_none() && self.until.len() >= self.max {
+            self.until.retain(|_, end| *end > now);
+        }
+        if self.until.len() < self.max {
+            self.until.insert(login, until);
+        }
+    }
+
+    pub(super) fn has(&self, now: Instant, login: u64) -> bool {
+        self.until.get(&login).is_some_and(|until| *until > now)
     }
 }
 
