@@ -200,7 +200,7 @@ fn offers_and_answers_between_differently_protected_trunks() {
 }
 
 /// A registration, a call to the phone and a call from it, each message with the digit of its sender.
-fn through_a_proxy() -> [Vec<String>; 3] {
+fn through_a_proxy() -> [Vec<String>; 5] {
     let message = |start: &str, method: &str, via: &str, to: &str, more: &str| {
         format!(
             "{start}\r\nVia: {via}\r\nFrom: <sip:a@x>;tag=1\r\nTo: <sip:b@x>{to}\r\nCall-ID: c\r\n\
@@ -235,6 +235,24 @@ fn through_a_proxy() -> [Vec<String>; 3] {
             response(2, 180, "INVITE"),
             request(0, "CANCEL", 1, "", "Reason: SIP;cause=200\r\n"),
             request(0, "CANCEL", 2, "", ""),
+        ],
+        // The phone and a server name other ports of each other.
+        vec![
+            request(0, "INVITE", 1, "", ""),
+            "!".to_owned(),
+            response(1, 180, "INVITE").replace("$V", "$V, SIP/2.0/UDP 198.51.100.7:6379"),
+            request(0, "INFO", 2, ";tag=2", "Route: $R\r\n")
+                .replace("b@192.0.2.66", "10.0.0.1:6379"),
+            request(0, "BYE", 3, ";tag=2", "Route: $R, <sip:10.0.0.2:6379;lr>\r\n"),
+            request(1, "BYE", 4, ";tag=1", "Route: $R, <sip:198.51.100.7:6379;lr>\r\n"),
+        ],
+        vec![
+            request(0, "INVITE", 1, "", ""),
+            "!".to_owned(),
+            response(1, 487, "INVITE"),
+            response(2, 180, "INVITE"),
+            response(2, 200, "INVITE"),
+            request(0, "CANCEL", 1, "", ""),
         ],
     ]
 }

@@ -16,11 +16,14 @@ use crate::routing::{
 };
 use crate::servers::Server;
 use crate::shard::Core;
-use crate::sip::{self, HeaderName, Limits};
+use crate::sip::{self, HeaderName, Limits, Message};
 
 const PROXY: [u8; 4] = [203, 0, 113, 9];
 /// The phone, and the two peers of the trunk that its requests go to.
-const PARTIES: [[u8; 4]; 3] = [[198, 51, 100, 7], [10, 0, 0, 1], [10, 0, 0, 2]];
+const PARTIES: [([u8; 4], u16); 3] =
+    [([198, 51, 100, 7], 40_000), ([10, 0, 0, 1], 5070), ([10, 0, 0, 2], 5070)];
+/// In the place of a sender: another node takes over.
+const TAKEOVER: u8 = b'!';
 const MESSAGES_MAX: usize = 16;
 /// A fuzzer cannot guess a signature, so these words stand for the proxy's last values of a header.
 const WORDS: [(&str, HeaderName); 3] =
@@ -31,9 +34,9 @@ fn config(now: Instant, choice: u8) -> Config {
     let interface =
         Interface { mode: Mode::Proxy, ..fixtures::interface(0, "edge", vec![listener]) };
     let trunk = |name| TrunkConfig { mode: Mode::Proxy, ..TrunkConfig::new(name, InterfaceId(0)) };
-    let peer = |ip: &[u8; 4]| Peer {
+    let peer = |(ip, port): &([u8; 4], u16)| Peer {
         host: IpAddr::from(*ip).to_string().into(),
-        port: Some(5060),
+        port: Some(*port),
         transport: None,
     };
     let anybody =
@@ -66,17 +69,46 @@ struct Run {
     now: Instant,
     /// The values for [`WORDS`].
     values: [String; 3],
+    /// The addresses at which senders have asked for responses: their host, and the port of their Via.
+    in_via: Vec<SocketAddr>,
+    /// The same with the port of their Contact.
+    in_contact: Vec<SocketAddr>,
 }
 
 impl Run {
+    /// Notes the ports that the sender of a request names for itself.
+    fn note_ports(&mut self, source: IpAddr, data: Bytes) {
+        let Some(request) = sip::salvage(data, &Limits::NONE) else { return };
+        let Ok(via) = request.via() else { return };
+        self.in_via.push((source, via.port.unwrap_or(5060)).into());
+        let contact = request.contact().ok().flatten().and_then(|it| it.uri().ok()?.port());
+        self.in_contact.extend(contact.map(|port| SocketAddr::new(source, port)));
+    }
+
+    /// The promise of "Destinations" in `proxy-rules.md`.
+    fn may_go_to(&self, to: SocketAddr, is_request: bool) -> bool {
+        let [phone, servers @ ..] = PARTIES.map(SocketAddr::from);
+        if to == phone || servers.contains(&to) {
+            return true;
+        }
+        if !is_request {
+            return self.in_via.contains(&to);
+        }
+        let is_server = |address: &SocketAddr| servers.iter().any(|it| it.ip() == address.ip());
+        let mut named = self.in_via.iter().chain(&self.in_contact).filter(|it| is_server(it));
+        is_server(&to)
+            && (matches!(to.port(), 5060 | 5061) || named.any(|it| it.port() == to.port()))
+    }
+
     fn feed(&mut self, input: Input) {
         self.core.handle(self.now, input, &mut self.anchor);
         while let Some(output) = self.core.poll() {
             match output {
                 Output::Transmit(sent) => {
                     let to = Server::at(&sent.dest).addr;
-                    assert!(PARTIES.iter().any(|ip| to.ip() == IpAddr::from(*ip)), "sent to {to}");
-                    self.read(sent.data);
+                    let message = sip::parse(sent.data, &Limits::NONE).expect("it parses");
+                    assert!(self.may_go_to(to, message.is_request()), "{message:?} to {to}");
+                    self.read(&message);
                 }
                 Output::Resolve { id, .. } => {
                     let input = Input::Resolved { id, result: Err(ResolveError::NotFound) };
@@ -88,8 +120,7 @@ impl Run {
         }
     }
 
-    fn read(&mut self, data: Bytes) {
-        let message = sip::parse(data, &Limits::NONE).expect("the proxy's message parses");
+    fn read(&mut self, message: &Message) {
         if !message.is_request() {
             return;
         }
@@ -104,15 +135,25 @@ impl Run {
 }
 
 /// Messages between bytes of the value 1, each after a byte that chooses its sender. The very first byte
-/// chooses the kind of route. All that the proxy sends is well-formed and goes to these senders, and its
-/// tables are empty in the end.
+/// chooses the kind of route. All that the proxy sends is well-formed and goes to these senders at their
+/// own ports, and its tables are empty in the end.
 pub fn fuzz_proxy(now: Instant, data: &[u8]) {
     let Some((&choice, data)) = data.split_first() else { return };
-    let core = Core::new(Arc::new(config(now, choice)), [1; 32], WallClock::new(now, 0));
-    let mut run =
-        Run { core, anchor: FakeAnchor::stateless(Vec::new()), now, values: Default::default() };
+    let node = || Core::new(Arc::new(config(now, choice)), [1; 32], WallClock::new(now, 0));
+    let mut run = Run {
+        core: node(),
+        anchor: FakeAnchor::stateless(Vec::new()),
+        now,
+        values: Default::default(),
+        in_via: Vec::new(),
+        in_contact: Vec::new(),
+    };
     for step in data.split(|byte| *byte == 1).take(MESSAGES_MAX) {
         let Some((&sender, text)) = step.split_first() else { continue };
+        if sender == TAKEOVER {
+            run.core = node();
+            continue;
+        }
         let mut text = text.to_vec();
         for (value, (word, _)) in run.values.iter().zip(WORDS) {
             if let Some(at) = memchr::memmem::find(&text, word.as_bytes()) {
@@ -123,10 +164,12 @@ pub fn fuzz_proxy(now: Instant, data: &[u8]) {
             interface: InterfaceId(0),
             transport: Transport::Udp,
             local: (PROXY, 5060).into(),
-            remote: SocketAddr::from((PARTIES[usize::from(sender) % PARTIES.len()], 5060)),
+            remote: PARTIES[usize::from(sender) % PARTIES.len()].into(),
             conn: None,
         };
-        run.feed(Input::Message { flow, data: text.into() });
+        let data = Bytes::from(text);
+        run.note_ports(flow.remote.ip(), data.clone());
+        run.feed(Input::Message { flow, data });
     }
     // A longer step would be a stall, after which a BYE is repeated for its whole time again.
     for _ in 0..200 {

@@ -1,19 +1,31 @@
 //! Generated forgeries of Via, Route and tokens. Nothing may go to a third address, and no table may keep
 //! anything.
 
+use std::collections::HashSet;
+use std::net::SocketAddr;
+
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sbc_core::contract::{Input, Output};
 use sbc_core::net::{Flow, SendError, Target, Transport};
-use sbc_core::sip::HeaderName;
+use sbc_core::sip::{self, HeaderName, Limits};
 
 use crate::text::{Dialog, Text};
 use crate::world::{APP1, APP2, APP3, CARRIER, PHONE, Sent, World, connected, invite};
 
 const SEEDS: u64 = 60;
 const STEPS: usize = 60;
-/// Neither a trunk that a route leads to nor a sender has these.
-const THIRD: [&str; 5] = ["10.6.6.6", "10.0.1.1", "192.0.2.99", "[2001:db8::6]", "third.example"];
+/// Neither a trunk that a route leads to nor a sender has these hosts, or these ports.
+const THIRD: [&str; 8] = [
+    "10.6.6.6",
+    "10.0.1.1",
+    "192.0.2.99",
+    "[2001:db8::6]",
+    "third.example",
+    "10.0.0.1:6379",
+    "192.0.2.1:6379",
+    "198.51.100.7:6379",
+];
 const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// A text with another character at one place.
@@ -84,7 +96,7 @@ impl Forger {
             self.values.extend(sent.header(name).map(str::to_owned));
         }
         if method != "ACK" {
-            let status = self.pick(&[100, 180, 200, 200, 302, 401, 486, 503, 603]);
+            let status = self.pick(&[100, 180, 200, 200, 302, 401, 486, 487, 503, 603]);
             self.genuine.push((sent.flow, sent.response(status)));
         }
         if let Some(path) = sent.header(HeaderName::Path) {
@@ -149,6 +161,8 @@ fn play(seed: u64) -> u64 {
         forger.genuine.push((flow, Text(text.0.replace("INVITE", "CANCEL"))));
     }
     let mut seen = 0;
+    // The ports at which senders have asked for their responses.
+    let mut asked: HashSet<SocketAddr> = HashSet::new();
     for _ in 0..STEPS {
         sent[seen..].iter().for_each(|sent| forger.learn(sent));
         seen = sent.len();
@@ -158,6 +172,11 @@ fn play(seed: u64) -> u64 {
         }
         if forger.rng.random_bool(0.1) {
             flow = forger.pick(&[CARRIER, PHONE, APP1, APP2]);
+        }
+        if let Some(request) = sip::salvage(text.0.clone().into(), &Limits::NONE)
+            && let Some(port) = request.via().ok().and_then(|via| via.port)
+        {
+            asked.insert(SocketAddr::new(flow.remote.ip(), port));
         }
         let step = w.send(flow, &text).0;
         if let Some(last) = step.last().filter(|last| last.transmit.token.is_some())
@@ -188,9 +207,12 @@ fn play(seed: u64) -> u64 {
                 trunk.config.sources.iter().any(|source| source.net.contains(ip))
             });
         assert!(is_party || is_carrier, "seed {seed}: {}", sent.text().0);
-        if sent.is_request() && [APP1, APP2, APP3].iter().any(|flow| flow.remote.ip() == ip) {
-            assert!(matches!(sent.flow.remote.port(), 5060 | 5061), "seed {seed}: {:?}", sent.flow);
-        }
+        let to = sent.flow.remote;
+        let has_port = outside.iter().any(|flow| flow.remote == to)
+            || (matches!(to.port(), 5060 | 5061) && ip != PHONE.remote.ip())
+            || (is_carrier && to.port() == 50_000)
+            || (!sent.is_request() && (to.port() == 5060 || asked.contains(&to)));
+        assert!(has_port, "seed {seed}: to {to}: {}", sent.text().0);
     }
     sent.iter().filter(|sent| sent.is_request() && sent.to_tag().is_some()).count() as u64
 }
