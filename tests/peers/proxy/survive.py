@@ -13,7 +13,7 @@ from sip import Agent, Side, expect, like
 
 OUTSIDE, INSIDE = "10.1.0.100", "10.2.0.100"
 ROUTES = ["hashed", "turns", "stateless", "parallel"]
-FATES = ["caller hangs up", "callee hangs up", "answered", "busy", "cancelled"]
+FATES = ["caller hangs up", "callee hangs up", "answered", "one is busy", "busy", "cancelled"]
 
 caller = Agent("10.1.0.10", namespace=sys.argv[1])
 callees = [Agent("10.2.0.10", port, sys.argv[2]) for port in (5061, 5062)]
@@ -59,22 +59,39 @@ class Call:
         got = through(caller, ack, [callee])[1]
         assert got.branches[0] == self.ringing[callee].branches[0], f"the ACK of another INVITE:\n{got}"
 
+    def fail_branch(self, callee, status):
+        """The proxy acknowledges the failure of one parallel branch itself."""
+        invite = self.ringing.pop(callee)
+        ack = through(callee, invite.response(status, callee.address), [callee], like(invite, method="ACK"))[1]
+        assert (ack.uri, ack.branches[0]) == (invite.uri, invite.branches[0]), f"not for {invite}:\n{ack}"
+
+    def accept_cancel(self, callee, got):
+        invite = self.ringing[callee]
+        assert (got.uri, got.branches[0]) == (invite.uri, invite.branches[0]), f"not for {invite}:\n{got}"
+        send(callee, got.response(200, callee.address))
+
     def cancel(self):
         cancel = self.invite.sibling("CANCEL")
-        for callee, invite in self.ringing.items():
-            got = through(caller, cancel, [callee])[1]
-            assert (got.uri, got.branches[0]) == (invite.uri, invite.branches[0]), f"not for {invite}:\n{got}"
-            send(callee, got.response(200, callee.address))
+        for callee in self.ringing:
+            self.accept_cancel(*through(caller, cancel, [callee]))
         expect("the answer to the CANCEL", [caller], like(cancel, 200))
         self.fail(self.callee, 487)
 
     def go_on(self):
         if self.fate == "cancelled":
             return self.cancel()
+        others = [callee for callee in self.ringing if callee is not self.callee]
+        if "busy" in self.fate:
+            for callee in others:
+                self.fail_branch(callee, 486)
         if self.fate == "busy":
             return self.fail(self.callee, 486)
-        if self.fate == "answered":
+        if "hangs up" not in self.fate:
             self.answer()
+        if self.fate == "answered":
+            for callee in others:
+                self.accept_cancel(*expect("the CANCEL of a fork", [callee], like(self.invite, method="CANCEL")))
+                self.fail_branch(callee, 487)
         near, far = self.sides[::-1] if self.fate == "callee hangs up" else self.sides
         for method in ["INVITE", "BYE"]:
             got = through(near.agent, near.request(method), [far.agent])[1]

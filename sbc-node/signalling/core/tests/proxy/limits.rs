@@ -8,8 +8,7 @@ use sbc_core::guard::{Overload, OverloadConfig};
 use sbc_core::routing::Number;
 use sbc_core::sip::HeaderName;
 
-use crate::text::Text;
-use crate::world::{CARRIER, PHONE, World, invite};
+use crate::world::{CARRIER, World, invite};
 
 #[test]
 fn max_cps_diverts_at_a_target_and_refuses_at_the_source() {
@@ -77,18 +76,4 @@ fn full_tables_refuse_at_once_and_keep_room_for_dialogs() {
         assert!(stats.transactions <= 80 && stats.open_requests <= 40 && stats.overloaded >= 60);
         w.in_dialog(&caller, "BYE", 2).is("BYE>app1");
     }
-}
-
-#[test]
-fn the_requests_of_a_stranger_are_not_multiplied() {
-    let mut w = World::new();
-    let text = Text::request("INVITE", PHONE);
-    let sent = w.send(PHONE, &text).one("INVITE>app1");
-    w.reply(&sent, 407).is("ACK>app1 407>phone");
-    w.wait_ms(5_000).is("");
-    w.send(PHONE, &text).is("407>phone");
-    for n in 0..100 {
-        w.send(PHONE, &text.numbered(n).replace("INVITE", "ACK")).is("ACK>app1 ACK>app2 ACK>app3");
-    }
-    w.send(PHONE, &text.numbered(100).cancel()).is("481>phone");
 }

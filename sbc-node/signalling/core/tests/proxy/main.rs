@@ -3,8 +3,10 @@
 mod dialogs;
 mod forgery;
 mod forks;
+mod inherited;
 mod limits;
 mod loops;
+mod open_trunks;
 mod path;
 mod requests;
 mod stateless;

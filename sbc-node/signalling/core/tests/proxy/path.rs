@@ -1,10 +1,8 @@
 //! Phones behind the proxy: Path (RFC 3327), Outbound (RFC 5626) and the guard.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_core::contract::Output;
-use sbc_core::guard::{Guard, GuardConfig};
 use sbc_core::net::{Flow, SendError, Transport};
 use sbc_core::sip::HeaderName;
 
@@ -112,29 +110,4 @@ fn rfc5626_5_3_2_a_caller_with_ob_keeps_its_flow() {
     let text = Text::request("INVITE", CARRIER).with("Contact: <sip:192.0.2.2;ob>");
     let (_, callee) = w.call(CARRIER, &text);
     w.in_dialog(&callee, "BYE", 1).is("BYE>carrier");
-}
-
-#[test]
-fn wrong_passwords_at_the_registrar_ban_a_stranger_but_no_trunk() {
-    for is_stateless in [false, true] {
-        let mut w = World::with(|setup| setup.options().stateless = is_stateless);
-        let guard = Arc::new(Guard::new(GuardConfig::default(), w.now));
-        w.configure(|config| config.guard = Some(guard.clone()));
-        let attempts =
-            |w: &mut World, flow: Flow, first: usize, challenge: &str, credentials: &str| {
-                for n in first..first + 25 {
-                    let text = Text::request("REGISTER", flow).numbered(n).with(credentials);
-                    let sent = w.send(flow, &text).0.remove(0);
-                    let header =
-                        format!("WWW-Authenticate: Digest realm=\"r\", nonce=\"n\"{challenge}");
-                    w.send(sent.flow, &sent.response(401).with(&header));
-                }
-            };
-        attempts(&mut w, CARRIER, 0, "", "Authorization: Digest x");
-        attempts(&mut w, PHONE, 100, "", "Subject: no credentials");
-        attempts(&mut w, PHONE, 200, ", stale=true", "Authorization: Digest x");
-        assert_eq!(guard.banned(), 0);
-        attempts(&mut w, PHONE, 300, "", "Authorization: Digest x");
-        assert!(!w.core.accepts_data(w.now, &PHONE) && w.core.accepts_data(w.now, &CARRIER));
-    }
 }

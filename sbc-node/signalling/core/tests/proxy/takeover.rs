@@ -133,7 +133,8 @@ fn a_request_from_an_address_of_another_node_gets_no_transaction() {
 #[test]
 fn tokens_and_branches_never_change() {
     const VIA: &str = "SIP/2.0/UDP 10.0.0.9:5060;branch=z9hG4bK4edd33727fd01ea1954e6f05;rport;\
-                       pxy=EAD3jwRZwAACARPEsNnKPbivo5WiLuih5FJH_U6MToaXkg";
+                       pxy=EAD3jwRZwAACARPEsNnKPbivo5WiLuih5FKBjUfFuAClfCY";
+    const WITHOUT_SIBLINGS: &str = "EAD3jwRZwAACARPEsNnKPbivo5WiLuih5FJH_U6MToaXkg";
     const ROUTE: &str =
         "<sip:EAD3jwRZwAACARPESsMcjkF2AQDFlTBbCgAAARPEsNnKPbivAirV_YPreT33@10.0.0.9:5060;lr>";
     const PATH: &str =
@@ -149,6 +150,8 @@ fn tokens_and_branches_never_change() {
     ];
     assert_eq!(texts.map(|text| text.expect("a header")), [VIA, ROUTE, PATH]);
     w.take_over();
+    let token = call.via().expect("Via").params.get("pxy").expect("a token");
+    w.send(APP1, &call.response(180).replace(token, WITHOUT_SIBLINGS)).is("180>carrier");
     w.reply(&call, 200).is("200>carrier");
     w.in_dialog(&Dialog::of_callee(&call, APP1), "BYE", 1).is("BYE>carrier");
     w.send(APP1, &Text::request("INVITE", APP1).with(&format!("Route: {PATH}"))).is("INVITE>phone");
