@@ -93,7 +93,7 @@ mod clusters {
 
     use sbc_kit::command::{outcome, run};
     use sbc_kit::until;
-    use sbc_tests::node::Node;
+    use sbc_tests::node::{Node, PATIENT};
 
     use super::peers::{Fate, Peers};
     use super::*;
@@ -253,7 +253,9 @@ mod clusters {
         if !can_make_namespaces("a further cell") {
             return;
         }
-        let mut fleet = Fleet::start(Shape::Template, &[1, 3, 3], 1, TRUNKS);
+        // The harness adds this section only to the nodes' own files.
+        let shared = format!("{TRUNKS}{PATIENT}");
+        let mut fleet = Fleet::start(Shape::Template, &[1, 3, 3], 1, &shared);
         let _callee = fleet.callee("uas-ring-answer.xml", "-d 0");
         let load = fleet.load(20, Duration::from_secs(3_600));
         let is_busy = |node: &Node| node.metric("sbc_calls_answered_total", "") > 5;

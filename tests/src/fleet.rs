@@ -231,7 +231,8 @@ listen = "udp://{address}:5090"
         self.clusters.push(self.start_cluster(self.cells));
         self.list_nodes();
         std::fs::write(self.dir.path().join("shared.toml"), self.document()).expect("a document");
-        run(&mut self.sbcctl("config apply shared.toml --watch 0"));
+        // Within this time, the new nodes take the front for down.
+        run(&mut self.sbcctl("config apply shared.toml --watch 4s"));
         self.wait_for_cells();
     }
 

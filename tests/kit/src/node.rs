@@ -26,7 +26,7 @@ const SOCKET: &str = "sbc.sock";
 
 /// Raises the overload limits. On a machine shared with other tests, a node that waits for the CPU
 /// would otherwise refuse a call now and then.
-const PATIENT: &str = "\n[overload]\ndelay-low = \"2s\"\ndelay-high = \"20s\"\n";
+pub const PATIENT: &str = "\n[overload]\ndelay-low = \"2s\"\ndelay-high = \"20s\"\n";
 
 /// `sbcctl cluster init` for a node that would first listen for the members of an earlier cluster,
 /// which takes seconds.

@@ -85,13 +85,11 @@ pub(super) async fn run(mut rollout: Rollout, options: Apply, dry_run: bool) -> 
     let order = Order::Apply { request, file: options.file.display().to_string() };
     let result = async {
         rollout.plan(&order, true).await?;
-        if !options.accept_losses {
-            check_new_cells(&rollout, &document).await?;
-        }
+        let new_cells = new_cells(&rollout, &document, options.accept_losses).await?;
         if dry_run || rollout.steps.iter().all(|step| step.state == State::Unchanged) {
             return Ok(());
         }
-        let watch = Watch::begin(&rollout, options.accept_alarms).await?;
+        let watch = Watch::begin(&rollout, new_cells, options.accept_alarms).await?;
         match change_all(&mut rollout, &order, &pace, watch).await {
             Ok(()) => confirm_all(&mut rollout).await,
             Err(cause) => take_back_all(&mut rollout, cause).await,
@@ -101,9 +99,15 @@ pub(super) async fn run(mut rollout: Rollout, options: Apply, dry_run: bool) -> 
     rollout.finish(result, if dry_run { &[] } else { &[Part::Document] }).await
 }
 
-/// A cell that the document adds to a front needs all that is provisioned there. Its own plan cannot show
-/// that, because it has no past calls to miss.
-async fn check_new_cells(rollout: &Rollout, document: &Document) -> Done {
+/// The cells that the document adds to a front.
+///
+/// Each needs all that is provisioned there. Its own plan cannot show that, because it has no past calls to miss.
+async fn new_cells(
+    rollout: &Rollout,
+    document: &Document,
+    accept_losses: bool,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut new = BTreeSet::new();
     for front in rollout.steps.iter().filter(|step| step.link.cell.is_front) {
         let trunks = front.link.ask(ANSWER_WITHIN, drain::trunks).await;
         let trunks = trunks.map_err(|failure| front.failure(failure))?;
@@ -112,8 +116,9 @@ async fn check_new_cells(rollout: &Rollout, document: &Document) -> Done {
         };
         for Step { cell, digests, .. } in rollout.steps.iter().filter(is_new) {
             let mut parts = [Part::Provisioned, Part::Numbers, Part::BlockedCallers].into_iter();
-            if let Some(part) =
-                parts.find(|part| part.digest(digests) != part.digest(&front.digests))
+            let differing = parts.find(|part| part.digest(digests) != part.digest(&front.digests));
+            if let Some(part) = differing
+                && !accept_losses
             {
                 return Err(Failure::Refused(format!(
                     "calls would be lost (--accept-losses permits that): the new cell {cell} does not have the {} of {}",
@@ -121,9 +126,10 @@ async fn check_new_cells(rollout: &Rollout, document: &Document) -> Done {
                     front.cell
                 )));
             }
+            new.insert(cell.clone());
         }
     }
-    Ok(())
+    Ok(new)
 }
 
 /// Minutes may lie between the plan of a cell and its change. `parent` would also refuse provisioning.
@@ -278,11 +284,17 @@ async fn take_back(step: &mut Step, reason: &str) -> Done {
 struct Watch {
     /// Cell, node and id.
     known: BTreeSet<(String, String, String)>,
+    /// The front refuses their probes and registrations until it has changed. Its own alarms about them count.
+    new_cells: BTreeSet<String>,
     accepts_alarms: bool,
 }
 
 impl Watch {
-    async fn begin(rollout: &Rollout, accepts_alarms: bool) -> Result<Watch, Failure> {
+    async fn begin(
+        rollout: &Rollout,
+        new_cells: BTreeSet<String>,
+        accepts_alarms: bool,
+    ) -> Result<Watch, Failure> {
         // An interrupted run may have caused the alarms that began after its first change.
         let waiting = rollout.steps.iter().filter(|step| step.state == State::Unconfirmed);
         let changed = waiting.filter_map(|step| compare::waiting(&step.digests));
@@ -292,7 +304,7 @@ impl Watch {
             let old = alarms.into_iter().filter(|alarm| alarm.began_ms < since_ms);
             known.extend(old.map(|alarm| (step.cell.clone(), alarm.node, alarm.id)));
         }
-        Ok(Watch { known, accepts_alarms })
+        Ok(Watch { known, new_cells, accepts_alarms })
     }
 
     /// Looks at least once.
@@ -311,6 +323,9 @@ impl Watch {
     async fn look(&mut self, rollout: &Rollout) -> Done {
         let mut lines = Vec::new();
         for (Step { cell, .. }, mut alarms) in alarms(rollout).await? {
+            if self.new_cells.contains(cell) {
+                continue;
+            }
             alarms.retain(|it| self.known.insert((cell.clone(), it.node.clone(), it.id.clone())));
             let shown = alarms.iter().take(ALARMS_SHOWN);
             lines.extend(shown.map(|it| format!("{cell}: new alarm on {}: {}", it.node, it.text)));
