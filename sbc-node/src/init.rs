@@ -115,11 +115,14 @@ pub fn run(init: &Init) -> Result<(), String> {
     }
     let mut draft = Draft { examples, ..Draft::default() };
     draft.text = draft.fill(template, &answers);
-    if Path::new(SCHEMA).exists() {
-        draft.text.insert_str(0, &format!("#:schema file://{SCHEMA}\n"));
-    }
+    draft.text.insert_str(0, &schema_line());
     draft.add_all(init, &own)?;
     draft.write(file, "written")
+}
+
+/// The first line of a new configuration; empty without the package.
+fn schema_line() -> String {
+    if Path::new(SCHEMA).exists() { format!("#:schema file://{SCHEMA}\n") } else { String::new() }
 }
 
 /// Adds to a configuration that exists.
@@ -412,7 +415,7 @@ fn cell(
     values.extend([("@cell", name.to_owned()), ("@seeds", seeds.join("\", \""))]);
     key(config, &format!("join-{name}.key"))?;
     let path = cell_file(config, name);
-    create(&path, &CELL.fill(&values))?;
+    create(&path, &(schema_line() + &CELL.fill(&values)))?;
     say!("{}: written; in that cell, it takes the place of sbc.toml", path.display());
     Ok(())
 }

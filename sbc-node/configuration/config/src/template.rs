@@ -347,6 +347,7 @@ pub const TEMPLATES: &[Template] = &[
         name: "fleet",
         about: "a front and two cells of three nodes each, between a PBX and a carrier",
         text: concat!(
+            include_str!("template/fleet-head.toml"),
             include_str!("template/fleet-front.toml"),
             include_str!("template/fleet.toml")
         ),
@@ -387,10 +388,15 @@ pub const WITNESS: Template = Template {
 };
 
 /// The further files of the template `fleet`. They take its answers, and values for `@cell` and `@seeds`.
+/// The opening comment belongs to the shared document, so it is that of the front.
 pub const CELL: Template = Template {
     name: "cell",
     about: "a cell of a fleet",
-    text: concat!(include_str!("template/fleet-cell.toml"), include_str!("template/fleet.toml")),
+    text: concat!(
+        include_str!("template/fleet-head.toml"),
+        include_str!("template/fleet-cell.toml"),
+        include_str!("template/fleet.toml")
+    ),
     ..WITNESS
 };
 

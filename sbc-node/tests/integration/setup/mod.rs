@@ -68,13 +68,11 @@ fn a_fleet_gets_a_file_for_each_cell_with_the_shared_part_of_the_front() {
     assert_eq!(code, 0, "{out}");
     let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
     let front = read("sbc.toml");
-    let shared = &front[front.find("\n[fleet]").unwrap()..];
+    let shared = |text: &str| sbc_config::documents::split(text).ok().unwrap().shared;
     for (name, first) in [("cell-a.toml", 5), ("cell-b.toml", 8)] {
         let text = read(name);
-        assert!(
-            text.ends_with(shared) && text.contains(&format!("seeds = [\"192.0.2.{first}\"")),
-            "{text}"
-        );
+        assert_eq!(shared(&text), shared(&front));
+        assert!(text.contains(&format!("seeds = [\"192.0.2.{first}\"")), "{text}");
         let (code, out, errors) = sbc_node(&["check", dir.path().join(name).to_str().unwrap()]);
         assert_eq!(code, 0, "{out}{errors}");
     }

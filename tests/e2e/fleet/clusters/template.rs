@@ -100,6 +100,9 @@ fn it_carries_calls_and_is_managed_by_one_command_and_one_console() {
     assert_eq!(code, 0, "{out}{errors}");
     assert!(nodes.iter().all(|node| run(&mut node.sbcctl("config show")).contains("incoming")));
 
+    let (code, out, errors) = sbcctl("--fleet fleet.toml config rollback");
+    assert_eq!(code, 0, "{out}{errors}");
+
     let args = "-i 10.1.0.20 -mi 10.1.0.20 -p 5060 -d 0";
     let _callee = Sipp::start(&net.ns("pbx"), dir, "callee", "uas-ring-answer.xml", args);
     wait_listening(&net.ns("pbx"), 5060);
