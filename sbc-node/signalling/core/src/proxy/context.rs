@@ -36,6 +36,8 @@ use crate::transaction::{ClientId, ClientRequest, Large, ServerId};
 
 /// A CANCEL for all targets is repeated for this many T1.
 const BROADCAST_T1: u32 = 8;
+/// The largest request by UDP. A datagram then has room for the seal of a fleet.
+const DATAGRAM_BYTES_MAX: usize = 65_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Manner {
@@ -327,9 +329,11 @@ impl Context {
         let departure = Departure { socket, dest, branch, trunk, reach, hop, breadth, siblings };
         let data = forward::write(directory, &self.request, &departure).ok_or(500_u16)?;
         let large = fork.large(cx, &dest, &data);
-        let is_datagram = large == Large::Udp
-            && !target.transport.is_reliable()
-            && !self.request.flow.transport.is_reliable();
+        let leaves_by_udp = large == Large::Udp && !target.transport.is_reliable();
+        if leaves_by_udp && data.len() > DATAGRAM_BYTES_MAX {
+            return Err(513);
+        }
+        let is_datagram = leaves_by_udp && !self.request.flow.transport.is_reliable();
         match self.manner {
             // The responses go to the node that holds the address, which has no transaction.
             Manner::Stateful(server)

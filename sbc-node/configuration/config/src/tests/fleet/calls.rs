@@ -366,3 +366,14 @@ fn the_key_changes_in_three_steps_without_a_failed_message() {
     lab.hang_up(CARRIER, &first, PBX);
     assert!(lab.nodes.iter().all(|node| node.core.stats().seal_faults == [0; 5]));
 }
+
+#[test]
+fn rfc3261_21_5_14_a_request_that_no_datagram_of_the_link_can_hold_gets_513() {
+    let mut lab = Lab::new(SHARED);
+    let request = lab.request(PBX, "MESSAGE", NUMBERS, "");
+    lab.take(CARRIER, "MESSAGE");
+    let body = format!("Content-Length: 65000\r\n\r\n{}", "x".repeat(65_000));
+    let large = request.replace("Content-Length: 0\r\n\r\n", &body);
+    lab.send(PBX, large.replace("z9hG4bK", "z9hG4bKlarge").replace("call-", "large-"));
+    lab.take(PBX, "SIP/2.0 513");
+}
