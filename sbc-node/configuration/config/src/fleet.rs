@@ -32,6 +32,7 @@ const NO_ANSWER: Duration = Duration::from_secs(2);
 /// The front's timer C. It only frees the state of a cell that has died.
 const RING_TIME: Duration = Duration::from_secs(3 * 3_600);
 const ATTEMPTS: usize = 16;
+const ONE_CORE: &str = "a core registrar with through-front serves only one cell";
 
 /// `[fleet]`
 ///
@@ -291,7 +292,9 @@ fn check_trunks(cx: &mut Context<'_>, file: &raw::File) {
             {
                 cx.dependent(cell.span(), format!("there is no [[fleet.cell]] \"{cell}\""));
             }
-            None if !trunk.register.is_empty() || trunk.smpp.is_some() || is_core => {
+            Some(cell) if is_core => check_core(cx, file, fleet, name, cell),
+            None if is_core => cx.problem(span, format!("{ONE_CORE}: name it in cell")),
+            None if !trunk.register.is_empty() || trunk.smpp.is_some() => {
                 cx.problem(
                     span,
                     "only one cell can register or bind at this trunk: name it in cell",
@@ -299,6 +302,22 @@ fn check_trunks(cx: &mut Context<'_>, file: &raw::File) {
             }
             Some(_) | None => {}
         }
+    }
+}
+
+/// The front gives all calls of a core registrar to the cell of its trunk, which must have their phones.
+fn check_core(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    fleet: &FleetText,
+    trunk: &str,
+    cell: &Spanned<String>,
+) {
+    let others =
+        fleet.cell.iter().map(Spanned::get_ref).filter(|it| it.name.get_ref() != cell.get_ref());
+    let mut domains = others.flat_map(|it| &it.tenants).map(Spanned::get_ref);
+    if let Some(domain) = domains.find(|domain| registrar::is_upstream_of(file, trunk, domain)) {
+        cx.problem(cell.span(), format!("{ONE_CORE}, but \"{domain}\" lives in another"));
     }
 }
 

@@ -217,17 +217,23 @@ pub(super) fn is_upstream(file: &raw::File, trunk: &str) -> bool {
     registrar.is_some_and(|r| r.upstream.iter().any(|u| u.get_ref().trunk == trunk))
 }
 
+/// Whether a trunk leads to the core registrar of a domain.
+pub(super) fn is_upstream_of(file: &raw::File, trunk: &str, domain: &str) -> bool {
+    let all = file.registrar.iter().flat_map(|registrar| &registrar.get_ref().upstream);
+    all.map(Spanned::get_ref).any(|upstream| upstream.trunk == trunk && upstream.has(domain))
+}
+
+impl UpstreamText {
+    fn has(&self, domain: &str) -> bool {
+        self.domains.is_empty() || self.domains.iter().any(|it| it.eq_ignore_ascii_case(domain))
+    }
+}
+
 /// The realms of our own challenges to phones: with tenants, one for each domain. A core registrar
 /// challenges the phones of its domains itself.
 pub(super) fn realms(file: &raw::File) -> Option<Arc<[Box<str>]>> {
     let registrar = file.registrar.as_ref()?.get_ref();
-    let behind = |domain: &str| {
-        let of = |u: &Spanned<UpstreamText>| {
-            let domains = &u.get_ref().domains;
-            domains.is_empty() || domains.iter().any(|d| d.eq_ignore_ascii_case(domain))
-        };
-        registrar.upstream.iter().any(of)
-    };
+    let behind = |domain: &str| registrar.upstream.iter().any(|it| it.get_ref().has(domain));
     let own = registrar.domains.iter().map(Spanned::get_ref).filter(|domain| !behind(domain));
     let own: Arc<[Box<str>]> = own.map(|domain| domain.to_ascii_lowercase().into()).collect();
     if registrar.tenants || own.is_empty() {

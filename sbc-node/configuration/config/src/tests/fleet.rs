@@ -118,7 +118,10 @@ fn the_cell_of_a_trunk_has_its_whole_limit_and_its_registration() {
 #[test]
 fn front_and_cells_refuse_the_same_mistakes() {
     let changed = |from: &str, to: &str| SHARED.replace(from, to);
+    let core = "[[registrar.upstream]]\ntrunk = \"carrier\"\n";
     for (shared, problem) in [
+        (with_carrier("") + core, "serves only one cell: name it in cell"),
+        (with_carrier("cell = \"a\"") + core, "but \"b.example\" lives in another"),
         (with_carrier("max-calls = 29"), "max-calls leaves a cell less than 10: raise it to 30"),
         (with_carrier("max-cps = 1"), "max-cps leaves a cell less than 10"),
         (with_carrier("cell = \"c\""), "there is no [[fleet.cell]] \"c\""),
