@@ -283,6 +283,9 @@ fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
         assert!(code != 0 && out.contains(why), "{words}: {code} {out}");
     }
     assert!(run("users set 100@example.com").1.contains("+4915112345"));
+    assert_eq!(registering(&node).register("100", "mistyped", 600), "401");
+    let reason = "wrong password for the user 100@example.com";
+    sbc_kit::eventually(reason, || run("refusals").1.contains(reason).then_some(()));
     assert_eq!(registering(&node).register("100", "secret", 600), "200");
     assert_eq!(run("users remove 100@example.com").0, 0);
     assert_eq!(node.ctl("registrations list")["total"], 0);

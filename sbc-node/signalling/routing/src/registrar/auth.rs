@@ -526,6 +526,11 @@ impl Guard {
         }
     }
 
+    /// The tenant whose realm has this name.
+    pub(super) fn tenant_of_realm(&self, realm: &str) -> Option<&str> {
+        self.tenant(Some(realm)).tenant
+    }
+
     pub(super) fn is_open(&self, message: &Message) -> bool {
         message.method().is_some_and(|method| self.open.contains(method))
     }

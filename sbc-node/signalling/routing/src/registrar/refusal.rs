@@ -22,8 +22,11 @@ impl Registrar {
 
     fn wrong_credentials(&self, message: &Message) -> String {
         let Some(said) = credentials(message) else { return "wrong password".to_owned() };
-        let name = said.username;
-        if self.users.get(name).is_some() {
+        let name = match self.tenant_in(&said) {
+            Some(tenant) => format!("{}@{tenant}", said.username),
+            None => said.username.to_owned(),
+        };
+        if self.users.get(&name).is_some() {
             return format!("wrong password for the user {name}");
         }
         match self.remote {
@@ -37,7 +40,14 @@ impl Registrar {
     fn other_realm(&self, message: &Message) -> Option<String> {
         let own = &self.policy.auth.as_ref()?.realm;
         let said = credentials(message).filter(|said| said.realm != own)?;
+        if self.tenant_in(&said).is_some() {
+            return None;
+        }
         Some(format!("the password is for the realm {}, and ours is {own}", said.realm))
+    }
+
+    fn tenant_in(&self, said: &Credentials<'_>) -> Option<&str> {
+        self.guard.as_ref()?.tenant_of_realm(said.realm)
     }
 
     fn wrong_address(&self, message: &Message) -> String {
