@@ -368,7 +368,7 @@ fn the_key_changes_in_three_steps_without_a_failed_message() {
 }
 
 #[test]
-fn rfc3261_21_5_14_a_request_that_no_datagram_of_the_link_can_hold_gets_513() {
+fn rfc3261_21_5_7_a_request_that_no_datagram_of_the_link_can_hold_gets_513() {
     let mut lab = Lab::new(SHARED);
     let request = lab.request(PBX, "MESSAGE", NUMBERS, "");
     lab.take(CARRIER, "MESSAGE");
