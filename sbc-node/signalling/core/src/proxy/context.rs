@@ -382,7 +382,8 @@ impl Context {
         let has_more = self.has_next_target(cx) || !fork.ways.is_empty();
         let has_successor = has_more && cx.directory.is_here(socket);
         let is_alone = self.forks.len() == 1 && !has_successor;
-        if is_alone || flow.transport.is_reliable() || !has_cookie(message.branch()) {
+        let is_reached = !flow.transport.is_reliable() && has_cookie(message.branch());
+        if is_alone || !is_reached || message.to_tag().is_some() {
             return None;
         }
         let at_once = if breadth.is_some() { u8::try_from(self.forks.len()).ok()? } else { 1 };
@@ -615,7 +616,13 @@ impl Context {
         let goes_on = has_next_target && policy.is_some_and(|it| failure.leads_on(it, has_rung));
         // The 408 of a cell is the outcome of its call, but its silence is not.
         let is_silent_cell = matches!(failure, Failure::Silent) && cx.directory.is_front();
-        let goes_on = goes_on || (has_next_target && is_silent_cell);
+        let is_wrong_cell = failure.status() == 481
+            && self
+                .request
+                .source
+                .as_ref()
+                .is_some_and(|source| front::seeks_dialog(cx, source, &self.request.message));
+        let goes_on = goes_on || (has_next_target && (is_silent_cell || is_wrong_cell));
         let is_flow = fork.hop.is_none()
             && !self.request.is_addressed
             && is_bound_to_flow(fork.reach, fork.trunk.as_deref());

@@ -8,7 +8,7 @@ use super::token::{Party, Reach};
 use crate::net::{Destination, Flow, InterfaceId, Target};
 use crate::registrar::{KnownUsers, further_domains};
 use crate::routing::{RouteQuery, Trunk, TrunkId};
-use crate::sip::{HeaderName, Message};
+use crate::sip::{HeaderName, Message, Method};
 
 /// The claim in the seal of a request.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +65,16 @@ pub(super) fn add_users<'a>(
     if source.config.users && !is_served(&query.from_host) {
         query.from_host = further_domains(request).find(is_served).unwrap_or(query.from_host);
     }
+}
+
+/// Whether a request without a token may look for its dialog in the cells. Some trunks ignore Record-Route,
+/// and a cell answers 481 to a dialog that it lacks.
+pub(super) fn seeks_dialog(cx: &Cx<'_>, source: &Trunk, request: &Message) -> bool {
+    cx.directory.is_front()
+        && request.to_tag().is_some()
+        && request.method() != Some(&Method::Register)
+        && !source.config.users
+        && !source.is_open()
 }
 
 /// The flow of a token's party. If that is a node that its cell no longer has, another node takes its place.

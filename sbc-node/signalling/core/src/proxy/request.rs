@@ -159,10 +159,11 @@ pub(super) fn examine(
         return Ok(Some((request, Targets::Party(front::party(cx, &flow, onward)?))));
     }
     // The ACK of a failure has a To tag, and the Route of its INVITE.
-    if message.to_tag().is_some() && !is_new(message) && !request.is(Method::Ack) {
+    let is_in_dialog = message.to_tag().is_some() && !is_new(message);
+    if is_in_dialog && !request.is(Method::Ack) && !front::seeks_dialog(cx, &source, message) {
         return Err(Refusal::new(403, "it is inside a dialog, but lacks the Route of the proxy"));
     }
-    if is_probe(cx, &request, &source) {
+    if !is_in_dialog && is_probe(cx, &request, &source) {
         return answer_probe(cx, &flow, message).map(|()| None);
     }
     if request.is_call() {
@@ -272,7 +273,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     let next_route = request.routes.next_route(message);
     let loop_print = detect_loop(cx, message, source, next_route.map_or("", |uri| uri.as_str()))?;
     let follows_invite = follows_invite(message);
-    if !follows_invite && !source.is_enabled() {
+    if is_new(message) && !source.is_enabled() {
         return Err(Refusal::new(503, "its trunk is disabled"));
     }
     if message.wants_tls() && !request.flow.transport.is_secure() {
@@ -292,6 +293,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
     let is_front = directory.is_front();
     if is_front {
         front::add_users(&mut query, directory, source, message);
+        query.seeks_dialog = front::seeks_dialog(cx, source, message);
     }
     query.follows_invite = follows_invite;
     if follows_invite {

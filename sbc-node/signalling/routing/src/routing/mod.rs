@@ -135,6 +135,8 @@ pub struct RouteQuery<'a> {
     /// A proxy routes a CANCEL or an ACK like its INVITE, whose transaction it lacks (RFC 3261 §16.10). The call
     /// may ring where no new one would go.
     pub follows_invite: bool,
+    /// A front gets it inside a dialog from a trunk that ignores Record-Route. Any cell may have the dialog.
+    pub seeks_dialog: bool,
     /// The time of the request, for prices and for routes with hours.
     pub unix_s: u64,
     /// The user's caller ID, which is shown to targets other than phones.

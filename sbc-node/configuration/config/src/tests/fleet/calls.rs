@@ -2,7 +2,7 @@
 
 use sbc_core::fleet::SealFault;
 use sbc_core::net::Transport;
-use sbc_core::sip::HeaderName;
+use sbc_core::sip::{Edit, HeaderName, Limits, Message};
 
 use super::lab::{Datagram, FRONT, Lab, Party};
 use super::*;
@@ -376,4 +376,34 @@ fn rfc3261_21_5_7_a_request_that_no_datagram_of_the_link_can_hold_gets_513() {
     let large = request.replace("Content-Length: 0\r\n\r\n", &body);
     lab.send(PBX, large.replace("z9hG4bK", "z9hG4bKlarge").replace("call-", "large-"));
     lab.take(PBX, "SIP/2.0 513");
+}
+
+/// The 2xx or the INVITE of a dialog as a peer reads it that ignores Record-Route.
+fn without_routes(message: &Message) -> Message {
+    let mut edit = Edit::of(message);
+    edit.remove_first(HeaderName::RecordRoute, usize::MAX);
+    sbc_core::sip::parse(edit.finish(), &Limits::default()).unwrap()
+}
+
+#[test]
+fn a_trunk_that_ignores_record_route_finds_its_dialog_in_any_cell_and_a_phone_does_not() {
+    let mut lab = Lab::new(SHARED);
+    // The Call-ID of a call to the carrier says nothing about its cell.
+    for _ in 0..6 {
+        let (_, invite) = lab.call(PBX, NUMBERS, CARRIER);
+        lab.hang_up(CARRIER, &without_routes(&invite), PBX);
+    }
+    lab.request(CARRIER, "INVITE", NUMBERS, "");
+    let invite = lab.take(PBX, "INVITE");
+    lab.answer(PBX, &invite, 200);
+    let ok = without_routes(&lab.take(CARRIER, "SIP/2.0 200"));
+    for name in ["cell:a", "cell:b"] {
+        lab.nodes[FRONT].core.routing().table().trunk_by_name(name).unwrap().set_enabled(false);
+    }
+    lab.in_dialog(CARRIER, "ACK", &ok);
+    lab.take(PBX, "ACK");
+    lab.in_dialog(ANN, "BYE", &ok);
+    lab.take(ANN, "SIP/2.0 403");
+    lab.hang_up(CARRIER, &ok, PBX);
+    assert_eq!(lab.calls(), [0, 0]);
 }

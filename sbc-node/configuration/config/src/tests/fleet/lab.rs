@@ -275,9 +275,13 @@ impl Lab {
         };
         let head = self.begin(from, method, of.contact().unwrap().unwrap().uri_str);
         let seq = if method == "ACK" { 1 } else { self.branches };
+        let route = if routes.is_empty() {
+            String::new()
+        } else {
+            format!("Route: {}\r\n", routes.join(", "))
+        };
         let text = format!(
-            "{head}Route: {}\r\nFrom: {own}\r\nTo: {other}\r\nCall-ID: {}\r\nCSeq: {seq} {method}\r\n{}",
-            routes.join(", "),
+            "{head}{route}From: {own}\r\nTo: {other}\r\nCall-ID: {}\r\nCSeq: {seq} {method}\r\n{}",
             header(HeaderName::CallId),
             body(false)
         );

@@ -136,6 +136,15 @@ impl Table {
         }
         // The nodes of a cell share its limits, so the other cells come before its second address.
         hops.sort_by_key(|(state, _)| *state);
+        if query.seeks_dialog {
+            for trunk in front.cells.iter().filter_map(|id| self.trunk(*id)) {
+                if hops.iter().all(|(_, hop)| hop.trunk.id != trunk.id)
+                    && let Some((state, peer)) = self.peers(now, trunk).into_iter().min()
+                {
+                    hops.push(((state, 0), hop(trunk, peer, numbers.clone(), query)));
+                }
+            }
+        }
         if hops.is_empty() {
             let note =
                 home.map_or("no cell is up".to_owned(), |home| format!("cell {home} is down"));
