@@ -407,3 +407,22 @@ fn a_trunk_that_ignores_record_route_finds_its_dialog_in_any_cell_and_a_phone_do
     lab.hang_up(CARRIER, &ok, PBX);
     assert_eq!(lab.calls(), [0, 0]);
 }
+
+#[test]
+fn a_call_follows_a_phone_that_registers_or_sends_a_request_from_another_place() {
+    let names = [NUMBERS[0], "+4930111111@sip.example.com"];
+    let moved = Party(Transport::Udp, "203.0.113.1:40009");
+    for registers in [true, false] {
+        let mut lab = Lab::new(SHARED);
+        let first = lab.request(ANN, "REGISTER", ["ann@a.example"; 2], "");
+        let (ok, invite) = lab.call(CARRIER, names, ANN);
+        if registers {
+            lab.send(moved, first.replace("z9hG4bK", "z9hG4bK-").replace("CSeq: 1", "CSeq: 2"));
+        } else {
+            lab.in_dialog(moved, "UPDATE", &invite);
+        }
+        lab.wait(1);
+        lab.in_dialog(CARRIER, "BYE", &ok);
+        lab.take(moved, "BYE");
+    }
+}

@@ -28,6 +28,8 @@ impl Bridge<'_> {
         }
         leg.recovery.search_at = None;
         leg.dialog.set_target((*moved.contact.uri).into());
+        // The Record-Route of a front names the former flow, and its Path the new one.
+        leg.dialog.routes.clone_from(&moved.contact.path);
         cx.env.stats.legs_rebound += 1;
         // A call that still rings sends the re-INVITE after its answer.
         if leg.moved {
@@ -77,9 +79,17 @@ impl Bridge<'_> {
     }
 }
 
-/// Whether a leg leads to the former address of a phone. Behind a proxy, that address is not the phone's.
+/// Whether a leg leads to the former address of a phone. Behind another proxy than a front, that address is
+/// not the phone's.
 fn is_left_behind(leg: &Leg, moved: &PhoneMove) -> bool {
-    let is_direct = leg.dialog.routes.is_empty() && moved.contact.path.is_empty();
+    let (routes, path) = (leg.dialog.routes.len(), moved.contact.path.len());
+    let is_direct =
+        match (leg.hop.target.transport.is_fronted(), moved.contact.transport.is_fronted()) {
+            (false, false) => routes == 0 && path == 0,
+            // A front writes one Record-Route for each of its sides.
+            (true, true) => routes <= 2 && path == 1,
+            (true, false) | (false, true) => false,
+        };
     let by_contact = leg.hop.flow.is_none() && *leg.dialog.target == *moved.former_contact;
     is_direct && (leg.hop.target.addr == moved.former_flow.remote || by_contact)
 }
