@@ -22,7 +22,7 @@ pub(crate) struct Onward {
 impl Proxy {
     /// The flow by which a request has come, read from its copy or from the CANCEL or ACK of that copy.
     pub(crate) fn sender_of(&self, copy: &Message) -> Option<Flow> {
-        let token = self.directory.signer.open_via(&copy.via().ok()?, copy)?;
+        let token = self.directory.signer.open_top_via(copy)?;
         self.directory.flow(&token.flow)
     }
 }

@@ -13,8 +13,8 @@ use hashbrown::HashMap;
 use super::cx::{Cx, Ticket};
 use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
 use super::request::Branches;
-use super::response::{answers_invite, learn, reply_flow, without_own_via};
-use super::token::{Siblings, ViaToken, uri_in};
+use super::response::{learn, reply_flow, without_own_via};
+use super::token::{Siblings, ViaToken, concerns, uri_in};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, Builder, HeaderName, Limits, Message, Method};
@@ -72,7 +72,7 @@ impl InheritedCalls {
         token: &ViaToken,
         last_id: &mut u64,
     ) -> bool {
-        if (token.siblings.is_none() && self.calls.is_empty()) || !answers_invite(response) {
+        if (token.siblings.is_none() && self.calls.is_empty()) || !concerns(response, "INVITE") {
             return false;
         }
         let Some(branch) = Branch::parse(response.branch().as_bytes()) else { return false };

@@ -51,6 +51,7 @@ use failure::Failure;
 use inherited::{InheritedCalls, OwnRequest};
 use moved::MovedParties;
 use recent::Recent;
+use token::concerns;
 
 pub(crate) use cx::{RefusalReport, ShardView};
 pub(crate) use front::Onward;
@@ -115,7 +116,7 @@ impl Proxy {
 
     /// Whether a response may answer a probe of this node, which is not the proxy's.
     pub(crate) fn answers_probe(response: &Message) -> bool {
-        response.cseq().is_ok_and(|cseq| cseq.method == "OPTIONS")
+        concerns(response, "OPTIONS")
             && response.via().is_ok_and(|via| !via.params.has(token::VIA_PARAM))
     }
 
@@ -317,7 +318,7 @@ impl Contexts {
                     if self.open.contains_key(&owner.context()) {
                         self.with(owner, |context| context.response(cx, owner.fork(), id, message));
                     } else if is_answer(&message)
-                        && let Some(token) = response::token_of(cx, &message)
+                        && let Some(token) = cx.directory.signer.open_top_via(&message)
                     {
                         response::pass(cx, &message, &token);
                     }
@@ -355,14 +356,14 @@ impl Contexts {
     }
 
     fn response(&mut self, cx: &mut Cx<'_>, flow: Flow, response: Message) {
-        let is_cancel = response.cseq().is_ok_and(|cseq| cseq.method == "CANCEL");
+        let is_cancel = concerns(&response, "CANCEL");
         let branch = Branch::parse(response.branch().as_bytes());
         let branch = branch.filter(|branch| cx.txn.has_client(*branch, is_cancel));
         let dest = branch.and_then(|branch| cx.txn.destination_of(branch));
         if dest.is_some_and(|dest| Server::at(&dest).addr.ip() == flow.remote.ip()) {
             return cx.txn.handle_message(cx.now, flow, response);
         }
-        let token = response::token_of(cx, &response);
+        let token = cx.directory.signer.open_top_via(&response);
         let Some(token) = token.filter(|it| response::is_from_responder(cx, &flow, it)) else {
             cx.outbox.stats.forged_responses += 1;
             return;
@@ -377,5 +378,5 @@ impl Contexts {
 
 /// Whether it is a 2xx to an INVITE, the only response that may follow a final one (RFC 3261 §16.7, step 5).
 fn is_answer(response: &Message) -> bool {
-    response.status().is_some_and(|status| status / 100 == 2) && response::answers_invite(response)
+    response.status().is_some_and(|status| status / 100 == 2) && concerns(response, "INVITE")
 }

@@ -353,7 +353,7 @@ fn detect_loop(
     let signer = cx.directory.signer;
     let print = signer.loop_print(request, source.name(), next_route);
     let vias = request.all::<Via<'_>>(HeaderName::Via).flatten();
-    let mut own = vias.filter_map(|via| signer.open_via(&via, request));
+    let mut own = vias.filter_map(|via| signer.open_via(&via, via.branch(), request));
     if request.has_further_via() && own.any(|token| token.loop_print == Some(print)) {
         cx.outbox.stats.loops += 1;
         return Err(Refusal::new(

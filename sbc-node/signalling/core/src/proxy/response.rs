@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::cx::Cx;
 use super::next_hop::stands_for;
-use super::token::{Credentials, ViaToken, concerns_register};
+use super::token::{Credentials, ViaToken, concerns};
 use crate::contract::Output;
 use crate::digest::refused_credentials;
 use crate::net::{Destination, Flow, Target};
@@ -22,11 +22,6 @@ pub(super) fn without_own_via(response: &Message) -> Edit<'_> {
     let mut edit = Edit::of(response);
     edit.remove_first(HeaderName::Via, 1);
     edit
-}
-
-/// The token of a response's Via, if the proxy has written it.
-pub(super) fn token_of(cx: &Cx<'_>, response: &Message) -> Option<ViaToken> {
-    cx.directory.signer.open_via(&response.via().ok()?, response)
 }
 
 /// Whether a response comes from the host that has got the request, or from a trunk that stands for it.
@@ -57,7 +52,7 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     let is_success = status / 100 == 2;
     let needs_server = if is_success { flow.transport.is_reliable() } else { !token.is_stateless };
     if needs_server
-        && answers_invite(response)
+        && concerns(response, "INVITE")
         && let Ok(copy) = sip::parse(data.clone(), &Limits::NONE)
         && let Some(server) = cx.txn.server_for(&copy)
     {
@@ -89,14 +84,10 @@ pub(super) fn reply_flow(flow: &Flow, token: &ViaToken) -> Flow {
     Flow { remote: SocketAddr::new(flow.remote.ip(), token.reply_port), ..*flow }
 }
 
-pub(super) fn answers_invite(response: &Message) -> bool {
-    response.cseq().is_ok_and(|cseq| cseq.method == "INVITE")
-}
-
 /// Takes note of a response that goes to the sender on `flow`, whose request had these credentials.
 pub(super) fn learn(cx: &mut Cx<'_>, flow: &Flow, credentials: Credentials, response: &Message) {
     let status = response.status().unwrap_or(0);
-    let is_register = concerns_register(response);
+    let is_register = concerns(response, "REGISTER");
     // A 403 or 404 to other requests concerns their target, not their sender.
     if !is_register && !matches!(status, 401 | 407) {
         return;

@@ -23,6 +23,8 @@ pub(super) struct RouteSet {
     pub(super) own: usize,
     /// A strict router has put our URI into the Request-URI, and the target into the last value.
     pub(super) is_from_strict_router: bool,
+    /// A value for another element follows the proxy's.
+    has_next: bool,
 }
 
 impl RouteSet {
@@ -48,6 +50,7 @@ impl RouteSet {
             last_text = text;
         }
         for value in set.rest(request) {
+            set.has_next = true;
             let uri = uri_of(value).ok_or(RouteFault::Malformed)?;
             // The first value has led the request here, so a name in it names the proxy.
             let is_first = set.own == 0 && token.is_none();
@@ -74,6 +77,7 @@ impl RouteSet {
                 None => break,
             }
             set.own += 1;
+            set.has_next = false;
         }
         Ok((set, token))
     }
@@ -89,6 +93,9 @@ impl RouteSet {
     }
 
     pub(super) fn next_route(self, request: &Message) -> Option<UriRef<'_>> {
+        if !self.has_next {
+            return None;
+        }
         uri_of(self.rest(request).next()?)
     }
 

@@ -369,10 +369,20 @@ impl Signer {
         self.seal(Purpose::Via, &via_texts(branch, request), fields)
     }
 
-    /// `None` unless we have written this Via of the message.
-    pub(super) fn open_via(&self, via: &Via<'_>, message: &Message) -> Option<ViaToken> {
+    /// `None` unless we have written the topmost Via of the message.
+    pub(super) fn open_top_via(&self, message: &Message) -> Option<ViaToken> {
+        self.open_via(&message.via().ok()?, message.branch(), message)
+    }
+
+    /// `None` unless we have written this Via of the message, which has `branch`.
+    pub(super) fn open_via(
+        &self,
+        via: &Via<'_>,
+        branch: &str,
+        message: &Message,
+    ) -> Option<ViaToken> {
         let token = Unsealed::read(via.params.get(VIA_PARAM)?)?;
-        if !self.verifies(Purpose::Via, &via_texts(via.branch(), message), &token) {
+        if !self.verifies(Purpose::Via, &via_texts(branch, message), &token) {
             return None;
         }
         let mut reader = Reader(token.signed());
@@ -499,11 +509,13 @@ pub(super) fn uri_in(via: &Via<'_>) -> Option<String> {
 
 /// The guard learns from the responses to a REGISTER, so no other response may pass for one.
 fn via_texts<'a>(branch: &'a str, message: &'a Message) -> [&'a str; 3] {
-    [branch, call_id(message), if concerns_register(message) { "REGISTER" } else { "" }]
+    [branch, call_id(message), if concerns(message, "REGISTER") { "REGISTER" } else { "" }]
 }
 
-pub(super) fn concerns_register(message: &Message) -> bool {
-    message.cseq().is_ok_and(|cseq| cseq.method == "REGISTER")
+/// Whether the CSeq of a valid message has this method. It is not parsed again.
+pub(super) fn concerns(message: &Message, method: &str) -> bool {
+    let number = message.header(HeaderName::CSeq).and_then(|cseq| cseq.strip_suffix(method));
+    number.is_some_and(|number| number.ends_with([' ', '\t']))
 }
 
 fn call_id(message: &Message) -> &str {
