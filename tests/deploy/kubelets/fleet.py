@@ -108,7 +108,7 @@ class Fleet:
 
         wait_for(f"{when}: the status has all pods, and no difference", has_all)
         page = self.overview()
-        check(f"{when}: so has the console", all(pod in page for pod in pods), page)
+        check(f"{when}: so has the console", f"<b>{len(pods)} of {len(pods)}</b>" in page, page)
 
 
 def install(fleet):

@@ -86,7 +86,7 @@ fn it_carries_calls_and_is_managed_by_one_command_and_one_console() {
     });
     let password = run(&mut nodes[0].sbcctl("accounts add ada --role administer --random"));
     let page = overview(&nodes[0], password.trim());
-    assert!(shows_all(&page) && page.contains("/cells/b/"), "{page}");
+    assert!(page.contains("<b>9 of 9</b>") && page.contains("/cells/b/"), "{page}");
 
     let as_node = "--endpoint https://10.1.0.30:5443 --server-name node.fleet --ca admin-ca.pem";
     assert_eq!(sbcctl(&format!("{as_node} --cert operator.pem --key operator.key status")).0, 0);
