@@ -405,7 +405,7 @@ pub const CELL: Template = Template {
 pub const FLEET_FILE: Template = Template {
     name: "fleet-file",
     about: "the nodes of a fleet",
-    text: include_str!("template/fleet-file.toml"),
+    text: include_str!("template/fleet-file.txt"),
     ..WITNESS
 };
 
