@@ -91,6 +91,12 @@ impl Fleet {
         self.heard.read().get(&from).is_some_and(|at| now < *at + HEARD_TIME)
     }
 
+    /// All addresses that are alive by that measure.
+    pub fn heard(&self, now: Instant) -> Vec<SocketAddr> {
+        let heard = self.heard.read();
+        heard.iter().filter(|(_, at)| now < **at + HEARD_TIME).map(|(addr, _)| *addr).collect()
+    }
+
     pub fn cell_of_tenant(&self, domain: &str) -> Option<&Arc<str>> {
         self.homes.get(domain.to_ascii_lowercase().as_str())
     }

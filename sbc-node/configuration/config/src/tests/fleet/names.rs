@@ -53,7 +53,7 @@ fn calls_reach_both_cells_by_their_names_also_while_the_dns_is_silent() {
 fn a_node_works_before_the_dns_has_its_address_and_gets_calls_afterwards() {
     let mut lab = lab();
     lab.replace(FRONT, &front(&shared()).replace("10.0.0.1", "10.0.0.2"));
-    lab.wait(5);
+    lab.wait(8);
     assert!(!spread(&mut lab).contains(&0));
 
     publish(&mut lab, "front.test", &["10.0.0.2"]);

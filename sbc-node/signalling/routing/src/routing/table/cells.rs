@@ -263,6 +263,12 @@ impl Table {
                 ),
             }
         }
+        // A cell hears only its front, all of whose nodes may be newer than the answer of the DNS.
+        if let Some(fleet) = self.fleet.as_ref().filter(|fleet| fleet.role != Role::Front)
+            && all.iter().all(|(answers, _)| !answers)
+        {
+            all.extend(fleet.heard(now).into_iter().map(|addr| (true, addr)));
+        }
         let any_answers = all.iter().any(|(answers, _)| *answers);
         all.retain(|(answers, _)| *answers || !any_answers);
         if all.iter().any(|(_, addr)| Some(*addr) == wanted) {
