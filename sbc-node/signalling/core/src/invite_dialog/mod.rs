@@ -203,6 +203,11 @@ impl InviteDialog {
         self.dialog.target = target;
     }
 
+    /// Replaces the route set, which only the front of a fleet may be in.
+    pub(crate) fn set_routes(&mut self, routes: Vec<Box<str>>) {
+        self.dialog.routes = routes;
+    }
+
     /// Changes our From (RFC 4916).
     pub(crate) fn set_local(&mut self, name: Arc<str>) {
         self.dialog.local = name;

@@ -29,7 +29,7 @@ impl Bridge<'_> {
         leg.recovery.search_at = None;
         leg.dialog.set_target((*moved.contact.uri).into());
         // The Record-Route of a front names the former flow, and its Path the new one.
-        leg.dialog.routes.clone_from(&moved.contact.path);
+        leg.dialog.set_routes(moved.contact.path.clone());
         cx.env.stats.legs_rebound += 1;
         // A call that still rings sends the re-INVITE after its answer.
         if leg.moved {
