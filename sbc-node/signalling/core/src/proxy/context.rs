@@ -556,7 +556,12 @@ impl Context {
         if sockets.any(|socket| !cx.directory.is_here(socket)) {
             return self.leave(cx);
         }
-        cx.txn.cancel(cx.now, branch.client, Lines::default());
+        // A cell that has only stood still finds the INVITE in its socket. The CANCEL must be there too.
+        if cx.directory.is_front() {
+            cx.txn.withdraw(cx.now, branch.client);
+        } else {
+            cx.txn.cancel(cx.now, branch.client, Lines::default());
+        }
         let failure = match (failure, branch.progress) {
             (Failure::Timeout, Progress::None) => Failure::Silent,
             (failure, _) => failure,

@@ -135,8 +135,9 @@ fn seal(
         )
     } else if fleet.role == Role::Front {
         let sender = proxy.filter(|_| message.is_request()).and_then(|it| it.sender_of(&message));
-        // The proxy itself tries the other addresses for a new request.
-        let cell = env.routing.identify(&way).filter(|_| !proxy::is_new(&message));
+        // The proxy itself tries the other addresses for a new request, and a CANCEL goes where that went.
+        let is_bound = proxy::is_new(&message) || message.method() == Some(&Method::Cancel);
+        let cell = env.routing.identify(&way).filter(|_| !is_bound);
         let key = message.header(HeaderName::CallId).unwrap_or("");
         let alive = cell
             .and_then(|cell| env.routing.table().link_address(now, cell, Some(target.addr), key));

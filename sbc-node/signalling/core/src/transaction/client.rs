@@ -250,6 +250,18 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Cancels an INVITE that has had no response, against RFC 3261 §9.1, and stops repeating it.
+    pub fn withdraw(&mut self, now: Instant, id: ClientId) {
+        self.cancel(now, id, Lines::default());
+        let Some(index) = self.clients.check(id.index, id.generation) else { return };
+        if let Some((_, client)) = self.clients.get(index)
+            && matches!(client.cancel, Cancel::Wanted(_))
+        {
+            client.timers.stop(ClientTimer::Invite(ict::Timer::A).place());
+            self.send_cancel(now, index);
+        }
+    }
+
     /// Treats the next `count` send errors of a request over UDP as lost datagrams, so that its
     /// retransmissions go on. A BYE whose connection ends is sent again by a new one.
     pub fn tolerate_send_errors(&mut self, id: ClientId, count: u8) {

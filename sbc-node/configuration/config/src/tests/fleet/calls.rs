@@ -295,6 +295,30 @@ fn calls_go_around_a_dead_cell_before_and_after_the_probes_notice() {
 }
 
 #[test]
+fn a_cell_that_has_stood_still_connects_no_call_that_the_front_has_given_to_another() {
+    let mut lab = Lab::new(SHARED);
+    lab.nodes[2].is_dead = true;
+    lab.link.clear();
+    for _ in 0..6 {
+        lab.request(CARRIER, "INVITE", NUMBERS, "");
+    }
+    lab.wait(5);
+    lab.outside.clear();
+    lab.nodes[2].is_dead = false;
+    let queued = std::mem::take(&mut lab.link).into_iter();
+    queued.filter(|it| it.to.to_string() == "10.0.2.1:5090").for_each(|it| lab.deliver(it));
+    let late = lab.nodes[2].core.stats().attempts;
+    assert!(late > 0);
+    let invites: Vec<_> = lab.outside.iter().map(|it| it.2.clone()).collect();
+    for invite in invites.iter().filter(|it| it.as_bytes().starts_with(b"INVITE")) {
+        lab.answer(PBX, invite, 200);
+        lab.take(PBX, "BYE");
+    }
+    let cancelled = lab.nodes[2].cdrs.iter().filter(|cdr| cdr.status == 487).count();
+    assert_eq!((lab.calls()[1], cancelled as u64), (0, late));
+}
+
+#[test]
 fn a_call_waits_for_the_only_cell_that_can_take_it() {
     let mut lab = Lab::new(&with_carrier("cell = \"a\""));
     lab.nodes[1].is_dead = true;
