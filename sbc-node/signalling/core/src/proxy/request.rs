@@ -176,6 +176,11 @@ pub(super) fn examine(
 
 fn answer_probe(cx: &mut Cx<'_>, flow: &Flow, probe: &Message) -> Result<(), Box<Refusal>> {
     refuse_while_draining(cx, flow)?;
+    // A balancer before several sites must learn it. A cell that returns needs its front.
+    let table = cx.routing.table();
+    if table.lacks_cells() && !table.is_link(flow.interface) {
+        return Err(Refusal::new(503, "no cell is up"));
+    }
     let response = cx.own_response(flow, probe, 200, "").finish();
     cx.answer_statelessly(flow, probe, response);
     Ok(())

@@ -319,6 +319,17 @@ fn a_cell_that_has_stood_still_connects_no_call_that_the_front_has_given_to_anot
 }
 
 #[test]
+fn a_front_fails_its_probes_only_while_no_cell_takes_calls() {
+    let mut lab = Lab::new(SHARED);
+    for (dead, status) in [([true, false], "200"), ([true; 2], "503"), ([false, true], "200")] {
+        [lab.nodes[1].is_dead, lab.nodes[2].is_dead] = dead;
+        lab.wait(8);
+        lab.request(CARRIER, "OPTIONS", [NUMBERS[0], "sip.example.com"], "");
+        lab.take(CARRIER, &format!("SIP/2.0 {status}"));
+    }
+}
+
+#[test]
 fn a_call_waits_for_the_only_cell_that_can_take_it() {
     let mut lab = Lab::new(&with_carrier("cell = \"a\""));
     lab.nodes[1].is_dead = true;

@@ -89,6 +89,12 @@ impl Table {
         Some(servers.iter().map(|server| Target::new(server.transport, server.addr)).collect())
     }
 
+    /// Whether this is a front of which no cell takes new calls.
+    pub fn lacks_cells(&self) -> bool {
+        let is_up = |id: &TrunkId| self.trunk(*id).is_some_and(|cell| cell.is_up());
+        self.front.as_ref().is_some_and(|front| !front.cells.iter().any(is_up))
+    }
+
     /// The plan of a front for a request from outside.
     pub(super) fn route_to_cells(
         &self,
