@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use sbc_config::Config;
+use sbc_core::contract::Input;
 use sbc_core::digest::{Account, Answerer};
 use sbc_core::media::SideSpec;
 use sbc_core::media::fake::FakeAnchor;
@@ -82,12 +83,26 @@ pub(crate) fn flow_at(
     transport: Option<Transport>,
     remote: SocketAddr,
 ) -> Option<Flow> {
-    let fits = |l: &&Listener| {
-        l.local.is_ipv4() == remote.is_ipv4() && transport.is_none_or(|t| t == l.transport)
+    // A cell lists its own listeners first. The front reaches it from any address family.
+    let fits = |l: &&Listener| match l.transport.is_fronted() {
+        true => transport.is_none_or(|t| t.fronted() == l.transport),
+        false => {
+            l.local.is_ipv4() == remote.is_ipv4() && transport.is_none_or(|t| t == l.transport)
+        }
     };
     let Listener { transport, local, .. } = *interface.listeners.iter().find(fits)?;
     let conn = transport.is_reliable().then_some(CONN);
     Some(Flow { interface: interface.id, transport, local, remote, conn })
+}
+
+/// The arrival of a response. That of a cell at its front has no seal.
+pub(crate) fn response_input(table: &Table, flow: Flow, response: String) -> Input {
+    let data = response.into();
+    if table.is_link(flow.interface) {
+        Input::Here { flow, data }
+    } else {
+        Input::Message { flow, data }
+    }
 }
 
 /// The trunks with a peer at the far end of a flow. `has_address` says whether a name stands for that end.

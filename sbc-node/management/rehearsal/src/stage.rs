@@ -26,7 +26,7 @@ use sbc_policy::stir::Key;
 use serde_json::Value;
 
 use crate::Call;
-use crate::peers::{PASSWORD, Request, flow_at, offer, ports, response, trunks_at};
+use crate::peers::{PASSWORD, Request, flow_at, offer, ports, response, response_input, trunks_at};
 
 /// The time that a call may take, on the virtual clock.
 const TIME_MAX: Duration = Duration::from_secs(600);
@@ -307,7 +307,7 @@ impl<'c> Stage<'c> {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             self.core.handle(self.now, input, &mut self.anchor);
-            while let Some(output) = self.core.poll() {
+            while let Some(output) = self.core.poll_plain() {
                 inputs.extend(self.react(output));
             }
         }
@@ -328,8 +328,8 @@ impl<'c> Stage<'c> {
                         self.flow(interface, Some(target.transport), target.addr).ok()?
                     }
                 };
-                let data = self.answer(&flow, message)?.into();
-                Some(Input::Message { flow, data })
+                let response = self.answer(&flow, message)?;
+                Some(response_input(self.core.routing().table(), flow, response))
             }
             Output::Resolve { id, query } => {
                 let result = Ok(vec![self.resolve(&query)]);

@@ -269,3 +269,24 @@ fn the_examples_give_the_expected_results() {
         assert!(report.text.ends_with(&all), "{name}: {}", report.text);
     }
 }
+
+#[test]
+fn a_call_is_rehearsed_at_the_front_and_in_a_cell_of_a_fleet() {
+    let shared = "fleet = { key = 'the key of this fleet', address = '192.0.2.1', front = '10.0.0.1', \
+                  cell = { name = 'a', peers = '10.0.1.1' } }\n\
+                  trunk = [{ name = 'pbx', interface = 'all', peers = '192.0.2.20' }, \
+                  { name = 'carrier', interface = 'all', peers = 'tcp://sip.example.net', through-front = true }]\n\
+                  route = { source = 'pbx', target = 'carrier' }\n";
+    let front = "interface = [{ name = 'all', mode = 'proxy', listen = ['udp://192.0.2.1', 'tcp://192.0.2.1'] }, \
+                 { name = 'fleet', mode = 'proxy', listen = 'udp://10.0.0.1:5090' }]\n";
+    let cell = "node.cell = 'a'\n\
+                interface = [{ name = 'all', listen = 'udp://192.0.2.2', media.ports = '20000-29999' }, \
+                { name = 'fleet', listen = 'udp://10.0.1.1:5090' }]\n";
+    for (own, target) in [(front, "cell:a"), (cell, "carrier")] {
+        let calls = format!(
+            "[[call]]\nname = 'out'\nfrom = 'pbx'\ncaller = '1'\ncalled = '2'\nexpect = {{ status = 200, targets = ['{target}'] }}"
+        );
+        let report = rehearse(&format!("{own}{shared}"), "", &calls).unwrap();
+        assert_eq!(report.failed, 0, "{}", report.text);
+    }
+}

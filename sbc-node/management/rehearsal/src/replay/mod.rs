@@ -33,7 +33,8 @@ use player::Player;
 use report::Report;
 use sandbox::{Node, Sandbox};
 use sbc_config::{Config, Keys};
-use sbc_core::routing::Table;
+use sbc_core::fleet::Role;
+use sbc_core::routing::{RoutingConfig, Table, TrunkConfig};
 use sbc_policy::script::Shared;
 use sbc_proto::admin::v1 as pb;
 
@@ -97,7 +98,23 @@ impl Replay<'_> {
                 "calls through the proxy leave no CDR, so only its emergency calls were played";
             report.gaps.push(gap.to_owned());
         }
+        if self.moves_calls() {
+            let gap = "calls would move between cells, so the limits of trunks and groups were not played";
+            report.gaps.push(gap.to_owned());
+        }
         Ok(report)
+    }
+
+    /// Whether a cell would get other calls from its front. Its past ones then say nothing about its shares.
+    fn moves_calls(&self) -> bool {
+        let (Some(old), Some(new)) = (&self.old.routing.fleet, &self.new.routing.fleet) else {
+            return false;
+        };
+        let before = calls::trunks(self.old);
+        let has_moved =
+            |trunk: &TrunkConfig| before.get(&*trunk.name).is_some_and(|it| it.cell != trunk.cell);
+        new.role != Role::Front
+            && (old.cells != new.cells || self.new.routing.trunks.iter().any(has_moved))
     }
 
     /// The calls to play, and their number together with those beyond the bound. The most important
@@ -121,7 +138,9 @@ impl Replay<'_> {
         let node =
             Node { config: self.old, table: self.running, keys: self.keys, scripts: self.scripts };
         let mut player = Player::new(config, Sandbox::new(config, &node, calls, self.now_ms)?);
-        let mut limits = Limits::new(&config.routing)?;
+        let unlimited = RoutingConfig::default();
+        let mut limits =
+            Limits::new(if self.moves_calls() { &unlimited } else { &config.routing })?;
         for call in calls.iter().take_while(|_| Instant::now() < self.deadline) {
             let mut outcome = player.play(call);
             outcome.judge_wait(config);

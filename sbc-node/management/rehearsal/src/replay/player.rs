@@ -27,7 +27,7 @@ use sbc_record::peers::{PeerNames, WAITING_ROOM_TRUNK, is_internal_peer};
 use super::calls::{Call, Source, becomes_emergency};
 use super::outcome::{CallOutcome, End, Leg, Refusal, hash_without};
 use super::sandbox::{Sandbox, is_made_up, made_up};
-use crate::peers::{Request, flow_at, offer, ports, response, trunks_at};
+use crate::peers::{Request, flow_at, offer, ports, response, response_input, trunks_at};
 
 /// The time that a call may take, on the virtual clock.
 const TIME_MAX: Duration = Duration::from_secs(600);
@@ -331,7 +331,7 @@ impl Run<'_> {
         for _ in 0..STEPS_MAX {
             let Some(input) = inputs.pop_front() else { return };
             self.core.handle(self.now, input, &mut *self.anchor);
-            while let Some(output) = self.core.poll() {
+            while let Some(output) = self.core.poll_plain() {
                 inputs.extend(self.react(output));
             }
         }
@@ -395,11 +395,11 @@ impl Run<'_> {
             }
         };
         let is_invite = message.method() == Some(&Method::Invite);
-        let data = response(&flow, &message, if is_invite { 503 } else { 200 }).into();
+        let response = response(&flow, &message, if is_invite { 503 } else { 200 });
         if is_invite {
             self.invites.push((flow, message));
         }
-        Some(Input::Message { flow, data })
+        Some(response_input(&self.config.routing, flow, response))
     }
 
     /// The flow to a new made-up address.
@@ -532,8 +532,11 @@ impl Run<'_> {
     fn leg(&self, trunk: &Arc<str>, flow: &Flow, invite: &Message, call: &str) -> Leg {
         let name = self.name_at(flow).cloned();
         let mut peer = name.unwrap_or_else(|| self.peer_names.address(trunk, flow.remote));
-        if flow.transport != Transport::Udp {
+        if flow.transport.plain() != Transport::Udp {
             peer = format!("{peer} by {}", flow.transport);
+        }
+        if flow.transport.is_fronted() {
+            peer += " through the front";
         }
         Leg::new(trunk.clone(), peer, invite, call)
     }

@@ -11,6 +11,7 @@ use sbc_base::cidr::Cidr;
 use sbc_config::{Config, Keys};
 use sbc_core::contract::{self, RegistrarConfig};
 use sbc_core::digest::Algorithm;
+use sbc_core::fleet::{Fleet, Role};
 use sbc_core::guard::{Guard, GuardConfig, PikeMode};
 use sbc_core::net::{Flow, InterfaceId, Transport};
 use sbc_core::registrar::{ChangedSettings, Flows, Replays, Users};
@@ -85,6 +86,11 @@ impl Sandbox {
         let mut logins = HashMap::new();
         if let Some(registrar) = &mut core.registrar {
             detach(registrar, calls);
+            if let Some(old) = &node.config.registrar {
+                Arc::make_mut(&mut registrar.policy)
+                    .of_other_cells
+                    .clone_from(&old.policy.of_other_cells);
+            }
             logins = log_in(registrar, node.config.registrar.as_ref(), calls, now_ms);
         }
         Ok(Sandbox { core, scripts, logins })
@@ -135,6 +141,13 @@ fn table(
 ) -> Result<Table, String> {
     let mut routing = config.routing.clone();
     routing.rows = Some(node.table.rows().clone());
+    // Only the cell that a tenant leaves has its past calls, so it judges them as if the tenant stayed.
+    if let (Some(new), Some(old)) = (&config.routing.fleet, &node.config.routing.fleet)
+        && new.role != Role::Front
+    {
+        let fleet = Fleet::new(new.role.clone(), new.link, new.keys.clone(), old.cells.clone());
+        routing.fleet = Some(Arc::new(fleet));
+    }
     for trunk in &mut routing.trunks {
         trunk.limits = CallLimits::default();
         // An operator's switch outlasts a change that leaves `enabled = false` as it is.

@@ -1,6 +1,7 @@
 //! Changes that must show, and changes that must not.
 
 mod emergency;
+mod fleet;
 
 use std::time::Duration;
 

@@ -374,7 +374,9 @@ impl Core {
         }
     }
 
-    pub(super) fn poll_plain(&mut self) -> Option<Output> {
+    /// [`Core::poll`] for a rehearsal, which also plays the rest of a fleet: no message is sealed, and those for
+    /// peers behind the front keep their destinations.
+    pub fn poll_plain(&mut self) -> Option<Output> {
         // Checked one by one, because an `Output` is large and would otherwise be moved several
         // times.
         while self.env.txn.has_output() {
