@@ -2,6 +2,7 @@
 
 mod limits;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,11 +48,20 @@ pub(super) struct FleetText {
     /// The host by which peers know the front, with its port unless that is the default of their transport.
     /// The cells write it into Contact and From.
     address: Spanned<Advertise>,
+    /// The same for each interface that the front has at another host or port: `{ inside = "10.0.0.10:5070" }`.
+    #[serde(default)]
+    addresses: BTreeMap<String, Spanned<Advertise>>,
     /// The addresses of the front's interface `fleet`, or a name that has them. Without a port, they have
     /// that of this node's interface.
     front: Vec<Spanned<PeerText>>,
     /// The cells.
     cell: Vec<Spanned<CellText>>,
+}
+
+impl FleetText {
+    fn address_at(&self, interface: &str) -> &Spanned<Advertise> {
+        self.addresses.get(interface).unwrap_or(&self.address)
+    }
 }
 
 /// `[[fleet.cell]]`
@@ -116,6 +126,7 @@ pub(super) fn apply(cx: &mut Context<'_>, file: &raw::File, config: &mut Config)
         .collect();
     check_addresses(cx, section, &link);
     let Some(role) = role(cx, file, section, &cells) else { return };
+    check_contacts(cx, file, raw, config, &role);
     let fleet = Fleet::new(role, link.id, keys, cells);
     limits::divide(cx, file, &fleet, &mut config.routing);
     leave_to_home(&fleet, config);
@@ -127,7 +138,7 @@ pub(super) fn apply(cx: &mut Context<'_>, file: &raw::File, config: &mut Config)
         config.calls.ring_timeout = RING_TIME;
         config.calls.max_attempts = ATTEMPTS;
     } else {
-        put_behind_front(config, &link, raw.address.get_ref());
+        put_behind_front(config, &link, raw);
         config.routing.trunks.push(front);
         if let Some(registrar) = &mut config.registrar {
             let others = fleet.cells.iter().filter(|cell| !fleet.is_in(&cell.name));
@@ -321,6 +332,52 @@ fn check_core(
     }
 }
 
+/// A server calls the Contact that a cell has registered. Only the front knows at which interface that arrives.
+fn check_contacts(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    fleet: &FleetText,
+    config: &Config,
+    role: &Role,
+) {
+    for (name, address) in &fleet.addresses {
+        if config.interfaces.iter().all(|it| *it.name != **name) {
+            cx.dependent(address.span(), format!("there is no interface \"{name}\""));
+        }
+    }
+    if *role != Role::Front {
+        return;
+    }
+    for trunk in config.routing.trunks.iter().filter(|trunk| trunk.through_front) {
+        if trunk.register.is_empty() && !registrar::is_upstream(file, &trunk.name) {
+            continue;
+        }
+        let Some(own) = config.interfaces.iter().find(|it| it.id == trunk.interface) else {
+            continue;
+        };
+        let address = fleet.address_at(&own.name);
+        let Advertise { host, port } = address.get_ref();
+        let transport =
+            trunk.peers.first().and_then(|peer| peer.transport).unwrap_or(Transport::Udp);
+        let port = port.unwrap_or(transport.default_port());
+        // A name may lead to any host of the front.
+        let is_named = |it: &Listener| {
+            (it.transport, it.advertise_port) == (transport, port)
+                && (it.advertise_host == *host || matches!(host, Host::Name(_)))
+        };
+        let is_there = |interface: &&Interface| interface.listeners.iter().any(is_named);
+        if !is_there(&own)
+            && let Some(other) = config.interfaces.iter().find(is_there)
+        {
+            let message = format!(
+                "trunk \"{}\" would call its registered Contact at the interface \"{}\": add \"{}\" to fleet.addresses",
+                trunk.name, other.name, own.name
+            );
+            cx.problem(address.span(), message);
+        }
+    }
+}
+
 /// The port of the addresses that have none.
 fn port_of(link: &Interface) -> Option<u16> {
     link.listeners.first().map(|listener| listener.local.port())
@@ -392,8 +449,9 @@ fn leave_to_home(fleet: &Fleet, config: &mut Config) {
 
 /// Gives each interface of a cell the listeners for peers behind the front. They have the addresses of the
 /// link, and advertise that of the front.
-fn put_behind_front(config: &mut Config, link: &Interface, address: &Advertise) {
+fn put_behind_front(config: &mut Config, link: &Interface, fleet: &FleetText) {
     for interface in config.interfaces.iter_mut().filter(|it| *it.name != *internal::INTERFACE) {
+        let address = fleet.address_at(&interface.name).get_ref();
         for transport in Transport::FRONTED {
             interface.listeners.extend(link.listeners.iter().map(|socket| Listener {
                 transport,

@@ -153,3 +153,22 @@ fn a_node_must_have_a_place_in_its_fleet() {
         assert!(problems.iter().any(|it| it.contains(problem)), "{problem}: {problems:?}");
     }
 }
+
+#[test]
+fn a_registered_contact_names_the_front_at_the_interface_of_its_trunk() {
+    let shared = with_carrier("cell = \"a\"\nregister = [{ aor = \"me@carrier.example\" }]")
+        .replace("\"carrier\"\ninterface = \"outside\"", "\"carrier\"\ninterface = \"inside\"");
+    let inside = "[[interface]]\nname = \"inside\"\nlisten = \"udp://192.0.2.1:5070\"\n";
+    let of_front = |shared: &str| front(&format!("{inside}mode = \"proxy\"\n{shared}"));
+    let problems = problems_in(&of_front(&shared));
+    assert!(problems.concat().contains("to fleet.addresses"), "{problems:?}");
+
+    let shared = shared.replace("[fleet]", "[fleet]\naddresses.inside = \"sip.example.com:5070\"");
+    good(&of_front(&shared));
+    let config = good(&cell(1, &format!("{inside}media.ports = \"30000-39999\"\n{shared}")));
+    for (name, port) in [("outside", 5060), ("inside", 5070)] {
+        let interface = config.interfaces.iter().find(|it| *it.name == *name).unwrap();
+        let fronted = interface.listeners.iter().find(|it| it.transport.is_fronted()).unwrap();
+        assert_eq!(fronted.advertise_port, port);
+    }
+}
