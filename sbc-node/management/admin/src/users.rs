@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hashbrown::{HashMap, HashSet};
 use sbc_core::digest::Algorithm;
+use sbc_core::fleet;
 use sbc_core::registrar::{self, User, UserSettings};
 use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
@@ -29,21 +30,22 @@ use crate::tenant::{self, NumberRule, Tenant};
 
 /// Maximum number of users of a list.
 const ROWS_MAX: usize = 10_000;
+const ONLY_IN_CELL: &str = "This holds in this cell only. Repeat it at the front, or calls to these numbers may go to another cell.";
 
 service! {
     Users {
         type ExportStream = Replies<pb::PutUserRequest>;
         fn list(pb::ListUsersRequest) -> pb::ListUsersReply = view() => confined(own_list);
         fn put(pb::PutUserRequest) -> pb::PutUserReply =
-            administer(done, Limited(&[NoItems])) => confined(own_put);
+            administer(done, ByRequest(put_note)) => confined(own_put);
         fn import(pb::ImportUsersRequest) -> pb::ImportUsersReply =
-            administer(import_outcome, Limited(&[NoItems])) => confined(own_import);
+            administer(import_outcome, ByRequest(import_note)) => confined(own_import);
         fn plan_import(pb::ImportUsersRequest) -> pb::ImportUsersReply =
             administer(done, Full) => confined(own_plan_import);
         fn export(pb::ExportUsersRequest) -> Replies<pb::PutUserRequest> =
             administer(done, Full) => confined(own_export);
         fn change(pb::ChangeUserRequest) -> pb::PutUserReply =
-            administer(done, Limited(&[NoItems])) => confined(own_change);
+            administer(done, ByRequest(change_note)) => confined(own_change);
         fn remove(pb::RemoveUserRequest) -> pb::RemoveUserReply =
             administer(done, Limited(&[NoItems])) => confined(own_remove);
         fn set(pb::SetUserRequest) -> pb::UserSettings =
@@ -59,6 +61,29 @@ fn import_outcome(reply: &pb::ImportUsersReply) -> ChangeOutcome {
         return ChangeOutcome::Done;
     }
     incomplete(reply.added.into(), format!("{} exist already", reply.existing))
+}
+
+/// The front of a fleet finds the cell of a number by its own list of users.
+fn numbers_note(context: &Context, has_numbers: bool) -> Option<String> {
+    let running = context.running.load();
+    let is_cell =
+        running.config.routing.fleet.as_ref().is_some_and(|it| it.role != fleet::Role::Front);
+    if has_numbers && is_cell {
+        return Some(ONLY_IN_CELL.to_owned());
+    }
+    reach::limited(context, &[Sharing::NoItems])
+}
+
+fn put_note(context: &Context, user: &pb::PutUserRequest) -> Option<String> {
+    numbers_note(context, user.create)
+}
+
+fn import_note(context: &Context, _: &pb::ImportUsersRequest) -> Option<String> {
+    numbers_note(context, true)
+}
+
+fn change_note(context: &Context, change: &pb::ChangeUserRequest) -> Option<String> {
+    numbers_note(context, change.aliases.is_some() || change.addresses.is_some())
 }
 
 fn set_note(context: &Context, request: &pb::SetUserRequest) -> Option<String> {

@@ -77,7 +77,8 @@ fn one_console_merges_the_cells_within_the_rights_of_each_login_and_names_a_sile
 
     // A tenant's login reaches only its own cell, and there only its own users and calls.
     let users = "users add ann@west.example";
-    assert_eq!(with_input(&mut west.sbcctl(users), PASSWORD).0, 0);
+    let (code, said) = with_input(&mut west.sbcctl(users), PASSWORD);
+    assert!(code == 0 && said.contains("Repeat it at the front"), "{said}");
     for path in ["/users", "/cells/east/users"] {
         assert!(!page(&tenant, path, &["ann"]).contains("name=east"), "{path}");
     }
