@@ -92,13 +92,18 @@ mod clusters {
     mod template;
 
     use sbc_kit::command::{outcome, run};
+    use sbc_kit::message::response;
+    use sbc_kit::phone::Responder;
     use sbc_kit::until;
+    use sbc_tests::net::socket_in;
     use sbc_tests::node::{Node, PATIENT};
 
     use super::peers::{Fate, Peers};
     use super::*;
 
     const CALLS: u64 = 40;
+    const PROBED: &str = "[[trunk]]\nname = \"probed\"\ninterface = \"public\"\npeers = \"10.1.0.11\"\n\
+        through-front = true\nprobe = { interval = \"1s\", timeout = \"1s\", down-after = 4 }\n";
 
     /// Calls that last until the test ends them.
     fn standing(fleet: &Fleet, name: &str) -> Callers {
@@ -254,8 +259,10 @@ mod clusters {
             return;
         }
         // The harness adds this section only to the nodes' own files.
-        let shared = format!("{TRUNKS}{PATIENT}");
+        let shared = format!("{TRUNKS}{PROBED}{PATIENT}");
         let mut fleet = Fleet::start(Shape::Template, &[1, 3, 3], 1, &shared);
+        let probed = socket_in(&fleet.net.ns("phones"), "10.1.0.11:5060");
+        let _probed = Responder::start(probed, |probe| vec![response(probe, "200 OK", "b").end()]);
         let _callee = fleet.callee("uas-ring-answer.xml", "-d 0");
         let load = fleet.load(20, Duration::from_secs(3_600));
         let is_busy = |node: &Node| node.metric("sbc_calls_answered_total", "") > 5;

@@ -231,7 +231,7 @@ listen = "udp://{address}:5090"
         self.clusters.push(self.start_cluster(self.cells));
         self.list_nodes();
         std::fs::write(self.dir.path().join("shared.toml"), self.document()).expect("a document");
-        // Within this time, the new nodes take the front for down.
+        // Until the front has changed, it refuses the probes that the new nodes send to trunks.
         run(&mut self.sbcctl("config apply shared.toml --watch 4s"));
         self.wait_for_cells();
     }
