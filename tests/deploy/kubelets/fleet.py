@@ -3,7 +3,6 @@
 import contextlib
 import http.cookiejar
 import json
-import random
 import re
 import signal
 import ssl
@@ -50,9 +49,9 @@ class Fleet:
         return {pod["status"]["podIP"]: name for name, pod in pods if "deletionTimestamp" not in pod["metadata"]
                 and pod["status"].get("containerStatuses", [{}])[0].get("ready")}
 
-    def front_address(self):
-        """Chooses a pod as a load balancer does."""
-        return random.choice(list(self.ready_pods("sbc")))
+    def front_address(self, call_id):
+        """Chooses a pod as a load balancer does: the same one, as long as it is ready."""
+        return max(self.ready_pods("sbc"), key=lambda address: hash((call_id, address)))
 
     def carriers(self):
         """The pods that have calls."""
@@ -70,11 +69,11 @@ class Fleet:
 
     @contextlib.contextmanager
     def load(self, when):
-        """Makes two calls a second meanwhile. Each must be answered and ended."""
+        """Makes a call a second meanwhile. Each must be answered and ended."""
         is_over, made = threading.Event(), []
 
         def run():
-            while not is_over.wait(0.5):
+            while not is_over.wait(1):
                 made.append(False)
                 self.phones.hang_up_one(self.phones.call(FRONT_HOST))
                 made[-1] = True

@@ -34,7 +34,7 @@ class Leg:
         self.sent = self.heard = 0
         self.target = self.peer = self.media = self.to = None
         self.routes = []
-        self.is_ended = False
+        self.is_proceeding = self.is_ended = False
 
     def learn(self, message, source):
         """Takes the remote target and the address for media from a message that has an SDP."""
@@ -75,7 +75,7 @@ class Phones:
     def __init__(self):
         self.sip = {address: bound(address, 5060) for address in (CALLER, CALLEE)}
         self.legs = {}
-        # There is no kube-proxy: for the name of a Service, a function that gives the address of one of its pods.
+        # There is no kube-proxy: for the name of a Service, a function from a Call-ID to the address of a pod.
         self.services = {}
         # The first lines of all final responses that were no success.
         self.refusals = []
@@ -104,6 +104,7 @@ class Phones:
         method = header(message, "CSeq").split()[1]
         is_response, is_success = message.startswith("SIP/2.0"), message.startswith("SIP/2.0 200")
         if is_response and not is_success:
+            leg.is_proceeding = True
             self.refusals += re.findall(r"\ASIP/2.0 [3-6].*", message)
             return
         leg.learn(message, source)
@@ -119,15 +120,17 @@ class Phones:
         host, port = leg.peer
         if leg.routes:
             host, port = re.match(r"<sip:(?:.*@)?([^:;>]+):(\d+)", leg.routes[0]).groups()
-        return self.services[host]() if host in self.services else host, int(port)
+        return self.services[host](leg.call_id) if host in self.services else host, int(port)
 
     def repeat(self, leg, method, cseq, is_done):
         request = leg.request(method, cseq)
 
         def send():
-            return self.sip[CALLER].sendto(request, self.next_hop(leg))
+            # RFC 3261 §17.1.1.2: any response ends the repetitions of an INVITE.
+            if method != "INVITE" or not leg.is_proceeding:
+                self.sip[CALLER].sendto(request, self.next_hop(leg))
 
-        wait_for(f"{method} is answered", lambda: is_done() or not send())
+        wait_for(f"{method} is answered", lambda: is_done() or send())
 
     def call(self, address):
         leg = Leg(CALLER, secrets.token_hex(8))
