@@ -201,7 +201,9 @@ impl Prober {
                 cx.routing.table().known_on_link(&trunk, peer).unwrap_or_default()
             }
         };
-        if !targets.is_empty() {
+        let is_gone = *result == Err(ResolveError::NotFound)
+            && cx.routing.table().is_link(trunk.config.interface);
+        if is_gone || result.as_ref().is_ok_and(|found| !found.is_empty()) {
             cx.routing.learn(cx.now, &trunk, peer, &targets);
         }
         let Some(probe) = self.probes.get_mut(index) else { return true };

@@ -50,6 +50,16 @@ fn calls_reach_both_cells_by_their_names_also_while_the_dns_is_silent() {
 }
 
 #[test]
+fn a_name_that_has_ceased_to_exist_stays_down_while_the_dns_is_silent() {
+    let mut lab = lab();
+    lab.names.remove("a.test");
+    lab.wait(5);
+    lab.names.insert("a.test", Err(ResolveError::Timeout));
+    lab.wait(5);
+    assert_eq!(spread(&mut lab), [0, CALLS]);
+}
+
+#[test]
 fn a_node_works_before_the_dns_has_its_address_and_gets_calls_afterwards() {
     let mut lab = lab();
     lab.replace(FRONT, &front(&shared()).replace("10.0.0.1", "10.0.0.2"));

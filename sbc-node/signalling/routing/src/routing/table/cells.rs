@@ -80,12 +80,12 @@ impl Table {
     }
 
     /// The addresses that the name of a front or cell had at its last probe, so that a failure of the DNS stops no
-    /// call. `None` for any other trunk, and before the first answer.
+    /// call. `None` for any other trunk, and for a name without addresses.
     pub fn known_on_link(&self, trunk: &Trunk, peer: usize) -> Option<Vec<Target>> {
         if !self.is_link(trunk.config.interface) {
             return None;
         }
-        let servers = self.addresses.servers((trunk.id, peer))?;
+        let servers = self.addresses.servers((trunk.id, peer)).filter(|it| !it.is_empty())?;
         Some(servers.iter().map(|server| Target::new(server.transport, server.addr)).collect())
     }
 
