@@ -29,6 +29,10 @@ const SCHEMA: &str = "/usr/share/sbc/sbc.schema.json";
 /// The name in the certificate that all nodes of a fleet show to `sbcctl` and the console.
 const FLEET_NODE: &str = "node.fleet";
 
+/// The files for mutual TLS with the nodes of a fleet.
+const ADMIN_FILES: [&str; 5] =
+    ["admin-ca.pem", "admin.pem", "admin.key", "operator.pem", "operator.key"];
+
 /// Prints a line. Ignores errors, because the files are written even if the output is closed.
 macro_rules! say {
     ($($arg:tt)*) => {{ let _ = writeln!(io::stdout(), $($arg)*); }};
@@ -105,6 +109,9 @@ pub fn run(init: &Init) -> Result<(), String> {
             let path = other.display();
             return Err(format!("{path} would be replaced by {owner} file: name another folder"));
         }
+    }
+    if template.files.contains(&File::FleetFile) && !init.force {
+        check_admin_files(file)?;
     }
     // An addition would reach only the front's file.
     if template.files.contains(&File::FleetKey) && !add.is_empty() {
@@ -424,10 +431,26 @@ fn fleet_file(config: &Path) -> PathBuf {
     config.with_file_name("fleet.toml")
 }
 
+fn existing_admin_files(config: &Path) -> Vec<&'static str> {
+    ADMIN_FILES.into_iter().filter(|name| config.with_file_name(name).exists()).collect()
+}
+
+/// The files work only as a whole set, and a part of one may be the operator's own keys.
+fn check_admin_files(config: &Path) -> Result<(), String> {
+    let existing = existing_admin_files(config);
+    if existing.is_empty() || existing == ADMIN_FILES {
+        return Ok(());
+    }
+    Err(format!("{} would be replaced: name another folder, or add --force", existing.join(", ")))
+}
+
 /// Writes the list of a fleet's nodes beside the configuration, and its certificates unless they are there.
 fn fleet(config: &Path, values: &[(&str, String)]) -> Result<(), String> {
-    if !config.with_file_name("admin-ca.pem").exists() {
-        for (name, text) in admin_files().map_err(|error| error.to_string())? {
+    if existing_admin_files(config) == ADMIN_FILES {
+        say!("{}: kept; admin.pem must name {FLEET_NODE}", ADMIN_FILES.join(", "));
+    } else {
+        let texts = admin_texts().map_err(|error| error.to_string())?;
+        for (name, text) in ADMIN_FILES.into_iter().zip(texts) {
             let path = config.with_file_name(name);
             create(&path, &text)?;
             say!("{}: written", path.display());
@@ -441,9 +464,9 @@ fn fleet(config: &Path, values: &[(&str, String)]) -> Result<(), String> {
     Ok(())
 }
 
-/// The names and texts of the files for mutual TLS. The nodes' certificate is no client's, so the machine of a cell
-/// cannot manage the others. The authority comes last, and its key is not kept.
-fn admin_files() -> Result<[(&'static str, String); 5], rcgen::Error> {
+/// New contents for [`ADMIN_FILES`]. The nodes' certificate is no client's, so the machine of a cell cannot manage
+/// the others. The authority's key is not kept.
+fn admin_texts() -> Result<[String; 5], rcgen::Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "fleet");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -457,13 +480,7 @@ fn admin_files() -> Result<[(&'static str, String); 5], rcgen::Error> {
     };
     let (node, node_key) = issue(FLEET_NODE, ExtendedKeyUsagePurpose::ServerAuth)?;
     let (operator, operator_key) = issue("operator", ExtendedKeyUsagePurpose::ClientAuth)?;
-    Ok([
-        ("admin.pem", node),
-        ("admin.key", node_key),
-        ("operator.pem", operator),
-        ("operator.key", operator_key),
-        ("admin-ca.pem", authority.pem()),
-    ])
+    Ok([authority.pem(), node, node_key, operator, operator_key])
 }
 
 /// Writes the example of a voice bot beside the configuration, unless it is there.

@@ -388,7 +388,7 @@ pub const WITNESS: Template = Template {
 };
 
 /// The further files of the template `fleet`. They take its answers, and values for `@cell` and `@seeds`.
-/// The opening comment belongs to the shared document, so it is that of the front.
+/// All files begin with the same comment, because it is a part of the shared document.
 pub const CELL: Template = Template {
     name: "cell",
     about: "a cell of a fleet",

@@ -83,6 +83,13 @@ fn a_fleet_gets_a_file_for_each_cell_with_the_shared_part_of_the_front() {
         [5, 6, 7, 8, 9, 10, 2, 3, 4].map(|host| format!("https://192.0.2.{host}:5443"))
     );
     assert!(read("fleet.key") != read("join.key") && read("join-a.key") != read("join.key"));
+
+    let other = tempfile::tempdir().unwrap();
+    std::fs::write(other.path().join("operator.key"), "mine").unwrap();
+    let file = other.path().join("sbc.toml");
+    let (code, _, errors) = sbc_node(&["init", "--template", "fleet", file.to_str().unwrap()]);
+    assert!(code == 1 && errors.contains("operator.key would be replaced"), "{errors}");
+    assert_eq!(std::fs::read_dir(other.path()).unwrap().count(), 1);
 }
 
 #[test]
