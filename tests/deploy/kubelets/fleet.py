@@ -85,6 +85,7 @@ class Fleet:
         thread.join()
         check(f"{when}: none of {len(made)} calls has failed", made and all(made) and not self.phones.refusals,
               self.phones.refusals)
+        self.phones.forget_ended(len(made))
 
     def overview(self):
         added = self.release.sbcctl("voice-sbc-0", "accounts", "add", "ada", "--role", "view", "--random")

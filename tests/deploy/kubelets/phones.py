@@ -153,6 +153,11 @@ class Phones:
     def hang_up_one(self, leg):
         self.repeat(leg, "BYE", 2, lambda: leg.is_ended)
 
+    def forget_ended(self, calls):
+        """This many calls have ended, and no other."""
+        wait_for(f"{calls} calls end", lambda: sum(leg.is_ended for leg in self.legs.values()) == 2 * calls)
+        self.legs = {call_id: leg for call_id, leg in self.legs.items() if not leg.is_ended}
+
     def hang_up(self):
         for leg in [leg for leg in self.legs.values() if leg.address == CALLER]:
             self.hang_up_one(leg)
