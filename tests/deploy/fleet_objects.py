@@ -52,9 +52,11 @@ def objects(manifests):
         secrets = [source["secret"]["name"] for source in sources if "secret" in source]
         check(f"fleet: {name} has the fleet's key and a join key of its own",
               secrets[:2] == [f"{name}-join", "voice-sbc-fleet"])
-        check(f"fleet: the release may manage {name}", {"port": "admin", "protocol": "TCP"} in rule["ports"], rule)
-        check(f"fleet: {name} has the one certificate and the fleet's file", "voice-sbc-admin" in secrets
-              and "voice-sbc-fleet" in [source["configMap"]["name"] for source in sources if "configMap" in source])
+        managers = [found for rule in rules if {"port": "admin", "protocol": "TCP"} in rule["ports"]
+                    for found in selected(manifests, rule["from"][0]["podSelector"]["matchLabels"])]
+        check(f"fleet: only the front may manage {name}", managers == [FRONT] and "voice-sbc-admin" in secrets, rules)
+        maps = [source["configMap"]["name"] for source in sources if "configMap" in source]
+        check(f"fleet: {name} has the fleet's file if it is the front", ("voice-sbc-fleet" in maps) == (name == FRONT))
 
 
 def management(manifests, files):
@@ -79,6 +81,14 @@ def further_cell():
     advertised = [interface.get("advertise") for interface in front["interface"]]
     wanted = ["voice-sbc-inside.voice.svc.cluster.local", "voice-sbc-peers.voice.svc.cluster.local", None]
     check("fleet: the front gives peers no address of a pod", advertised == wanted, advertised)
+    contacts = front["fleet"]["addresses"]
+    check("fleet: nor do the cells", contacts == {"inside": wanted[0], "outside": f"{wanted[1]}:5080"}, contacts)
+
+
+def single_sign_on():
+    config = '[console.oidc]\nissuer = "https://id.example"\nclient-id = "sbc"\nview = ["staff"]\n'
+    _, manifests, _ = rendered_with("fleet", {"config": config, "fleet": {"cells": [{"name": "a"}]}})
+    configuration("a cell whose front has single sign-on", manifests, name=CELLS[0])
 
 
 def run():
@@ -94,6 +104,7 @@ def run():
 
     management(manifests, files)
     further_cell()
+    single_sign_on()
 
     def floating(host):
         return {"cluster": {"addresses": [{"address": f"192.0.2.{host}", "device": "lo"}]},
@@ -106,9 +117,12 @@ def run():
     _, manifests, front = rendered_with("fleet", values)
     links = [front["fleet"]["front"], *(cell["peers"] for cell in front["fleet"]["cell"])]
     check("fleet: floating addresses carry the link", links == [["192.0.2.10"], ["192.0.2.20"], ["192.0.2.30"]], links)
+    check("fleet: and are in Contact", front["fleet"]["addresses"] == {"outside": "192.0.2.10"}, front["fleet"])
     check("fleet: the chart makes each key",
           sorted(one(manifests, "Secret", "voice-sbc-fleet")["data"]) == ["key", "next"])
     for name in [FRONT, CELLS[0]]:
         configuration(f"{name} with floating addresses", manifests, name=name)
+    refused("a certificate for only the front", "need the same one", "--set",
+            "fleet.enabled=true,fleet.frontValues.admin.existingSecret=own")
     refused("two cells of one name", "two of the name", "--set",
             "fleet.enabled=true,fleet.cells[0].name=a,fleet.cells[1].name=a")

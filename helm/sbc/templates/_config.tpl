@@ -88,12 +88,19 @@ third of the room that the log, the history and the recordings leave, because th
 {{- $console = concat $console (include "sbc.certificateKeys" (list "console" .) | fromJsonArray) -}}
 {{- if .accountsSecret }}{{ $console = append $console (dict "key" "accounts" "value" (quote "console/accounts") "fixed" "console.accountsSecret") }}{{ end -}}
 {{- if .url }}{{ $console = append $console (dict "key" "url" "value" (quote .url)) }}{{ end -}}
-{{- if $.fleet }}{{ $console = append $console (dict "key" "fleet" "value" (quote "fleet.toml")) }}{{ end -}}
+{{- if and $.fleet (not $.cell) }}{{ $console = append $console (dict "key" "fleet" "value" (quote "fleet.toml")) }}{{ end -}}
 {{- end -}}
 {{- $control := list -}}
 {{- with include "sbc.control" . | fromJson -}}
 {{- $control = list (dict "key" "listen" "value" (printf "%s:%d" $webAddress (int .port) | quote) "fixed" "control.port") -}}
 {{- $control = concat $control (include "sbc.certificateKeys" (list "control" .) | fromJsonArray) -}}
+{{- end -}}
+{{/* A cell has all of `config`, and with it the sections for the front's servers. These need an address. */}}
+{{- if and .cell (not $console) (regexMatch `(?m)^[ \t]*\[[ \t]*console\b` .Values.config) -}}
+{{- $console = list (dict "key" "listen" "value" (printf "127.0.0.1:%d" (int (default 8443 (default dict .Values.console).port)) | quote)) -}}
+{{- end -}}
+{{- if and .cell (not $control) (regexMatch `(?m)^[ \t]*\[[ \t]*control\b` .Values.config) -}}
+{{- $control = list (dict "key" "listen" "value" (printf "127.0.0.1:%d" (int (default 8444 (default dict .Values.control).port)) | quote)) -}}
 {{- end -}}
 {{- $acme := list -}}
 {{- $authority := default dict .Values.acme -}}

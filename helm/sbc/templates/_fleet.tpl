@@ -5,14 +5,14 @@ own. The front has the release's names and Services, and a cell has `-cell-NAME`
 
 {{/*
 The value `fleet` in JSON, or nothing if it is off. `helm upgrade --reuse-values` from an earlier chart brings no defaults
-for it. `front` and `frontHost` are the names of the release's own set and of its pods.
+for it. `front` and `frontPeers` are the names of the release's own set and of its pods.
 */}}
 {{- define "sbc.fleet" -}}
 {{- $given := deepCopy (default dict .Values.fleet) -}}
 {{- if $given.enabled -}}
 {{- $secret := default (printf "%s-fleet" (include "sbc.fullname" .)) $given.existingSecret -}}
 {{- $cells := list (dict "name" "a") (dict "name" "b") -}}
-{{- $given = merge $given (dict "front" (include "sbc.fullname" .) "frontHost" (include "sbc.peers" .)) -}}
+{{- $given = merge $given (dict "front" (include "sbc.fullname" .) "frontPeers" (include "sbc.peers" .)) -}}
 {{- merge $given (dict "port" 5090 "keys" (list "key") "secret" $secret "cells" $cells) | toJson -}}
 {{- else -}}
 {}
@@ -73,7 +73,7 @@ for it. `front` and `frontHost` are the names of the release's own set and of it
 {{- printf "%s.%s.svc.%s" $name $root.Release.Namespace $root.Values.clusterDomain -}}
 {{- else -}}
 {{- /* Each interface has its own ports. */ -}}
-{{- regexReplaceAll `^([^:]*|\[.*\]):[0-9]+$` (default $fleet.frontHost $fleet.address) "${1}" -}}
+{{- regexReplaceAll `^([^:]*|\[.*\]):[0-9]+$` (default $fleet.frontPeers $fleet.address) "${1}" -}}
 {{- end -}}
 {{- end -}}
 
@@ -112,6 +112,26 @@ for it. `front` and `frontHost` are the names of the release's own set and of it
 {{ values $first | sortAlpha | toJson }}
 {{- end -}}
 
+{{/* The host and port that cells write into Contact for an interface of the front: (list ADDRESS INTERFACE). */}}
+{{- define "sbc.contactAddress" -}}
+{{- $interface := last . -}}
+{{- $host := first . -}}
+{{- $bind := include "sbc.binds" $interface | fromJsonArray | first -}}
+{{- $advertise := default dict $interface.advertise -}}
+{{- if eq (default "bind" $advertise.from) "literal" -}}
+{{- $host = $advertise.value -}}
+{{- else if not (or (ne (default "bind" $advertise.from) "bind") (eq $bind "pod") (hasPrefix "device:" $bind) (regexMatch "tls:|wss:" (join " " $interface.listen))) -}}
+{{- $host = $bind -}}
+{{- end -}}
+{{- $listener := first $interface.listen -}}
+{{- if regexMatch `^[^[].*:.*:|^::` $host }}{{ $host = printf "[%s]" $host }}{{ end -}}
+{{- if or (regexMatch `:[0-9]+$` $host) (has $listener (list "udp:5060" "tcp:5060" "tls:5061")) -}}
+{{- $host -}}
+{{- else -}}
+{{- printf "%s:%s" $host (last (splitList ":" $listener)) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The section that all clusters share: (list FLEET CLUSTERS). */}}
 {{- define "sbc.fleetSection" -}}
 {{- $fleet := first . -}}
@@ -124,6 +144,17 @@ for it. `front` and `frontHost` are the names of the release's own set and of it
 [fleet]
 key = {{ toJson $keys }}
 address = {{ default (first (first $peers)) $fleet.address | quote }}
+{{- range $interface := (first (last .)).Values.interfaces }}
+{{- $isInAll := true }}
+{{- range last $ }}
+{{- $names := list }}
+{{- range .Values.interfaces }}{{ $names = append $names .name }}{{ end }}
+{{- $isInAll = and $isInAll (has $interface.name $names) }}
+{{- end }}
+{{- if $isInAll }}
+addresses.{{ quote .name }} = {{ include "sbc.contactAddress" (list (default (first (first $peers)) $fleet.address) .) | quote }}
+{{- end }}
+{{- end }}
 front = {{ first $peers | toJson }}
 {{- range $index, $cell := $fleet.cells }}
 
@@ -141,7 +172,7 @@ tenants = {{ default list .tenants | toJson }}
 ca = "admin/ca.crt"
 cert = "admin/tls.crt"
 key = "admin/tls.key"
-server-name = {{ quote (first .).fleet.frontHost }}
+server-name = {{ quote (first .).fleet.frontPeers }}
 {{- range $cluster := . }}
 {{- $port := int (include "sbc.admin" . | fromJson).port }}
 
@@ -167,6 +198,9 @@ nodes = [
 {{- range $cluster := rest . -}}
 {{- if has .cell $names }}{{ fail (printf "fleet.cells: there are two of the name %s" .cell) }}{{ end -}}
 {{- if eq .cell "front" }}{{ fail "fleet.cells: the name front is that of the front" }}{{ end -}}
+{{- if ne (include "sbc.admin" . | fromJson).secret (include "sbc.admin" $front | fromJson).secret -}}
+{{- fail "admin.existingSecret: the front and all cells need the same one" -}}
+{{- end -}}
 {{- $names = append $names .cell -}}
 {{- range .Values.cluster.addresses -}}
 {{- if or (has . $front.Values.cluster.addresses) (has .address $addresses) -}}

@@ -63,7 +63,7 @@ spec:
           args:
             - --endpoint=https://{{ include "sbc.peers" $ }}:{{ int $admin.port }}
             {{- if $.cell }}
-            - --server-name={{ $.fleet.frontHost }}
+            - --server-name={{ $.fleet.frontPeers }}
             {{- end }}
             - --ca=/etc/sbc/admin/ca.crt
             - --cert=/etc/sbc/admin/tls.crt

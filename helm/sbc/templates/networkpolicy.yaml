@@ -1,4 +1,5 @@
 {{- include "sbc.clusters" . }}
+{{- $front := first .clusters }}
 {{- range $ := .clusters }}
 ---
 {{- if .Values.networkPolicy.enabled }}
@@ -41,14 +42,20 @@ spec:
               app.kubernetes.io/instance: {{ $.Release.Name }}
       {{- end }}
     {{- with .fleet }}
-    # The front and its cells, with `sbcctl --fleet` and the console.
+    # The front and its cells.
     - ports:
         - {port: {{ int .port }}, protocol: UDP}
-        - {port: admin, protocol: TCP}
       from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/instance: {{ $.Release.Name }}
+    # `sbcctl --fleet` and the console run in the front.
+    - ports:
+        - {port: admin, protocol: TCP}
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "sbc.selector" $front | nindent 14 }}
     {{- end }}
     {{- include "sbc.memberRules" . | nindent 4 }}
     {{- if include "sbc.console" . | fromJson }}

@@ -240,9 +240,9 @@ spec:
           - configMap:
               name: {{ include "sbc.configName" . }}
               items: [{key: sbc.toml, path: sbc.toml}]
-          {{- with .fleet }}
+          {{- if and .fleet (not .cell) }}
           - configMap:
-              name: {{ .front }}-fleet
+              name: {{ .fleet.front }}-fleet
               items: [{key: fleet.toml, path: fleet.toml}]
           {{- end }}
           {{- if and .Values.files (not $admin) }}
