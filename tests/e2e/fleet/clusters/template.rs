@@ -24,10 +24,15 @@ fn start(net: &Net, dir: &Path, machine: usize) -> Node {
     for file in OF_ALL.iter().chain(own) {
         std::fs::copy(dir.join(file), dir.join(&name).join(file)).expect(file);
     }
-    // The machines share a host name and their disk.
+    // The machines share a host name, their disk and few cores.
     let text = std::fs::read_to_string(dir.join(config))
         .expect(config)
         .replace("/var/lib/sbc", "@DIR@")
+        .replace("30000-39999", "30000-31999")
+        .replace(
+            "[cluster]\n",
+            "[media]\nkernel = \"off\"\n[guard]\nkernel = false\n[cluster]\nhandover = \"5s\"\n",
+        )
         .replace("[node]\n", &format!("[node]\nname = \"{name}\"\nshards = 1\n"))
         .replace("[admin]\n", "[admin]\nsocket = \"@DIR@/sbc.sock\"\n")
         .replace("[console]\n", "[history]\ndirectory = \"@DIR@/history\"\n[console]\n");
@@ -70,11 +75,15 @@ fn it_carries_calls_and_is_managed_by_one_command_and_one_console() {
     let (code, said) =
         with_input(init.arg("init").current_dir(dir), &answers.collect::<Vec<_>>().join("\n"));
     assert_eq!(code, 0, "{said}");
-    let nodes: Vec<Node> = std::thread::scope(|scope| {
-        let net = &net;
-        let starting: Vec<_> = (0..9).map(|at| scope.spawn(move || start(net, dir, at))).collect();
-        starting.into_iter().map(|it| it.join().expect("a node")).collect()
-    });
+    let mut nodes: Vec<Node> = Vec::new();
+    for cluster in [0..3, 3..6, 6..9] {
+        std::thread::scope(|scope| {
+            let net = &net;
+            let starting: Vec<_> =
+                cluster.map(|at| scope.spawn(move || start(net, dir, at))).collect();
+            nodes.extend(starting.into_iter().map(|it| it.join().expect("a node")));
+        });
+    }
     let sbcctl = |words: &str| {
         let mut command = in_namespace(nodes[0].ns(), binary("sbcctl"));
         outcome(command.args(words.split(' ')).current_dir(dir))
