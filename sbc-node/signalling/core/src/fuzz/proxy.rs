@@ -94,10 +94,9 @@ impl Run {
         if !is_request {
             return self.in_via.contains(&to);
         }
-        let is_server = |address: &SocketAddr| servers.iter().any(|it| it.ip() == address.ip());
-        let mut named = self.in_via.iter().chain(&self.in_contact).filter(|it| is_server(it));
-        is_server(&to)
-            && (matches!(to.port(), 5060 | 5061) || named.any(|it| it.port() == to.port()))
+        let is_named = self.in_via.contains(&to) || self.in_contact.contains(&to);
+        servers.iter().any(|it| it.ip() == to.ip())
+            && (matches!(to.port(), 5060 | 5061) || is_named)
     }
 
     fn feed(&mut self, input: Input) {

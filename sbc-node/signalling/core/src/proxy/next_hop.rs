@@ -28,8 +28,8 @@ pub(super) enum Pick {
     All,
     /// None of them: the target only needs the domain, against which TLS checks its certificate.
     DomainFor(InterfaceId, Target),
-    /// Those that belong to the trunk of the party on this flow.
-    OfTrunk(Flow),
+    /// Those that belong to the trunk of the party with this flow and own port.
+    OfTrunk(Flow, Option<u16>),
 }
 
 /// The demands of a request on the ways to a route's target.
@@ -124,11 +124,6 @@ pub(super) fn is_bound_to_flow(reach: Reach, trunk: Option<&Trunk>) -> bool {
 /// `None` if the URI is unusable, or adds nothing to the party's flow.
 fn of_uri(cx: &Cx<'_>, flow: &Flow, party: &Party, trunk: &Trunk, uri: &UriRef<'_>) -> Option<Way> {
     let transport = transport_of(uri, flow.transport)?;
-    // The party's own port is as good as that of its flow.
-    let mut named = *flow;
-    if let Some(port) = party.own_port.filter(|own| uri.port().is_none_or(|port| port == *own)) {
-        named.remote.set_port(port);
-    }
     let Some(ip) = uri.ip() else {
         // Only a connection that the party has opened leaves us without an address to send to.
         flow.conn?;
@@ -140,12 +135,12 @@ fn of_uri(cx: &Cx<'_>, flow: &Flow, party: &Party, trunk: &Trunk, uri: &UriRef<'
             interface: flow.interface,
             affinity: None,
         };
-        return Some(Way::Name(Box::new((query, Pick::OfTrunk(named)))));
+        return Some(Way::Name(Box::new((query, Pick::OfTrunk(*flow, party.own_port)))));
     };
     let addr = (ip, uri.port().unwrap_or(transport.default_port())).into();
     let target = Target { transport, addr, ..Target::of_flow(flow) };
     let is_known = flow.conn.is_none() && target == Target::of_flow(flow);
-    if is_known || !may_reach(cx, trunk, &named, &target) {
+    if is_known || !may_reach(cx, trunk, flow, party.own_port, &target) {
         return None;
     }
     Some(of_address(flow.interface, target, party.reach, Some(trunk)))
@@ -200,13 +195,13 @@ pub(super) fn picked(cx: &Cx<'_>, pick: Pick, trunk: Option<&Trunk>, targets: &[
             let dest = target.map(|target| Destination::Target { interface, target });
             dest.map(Way::To).into_iter().collect()
         }
-        (Pick::OfTrunk(flow), Some(trunk)) => {
-            let own = targets.iter().filter(|target| may_reach(cx, trunk, &flow, target));
+        (Pick::OfTrunk(flow, port), Some(trunk)) => {
+            let own = targets.iter().filter(|target| may_reach(cx, trunk, &flow, port, target));
             let own = own.take(ADDRESSES_MAX).map(|it| Target { local: Some(flow.local), ..*it });
             let interface = flow.interface;
             own.map(|target| Way::To(Destination::Target { interface, target })).collect()
         }
-        (Pick::OfTrunk(_), None) | (Pick::All, _) => Ways::new(),
+        (Pick::OfTrunk(..), None) | (Pick::All, _) => Ways::new(),
     }
 }
 
@@ -222,18 +217,25 @@ pub(super) fn names_trunk(cx: &Cx<'_>, uri: &UriRef<'_>, trunk: &Trunk, arrival:
     let target =
         Target::new(transport, (ip, uri.port().unwrap_or(transport.default_port())).into());
     let flow = Flow { interface: config.interface, remote: (ip, 0).into(), ..*arrival };
-    may_reach(cx, trunk, &flow, &target)
+    may_reach(cx, trunk, &flow, None, &target)
 }
 
 /// Whether an address on the interface of `flow` belongs to a trunk, or to another one of its group.
-fn may_reach(cx: &Cx<'_>, trunk: &Trunk, flow: &Flow, target: &Target) -> bool {
+fn may_reach(
+    cx: &Cx<'_>,
+    trunk: &Trunk,
+    flow: &Flow,
+    own_port: Option<u16>,
+    target: &Target,
+) -> bool {
     if cx.directory.listens_at(target.addr) {
         return false;
     }
     let from_there = Flow { transport: target.transport, remote: target.addr, conn: None, ..*flow };
     let owner = cx.routing.identify(&from_there).filter(|owner| !owner.is_open());
     let port = target.addr.port();
-    let is_sip = |owner: &Trunk| port == flow.remote.port() || is_sip_port(owner, port);
+    let is_own = own_port == Some(port) && target.addr.ip() == flow.remote.ip();
+    let is_sip = |owner: &Trunk| is_own || port == flow.remote.port() || is_sip_port(owner, port);
     if owner.is_some_and(|owner| stands_for(cx, owner, trunk) && is_sip(owner)) {
         return true;
     }

@@ -335,11 +335,13 @@ impl Signer {
         u32::from_be_bytes(head(&self.hash(Purpose::Loop, &texts, &[]).to_be_bytes()))
     }
 
-    /// A secret number for the party that has begun the dialog of a request on this flow.
+    /// A secret number for the party whose token has this flow, in the dialog of a request of either party.
     pub(super) fn party_print(&self, request: &Message, flow: &FlowMark) -> u64 {
         let mut fields = Fields::new();
         put_flow(&mut fields, flow);
-        self.hash(Purpose::Party, &[call_id(request)], &fields)
+        // Every phone that has rung knows the token, but only the two parties know both tags.
+        let (from, to) = (request.from_tag(), request.to_tag().unwrap_or(""));
+        self.hash(Purpose::Party, &[call_id(request), from.min(to), from.max(to)], &fields)
     }
 
     /// The number in the To tag of the proxy's own responses. The ACK of one has the same.

@@ -242,10 +242,12 @@ fn a_caller_is_reached_at_the_port_that_it_has_named_itself_and_at_no_other() {
         let mut w = World::new();
         let (_, callee) = w.call(flow, &text);
         w.take_over();
-        let info = callee.request("INFO", 1).to("sip:192.0.2.1:6379;transport=tcp");
-        let lost = w.send(APP1, &info).one("INFO>carrier");
-        w.fail(&lost, SendError::Closed).is("500>app1");
-        let bye = callee.request("BYE", 2).to("sip:192.0.2.1:5080;transport=tcp");
+        for (cseq, address) in (1..).zip(["192.0.2.1:6379", "192.0.2.2:5080"]) {
+            let info = callee.request("INFO", cseq).to(&format!("sip:{address};transport=tcp"));
+            let lost = w.send(APP1, &info).one("INFO>carrier");
+            w.fail(&lost, SendError::Closed).is("500>app1");
+        }
+        let bye = callee.request("BYE", 3).to("sip:192.0.2.1:5080;transport=tcp");
         let lost = w.send(APP1, &bye).one("BYE>carrier");
         assert_eq!(w.fail(&lost, SendError::Closed).one("BYE>carrier").flow.remote.port(), 5080);
     }
@@ -281,4 +283,13 @@ fn a_dialog_follows_a_party_that_is_bound_to_its_flow() {
             assert_eq!(w.in_dialog(&callee, "BYE", 3).0[0].flow, first);
         }
     }
+}
+
+#[test]
+fn nobody_moves_a_party_without_both_tags_of_its_dialog() {
+    let mut w = World::new();
+    let (caller, callee) = w.call(PHONE, &Text::request("INVITE", PHONE));
+    let guess = caller.request("ACK", 1).replace("tag=b", "tag=guess");
+    w.send(udp([198, 51, 100, 8], 5060), &guess).is("ACK>app1");
+    w.in_dialog(&callee, "BYE", 1).is("BYE>phone");
 }
