@@ -715,7 +715,8 @@ impl Context {
     ) {
         let status = response.status().unwrap_or(500);
         self.respond(cx, status, data);
-        learn(cx, &self.request.flow, Credentials::of(&self.request.message), response);
+        let Request { flow, message, .. } = &self.request;
+        learn(cx, flow, Credentials::of(message), Some(message), response);
         self.report(cx, status, trunk);
     }
 

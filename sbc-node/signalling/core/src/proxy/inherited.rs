@@ -222,7 +222,7 @@ impl Call {
         match self.failures.verdict(true, cx.directory.is_front()) {
             Verdict::Forward { data, response, .. } => {
                 let _ = cx.txn.respond(cx.now, self.server, response.status().unwrap_or(500), data);
-                learn(cx, &self.invite.flow, self.invite.token.credentials, &response);
+                learn(cx, &self.invite.flow, self.invite.token.credentials, None, &response);
             }
             Verdict::Own(status) => self.refuse(cx, status),
         }

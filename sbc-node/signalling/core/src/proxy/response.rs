@@ -8,7 +8,7 @@ use super::cx::Cx;
 use super::next_hop::stands_for;
 use super::token::{Credentials, ViaToken, concerns};
 use crate::contract::Output;
-use crate::digest::refused_credentials;
+use crate::digest::{self, refused_credentials};
 use crate::net::{Destination, Flow, Target};
 use crate::sip::{self, Edit, HeaderName, Limits, Message, NameAddr};
 
@@ -27,7 +27,7 @@ pub(super) fn without_own_via(response: &Message) -> Edit<'_> {
 /// Whether a response comes from the host that has got the request, or from a trunk that stands for it.
 pub(super) fn is_from_responder(cx: &Cx<'_>, flow: &Flow, token: &ViaToken) -> bool {
     // The seal of a fleet's link has shown that a cell sends it.
-    let is_link = cx.routing.table().fleet.as_ref().is_some_and(|it| it.link == flow.interface);
+    let is_link = cx.routing.table().is_link(flow.interface);
     if is_link || cx.directory.signer.host(flow.remote.ip()) == token.responder.host {
         return true;
     }
@@ -76,7 +76,7 @@ pub(super) fn pass(cx: &mut Cx<'_>, response: &Message, token: &ViaToken) {
     };
     cx.txn.transmit(dest, data);
     cx.outbox.stats.stateless_responses += 1;
-    learn(cx, &flow, token.credentials, response);
+    learn(cx, &flow, token.credentials, None, response);
 }
 
 /// The way of responses to a sender over UDP.
@@ -84,8 +84,15 @@ pub(super) fn reply_flow(flow: &Flow, token: &ViaToken) -> Flow {
     Flow { remote: SocketAddr::new(flow.remote.ip(), token.reply_port), ..*flow }
 }
 
-/// Takes note of a response that goes to the sender on `flow`, whose request had these credentials.
-pub(super) fn learn(cx: &mut Cx<'_>, flow: &Flow, credentials: Credentials, response: &Message) {
+/// Takes note of a response that goes to the sender on `flow`, whose request had these credentials. Only a
+/// transaction has the request itself.
+pub(super) fn learn(
+    cx: &mut Cx<'_>,
+    flow: &Flow,
+    credentials: Credentials,
+    request: Option<&Message>,
+    response: &Message,
+) {
     let status = response.status().unwrap_or(0);
     let is_register = concerns(response, "REGISTER");
     // A 403 or 404 to other requests concerns their target, not their sender.
@@ -102,15 +109,32 @@ pub(super) fn learn(cx: &mut Cx<'_>, flow: &Flow, credentials: Credentials, resp
     if !cx.routing.identify(flow).is_some_and(|trunk| trunk.is_open()) {
         return;
     }
-    let name = if is_register { response.to() } else { response.from() };
-    let user = name.ok().and_then(|name| name.uri().ok()?.user()).unwrap_or("");
+    let source = flow.remote.ip();
+    let login = request.and_then(login_of);
     if let Some(until) = until {
-        guard.logged_in(cx.now, flow, user, until);
+        guard.auth_succeeded(source);
+        guard.registered(cx.now, flow, until);
+        if let Some(login) = login {
+            guard.logged_in(cx.now, flow, login, until);
+        }
     } else if status == 404 {
-        guard.unknown_user(cx.now, flow.remote.ip(), user);
-    } else if refused_credentials(response).is_some_and(|name| credentials.has(name)) {
-        guard.credentials_refused(cx.now, flow, user);
+        let user = response.to().ok().and_then(|to| to.uri().ok()?.user());
+        guard.unknown_user(cx.now, source, user.unwrap_or(""));
+    } else if refused_credentials(response).is_some_and(|name| credentials.has(name))
+        // Then only its nonce was old. Many servers do not say so by `stale`.
+        && !login.is_some_and(|login| guard.is_logged_in(cx.now, flow, login))
+    {
+        guard.auth_failed(cx.now, source);
     }
+}
+
+/// The name in the only credentials of a request, and the domain in which a server looks it up.
+fn login_of(request: &Message) -> Option<(&str, &str)> {
+    let names = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
+    let mut lines = names.into_iter().flat_map(|name| request.lines(name));
+    let (Some(line), None) = (lines.next(), lines.next()) else { return None };
+    let user = if concerns(request, "REGISTER") { request.to() } else { request.from() };
+    Some((digest::Credentials::parse(line).ok()?.username, user.ok()?.uri().ok()?.host()))
 }
 
 /// The longest lifetime of the bindings in a registrar's 2xx.

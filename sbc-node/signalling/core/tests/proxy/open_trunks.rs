@@ -8,7 +8,8 @@ use sbc_core::net::Flow;
 use crate::text::{Dialog, Text};
 use crate::world::{CARRIER, PHONE, Sent, World, udp};
 
-const CREDENTIALS: &str = "Authorization: Digest x";
+const CREDENTIALS: &str = "Authorization: Digest username=\"alice\", realm=\"r\", nonce=\"n\", uri=\"sip:r\", \
+                           response=\"00000000000000000000000000000000\"";
 const CHALLENGE: &str = "WWW-Authenticate: Digest realm=\"r\", nonce=\"n\"";
 
 fn guarded(is_stateless: bool, change: impl FnOnce(&mut GuardConfig)) -> World {
@@ -111,12 +112,14 @@ fn an_old_nonce_is_no_wrong_password_while_its_user_is_registered_on_that_flow()
     let neighbour = udp([198, 51, 100, 7], 40_002);
     for (flow, text, wait_ms, bans) in [
         (PHONE, subscribe.clone(), 0, false),
-        (PHONE, subscribe.with("From: <sip:carol@example.com>;tag=a"), 0, true),
+        (PHONE, subscribe.with("From: <sip:alice@other.example>;tag=a"), 0, true),
+        (PHONE, subscribe.replace("\"alice", "\"carol"), 0, true),
+        (PHONE, subscribe.with(&format!("Proxy-{CREDENTIALS}")), 0, true),
         (neighbour, subscribe.clone(), 0, true),
         (PHONE, subscribe.clone(), 61_000, true),
     ] {
         let mut w = guarded(false, |_| {});
-        let register = Text::request("REGISTER", PHONE).with("To: <sip:alice@example.com>");
+        let register = Text::request("REGISTER", PHONE).with(CREDENTIALS);
         let sent = w.send(PHONE, &register).one("REGISTER>app1");
         w.send(sent.flow, &sent.response(200).with("Expires: 60")).is("200>phone");
         w.wait_ms(wait_ms);

@@ -487,23 +487,16 @@ impl Guard {
         self.stripe(flow.remote.ip()).users.add(now, flow, until);
     }
 
-    /// A registrar behind the proxy has accepted `user` over this flow, until `until`.
-    pub fn logged_in(&self, now: Instant, flow: &Flow, user: &str, until: Instant) {
-        self.auth_succeeded(flow.remote.ip());
-        self.registered(now, flow, until);
+    /// A registrar behind the proxy has accepted the credentials of `user` over this flow, until `until`.
+    pub fn logged_in(&self, now: Instant, flow: &Flow, user: impl Hash, until: Instant) {
         self.stripe(flow.remote.ip()).logins.add(now, self.login(flow, user), until);
     }
 
-    /// A server behind the proxy has refused the credentials of `user`. If that one is logged in, only its
-    /// nonce was old: many servers do not say so by `stale`.
-    pub fn credentials_refused(&self, now: Instant, flow: &Flow, user: &str) {
-        let is_logged_in = self.stripe(flow.remote.ip()).logins.has(now, self.login(flow, user));
-        if !is_logged_in {
-            self.auth_failed(now, flow.remote.ip());
-        }
+    pub fn is_logged_in(&self, now: Instant, flow: &Flow, user: impl Hash) -> bool {
+        self.stripe(flow.remote.ip()).logins.has(now, self.login(flow, user))
     }
 
-    fn login(&self, flow: &Flow, user: &str) -> u64 {
+    fn login(&self, flow: &Flow, user: impl Hash) -> u64 {
         self.hasher.hash_one((flow.remote, flow.transport, user))
     }
 
