@@ -621,12 +621,9 @@ impl Context {
         let goes_on = has_next_target && policy.is_some_and(|it| failure.leads_on(it, has_rung));
         // The 408 of a cell is the outcome of its call, but its silence is not.
         let is_silent_cell = matches!(failure, Failure::Silent) && cx.directory.is_front();
+        let Request { source, message, .. } = &self.request;
         let is_wrong_cell = failure.status() == 481
-            && self
-                .request
-                .source
-                .as_ref()
-                .is_some_and(|source| front::seeks_dialog(cx, source, &self.request.message));
+            && source.as_ref().is_some_and(|it| front::seeks_dialog(cx, it, message));
         let goes_on = goes_on || (has_next_target && (is_silent_cell || is_wrong_cell));
         let is_flow = fork.hop.is_none()
             && !self.request.is_addressed
@@ -643,7 +640,10 @@ impl Context {
             Failure::Silent | Failure::Timeout | Failure::Unsent(_) | Failure::Own(_) => failure,
         };
         let status = failure.status();
-        self.failures.add(failure, fork.trunk.as_ref().map(|trunk| trunk.name().clone()));
+        // A 481 would end the dialog, so it passes only if every cell has sent one.
+        if !is_wrong_cell || (!goes_on && self.failures.is_empty()) {
+            self.failures.add(failure, fork.trunk.as_ref().map(|trunk| trunk.name().clone()));
+        }
         if goes_on {
             cx.outbox.stats.failovers += 1;
             self.add_fork(cx, None);

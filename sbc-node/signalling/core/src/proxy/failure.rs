@@ -89,6 +89,10 @@ pub(super) struct Failures {
 }
 
 impl Failures {
+    pub(super) fn is_empty(&self) -> bool {
+        self.best.is_none()
+    }
+
     /// Of two equal failures the later one wins: a search in turn has passed over the earlier one.
     pub(super) fn add(&mut self, failure: Failure, trunk: Option<Arc<str>>) {
         let is_best = self.best.as_ref().is_none_or(|(best, _)| failure.rank() <= best.rank());

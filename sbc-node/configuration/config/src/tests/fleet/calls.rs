@@ -437,6 +437,10 @@ fn a_trunk_that_ignores_record_route_finds_its_dialog_in_any_cell_and_a_phone_do
     }
     lab.in_dialog(CARRIER, "ACK", &ok);
     lab.take(PBX, "ACK");
+    lab.in_dialog(CARRIER, "INFO", &ok);
+    let info = lab.take(PBX, "INFO");
+    lab.answer(PBX, &info, 501);
+    lab.take(CARRIER, "SIP/2.0 501");
     lab.in_dialog(ANN, "BYE", &ok);
     lab.take(ANN, "SIP/2.0 403");
     lab.hang_up(CARRIER, &ok, PBX);

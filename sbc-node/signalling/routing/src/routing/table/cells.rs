@@ -140,8 +140,6 @@ impl Table {
                 hops.push(((state, place), hop(trunk, peer, numbers.clone(), query)));
             }
         }
-        // The nodes of a cell share its limits, so the other cells come before its second address.
-        hops.sort_by_key(|(state, _)| *state);
         if query.seeks_dialog {
             for trunk in front.cells.iter().filter_map(|id| self.trunk(*id)) {
                 if hops.iter().all(|(_, hop)| hop.trunk.id != trunk.id)
@@ -151,6 +149,8 @@ impl Table {
                 }
             }
         }
+        // The nodes of a cell share its limits, so the other cells come before its second address.
+        hops.sort_by_key(|(state, _)| *state);
         if hops.is_empty() {
             let note =
                 home.map_or("no cell is up".to_owned(), |home| format!("cell {home} is down"));
