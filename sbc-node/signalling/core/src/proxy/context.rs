@@ -25,7 +25,7 @@ use super::front;
 use super::next_hop::{self, Needs, Pick, Way, is_bound_to_flow};
 use super::request::{Request, Targets, follows_invite};
 use super::response::{learn, without_own_via};
-use super::token::{Credentials, Party, Reach, Siblings};
+use super::token::{Credentials, Party, Reach, Siblings, short_print};
 use crate::contract::Output;
 use crate::fleet::ADDRESSES_TRIED_MAX;
 use crate::ids::Branch;
@@ -103,7 +103,7 @@ impl Context {
         } else if self.request.breadth.is_some() {
             self.manner = Manner::Broadcast;
             if self.request.is(Method::Cancel) && self.request.branches.is_none() {
-                cx.recent.note_cancel(cx.directory.signer.request_print(message));
+                cx.recent.note_settled(short_print(cx.directory.signer.request_print(message)));
                 let response = cx.own_response(flow, message, 200, "").finish();
                 cx.answer_statelessly(flow, message, response);
             }
@@ -325,7 +325,7 @@ impl Context {
         }
         let Fork { mark: trunk, reach, breadth, .. } = *fork;
         let hop = self.targets.hop(fork.hop);
-        let siblings = self.siblings(cx, fork, socket);
+        let siblings = self.siblings(cx, fork, socket, print);
         let departure = Departure { socket, dest, branch, trunk, reach, hop, breadth, siblings };
         let data = forward::write(directory, &self.request, &departure).ok_or(500_u16)?;
         let large = fork.large(cx, &dest, &data);
@@ -374,7 +374,7 @@ impl Context {
 
     /// The other branches of a routed INVITE, for a node that inherits it. That node would neither reach a
     /// caller with a connection, nor match the CANCEL of an RFC 2543 peer.
-    fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket) -> Option<Siblings> {
+    fn siblings(&self, cx: &Cx<'_>, fork: &Fork, socket: &Socket, print: u64) -> Option<Siblings> {
         let Request { message, flow, options, breadth, .. } = &self.request;
         if fork.hop.is_none() || options.stateless || !self.request.is(Method::Invite) {
             return None;
@@ -387,7 +387,7 @@ impl Context {
             return None;
         }
         let at_once = if breadth.is_some() { u8::try_from(self.forks.len()).ok()? } else { 1 };
-        Some(Siblings { at_once, has_successor })
+        Some(Siblings { at_once, has_successor, print: short_print(print) })
     }
 
     fn is_first_branch(&self, at: usize) -> bool {

@@ -7,6 +7,7 @@
 //! No message tells which branches had ended before. So a failure waits for the others only until timer C.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use hashbrown::HashMap;
 
@@ -14,19 +15,22 @@ use super::cx::{Cx, Ticket};
 use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
 use super::request::Branches;
 use super::response::{learn, reply_flow, without_own_via};
-use super::token::{Siblings, ViaToken, concerns, uri_in};
+use super::token::{Siblings, ViaToken, concerns, short_print, uri_in};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, Builder, HeaderName, Limits, Message, Method};
 use crate::timer::TimerKey;
 use crate::transaction::ServerId;
 
+/// The longest wait for a further response. A front leaves the ring time to its cells, and has hours itself.
+const WAIT_MAX: Duration = Duration::from_secs(180);
+
 /// An ACK or a CANCEL that the proxy routes as if the caller had sent it.
 pub(super) struct OwnRequest {
     pub(super) flow: Flow,
     pub(super) message: Message,
     pub(super) branches: Branches,
-    /// That of the INVITE. A target has written the parts of `message`, and must not steer it by them.
+    /// The loop print of the INVITE. A target has written the parts of `message`, and must not steer it by them.
     pub(super) loop_print: Option<u32>,
 }
 
@@ -72,6 +76,7 @@ impl InheritedCalls {
         token: &ViaToken,
         last_id: &mut u64,
     ) -> bool {
+        // The last address of a sole target has no siblings in its token, but may answer an inherited call.
         if (token.siblings.is_none() && self.calls.is_empty()) || !concerns(response, "INVITE") {
             return false;
         }
@@ -113,14 +118,16 @@ impl InheritedCalls {
         token: &ViaToken,
         last_id: &mut u64,
     ) -> Option<u64> {
-        let Siblings { at_once, .. } = token.siblings?;
-        if response.status()? < 200 || (at_once < 2 && !may_be_given_up(response, token)) {
+        let Siblings { at_once, print, .. } = token.siblings?;
+        if response.status()? < 200 || cx.recent.is_settled(print) {
             return None;
         }
-        let invite = Invite::of(cx, response, token)?;
-        if cx.recent.was_cancelled(cx.directory.signer.request_print(&invite.message)) {
+        if at_once < 2 && !may_be_given_up(response, token) {
+            cx.recent.note_settled(print);
             return None;
         }
+        // The caller's CANCEL and ACK go to the node that holds its address.
+        let invite = Invite::of(cx, response, token).filter(|it| it.is_here(cx))?;
         let key = cx.txn.key_if_stateful(&invite.message);
         let server = cx.txn.begin(cx.now, &invite.flow, &invite.message, key)?;
         // Only the token decides where responses go. The call may be answered already, so it gets no 100.
@@ -190,7 +197,7 @@ impl InheritedCalls {
     /// Timer C. No branch is cancelled, since one may have answered through the other node.
     pub(super) fn timer(&mut self, cx: &mut Cx<'_>, ticket: Ticket) {
         let Some(mut call) = self.calls.remove(&ticket.context()) else { return };
-        if !cx.directory.socket_of(&call.invite.flow).is_some_and(|it| cx.directory.is_here(it)) {
+        if !call.invite.is_here(cx) {
             return cx.txn.forget(call.server);
         }
         if call.ended.is_empty() {
@@ -256,11 +263,15 @@ impl Invite {
         }
         let message = sip::parse(out.finish(), &Limits::NONE).ok()?;
         sip::validate_for_proxy(&message).ok()?;
-        // A To tag would give it the room that is reserved for dialogs.
-        if message.to_tag().is_some() {
+        let print = short_print(cx.directory.signer.request_print(&message));
+        if print != token.siblings?.print || message.to_tag().is_some() {
             return None;
         }
         Some(Invite { message, flow: cx.directory.flow(&token.flow)?, token: *token })
+    }
+
+    fn is_here(&self, cx: &Cx<'_>) -> bool {
+        cx.directory.socket_of(&self.flow).is_some_and(|socket| cx.directory.is_here(socket))
     }
 
     /// Whether the signed parts of a response are those of this call.
@@ -284,5 +295,6 @@ fn may_be_given_up(response: &Message, token: &ViaToken) -> bool {
 }
 
 fn start_timer_c(cx: &mut Cx<'_>, id: u64) -> TimerKey {
-    cx.timers.insert(cx.now + cx.directory.config.calls.ring_timeout, Ticket::new(id, 0))
+    let wait = cx.directory.config.calls.ring_timeout.min(WAIT_MAX);
+    cx.timers.insert(cx.now + wait, Ticket::new(id, 0))
 }

@@ -258,7 +258,7 @@ impl Contexts {
         if is_ack && cx.acknowledges_own_response(message) {
             return;
         }
-        let (request, targets) = match request::examine(cx, flow, message, onward) {
+        let (request, targets) = match request::examine(cx, flow, message, onward, None) {
             Ok(Some(accepted)) => accepted,
             Ok(None) => return,
             Err(refusal) => return cx.refuse(&flow, message, refusal),
@@ -276,14 +276,11 @@ impl Contexts {
 
     /// Sends the ACK or CANCEL of an inherited call, if it has the route of its INVITE.
     fn send_own(&mut self, cx: &mut Cx<'_>, own: OwnRequest) {
-        let Ok(Some((mut request, targets))) = request::examine(cx, own.flow, &own.message, None)
-        else {
-            return;
-        };
+        let examined = request::examine(cx, own.flow, &own.message, None, Some(own.branches));
+        let Ok(Some((request, targets))) = examined else { return };
         if request.loop_print != own.loop_print || request.breadth.is_none() {
             return;
         }
-        request.branches = Some(own.branches);
         let has_room = self.open.len() < cx.txn.config().max_servers;
         self.last_id += 1;
         self.begin(cx, Context::new(self.last_id, request, targets), has_room);

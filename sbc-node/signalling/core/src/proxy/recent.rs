@@ -7,8 +7,8 @@ const CALLS: usize = 1 << 14;
 /// The retransmissions of an INVITE and their time, with the default T1 (RFC 3261 §17.1.1.2).
 const REPEATS: u8 = 6;
 const REPEATS_FOR: Duration = Duration::from_secs(32);
-/// A CANCEL replaces an earlier one with the same place, whose 487 may then wait for other branches.
-const CANCELS: usize = 1 << 12;
+/// An INVITE replaces an earlier one with the same place, whose failure may then wait for other branches.
+const SETTLED: usize = 1 << 12;
 const BROADCASTS_PER_SECOND: u32 = 100;
 
 #[derive(Clone, Copy)]
@@ -21,15 +21,15 @@ struct AdmittedCall {
 pub(super) struct Recent {
     /// Empty until the first stateless call.
     calls: Vec<AdmittedCall>,
-    /// The prints of CANCELs without a transaction. Empty until the first one.
-    cancels: Vec<u64>,
+    /// The short prints of INVITEs whose CANCEL or final response has passed. Empty until the first one.
+    settled: Vec<u32>,
     second_began: Instant,
     broadcasts: u32,
 }
 
 impl Recent {
     pub(super) fn new(now: Instant) -> Recent {
-        Recent { calls: Vec::new(), cancels: Vec::new(), second_began: now, broadcasts: 0 }
+        Recent { calls: Vec::new(), settled: Vec::new(), second_began: now, broadcasts: 0 }
     }
 
     pub(super) fn has_calls(&self) -> bool {
@@ -52,15 +52,15 @@ impl Recent {
         is_repeat
     }
 
-    pub(super) fn note_cancel(&mut self, request_print: u64) {
-        self.cancels.resize(CANCELS, 0);
-        if let Some(place) = self.cancels.get_mut(place_of(request_print, CANCELS)) {
-            *place = request_print;
+    pub(super) fn note_settled(&mut self, print: u32) {
+        self.settled.resize(SETTLED, 0);
+        if let Some(place) = self.settled.get_mut(place_of(print.into(), SETTLED)) {
+            *place = print;
         }
     }
 
-    pub(super) fn was_cancelled(&self, request_print: u64) -> bool {
-        self.cancels.get(place_of(request_print, CANCELS)) == Some(&request_print)
+    pub(super) fn is_settled(&self, print: u32) -> bool {
+        self.settled.get(place_of(print.into(), SETTLED)) == Some(&print)
     }
 
     /// Whether a further CANCEL or ACK of a stranger may go to all targets of its route.

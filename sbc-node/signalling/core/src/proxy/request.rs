@@ -113,6 +113,7 @@ pub(super) fn examine(
     flow: Flow,
     message: &Message,
     onward: Option<Onward>,
+    branches: Option<Branches>,
 ) -> Result<Option<(Request, Targets)>, Box<Refusal>> {
     let cell = onward.and_then(|it| cx.routing.table().trunk(it.cell?));
     let source = cell.or_else(|| cx.routing.identify(&flow)).cloned();
@@ -127,7 +128,7 @@ pub(super) fn examine(
         loop_print: None,
         breadth: None,
         is_addressed: false,
-        branches: None,
+        branches,
         is_repeat: false,
     };
     if cx.recent.has_calls() && request.is_call() {
@@ -321,6 +322,7 @@ fn route(cx: &mut Cx<'_>, request: &mut Request, source: &Trunk) -> Result<Plan,
         if follows_invite {
             plan.targets.truncate(breadth as usize);
             if source.is_open()
+                && request.branches.is_none()
                 && (message.as_written().len() > UDP_LIMIT || !cx.recent.admit_broadcast(cx.now))
             {
                 return Err(Refusal::new(481, "it matches nothing, and may not go to all targets"));

@@ -184,6 +184,8 @@ pub(super) struct Siblings {
     pub(super) at_once: u8,
     /// The proxy may cancel this branch and go on to another.
     pub(super) has_successor: bool,
+    /// See [`short_print`]. No target can make up further transactions for one token.
+    pub(super) print: u32,
 }
 
 /// All that a response needs without a transaction.
@@ -366,7 +368,10 @@ impl Signer {
         }
         if let Some(print) = token.loop_print {
             fields.extend_from_slice(&print.to_be_bytes());
-            fields.extend(token.siblings.map(|it| it.at_once | flag(it.has_successor, SUCCESSOR)));
+            if let Some(Siblings { at_once, has_successor, print }) = token.siblings {
+                fields.push(at_once | flag(has_successor, SUCCESSOR));
+                fields.extend_from_slice(&print.to_be_bytes());
+            }
         }
         self.seal(Purpose::Via, &via_texts(branch, request), fields)
     }
@@ -396,9 +401,10 @@ impl Signer {
             _ => u16::from_be_bytes(reader.take()?),
         };
         let loop_print = reader.take().map(u32::from_be_bytes);
-        let siblings = reader.take::<1>().map(|[byte]| Siblings {
+        let siblings = reader.take::<5>().map(|[byte, print @ ..]| Siblings {
             at_once: byte & !SUCCESSOR,
             has_successor: byte & SUCCESSOR != 0,
+            print: u32::from_be_bytes(print),
         });
         Some(ViaToken {
             flow,
@@ -496,6 +502,11 @@ impl Signer {
             is_adjacent: flags & ADJACENT != 0,
         })
     }
+}
+
+/// The half of a [request print](Signer::request_print) that a token shows.
+pub(super) fn short_print(request_print: u64) -> u32 {
+    u32::from_be_bytes(head(&request_print.to_be_bytes()))
 }
 
 /// The end of our Via from which [`uri_in`] reads the Request-URI; `None` if To has the same.

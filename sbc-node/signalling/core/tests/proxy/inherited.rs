@@ -148,17 +148,30 @@ fn a_second_takeover_loses_no_call_either() {
 fn a_target_steers_neither_the_cancel_nor_the_response() {
     let (mut w, forks) = forked();
     let forged = forks[0].response(200).with("To: <sip:other@example.com>;tag=b");
-    let forged = forged.replace("192.0.2.1:5060;", "192.0.2.1:6379;maddr=10.6.6.6;");
+    let forged = forged.replace("192.0.2.1:5060;", "192.0.2.1:5060;maddr=10.6.6.6;");
     assert_eq!(w.send(APP1, &forged).one("200>carrier").flow, CARRIER);
 }
 
 #[test]
-fn the_table_of_transactions_bounds_these_calls() {
+fn one_token_opens_one_call_and_a_full_table_none() {
     let (mut w, forks) = forked();
-    w.configure(|config| config.transactions.max_servers = 20);
-    for n in 0..40 {
+    for n in 0..10 {
         w.send(APP2, &forks[1].response(486).replace("z9hG4bK1", &format!("z9hG4bK1-{n}")));
     }
-    assert!((1..20).contains(&w.core.stats().proxy.open_requests));
-    w.reply(&forks[0], 200).is("200>carrier");
+    assert!(w.core.is_idle());
+    w.configure(|config| config.transactions.max_servers = 1);
+    w.send(CARRIER, &invite().numbered(1));
+    w.reply(&forks[0], 486).is("486>carrier");
+}
+
+#[test]
+fn a_487_after_the_answer_of_the_next_target_opens_no_call() {
+    let mut w = World::new();
+    let first = w.send(CARRIER, &invite()).one("INVITE>app1");
+    w.reply(&first, 100).is("");
+    let second = w.wait_ms(20_001).one("100>carrier CANCEL>app1 INVITE>app2");
+    w.take_over();
+    w.reply(&second, 200).is("200>carrier");
+    w.reply(&first, 487);
+    assert!(w.core.is_idle());
 }

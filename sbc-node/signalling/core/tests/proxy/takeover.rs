@@ -125,7 +125,11 @@ fn a_request_from_an_address_of_another_node_gets_no_transaction() {
     elsewhere.set(vec![2]);
     w.send(CARRIER, &invite()).is("INVITE>app1");
     w.reload(|setup| setup.options().parallel = true);
-    w.send(CARRIER, &invite().numbered(1)).is("INVITE>app1 INVITE>app2 INVITE>app3");
+    let forks = w.send(CARRIER, &invite().numbered(1)).is("INVITE>app1 INVITE>app2 INVITE>app3");
+    assert!(w.core.is_idle());
+    // The node that gets the responses would not see the caller's CANCEL.
+    elsewhere.set(vec![1]);
+    w.reply(&forks[0], 486).is("486>carrier");
     assert!(w.core.is_idle());
 }
 
@@ -133,7 +137,7 @@ fn a_request_from_an_address_of_another_node_gets_no_transaction() {
 #[test]
 fn tokens_and_branches_never_change() {
     const VIA: &str = "SIP/2.0/UDP 10.0.0.9:5060;branch=z9hG4bK4edd33727fd01ea1954e6f05;rport;\
-                       pxy=EAD3jwRZwAACARPEsNnKPbivo5WiLuih5FKBjUfFuAClfCY";
+                       pxy=EAD3jwRZwAACARPEsNnKPbivo5WiLuih5FKBx0uHzgFniTioBmhs";
     const WITHOUT_SIBLINGS: &str = "EAD3jwRZwAACARPEsNnKPbivo5WiLuih5FJH_U6MToaXkg";
     const ROUTE: &str =
         "<sip:EAD3jwRZwAACARPESsMcjkF2AQDFlTBbCgAAARPEsNnKPbivAirV_YPreT33@10.0.0.9:5060;lr>";
