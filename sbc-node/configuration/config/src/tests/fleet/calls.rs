@@ -456,7 +456,11 @@ fn a_call_follows_a_phone_that_registers_or_sends_a_request_from_another_place()
         let first = lab.request(ANN, "REGISTER", ["ann@a.example"; 2], "");
         let (ok, invite) = lab.call(CARRIER, names, ANN);
         if registers {
-            lab.send(moved, first.replace("z9hG4bK", "z9hG4bK-").replace("CSeq: 1", "CSeq: 2"));
+            let between = Party(Transport::Udp, "203.0.113.1:40005");
+            lab.send(between, first.replace("z9hG4bK", "z9hG4bK-").replace("CSeq: 1", "CSeq: 2"));
+            lab.wait(1);
+            lab.in_dialog(moved, "OPTIONS", &invite);
+            lab.send(moved, first.replace("z9hG4bK", "z9hG4bK+").replace("CSeq: 1", "CSeq: 3"));
         } else {
             lab.in_dialog(moved, "UPDATE", &invite);
         }

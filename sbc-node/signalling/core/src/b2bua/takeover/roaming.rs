@@ -9,7 +9,7 @@ use crate::b2bua::message::wire;
 use crate::b2bua::parts::Bridge;
 use crate::b2bua::setup::users;
 use crate::media::Side;
-use crate::net::{Destination, Flow, NextHop};
+use crate::net::{Destination, Flow, NextHop, Target};
 use crate::registrar::{PhoneMove, Reach};
 
 /// The time after which a phone in another network is asked for its media address. Most apps send a
@@ -21,6 +21,11 @@ impl Bridge<'_> {
     /// may have missed.
     pub(crate) fn move_phone_leg(&mut self, cx: &mut Cx<'_>, side: Side, moved: &PhoneMove) {
         let Some(leg) = self.leg_mut(side).filter(|leg| is_left_behind(leg, moved)) else { return };
+        let is_fronted = leg.hop.target.transport.is_fronted();
+        // The Record-Route of a front names the former flow, and its Path the new one, even at the same address.
+        if is_fronted && leg.hop.target.transport.may_change_to(moved.contact.transport) {
+            leg.dialog.set_routes(moved.contact.path.clone());
+        }
         let Some(hop) = new_path(cx, leg, moved) else { return };
         let former = leg.hop.target;
         if !leg.move_to(hop) {
@@ -28,8 +33,6 @@ impl Bridge<'_> {
         }
         leg.recovery.search_at = None;
         leg.dialog.set_target((*moved.contact.uri).into());
-        // The Record-Route of a front names the former flow, and its Path the new one.
-        leg.dialog.set_routes(moved.contact.path.clone());
         cx.env.stats.legs_rebound += 1;
         // A call that still rings sends the re-INVITE after its answer.
         if leg.moved {
@@ -38,8 +41,8 @@ impl Bridge<'_> {
             leg.moved = true;
             leg.dialog.refresh_at(cx.now + ASK_AFTER);
         }
-        // Open transactions name their transport in Via.
-        if former.transport == hop.target.transport {
+        // Open transactions name their transport in Via, and behind a front their flow.
+        if former.transport == hop.target.transport && !is_fronted {
             let direct = Flow {
                 local: moved.contact.local,
                 remote: hop.target.addr,
@@ -82,16 +85,18 @@ impl Bridge<'_> {
 /// Whether a leg leads to the former address of a phone. Behind another proxy than a front, that address is
 /// not the phone's.
 fn is_left_behind(leg: &Leg, moved: &PhoneMove) -> bool {
-    let (routes, path) = (leg.dialog.routes.len(), moved.contact.path.len());
-    let is_direct =
-        match (leg.hop.target.transport.is_fronted(), moved.contact.transport.is_fronted()) {
-            (false, false) => routes == 0 && path == 0,
-            // A front writes one Record-Route for each of its sides.
-            (true, true) => routes <= 2 && path == 1,
-            (true, false) | (false, true) => false,
-        };
+    let Target { addr, transport, .. } = leg.hop.target;
+    if transport.is_fronted() {
+        // A front writes one Record-Route for each of its sides. The phone's last request may have moved the leg.
+        let is_direct = leg.dialog.routes.len() <= 2 && moved.contact.path.len() == 1;
+        let Reach::Flow(new) = moved.contact.reach else { return false };
+        return is_direct
+            && new.transport.is_fronted()
+            && [moved.former_flow.remote, new.remote].contains(&addr);
+    }
+    let is_direct = leg.dialog.routes.is_empty() && moved.contact.path.is_empty();
     let by_contact = leg.hop.flow.is_none() && *leg.dialog.target == *moved.former_contact;
-    is_direct && (leg.hop.target.addr == moved.former_flow.remote || by_contact)
+    is_direct && (addr == moved.former_flow.remote || by_contact)
 }
 
 /// The path to a phone's new contact; `None` if the leg has it already, or cannot take it.
