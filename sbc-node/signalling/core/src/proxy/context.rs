@@ -22,7 +22,7 @@ use super::failure::{Failure, Failures, Verdict, reason_for_cancel};
 use super::fork::{Fork, OpenBranch, Progress, Stage};
 use super::forward::{self, Departure};
 use super::front;
-use super::next_hop::{self, Needs, Pick, Way, is_bound_to_flow};
+use super::next_hop::{self, Needs, Pick, WayToTarget, is_bound_to_flow};
 use super::request::{Request, Targets, follows_invite};
 use super::response::{learn, without_own_via};
 use super::token::{Credentials, Party, Reach, Siblings, short_print};
@@ -267,13 +267,13 @@ impl Context {
             && !fork.ways.is_empty()
         {
             match fork.ways.remove(0) {
-                Way::Name(lookup) => {
+                WayToTarget::Name(lookup) => {
                     let (query, pick) = *lookup;
                     fork.enter(cx, Stage::Resolving(pick));
                     let id = Ticket::new(self.id, at).question();
                     return cx.outbox.outputs.push_back(Output::Resolve { id, query });
                 }
-                Way::To(dest) => match self.send(cx, at, dest) {
+                WayToTarget::To(dest) => match self.send(cx, at, dest) {
                     Ok(()) if self.manner == Manner::Broadcast => {}
                     Ok(()) => return,
                     Err(status) => failure = failure.or(Some(Failure::Own(status))),

@@ -13,13 +13,13 @@ use crate::sip::{Message, Scheme, UriRef};
 const ADDRESSES_MAX: usize = 16;
 
 #[derive(Debug)]
-pub(super) enum Way {
+pub(super) enum WayToTarget {
     To(Destination),
     Name(Box<(ResolveQuery, Pick)>),
 }
 
 /// The ways to one target, best first.
-pub(super) type Ways = SmallVec<[Way; 2]>;
+pub(super) type Ways = SmallVec<[WayToTarget; 2]>;
 
 /// The use of the addresses that a name has.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ pub(super) fn of_hop(cx: &Cx<'_>, hop: &Hop, needs: Needs) -> Option<Ways> {
                 known.sort_by(|one, other| claim(other).total_cmp(&claim(one)));
                 return Some(of_servers(cx, hop, needs, known));
             }
-            Some(smallvec![Way::Name(Box::new((query, Pick::All)))])
+            Some(smallvec![WayToTarget::Name(Box::new((query, Pick::All)))])
         }
         NextHop::Address(target) if cx.routing.servers().are_well() => {
             Some(near(cx, hop, needs.group, target).into_iter().collect())
@@ -76,10 +76,10 @@ pub(super) fn of_servers(cx: &Cx<'_>, hop: &Hop, needs: Needs, mut targets: Vec<
 }
 
 /// Both sides of a request use one address group, so that one node has both after a takeover.
-fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<Way> {
+fn near(cx: &Cx<'_>, hop: &Hop, group: u32, target: Target) -> Option<WayToTarget> {
     let interface = cx.directory.interface(hop.trunk.config.interface)?;
     let target = interface.from_group(target, group);
-    Some(Way::To(Destination::Target { interface: interface.id, target }))
+    Some(WayToTarget::To(Destination::Target { interface: interface.id, target }))
 }
 
 /// The ways to the party of a token: its connection, the address in `uri` if its trunk has that, and the
@@ -94,7 +94,7 @@ pub(super) fn of_party(
     let reach = party.reach;
     let mut ways = Ways::new();
     if flow.conn.is_some() {
-        ways.push(Way::To(Destination::Flow(*flow)));
+        ways.push(WayToTarget::To(Destination::Flow(*flow)));
     }
     if !is_bound_to_flow(reach, trunk)
         && let Some((trunk, uri)) = trunk.zip(uri)
@@ -108,9 +108,9 @@ pub(super) fn of_party(
 }
 
 /// The flow from which a party has sent its last request, if its token has another.
-pub(super) fn of_moved_party(cx: &Cx<'_>, request: &Message, party: &Party) -> Option<Way> {
+pub(super) fn of_moved_party(cx: &Cx<'_>, request: &Message, party: &Party) -> Option<WayToTarget> {
     let flow = cx.directory.flow(&cx.moved.flow(&cx.directory.signer, request, &party.flow)?)?;
-    Some(Way::To(match flow.conn {
+    Some(WayToTarget::To(match flow.conn {
         Some(_) => Destination::Flow(flow),
         None => Destination::Target { interface: flow.interface, target: Target::of_flow(&flow) },
     }))
@@ -122,7 +122,13 @@ pub(super) fn is_bound_to_flow(reach: Reach, trunk: Option<&Trunk>) -> bool {
 }
 
 /// `None` if the URI is unusable, or adds nothing to the party's flow.
-fn of_uri(cx: &Cx<'_>, flow: &Flow, party: &Party, trunk: &Trunk, uri: &UriRef<'_>) -> Option<Way> {
+fn of_uri(
+    cx: &Cx<'_>,
+    flow: &Flow,
+    party: &Party,
+    trunk: &Trunk,
+    uri: &UriRef<'_>,
+) -> Option<WayToTarget> {
     let transport = transport_of(uri, flow.transport)?;
     let Some(ip) = uri.ip() else {
         // Only a connection that the party has opened leaves us without an address to send to.
@@ -135,7 +141,7 @@ fn of_uri(cx: &Cx<'_>, flow: &Flow, party: &Party, trunk: &Trunk, uri: &UriRef<'
             interface: flow.interface,
             affinity: None,
         };
-        return Some(Way::Name(Box::new((query, Pick::OfTrunk(*flow, party.own_port)))));
+        return Some(WayToTarget::Name(Box::new((query, Pick::OfTrunk(*flow, party.own_port)))));
     };
     let addr = (ip, uri.port().unwrap_or(transport.default_port())).into();
     let target = Target { transport, addr, ..Target::of_flow(flow) };
@@ -163,7 +169,12 @@ fn transport_of(uri: &UriRef<'_>, now: Transport) -> Option<Transport> {
 }
 
 /// A certificate must be valid for the name by which the trunk knows its peer (RFC 5922 §7).
-fn of_address(interface: InterfaceId, target: Target, reach: Reach, trunk: Option<&Trunk>) -> Way {
+fn of_address(
+    interface: InterfaceId,
+    target: Target,
+    reach: Reach,
+    trunk: Option<&Trunk>,
+) -> WayToTarget {
     let peer = match trunk {
         Some(trunk) if target.transport.is_secure() => named_peer(trunk, reach),
         Some(_) | None => None,
@@ -172,9 +183,9 @@ fn of_address(interface: InterfaceId, target: Target, reach: Reach, trunk: Optio
         Some(peer) => {
             let query =
                 ResolveQuery { transport: Some(target.transport), ..peer.resolve_query(interface) };
-            Way::Name(Box::new((query, Pick::DomainFor(interface, target))))
+            WayToTarget::Name(Box::new((query, Pick::DomainFor(interface, target))))
         }
-        None => Way::To(Destination::Target { interface, target }),
+        None => WayToTarget::To(Destination::Target { interface, target }),
     }
 }
 
@@ -193,13 +204,13 @@ pub(super) fn picked(cx: &Cx<'_>, pick: Pick, trunk: Option<&Trunk>, targets: &[
         (Pick::DomainFor(interface, target), _) => {
             let target = targets.first().map(|found| Target { domain: found.domain, ..target });
             let dest = target.map(|target| Destination::Target { interface, target });
-            dest.map(Way::To).into_iter().collect()
+            dest.map(WayToTarget::To).into_iter().collect()
         }
         (Pick::OfTrunk(flow, port), Some(trunk)) => {
             let own = targets.iter().filter(|target| may_reach(cx, trunk, &flow, port, target));
             let own = own.take(ADDRESSES_MAX).map(|it| Target { local: Some(flow.local), ..*it });
             let interface = flow.interface;
-            own.map(|target| Way::To(Destination::Target { interface, target })).collect()
+            own.map(|target| WayToTarget::To(Destination::Target { interface, target })).collect()
         }
         (Pick::OfTrunk(..), None) | (Pick::All, _) => Ways::new(),
     }
