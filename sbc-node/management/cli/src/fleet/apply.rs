@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use sbc_base::alarm::AlarmKind;
 use sbc_base::printable;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
@@ -284,7 +285,7 @@ async fn take_back(step: &mut Step, reason: &str) -> Done {
 struct Watch {
     /// Cell, node and id.
     known: BTreeSet<(String, String, String)>,
-    /// The front refuses their probes and registrations until it has changed. Its own alarms about them count.
+    /// Until it has changed, the front refuses their probes and registrations with trunks that have `through-front`.
     new_cells: BTreeSet<String>,
     accepts_alarms: bool,
 }
@@ -321,12 +322,21 @@ impl Watch {
     }
 
     async fn look(&mut self, rollout: &Rollout) -> Done {
+        let is_of_trunk = |alarm: &pb::AlarmEntry| {
+            let kinds = [AlarmKind::Trunk, AlarmKind::Registration].map(AlarmKind::name);
+            alarm.id.split_once('/').is_some_and(|(kind, _)| kinds.contains(&kind))
+        };
         let mut lines = Vec::new();
         for (Step { cell, .. }, mut alarms) in alarms(rollout).await? {
-            if self.new_cells.contains(cell) {
-                continue;
-            }
             alarms.retain(|it| self.known.insert((cell.clone(), it.node.clone(), it.id.clone())));
+            if self.new_cells.contains(cell) {
+                for it in alarms.extract_if(.., |alarm| is_of_trunk(alarm)) {
+                    eprintln!(
+                        "note: {cell}: {}: {}; that may end when the front has changed",
+                        it.node, it.text
+                    );
+                }
+            }
             let shown = alarms.iter().take(ALARMS_SHOWN);
             lines.extend(shown.map(|it| format!("{cell}: new alarm on {}: {}", it.node, it.text)));
         }
