@@ -330,6 +330,24 @@ fn a_front_fails_its_probes_only_while_no_cell_takes_calls() {
 }
 
 #[test]
+fn a_dead_cell_costs_only_its_own_tenants_and_cells_exchange_nothing() {
+    let mut lab = Lab::new(SHARED);
+    register(&mut lab, ANN, "ann@a.example");
+    register(&mut lab, BOB, "bob@b.example");
+    let (ok, _) = lab.call(CARRIER, [NUMBERS[0], "+4930111111@sip.example.com"], ANN);
+    lab.call(CARRIER, [NUMBERS[0], "+4930222222@sip.example.com"], BOB);
+    lab.nodes[2].is_dead = true;
+    lab.wait(6);
+    lab.request(CARRIER, "INVITE", [NUMBERS[0], "+4930222222@sip.example.com"], "");
+    lab.take(CARRIER, "SIP/2.0 503");
+    lab.hang_up(CARRIER, &ok, ANN);
+    register(&mut lab, ANN, "ann@a.example");
+    lab.call(ANN, ["ann@a.example", NUMBERS[0]], CARRIER);
+    let front = "10.0.0.1:5090".parse().unwrap();
+    assert!(lab.link.iter().all(|it| [it.from, it.to].contains(&front)));
+}
+
+#[test]
 fn a_call_waits_for_the_only_cell_that_can_take_it() {
     let mut lab = Lab::new(&with_carrier("cell = \"a\""));
     lab.nodes[1].is_dead = true;
