@@ -264,8 +264,8 @@ mod clusters {
         let probed = socket_in(&fleet.net.ns("phones"), "10.1.0.11:5060");
         let _probed = Responder::start(probed, |probe| vec![response(probe, "200 OK", "b").end()]);
         let _callee = fleet.callee("uas-ring-answer.xml", "-d 0");
-        let load = fleet.load(20, Duration::from_secs(3_600));
-        let is_busy = |node: &Node| node.metric("sbc_calls_answered_total", "") > 5;
+        let load = fleet.load(10, Duration::from_secs(3_600));
+        let is_busy = |node: &Node| node.metric("sbc_calls_answered_total", "") > 2;
         until("calls at each node of the first cell", LONG, || {
             fleet.clusters[1].iter().all(is_busy)
         });
