@@ -99,7 +99,9 @@ pub(super) fn learn(
     if !is_register && !matches!(status, 401 | 407) {
         return;
     }
-    let until = (status / 100 == 2).then(|| cx.now + lifetime(response));
+    // Some registrars list no binding (against RFC 3261 §10.3), and so grant what the phone has asked for.
+    let bindings = request.filter(|_| !response.has(HeaderName::Contact)).unwrap_or(response);
+    let until = (status / 100 == 2).then(|| cx.now + lifetime(bindings));
     if let Some(until) = until
         && flow.conn.is_some()
     {
@@ -137,10 +139,10 @@ fn login_of(request: &Message) -> Option<(&str, &str)> {
     Some((digest::Credentials::parse(line).ok()?.username, user.ok()?.uri().ok()?.host()))
 }
 
-/// The longest lifetime of the bindings in a registrar's 2xx.
-fn lifetime(response: &Message) -> Duration {
-    let general = response.number(HeaderName::Expires).ok().flatten().unwrap_or(EXPIRES_DEFAULT_S);
-    let contacts = response.all::<NameAddr<'_>>(HeaderName::Contact).flatten();
+/// The longest lifetime of the bindings in a REGISTER or its 2xx.
+fn lifetime(message: &Message) -> Duration {
+    let general = message.number(HeaderName::Expires).ok().flatten().unwrap_or(EXPIRES_DEFAULT_S);
+    let contacts = message.all::<NameAddr<'_>>(HeaderName::Contact).flatten();
     let each = contacts.map(|it| it.params.get("expires").and_then(|text| text.parse().ok()));
     let seconds: u32 = each.map(|own| own.unwrap_or(general)).max().unwrap_or(0);
     Duration::from_secs(seconds.min(EXPIRES_MAX_S).into())

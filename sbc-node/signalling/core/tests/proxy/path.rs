@@ -111,3 +111,15 @@ fn rfc5626_5_3_2_a_caller_with_ob_keeps_its_flow() {
     let (_, callee) = w.call(CARRIER, &text);
     w.in_dialog(&callee, "BYE", 1).is("BYE>carrier");
 }
+
+#[test]
+fn a_2xx_without_contact_grants_the_lifetime_of_the_request() {
+    let (mut w, flow) = (world(), connected(PHONE, Transport::Tcp));
+    let sent =
+        w.send(flow, &Text::request("REGISTER", flow).with("Expires: 600")).one("REGISTER>app1");
+    w.send(APP1, &sent.response(200).without("Contact")).is("200>phone");
+    let Some(Output::KeepPhoneConnection { until, .. }) = w.outputs.pop() else {
+        panic!("not kept")
+    };
+    assert_eq!(until - w.now, Duration::from_secs(600));
+}
