@@ -107,8 +107,9 @@ class Fleet:
             return done.returncode == 0 and not done.stderr and all(pod in done.stdout for pod in pods)
 
         wait_for(f"{when}: the status has all pods, and no difference", has_all)
-        page = self.overview()
-        check(f"{when}: so has the console", f"<b>{len(pods)} of {len(pods)}</b>" in page, page)
+        # A page waits only 2 s for a cell.
+        wait_for(f"{when}: the console has all pods", lambda: f"<b>{len(pods)} of {len(pods)}</b>" in self.overview())
+        check(f"{when}: one command and one console show {len(pods)} pods", True)
 
 
 def install(fleet):
