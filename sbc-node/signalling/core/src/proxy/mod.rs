@@ -1,6 +1,6 @@
 //! The SIP proxy of one shard (RFC 3261 §16), without sockets and clocks.
 //!
-//! It stores nothing: all that a later message needs travels in signed tokens, so any node with the key
+//! It writes no record: all that a later message needs travels in signed tokens, so any node with the key
 //! continues any dialog. Only the new flow of a party that has moved is known to this node alone.
 //! `docs/reference/proxy-rules.md` has its rules.
 //!

@@ -9,7 +9,8 @@ use crate::sip::Message;
 /// A party replaces an earlier one with the same place, which the token then leads to its first flow again.
 const PLACES: usize = 1 << 14;
 
-/// The print of each party, and its last flow. Empty until the first one moves.
+/// The print of each party's dialog, and its last flow. Empty until the first one moves. The tags do not choose
+/// the place, or one token could take all.
 #[derive(Default)]
 pub(super) struct MovedParties(Vec<Option<(u64, FlowMark)>>);
 
@@ -32,8 +33,9 @@ impl MovedParties {
         } else if self.0.is_empty() {
             return;
         }
-        let print = signer.party_print(request, first);
-        let Some(place) = self.0.get_mut(place_of(print, PLACES)) else { return };
+        let party = signer.party_print(request, first);
+        let print = signer.dialog_print(request, party);
+        let Some(place) = self.0.get_mut(place_of(party, PLACES)) else { return };
         if has_moved {
             *place = Some((print, flow));
         } else {
@@ -51,8 +53,9 @@ impl MovedParties {
         if self.0.is_empty() {
             return None;
         }
-        let print = signer.party_print(request, first);
-        let (own, flow) = (*self.0.get(place_of(print, PLACES))?)?;
+        let party = signer.party_print(request, first);
+        let print = signer.dialog_print(request, party);
+        let (own, flow) = (*self.0.get(place_of(party, PLACES))?)?;
         (own == print).then_some(flow)
     }
 }

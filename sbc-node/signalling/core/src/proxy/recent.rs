@@ -7,7 +7,7 @@ const CALLS: usize = 1 << 14;
 /// The retransmissions of an INVITE and their time, with the default T1 (RFC 3261 §17.1.1.2).
 const REPEATS: u8 = 6;
 const REPEATS_FOR: Duration = Duration::from_secs(32);
-/// An INVITE replaces an earlier one with the same place, whose failure may then wait for other branches.
+/// A print replaces an earlier one with the same place. The failure of that INVITE may then wait for other branches.
 const SETTLED: usize = 1 << 12;
 const BROADCASTS_PER_SECOND: u32 = 100;
 

@@ -337,13 +337,17 @@ impl Signer {
         u32::from_be_bytes(head(&self.hash(Purpose::Loop, &texts, &[]).to_be_bytes()))
     }
 
-    /// A secret number for the party whose token has this flow, in the dialog of a request of either party.
+    /// A secret number for the party whose token has this flow, in a request of either party.
     pub(super) fn party_print(&self, request: &Message, flow: &FlowMark) -> u64 {
         let mut fields = Fields::new();
         put_flow(&mut fields, flow);
-        // Every phone that has rung knows the token, but only the two parties know both tags.
+        self.hash(Purpose::Party, &[call_id(request)], &fields)
+    }
+
+    /// The same for one dialog of that party. Every phone that has rung knows its token, but not both tags.
+    pub(super) fn dialog_print(&self, request: &Message, party_print: u64) -> u64 {
         let (from, to) = (request.from_tag(), request.to_tag().unwrap_or(""));
-        self.hash(Purpose::Party, &[call_id(request), from.min(to), from.max(to)], &fields)
+        self.hash(Purpose::Party, &[from.min(to), from.max(to)], &party_print.to_be_bytes())
     }
 
     /// The number in the To tag of the proxy's own responses. The ACK of one has the same.
