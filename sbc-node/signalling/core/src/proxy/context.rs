@@ -622,8 +622,9 @@ impl Context {
         // The 408 of a cell is the outcome of its call, but its silence is not.
         let is_silent_cell = matches!(failure, Failure::Silent) && cx.directory.is_front();
         let Request { source, message, .. } = &self.request;
-        let is_wrong_cell = failure.status() == 481
+        let seeks_dialog = fork.hop.is_some()
             && source.as_ref().is_some_and(|it| front::seeks_dialog(cx, it, message));
+        let is_wrong_cell = seeks_dialog && failure.status() == 481;
         let goes_on = goes_on || (has_next_target && (is_silent_cell || is_wrong_cell));
         let is_flow = fork.hop.is_none()
             && !self.request.is_addressed
@@ -631,6 +632,8 @@ impl Context {
         let failure = match failure {
             Failure::Response(_) => failure,
             _ if self.search == Search::Cancelled => Failure::Own(487),
+            // A 408 would end the dialog (RFC 3261 §12.2.1.2), which another cell may have.
+            Failure::Silent if seeks_dialog => Failure::Own(504),
             Failure::Unsent(SendError::Full) => failure,
             // The registrar may then try another flow of the phone (RFC 5626 §5.3.1).
             Failure::Unsent(_) | Failure::Own(500) if is_flow => {
@@ -640,7 +643,7 @@ impl Context {
             Failure::Silent | Failure::Timeout | Failure::Unsent(_) | Failure::Own(_) => failure,
         };
         let status = failure.status();
-        // A 481 would end the dialog, so it passes only if every cell has sent one.
+        // A 481 would end the dialog, so it passes only if the search has found nothing else.
         if !is_wrong_cell || (!goes_on && self.failures.is_empty()) {
             self.failures.add(failure, fork.trunk.as_ref().map(|trunk| trunk.name().clone()));
         }
