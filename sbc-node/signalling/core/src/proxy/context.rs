@@ -381,7 +381,8 @@ impl Context {
         }
         let has_more = self.has_next_target(cx) || !fork.ways.is_empty();
         let has_successor = has_more && cx.directory.is_here(socket);
-        let is_alone = self.forks.len() == 1 && !has_successor;
+        // The branch to the address before is still the open one.
+        let is_alone = self.forks.len() == 1 && !has_successor && fork.open_branch().is_none();
         let is_reached = !flow.transport.is_reliable() && has_cookie(message.branch());
         if is_alone || !is_reached || message.to_tag().is_some() {
             return None;

@@ -76,8 +76,7 @@ impl InheritedCalls {
         token: &ViaToken,
         last_id: &mut u64,
     ) -> bool {
-        // The last address of a sole target has no siblings in its token, but may answer an inherited call.
-        if (token.siblings.is_none() && self.calls.is_empty()) || !concerns(response, "INVITE") {
+        if token.siblings.is_none() || !concerns(response, "INVITE") {
             return false;
         }
         let Some(branch) = Branch::parse(response.branch().as_bytes()) else { return false };

@@ -150,6 +150,8 @@ fn a_target_steers_neither_the_cancel_nor_the_response() {
     let forged = forks[0].response(200).with("To: <sip:other@example.com>;tag=b");
     let forged = forged.replace("192.0.2.1:5060;", "192.0.2.1:5060;maddr=10.6.6.6;");
     assert_eq!(w.send(APP1, &forged).one("200>carrier").flow, CARRIER);
+    let forged = forks[1].response(200).replace("192.0.2.1:5060;", "192.0.2.1:6379;");
+    assert_eq!(w.send(APP2, &forged).one("200>carrier").flow, CARRIER);
 }
 
 #[test]
