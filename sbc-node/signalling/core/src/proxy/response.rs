@@ -130,13 +130,14 @@ pub(super) fn learn(
     }
 }
 
-/// The name in the only credentials of a request, and the domain in which a server looks it up.
-fn login_of(request: &Message) -> Option<(&str, &str)> {
+/// The name and realm in the only credentials of a request, and the domain in which a server may look it up.
+fn login_of(request: &Message) -> Option<[&str; 3]> {
     let names = [HeaderName::Authorization, HeaderName::ProxyAuthorization];
     let mut lines = names.into_iter().flat_map(|name| request.lines(name));
     let (Some(line), None) = (lines.next(), lines.next()) else { return None };
     let user = if concerns(request, "REGISTER") { request.to() } else { request.from() };
-    Some((digest::Credentials::parse(line).ok()?.username, user.ok()?.uri().ok()?.host()))
+    let credentials = digest::Credentials::parse(line).ok()?;
+    Some([credentials.username, credentials.realm, user.ok()?.uri().ok()?.host()])
 }
 
 /// The longest lifetime of the bindings in a REGISTER or its 2xx.

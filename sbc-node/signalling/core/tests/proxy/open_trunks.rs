@@ -115,6 +115,7 @@ fn an_old_nonce_is_no_wrong_password_while_its_user_is_registered_on_that_flow()
         (PHONE, subscribe.with("From: <sip:alice@other.example>;tag=a"), 0, true),
         (PHONE, subscribe.replace("\"alice", "\"carol"), 0, true),
         (PHONE, subscribe.with(&format!("Proxy-{CREDENTIALS}")), 0, true),
+        (PHONE, subscribe.replace("realm=\"r", "realm=\"other"), 0, true),
         (neighbour, subscribe.clone(), 0, true),
         (PHONE, subscribe.clone(), 61_000, true),
     ] {
