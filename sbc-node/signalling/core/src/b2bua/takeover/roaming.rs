@@ -92,6 +92,7 @@ fn is_left_behind(leg: &Leg, moved: &PhoneMove) -> bool {
         let Reach::Flow(new) = moved.contact.reach else { return false };
         return is_direct
             && new.transport.is_fronted()
+            && new.interface == leg.hop.interface
             && [moved.former_flow.remote, new.remote].contains(&addr);
     }
     let is_direct = leg.dialog.routes.is_empty() && moved.contact.path.is_empty();
