@@ -259,6 +259,10 @@ impl<O: Copy> TransactionLayer<O> {
         {
             client.timers.stop(ClientTimer::Invite(ict::Timer::A).place());
             self.send_cancel(now, index);
+            // A late provisional response stops timer B, and only a CANCEL after it starts the next timer.
+            if let Some((_, client)) = self.clients.get(index) {
+                client.cancel = Cancel::Wanted(Lines::default());
+            }
         }
     }
 
@@ -665,7 +669,7 @@ impl<O: Copy> TransactionLayer<O> {
         let dest = client.dest;
         let Ok(invite) = sip::parse(client.bytes.clone(), &sip::Limits::NONE) else { return };
         let data = sip::cancel(&invite, &why);
-        if self.clients.is_full() {
+        if self.clients.is_full() || self.by_branch.contains_key(&(branch, true)) {
             self.transmit(dest, data);
         } else {
             let (cancel, _) = self.insert_client(owner, branch, Method::Cancel, dest, data, None);
