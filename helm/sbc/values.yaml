@@ -55,6 +55,9 @@ fleet:
   # The host by which peers know the front, such as sip.example.net. If empty, its name inside Kubernetes, which
   # only peers in Kubernetes can use.
   address: ""
+  # The host and port in Contact, by interface: {outside: "sip.example.net:5061"}. The default has the port of the
+  # interface's first listener, so set this if a trunk registers by another transport.
+  addresses: {}
   # `weight` and `tenants` are those of [[fleet.cell]]. `values` replaces values for one cell, such as its floating addresses:
   #   - {name: c, weight: 2, tenants: [c.example], values: {replicas: 5}}
   cells: [{name: a}, {name: b}]

@@ -83,6 +83,9 @@ def further_cell():
     check("fleet: the front gives peers no address of a pod", advertised == wanted, advertised)
     contacts = front["fleet"]["addresses"]
     check("fleet: nor do the cells", contacts == {"inside": wanted[0], "outside": f"{wanted[1]}:5080"}, contacts)
+    given = {"enabled": True, "addresses": {"outside": "sip.example:5061"}}
+    contacts = rendered_with("pod", {"fleet": given})[2]["fleet"]["addresses"]
+    check("fleet: a value replaces one of them", contacts == {"inside": wanted[0], **given["addresses"]}, contacts)
 
 
 def single_sign_on():

@@ -95,7 +95,7 @@ third of the room that the log, the history and the recordings leave, because th
 {{- $control = list (dict "key" "listen" "value" (printf "%s:%d" $webAddress (int .port) | quote) "fixed" "control.port") -}}
 {{- $control = concat $control (include "sbc.certificateKeys" (list "control" .) | fromJsonArray) -}}
 {{- end -}}
-{{/* A cell has all of `config`, and with it the sections for the front's servers. These need an address. */}}
+{{/* A cell has all of `config`, and with it the sections for the front's servers. `listen` is required there, so it serves them on loopback. */}}
 {{- if and .cell (not $console) (regexMatch `(?m)^[ \t]*\[[ \t]*console\b` .Values.config) -}}
 {{- $console = list (dict "key" "listen" "value" (printf "127.0.0.1:%d" (int (default 8443 (default dict .Values.console).port)) | quote)) -}}
 {{- end -}}

@@ -115,7 +115,7 @@ for it. `front` and `frontPeers` are the names of the release's own set and of i
 {{/* The host and port that cells write into Contact for an interface of the front: (list ADDRESS INTERFACE). */}}
 {{- define "sbc.contactAddress" -}}
 {{- $interface := last . -}}
-{{- $host := first . -}}
+{{- $host := regexReplaceAll `^([^:]*|\[.*\]):[0-9]+$` (first .) "${1}" -}}
 {{- $bind := include "sbc.binds" $interface | fromJsonArray | first -}}
 {{- $advertise := default dict $interface.advertise -}}
 {{- if eq (default "bind" $advertise.from) "literal" -}}
@@ -139,6 +139,7 @@ for it. `front` and `frontPeers` are the names of the release's own set and of i
 {{- range last . -}}
 {{- $peers = append $peers (default (list (include "sbc.peers" .)) (include "sbc.linkAddresses" . | fromJsonArray)) -}}
 {{- end -}}
+{{- $addresses := deepCopy (default dict $fleet.addresses) -}}
 {{- $keys := list -}}
 {{- range $fleet.keys }}{{ $keys = append $keys (printf "${file:/etc/sbc/fleet/%s}" .) }}{{ end -}}
 [fleet]
@@ -151,9 +152,12 @@ address = {{ default (first (first $peers)) $fleet.address | quote }}
 {{- range .Values.interfaces }}{{ $names = append $names .name }}{{ end }}
 {{- $isInAll = and $isInAll (has $interface.name $names) }}
 {{- end }}
-{{- if $isInAll }}
-addresses.{{ quote .name }} = {{ include "sbc.contactAddress" (list (default (first (first $peers)) $fleet.address) .) | quote }}
+{{- if and $isInAll (not (hasKey $addresses .name)) }}
+{{- $_ := set $addresses .name (include "sbc.contactAddress" (list (default (first (first $peers)) $fleet.address) .)) }}
 {{- end }}
+{{- end }}
+{{- range $name, $address := $addresses }}
+addresses.{{ quote $name }} = {{ quote $address }}
 {{- end }}
 front = {{ first $peers | toJson }}
 {{- range $index, $cell := $fleet.cells }}
