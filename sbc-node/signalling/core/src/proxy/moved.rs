@@ -27,6 +27,10 @@ impl MovedParties {
         if first.transport.is_secure() && !flow.transport.is_secure() {
             return;
         }
+        // One forged datagram must not point a dialog at another host.
+        if flow.conn.is_none() && flow.remote.ip() != first.remote.ip() {
+            return;
+        }
         let has_moved = flow != *first;
         if has_moved {
             self.0.resize(PLACES, None);

@@ -263,7 +263,7 @@ fn a_dialog_follows_a_party_that_is_bound_to_its_flow() {
     let elsewhere = udp([198, 51, 100, 8], 5060);
     for (first, next, follows) in [
         (PHONE, udp([198, 51, 100, 7], 40_002), true),
-        (PHONE, elsewhere, true),
+        (PHONE, elsewhere, false),
         (PHONE, tcp, true),
         (tls, reconnected(tls), true),
         (tls, PHONE, false),
@@ -290,6 +290,6 @@ fn nobody_moves_a_party_without_both_tags_of_its_dialog() {
     let mut w = World::new();
     let (caller, callee) = w.call(PHONE, &Text::request("INVITE", PHONE));
     let guess = caller.request("ACK", 1).replace("tag=b", "tag=guess");
-    w.send(udp([198, 51, 100, 8], 5060), &guess).is("ACK>app1");
-    w.in_dialog(&callee, "BYE", 1).is("BYE>phone");
+    w.send(udp([198, 51, 100, 7], 5060), &guess).is("ACK>app1");
+    assert_eq!(w.in_dialog(&callee, "BYE", 1).one("BYE>phone").flow, PHONE);
 }
