@@ -101,7 +101,7 @@ fn it_carries_calls_and_is_managed_by_one_command_and_one_console() {
     assert_eq!(sbcctl(&format!("{as_node} --cert operator.pem --key operator.key status")).0, 0);
     assert_ne!(sbcctl(&format!("{as_node} --cert admin.pem --key admin.key status")).0, 0);
 
-    let text = std::fs::read_to_string(dir.join("sbc.toml")).expect("the front's file");
+    let text = std::fs::read_to_string(nodes[0].dir.join("sbc.toml")).expect("the front's file");
     std::fs::write(dir.join("copy.toml"), text.replace("name = \"in\"", "name = \"incoming\""))
         .expect("a copy");
     let (code, out, errors) =
