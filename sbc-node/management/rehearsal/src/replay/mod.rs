@@ -10,6 +10,7 @@
 //! a CDR lacks is missing from both runs, and makes no difference.
 
 mod calls;
+mod cells;
 mod difference;
 mod emergency;
 mod hours;
@@ -26,6 +27,7 @@ use std::thread;
 use std::time::Instant;
 
 use calls::Call;
+use cells::Moves;
 use emergency::Emergencies;
 use limits::Limits;
 use outcome::CallOutcome;
@@ -33,8 +35,7 @@ use player::Player;
 use report::Report;
 use sandbox::{Node, Sandbox};
 use sbc_config::{Config, Keys};
-use sbc_core::fleet::Role;
-use sbc_core::routing::{RoutingConfig, Table, TrunkConfig};
+use sbc_core::routing::Table;
 use sbc_policy::script::Shared;
 use sbc_proto::admin::v1 as pb;
 
@@ -98,23 +99,8 @@ impl Replay<'_> {
                 "calls through the proxy leave no CDR, so only its emergency calls were played";
             report.gaps.push(gap.to_owned());
         }
-        if self.moves_calls() {
-            let gap = "calls would move between cells, so the limits of trunks and groups were not played";
-            report.gaps.push(gap.to_owned());
-        }
+        report.gaps.extend(Moves::of(self.old, self.new).map(|_| cells::GAP.to_owned()));
         Ok(report)
-    }
-
-    /// Whether a cell would get other calls from its front. Its past ones then say nothing about its shares.
-    fn moves_calls(&self) -> bool {
-        let (Some(old), Some(new)) = (&self.old.routing.fleet, &self.new.routing.fleet) else {
-            return false;
-        };
-        let before = calls::trunks(self.old);
-        let has_moved =
-            |trunk: &TrunkConfig| before.get(&*trunk.name).is_some_and(|it| it.cell != trunk.cell);
-        new.role != Role::Front
-            && (old.cells != new.cells || self.new.routing.trunks.iter().any(has_moved))
     }
 
     /// The calls to play, and their number together with those beyond the bound. The most important
@@ -138,13 +124,16 @@ impl Replay<'_> {
         let node =
             Node { config: self.old, table: self.running, keys: self.keys, scripts: self.scripts };
         let mut player = Player::new(config, Sandbox::new(config, &node, calls, self.now_ms)?);
-        let unlimited = RoutingConfig::default();
-        let mut limits =
-            Limits::new(if self.moves_calls() { &unlimited } else { &config.routing })?;
+        let mut limits = Limits::new(&config.routing)?;
+        let moves = Moves::of(self.old, self.new);
         for call in calls.iter().take_while(|_| Instant::now() < self.deadline) {
             let mut outcome = player.play(call);
             outcome.judge_wait(config);
-            limits.apply(call, &mut outcome);
+            if moves.as_ref().is_some_and(|moves| moves.may_move(call, &outcome)) {
+                cells::judge_shares(config, call, &mut outcome);
+            } else {
+                limits.apply(call, &mut outcome);
+            }
             if outcomes.send(outcome).is_err() {
                 break;
             }

@@ -57,3 +57,29 @@ fn calls_that_move_to_another_cell_are_no_loss_unless_the_change_also_refuses_th
     let losses = in_cell(&[&tenant[..], &unrouted].concat(), &calls).losses.join("\n");
     assert!(losses.contains("112 would be refused from trunk phones"), "{losses}");
 }
+
+#[test]
+fn a_change_that_leaves_a_tenant_no_share_in_its_carriers_is_a_loss() {
+    let pinned = |cell: &str| {
+        ["alpha", "beta"].map(|name| {
+            (
+                format!("name = \"{name}\""),
+                format!("name = \"{name}\"\nmax-calls = 20\ncell = \"{cell}\""),
+            )
+        })
+    };
+    let tenant = [
+        (", tenants = \"example.com\"", ""),
+        ("name = \"b\",", "name = \"b\", tenants = \"example.com\","),
+    ];
+    for (cell, more) in [("b", &tenant[..0]), ("a", &tenant[..])] {
+        let carriers = pinned(cell);
+        let mut edits: Vec<(&str, &str)> = more.to_vec();
+        edits.extend(carriers.iter().map(|(from, to)| (from.as_str(), to.as_str())));
+        let report = in_cell(&edits, &[of_alice("040222")]);
+        assert!(
+            report.losses.concat().contains("from trunk phones would be refused"),
+            "{report:?}"
+        );
+    }
+}
