@@ -391,7 +391,9 @@ impl Run<'_> {
         let flow = match destination {
             Destination::Flow(flow) => flow,
             Destination::Target { interface: id, target } => {
-                flow_at(interface(self.config, id)?, Some(target.transport), target.addr)?
+                // The front does not stand in for a listener that a cell lacks.
+                flow_at(interface(self.config, id)?, Some(target.transport), target.addr)
+                    .filter(|flow| flow.transport == target.transport)?
             }
         };
         let is_invite = message.method() == Some(&Method::Invite);
@@ -419,9 +421,12 @@ impl Run<'_> {
     }
 
     fn resolve(&mut self, query: &ResolveQuery) -> Option<Target> {
-        let transport = if query.sips { Some(Transport::Tls) } else { query.transport };
+        let is_fronted = query.transport.is_some_and(Transport::is_fronted);
+        let secure = if is_fronted { Transport::FrontTls } else { Transport::Tls };
+        let transport = if query.sips { Some(secure) } else { query.transport };
         let flow = self.flow_to(name_of(&query.host, query.port), query.interface, transport)?;
-        Some(Target::new(flow.transport, flow.remote))
+        (flow.transport.is_fronted() == is_fronted)
+            .then(|| Target::new(flow.transport, flow.remote))
     }
 
     /// Every configured user has a phone, and so has the user that the past call has reached.
