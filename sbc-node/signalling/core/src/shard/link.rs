@@ -63,6 +63,10 @@ impl Link {
         let opened = fleet.keys.open(data, flow.local, env.clock.unix_ms(now))?;
         let peer = match opened.claim {
             Some(_) if !self.replays.is_new(now, &opened) => return Err(SealFault::Replayed),
+            // Another cell takes this one for its front. The peer is the receiver of that request.
+            Some(Claim { cell: Some(_), .. }) if fleet.role != Role::Front => {
+                return Err(SealFault::Claim);
+            }
             Some(Claim { interface, peer, cell }) => {
                 let named = env.config.interfaces.iter().find(|it| *it.name == *interface);
                 let interface = named.ok_or(SealFault::Claim)?.id;

@@ -348,6 +348,19 @@ fn a_dead_cell_costs_only_its_own_tenants_and_cells_exchange_nothing() {
 }
 
 #[test]
+fn a_cell_takes_no_request_that_another_cell_has_meant_for_the_front() {
+    let mut lab = Lab::new(&with_carrier("cell = \"a\""));
+    let invite = lab.request(CARRIER, "INVITE", NUMBERS, "");
+    let peer = sbc_core::net::Target::new(Transport::Udp, CARRIER.addr());
+    let claim = sbc_core::fleet::Claim { interface: "outside", peer, cell: Some("a") };
+    let (from, to) = ("10.0.1.1:5090".parse().unwrap(), "10.0.2.1:5090".parse().unwrap());
+    let keys = sbc_core::fleet::Keys::new(["the key of this fleet"]);
+    let data = keys.seal(invite.as_bytes(), Some(claim), to, 1_800_000_002_000).unwrap();
+    lab.deliver(Datagram { from, to, data });
+    assert_eq!((faults(&lab, 2, SealFault::Claim), lab.nodes[2].core.stats().attempts), (1, 0));
+}
+
+#[test]
 fn a_call_waits_for_the_only_cell_that_can_take_it() {
     let mut lab = Lab::new(&with_carrier("cell = \"a\""));
     lab.nodes[1].is_dead = true;
