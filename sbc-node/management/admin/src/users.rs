@@ -47,7 +47,7 @@ service! {
         fn change(pb::ChangeUserRequest) -> pb::PutUserReply =
             administer(done, ByRequest(change_note)) => confined(own_change);
         fn remove(pb::RemoveUserRequest) -> pb::RemoveUserReply =
-            administer(done, Limited(&[NoItems])) => confined(own_remove);
+            administer(done, ByRequest(remove_note)) => confined(own_remove);
         fn set(pb::SetUserRequest) -> pb::UserSettings =
             administer(done, ByRequest(set_note)).only_asks_if(names_no_setting)
             => confined(own_set);
@@ -68,14 +68,21 @@ fn numbers_note(context: &Context, has_numbers: bool) -> Option<String> {
     let running = context.running.load();
     let is_cell =
         running.config.routing.fleet.as_ref().is_some_and(|it| it.role != fleet::Role::Front);
-    if has_numbers && is_cell {
-        return Some(ONLY_IN_CELL.to_owned());
+    let of_cluster = reach::limited(context, &[Sharing::NoItems]);
+    if !has_numbers || !is_cell {
+        return of_cluster;
     }
-    reach::limited(context, &[Sharing::NoItems])
+    Some(
+        of_cluster.map_or_else(|| ONLY_IN_CELL.to_owned(), |note| format!("{note} {ONLY_IN_CELL}")),
+    )
 }
 
 fn put_note(context: &Context, user: &pb::PutUserRequest) -> Option<String> {
     numbers_note(context, user.create)
+}
+
+fn remove_note(context: &Context, _: &pb::RemoveUserRequest) -> Option<String> {
+    numbers_note(context, true)
 }
 
 fn import_note(context: &Context, _: &pb::ImportUsersRequest) -> Option<String> {
