@@ -174,7 +174,12 @@ fn a_phone_watches_a_presence_server_through_a_node_that_restarts() {
     let publish = publisher.request("PUBLISH", "sip:201@10.4.0.10", names, 1, &more);
     let publish = publish.replace('\n', "\r\n");
     publisher.sip.send(publisher.sbc, &publish);
-    let notify = phone.hears("NOTIFY");
+    let mut notify = phone.hears("NOTIFY");
+    // The server repeats the first state if the node was killed before it had passed the phone's 200 on.
+    if header(&notify, "Content-Length") == header(&first, "Content-Length") {
+        phone.answers(&notify, "");
+        notify = phone.hears("NOTIFY");
+    }
     assert!(cseq(&notify).0 > cseq(&first).0, "{notify}");
     assert!(notify.contains("<basic>open</basic>"), "{notify}");
     assert!(!notify.contains("10.4.0."), "the server's network stays hidden:\n{notify}");
