@@ -29,7 +29,7 @@ fn main() {
     let rounds: Vec<[Saturation; 3]> = (0..number("ROUNDS", "9")).map(round).collect();
     println!(
         "| cells | protected calls a second | against one cell | CPU of the front / of the cells | \
-         bytes of the log for a call |"
+         bytes of records for a call |"
     );
     println!("|---|---|---|---|---|");
     for (at, cells) in CELLS.into_iter().enumerate() {
