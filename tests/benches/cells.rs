@@ -1,7 +1,7 @@
 //! Measures the protected calls a second of one, two and four cells behind one front.
 //!
 //! Method: two cores are full long before a log is, so the Raft thread of each cell's leader gets `RAFT_PERCENT`
-//! of a core. SIPp offers `RATE` calls a second for each cell, about twice what it can then commit, for
+//! of a core. SIPp offers `RATE` calls a second for each cell, more than it can then commit, for
 //! `BENCH_SECONDS`. Each of `ROUNDS` rounds plays all sizes, so that a busy machine affects them alike.
 
 use std::time::Duration;
