@@ -1,14 +1,12 @@
 //! The calls that a change gives to another cell of a fleet. The shares of this cell say nothing about them.
 
-use std::sync::Arc;
-
 use hashbrown::HashMap;
 use sbc_config::Config;
 use sbc_core::fleet::{Fleet, Role};
 use sbc_core::routing::{CallLimits, TrunkConfig};
 
 use super::calls::{Call, trunks};
-use super::outcome::{CallOutcome, End, Leg};
+use super::outcome::{CallOutcome, End};
 
 pub(super) const GAP: &str = "some calls may move to another cell, so its limits were not played";
 
@@ -61,21 +59,21 @@ fn tenant_of(call: &Call) -> Option<&str> {
     }
 }
 
-/// Refuses the call of a tenant whose targets have all of their limits in another cell than the tenant's.
+/// Refuses a call whose source, or each of whose targets, has all of its limits in another cell than the call's.
 pub(super) fn judge_shares(config: &Config, call: &Call, outcome: &mut CallOutcome) {
     let (Some(fleet), End::Sent(legs)) = (&config.routing.fleet, &outcome.end) else { return };
-    let Some(home) = tenant_of(call).and_then(|tenant| fleet.cell_of_tenant(tenant)) else {
-        return;
-    };
-    let is_elsewhere = |cell: &Arc<str>| cell != home;
-    let has_no_share = |leg: &Leg| {
-        let trunk = config.routing.trunks.iter().find(|trunk| trunk.name == leg.trunk);
-        trunk.is_some_and(|it| {
-            it.limits != CallLimits::default() && it.cell.as_ref().is_some_and(is_elsewhere)
+    let trunk = |name: &str| config.routing.trunks.iter().find(|trunk| *trunk.name == *name);
+    let of_tenant = tenant_of(call).and_then(|tenant| fleet.cell_of_tenant(tenant));
+    let Some(home) = of_tenant.or_else(|| trunk(&outcome.source)?.cell.as_ref()) else { return };
+    let has_no_share = |name: &str| {
+        trunk(name).is_some_and(|it| {
+            it.limits != CallLimits::default() && it.cell.as_ref().is_some_and(|cell| cell != home)
         })
     };
-    if !outcome.is_emergency && legs.iter().all(has_no_share) {
+    let is_refused =
+        has_no_share(&outcome.source) || legs.iter().all(|leg| has_no_share(&leg.trunk));
+    if is_refused && !outcome.is_emergency {
         outcome.end =
-            End::refused(503, format!("cell {home} has no share in the limits of its targets"));
+            End::refused(503, format!("cell {home} has no share in the limits of its trunks"));
     }
 }

@@ -83,3 +83,14 @@ fn a_change_that_leaves_a_tenant_no_share_in_its_carriers_is_a_loss() {
         );
     }
 }
+
+#[test]
+fn so_is_one_that_moves_a_trunk_away_from_its_limited_carriers() {
+    let edits = [
+        ("max-calls = 20", "max-calls = 20\ncell = \"b\""),
+        ("name = \"alpha\"", "name = \"alpha\"\nmax-calls = 20\ncell = \"a\""),
+        ("name = \"beta\"", "name = \"beta\"\nmax-calls = 20\ncell = \"a\""),
+    ];
+    let report = in_cell(&edits, &[outbound("040222")]);
+    assert!(report.losses.concat().contains("from trunk pbx would be refused"), "{report:?}");
+}
