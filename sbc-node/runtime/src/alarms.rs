@@ -79,8 +79,8 @@ impl Reports {
         alarms
     }
 
-    /// The members that are down, or that this node cannot reach. The leader may still reach such a member, so
-    /// nothing else shows that the two would form no majority without it.
+    /// Alarms for members that are down, and for those that only this node cannot reach. Such a broken link does
+    /// no harm until the leader fails, but then its two ends cannot elect another.
     fn member_alarms(&self) -> Vec<Alarm> {
         let Some(cluster) = &self.cluster else { return Vec::new() };
         let handle = &cluster.handle;

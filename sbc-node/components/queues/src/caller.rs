@@ -342,7 +342,7 @@ impl Caller {
         QueueOrder::HangUp(outcome)
     }
 
-    /// Its call has got an order to end. If it goes on nevertheless, [`Caller::leave_if_due`] hangs it up.
+    /// Notes that its call was ordered to end. If the call goes on, [`Caller::leave_if_due`] hangs it up later.
     pub(crate) fn end_wait(&mut self, now_ms: u64, outcome: QueueOutcome) {
         self.next_order_ms = now_ms + GOODBYE_MS;
         self.step = Step::HungUp;

@@ -1,4 +1,4 @@
-//! Parties of dialogs that are bound to a flow, and have changed it: by a new network, NAT port or connection.
+//! Parties of dialogs that are bound to a flow, and have changed it: by a new NAT port or connection.
 //!
 //! A Record-Route cannot change, so only this node knows. The table has a fixed size.
 

@@ -63,7 +63,7 @@ impl Link {
         let opened = fleet.keys.open(data, flow.local, env.clock.unix_ms(now))?;
         let peer = match opened.claim {
             Some(_) if !self.replays.is_new(now, &opened) => return Err(SealFault::Replayed),
-            // Another cell takes this one for its front. The peer is the receiver of that request.
+            // Another cell takes this one for its front. Its request to a peer would pass for one from that peer.
             Some(Claim { cell: Some(_), .. }) if fleet.role != Role::Front => {
                 return Err(SealFault::Claim);
             }

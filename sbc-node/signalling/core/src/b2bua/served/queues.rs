@@ -99,7 +99,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
         }
         return;
     }
-    // An agent's phone that forwards the call leaves it without a party, but it goes on: its end is no longer due.
+    // If an agent's phone has forwarded this call, it was taken for ended. That end must not be reported.
     cx.users.queues.cancelled.retain(|call| call.id != id);
     let is_agent = |party: &Address| queue_plan(cx).is_some_and(|it| it.agent(party).is_some());
     let setup = call.setup().filter(|_| state.parties.iter().any(|(party, _)| is_agent(party)));
