@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use sbc_base::backoff::Backoff;
 
 use super::{Entry, Phase, Registrant, SPREAD};
@@ -32,7 +31,7 @@ impl Registrant {
         let Some(entry) = self.entries.get(index) else { return };
         let Some((target, _)) = entry.keepalive() else { return };
         let dest = Destination::Target { interface: entry.trunk.config.interface, target };
-        cx.txn.transmit(dest, Bytes::from_static(b"\r\n\r\n"));
+        cx.txn.ping(dest);
     }
 
     /// Handles a closed connection.

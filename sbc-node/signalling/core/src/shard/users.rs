@@ -301,7 +301,7 @@ fn send_ping(cx: &mut Cx<'_>, stun: &mut StunPings, ping: &Ping) {
         },
     };
     match ping.kind {
-        KeepaliveKind::Crlf => cx.env.txn.transmit(dest, Bytes::from_static(b"\r\n\r\n")),
+        KeepaliveKind::Crlf => cx.env.txn.ping(dest),
         KeepaliveKind::Stun => stun.send(cx, ping, dest),
         KeepaliveKind::Options => {
             if send_options(cx, ping, dest).is_none() {

@@ -61,6 +61,15 @@ enum Cancel {
     Sent,
 }
 
+/// The state of the connection by which a request has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Connection {
+    Open,
+    /// It may have ended unnoticed. A keepalive was sent, and no response has come since.
+    Probed,
+    Ended,
+}
+
 #[derive(Debug)]
 pub(super) struct Client<O> {
     owner: O,
@@ -72,6 +81,7 @@ pub(super) struct Client<O> {
     bytes: Bytes,
     timers: Timers<ClientTimer>,
     cancel: Cancel,
+    connection: Connection,
     /// The number of further send errors that count as lost datagrams.
     tolerated_errors: u8,
     /// The UDP form of a request that went by TCP only because of its size.
@@ -286,6 +296,23 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Sends a keepalive by the connection of a request, so that a peer that has lost the connection resets
+    /// it. The request then fails, also after a provisional response. Returns `false` if the connection is
+    /// known to have ended.
+    pub fn probe_connection(&mut self, id: ClientId) -> bool {
+        let index = self.clients.check(id.index, id.generation);
+        let Some((_, client)) = index.and_then(|index| self.clients.get(index)) else {
+            return false;
+        };
+        if client.connection == Connection::Ended || !is_reliable(&client.dest) {
+            return false;
+        }
+        client.connection = Connection::Probed;
+        let dest = client.dest;
+        self.ping(dest);
+        true
+    }
+
     /// The owner of the client transaction that our request or its response belongs to.
     pub fn purpose(&self, message: &Message) -> Option<O> {
         let branch = Branch::parse(message.branch().as_bytes())?;
@@ -331,6 +358,9 @@ impl<O: Copy> TransactionLayer<O> {
                 // A server with several addresses may answer from another one.
                 if let Some((_, client)) = self.clients.get(index) {
                     self.known.note_response(now, &Server::at(&client.dest));
+                    if client.connection == Connection::Probed {
+                        client.connection = Connection::Open;
+                    }
                 }
                 self.step_client(now, index, Cause::Response(message));
             }
@@ -435,6 +465,7 @@ impl<O: Copy> TransactionLayer<O> {
     /// Handles a closed connection. Requests sent on it fail at once if they have no response yet.
     /// The others go on, because the peer opens a new connection for its response (RFC 3261
     /// §18.2.2). Only a WebSocket client cannot do that (RFC 7118 §5), so its requests fail too.
+    /// So do those whose connection was probed: their final response may be lost already.
     pub fn handle_conn_closed(&mut self, now: Instant, flow: &Flow) {
         let range = (flow.remote, 0)..=(flow.remote, u32::MAX);
         let on_it: Vec<u32> = self.by_stream.range(range).map(|&(_, index)| index).collect();
@@ -446,8 +477,10 @@ impl<O: Copy> TransactionLayer<O> {
             }
             if client.is_unanswered() {
                 self.client_send_failed(now, index, generation, SendError::Closed);
-            } else if final_way {
+            } else if final_way || client.connection == Connection::Probed {
                 self.step_client(now, index, Cause::Disconnected);
+            } else {
+                client.connection = Connection::Ended;
             }
         }
     }
@@ -476,6 +509,7 @@ impl<O: Copy> TransactionLayer<O> {
             bytes,
             timers: Timers::none(),
             cancel: Cancel::No,
+            connection: Connection::Open,
             tolerated_errors: 0,
             udp,
         };

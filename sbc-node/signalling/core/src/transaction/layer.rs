@@ -165,6 +165,11 @@ impl<O: Copy> TransactionLayer<O> {
         self.outputs.push_back(Transmit { dest, data, token: None });
     }
 
+    /// Sends the keepalive of RFC 5626 §3.5.1.
+    pub fn ping(&mut self, dest: Destination) {
+        self.transmit(dest, Bytes::from_static(b"\r\n\r\n"));
+    }
+
     /// The next event for the TU, in order.
     ///
     /// A CANCEL gets the To tag of the INVITE's final response (RFC 3261 §9.2). It is answered when

@@ -236,11 +236,16 @@ impl Bridge<'_> {
         is_sent
     }
 
-    /// Repeats the open requests over connections. A connection that was reset while its address was gone
-    /// may have lost the request or its response, and no timer repeats either (RFC 3261 §17.1).
+    /// Repeats the open requests whose connections have ended while their address was gone. The request or
+    /// its response may be lost, and no timer repeats either (RFC 3261 §17.1). A connection that is still
+    /// open loses nothing, so it only gets a probe.
     pub(crate) fn resend_over_connections(&mut self, cx: &mut Cx<'_>) {
         for mut exchange in self.exchanges.take_all() {
-            if self.leg(exchange.to).is_some_and(|leg| leg.hop.target.transport.is_reliable()) {
+            if let Some(leg) = self.leg(exchange.to)
+                && leg.hop.target.transport.is_reliable()
+                && (leg.is_rebound_since(exchange.conn)
+                    || !cx.env.txn.probe_connection(exchange.request.client()))
+            {
                 self.resend(cx, &mut exchange);
             }
             self.exchanges.push(exchange);

@@ -118,6 +118,8 @@ pub(super) struct World {
     pub(super) watched: Vec<WatchReport>,
     /// STUN messages to the peers.
     pub(super) stun: VecDeque<(Who, Bytes)>,
+    /// The receivers of CRLF keepalives.
+    pub(super) pinged: Vec<Who>,
     /// Lookups of users in another system.
     pub(super) asked: Vec<(crate::contract::ResolveId, crate::registrar::AskUser)>,
     /// Requests to the cluster for capacity in a limit. They wait, unless `grants_capacity` is set.
@@ -401,6 +403,7 @@ impl World {
             shards: Vec::new(),
             pickups: Vec::new(),
             stun: VecDeque::new(),
+            pinged: Vec::new(),
             sent_by: Vec::new(),
             sent_to: None,
             sent_from: None,
@@ -611,6 +614,9 @@ impl World {
         let who = Who::of(addr).unwrap_or_else(|| panic!("sent to {addr}"));
         self.sent_by.push((who, transport));
         self.sent_to = Some(addr);
+        if data == "\r\n\r\n" {
+            return self.pinged.push(who);
+        }
         if crate::stun::is_stun(&data) {
             return self.stun.push_back((who, data));
         }

@@ -7,7 +7,7 @@ use crate::contract::{AdoptMode, Command, GroupChange, HandOverRound, Input, Sen
 use crate::net::{ConnId, Flow, Transport};
 use crate::shard::tests::basic::*;
 use crate::shard::tests::world::*;
-use crate::sip::parse;
+use crate::sip::{Message, parse};
 
 /// Reports a change of the group, and returns the waiting messages to the shard as the edge does.
 fn group_is(w: &mut World, change: GroupChange) {
@@ -107,6 +107,55 @@ fn after_a_reset_only_a_bye_waits_for_long_until_its_address_is_back() {
         w.nothing(Who::A);
         group_is(&mut w, GroupChange::Held);
         assert_eq!(w.next(Who::A).is_some(), is_passed_on, "{method} after {away_ms} ms");
+    }
+}
+
+/// A call whose re-INVITE has reached B by a connection, and has a 100. Its address is gone.
+fn reinvite_over_tcp_in_transit() -> (World, Message) {
+    let mut settings = Settings { node: Some(1), ..settings(1) };
+    settings.one.symmetric = true;
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
+    b_says_over_tcp(&mut w, &call, "INFO", "");
+    let info = w.expect(Who::A, "INFO");
+    w.answer(Who::A, &info, 200, "", "");
+    w.forget(Who::B);
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 100, "", "");
+    w.forget(Who::A);
+    group_is(&mut w, GroupChange::Lost);
+    (w, invite)
+}
+
+#[test]
+fn a_request_is_not_repeated_by_a_connection_that_has_outlasted_the_loss_of_its_address() {
+    let (mut w, invite) = reinvite_over_tcp_in_transit();
+    group_is(&mut w, GroupChange::Held);
+    w.nothing(Who::B);
+    assert_eq!((&w.pinged[..], w.last_conn), (&[Who::B][..], Some(ConnId(7))));
+    w.answer(Who::B, &invite, 200, "", &hold_answer());
+    w.expect(Who::A, "200");
+}
+
+#[test]
+fn a_request_is_repeated_if_its_connection_ends_without_its_address_or_by_the_probe() {
+    for is_noticed in [true, false] {
+        let (mut w, invite) = reinvite_over_tcp_in_transit();
+        let closed = || Input::ConnClosed { flow: connection_of_b() };
+        if is_noticed {
+            w.input(closed());
+            w.nothing(Who::B);
+            group_is(&mut w, GroupChange::Held);
+        } else {
+            group_is(&mut w, GroupChange::Held);
+            w.nothing(Who::B);
+            w.input(closed());
+        }
+        assert_eq!(w.expect(Who::B, "INVITE").as_bytes(), invite.as_bytes());
+        assert_eq!(w.last_conn, None, "it needs a new connection");
+        w.answer(Who::B, &invite, 200, "", &hold_answer());
+        w.expect(Who::A, "200");
     }
 }
 
