@@ -104,6 +104,13 @@ impl Component for Ports {
     }
 }
 
+/// The way back for an internal peer's response.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    pub shard: usize,
+    pub flow: Flow,
+}
+
 /// The flow on which the internal peer with this address speaks to the core.
 pub fn flow_of(interface: InterfaceId, peer: SocketAddr) -> Flow {
     Flow { interface, transport: Transport::Udp, local: INTERNAL, remote: peer, conn: None }

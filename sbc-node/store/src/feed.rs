@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use sbc_cluster::{ChangePlace, Command, Handle, NodeId, NodeState, RowWrite, Signals, Tables};
 use sbc_core::call_id::CallId;
 use sbc_edge::cluster::keys::dialog_key;
-use sbc_table::{Kind, Memory, RowNews, Terms, Write};
+use sbc_table::{Kind, Memory, RowNews, Standing, Terms, Write};
 use tokio::sync::Notify;
 
 use crate::local_rows::{LocalRows, Mailbox};
@@ -140,6 +140,17 @@ impl Feed {
             nodes.map(|(NodeId(id), _)| id).collect()
         };
         self.cluster().map(|cluster| cluster.read(live)).unwrap_or_default()
+    }
+
+    pub fn standing(&self) -> Standing {
+        Standing { live_nodes: self.live_nodes(), has_lease: self.has_lease() }
+    }
+
+    /// Whether this member gives its work to the others.
+    pub fn is_draining(&self) -> bool {
+        let state =
+            |cluster: &Handle| cluster.read(|tables| Some(tables.node(cluster.id())?.state));
+        matches!(self.cluster().and_then(state), Some(NodeState::Draining | NodeState::Drained))
     }
 
     /// Whether any node has this call, or will take it over.

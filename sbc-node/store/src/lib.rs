@@ -16,6 +16,7 @@ pub mod former_documents;
 pub mod holders;
 pub mod items;
 pub mod journal;
+pub mod lasting_rows;
 pub mod link;
 pub mod local_rows;
 #[cfg(test)]

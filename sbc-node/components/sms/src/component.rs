@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use parking_lot::Mutex;
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
 use sbc_base::samples;
-use sbc_cluster::Handle;
 use sbc_config::Config;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::net::Flow;
@@ -22,7 +20,7 @@ use sbc_runtime::ports::{PeerKind, Port};
 use sbc_runtime::texts::WaitingTexts;
 use sbc_runtime::{Activation, Assembly, Component};
 use sbc_store::feed::Feed;
-use sbc_store::local_rows::LocalRows;
+use sbc_store::lasting_rows::LastingRows;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
@@ -37,11 +35,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(3);
 const FILE: &str = "sms.redb";
 
 struct Sms {
-    cluster: Option<Handle>,
-    /// The file of a node without a cluster; `None` if it has no folder for one.
-    file: Option<PathBuf>,
-    /// The rows of such a node, once it has needed them.
-    local: Mutex<Option<LocalRows>>,
+    rows: LastingRows,
     node: NodeParts,
     runtime: tokio::runtime::Handle,
     /// By the gateway's address. The task of a removed centre stays.
@@ -54,9 +48,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let parts =
         NodeParts { shards: Arc::clone(&node.shards), cdrs: node.get()?, credit: node.find() };
     let sms: Arc<Sms> = node.add_with_metrics(Sms {
-        cluster: node.member.clone(),
-        file: node.config.state_file(FILE),
-        local: Mutex::default(),
+        rows: LastingRows::new(node.member.clone(), ALL_KINDS, node.config.state_file(FILE)),
         node: parts,
         runtime: tokio::runtime::Handle::current(),
         centres: Mutex::default(),
@@ -80,19 +72,7 @@ impl Sms {
     }
 
     fn feed(&self) -> std::io::Result<Feed> {
-        if self.cluster.is_some() {
-            return Ok(Feed::new(self.cluster.clone(), ALL_KINDS));
-        }
-        let mut local = self.local.lock();
-        if let Some(rows) = local.clone() {
-            return Ok(Feed::local(rows));
-        }
-        if self.file.is_none() {
-            tracing::warn!(
-                "a restart loses waiting SMS: the node has no [history], [cluster] or CDR file"
-            );
-        }
-        Ok(Feed::local(local.insert(LocalRows::start(self.file.clone())?).clone()))
+        self.rows.feed("waiting SMS")
     }
 
     /// `all` has a feed for each centre, in case it is new.
@@ -146,8 +126,8 @@ impl Component for Sms {
         let alarm = |(trunk, status): (Arc<str>, Status)| {
             Some(Alarm::new(AlarmKind::Service, format!("message centre {trunk}"), &status.fault?))
         };
-        let of_file = self.local.lock().as_ref().and_then(LocalRows::fault);
-        let of_file = of_file.map(|why| Alarm::new(AlarmKind::Service, "file of SMS", why));
+        let of_file =
+            self.rows.fault().map(|why| Alarm::new(AlarmKind::Service, "file of SMS", why));
         self.statuses().into_iter().filter_map(alarm).chain(of_file).collect()
     }
 
@@ -169,13 +149,12 @@ impl Component for Sms {
 impl WaitingTexts for Sms {
     fn erase(&self, number: PersonalNumber, dry_run: bool) -> BoxFuture<'_, Result<u64, String>> {
         Box::pin(async move {
-            let has_file = self.file.as_ref().is_some_and(|file| file.exists());
-            if self.cluster.is_none() && !has_file && self.local.lock().is_none() {
+            if !self.rows.may_exist() {
                 return Ok(0);
             }
             let feed = self.feed().map_err(|error| error.to_string())?;
             let count = erasure::erase(feed, &number, dry_run).await?;
-            self.local.lock().as_ref().and_then(LocalRows::fault).map_or(Ok(count), Err)
+            self.rows.fault().map_or(Ok(count), Err)
         })
     }
 }

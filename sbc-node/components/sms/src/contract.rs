@@ -5,28 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::contract::{Cdr, RETURN_PATH_HEADER};
-use sbc_core::net::{Flow, INTERNAL};
+use sbc_core::net::INTERNAL;
 use sbc_core::sip::{Builder, HeaderName, MAX_FORWARDS, Method, push_escaped};
+pub use sbc_runtime::ports::Origin;
 use sbc_runtime::text_credit::{TextCharge, TextDebit};
+pub use sbc_table::Standing;
 use sbc_table::{RowNews, Write};
 
 use crate::letter::Incoming;
-
-/// The place of this node in its cluster, at the time of a turn.
-#[derive(Clone, Debug)]
-pub struct Standing {
-    /// The lease ends before the cluster declares a node down, so two nodes never submit at once.
-    pub has_lease: bool,
-    /// The members that have not been declared down.
-    pub live_nodes: Vec<u64>,
-}
-
-/// The way back for a response.
-#[derive(Clone, Copy, Debug)]
-pub struct Origin {
-    pub shard: usize,
-    pub flow: Flow,
-}
 
 /// A connection to the centre.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

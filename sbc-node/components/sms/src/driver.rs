@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::FuturesUnordered;
@@ -19,33 +16,24 @@ use sbc_runtime::driver::{Driver, Pace};
 use sbc_runtime::ports::{flow_of, name_call, send_to_core};
 use sbc_runtime::text_credit::TextCredit;
 use sbc_store::feed::Feed;
-use sbc_stream::{Stream, Tls};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use sbc_stream::{Connection, ConnectionEvent, PIECES_MAX, Server};
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
 
-use crate::contract::{Input, Line, Origin, Output, Request, Standing, Status};
+use crate::contract::{Input, Line, Origin, Output, Request, Status};
 use crate::gateway::Gateway;
-use crate::link::ANSWER_WITHIN;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 /// The SIP messages that may wait for a turn. Further ones are lost, like datagrams.
 const INBOX_MAX: usize = 16_384;
-/// The pieces that may wait in each direction of a connection.
-const PIECES_MAX: usize = 1_024;
-const READ_BYTES: usize = 4 * 1024;
-const ENDED: &str = "the connection has ended";
-const STUCK: &str = "it takes no data";
 
 pub(crate) struct Settings {
     pub(crate) config: CentreConfig,
-    tls: Option<Tls>,
+    server: Server,
 }
 
 impl Settings {
     pub(crate) fn new(config: &CentreConfig) -> anyhow::Result<Settings> {
-        let tls = || anyhow::Ok(Tls::new(sbc_files::tls::authorities(config.ca.as_deref())?)?);
-        Ok(Settings { config: config.clone(), tls: config.has_tls.then(tls).transpose()? })
+        let server = Server::new(config.server.clone(), config.has_tls, config.ca.as_deref())?;
+        Ok(Settings { config: config.clone(), server })
     }
 }
 
@@ -79,24 +67,26 @@ struct Task {
 
 /// The ends of the tasks of one session's connections. Dropping it ends them.
 struct Connections {
-    unsent: BTreeMap<Line, mpsc::Sender<Bytes>>,
+    by_line: BTreeMap<Line, Connection>,
     received: (mpsc::Sender<Input>, mpsc::Receiver<Input>),
 }
 
 impl Connections {
     fn new() -> Connections {
-        Connections { unsent: BTreeMap::new(), received: mpsc::channel(PIECES_MAX) }
+        Connections { by_line: BTreeMap::new(), received: mpsc::channel(PIECES_MAX) }
     }
 
-    fn open(&mut self, settings: Arc<Settings>, line: Line) {
-        let (unsent, own_unsent) = mpsc::channel(PIECES_MAX);
-        self.unsent.insert(line, unsent);
-        let received = self.received.0.clone();
-        tokio::spawn(async move {
-            if let Err(error) = run_connection(&settings, line, own_unsent, &received).await {
-                let _ = received.send(Input::Closed(format!("{error:#}"))).await;
-            }
-        });
+    fn open(&mut self, server: Server, line: Line) {
+        let wrap = move |event| input_of(line, event);
+        self.by_line.insert(line, Connection::open(server, self.received.0.clone(), wrap));
+    }
+}
+
+fn input_of(line: Line, event: ConnectionEvent) -> Input {
+    match event {
+        ConnectionEvent::Connected => Input::Connected(line),
+        ConnectionEvent::Received(data) => Input::Received(line, data),
+        ConnectionEvent::Closed(why) => Input::Closed(why),
     }
 }
 
@@ -149,10 +139,7 @@ impl Task {
         loop {
             let now = self.driver.now();
             inputs.insert(0, Input::Rows(self.driver.feed.news()));
-            let standing = Standing {
-                live_nodes: self.driver.feed.live_nodes(),
-                has_lease: self.driver.feed.has_lease(),
-            };
+            let standing = self.driver.feed.standing();
             gateway.handle(now, &standing, inputs.drain(..));
             while let Some(output) = gateway.poll() {
                 inputs.extend(self.carry_out(&settings, output));
@@ -203,11 +190,9 @@ impl Task {
             Output::Request(request) => {
                 drop(tokio::spawn(send_request(Arc::clone(&self.node.shards), request)))
             }
-            Output::Connect(line) => self.connections.open(Arc::clone(settings), line),
+            Output::Connect(line) => self.connections.open(settings.server.clone(), line),
             Output::Send(line, data) => {
-                let sent = self.connections.unsent.get(&line)?.try_send(data);
-                return matches!(sent, Err(mpsc::error::TrySendError::Full(_)))
-                    .then(|| Input::Closed(STUCK.to_owned()));
+                return Some(input_of(line, self.connections.by_line.get(&line)?.send(data)?));
             }
             Output::Close => self.connections = Connections::new(),
             Output::Debit(name, charge) => match &self.node.credit {
@@ -227,47 +212,5 @@ async fn send_request(shards: Arc<Shards>, request: Request) {
     if let Some((shard, call)) = name_call(&shards).await {
         let flow = flow_of(call.interface, request.peer);
         send_to_core(&shards, shard, flow, request.encode(&call.call_id));
-    }
-}
-
-/// Returns without an error when the gateway has closed the connection.
-async fn run_connection(
-    settings: &Settings,
-    line: Line,
-    mut unsent: mpsc::Receiver<Bytes>,
-    received: &mpsc::Sender<Input>,
-) -> anyhow::Result<()> {
-    let stream = timeout(CONNECT_WITHIN, connect(settings)).await.context("no connection")??;
-    let _ = received.send(Input::Connected(line)).await;
-    let (mut reader, mut writer) = tokio::io::split(stream);
-    let writing = async {
-        while let Some(data) = unsent.recv().await {
-            let write = async { writer.write_all(&data).await.and(writer.flush().await) };
-            timeout(ANSWER_WITHIN, write).await.context(STUCK)??;
-        }
-        Ok(())
-    };
-    let reading = async {
-        loop {
-            let mut data = BytesMut::with_capacity(READ_BYTES);
-            if reader.read_buf(&mut data).await.context(ENDED)? == 0 {
-                bail!(ENDED);
-            }
-            let _ = received.send(Input::Received(line, data.freeze())).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        end = writing => end,
-        end = reading => end,
-    }
-}
-
-async fn connect(settings: &Settings) -> std::io::Result<Stream> {
-    let (host, port) = &settings.config.server;
-    let stream = Box::new(sbc_stream::tcp(host, *port).await?);
-    match &settings.tls {
-        Some(tls) => tls.secure(stream, host).await,
-        None => Ok(stream),
     }
 }

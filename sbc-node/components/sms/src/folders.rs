@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::contract::{ClockStep, WallClock};
 use sbc_table::item_kinds::*;
-use sbc_table::{JsonRow, Kind, Row, RowNews, Table, Terms, Write};
+use sbc_table::{Claim, JsonRow, Kind, Row, RowNews, Table, Terms, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::contract::{Fates, Output};
@@ -30,12 +30,11 @@ pub(crate) const ROW_TTL: Option<Duration> = Some(Duration::from_secs(3 * 24 * 3
 macro_rules! rows {
     ($($row:ty => $kind:ident,)*) => {
         $(impl JsonRow for $row { const KIND: &'static Kind = &$kind; })*
-        pub(crate) const ALL_KINDS: &[&Kind] = &[$(&$kind),*];
+        pub(crate) const ALL_KINDS: &[&Kind] = &[&SMS_BINDS, $(&$kind),*];
     };
 }
 
 rows! {
-    Holder => SMS_BINDS,
     Bases => SMS_BASES,
     Outgoing => SMS_OUTGOING,
     Incoming => SMS_INCOMING,
@@ -46,13 +45,6 @@ rows! {
     Closed => SMS_CLOSED,
     Tally => SMS_TALLIES,
     Receipt => SMS_UNMATCHED,
-}
-
-/// The node that holds the bind.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Holder {
-    pub(crate) node: u64,
-    pub(crate) is_bound: bool,
 }
 
 /// The base that the centre has proved last, for each of [`Receipt::ids`].
@@ -181,10 +173,10 @@ pub(crate) struct Folders {
     pub(crate) fates: Fates,
     pub(crate) writes: Writes<Step>,
     pub(crate) out: VecDeque<Output>,
-    /// The gateway's address, which stands for its trunk. It is the key in the next two tables, and the
-    /// folder in all others.
+    /// The gateway's address, which stands for its trunk. It is the key of the claim and in `bases`, and
+    /// the folder in all other tables.
     pub(crate) centre: String,
-    pub(crate) holders: Table<Holder>,
+    pub(crate) claim: Claim,
     pub(crate) bases: Table<Bases>,
     pub(crate) outgoing: Queue<Outgoing>,
     /// By the keys of `outgoing`.
@@ -226,8 +218,8 @@ impl Folders {
             fates: Fates::default(),
             writes: Writes::new(),
             out: VecDeque::new(),
+            claim: Claim::new(&SMS_BINDS, &centre, node),
             centre,
-            holders: Table::default(),
             bases: Table::default(),
             outgoing: Queue::within(folder),
             tries: BTreeMap::new(),
@@ -245,7 +237,7 @@ impl Folders {
     }
 
     pub(crate) fn take(&mut self, news: &RowNews) {
-        self.holders.take(news);
+        self.claim.take(news);
         self.bases.take(news);
         let of_sender = |rows: &Table<Outgoing>, key: &str| {
             rows.get(key).map(|message| message.share().to_owned()).unwrap_or_default()
@@ -304,8 +296,7 @@ impl Folders {
 
     /// Whether a live node is bound to a centre.
     pub(crate) fn is_bound(&self, centre: &str) -> bool {
-        let is_live = |node| node == self.node || self.live_nodes.contains(&node);
-        self.holders.get(centre).is_some_and(|holder| holder.is_bound && is_live(holder.node))
+        self.claim.bound_node(centre, &self.live_nodes).is_some()
     }
 
     /// Whether another centre can take over a text now.

@@ -2,20 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use sbc_base::backoff::Backoff;
 use sbc_config::interconnect::CentreConfig;
 use sbc_core::contract::WallClock;
 use sbc_core::sip::{Limits, parse};
+use sbc_table::Write;
 
 use crate::contract::{Input, Output, Standing, Status};
-use crate::folders::{Folders, Holder, Step};
+use crate::folders::{Folders, Step};
 use crate::intake::Intake;
 use crate::link::Fault;
 use crate::phones::Phones;
 use crate::session::Session;
 
-const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
-const RECONNECT: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// A silent phone must not keep other nodes from the centre.
 const CLEAR_WITHIN: Duration = Duration::from_secs(5);
 /// The next holder sends every message again that a phone has not answered by then.
@@ -28,20 +26,14 @@ pub struct Gateway {
     intake: Intake,
     phones: Phones,
     role: Role,
-    /// The pause after the next fault.
-    pause: Duration,
     fault: Option<String>,
     is_stopping: bool,
 }
 
 enum Role {
+    /// This node does not have the claim.
     Standby,
-    Paused {
-        until: Instant,
-    },
-    Claiming,
     Holding {
-        since: Instant,
         session: Box<Session>,
         was_bound: bool,
     },
@@ -56,8 +48,6 @@ enum Role {
         until: Instant,
         needs_clearing: bool,
     },
-    /// The row of the holder is being deleted: another node may be able to reach the centre.
-    Releasing,
 }
 
 impl Gateway {
@@ -68,7 +58,6 @@ impl Gateway {
             intake: Intake::default(),
             phones: Phones::default(),
             role: Role::Standby,
-            pause: RECONNECT.first,
             fault: None,
             is_stopping: false,
         }
@@ -113,13 +102,12 @@ impl Gateway {
 
     pub fn deadline(&self) -> Option<Instant> {
         let (of_role, session) = match &self.role {
-            Role::Paused { until } => (Some(*until), None),
+            Role::Standby => (self.folders.claim.deadline(), None),
             Role::Holding { session, .. } => (None, Some(session)),
             Role::Clearing { until, session } => (Some(*until), Some(session)),
             Role::Leaving { until, .. } => {
                 (Some(*until).filter(|at| *at > self.folders.now.at), None)
             }
-            Role::Standby | Role::Claiming | Role::Releasing => (None, None),
         };
         let of_session = session.and_then(|session| session.deadline(&self.folders));
         let of_phones = self.phones.deadline(&self.folders, self.is_sender());
@@ -139,7 +127,7 @@ impl Gateway {
 
     /// Whether it has done all that [`Input::Stop`] asks for, and no write is open.
     pub fn is_stopped(&self) -> bool {
-        let is_free = matches!(self.role, Role::Standby | Role::Paused { .. });
+        let is_free = self.folders.claim.is_free();
         self.is_stopping && is_free && !self.is_writing() && self.intake.is_idle()
     }
 
@@ -156,11 +144,7 @@ impl Gateway {
         match &self.role {
             Role::Holding { session, .. } => session.is_bound() && !session.is_leaving(),
             Role::Clearing { .. } => true,
-            Role::Standby
-            | Role::Paused { .. }
-            | Role::Claiming
-            | Role::Leaving { .. }
-            | Role::Releasing => false,
+            Role::Standby | Role::Leaving { .. } => false,
         }
     }
 
@@ -187,21 +171,15 @@ impl Gateway {
                     && !std::mem::replace(was_bound, true)
                 {
                     self.fault = None;
-                    self.claim(true);
+                    self.write_claim(self.folders.claim.mark_bound());
                 }
             }
             Input::Closed(why) => self.fail(&Fault::Connection(why)),
             Input::Configure(config) => {
                 self.folders.config = *config;
-                self.pause = CLAIM_AGAIN_AFTER;
-                match &mut self.role {
-                    Role::Holding { session, .. } => session.leave(self.folders.now.at),
-                    Role::Paused { .. } => self.role = Role::Standby,
-                    Role::Standby
-                    | Role::Claiming
-                    | Role::Clearing { .. }
-                    | Role::Leaving { .. }
-                    | Role::Releasing => {}
+                self.folders.claim.hurry();
+                if let Role::Holding { session, .. } = &mut self.role {
+                    session.leave(self.folders.now.at);
                 }
             }
             Input::Stop => self.is_stopping = true,
@@ -224,41 +202,23 @@ impl Gateway {
     }
 
     fn end_of_holder_write(&mut self, is_written: bool) {
-        let now = self.folders.now.at;
-        match self.role {
-            Role::Claiming if is_written => {
-                let session = Box::new(Session::connect(&mut self.folders));
-                self.role = Role::Holding { since: now, session, was_bound: false };
-            }
-            Role::Claiming => self.role = Role::Paused { until: now + CLAIM_AGAIN_AFTER },
-            Role::Releasing => self.rest(),
-            // Its `is_bound` only informs other nodes and centres.
-            Role::Holding { .. } | Role::Leaving { .. } => {}
-            Role::Standby | Role::Paused { .. } | Role::Clearing { .. } => {
-                debug_assert!(false, "a write of the holder's row has outlasted its role");
-            }
+        if self.folders.claim.written(self.folders.now.at, is_written) {
+            let session = Box::new(Session::connect(&mut self.folders));
+            self.role = Role::Holding { session, was_bound: false };
         }
-    }
-
-    fn is_holder(&self) -> bool {
-        let Folders { holders, centre, node, .. } = &self.folders;
-        holders.get(centre).is_some_and(|holder| holder.node == *node)
     }
 
     fn hold_bind(&mut self, standing: &Standing) {
         let now = self.folders.now.at;
-        let may_work = standing.has_lease && self.is_holder();
+        let may_work = standing.has_lease && self.folders.claim.is_own();
         if !may_work {
             self.fail(&Fault::Deposed);
             // The next holder may have finished these texts, and a write would bring one back.
             self.folders.writes.refuse(|step| matches!(step, Step::Submit(_) | Step::Desk));
         }
-        if matches!(self.role, Role::Paused { until } if until <= now) {
-            self.role = Role::Standby;
-        }
         let is_leaving_done = self.is_leaving_done();
         match &mut self.role {
-            Role::Standby if standing.has_lease && !self.is_stopping => self.try_claim(),
+            Role::Standby => self.try_claim(standing),
             Role::Holding { session, .. } if self.is_stopping => session.leave(now),
             Role::Leaving { .. } if !is_leaving_done => {}
             Role::Leaving { needs_clearing: true, .. } if may_work && !self.is_stopping => {
@@ -266,12 +226,7 @@ impl Gateway {
                 self.role = Role::Clearing { until: now + CLEAR_WITHIN, session };
             }
             Role::Leaving { .. } => self.release(standing),
-            Role::Standby
-            | Role::Paused { .. }
-            | Role::Claiming
-            | Role::Holding { .. }
-            | Role::Clearing { .. }
-            | Role::Releasing => {}
+            Role::Holding { .. } | Role::Clearing { .. } => {}
         }
     }
 
@@ -296,11 +251,7 @@ impl Gateway {
                 // The deletion of a message lets the next one for its user go.
                 (is_done && !self.is_writing()) || self.is_stopping || *until <= self.folders.now.at
             }
-            Role::Standby
-            | Role::Paused { .. }
-            | Role::Claiming
-            | Role::Leaving { .. }
-            | Role::Releasing => false,
+            Role::Standby | Role::Leaving { .. } => false,
         };
         if is_finished {
             self.close();
@@ -308,39 +259,27 @@ impl Gateway {
         self.is_leaving_done()
     }
 
-    fn try_claim(&mut self) {
-        let Folders { holders, centre, node, live_nodes, .. } = &self.folders;
-        match holders.get(centre).filter(|it| it.node != *node && live_nodes.contains(&it.node)) {
-            Some(other) => drop(self.fault.take_if(|_| other.is_bound)),
-            None => {
-                self.role = Role::Claiming;
-                self.claim(false);
-            }
+    fn try_claim(&mut self, standing: &Standing) {
+        let claim = &mut self.folders.claim;
+        if standing.has_lease && claim.is_bound_elsewhere(&standing.live_nodes) {
+            self.fault = None;
         }
-    }
-
-    /// Writes this node into the row of the holder, unless another live node has taken that.
-    fn claim(&mut self, is_bound: bool) {
-        if is_bound && !self.is_holder() {
-            return;
-        }
-        let Folders { holders, centre, node, .. } = &self.folders;
-        let write = holders.swap(centre, Some(&Holder { node: *node, is_bound }));
-        self.folders.begin(Step::Holder, write);
+        let write = claim.pursue(self.folders.now.at, standing, !self.is_stopping);
+        self.write_claim(write);
     }
 
     fn release(&mut self, standing: &Standing) {
         // A node that stops without a majority would wait for the write in vain.
-        if !self.is_holder() || (self.is_stopping && !standing.has_lease) {
-            return self.rest();
-        }
-        self.role = Role::Releasing;
-        self.folders.begin(Step::Holder, self.folders.holders.swap(&self.folders.centre, None));
+        let may_write = standing.has_lease || !self.is_stopping;
+        let write = self.folders.claim.release(self.folders.now.at, may_write);
+        self.write_claim(write);
+        self.role = Role::Standby;
     }
 
-    fn rest(&mut self) {
-        self.role = Role::Paused { until: self.folders.now.at + self.pause };
-        self.pause = RECONNECT.after(self.pause).max(RECONNECT.first);
+    fn write_claim(&mut self, write: Option<Write>) {
+        if let Some(write) = write {
+            self.folders.begin(Step::Holder, write);
+        }
     }
 
     fn in_session(&mut self, act: impl FnOnce(&mut Session, &mut Folders) -> Result<(), Fault>) {
@@ -355,21 +294,17 @@ impl Gateway {
     fn close(&mut self) -> bool {
         let until = self.folders.now.at + PHONES_WITHIN;
         match std::mem::replace(&mut self.role, Role::Leaving { until, needs_clearing: false }) {
-            Role::Holding { since, session, was_bound } => {
+            Role::Holding { session, was_bound } => {
                 let is_wanted = !session.is_leaving();
-                if is_wanted && self.folders.now.at - since > RECONNECT.max {
-                    self.pause = RECONNECT.first;
+                if is_wanted {
+                    self.folders.claim.note_loss(self.folders.now.at);
                 }
                 session.close(&mut self.folders);
                 self.role = Role::Leaving { until, needs_clearing: is_wanted && !was_bound };
                 return is_wanted;
             }
             Role::Clearing { session, .. } => session.close(&mut self.folders),
-            role @ (Role::Standby
-            | Role::Paused { .. }
-            | Role::Claiming
-            | Role::Leaving { .. }
-            | Role::Releasing) => self.role = role,
+            role @ (Role::Standby | Role::Leaving { .. }) => self.role = role,
         }
         false
     }

@@ -1,7 +1,7 @@
 //! A message between SIP and SMS: its row, and its forms as the body of a MESSAGE (RFC 3428, 3862, 5438).
 
 use sbc_config::interconnect::{Alphabet, NumberType};
-use sbc_core::contract::{RETURN_PATH_HEADER, TextSender, TextWay};
+use sbc_core::contract::{RETURN_PATH_HEADER, TextContent, TextSender, TextWay};
 use sbc_core::sip::{HeaderName, Message, bare_user};
 use sbc_edge::cluster::keys::lookup;
 use sbc_files::time::Utc;
@@ -265,32 +265,18 @@ fn check_addresses(from: &str, to: &str) -> Result<(), (u16, &'static str)> {
     Ok(())
 }
 
-fn is_type(content_type: &str, wanted: &str) -> bool {
-    content_type.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case(wanted))
-}
-
 /// The plain text of a body, which CPIM may wrap.
-fn text_of<'b>(content_type: &str, body: &'b str) -> Option<(&'b str, Option<Imdn>)> {
-    if !is_type(content_type, "message/cpim") {
-        return is_type(content_type, "text/plain").then_some((body, None));
-    }
-    let mut sections = body.splitn(3, "\r\n\r\n");
-    let (head, inner, text) = (sections.next()?, sections.next()?, sections.next()?);
-    // A header of IMDN has the prefix that the sender has chosen for its namespace.
-    let value = |headers: &'b str, name: &str| {
-        let mut pairs = headers.lines().filter_map(|line| line.split_once(':'));
-        let is_it =
-            |key: &str| key.rsplit('.').next().is_some_and(|it| it.eq_ignore_ascii_case(name));
-        pairs.find(|(key, _)| is_it(key)).map(|(_, value)| value.trim())
-    };
+fn text_of<'b>(content_type: &'b str, body: &'b str) -> Option<(&'b str, Option<Imdn>)> {
+    let content = TextContent::of(content_type, body).filter(|it| it.is("text/plain"))?;
     // The notification repeats these two in XML.
     let token = |name| {
         let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"<>&".contains(&byte);
-        value(head, name)
+        content
+            .cpim_header(name)
             .filter(|it| it.len() <= 128 && it.bytes().all(is_plain))
             .map(str::to_owned)
     };
-    let imdn = value(head, "Disposition-Notification").and_then(|wishes| {
+    let imdn = content.cpim_header("Disposition-Notification").and_then(|wishes| {
         Some(Imdn {
             id: token("Message-ID")?,
             time: token("DateTime")?,
@@ -298,7 +284,7 @@ fn text_of<'b>(content_type: &str, body: &'b str) -> Option<(&'b str, Option<Imd
             on_failure: wishes.contains("negative-delivery"),
         })
     });
-    is_type(value(inner, "Content-Type")?, "text/plain").then_some((text, imdn))
+    Some((content.text, imdn))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use rusmpp::CommandStatus;
 use crate::pdu::{self, Delivery, IS_RESPONSE};
 
 /// The wait for a response while no `submit_sm` may hold it up.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const ENQUIRE_EVERY: Duration = Duration::from_secs(30);
 const UNBIND_WITHIN: Duration = Duration::from_secs(1);
 /// A header, and a `message_payload` of the largest size with its other fields.

@@ -1,5 +1,6 @@
-//! Connections to databases and directories, with or without TLS, and the bound on their answers.
+//! Connections to databases, directories and other servers, with or without TLS, and the bound on their answers.
 
+mod connection;
 mod meter;
 
 use std::io;
@@ -12,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+pub use connection::{Connection, ConnectionEvent, PIECES_MAX, Server};
 pub use meter::{Meter, Metered};
 
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}

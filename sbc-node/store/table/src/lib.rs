@@ -8,6 +8,7 @@
 //! A new table is a line in [`item_kinds`] and a type that implements [`Row`]. A machine keeps a [`Table`] of
 //! it, and its driver a `Feed` of `sbc-store`. Code that may wait uses the typed methods of `ClusterItems`.
 
+mod claim;
 pub mod item_kinds;
 mod memory;
 mod row;
@@ -15,6 +16,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use claim::{Claim, Standing};
 pub use item_kinds::Kind;
 pub use memory::Memory;
 pub use row::{JsonRow, Row};

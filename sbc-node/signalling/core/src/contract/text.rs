@@ -1,4 +1,4 @@
-//! The data about an SMS that passes between the core and the gateway to message centres.
+//! The data about a text that passes between the core and the gateways to SMS and XMPP.
 
 use std::fmt;
 
@@ -77,6 +77,49 @@ impl fmt::Display for TextSender {
         let mut ways = self.ways.iter().flat_map(|way| [&way.centre, &way.from, &way.to]);
         ways.try_for_each(|field| write!(f, ":{}", escaped(field)))
     }
+}
+
+/// The verified user in the value of [`RETURN_PATH_HEADER`](super::RETURN_PATH_HEADER); `None` for the peer of a
+/// trunk.
+pub fn user_of_return_path(value: &str) -> Option<UserId> {
+    value.split(':').nth(2).map(|field| UserId::new(percent_decode(field)))
+}
+
+/// The body of a MESSAGE without its wrapper of CPIM (RFC 3862).
+#[derive(Clone, Copy, Debug)]
+pub struct TextContent<'b> {
+    cpim_headers: &'b str,
+    content_type: &'b str,
+    pub text: &'b str,
+}
+
+impl<'b> TextContent<'b> {
+    /// `None` if the wrapper is incomplete.
+    pub fn of(content_type: &'b str, body: &'b str) -> Option<TextContent<'b>> {
+        let outer = TextContent { cpim_headers: "", content_type, text: body };
+        if !outer.is("message/cpim") {
+            return Some(outer);
+        }
+        let mut sections = body.splitn(3, "\r\n\r\n");
+        let (cpim_headers, inner, text) = (sections.next()?, sections.next()?, sections.next()?);
+        Some(TextContent { cpim_headers, content_type: value_in(inner, "Content-Type")?, text })
+    }
+
+    pub fn is(&self, media_type: &str) -> bool {
+        let own = self.content_type.split(';').next();
+        own.is_some_and(|own| own.trim().eq_ignore_ascii_case(media_type))
+    }
+
+    pub fn cpim_header(&self, name: &str) -> Option<&'b str> {
+        value_in(self.cpim_headers, name)
+    }
+}
+
+fn value_in<'b>(headers: &'b str, name: &str) -> Option<&'b str> {
+    let mut pairs = headers.lines().filter_map(|line| line.split_once(':'));
+    // A header of IMDN has the prefix that the sender has chosen for its namespace.
+    let is_it = |key: &str| key.rsplit('.').next().is_some_and(|it| it.eq_ignore_ascii_case(name));
+    pairs.find(|(key, _)| is_it(key)).map(|(_, value)| value.trim())
 }
 
 /// The part of a CDR that makes it the record of a text.
