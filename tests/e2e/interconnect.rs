@@ -13,6 +13,7 @@ mod rabbitmq;
 mod sctp;
 mod sms;
 mod turn;
+mod xmpp;
 
 use std::path::Path;
 

@@ -38,7 +38,7 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
     python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind)
 interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv
-    freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip)
+    freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip prosody)
 # Another build than Debian's will do, and conflicts with its package.
 npm=()
 command -v npm >/dev/null || npm=(npm)
@@ -193,6 +193,10 @@ charging_and_sms() {
     python_peer diameter --no-deps python-diameter==0.9.0 && python_peer smpp --no-deps smpp.pdu3==0.6 gsm0338==1.1.0
 }
 
+xmpp_users() {
+    python_peer pjsua2 --only-binary :all: pjsua2-python==2.15.1.post1 && python_peer slixmpp --only-binary :all: slixmpp==1.17.0
+}
+
 # Jasmin passes no receipt on in 0.11.1, or with txredisapi 1.4.12.
 jasmin() {
     python_tools jasmin jasmin==0.11.0 txredisapi==1.4.7
@@ -292,6 +296,7 @@ interconnect)
     web_phones
     charging_and_sms
     jasmin
+    xmpp_users
     ;;
 kubernetes)
     nextest
@@ -313,6 +318,7 @@ all)
     for_tests api_tools
     for_tests bot_tools
     for_tests jasmin
+    for_tests xmpp_users
     for_tests conda seaweedfs seaweedfs=4.18
     ;;
 bench)

@@ -25,6 +25,7 @@ const ABOVE_THE_CORE: &[&str] = &[
     "sbc-runtime",
     "sbc-sms",
     "sbc-store",
+    "sbc-xmpp",
 ];
 
 /// The core and all crates that it may depend on. None of them gives it a socket, a clock or a file.

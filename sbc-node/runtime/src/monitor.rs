@@ -178,7 +178,7 @@ impl Monitor {
         let kind =
             self.reports.running.load().config.peer_names.gateway(trunk.name()).map(|it| it.kind);
         let has_worked = match kind {
-            Some(PeerKind::Centre) => true,
+            Some(PeerKind::Centre | PeerKind::Xmpp) => true,
             Some(PeerKind::Bot) => {
                 trunk.calls() > 0 || self.health.lock().traffic.is_in_use(unix_ms(), trunk.name())
             }

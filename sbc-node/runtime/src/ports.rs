@@ -62,8 +62,9 @@ pub struct Ports {
 fn peers_of(config: &Config) -> HashMap<SocketAddr, PeerKind> {
     let bots = config.bots.iter().map(|bot| (bot.peer, PeerKind::Bot));
     let centres = config.interconnect.centres.iter().map(|it| (it.peer, PeerKind::Centre));
+    let xmpp = config.xmpp.iter().map(|it| (it.peer, PeerKind::Xmpp));
     // The core plays this one itself.
-    bots.chain(centres).chain([(WAITING_ROOM, PeerKind::Queue)]).collect()
+    bots.chain(centres).chain(xmpp).chain([(WAITING_ROOM, PeerKind::Queue)]).collect()
 }
 
 impl Ports {

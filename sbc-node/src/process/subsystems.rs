@@ -68,6 +68,8 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     simulated("prepaid calls", sbc_prepaid::assemble),
     #[cfg(feature = "full")]
     real("SMS", sbc_sms::assemble),
+    #[cfg(feature = "full")]
+    real("XMPP", sbc_xmpp::assemble),
     // These serve operators.
     real("retired listeners", interfaces::assemble),
     real("room for the log", room::assemble),

@@ -203,6 +203,7 @@ fn file_config(
         bots: super::bot::convert(cx, file),
         speech: file.speech.as_ref().and_then(|it| super::speech::convert(cx, it)),
         interconnect: super::interconnect::convert(cx, file),
+        xmpp: super::xmpp::convert(cx, file, of_users.as_deref()),
         guard,
         ban_set,
         overload: guard::overload(cx, &file.overload),

@@ -305,7 +305,7 @@ fn check_trunks(cx: &mut Context<'_>, file: &raw::File) {
             }
             Some(cell) if is_core => check_core(cx, file, fleet, name, cell),
             None if is_core => cx.problem(span, format!("{ONE_CORE}: name it in cell")),
-            None if !trunk.register.is_empty() || trunk.smpp.is_some() => {
+            None if !trunk.register.is_empty() || trunk.smpp.is_some() || trunk.xmpp.is_some() => {
                 cx.problem(
                     span,
                     "only one cell can register or bind at this trunk: name it in cell",
@@ -443,6 +443,9 @@ fn leave_to_home(fleet: &Fleet, config: &mut Config) {
             let before = config.interconnect.centres.len();
             config.interconnect.centres.retain(|centre| *centre.trunk != *trunk.name);
             trunk.enabled &= config.interconnect.centres.len() == before;
+            let before = config.xmpp.len();
+            config.xmpp.retain(|gateway| *gateway.trunk != *trunk.name);
+            trunk.enabled &= config.xmpp.len() == before;
         }
     }
 }

@@ -342,12 +342,12 @@ fn diameter_tls(cx: &mut Context<'_>, raw: &Diameter) -> Option<TlsConfig> {
     Some(TlsConfig { ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)), identity })
 }
 
-fn is_host(text: &str) -> bool {
+pub(super) fn is_host(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     (1..=253).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-fn server(cx: &mut Context<'_>, text: &Spanned<String>) -> (String, u16) {
+pub(super) fn server(cx: &mut Context<'_>, text: &Spanned<String>) -> (String, u16) {
     let is_address = text.get_ref().parse::<SocketAddr>().is_ok();
     let parts = text.get_ref().rsplit_once(':').filter(|(host, _)| is_address || is_host(host));
     let server = parts.and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));

@@ -1,5 +1,5 @@
-//! The internal interface, which leads to the peers inside the process: the gateways to bots and SMS, and the
-//! waiting room of queues.
+//! The internal interface, which leads to the peers inside the process: the gateways to bots, SMS and XMPP, and
+//! the waiting room of queues.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
@@ -62,6 +62,11 @@ pub(super) fn names(config: &Config) -> PeerNames {
         let server = format!("{host}:{port}");
         let peer = InternalPeer { server, ..InternalPeer::new(PeerKind::Centre, &centre.trunk) };
         names.add(peer);
+    }
+    for gateway in &config.xmpp {
+        let (host, port) = &gateway.server;
+        let server = format!("{host}:{port}");
+        names.add(InternalPeer { server, ..InternalPeer::new(PeerKind::Xmpp, &gateway.trunk) });
     }
     let queues = config.registrar.iter().flat_map(|registrar| registrar.queues.queues());
     for (name, _) in queues.filter(|(_, queue)| queue.is_slot) {

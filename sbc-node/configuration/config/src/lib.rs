@@ -76,6 +76,7 @@ mod trunk;
 mod turn;
 mod users;
 mod value;
+pub mod xmpp;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -145,6 +146,7 @@ pub struct Config {
     pub bots: Vec<sbc_bot_types::BotSettings>,
     pub speech: Option<SpeechConfig>,
     pub interconnect: interconnect::InterconnectConfig,
+    pub xmpp: Vec<xmpp::XmppConfig>,
     pub guard: sbc_core::guard::GuardConfig,
     pub ban_set: BanSetConfig,
     pub overload: sbc_core::guard::OverloadConfig,

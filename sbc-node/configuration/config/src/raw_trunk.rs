@@ -43,6 +43,8 @@ pub(super) struct Trunk {
     pub(super) bot: Option<Spanned<super::bot::Bot>>,
     /// A [message centre](sms.md) in place of `interface` and `peers`.
     pub(super) smpp: Option<Spanned<super::interconnect::Smpp>>,
+    /// An [XMPP server](xmpp.md) in place of `interface` and `peers`.
+    pub(super) xmpp: Option<Spanned<super::xmpp::Xmpp>>,
     /// The sources of its requests: `ADDR`, `NET/LEN`, `ADDR:PORT` or `NET/LEN:PORT` (source
     /// port), `tcp://…`. The longest network on the interface wins. Default: the peers.
     #[serde(default)]
@@ -333,7 +335,7 @@ pub(super) struct Trunk {
 impl Trunk {
     /// Whether its peer is a gateway inside the process.
     pub(super) fn is_inside(&self) -> bool {
-        self.bot.is_some() || self.smpp.is_some()
+        self.bot.is_some() || self.smpp.is_some() || self.xmpp.is_some()
     }
 
     /// The name of its interface; empty if it has none, which `trunk.rs` reports.

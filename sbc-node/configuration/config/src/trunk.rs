@@ -33,7 +33,7 @@ pub(super) fn convert(
         config.audio = super::audio::of_trunk(cx, file, trunk);
         if let Some(bot) = &trunk.bot {
             bot::complete(&mut config, bot.get_ref());
-        } else if trunk.smpp.is_some() {
+        } else if trunk.is_inside() {
             config.lead_inside(super::internal::peer_of(trunk.name.get_ref()));
         }
         if trunk.is_inside() {

@@ -1,4 +1,4 @@
-//! The peers that the SBC plays itself: bots, message centres, queues and park slots.
+//! The peers that the SBC plays itself: bots, message centres, XMPP servers, queues and park slots.
 //!
 //! Calls reach them at loopback addresses that no socket has, and queues by a trunk that no configuration
 //! has. CDRs and ladders store these placeholders. Views get the names of this module instead.
@@ -67,6 +67,7 @@ pub fn without_addresses(text: &str) -> Cow<'_, str> {
 pub enum PeerKind {
     Bot,
     Centre,
+    Xmpp,
     Queue,
     Slot,
 }
@@ -77,19 +78,21 @@ impl PeerKind {
         match self {
             PeerKind::Bot => "bot",
             PeerKind::Centre => "message centre",
+            PeerKind::Xmpp => "XMPP server",
             PeerKind::Queue => "queue",
             PeerKind::Slot => "slot",
         }
     }
 
     pub fn named(word: &str) -> Option<PeerKind> {
-        let all = [PeerKind::Bot, PeerKind::Centre, PeerKind::Queue, PeerKind::Slot];
+        let all =
+            [PeerKind::Bot, PeerKind::Centre, PeerKind::Xmpp, PeerKind::Queue, PeerKind::Slot];
         all.into_iter().find(|kind| kind.as_str() == word)
     }
 
     /// Whether the peer has a trunk of the configuration.
     pub fn is_gateway(self) -> bool {
-        matches!(self, PeerKind::Bot | PeerKind::Centre)
+        matches!(self, PeerKind::Bot | PeerKind::Centre | PeerKind::Xmpp)
     }
 }
 

@@ -110,8 +110,12 @@ impl Claim {
         if self.deadline().is_some_and(|until| until <= now) {
             self.phase = Phase::Standby;
         }
-        if !matches!(self.phase, Phase::Standby) || !standing.has_lease || !is_wanted {
+        if !matches!(self.phase, Phase::Standby) || !standing.has_lease {
             return None;
+        }
+        if !is_wanted {
+            // A release has failed, or the node has restarted. The row would keep all others out.
+            return if self.is_own() { self.release(now, true) } else { None };
         }
         let other = self.holder(&self.key).filter(|holder| holder.node != self.node);
         if other.is_some_and(|other| standing.live_nodes.contains(&other.node)) {

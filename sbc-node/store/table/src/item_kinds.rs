@@ -105,6 +105,13 @@ kinds! {
     SMS_SUBMITTED = left_out("sms/submitted/").at_most(100_000);
     SMS_TALLIES = left_out("sms/tallies/").at_most(100_000);
     SMS_UNMATCHED = left_out("sms/unmatched/").at_most(1_000);
+
+    XMPP_CONNECTIONS = left_out("xmpp/connection/");
+    // Each gateway to XMPP has a folder in these, and the bound is that of a folder.
+    XMPP_CONTACTS = left_out("xmpp/contact/");
+    XMPP_ERRANDS = left_out("xmpp/errand/").at_most(2_000);
+    XMPP_SUBSCRIBERS = left_out("xmpp/subscriber/").at_most(50_000);
+    XMPP_WATCHERS = left_out("xmpp/watcher/").at_most(50_000);
 }
 
 /// The place of an item's kind in [`KINDS`]; `None` if only a later release knows it.

@@ -110,3 +110,26 @@ fn a_mistake_in_a_link_to_a_carrier_is_named_without_a_password() {
         assert!(!problems[0].contains("hush"), "{problems:?}");
     }
 }
+
+#[test]
+fn a_mistake_in_a_gateway_to_xmpp_is_named_without_its_secret() {
+    let trunk = "[[trunk]]\nname = \"chat\"\nxmpp = { server = \"chat.example:5347\", \
+        component = \"sip.example\", secret = \"hush\", domains = \"chat.example\" }\n";
+    let with = |old: &str, new: &str| with_registrar(&trunk.replace(old, new));
+    let tenants =
+        with("", "").replace("\"example.com\"", "[\"a.test\", \"b.test\"]\ntenants = true");
+    for (text, expected) in [
+        (with("hush", ""), "the secret is empty"),
+        (with("sip.example", "sip@example"), "a domain name in ASCII"),
+        (with("sip.example", "Chat.example"), "not the component"),
+        (with(" }", ", ca = \"a\" }"), "ca is for a server with tls = true"),
+        (with(" }", ", sip-domain = \"other.test\" }"), "not among the domains of [registrar]"),
+        (with(" }", " }\npeers = \"10.0.0.1\""), "a trunk with xmpp takes no peers"),
+        (with("\"chat\"", "\"first\"") + trunk, "trunk \"first\" has this component already"),
+        (tenants, "with several tenants, xmpp needs sip-domain"),
+    ] {
+        let problems = problems_in(&text);
+        assert!(problems.iter().any(|it| it.contains(expected)), "{expected}: {problems:?}");
+        assert!(!problems.concat().contains("hush"), "{problems:?}");
+    }
+}

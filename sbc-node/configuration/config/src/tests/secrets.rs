@@ -47,6 +47,14 @@ smpp = { server = "smsc.example:2775", system-id = "sbc", password = "§" }
 name = "centres"
 smpp = { server = "smsc.example:2775", system-id = "sbc", password = "§" }
 
+[[trunk]]
+name = "chat"
+xmpp = { server = "chat.example:5347", component = "sip.example", secret = "§", domains = "chat.example" }
+
+[[class]]
+name = "chats"
+xmpp = { server = "chat.example:5347", component = "sip.example", secret = "§", domains = "chat.example" }
+
 [[class]]
 name = "bots"
 bot = { url = "wss://bot.example/ws?key=§", secret = "§", token = "§", headers = { X-Api-Key = "§" }, parameters = { token = "§" } }

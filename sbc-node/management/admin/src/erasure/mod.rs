@@ -38,7 +38,7 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const ANSWER_TIME: Duration = STEP_TIME.saturating_add(Duration::from_secs(60));
 
 /// The places that no erasure reaches.
-const LEFT: [&str; 14] = [
+const LEFT: [&str; 15] = [
     "The CDR files, their copies and the billing systems keep the CDRs. A call's id still finds its \
      CDR there.",
     "Calls in progress are not touched. Erase again when they have ended.",
@@ -52,6 +52,7 @@ const LEFT: [&str; 14] = [
      change has touched, for up to 30 days. This includes the change that removes them.",
     "The configuration and its files keep the number. The cluster also keeps its recent versions and \
      its last 20 documents, until newer ones displace them.",
+    "The gateway to XMPP keeps the subscriptions from and to a user of this number until they end.",
     "Open alarms and the latest ended ones keep their text, also in each node's `alarms.json`.",
     "Systems that were sent messages or events keep them: HEP and trace collectors, applications, \
      and SNMP managers.",

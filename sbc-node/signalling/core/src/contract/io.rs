@@ -31,7 +31,7 @@ use crate::routing::{Account, CapacityRequest, PeerProblem};
 use crate::servers::Server;
 use crate::sip::{Message, Method};
 
-/// The header in which a MESSAGE to the gateway to SMS names its sender. The gateway repeats the value in
+/// The header in which a request to a gateway names its sender. The gateway to SMS repeats the value in
 /// the receipt, which then goes only to that sender. An empty value names nobody.
 pub const RETURN_PATH_HEADER: &str = "Return-Path";
 

@@ -33,6 +33,11 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
             format!("{name} takes only messages."),
             "Give its route `methods = \"MESSAGE\"`.",
         ),
+        PeerKind::Xmpp => Finding::new(
+            "not-for-calls",
+            format!("{name} takes only messages and subscriptions."),
+            "Give its route `methods = [\"MESSAGE\", \"SUBSCRIBE\"]`.",
+        ),
         PeerKind::Queue | PeerKind::Slot => Finding::new(
             "codec",
             format!("The caller offered no audio in which {place} can play its music."),

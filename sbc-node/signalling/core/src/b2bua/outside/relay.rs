@@ -555,11 +555,14 @@ fn send(
     let seq = dialog.next_seq();
     let to = (Some(&hop.trunk.config), &route);
     let (mut out, branch) = wire::begin_request(cx, hint, &dialog, to, method, seq, forwards)?;
-    let is_text = *method == Method::Message && cx.listener(&route)?.local == INTERNAL;
-    if is_text {
+    let is_for_gateway = cx.listener(&route)?.local == INTERNAL;
+    let is_text = *method == Method::Message && is_for_gateway;
+    if is_for_gateway {
         // The gateway reads the first of these headers, so one that crosses does not count.
         let path = ReturnPath::of_sender(cx, relay).map(|path| path.to_string());
         out.other(RETURN_PATH_HEADER, path.as_deref().unwrap_or(""));
+    }
+    if is_text {
         out.other(TEXT_SENDER_HEADER, texts::header(relay, hop).as_str());
     }
     let host = wire::named_host(cx, &route, &hop.trunk.config);

@@ -2,7 +2,8 @@
 //!
 //! The sender's number is no such way: users share a caller ID, and a trunk may write any From. So the
 //! gateway gets the sender in a header, which it repeats unchanged in the receipt. Only the internal
-//! interface has that header. The gateway stores its value, so the format stays.
+//! interface has that header. The gateway stores its value, so the format stays. The gateway to XMPP
+//! reads the verified user from it.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::identity;
 use crate::b2bua::setup::users;
 use crate::consult::{Decision, Destination};
-use crate::contract::RETURN_PATH_HEADER;
+use crate::contract::{RETURN_PATH_HEADER, user_of_return_path};
 use crate::net::INTERNAL;
 use crate::routing::{Field, Plan, RouteQuery, translate_number};
 use crate::sip::{Message, bare_user, escape_user, percent_decode};
@@ -59,7 +60,7 @@ impl ReturnPath {
         let mut fields = value.split(':').map(|field| percent_decode(field).into_owned());
         let trunk = fields.next().unwrap_or_default();
         let name = fields.next().unwrap_or_default();
-        Some(ReturnPath { trunk, name, user: fields.next().map(UserId::new) })
+        Some(ReturnPath { trunk, name, user: user_of_return_path(value) })
     }
 
     /// The plan for a receipt. It passes no route, because a route would follow the number.

@@ -11,7 +11,7 @@ use crate::net::INTERNAL;
 use crate::routing::{Field, Hop, Plan};
 use crate::sip::{Message, Method};
 
-/// Whether a target is a gateway inside the process. Only that to SMS takes a MESSAGE.
+/// Whether a target is a gateway inside the process. Those to SMS and XMPP take a MESSAGE.
 pub(super) fn is_centre(cx: &Cx<'_>, hop: &Hop) -> bool {
     let interface = cx.env.config.interfaces.get(usize::from(hop.trunk.config.interface.0));
     interface.is_some_and(|it| it.listeners.iter().any(|listener| listener.local == INTERNAL))

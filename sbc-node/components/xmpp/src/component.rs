@@ -1,0 +1,157 @@
+//! The gateways to XMPP as a component of a node: their configuration, alarms and metrics.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use sbc_base::alarm::{Alarm, AlarmKind};
+use sbc_base::metrics::{Sample, Source};
+use sbc_base::samples;
+use sbc_base::supervisor::supervised;
+use sbc_config::Config;
+use sbc_config::xmpp::XmppConfig;
+use sbc_core::net::Flow;
+use sbc_edge::shard::shards::Shards;
+use sbc_runtime::driver::Driver;
+use sbc_runtime::ports::{Origin, PeerKind, Port};
+use sbc_runtime::{Activation, Assembly, Component};
+use sbc_store::feed::Feed;
+use sbc_store::lasting_rows::LastingRows;
+use sbc_stream::Server;
+use tokio::runtime::Runtime;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::contract::{Input, Status};
+use crate::driver::{INBOX_MAX, Settings, Statuses, Task};
+use crate::rows::ALL_KINDS;
+
+/// The time for the last writes of a stop.
+const STOP_WITHIN: Duration = Duration::from_secs(3);
+const FILE: &str = "xmpp.redb";
+
+struct Xmpp {
+    rows: LastingRows,
+    shards: Arc<Shards>,
+    runtime: tokio::runtime::Handle,
+    /// The task begins with the first gateway.
+    task: OnceLock<TaskEnds>,
+}
+
+struct TaskEnds {
+    settings: watch::Sender<Vec<Settings>>,
+    inbox: mpsc::Sender<(SocketAddr, Input)>,
+    statuses: watch::Receiver<Statuses>,
+}
+
+/// # Errors
+/// The CA of a server cannot be read.
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let xmpp: Arc<Xmpp> = node.add_with_metrics(Xmpp {
+        rows: LastingRows::new(node.member.clone(), ALL_KINDS, node.config.state_file(FILE)),
+        shards: Arc::clone(&node.shards),
+        runtime: tokio::runtime::Handle::current(),
+        task: OnceLock::new(),
+    });
+    Arc::clone(&xmpp).prepare(&node.config, &node.config)?();
+    node.add_port(xmpp);
+    Ok(())
+}
+
+impl Xmpp {
+    fn spawn(&self, feed: Feed) -> TaskEnds {
+        let (settings, own_settings) = watch::channel(Vec::new());
+        let (inbox, own_inbox) = mpsc::channel(INBOX_MAX);
+        let (own_statuses, statuses) = watch::channel(Vec::new());
+        let driver = Driver::new(feed, Arc::clone(&self.shards));
+        let task = Task::new(driver, own_settings, own_inbox, own_statuses);
+        self.runtime.spawn(supervised("XMPP", task.run()));
+        TaskEnds { settings, inbox, statuses }
+    }
+
+    fn statuses(&self) -> Statuses {
+        self.task.get().map(|task| task.statuses.borrow().clone()).unwrap_or_default()
+    }
+}
+
+fn settings(config: &XmppConfig) -> anyhow::Result<Settings> {
+    let server = Server::new(config.server.clone(), config.has_tls, config.ca.as_deref());
+    Ok((config.clone(), server.with_context(|| format!("xmpp of trunk \"{}\"", config.trunk))?))
+}
+
+impl Port for Xmpp {
+    fn plays(&self) -> Option<PeerKind> {
+        Some(PeerKind::Xmpp)
+    }
+
+    fn receive(&self, shard: usize, flow: &Flow, data: Bytes) -> bool {
+        let Some(task) = self.task.get() else { return false };
+        let _ = task.inbox.try_send((flow.remote, Input::Sip(Origin { shard, flow: *flow }, data)));
+        true
+    }
+}
+
+impl Component for Xmpp {
+    fn prepare(self: Arc<Self>, _old: &Config, new: &Config) -> anyhow::Result<Activation> {
+        let all = new.xmpp.iter().map(settings).collect::<anyhow::Result<Vec<_>>>()?;
+        let is_first = !all.is_empty() && self.task.get().is_none();
+        let feed =
+            is_first.then(|| self.rows.feed("the subscriptions of XMPP users")).transpose()?;
+        Ok(Box::new(move || {
+            if let Some(feed) = feed {
+                self.task.get_or_init(|| self.spawn(feed));
+            }
+            if let Some(task) = self.task.get() {
+                task.settings.send_replace(all);
+            }
+        }))
+    }
+
+    fn alarms(&self) -> Vec<Alarm> {
+        let alarm = |(trunk, status): (Arc<str>, Status)| {
+            Some(Alarm::new(AlarmKind::Service, format!("XMPP server {trunk}"), &status.fault?))
+        };
+        let of_file =
+            self.rows.fault().map(|why| Alarm::new(AlarmKind::Service, "file of XMPP", why));
+        self.statuses().into_iter().filter_map(alarm).chain(of_file).collect()
+    }
+
+    /// Gives the connections up, so that other nodes need not wait.
+    fn stop(&self, runtime: &Runtime) {
+        let Some(task) = self.task.get() else { return };
+        task.settings.send_replace(Vec::new());
+        let mut statuses = task.statuses.clone();
+        let stopped = async { statuses.wait_for(Vec::is_empty).await.is_ok() };
+        let _ = runtime.block_on(async { timeout(STOP_WITHIN, stopped).await });
+    }
+}
+
+impl Source for Xmpp {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        for (trunk, Status { counts, watchers, subscribers, is_connected, .. }) in self.statuses() {
+            let trunk = &trunk;
+            for (to, results) in [("xmpp", counts.to_xmpp), ("sip", counts.to_sip)] {
+                for (result, count) in [("passed", results.passed), ("failed", results.failed)] {
+                    samples! { out;
+                        /// Messages to `xmpp` and to `sip` that have `passed` the gateway, or have `failed`.
+                        counter "sbc_xmpp_messages" {trunk, to, result} = count;
+                    }
+                }
+            }
+            for (of, count) in [("sip", watchers), ("xmpp", subscribers)] {
+                samples! { out;
+                    /// Subscriptions of the whole cluster by which users of `sip` or `xmpp` watch the other side.
+                    gauge "sbc_xmpp_subscriptions" {trunk, of} = count;
+                }
+            }
+            samples! { out;
+                /// Stanzas that the gateway has refused: for their domain, their address, their size or a limit.
+                counter "sbc_xmpp_stanzas_refused" {trunk} = counts.refused;
+                /// 1 on the node that is connected to the XMPP server.
+                gauge "sbc_xmpp_connected" {trunk} = usize::from(is_connected);
+            }
+        }
+    }
+}
