@@ -75,8 +75,7 @@ impl Presence {
             (None, _) => {}
         }
         self.share_calls(&aor);
-        self.changed(now, &aor, Package::Dialog);
-        self.changed(now, &aor, Package::Presence);
+        self.calls_changed(now, &aor);
         self.tidy(&aor);
     }
 
@@ -84,7 +83,7 @@ impl Presence {
     pub(super) fn share_calls(&mut self, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
         let watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at));
-        let wanted = watchers.into_iter().any(|w| !w.here && w.package != Package::Summary);
+        let wanted = watchers.into_iter().any(|w| !w.here && w.package.properties().shows_calls);
         let calls = if wanted { resource.calls.own.clone() } else { Vec::new() };
         let stored = !calls.is_empty();
         if std::mem::replace(&mut resource.calls.stored, stored) || stored {
@@ -115,8 +114,7 @@ impl Presence {
         if let Some(until) = until {
             self.expires_at(until, aor);
         }
-        self.changed(now, aor, Package::Dialog);
-        self.changed(now, aor, Package::Presence);
+        self.calls_changed(now, aor);
         self.tidy(aor);
     }
 
@@ -126,8 +124,16 @@ impl Presence {
         let before = resource.calls.others.len();
         resource.calls.others.retain(|other| other.until.is_none_or(|until| until > now));
         if resource.calls.others.len() < before {
-            self.changed(now, aor, Package::Dialog);
-            self.changed(now, aor, Package::Presence);
+            self.calls_changed(now, aor);
+        }
+    }
+
+    /// Notifies the watchers of every package that shows the calls of a user.
+    fn calls_changed(&mut self, now: Instant, aor: &str) {
+        for &package in Package::ALL {
+            if package.properties().shows_calls {
+                self.changed(now, aor, package);
+            }
         }
     }
 }

@@ -1,9 +1,11 @@
 //! The calls of a user as a document for BLF: `application/dialog-info+xml` (RFC 4235).
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
+use super::resource::{Composed, Subject, fingerprint};
 use super::view::View;
-use super::xml;
+use super::{Presence, xml};
 
 pub(super) const TYPE: &str = "application/dialog-info+xml";
 
@@ -59,6 +61,19 @@ impl UserCall {
             party: "".into(),
         }
     }
+}
+
+pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
+    let Subject { resource, view, version, .. } = subject;
+    let do_not_disturb = resource.do_not_disturb.then(UserCall::do_not_disturb);
+    let mut calls = resource.calls.all();
+    calls.extend(&do_not_disturb);
+    // A call that moves between nodes keeps its place.
+    calls.sort_by_key(|call| &call.id);
+    let now = calls.iter().map(|call| (Arc::from(&*call.id), fingerprint(call))).collect();
+    let before = subject.notified().into_iter().flatten().map(|(id, _)| &**id);
+    let ended = before.filter(|id| !calls.iter().any(|call| *call.id == **id)).collect();
+    Composed::new(TYPE, DialogInfo { view, version: *version, calls, ended }.write(), now)
 }
 
 /// The content of a document. It always has the full state: many phones keep no table of dialogs

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::resource::{Composed, NotifiedState, Resource, fingerprint};
+use super::resource::{Composed, NotifiedState, Resource, Subject, fingerprint};
 use super::subscription::FIRST;
 use super::view::View;
 use super::watchers::{EndReason, Watcher};
@@ -203,7 +203,7 @@ impl Presence {
             resource.members.clear();
             return;
         }
-        for package in [Package::Dialog, Package::Presence] {
+        for &package in Package::ALL {
             self.ask_members(aor, package);
         }
         self.expires_at(now + RENEWED, aor);
@@ -235,20 +235,21 @@ impl Presence {
     /// Sends the document about a user to the lists that follow it.
     pub(super) fn notify_followers(&mut self, aor: &str, package: Package) {
         let Some(resource) = self.resources.get_mut(aor) else { return };
-        let mut followers = std::mem::take(&mut resource.followers);
-        for follower in followers.iter_mut().filter(|follower| follower.package == package) {
+        for follower in resource.followers.iter_mut().filter(|it| it.package == package) {
             follower.version += 1;
+        }
+        let Some(resource) = self.resources.get(aor) else { return };
+        for follower in resource.followers.iter().filter(|it| it.package == package) {
             let view = View::of_member(&follower.member, &self.outside);
             let member = (*follower.member).into();
-            let composed = resource.document(&view, package, follower.version, None);
-            let Some(Composed { body: document, .. }) = composed else { continue };
+            let subject = Subject { resource, view, version: follower.version, watcher: None };
+            let document = (package.properties().write)(self, &subject).body;
             self.due.push_back(Due::SendUpdateToShard {
                 shard: follower.shard,
                 aor: (*follower.list).into(),
                 update: PresenceUpdate::Followed { package, member, document },
             });
         }
-        resource.followers = followers;
     }
 
     /// Stores the document about a member of a list, and notifies the watchers of the list.

@@ -12,6 +12,7 @@
 //!
 //! | file | |
 //! |---|---|
+//! | `package.rs` | the event packages, and the rules of each |
 //! | `watchers.rs`, `packed_dialog.rs` | the table of subscriptions |
 //! | `subscription.rs`, `notifier.rs` | their lifetimes, and their NOTIFYs |
 //! | `roaming.rs`, `takeover.rs` | their moves to another flow, and to another node |
@@ -30,6 +31,7 @@ mod inbox;
 mod list;
 mod mwi;
 mod notifier;
+mod package;
 mod packed_dialog;
 mod pidf;
 mod policy;
@@ -42,7 +44,7 @@ mod subscription;
 mod takeover;
 mod view;
 mod watchers;
-pub(crate) mod xml;
+pub mod xml;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -56,6 +58,7 @@ pub use inbox::{Delivery, Envelope};
 pub use list::Member;
 pub use mwi::Mwi;
 pub use notifier::{Notify, NotifyResult, WatcherKey};
+pub use package::{Audience, Package};
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
 pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Written};
@@ -64,46 +67,11 @@ pub use stats::Stats;
 
 use crate::ids::HintKey;
 use crate::net::Flow;
-use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::timer::TimerWheel;
 use resource::Resource;
 use view::Outside;
 use watchers::{EndReason, RESERVED_MAX, Watcher, Watchers};
-
-/// The event package that a watcher subscribes to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Package {
-    /// The calls of a user (RFC 4235).
-    Dialog,
-    /// Whether and how a user can be reached (RFC 3856).
-    Presence,
-    /// MWI: messages in the user's mailbox (RFC 3842).
-    Summary,
-}
-
-impl Package {
-    /// The package of a request; `None` for events that the SBC does not serve.
-    pub fn of(message: &Message) -> Option<Package> {
-        let event = Event::from_value(message.header(HeaderName::Event)?).ok()?;
-        let is = |name: &str| event.package.eq_ignore_ascii_case(name);
-        match () {
-            () if is("dialog") => Some(Package::Dialog),
-            () if is("presence") => Some(Package::Presence),
-            () if is("message-summary") => Some(Package::Summary),
-            () => None,
-        }
-    }
-
-    /// The media type of its documents.
-    pub fn media_type(self) -> &'static str {
-        match self {
-            Package::Dialog => dialog_info::TYPE,
-            Package::Presence => pidf::TYPE,
-            Package::Summary => mwi::TYPE,
-        }
-    }
-}
 
 /// The route by which requests reach a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::resource::Composed;
+use super::resource::{Composed, Subject};
 use super::view::View;
 use super::watchers::{EndReason, Reachability, Underway, Watcher};
-use super::{Alarm, Due, Package, Presence, WatcherRoute};
+use super::{Alarm, Due, Presence, WatcherRoute};
 use crate::dialog::Dialog;
 
-/// Time between two NOTIFYs of presence (RFC 3856 §6.10 asks for 5 s, which nobody wants to wait).
-const PRESENCE_PACE_MS: u64 = 1_000;
 /// A NOTIFY that could not be sent is tried again after this time.
 const RETRY: Duration = Duration::from_secs(10);
 /// The largest body that leaves room for the headers in a datagram.
@@ -64,9 +62,9 @@ impl Presence {
         if watcher.pause.is_some() {
             return;
         }
-        let next_ms = match watcher.package {
-            Package::Presence if watcher.sent_ms > 0 => watcher.sent_ms + PRESENCE_PACE_MS,
-            Package::Presence | Package::Dialog | Package::Summary => now_ms,
+        let next_ms = match watcher.package.properties().pace_ms {
+            pace_ms if pace_ms > 0 && watcher.sent_ms > 0 => watcher.sent_ms + pace_ms,
+            _ => now_ms,
         };
         if next_ms > now_ms {
             self.pause(index, self.instant(next_ms));
@@ -138,13 +136,14 @@ impl Presence {
     /// The document for a watcher; `None` if it has the present state.
     fn compose(&self, watcher: &Watcher) -> Option<Composed> {
         let resource = self.resources.get(&*watcher.aor)?;
-        // The last NOTIFY has the whole state.
-        let notified = watcher.notified.as_ref().filter(|_| watcher.ends.is_none());
+        let notified = watcher.known_state();
         if resource.is_list() {
             return resource.list(watcher, notified);
         }
         let view = View::of_subscription(&watcher.aor, watcher.dialog.local(), &self.outside);
-        resource.document(&view, watcher.package, watcher.version, notified)
+        let subject = Subject { resource, view, version: watcher.version, watcher: Some(watcher) };
+        let composed = (watcher.package.properties().write)(self, &subject);
+        (notified != Some(&composed.notified)).then_some(composed)
     }
 
     /// Handles the result of a NOTIFY.

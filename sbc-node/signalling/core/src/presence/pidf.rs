@@ -4,8 +4,8 @@
 //! A published document is parsed into [`Document`] and written again, so no text of a device
 //! reaches a watcher unparsed.
 
-use super::uri_of;
-use super::xml;
+use super::resource::{Composed, Subject};
+use super::{CallPhase, Presence, uri_of, xml};
 use crate::registrar::without_push_params;
 
 pub(super) const TYPE: &str = "application/pidf+xml";
@@ -67,8 +67,7 @@ pub struct Tuple {
 impl Document {
     /// Reads a published body; `None` if it is not a presence document.
     pub fn read(body: &[u8]) -> Option<Document> {
-        let text = std::str::from_utf8(body).ok()?;
-        let parsed = xml::read(text.trim_start_matches('\u{feff}').trim_start())?;
+        let parsed = xml::read(body)?;
         let root = parsed.root_element();
         if root.tag_name().name() != "presence" {
             return None;
@@ -122,6 +121,21 @@ impl Document {
     pub fn write(&self, aor: &str) -> String {
         write(aor, UserStatus { registered: true, ..UserStatus::default() }, &[self])
     }
+}
+
+pub(super) fn document(_: &Presence, subject: &Subject<'_>) -> Composed {
+    let Subject { resource, view, .. } = subject;
+    let user_status = UserStatus {
+        registered: resource.registered,
+        on_the_phone: resource.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed),
+        do_not_disturb: resource.do_not_disturb,
+    };
+    let mut shown: Vec<Document> =
+        resource.publications.iter().map(|p| p.document.clone()).collect();
+    for tuple in shown.iter_mut().flat_map(|document| &mut document.tuples) {
+        tuple.contact = view.address(&tuple.contact).into();
+    }
+    Composed::whole(TYPE, write(&view.name, user_status, &shown.iter().collect::<Vec<_>>()))
 }
 
 /// The state of a user as the SBC itself observes it.

@@ -1,4 +1,4 @@
-//! The state of one user, and the documents about it.
+//! The state of one user, and the form of the documents about it.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -8,13 +8,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::calls::Calls;
-use super::dialog_info::{CallPhase, DialogInfo, UserCall};
 use super::inbox::Inbox;
 use super::list::{Follower, Member};
 use super::mwi::Mailbox;
-use super::pidf::{self, Document, UserStatus};
 use super::publication::Publication;
 use super::view::View;
+use super::watchers::Watcher;
 use super::{Package, Presence};
 
 /// The state of one user, or of a list.
@@ -48,6 +47,38 @@ pub(super) struct Composed {
     pub(super) has_more: bool,
 }
 
+impl Composed {
+    pub(super) fn new(
+        media_type: &str,
+        body: impl Into<Bytes>,
+        notified: NotifiedState,
+    ) -> Composed {
+        Composed { content_type: media_type.into(), body: body.into(), notified, has_more: false }
+    }
+
+    /// A document that has no parts: any change of its text is news.
+    pub(super) fn whole(media_type: &str, body: String) -> Composed {
+        let notified = [(Arc::default(), fingerprint(&body))].into();
+        Composed::new(media_type, body, notified)
+    }
+}
+
+/// The user that a document is about, and its reader.
+pub(super) struct Subject<'a> {
+    pub(super) resource: &'a Resource,
+    pub(super) view: View<'a>,
+    pub(super) version: u32,
+    /// `None` if the document is for a list.
+    pub(super) watcher: Option<&'a Watcher>,
+}
+
+impl Subject<'_> {
+    /// The state that the reader has; `None` if it needs the whole state.
+    pub(super) fn notified(&self) -> Option<&NotifiedState> {
+        self.watcher?.known_state()
+    }
+}
+
 impl Resource {
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty()
@@ -57,63 +88,6 @@ impl Resource {
             && self.watchers.is_empty()
             && self.followers.is_empty()
     }
-
-    /// Writes the document for a watcher that has the state `notified`, or for a new one. `None` if
-    /// nothing has changed.
-    pub(super) fn document(
-        &self,
-        view: &View<'_>,
-        package: Package,
-        version: u32,
-        notified: Option<&NotifiedState>,
-    ) -> Option<Composed> {
-        let (body, now) = match package {
-            Package::Dialog => self.dialog_info(view, version, notified),
-            Package::Presence => with_fingerprint(self.presence(view)),
-            Package::Summary => with_fingerprint(self.mailbox.waiting.write(&view.name)),
-        };
-        (notified != Some(&now)).then(|| Composed {
-            content_type: package.media_type().into(),
-            body: body.into(),
-            notified: now,
-            has_more: false,
-        })
-    }
-
-    fn dialog_info(
-        &self,
-        view: &View<'_>,
-        version: u32,
-        notified: Option<&NotifiedState>,
-    ) -> (String, NotifiedState) {
-        let do_not_disturb = self.do_not_disturb.then(UserCall::do_not_disturb);
-        let mut calls = self.calls.all();
-        calls.extend(&do_not_disturb);
-        // A call that moves between nodes keeps its place.
-        calls.sort_by_key(|call| &call.id);
-        let now = calls.iter().map(|call| (Arc::from(&*call.id), fingerprint(call))).collect();
-        let before = notified.into_iter().flatten().map(|(id, _)| &**id);
-        let ended = before.filter(|id| !calls.iter().any(|call| *call.id == **id)).collect();
-        (DialogInfo { view, version, calls, ended }.write(), now)
-    }
-
-    fn presence(&self, view: &View<'_>) -> String {
-        let on_the_phone = self.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed);
-        let Resource { registered, do_not_disturb, .. } = *self;
-        let user_status = UserStatus { registered, on_the_phone, do_not_disturb };
-        let mut shown: Vec<Document> =
-            self.publications.iter().map(|p| p.document.clone()).collect();
-        for tuple in shown.iter_mut().flat_map(|document| &mut document.tuples) {
-            tuple.contact = view.address(&tuple.contact).into();
-        }
-        pidf::write(&view.name, user_status, &shown.iter().collect::<Vec<_>>())
-    }
-}
-
-/// A document that has no parts, with the state that it conveys.
-fn with_fingerprint(body: String) -> (String, NotifiedState) {
-    let state = [(Arc::default(), fingerprint(&body))].into();
-    (body, state)
 }
 
 pub(super) fn fingerprint(of: impl Hash) -> u64 {

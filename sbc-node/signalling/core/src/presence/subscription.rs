@@ -37,7 +37,7 @@ impl Presence {
         salt: u64,
     ) -> PresenceReply {
         let is_list = self.policy.lists.contains_key(&ask.aor);
-        let package = Package::of(&ask.message).filter(|p| !is_list || *p != Package::Summary);
+        let package = Package::of(&ask.message).filter(|p| !is_list || p.properties().is_for_lists);
         let Some(package) = package else { return bad_event() };
         let seconds = match expires(&self.policy, &ask.message) {
             Ok(seconds) => seconds,
@@ -298,7 +298,7 @@ fn way_of(message: &Message, flow: Flow) -> WatcherRoute {
 }
 
 pub(super) fn bad_event() -> PresenceReply {
-    PresenceReply::new(489, "").with(HeaderName::AllowEvents, "dialog, presence, message-summary")
+    PresenceReply::new(489, "").with(HeaderName::AllowEvents, Package::allow_events())
 }
 
 /// Checks that the subscriber accepts the media type of our documents.

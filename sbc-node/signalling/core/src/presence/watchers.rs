@@ -48,6 +48,13 @@ pub(super) struct Watcher {
     pub(super) is_queued: bool,
 }
 
+impl Watcher {
+    /// The state that the next document may build on. The last NOTIFY has the whole state.
+    pub(super) fn known_state(&self) -> Option<&NotifiedState> {
+        if self.ends.is_some() { None } else { self.notified.as_ref() }
+    }
+}
+
 /// A NOTIFY that waits for its answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Underway {

@@ -13,7 +13,7 @@ use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
 use crate::contract::{Input, Locate, ResolveId};
-use crate::presence::{Ask, Mwi, Package, PresenceReply, PresenceUpdate};
+use crate::presence::{Ask, Audience, Mwi, Package, PresenceReply, PresenceUpdate};
 use crate::registrar::Device;
 use crate::routing::{Hop, Plan, RejectCause, Trunk};
 use crate::sip::{HeaderName, Message, Method};
@@ -140,16 +140,20 @@ fn allowed(
     };
     let config_users = &config.users;
     let is_user = own.as_deref().is_some_and(|own| *config_users.resolve(own) == *aor);
-    let is_private = message.method() == Some(&Method::Publish)
-        || Package::of(message) == Some(Package::Summary);
+    let audience = match message.method() {
+        Some(Method::Subscribe) => Package::of(message).map_or(Audience::User, Package::audience),
+        Some(Method::Publish) => Audience::UserAndServers,
+        _ => Audience::Colleagues,
+    };
     if !sender.trunk.config.users {
         // A server behind the SBC, such as a receptionist's console, may watch if it is trusted.
-        let trusted = sender.trunk.config.trusted || message.method() == Some(&Method::Message);
+        let may_watch = sender.trunk.config.trusted && audience != Audience::User;
+        let trusted = may_watch || message.method() == Some(&Method::Message);
         // Its subscription must not follow the phones of a user that it names in From.
         let own = own.filter(|_| message.method() != Some(&Method::Subscribe));
         return if trusted { Ok(own) } else { Err(PresenceReply::new(403, "")) };
     }
-    if is_private {
+    if audience != Audience::Colleagues {
         return if is_user { Ok(own) } else { Err(PresenceReply::new(403, "Not Your Address")) };
     }
     let domain = |aor: &str| aor.rsplit('@').next().unwrap_or_default().to_ascii_lowercase();
