@@ -75,3 +75,4 @@ mod users;
 mod versions;
 mod watching;
 mod witness;
+mod xcap;

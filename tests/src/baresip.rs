@@ -64,7 +64,7 @@ impl Baresip {
         let host = phone.listen.rsplit_once(':').map_or(phone.listen, |(host, _)| host);
         let (user, transport, params) = (phone.user, phone.transport, phone.params);
         let account = format!("<sip:{user}@{host};transport={transport}>;regint=0{params}");
-        Baresip::launch(ns, dir, phone, &account, "", codec)
+        Baresip::launch(ns, dir, phone, &account, "", "", codec)
     }
 
     /// Starts a phone with the given account line and more configuration lines.
@@ -75,7 +75,14 @@ impl Baresip {
         account: &str,
         config_lines: &str,
     ) -> Baresip {
-        Baresip::launch(ns, dir, phone, account, config_lines, Codec::LOUD_PCMA)
+        Baresip::launch(ns, dir, phone, account, config_lines, "", Codec::LOUD_PCMA)
+    }
+
+    /// Starts a phone that subscribes to the presence of a URI.
+    pub fn watch(ns: &str, dir: &Path, phone: &Phone, account: &str, uri: &str) -> Baresip {
+        let modules = "module_app contact.so\nmodule_app presence.so\n";
+        let contacts = format!("<{uri}>;presence=p2p\n");
+        Baresip::launch(ns, dir, phone, account, modules, &contacts, Codec::LOUD_PCMA)
     }
 
     fn launch(
@@ -84,6 +91,7 @@ impl Baresip {
         phone: &Phone,
         account: &str,
         config_lines: &str,
+        contacts: &str,
         Codec { name, module, rate_hz, channels, effects }: Codec,
     ) -> Baresip {
         let dir = dir.join(phone.user);
@@ -112,7 +120,7 @@ impl Baresip {
         let account =
             format!("{account};answermode=auto;audio_codecs={name}/{rate_hz}/{channels}\n");
         std::fs::write(dir.join("accounts"), account).expect("accounts");
-        std::fs::write(dir.join("contacts"), "").expect("contacts");
+        std::fs::write(dir.join("contacts"), contacts).expect("contacts");
         let mut args = vec!["-f".to_owned(), path, "-t".to_owned(), phone.quit_after_s.to_string()];
         if let Some(uri) = phone.dial {
             args.extend(["-e".to_owned(), format!("/dial {uri}")]);

@@ -25,6 +25,7 @@ const ABOVE_THE_CORE: &[&str] = &[
     "sbc-runtime",
     "sbc-sms",
     "sbc-store",
+    "sbc-xcap",
     "sbc-xmpp",
 ];
 

@@ -24,7 +24,7 @@ starts again finds the files of its own revision.
 {{/* The headers of the sections that belong to the machine, as a regular expression. */}}
 {{- define "sbc.machine" -}}
 {{- $whole := "node|interface|certificate|acme|media|dns|cdr|log|transport|stun|registrar.sql|registrar.radius" -}}
-{{- $whole = print $whole "|metrics|speech|snmp|admin|control|console|history|trace|hep|cluster" -}}
+{{- $whole = print $whole "|metrics|speech|snmp|admin|control|console|xcap|history|trace|hep|cluster" -}}
 {{- printf `^\[+(%s)[].]` $whole -}}
 {{- end -}}
 

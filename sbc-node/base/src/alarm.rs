@@ -88,6 +88,7 @@ kinds! {
     /// - `message centre NAME:` …: the node cannot bind to the [SMSC](sms.md#in-a-cluster) of this
     ///   trunk; messages wait
     /// - `file of SMS:` …: a node without a cluster cannot use [its file](sms-rules.md#storage), and refuses texts
+    /// - `file of XCAP:` …: a node without a cluster cannot use [its file](xcap.md#storage), and refuses requests
     /// - `XMPP server TRUNK:` …: the [XMPP server](xmpp.md#faults) is down, refuses the component, or does
     ///   not answer; no message and no presence passes
     /// - `file of XMPP:` …: a node without a cluster cannot use [its file](xmpp.md#in-a-cluster)

@@ -58,5 +58,5 @@ pub mod versions;
 pub use assembly::Assembly;
 pub use component::{Activation, Component};
 pub use context::{Context, NodeState};
-pub use in_force::Running;
+pub use in_force::{InForce, Running};
 pub use users::{UserChange, UsersError};

@@ -75,6 +75,9 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("room for the log", room::assemble),
     real("certificates", certificates::assemble),
     real("switches", switches::assemble),
+    // It serves users, and is here because it needs a certificate and "users" deletes its documents.
+    #[cfg(feature = "full")]
+    real("XCAP", sbc_xcap::assemble),
     real("users", users::assemble),
     real("agreement", agreement::assemble),
     real("search of CDRs", cdr_search::assemble),

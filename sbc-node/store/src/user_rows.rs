@@ -145,6 +145,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
             Package::Dialog => wire::Package::Dialog,
             Package::Presence => wire::Package::Presence,
             Package::Summary => wire::Package::Summary,
+            Package::WatcherInfo => wire::Package::WatcherInfo,
         }
         .into(),
         event: held.event.to_string(),
@@ -169,6 +170,7 @@ fn watcher_in(
         Ok(wire::Package::Dialog) => Package::Dialog,
         Ok(wire::Package::Presence) => Package::Presence,
         Ok(wire::Package::Summary) => Package::Summary,
+        Ok(wire::Package::WatcherInfo) => Package::WatcherInfo,
         Err(_) => return Err(RecordError::Bad("package")),
     };
     let flow = Flow {

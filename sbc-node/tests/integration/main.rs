@@ -39,4 +39,6 @@ mod tenant_login;
 mod udp;
 mod users;
 mod watched;
+#[cfg(feature = "full")]
+mod xcap;
 mod zone;

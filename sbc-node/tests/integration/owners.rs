@@ -28,7 +28,7 @@ fn reload_with(node: &Node, users: &[(&str, &str)]) {
 }
 
 /// Waits until the cluster has applied all that the node has written so far.
-fn sync(node: &Node) {
+pub(crate) fn sync(node: &Node) {
     eventually("a write", || {
         // An addition that has timed out may still be applied.
         ctl_with_input(node, "users add sync", "secret\n");

@@ -226,6 +226,22 @@ fn rfc5090_2_1_phones_answer_the_nonces_of_freeradius() {
 }
 
 /// An accept without the shared secret is ignored, whatever it contains.
+#[cfg(feature = "full")]
+#[test]
+fn a_user_of_freeradius_logs_in_to_xcap() {
+    use crate::xcap::{ask, sections};
+
+    let (radius, server) = (Radius::start(), free_local());
+    let node = node_with(&format!("{}{}", bare_lines(&[radius.address], SECRET), sections(server)));
+    for (login, expected) in
+        [(("radius0", "secret"), 201), (("radius1", "secret"), 403), (("radius0", "wrong"), 401)]
+    {
+        let response = ask(server, "PUT", "radius0@example.com", login);
+        assert_eq!(sbc_kit::http::status(&response), expected, "{login:?}");
+    }
+    node.stop();
+}
+
 #[test]
 fn a_forged_accept_is_ignored() {
     let forger = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -177,6 +177,7 @@ fn file_config(
     }
     let of_users = registrar.as_ref().map(|r| r.policy.clone());
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
+    let xcap = super::xcap::convert(cx, file, of_users.as_deref(), presence.as_ref());
     let sip_limits = sip_limits(cx, &file.sip);
     let max_subscriptions = presence::relayed_max(node.shards);
     let media = interface::media(cx, file, &interfaces, &node);
@@ -236,6 +237,7 @@ fn file_config(
         acme: super::acme::convert(cx, file),
         control: file.control.as_ref().map(|c| control::convert(cx, file, c.get_ref())),
         console: file.console.as_ref().map(|c| console::convert(cx, file, c)),
+        xcap,
         history: history::convert(cx, file),
         cluster,
         node,

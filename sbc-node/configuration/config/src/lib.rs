@@ -76,6 +76,7 @@ mod trunk;
 mod turn;
 mod users;
 mod value;
+mod xcap;
 pub mod xmpp;
 
 use std::net::SocketAddr;
@@ -110,6 +111,7 @@ pub use snmp::{AgentxAddress, RootOid, SnmpConfig};
 pub use speech::{SpeechConfig, SpeechEngine};
 pub use start::check_start;
 pub use turn::TurnConfig;
+pub use xcap::XcapConfig;
 
 /// A whole, checked configuration.
 #[derive(Clone, Debug)]
@@ -191,6 +193,8 @@ pub struct Config {
     pub control: Option<ControlConfig>,
     /// The web console, if the node serves it.
     pub console: Option<ConsoleConfig>,
+    /// The XCAP server, if the node is one.
+    pub xcap: Option<XcapConfig>,
     /// `None` if the node keeps no history.
     pub history: Option<HistoryConfig>,
     /// The fate of the files of recordings; `None` without their directory.

@@ -64,6 +64,7 @@ const MACHINE_KEYS: &[(&str, Applied)] = &[
     ("control.config-token", Reload),
     ("control.tenant-tokens", Reload),
     ("console", Restart),
+    ("xcap", Restart),
     ("history", Restart),
     ("trace", Restart),
     ("hep", Restart),

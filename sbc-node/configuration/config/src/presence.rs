@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sbc_core::contract::CallPolicy;
+use sbc_core::presence::rules::Handling;
 use sbc_core::presence::{Lists, MessagePolicy, Policy};
 use sbc_core::registrar::RegistrarPolicy;
 use serde::Deserialize;
@@ -51,6 +52,31 @@ pub(super) struct Presence {
     /// Users that a phone watches with one subscription.
     #[serde(default)]
     list: Vec<Spanned<List>>,
+    /// Lets users decide who sees their presence.
+    rules: Option<Spanned<PresenceRules>>,
+}
+
+/// `[presence.rules]`
+///
+/// With this section, even an empty one, the node applies the [presence rules](xcap.md) that users
+/// store by `[xcap]` at any node of the cluster.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct PresenceRules {
+    /// The treatment of the watchers of a user that has stored no rules: also `"confirm"`,
+    /// `"polite-block"` or `"block"`. Default: `"allow"`.
+    #[serde(default)]
+    default: DefaultHandling,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum DefaultHandling {
+    #[default]
+    Allow,
+    Confirm,
+    PoliteBlock,
+    Block,
 }
 
 /// `[[presence.list]]`
@@ -127,8 +153,19 @@ pub(super) fn convert(
         document_max: cx.bounded(raw.max_document_bytes.as_ref(), 16_384, 1..=60_000),
         messages,
         lists: Arc::new(lists(cx, raw, registrar)),
+        without_rules: raw.rules.as_ref().map(|rules| without_rules(cx, rules)),
         ..Policy::default()
     })
+}
+
+fn without_rules(cx: &mut Context<'_>, rules: &Spanned<PresenceRules>) -> Handling {
+    cx.needs_full_build(rules.span(), "presence rules");
+    match rules.get_ref().default {
+        DefaultHandling::Allow => Handling::Allow,
+        DefaultHandling::Confirm => Handling::Confirm,
+        DefaultHandling::PoliteBlock => Handling::PoliteBlock,
+        DefaultHandling::Block => Handling::Block,
+    }
 }
 
 fn lists(cx: &mut Context<'_>, raw: &Presence, registrar: &RegistrarPolicy) -> Lists {

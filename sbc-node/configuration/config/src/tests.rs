@@ -666,6 +666,7 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[admin.tls]", "[admin.tls]\n~"),
         ("[console]", "[console]\n~"),
         ("[console.oidc]", "[console]\n[console.oidc]\n~"),
+        ("[xcap]", "[xcap]\n~"),
         ("[history]", "[history]\n~"),
         ("[cluster]", "[cluster]\n~"),
         ("[cluster.join]", "[cluster]\n[cluster.join]\n~"),

@@ -4,6 +4,7 @@
 //! (`sbc_store::users`), which take the place of users of the same name in each node's file.
 
 mod change;
+mod documents;
 mod edit;
 mod owners;
 mod settings;
@@ -17,8 +18,10 @@ use sbc_edge::shard::shards::Shards;
 use tokio::sync::{Notify, mpsc};
 
 pub use self::change::UserChange;
+pub use self::documents::LocalDocuments;
 pub use self::edit::{UsersError, add_shared};
 use self::owners::Absences;
+pub use self::owners::next_record;
 pub use self::tables::Replacement;
 use crate::assembly::Assembly;
 use crate::component::Component;
@@ -34,6 +37,7 @@ pub struct Users {
     cluster: Option<Arc<Replication>>,
     shards: Arc<Shards>,
     absences: Absences,
+    local_documents: Option<Arc<dyn LocalDocuments>>,
     /// Signals each change of the settings in force, which BLF may have to show.
     settings_changed: Arc<Notify>,
 }
@@ -44,6 +48,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         cluster: Replication::for_components(node),
         shards: Arc::clone(&node.shards),
         absences: Absences::default(),
+        local_documents: node.find(),
         settings_changed: Arc::default(),
     });
     let (changed, changes) = mpsc::channel(SETTINGS_MAX);

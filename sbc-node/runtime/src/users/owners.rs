@@ -83,6 +83,26 @@ fn owner_in(config: &Config, aor: &str) -> Option<Owner> {
     Some(Owner { credentials, absent_since_ms: None, clock_offset_ms: None })
 }
 
+/// The next record of an address whose data a node without a cluster keeps on its disk; `None` if the data
+/// is to be deleted.
+pub fn next_record(config: &Config, aor: &str, record: Owner) -> Option<Owner> {
+    let user = UserId::new(aor);
+    let Some(registrar) = config.registrar.as_ref().filter(|it| it.needs_entry(&user)) else {
+        return Some(Owner { absent_since_ms: None, ..record });
+    };
+    let present = owner_in(config, aor);
+    if record.absent_since_ms.is_none() {
+        // A user with time-limited credentials has never had an entry.
+        let is_missed = record.credentials.is_some() || registrar.rules_out(&user);
+        return present.or(Some(Owner { absent_since_ms: is_missed.then(unix_ms), ..record }));
+    }
+    match fate(record, present, None, unix_ms()) {
+        Fate::Waits => Some(record),
+        Fate::Restored => present,
+        Fate::Forgotten => None,
+    }
+}
+
 fn is_fixed(config: &Config, aor: &str) -> bool {
     config.users.as_ref().is_some_and(|source| source.fixed.has(aor))
 }
@@ -165,15 +185,22 @@ impl Users {
         }
     }
 
-    /// Deletes the registrations, settings, stored messages and MWI of addresses, on all nodes.
+    /// Deletes the registrations, settings, documents, stored messages and MWI of addresses, on all nodes.
     pub(super) async fn forget_users(&self, registrar: &RegistrarConfig, aors: Vec<Box<str>>) {
         if aors.is_empty() {
             return;
         }
+        let mut is_answering = true;
         for aor in &aors {
             self.absences.owners.lock().remove(aor);
             self.forget_settings(registrar, aor).await;
             registrar.settings.set_absent(aor, false);
+            if !self.forget_documents(aor, &mut is_answering).await {
+                // No password fits this absence, so the documents are deleted before the next owner comes.
+                let absent = Owner { absent_since_ms: Some(unix_ms()), ..Owner::default() };
+                self.absences.owners.lock().insert(aor.clone(), absent);
+                continue;
+            }
             if let Some(cluster) = self.cluster.as_ref().filter(|c| record_of(c, aor).is_some()) {
                 cluster.items.delete(&stored::owner_key(aor));
             }
@@ -201,7 +228,7 @@ impl Users {
         }
         self.resume_owners(&cluster).await;
         let changed = Arc::new(Unchecked::default());
-        for prefix in [stored::OWNERS, stored::SETTINGS, stored::MESSAGES] {
+        for prefix in [stored::OWNERS, stored::SETTINGS, stored::DOCUMENTS, stored::MESSAGES] {
             let changed = Arc::clone(&changed);
             let users = Arc::downgrade(&self);
             cluster.items.on_change(prefix, move |change| {
@@ -282,7 +309,7 @@ impl Users {
         let Some(registrar) = &config.registrar else { return };
         let mut owners = records(cluster);
         // An earlier release has left data without a record.
-        for prefix in [stored::SETTINGS, stored::MESSAGES] {
+        for prefix in [stored::SETTINGS, stored::DOCUMENTS, stored::MESSAGES] {
             for aor in self.addresses_in(ItemChange::All(cluster.items.list(prefix))) {
                 if registrar.rules_out(&UserId::new(&*aor)) {
                     owners.entry(aor).or_default();

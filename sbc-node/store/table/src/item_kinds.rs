@@ -71,6 +71,7 @@ kinds! {
     USERS = saved("user/all/", "users", Content::User);
     OWNERS = saved("own/all/", "", Content::Setting);
     SETTINGS = saved("set/all/", "settings of users", Content::Setting);
+    XCAP_DOCUMENTS = saved("xcap/all/", "XCAP documents", Content::Setting).at_most(200_000);
 
     ACME_REQUESTS = left_out("acme/request/");
     BOT_CALLS = left_out("bot/call/").at_most(150_000);
@@ -92,6 +93,8 @@ kinds! {
     RESTORE = left_out("restore/last");
     SUBSCRIPTIONS = left_out("sub/");
     WATCHERS = left_out("watch/");
+    /// Only on a node without a cluster, in place of `OWNERS`.
+    XCAP_OWNERS = left_out("xcap/owner/");
 
     SMS_BASES = left_out("sms/bases/");
     SMS_BINDS = left_out("sms/bind/");

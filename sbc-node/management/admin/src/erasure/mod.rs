@@ -46,8 +46,8 @@ const LEFT: [&str; 15] = [
      deletes them.",
     "Provisioned numbers, their fallbacks and blocked callers keep the number: `sbcctl numbers remove` \
      and `sbcctl callers unblock` delete them.",
-    "Other users keep it in their settings, such as a forwarding. So do the tables of the script, and \
-     the databases and directories that the SBC asks.",
+    "Other users keep it in their settings, such as a forwarding, and in their XCAP documents. So do \
+     the tables of the script, and the databases and directories that the SBC asks.",
     "The cluster's journal for undo keeps the numbers, blocked callers, users and trunks that a \
      change has touched, for up to 30 days. This includes the change that removes them.",
     "The configuration and its files keep the number. The cluster also keeps its recent versions and \

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::authorization::{Excerpts, Withheld};
 use super::resource::{Composed, NotifiedState, Resource, Subject, fingerprint};
 use super::subscription::FIRST;
 use super::view::View;
@@ -27,8 +28,12 @@ const FOLLOWED: Duration = Duration::from_secs(900);
 const RENEWED: Duration = Duration::from_secs(600);
 /// Bytes of documents in one NOTIFY. The loss of one IP fragment loses a datagram, and many phones
 /// take no message above 64 KiB on a connection.
-const DATAGRAM_DOCUMENTS_MAX: usize = 8_000;
-const STREAM_DOCUMENTS_MAX: usize = 24_000;
+pub(super) const DATAGRAM_DOCUMENTS_MAX: usize = 8_000;
+pub(super) const STREAM_DOCUMENTS_MAX: usize = 24_000;
+
+/// The document that a watcher gets about a member.
+type MemberState = Result<Bytes, Withheld>;
+const PENDING: MemberState = Err(Withheld::Pending);
 
 /// A list that wants the documents about a user.
 #[derive(Debug)]
@@ -49,6 +54,7 @@ pub struct Member {
     package: Package,
     /// Empty until the shard of the member has answered.
     document: Bytes,
+    excerpts: Excerpts,
 }
 
 impl Resource {
@@ -59,28 +65,36 @@ impl Resource {
     /// Writes the states of the members that a watcher has not seen, or of all.
     pub(super) fn list(
         &self,
+        presence: &Presence,
         watcher: &Watcher,
         notified: Option<&NotifiedState>,
     ) -> Option<Composed> {
         let is_stream = watcher.way.flow.transport.is_reliable();
         let mut room = if is_stream { STREAM_DOCUMENTS_MAX } else { DATAGRAM_DOCUMENTS_MAX };
-        let mut listed: Vec<(&str, &[u8])> = Vec::new();
+        let mut listed: Vec<(&str, MemberState)> = Vec::new();
+        let identity = presence.judged(watcher);
         let mut conveyed = Vec::new();
         let mut has_more = false;
         let members = self.members.iter().filter(|member| member.package == watcher.package);
         for (at, member) in members.enumerate() {
             let before = notified.and_then(|notified| notified.get(at)).map(|(_, print)| *print);
-            let mut print = fingerprint(&*member.document);
+            let Member { name, document, excerpts, .. } = member;
+            let state = match &identity {
+                Some(identity) => presence.disclose((name, name), identity, document, excerpts),
+                None if document.is_empty() => PENDING,
+                None => Ok(document.clone()),
+            };
+            let mut print = fingerprint(&state);
             if before != Some(print) && room > 0 {
-                room = room.saturating_sub(member.document.len());
-                listed.push((&member.name, &member.document));
+                room = room.saturating_sub(state.as_ref().map_or(0, Bytes::len));
+                listed.push((name, state));
             } else if before != Some(print) {
                 has_more = true;
                 // The full state names every member.
                 if before.is_none() {
-                    listed.push((&member.name, &[]));
+                    listed.push((name, PENDING));
                 }
-                print = before.unwrap_or_else(|| fingerprint(&[0u8; 0][..]));
+                print = before.unwrap_or_else(|| fingerprint(PENDING));
             }
             conveyed.push((member.name.clone(), print));
         }
@@ -88,13 +102,12 @@ impl Resource {
             return None;
         }
         let (content_type, body) = write(watcher, notified.is_none(), &listed);
-        Some(Composed { content_type, body, notified: conveyed.into(), has_more })
+        Some(Composed { content_type, body, notified: conveyed.into(), has_more, withheld: None })
     }
 }
 
-/// Writes the media type and body with these members and their documents. A member without a
-/// document is pending.
-fn write(watcher: &Watcher, is_full: bool, members: &[(&str, &[u8])]) -> (Box<str>, Bytes) {
+/// Writes the media type and body with these members and their documents.
+fn write(watcher: &Watcher, is_full: bool, members: &[(&str, MemberState)]) -> (Box<str>, Bytes) {
     let mut list = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<list");
     xml::attribute(&mut list, "xmlns", "urn:ietf:params:xml:ns:rlmi");
     xml::attribute(&mut list, "uri", &uri_of(&watcher.aor));
@@ -102,12 +115,17 @@ fn write(watcher: &Watcher, is_full: bool, members: &[(&str, &[u8])]) -> (Box<st
     xml::attribute(&mut list, "fullState", if is_full { "true" } else { "false" });
     list.push_str(">\n");
     let mut heads = vec![head(TYPE, "list")];
-    for (n, (name, document)) in members.iter().enumerate() {
+    for (n, (name, state)) in members.iter().enumerate() {
         list.push_str("<resource");
         xml::attribute(&mut list, "uri", &uri_of(name));
         list.push('>');
-        if document.is_empty() {
-            list.push_str("<instance id=\"1\" state=\"pending\"/>");
+        if let Err(withheld) = state {
+            list.push_str(match withheld {
+                Withheld::Pending => "<instance id=\"1\" state=\"pending\"/>",
+                Withheld::Rejected => {
+                    "<instance id=\"1\" state=\"terminated\" reason=\"rejected\"/>"
+                }
+            });
         } else {
             list.push_str(&format!("<instance id=\"1\" state=\"active\" cid=\"member{n}@list\"/>"));
             heads.push(head(watcher.package.media_type(), &format!("member{n}")));
@@ -115,7 +133,7 @@ fn write(watcher: &Watcher, is_full: bool, members: &[(&str, &[u8])]) -> (Box<st
         list.push_str("</resource>\n");
     }
     list.push_str("</list>\n");
-    let documents = members.iter().map(|(_, document)| *document).filter(|d| !d.is_empty());
+    let documents = members.iter().filter_map(|(_, state)| state.as_deref().ok());
     let bodies = std::iter::once(list.as_bytes()).chain(documents);
     let parts: Vec<Part<'_>> =
         heads.iter().zip(bodies).map(|(head, body)| Part { head, body }).collect();
@@ -142,7 +160,8 @@ impl Presence {
         }
         for name in names {
             let document = Bytes::new();
-            resource.members.push(Member { name: (**name).into(), package, document });
+            let excerpts = Excerpts::default();
+            resource.members.push(Member { name: (**name).into(), package, document, excerpts });
         }
         self.ask_members(aor, package);
         self.expires_at(now + RENEWED, aor);
@@ -156,6 +175,8 @@ impl Presence {
             if before.get(name) == lists.get(name) {
                 continue;
             }
+            let members = before.get(name).into_iter().chain(lists.get(name));
+            self.members_changed(now, members.flatten());
             let aor = self.name_of(name);
             let Some(resource) = self.resources.get_mut(&*aor) else { continue };
             resource.members.clear();
@@ -265,6 +286,7 @@ impl Presence {
         for member in &mut resource.members {
             if member.package == package && *member.name == *name {
                 member.document = document.clone();
+                member.excerpts.take();
             }
         }
         self.changed(now, aor, package);

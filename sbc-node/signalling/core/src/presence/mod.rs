@@ -23,8 +23,11 @@
 //! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
 //! | `inbox.rs` | stored messages for users who are offline |
 //! | `list.rs` | subscriptions to several users at once (RFC 4662) |
+//! | `rules.rs`, `authorization.rs` | users' rules on who sees their presence (RFC 5025) |
+//! | `watcher_info.rs` | the watchers of a user, for the user itself (RFC 3857) |
 //! | `replicated.rs` | the state that other nodes need |
 
+mod authorization;
 mod calls;
 mod dialog_info;
 mod inbox;
@@ -39,10 +42,12 @@ mod publication;
 mod replicated;
 mod resource;
 mod roaming;
+pub mod rules;
 mod stats;
 mod subscription;
 mod takeover;
 mod view;
+mod watcher_info;
 mod watchers;
 pub mod xml;
 
@@ -53,6 +58,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::HashMap;
 
+pub use authorization::RuleChanges;
 pub use dialog_info::{CallPhase, UserCall};
 pub use inbox::{Delivery, Envelope};
 pub use list::Member;
@@ -69,7 +75,9 @@ use crate::ids::HintKey;
 use crate::net::Flow;
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::timer::TimerWheel;
+use authorization::Rulebook;
 use resource::Resource;
+use rules::Identity;
 use view::Outside;
 use watchers::{EndReason, RESERVED_MAX, Watcher, Watchers};
 
@@ -168,6 +176,12 @@ pub enum PresenceUpdate {
     Forget,
     /// The settings of any users may have changed.
     SettingsChanged,
+    /// The presence rules of users have changed. Every shard gets this.
+    Rules(Arc<RuleChanges>),
+    /// A subscription to the presence of the user or list has begun or ended.
+    WatchersChanged,
+    /// All watchers of the presence of a list. Every shard gets this.
+    ListWatchers { list: Box<str>, watchers: Arc<[Identity]> },
     /// Another node has written a row.
     Written(Box<Written>),
     /// The row of the subscription with this tag was not written.
@@ -198,6 +212,9 @@ pub struct Presence {
     /// Boxed, because up to half of the table's slots are empty.
     resources: HashMap<Arc<str>, Box<Resource>>,
     watchers: Watchers,
+    rulebook: Rulebook,
+    /// The watchers of the presence of each list, on whichever shard it is.
+    list_watchers: HashMap<Box<str>, Arc<[Identity]>>,
     /// Phones that the shards have not learned of yet, and the earliest time for that.
     announcements: Vec<Whereabouts>,
     next_announcement: Instant,
@@ -233,6 +250,8 @@ impl Presence {
             shard,
             resources: HashMap::new(),
             watchers: Watchers::new(policy.subscriptions_max),
+            rulebook: Rulebook::default(),
+            list_watchers: HashMap::new(),
             announcements: Vec::new(),
             next_announcement: now,
             next_orphan: now,
@@ -253,6 +272,9 @@ impl Presence {
         self.outside.domains = policy.public_domains.clone();
         let before = std::mem::replace(&mut self.policy, policy);
         self.lists_changed(now, &before.lists);
+        if before.without_rules != self.policy.without_rules {
+            self.judge_all_again(now);
+        }
         self.due.push_back(Due::ReadSettings);
     }
 
@@ -310,6 +332,11 @@ impl Presence {
             PresenceUpdate::Mwi(waiting) => self.mailbox_reported(now, aor, waiting),
             PresenceUpdate::Forget => self.forget_user(now, aor),
             PresenceUpdate::SettingsChanged => self.due.push_back(Due::ReadSettings),
+            PresenceUpdate::Rules(changes) => self.rules_changed(now, &changes),
+            PresenceUpdate::WatchersChanged => self.watchers_changed(now, aor),
+            PresenceUpdate::ListWatchers { list, watchers } => {
+                self.list_watchers_changed(now, &list, watchers);
+            }
             PresenceUpdate::Written(written) => self.written(now, *written),
             PresenceUpdate::Unstored { tag } => self.watcher_unstored(&tag),
             PresenceUpdate::Seek => self.due.push_back(Due::FindPhones { aor: aor.into() }),

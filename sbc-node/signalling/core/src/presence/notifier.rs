@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::authorization::Withheld;
 use super::resource::{Composed, Subject};
 use super::view::View;
 use super::watchers::{EndReason, Reachability, Underway, Watcher};
@@ -109,9 +110,15 @@ impl Presence {
             watcher.ends.get_or_insert(EndReason::TooLarge);
             composed.body = Bytes::new();
         }
+        if composed.withheld == Some(Withheld::Rejected) {
+            watcher.ends = Some(EndReason::Rejected);
+        }
+        let standing = if composed.withheld.is_some() { "pending" } else { "active" };
         let state = match watcher.ends {
             Some(reason) => reason.state().to_owned(),
-            None => format!("active;expires={}", watcher.until_ms.saturating_sub(now_ms) / 1_000),
+            None => {
+                format!("{standing};expires={}", watcher.until_ms.saturating_sub(now_ms) / 1_000)
+            }
         };
         self.last = self.last.wrapping_add(1);
         let is_last = watcher.ends.is_some();
@@ -138,11 +145,12 @@ impl Presence {
         let resource = self.resources.get(&*watcher.aor)?;
         let notified = watcher.known_state();
         if resource.is_list() {
-            return resource.list(watcher, notified);
+            return resource.list(self, watcher, notified);
         }
         let view = View::of_subscription(&watcher.aor, watcher.dialog.local(), &self.outside);
         let subject = Subject { resource, view, version: watcher.version, watcher: Some(watcher) };
         let composed = (watcher.package.properties().write)(self, &subject);
+        let composed = self.apply_rules(watcher, &subject.view.name, composed);
         (notified != Some(&composed.notified)).then_some(composed)
     }
 

@@ -4,7 +4,7 @@
 //! that writes its document.
 
 use super::resource::{Composed, Subject};
-use super::{Presence, dialog_info, mwi, pidf};
+use super::{Presence, dialog_info, mwi, pidf, watcher_info};
 use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -17,6 +17,8 @@ pub enum Package {
     Presence,
     /// MWI: messages in the user's mailbox (RFC 3842).
     Summary,
+    /// The watchers of the user's presence (RFC 3857).
+    WatcherInfo,
 }
 
 /// The senders that may subscribe to a user.
@@ -48,7 +50,8 @@ pub(super) struct Properties {
 
 impl Package {
     /// All packages, in the order of Allow-Events.
-    pub const ALL: &[Package] = &[Package::Dialog, Package::Presence, Package::Summary];
+    pub const ALL: &[Package] =
+        &[Package::Dialog, Package::Presence, Package::Summary, Package::WatcherInfo];
 
     pub(super) fn properties(self) -> Properties {
         match self {
@@ -79,6 +82,15 @@ impl Package {
                 shows_calls: false,
                 pace_ms: 0,
                 write: mwi::document,
+            },
+            Package::WatcherInfo => Properties {
+                event: "presence.winfo",
+                media_type: watcher_info::TYPE,
+                audience: Audience::User,
+                is_for_lists: false,
+                shows_calls: false,
+                pace_ms: 1_000,
+                write: watcher_info::document,
             },
         }
     }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 
+use super::rules::Handling;
+
 /// The settings of BLF, presence and stored messages. Limits of a table are those of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
@@ -34,6 +36,8 @@ pub struct Policy {
     pub messages: MessagePolicy,
     /// The members of each list, by the address of the list.
     pub lists: Arc<Lists>,
+    /// The treatment of the watchers of a user without presence rules; `None` turns all rules off.
+    pub without_rules: Option<Handling>,
     /// Whether other nodes get the state of this one; false on a node without a cluster.
     pub replicated: bool,
 }
@@ -80,6 +84,7 @@ impl Default for Policy {
             publications_max: 8,
             messages: MessagePolicy::default(),
             lists: Arc::default(),
+            without_rules: None,
             replicated: false,
         }
     }

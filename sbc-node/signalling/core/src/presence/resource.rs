@@ -7,6 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::authorization::Withheld;
 use super::calls::Calls;
 use super::inbox::Inbox;
 use super::list::{Follower, Member};
@@ -45,6 +46,8 @@ pub(super) struct Composed {
     pub(super) notified: NotifiedState,
     /// A part of the state is left for the next NOTIFY.
     pub(super) has_more: bool,
+    /// The user's rules leave the watcher without a document.
+    pub(super) withheld: Option<Withheld>,
 }
 
 impl Composed {
@@ -53,7 +56,13 @@ impl Composed {
         body: impl Into<Bytes>,
         notified: NotifiedState,
     ) -> Composed {
-        Composed { content_type: media_type.into(), body: body.into(), notified, has_more: false }
+        Composed {
+            content_type: media_type.into(),
+            body: body.into(),
+            notified,
+            has_more: false,
+            withheld: None,
+        }
     }
 
     /// A document that has no parts: any change of its text is news.

@@ -46,6 +46,10 @@ impl Presence {
         if let Err(answer) = accepts(&ask.message, package, is_list) {
             return answer;
         }
+        let is_to_user = package == Package::Presence && !is_list;
+        if is_to_user && self.blocks(&ask.aor, ask.sender.as_deref(), &dialog.remote) {
+            return PresenceReply::new(403, "");
+        }
         if !self.has_room(now, &ask.aor) {
             self.stats.subscriptions_refused += 1;
             let seconds = RETRY_S + salt % RETRY_SPREAD_S;
@@ -242,6 +246,7 @@ impl Presence {
         });
         self.resources.entry(aor.clone()).or_default().watchers.push(index);
         self.stats.subscriptions += u64::from(here);
+        self.note_watcher(aor, held.package);
         Some(index)
     }
 
@@ -269,6 +274,7 @@ impl Presence {
         } else {
             self.share_calls(&gone.aor);
         }
+        self.note_watcher(&gone.aor, gone.package);
         self.tidy(&gone.aor);
     }
 }

@@ -51,8 +51,11 @@ pub(super) fn build_presence(
     clock: &WallClock,
     now: Instant,
 ) -> Option<Presence> {
-    let policy = config.presence.as_ref().filter(|_| config.registrar.is_some())?;
-    Some(Presence::new(policy.clone(), shard, config.hint_key, now, clock.unix_ms(now)))
+    let policy = config.presence.clone()?;
+    let users = config.registrar.as_ref()?.users.clone();
+    let mut presence = Presence::new(policy, shard, config.hint_key, now, clock.unix_ms(now));
+    presence.set_users(users);
+    Some(presence)
 }
 
 /// Host names and addresses that phones may use instead of a domain.
@@ -79,8 +82,9 @@ pub(super) fn configure(cx: &mut Cx<'_>, config: &Arc<Config>) {
         }
         (none_yet, _) => *none_yet = build(config, &cx.env.clock, cx.now),
     }
-    match (&mut cx.users.presence, &config.presence) {
-        (Some(presence), Some(policy)) if config.registrar.is_some() => {
+    match (&mut cx.users.presence, config.presence.as_ref().zip(config.registrar.as_ref())) {
+        (Some(presence), Some((policy, registrar))) => {
+            presence.set_users(registrar.users.clone());
             presence.configure(cx.now, policy.clone());
         }
         (none_yet, _) => {

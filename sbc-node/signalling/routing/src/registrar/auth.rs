@@ -4,6 +4,8 @@
 //! `digest/` computes the hashes. Nonces need no table; only the highest nonce count of each is
 //! remembered, in a table of fixed size that all shards share without a lock.
 
+pub(super) mod web;
+
 use std::borrow::Cow;
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -567,14 +569,20 @@ impl Guard {
             return (remote.policy.challenges && !self.users.knows(&ask.aor)).then_some(ask);
         };
         let key = realm.key(c.username);
-        let known = self.users.get(&key).is_some()
-            || (self.ephemeral.is_some() && EphemeralName::parse(c.username).is_some())
+        let known = self.needs_no_lookup(&realm, c.username)
             || remote.known(at.now, &key, c.response()).is_some();
         if known {
             return None;
         }
-        let ask = AskUser::of(&c, &self.sender(message), message);
+        let method = message.method().map_or("", |m| m.as_str());
+        let ask = AskUser::of(&c, &self.sender(message), method);
         Some(AskUser { is_tenant: remote.tenants, ..ask })
+    }
+
+    /// Whether a login is that of a configured user, or of time-limited credentials.
+    fn needs_no_lookup(&self, realm: &Realm<'_>, username: &str) -> bool {
+        self.users.get(&realm.key(username)).is_some()
+            || (self.ephemeral.is_some() && EphemeralName::parse(username).is_some())
     }
 
     /// The credentials, if the user directory may check them.

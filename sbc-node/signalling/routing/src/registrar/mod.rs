@@ -29,6 +29,7 @@ mod upstream;
 mod view;
 
 pub use aor::{DomainAliases, aor_of};
+pub use auth::web::{WebLogin, WebRefusal};
 pub use auth::{Access, Guard, Replays, User, Users, further_domains};
 pub use binding::{
     AorRecord, AorState, BindingRecord, Gone, LocatedContact, Reach, ReplicatedBinding, contact_key,
@@ -287,27 +288,9 @@ impl Registrar {
     /// Takes the answer of the user directory. The caller then authenticates the waiting request
     /// again and calls [`Registrar::forget_verdict`].
     pub fn learned(&mut self, now: Instant, ask: &AskUser, found: &DirectoryReply) {
-        let Some(remote) = &mut self.remote else { return };
-        let (DirectoryReply::User(user) | DirectoryReply::Right(user)) = found else {
-            return remote.learned(now, ask, found);
-        };
-        // A configured user hides the database's user of its name, also as `name@domain`.
-        let is_taken = |aor: &str| aor.eq_ignore_ascii_case(&ask.name) && self.users.has(aor);
-        if remote.policy.describes && user.aors.iter().any(|aor| is_taken(aor)) {
-            return remote.learned(now, ask, &DirectoryReply::Nobody);
+        if let Some(remote) = &mut self.remote {
+            remote.learn(&self.policy, &self.users, now, ask, found);
         }
-        let mut user = (**user).clone();
-        if user.aors.is_empty() {
-            let every = !self.policy.tenants;
-            let domains =
-                self.policy.domains.iter().filter(|domain| every || ***domain == *ask.realm);
-            user.aors = domains.map(|d| format!("{}@{d}", ask.name).into()).collect();
-        }
-        let found = match found {
-            DirectoryReply::User(_) => DirectoryReply::User(Arc::new(user)),
-            _ => DirectoryReply::Right(Arc::new(user)),
-        };
-        remote.learned(now, ask, &found);
     }
 
     /// Forgets a verdict on credentials once the request that they came with has been handled.

@@ -19,7 +19,8 @@ use hashbrown::HashMap;
 
 use super::Registrar;
 use super::aor::aor_of;
-use super::auth::User;
+use super::auth::{User, Users};
+use super::policy::RegistrarPolicy;
 use crate::digest::{Algorithm, Credentials};
 use crate::sip::{Message, Method};
 use crate::user_id::UserId;
@@ -73,13 +74,13 @@ impl fmt::Debug for AskUser {
 }
 
 impl AskUser {
-    pub(super) fn of(c: &Credentials<'_>, aor: &str, message: &Message) -> AskUser {
+    pub(super) fn of(c: &Credentials<'_>, aor: &str, method: &str) -> AskUser {
         AskUser {
             name: c.username.into(),
             aor: aor.into(),
             realm: c.realm.into(),
             is_tenant: false,
-            method: message.method().map_or("", |m| m.as_str()).into(),
+            method: method.into(),
             algorithm: c.algorithm,
             nonce: c.nonce.into(),
             uri: c.uri.into(),
@@ -205,6 +206,36 @@ impl Remote {
         }
         let (user, until) = self.users.get(name)?;
         (*until > now).then(|| user.as_ref().map_or(Known::Nobody, Known::Ha1))
+    }
+
+    /// Takes an answer of the directory, and gives a user without addresses those of its name.
+    pub(super) fn learn(
+        &mut self,
+        policy: &RegistrarPolicy,
+        users: &Users,
+        now: Instant,
+        ask: &AskUser,
+        found: &DirectoryReply,
+    ) {
+        let (DirectoryReply::User(user) | DirectoryReply::Right(user)) = found else {
+            return self.learned(now, ask, found);
+        };
+        // A configured user hides the database's user of its name, also as `name@domain`.
+        let is_taken = |aor: &str| aor.eq_ignore_ascii_case(&ask.name) && users.has(aor);
+        if self.policy.describes && user.aors.iter().any(|aor| is_taken(aor)) {
+            return self.learned(now, ask, &DirectoryReply::Nobody);
+        }
+        let mut user = (**user).clone();
+        if user.aors.is_empty() {
+            let every = !policy.tenants;
+            let domains = policy.domains.iter().filter(|domain| every || ***domain == *ask.realm);
+            user.aors = domains.map(|d| format!("{}@{d}", ask.name).into()).collect();
+        }
+        let found = match found {
+            DirectoryReply::User(_) => DirectoryReply::User(Arc::new(user)),
+            _ => DirectoryReply::Right(Arc::new(user)),
+        };
+        self.learned(now, ask, &found);
     }
 
     pub(super) fn learned(&mut self, now: Instant, ask: &AskUser, found: &DirectoryReply) {

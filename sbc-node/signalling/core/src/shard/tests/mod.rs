@@ -72,6 +72,7 @@ mod preconditions;
 mod prepaid;
 mod presence;
 mod presence_limits;
+mod presence_rules;
 mod push;
 mod queues;
 mod rebind;

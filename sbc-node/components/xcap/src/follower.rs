@@ -1,0 +1,230 @@
+//! The task that keeps a node's copy of the documents, passes writes on, and gives the shards the rules.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use sbc_core::contract::{Input, RegistrarConfig};
+use sbc_core::presence::rules::Rules;
+use sbc_core::presence::{PresenceUpdate, RuleChanges};
+use sbc_core::registrar::{RegistrarPolicy, Users};
+use sbc_files::time::unix_ms;
+use sbc_runtime::driver::{Driver, Pace};
+use sbc_runtime::users::next_record;
+use sbc_runtime::{InForce, Running};
+use sbc_table::RowNews;
+
+use crate::compile::{Author, compile, main_address};
+use crate::store::{LISTS_FOLDER, Medium, OpenWrite, OwnerRow, RULES_FOLDER, Store, deletions};
+
+/// The time between two looks at the clock and the configuration.
+const TICK: Duration = Duration::from_secs(1);
+/// The same while the shards wait for all rules.
+const EAGER_TICK: Duration = Duration::from_millis(50);
+/// The time between two checks of the owners while no user changes.
+const REVIEW_EVERY: Duration = Duration::from_secs(3_600);
+
+pub(crate) struct Follower {
+    pub(crate) store: Arc<Store>,
+    pub(crate) running: Arc<InForce>,
+    /// The shards have no rules yet, or are about to get a configuration with which they lose them.
+    pub(crate) lack_rules: Arc<AtomicBool>,
+    pub(crate) driver: Driver,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// By the name of the item.
+    open: HashMap<String, OpenWrite>,
+    has_all_rows: bool,
+    premises: Premises,
+    /// The registrar by whose domains and users all rules were compiled.
+    compiled_for: Option<RegistrarConfig>,
+    /// The users against which all owners were checked, and the time of that.
+    reviewed: Option<(Arc<Users>, Instant)>,
+}
+
+/// The facts besides its documents on which the compiled rules of each user depend.
+#[derive(Default)]
+struct Premises {
+    until_ms: HashMap<String, u64>,
+    spellings: HashMap<String, BTreeSet<Box<str>>>,
+}
+
+impl Premises {
+    /// The users whose rules name an address that now stands for another user.
+    fn outdated(&self, before: &Users, now: &Users) -> Vec<String> {
+        let has_moved = |name: &str| main_address(before, name) != main_address(now, name);
+        let outdated = self.spellings.iter().filter(|(_, all)| all.iter().any(|it| has_moved(it)));
+        outdated.map(|(aor, _)| aor.clone()).collect()
+    }
+}
+
+/// Whether both read the URIs in rules alike. Only a domain that is an IP address makes a difference.
+fn have_same_hosts(one: &RegistrarPolicy, other: &RegistrarPolicy) -> bool {
+    let addresses = |policy: &RegistrarPolicy| -> Vec<Box<str>> {
+        let is_address = |domain: &str| domain.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        policy.domains.iter().filter(|domain| is_address(domain)).cloned().collect()
+    };
+    std::ptr::eq(one, other)
+        || (one.domain_aliases == other.domain_aliases && addresses(one) == addresses(other))
+}
+
+pub(crate) fn has_rules(config: &sbc_config::Config) -> bool {
+    config.presence.as_ref().is_some_and(|presence| presence.without_rules.is_some())
+}
+
+impl Follower {
+    pub(crate) async fn run(mut self) {
+        let mut progress = Progress::default();
+        let mut next_tick = Instant::now();
+        loop {
+            for (write, open) in self.store.writes.take() {
+                progress.open.insert(write.name.clone(), open);
+                self.driver.feed.write(write);
+            }
+            let (news, mut changed) = self.read(&mut progress);
+            let is_tick = Instant::now() >= next_tick;
+            if is_tick {
+                let now_ms = unix_ms();
+                let over = progress.premises.until_ms.iter().filter(|(_, at_ms)| **at_ms <= now_ms);
+                changed.extend(over.map(|(aor, _)| aor.clone()));
+            }
+            let running = self.running.load_full();
+            if self.store.rows.lock().are_known {
+                self.review_owners(&mut progress, &running, &changed);
+                self.give_rules(&mut progress, &running, changed).await;
+            }
+            for (name, is_applied) in news.written {
+                if let Some(open) = progress.open.remove(&name) {
+                    // The client may have left.
+                    let _ = open.end.send(is_applied);
+                }
+            }
+            if is_tick {
+                let is_awaited = self.lack_rules.load(Ordering::Relaxed);
+                next_tick = Instant::now() + if is_awaited { EAGER_TICK } else { TICK };
+            }
+            let pace = if progress.open.is_empty() { Pace::Batched } else { Pace::Urgent };
+            self.driver.wait(pace, Some(next_tick), self.store.writes.woken()).await;
+        }
+    }
+
+    /// Brings the copy up to date, and returns the addresses whose documents have changed.
+    fn read(&mut self, progress: &mut Progress) -> (RowNews, BTreeSet<String>) {
+        // A member that has just started has old rows until it has a lease.
+        let was_current = self.store.medium.is_current();
+        let news = self.driver.feed.news();
+        let is_readable = match &self.store.medium {
+            Medium::Cluster(_) => true,
+            // A file that cannot be read has no rows, which would show everybody's presence.
+            Medium::Disk(rows) => rows.fault().is_none(),
+        };
+        progress.has_all_rows |= news.are_all && is_readable;
+        let mut rows = self.store.rows.lock();
+        rows.are_known |= progress.has_all_rows && was_current;
+        let changed = rows.take(&news).into_iter().collect();
+        (news, changed)
+    }
+
+    /// Records the owners of documents on a node without a cluster, so that it notices a user that leaves or
+    /// is replaced while the node is stopped. A cluster has such records for all data of users.
+    fn review_owners(
+        &mut self,
+        progress: &mut Progress,
+        running: &Running,
+        changed: &BTreeSet<String>,
+    ) {
+        let (Medium::Disk(_), Some(registrar)) = (&self.store.medium, &running.config.registrar)
+        else {
+            return;
+        };
+        let rows = self.store.rows.lock();
+        let mut aors = changed.clone();
+        let is_reviewed = progress.reviewed.as_ref().is_some_and(|(users, at)| {
+            Arc::ptr_eq(users, &registrar.users) && at.elapsed() < REVIEW_EVERY
+        });
+        if !is_reviewed {
+            progress.reviewed = Some((Arc::clone(&registrar.users), Instant::now()));
+            aors.extend(rows.aors().chain(rows.owners.keys_from("").map(str::to_owned)));
+        }
+        for aor in aors {
+            if !rows.has_documents(&aor) {
+                self.driver.feed.write(rows.owners.delete(&aor));
+                continue;
+            }
+            let record = rows.owners.get(&aor).map(|OwnerRow(owner)| owner);
+            match next_record(&running.config, &aor, record.unwrap_or_default()) {
+                Some(next) if Some(next) == record => {}
+                Some(next) => self.driver.feed.write(rows.owners.put(&aor, &OwnerRow(next), None)),
+                None => deletions(&aor).into_iter().for_each(|it| self.driver.feed.write(it)),
+            }
+        }
+    }
+
+    async fn give_rules(
+        &mut self,
+        progress: &mut Progress,
+        running: &Running,
+        mut aors: BTreeSet<String>,
+    ) {
+        let Some(registrar) =
+            running.config.registrar.clone().filter(|_| has_rules(&running.config))
+        else {
+            return;
+        };
+        let before = progress.compiled_for.replace(registrar.clone());
+        let before = before.filter(|before| have_same_hosts(&before.policy, &registrar.policy));
+        let are_all = self.lack_rules.swap(false, Ordering::Relaxed) || before.is_none();
+        let former_users =
+            before.map(|it| it.users).filter(|it| !Arc::ptr_eq(it, &registrar.users));
+        if aors.is_empty() && !are_all && former_users.is_none() {
+            return;
+        }
+        let (store, mut premises) =
+            (Arc::clone(&self.store), std::mem::take(&mut progress.premises));
+        let work = move || {
+            if are_all {
+                aors.extend(store.rows.lock().aors());
+            } else if let Some(former) = former_users {
+                aors.extend(premises.outdated(&former, &registrar.users));
+            }
+            let compile = |aor: String| {
+                let rules = compile_user(&store, &registrar, &aor, &mut premises);
+                (Arc::from(aor), rules)
+            };
+            let users = aors.into_iter().map(compile).collect();
+            (RuleChanges { users, are_all }, premises)
+        };
+        let Ok((changes, premises)) = tokio::task::spawn_blocking(work).await else {
+            return tracing::error!("changed presence rules are not applied");
+        };
+        progress.premises = premises;
+        let changes = Arc::new(changes);
+        for shard in 0..self.driver.shards().len() {
+            let update = Box::new(PresenceUpdate::Rules(Arc::clone(&changes)));
+            self.driver.give(shard, Input::PresenceUpdate { aor: "".into(), update });
+        }
+    }
+}
+
+/// `None` if the user has no rules.
+fn compile_user(
+    store: &Store,
+    registrar: &RegistrarConfig,
+    aor: &str,
+    premises: &mut Premises,
+) -> Option<Arc<Rules>> {
+    premises.until_ms.remove(aor);
+    premises.spellings.remove(aor);
+    let rules = store.rows.lock().value(RULES_FOLDER, aor)?;
+    let lists = store.rows.lock().value(LISTS_FOLDER, aor).unwrap_or_default();
+    let author = Author { aor, policy: &registrar.policy, users: &registrar.users };
+    let (rules, lists) = (String::from_utf8_lossy(&rules), String::from_utf8_lossy(&lists));
+    let compiled = compile(author, &rules, &lists, unix_ms());
+    premises.until_ms.extend(compiled.until_ms.map(|until_ms| (aor.to_owned(), until_ms)));
+    premises.spellings.insert(aor.to_owned(), compiled.spellings);
+    Some(Arc::new(compiled.rules))
+}

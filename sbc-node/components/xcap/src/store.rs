@@ -1,0 +1,182 @@
+//! This node's copy of all documents, and the way of a write to the task in `follower.rs`.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sbc_cluster::Handle;
+use sbc_core::registrar::Users;
+use sbc_runtime::driver::Inbox;
+use sbc_store::local_rows::LocalRows;
+use sbc_store::users::{self as stored, DOCUMENT_FOLDERS, Owner};
+use sbc_table::item_kinds::{XCAP_DOCUMENTS, XCAP_OWNERS};
+use sbc_table::{Kind, Row, RowNews, Table, Write};
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::time::timeout;
+
+/// The requests that work on documents at a time. All of one user take the same lane.
+const LANES: usize = 4;
+const LANE_WITHIN: Duration = Duration::from_secs(10);
+/// The bytes of all documents, which every node holds in memory. A backup must have room for them.
+const BYTES_MAX: usize = 64 << 20;
+
+pub(crate) const RULES_FOLDER: &str = DOCUMENT_FOLDERS[0];
+pub(crate) const LISTS_FOLDER: &str = DOCUMENT_FOLDERS[1];
+
+/// A document. Its key is its folder and an address of its user.
+pub(crate) struct Text(pub(crate) String);
+
+impl Row for Text {
+    const KIND: &'static Kind = &XCAP_DOCUMENTS;
+
+    fn encode(&self) -> Bytes {
+        self.0.clone().into()
+    }
+
+    fn decode(value: &[u8]) -> Option<Text> {
+        String::from_utf8(value.to_vec()).ok().map(Text)
+    }
+}
+
+/// The user whose documents an address has, on a node without a cluster.
+pub(crate) struct OwnerRow(pub(crate) Owner);
+
+impl Row for OwnerRow {
+    const KIND: &'static Kind = &XCAP_OWNERS;
+
+    /// The first byte keeps the row of an unknown owner from being empty.
+    fn encode(&self) -> Bytes {
+        [&[1][..], &stored::owner_out(self.0)].concat().into()
+    }
+
+    fn decode(value: &[u8]) -> Option<OwnerRow> {
+        stored::owner_in(value.get(1..)?).map(OwnerRow)
+    }
+}
+
+/// The place of the rows.
+#[derive(Clone)]
+pub(crate) enum Medium {
+    Cluster(Handle),
+    Disk(LocalRows),
+}
+
+impl Medium {
+    /// Whether its rows are the present ones.
+    pub(crate) fn is_current(&self) -> bool {
+        match self {
+            Medium::Cluster(handle) => handle.lease_valid(),
+            Medium::Disk(rows) => rows.fault().is_none(),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Rows {
+    pub(crate) documents: Table<Text>,
+    pub(crate) owners: Table<OwnerRow>,
+    pub(crate) bytes: usize,
+    /// All documents have been read once.
+    pub(crate) are_known: bool,
+}
+
+impl Rows {
+    /// Returns the addresses whose documents have changed.
+    pub(crate) fn take(&mut self, news: &RowNews) -> Vec<String> {
+        self.owners.take(news);
+        let mut aors = Vec::new();
+        for (key, former) in self.documents.take(news) {
+            self.bytes = self.bytes.saturating_sub(former.map_or(0, |Text(text)| text.len()));
+            self.bytes += self.documents.value(&key).map_or(0, Bytes::len);
+            aors.extend(aor_of(&key));
+        }
+        aors
+    }
+
+    /// The addresses that have a document.
+    pub(crate) fn aors(&self) -> impl Iterator<Item = String> {
+        self.documents.keys_from("").filter_map(aor_of)
+    }
+
+    pub(crate) fn value(&self, folder: &str, aor: &str) -> Option<Bytes> {
+        self.documents.value(&[folder, aor].concat()).cloned()
+    }
+
+    pub(crate) fn has_documents(&self, aor: &str) -> bool {
+        DOCUMENT_FOLDERS.iter().any(|folder| self.value(folder, aor).is_some())
+    }
+
+    /// The address under which a user has its documents. Its main address may have been another before.
+    pub(crate) fn address_of(&self, users: &Users, main: &str) -> String {
+        let mut all = users.owner(main).into_iter().flat_map(|user| &user.aors);
+        all.find(|aor| self.has_documents(aor)).map_or(main, |aor| aor).to_owned()
+    }
+
+    /// Whether a document may grow from one size to another.
+    pub(crate) fn has_room(&self, key: &str, old_bytes: usize, new_bytes: usize) -> bool {
+        new_bytes <= old_bytes
+            || (self.documents.has_room_for(key) && self.bytes + new_bytes - old_bytes <= BYTES_MAX)
+    }
+}
+
+fn aor_of(key: &str) -> Option<String> {
+    DOCUMENT_FOLDERS.iter().find_map(|folder| key.strip_prefix(folder)).map(str::to_owned)
+}
+
+/// The right to work on the documents of a user. A write keeps it until its end, even if its client has left.
+pub(crate) type Lane = Arc<OwnedMutexGuard<()>>;
+
+pub(crate) struct OpenWrite {
+    /// Gets whether the write is known to be applied.
+    pub(crate) end: oneshot::Sender<bool>,
+    _lane: Lane,
+}
+
+pub(crate) struct Store {
+    pub(crate) medium: Medium,
+    pub(crate) rows: Mutex<Rows>,
+    /// The lanes bound it.
+    pub(crate) writes: Inbox<(Write, OpenWrite)>,
+    lanes: [Arc<tokio::sync::Mutex<()>>; LANES],
+    hasher: RandomState,
+}
+
+impl Store {
+    pub(crate) fn new(medium: Medium) -> Store {
+        Store {
+            medium,
+            rows: Mutex::default(),
+            writes: Inbox::new(LANES),
+            lanes: Default::default(),
+            hasher: RandomState::new(),
+        }
+    }
+
+    /// `None` if the node is too busy.
+    pub(crate) async fn lane(&self, aor: &str) -> Option<Lane> {
+        let hash = usize::try_from(self.hasher.hash_one(aor) >> 32).unwrap_or(0);
+        let lane = Arc::clone(self.lanes.get(hash % LANES)?);
+        timeout(LANE_WITHIN, lane.lock_owned()).await.ok().map(Arc::new)
+    }
+
+    /// Whether the copy has the present documents of an address, and they are those of its present user.
+    pub(crate) fn can_serve(&self, aor: &str) -> bool {
+        let rows = self.rows.lock();
+        let was_missing = rows.owners.get(aor).is_some_and(|it| it.0.absent_since_ms.is_some());
+        rows.are_known && !was_missing && self.medium.is_current()
+    }
+
+    /// Returns whether the write is known to be applied. The copy has its effect by then.
+    pub(crate) async fn write(&self, lane: &Lane, write: Write) -> bool {
+        let (end, ended) = oneshot::channel();
+        self.writes.push((write, OpenWrite { end, _lane: Arc::clone(lane) }));
+        ended.await.unwrap_or(false)
+    }
+}
+
+/// The writes that delete all documents of an address.
+pub(crate) fn deletions(aor: &str) -> [Write; 2] {
+    DOCUMENT_FOLDERS.map(|folder| Write::delete::<Text>(&[folder, aor].concat()))
+}
