@@ -153,6 +153,38 @@ fn a_user_with_time_limited_credentials_needs_no_entry() {
     node.stop();
 }
 
+/// Shards without rules keep a watcher pending, so only those that have got them refuse it.
+#[test]
+fn the_shards_get_the_rules_each_time_that_a_reload_turns_presence_on() {
+    const RULES: &str = "[presence.rules]\ndefault = \"block\"\n";
+    let node = Node::start();
+    add_registrar(&node, "auth = false\n");
+    node.edit(|text| text.replace("users-file = \"users\"\n", ""));
+    let mut number = 0;
+    for _ in 0..2 {
+        node.edit(|text| text + RULES);
+        node.order("config reload");
+        eventually("the refusal", || {
+            number += 1;
+            let phone = registering(&node).phone;
+            let subscribe = format!(
+                "SUBSCRIBE sip:{BOB} SIP/2.0\r\nVia: SIP/2.0/UDP {own};branch=z9hG4bKs{number}\r\n\
+                 From: <sip:carol@example.com>;tag=c\r\nTo: <sip:{BOB}>\r\nCall-ID: s{number}\r\n\
+                 CSeq: 1 SUBSCRIBE\r\nContact: <sip:carol@{own}>\r\nEvent: presence\r\n\
+                 Max-Forwards: 70\r\nExpires: 0\r\nContent-Length: 0\r\n\r\n",
+                own = phone.address
+            );
+            phone.send(node.outside, &subscribe);
+            let response = phone.receive("SIP/2.0 ");
+            assert!(matches!(status(&response), 200 | 403), "{response}");
+            (status(&response) == 403).then_some(())
+        });
+        node.edit(|text| text.replace(RULES, ""));
+        node.order("config reload");
+    }
+    node.stop();
+}
+
 #[test]
 fn a_restored_cluster_has_the_documents_with_their_tags() {
     let [(old, old_server), (new, new_server)] =

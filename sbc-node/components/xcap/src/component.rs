@@ -1,7 +1,6 @@
 //! XCAP as a component of a node. It has no task, file or listener unless the configuration needs them.
 
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,12 +19,12 @@ use sbc_runtime::driver::Driver;
 use sbc_runtime::users::LocalDocuments;
 use sbc_runtime::{Activation, Assembly, Component, InForce};
 use sbc_store::feed::Feed;
-use sbc_store::local_rows::LocalRows;
+use sbc_store::lasting_rows::LastingRows;
 use sbc_table::item_kinds::XCAP_DOCUMENTS;
 
 use crate::follower::{Follower, has_rules};
 use crate::server::{HEAD_BYTES_MAX, LIMITS, Server};
-use crate::store::{Medium, Store, deletions};
+use crate::store::{Store, deletions};
 
 const FILE: &str = "xcap.redb";
 
@@ -34,8 +33,7 @@ struct Xcap {
     running: Arc<InForce>,
     shards: Arc<Shards>,
     cluster: Option<Handle>,
-    /// The file of a node without a cluster; `None` if it has no folder for one.
-    file: Option<PathBuf>,
+    lasting: Arc<LastingRows>,
     lack_rules: Arc<AtomicBool>,
     runtime: tokio::runtime::Handle,
 }
@@ -44,19 +42,20 @@ struct Xcap {
 /// The address of `[xcap]` cannot be bound, or its certificate cannot be used.
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let server = Arc::new(Server::new(node.get()?, node.find()));
+    let file = node.config.state_file(FILE);
     let xcap: Arc<Xcap> = node.add_with_metrics(Xcap {
         server: Arc::clone(&server),
         running: node.get()?,
         shards: Arc::clone(&node.shards),
         cluster: node.member.clone(),
-        file: node.config.state_file(FILE),
+        lasting: Arc::new(LastingRows::new(node.member.clone(), &[&XCAP_DOCUMENTS], file)),
         lack_rules: Arc::new(AtomicBool::new(has_rules(&node.config))),
         runtime: tokio::runtime::Handle::current(),
     });
     // The documents of removed users are also deleted while the rules are off.
-    let has_file = xcap.cluster.is_none() && xcap.file.as_ref().is_some_and(|file| file.exists());
+    let has_file = xcap.cluster.is_none() && xcap.lasting.may_exist();
     if has_file || has_rules(&node.config) {
-        xcap.follow(xcap.medium()?);
+        xcap.follow(xcap.feed()?);
     }
     node.put::<Arc<dyn LocalDocuments>>(xcap);
     match node.config.xcap.clone() {
@@ -89,26 +88,14 @@ fn listen(node: &mut Assembly, config: &XcapConfig, server: Arc<Server>) -> anyh
 }
 
 impl Xcap {
-    fn medium(&self) -> std::io::Result<Medium> {
-        if let Some(cluster) = &self.cluster {
-            return Ok(Medium::Cluster(cluster.clone()));
-        }
-        if self.file.is_none() {
-            tracing::warn!(
-                "a restart loses XCAP documents: the node has no [history], [cluster] or CDR file"
-            );
-        }
-        LocalRows::start(self.file.clone()).map(Medium::Disk)
+    fn feed(&self) -> std::io::Result<Feed> {
+        self.lasting.feed("XCAP documents")
     }
 
     /// Starts the task, which then runs as long as the node.
-    fn follow(&self, medium: Medium) {
+    fn follow(&self, feed: Feed) {
         self.server.store.get_or_init(|| {
-            let feed = match &medium {
-                Medium::Cluster(cluster) => Feed::new(Some(cluster.clone()), &[&XCAP_DOCUMENTS]),
-                Medium::Disk(rows) => Feed::local(rows.clone()),
-            };
-            let store = Arc::new(Store::new(medium));
+            let store = Arc::new(Store::new(self.cluster.clone(), Arc::clone(&self.lasting)));
             let follower = Follower {
                 store: Arc::clone(&store),
                 running: Arc::clone(&self.running),
@@ -126,20 +113,19 @@ impl Component for Xcap {
         if has_rules(old) || !has_rules(new) {
             return Ok(Box::new(|| ()));
         }
-        let medium = self.server.store.get().is_none().then(|| self.medium()).transpose()?;
+        let feed = self.server.store.get().is_none().then(|| self.feed()).transpose()?;
         Ok(Box::new(move || {
             self.lack_rules.store(true, Ordering::Relaxed);
-            if let Some(medium) = medium {
-                self.follow(medium);
+            if let Some(feed) = feed {
+                self.follow(feed);
             }
         }))
     }
 
     fn alarms(&self) -> Vec<Alarm> {
-        let Some(Medium::Disk(rows)) = self.server.store.get().map(|store| &store.medium) else {
-            return Vec::new();
-        };
-        Vec::from_iter(rows.fault().map(|why| Alarm::new(AlarmKind::Service, "file of XCAP", why)))
+        Vec::from_iter(
+            self.lasting.fault().map(|why| Alarm::new(AlarmKind::Service, "file of XCAP", why)),
+        )
     }
 }
 

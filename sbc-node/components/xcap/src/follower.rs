@@ -17,7 +17,7 @@ use sbc_runtime::{InForce, Running};
 use sbc_table::RowNews;
 
 use crate::compile::{Author, compile, main_address};
-use crate::store::{LISTS_FOLDER, Medium, OpenWrite, OwnerRow, RULES_FOLDER, Store, deletions};
+use crate::store::{LISTS_FOLDER, OpenWrite, OwnerRow, RULES_FOLDER, Store, deletions};
 
 /// The time between two looks at the clock and the configuration.
 const TICK: Duration = Duration::from_secs(1);
@@ -115,13 +115,10 @@ impl Follower {
     /// Brings the copy up to date, and returns the addresses whose documents have changed.
     fn read(&mut self, progress: &mut Progress) -> (RowNews, BTreeSet<String>) {
         // A member that has just started has old rows until it has a lease.
-        let was_current = self.store.medium.is_current();
+        let was_current = self.store.is_current();
         let news = self.driver.feed.news();
-        let is_readable = match &self.store.medium {
-            Medium::Cluster(_) => true,
-            // A file that cannot be read has no rows, which would show everybody's presence.
-            Medium::Disk(rows) => rows.fault().is_none(),
-        };
+        // A file that cannot be read has no rows, which would show everybody's presence.
+        let is_readable = self.store.lasting.fault().is_none();
         progress.has_all_rows |= news.are_all && is_readable;
         let mut rows = self.store.rows.lock();
         rows.are_known |= progress.has_all_rows && was_current;
@@ -137,8 +134,7 @@ impl Follower {
         running: &Running,
         changed: &BTreeSet<String>,
     ) {
-        let (Medium::Disk(_), Some(registrar)) = (&self.store.medium, &running.config.registrar)
-        else {
+        let (None, Some(registrar)) = (&self.store.cluster, &running.config.registrar) else {
             return;
         };
         let rows = self.store.rows.lock();

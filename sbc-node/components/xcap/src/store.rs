@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use sbc_cluster::Handle;
 use sbc_core::registrar::Users;
 use sbc_runtime::driver::Inbox;
-use sbc_store::local_rows::LocalRows;
+use sbc_store::lasting_rows::LastingRows;
 use sbc_store::users::{self as stored, DOCUMENT_FOLDERS, Owner};
 use sbc_table::item_kinds::{XCAP_DOCUMENTS, XCAP_OWNERS};
 use sbc_table::{Kind, Row, RowNews, Table, Write};
@@ -53,23 +53,6 @@ impl Row for OwnerRow {
 
     fn decode(value: &[u8]) -> Option<OwnerRow> {
         stored::owner_in(value.get(1..)?).map(OwnerRow)
-    }
-}
-
-/// The place of the rows.
-#[derive(Clone)]
-pub(crate) enum Medium {
-    Cluster(Handle),
-    Disk(LocalRows),
-}
-
-impl Medium {
-    /// Whether its rows are the present ones.
-    pub(crate) fn is_current(&self) -> bool {
-        match self {
-            Medium::Cluster(handle) => handle.lease_valid(),
-            Medium::Disk(rows) => rows.fault().is_none(),
-        }
     }
 }
 
@@ -135,7 +118,8 @@ pub(crate) struct OpenWrite {
 }
 
 pub(crate) struct Store {
-    pub(crate) medium: Medium,
+    pub(crate) cluster: Option<Handle>,
+    pub(crate) lasting: Arc<LastingRows>,
     pub(crate) rows: Mutex<Rows>,
     /// The lanes bound it.
     pub(crate) writes: Inbox<(Write, OpenWrite)>,
@@ -144,14 +128,20 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(medium: Medium) -> Store {
+    pub(crate) fn new(cluster: Option<Handle>, lasting: Arc<LastingRows>) -> Store {
         Store {
-            medium,
+            cluster,
+            lasting,
             rows: Mutex::default(),
             writes: Inbox::new(LANES),
             lanes: Default::default(),
             hasher: RandomState::new(),
         }
+    }
+
+    /// Whether the feed has the present rows.
+    pub(crate) fn is_current(&self) -> bool {
+        self.cluster.as_ref().is_none_or(Handle::lease_valid) && self.lasting.fault().is_none()
     }
 
     /// `None` if the node is too busy.
@@ -165,7 +155,7 @@ impl Store {
     pub(crate) fn can_serve(&self, aor: &str) -> bool {
         let rows = self.rows.lock();
         let was_missing = rows.owners.get(aor).is_some_and(|it| it.0.absent_since_ms.is_some());
-        rows.are_known && !was_missing && self.medium.is_current()
+        rows.are_known && !was_missing && self.is_current()
     }
 
     /// Returns whether the write is known to be applied. The copy has its effect by then.
