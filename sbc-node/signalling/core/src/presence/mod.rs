@@ -70,6 +70,7 @@ pub use policy::{Lists, MessagePolicy, Policy};
 pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Written};
 pub use roaming::Whereabouts;
 pub use stats::Stats;
+pub(crate) use subscription::bad_event;
 
 use crate::ids::HintKey;
 use crate::net::Flow;

@@ -303,7 +303,8 @@ fn way_of(message: &Message, flow: Flow) -> WatcherRoute {
     WatcherRoute { flow, natted }
 }
 
-pub(super) fn bad_event() -> PresenceReply {
+/// The refusal of an event package that the SBC does not serve (RFC 6665 §4.2.1.1).
+pub(crate) fn bad_event() -> PresenceReply {
     PresenceReply::new(489, "").with(HeaderName::AllowEvents, Package::allow_events())
 }
 

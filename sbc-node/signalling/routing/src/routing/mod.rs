@@ -232,6 +232,8 @@ pub struct Plan {
     pub fallback: Option<Box<Fallback>>,
     /// An emergency call, which no limit refuses.
     pub emergency: bool,
+    /// The route names the request's event package in `events`.
+    pub names_event: bool,
     /// The application that may choose other targets.
     pub control: Option<Arc<str>>,
     /// Set if the caller gets the targets in a 302, and calls them itself.

@@ -13,7 +13,7 @@ use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
 use crate::contract::{Input, Locate, ResolveId};
-use crate::presence::{Ask, Audience, Mwi, Package, PresenceReply, PresenceUpdate};
+use crate::presence::{Ask, Audience, Mwi, Package, PresenceReply, PresenceUpdate, bad_event};
 use crate::registrar::Device;
 use crate::routing::{Hop, Plan, RejectCause, Trunk};
 use crate::sip::{HeaderName, Message, Method};
@@ -37,6 +37,11 @@ pub(crate) fn takes(
     let to_phones =
         matches!(plan, Ok(plan) if plan.targets.iter().all(|hop| hop.trunk.config.users));
     let served = match message.method() {
+        // Other phones do not serve what a phone asks of its server, unless the operator says so.
+        Some(Method::Subscribe) if Package::of(message).is_none() => {
+            let is_meant = matches!(plan, Ok(plan) if plan.names_event || plan.redirect.is_some());
+            (unrouted || to_phones) && !is_meant
+        }
         Some(Method::Subscribe | Method::Publish) => {
             Package::of(message).is_some() && (unrouted || to_phones)
         }
@@ -141,7 +146,7 @@ fn allowed(
     let config_users = &config.users;
     let is_user = own.as_deref().is_some_and(|own| *config_users.resolve(own) == *aor);
     let audience = match message.method() {
-        Some(Method::Subscribe) => Package::of(message).map_or(Audience::User, Package::audience),
+        Some(Method::Subscribe) => Package::of(message).ok_or_else(bad_event)?.audience(),
         Some(Method::Publish) => Audience::UserAndServers,
         _ => Audience::Colleagues,
     };

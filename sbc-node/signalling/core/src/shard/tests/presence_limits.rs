@@ -1,10 +1,12 @@
 //! BLF, presence and stored messages at their limits, with bad input and after a takeover.
 
 use super::basic::{SDP_A, sdp};
-use super::presence::{notified, office, says};
+use super::hoster::{route, to};
+use super::presence::{notified, office, register, says};
 use super::world::*;
 use crate::contract::Input;
-use crate::presence::{MessagePolicy, Policy, PresenceUpdate, Value, Written};
+use crate::presence::{MessagePolicy, Package, Policy, PresenceUpdate, Value, Written};
+use crate::routing::RouteMatch;
 use crate::sip::HeaderName;
 
 #[test]
@@ -81,6 +83,37 @@ fn bad_input_gets_a_named_answer() {
     }
     assert_eq!(w.core.presence_stats().publications_refused, 6);
     assert_eq!(w.core.presence_stats().subscriptions, 0);
+}
+
+#[test]
+fn rfc6665_4_2_1_1_an_unknown_package_gets_489_and_reaches_no_phone() {
+    for has_routes in [true, false] {
+        let mut settings = office(Policy::default());
+        settings.routes.truncate(if has_routes { 2 } else { 1 });
+        let mut w = settings.begin();
+        register(&mut w, Who::B);
+        for (who, event) in
+            [(Who::C, "Event: kpml\n"), (Who::B, "Event: ua-profile\n"), (Who::C, "")]
+        {
+            says(&mut w, who, "SUBSCRIBE", "bob", event);
+            let refused = w.expect(who, "489");
+            assert_eq!(refused.header(HeaderName::AllowEvents), Some(&*Package::allow_events()));
+            w.nothing(Who::B);
+        }
+    }
+}
+
+#[test]
+fn an_unknown_package_follows_a_route_that_names_it_or_leads_to_a_server() {
+    let mut settings = office(Policy::default());
+    let named = RouteMatch { events: vec!["kpml".into()], ..RouteMatch::default() };
+    settings.routes.insert(0, route(named, to("one")));
+    let mut w = settings.begin();
+    register(&mut w, Who::B);
+    says(&mut w, Who::C, "SUBSCRIBE", "bob", "Event: kpml\n");
+    w.expect(Who::B, "SUBSCRIBE");
+    says(&mut w, Who::C, "SUBSCRIBE", "+4930123", "Event: ua-profile\n");
+    w.expect(Who::A, "SUBSCRIBE");
 }
 
 #[test]

@@ -91,6 +91,7 @@ impl Table {
             targets,
             fallback,
             emergency,
+            names_event: !route.config.matches.events.is_empty(),
             control: route.config.control.clone(),
             tenant: query.target_tenant(),
             gate: group.gate.clone(),
