@@ -145,6 +145,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
             Package::Dialog => wire::Package::Dialog,
             Package::Presence => wire::Package::Presence,
             Package::Summary => wire::Package::Summary,
+            Package::FeatureKeys => wire::Package::FeatureKeys,
             Package::WatcherInfo => wire::Package::WatcherInfo,
         }
         .into(),
@@ -170,6 +171,7 @@ fn watcher_in(
         Ok(wire::Package::Dialog) => Package::Dialog,
         Ok(wire::Package::Presence) => Package::Presence,
         Ok(wire::Package::Summary) => Package::Summary,
+        Ok(wire::Package::FeatureKeys) => Package::FeatureKeys,
         Ok(wire::Package::WatcherInfo) => Package::WatcherInfo,
         Err(_) => return Err(RecordError::Bad("package")),
     };

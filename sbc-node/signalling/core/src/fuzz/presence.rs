@@ -1,6 +1,7 @@
-//! Documents that phones publish, and summaries of mailboxes.
+//! Documents that phones publish, their feature keys, and summaries of mailboxes.
 
-use crate::presence::{Document, Mwi};
+use crate::presence::{Document, KeyPress, Mwi, xml};
+use crate::registrar::UserSettings;
 
 /// A document that can be read is written again with the same meaning, whatever its texts are.
 pub fn fuzz_presence(data: &[u8]) {
@@ -14,6 +15,15 @@ pub fn fuzz_presence(data: &[u8]) {
         );
         let blank = |text: &str| text.split_whitespace().collect::<String>();
         assert_eq!(blank(&again.note).len(), blank(&read.note).len());
+    }
+    if let Some(press) = KeyPress::read(data) {
+        let before = UserSettings::default();
+        let after = before.after(&press.wish(&before), &before);
+        let target = [&after.always, &after.busy, &after.no_answer].into_iter().flatten().next();
+        assert!(target.is_none_or(|target| UserSettings::is_target(target)));
+        let written = press.confirmation(&after);
+        let again = xml::read(written.as_bytes()).expect("the SBC's document is read");
+        assert_eq!(xml::child(again.root_element(), "forwardTo").map(xml::text).as_ref(), target);
     }
     if let Some(waiting) = Mwi::read(data) {
         let written = waiting.write("user@example.com");

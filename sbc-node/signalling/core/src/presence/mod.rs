@@ -21,6 +21,7 @@
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
 //! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
+//! | `feature_keys.rs` | the DND and forwarding keys of phones |
 //! | `inbox.rs` | stored messages for users who are offline |
 //! | `list.rs` | subscriptions to several users at once (RFC 4662) |
 //! | `rules.rs`, `authorization.rs` | users' rules on who sees their presence (RFC 5025) |
@@ -30,6 +31,7 @@
 mod authorization;
 mod calls;
 mod dialog_info;
+mod feature_keys;
 mod inbox;
 mod list;
 mod mwi;
@@ -60,6 +62,7 @@ use hashbrown::HashMap;
 
 pub use authorization::RuleChanges;
 pub use dialog_info::{CallPhase, UserCall};
+pub use feature_keys::KeyPress;
 pub use inbox::{Delivery, Envelope};
 pub use list::Member;
 pub use mwi::Mwi;
@@ -141,7 +144,8 @@ pub enum Due {
     FindPhones {
         aor: Box<str>,
     },
-    /// Pass the settings of all watched users to [`Presence::set_do_not_disturb`].
+    /// Pass the settings of all watched users to [`Presence::set_do_not_disturb`] and
+    /// [`Presence::set_settings`].
     ReadSettings,
     /// Send an update to every shard.
     Broadcast(PresenceUpdate),

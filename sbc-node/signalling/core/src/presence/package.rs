@@ -4,7 +4,7 @@
 //! that writes its document.
 
 use super::resource::{Composed, Subject};
-use super::{Presence, dialog_info, mwi, pidf, watcher_info};
+use super::{Presence, dialog_info, feature_keys, mwi, pidf, watcher_info};
 use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -17,6 +17,8 @@ pub enum Package {
     Presence,
     /// MWI: messages in the user's mailbox (RFC 3842).
     Summary,
+    /// The DND and forwarding keys of the user's phones.
+    FeatureKeys,
     /// The watchers of the user's presence (RFC 3857).
     WatcherInfo,
 }
@@ -50,8 +52,13 @@ pub(super) struct Properties {
 
 impl Package {
     /// All packages, in the order of Allow-Events.
-    pub const ALL: &[Package] =
-        &[Package::Dialog, Package::Presence, Package::Summary, Package::WatcherInfo];
+    pub const ALL: &[Package] = &[
+        Package::Dialog,
+        Package::Presence,
+        Package::Summary,
+        Package::FeatureKeys,
+        Package::WatcherInfo,
+    ];
 
     pub(super) fn properties(self) -> Properties {
         match self {
@@ -82,6 +89,15 @@ impl Package {
                 shows_calls: false,
                 pace_ms: 0,
                 write: mwi::document,
+            },
+            Package::FeatureKeys => Properties {
+                event: "as-feature-event",
+                media_type: feature_keys::TYPE,
+                audience: Audience::User,
+                is_for_lists: false,
+                shows_calls: false,
+                pace_ms: 0,
+                write: feature_keys::document,
             },
             Package::WatcherInfo => Properties {
                 event: "presence.winfo",

@@ -16,12 +16,15 @@ use super::publication::Publication;
 use super::view::View;
 use super::watchers::Watcher;
 use super::{Package, Presence};
+use crate::registrar::UserSettings;
 
 /// The state of one user, or of a list.
 #[derive(Debug, Default)]
 pub(super) struct Resource {
     pub(super) registered: bool,
     pub(super) do_not_disturb: bool,
+    /// Up to date only while the user is watched.
+    pub(super) settings: Option<Arc<UserSettings>>,
     pub(super) calls: Calls,
     /// The newest first.
     pub(super) publications: Vec<Publication>,

@@ -14,6 +14,8 @@ pub struct Stats {
     /// Subscriptions taken over from other nodes.
     pub subscriptions_adopted: u64,
     pub notifies: u64,
+    /// Changes by DND and forwarding keys that were unreadable or refused.
+    pub keys_refused: u64,
     /// Documents of devices (gauge).
     pub publications: u64,
     /// Published documents refused: unreadable, too large or too many.

@@ -764,6 +764,7 @@ fn request(cx: &mut Cx<'_>, calls: &mut CallTable, request: InboundRequest) {
     }
     let Some(request) = crate::b2bua::dialog_lookup::wait(cx, calls, request) else { return };
     if request.message.to_tag().is_some() {
+        let Some(request) = served::key_in_dialog(cx, request) else { return };
         return calls.request(cx, request.server, request.flow, request.message);
     }
     let Some(request) = crate::b2bua::user_lookup::wait(cx, request) else { return };

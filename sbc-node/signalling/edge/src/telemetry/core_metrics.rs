@@ -196,6 +196,8 @@ impl CoreStats {
             counter "sbc_presence_subscriptions_adopted" {shard} = presence.subscriptions_adopted;
             /// NOTIFYs about users.
             counter "sbc_presence_notifies" {shard} = presence.notifies;
+            /// Changes by DND and forwarding keys that were unreadable or refused.
+            counter "sbc_presence_keys_refused" {shard} = presence.keys_refused;
             /// Presence documents of devices.
             gauge "sbc_presence_publications" {shard} = presence.publications;
             /// PUBLISHes refused: unreadable, too large, too many or outdated.

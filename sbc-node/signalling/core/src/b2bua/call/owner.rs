@@ -22,7 +22,7 @@ pub(crate) enum Initiation {
     Connect,
     /// A user's settings send its call on.
     Forward,
-    /// A feature code sets such a forwarding.
+    /// A feature code or a phone's key sets such a forwarding.
     ForwardingCode,
     /// The 302 of a phone.
     PhoneRedirect,

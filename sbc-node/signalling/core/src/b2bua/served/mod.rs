@@ -6,6 +6,7 @@
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
 //! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ agents.rs ─▶ the BLF of an agent's key
 //! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
+//! a DND or forwarding key ─▶ feature_keys.rs ─▶ the user's settings ─▶ NOTIFY to all its phones
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
@@ -14,6 +15,7 @@ pub(super) mod blf;
 mod callbacks;
 pub(super) mod charging;
 mod due;
+mod feature_keys;
 mod messages;
 mod mwi;
 mod notify;
@@ -33,6 +35,7 @@ use crate::registrar::Device;
 use crate::sip::Method;
 
 pub(crate) use due::flush;
+pub(crate) use feature_keys::key_in_dialog;
 pub(crate) use notify::event;
 pub(crate) use push::{pushed, wake, wake_for_refresh};
 pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
@@ -75,11 +78,13 @@ fn note_settings(cx: &mut Cx<'_>, aor: &str) {
     if !cx.users.presence.as_ref().is_some_and(|presence| presence.is_watched(aor)) {
         return;
     }
+    let settings = settings_of(cx, aor);
     // The key of an agent is lit like that of a user who does not want to be disturbed.
     let is_on = agents::is_key_lit(cx, aor)
-        .unwrap_or_else(|| settings_of(cx, aor).is_some_and(|settings| settings.do_not_disturb));
+        .unwrap_or_else(|| settings.as_ref().is_some_and(|settings| settings.do_not_disturb));
     if let Some(presence) = &mut cx.users.presence {
         presence.set_do_not_disturb(cx.now, aor, is_on);
+        presence.set_settings(cx.now, aor, settings);
     }
 }
 

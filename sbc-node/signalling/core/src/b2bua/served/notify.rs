@@ -30,7 +30,7 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
         wire::begin_request(cx, hint, dialog, (None, &hop), &method, seq, MAX_FORWARDS)?;
     out.header(HeaderName::Event, &*notify.event)
         .header(HeaderName::SubscriptionState, notify.state.as_str());
-    if notify.content_type.starts_with("multipart/") {
+    if notify.content_type.starts_with("multipart/related") {
         out.header(HeaderName::Require, "eventlist");
     }
     let data = if notify.body.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rand::Rng;
 
-use super::messages;
+use super::{feature_keys, messages};
 use crate::b2bua::call::{PendingRequest, Recipient};
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, Waiter, WaitsFor, users_trunk};
 use crate::b2bua::inbound::originator::Originator;
@@ -13,7 +13,9 @@ use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
 use crate::contract::{Input, Locate, ResolveId};
-use crate::presence::{Ask, Audience, Mwi, Package, PresenceReply, PresenceUpdate, bad_event};
+use crate::presence::{
+    Ask, Audience, KeyPress, Mwi, Package, PresenceReply, PresenceUpdate, bad_event,
+};
 use crate::registrar::Device;
 use crate::routing::{Hop, Plan, RejectCause, Trunk};
 use crate::sip::{HeaderName, Message, Method};
@@ -133,7 +135,7 @@ fn user_of(cx: &Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> Option<Box<
 }
 
 /// Checks that the sender may send this to the user. Returns the sender's address of record.
-fn allowed(
+pub(super) fn allowed(
     cx: &Cx<'_>,
     message: &Message,
     sender: &Sender,
@@ -144,7 +146,13 @@ fn allowed(
         return Ok(own);
     };
     let config_users = &config.users;
-    let is_user = own.as_deref().is_some_and(|own| *config_users.resolve(own) == *aor);
+    // A user that has authenticated is known by the first of its addresses.
+    let addresses = [aor, config_users.main_address(aor)];
+    let is_user = own.as_deref().is_some_and(|own| addresses.contains(&config_users.resolve(own)));
+    // `open-methods` may let anybody subscribe in the user's name, but not forward its calls.
+    if config.policy.auth.is_some() && sender.user.is_none() && KeyPress::is_in(message) {
+        return Err(PresenceReply::new(403, "Not Authenticated"));
+    }
     let audience = match message.method() {
         Some(Method::Subscribe) => Package::of(message).ok_or_else(bad_event)?.audience(),
         Some(Method::Publish) => Audience::UserAndServers,
@@ -193,6 +201,10 @@ pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
     let hint = cx.ids().hints().hash(ask.aor.to_ascii_lowercase().as_bytes());
     let tag: Arc<str> = cx.ids().tag(hint).as_str().into();
     let Some(presence) = &mut cx.users.presence else { return PresenceReply::new(404, "") };
+    let press = match presence.key_press(&ask.message) {
+        Ok(press) => press,
+        Err(answer) => return answer,
+    };
     let answer = match ask.message.method() {
         Some(Method::Subscribe) => {
             let dialog = uas_dialog(&ask.message, &tag, &ask.flow);
@@ -202,6 +214,11 @@ pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
         _ if ask.is_copy => messages::copy_for_sleeping(cx, ask, salt),
         _ => messages::store(cx, ask, salt),
     };
+    if let Some(press) = press
+        && answer.status == 200
+    {
+        feature_keys::carry_out(cx, &ask.aor, &ask.message, &ask.flow, &press);
+    }
     super::note_registration(cx, &ask.aor);
     answer
 }
@@ -214,7 +231,12 @@ pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, answer: &PresenceReply) {
     }
 }
 
-fn respond(cx: &mut Cx<'_>, pending: &PendingRequest, trunk: &Trunk, answer: &PresenceReply) {
+pub(super) fn respond(
+    cx: &mut Cx<'_>,
+    pending: &PendingRequest,
+    trunk: &Trunk,
+    answer: &PresenceReply,
+) {
     let request = &pending.request;
     let hint = cx.ids().hints().of_call_id(request.call_id().unwrap_or("").as_bytes());
     let fresh = cx.ids().tag(hint);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use crate::b2bua::call::{CallAccount, Clearance, Contact, Initiation, Owner, Redirection, Search};
-use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
+use crate::b2bua::env::{Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::{numbers, secure};
@@ -122,18 +122,19 @@ impl Dialer<'_> {
     }
 }
 
-/// Refuses a feature code that forwards calls to a number which a route bars for the dialling
+/// Refuses a feature code or key that forwards calls to a number which a route bars for the dialling
 /// phone. This is checked now, because when a call is forwarded the user may have no phone
 /// registered, and so no trunk whose routes could apply.
 pub(super) fn check_forwarding(
     cx: &mut Cx<'_>,
-    code: &Candidate,
+    by: &Originator,
+    request: &Message,
     user: &UserId,
     to: &str,
 ) -> Result<(), Refuse> {
-    let by = code.originator();
-    let invite = readdressed(cx, &by, &code.request.message, &target_uri(user, to))?;
-    let query = by.query(cx, &invite)?;
+    let invite = readdressed(cx, by, request, &target_uri(user, to))?;
+    // The calls that will be forwarded have neither the Event nor the priority of this request.
+    let query = RouteQuery { event: None, emergency: false, ..by.query(cx, &invite)? };
     // A missing route is a refusal too, if the phones of another trunk may have a route and no
     // script chooses targets.
     let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));

@@ -8,15 +8,16 @@ use super::forward::settings_of;
 use super::invite::{self, Accepted, CallService, NewCall};
 use crate::b2bua::call::{Answered, Leg, Setup};
 use crate::b2bua::env::{Candidate, Cx, Refuse, queue_named, queue_plan, read_key};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::message::{body, wire};
 use crate::contract::Event;
 use crate::dialog::Dialog;
 use crate::media::StreamKind;
 use crate::queues::{Address, AgentChange};
-use crate::registrar::{AgentCode, AgentSwitch, Wish};
+use crate::registrar::{AgentCode, AgentSwitch, UserSettings, Wish};
 use crate::routing::Permit;
 use crate::sdp::{Protocol, Sdp};
-use crate::sip::HeaderName;
+use crate::sip::{HeaderName, Message};
 
 /// A feature code that a user has dialled.
 pub(super) enum Code {
@@ -45,7 +46,9 @@ pub(super) fn carry_out(
 ) -> Option<NewCall> {
     let checked = invite::check(cx, &candidate.request.incoming(), &candidate.sender.trunk, calls);
     let done = checked.and_then(|()| match code {
-        Code::Settings(wish) => change(cx, &candidate, wish),
+        Code::Settings(wish) => {
+            change(cx, &candidate.originator(), &candidate.request.message, wish)
+        }
         Code::Agent(switch, code) => set_agent(cx, &candidate, *switch, code),
     });
     if let Err(refuse) = done {
@@ -103,8 +106,14 @@ fn set_agent(
     Ok(())
 }
 
-fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Refuse> {
-    let user = candidate.sender.owner(&candidate.named).ok_or_else(|| Refuse::new(403, ""))?;
+/// The gate for every change of settings that a phone asks for. `request` has the code or the key.
+pub(crate) fn change(
+    cx: &mut Cx<'_>,
+    by: &Originator,
+    request: &Message,
+    wish: &Wish,
+) -> Result<(), Refuse> {
+    let user = by.user().ok_or_else(|| Refuse::new(403, ""))?;
     let config = cx.env.config.clone();
     let Some(registrar) = &config.registrar else { return Err(Refuse::new(404, "")) };
     let aor = registrar.users.main_address(user.aor());
@@ -112,20 +121,25 @@ fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Ref
         return Err(Refuse::new(484, ""));
     }
     if let Wish::Forward { to: Some(to), .. } = wish
-        && cx.env.routing.table().is_emergency(to)
+        && cx.env.routing.table().is_emergency(to.split('@').next().unwrap_or(to))
     {
         return Err(Refuse::new(403, "Not To An Emergency Number"));
     }
     if let Wish::Forward { to: Some(to), .. } = wish {
-        clearance::check_forwarding(cx, candidate, &user, to)?;
+        clearance::check_forwarding(cx, by, request, user, to)?;
     }
-    let configured = registrar.users.owner(aor).and_then(|user| user.settings.clone());
-    let configured = configured.unwrap_or_default();
-    let settings = settings_of(cx, aor).unwrap_or_default().after(wish, &configured);
+    let settings = settings_after(cx, aor, wish);
     let full = |_| Refuse::new(503, "Too Many Settings");
     registrar.settings.set(aor, Some(settings.clone())).map_err(full)?;
     cx.event(Event::UserSettings { aor: aor.into(), settings: Box::new(settings) });
     Ok(())
+}
+
+/// The settings that a user would have after a change.
+pub(crate) fn settings_after(cx: &Cx<'_>, aor: &str, wish: &Wish) -> UserSettings {
+    let entry = cx.env.config.registrar.as_ref().and_then(|config| config.users.owner(aor));
+    let configured = entry.and_then(|user| user.settings.clone()).unwrap_or_default();
+    settings_of(cx, aor).unwrap_or_default().after(wish, &configured)
 }
 
 impl Setup {

@@ -37,6 +37,7 @@ mod early_media;
 mod emergency_marks;
 mod failover_by_progress;
 mod far_transfers;
+mod feature_keys;
 mod features;
 mod floating;
 mod forking;
