@@ -22,6 +22,7 @@ pub use self::documents::LocalDocuments;
 pub use self::edit::{UsersError, add_shared};
 use self::owners::Absences;
 pub use self::owners::next_record;
+use self::settings::Unstored;
 pub use self::tables::Replacement;
 use crate::assembly::Assembly;
 use crate::component::Component;
@@ -40,6 +41,7 @@ pub struct Users {
     local_documents: Option<Arc<dyn LocalDocuments>>,
     /// Signals each change of the settings in force, which BLF may have to show.
     settings_changed: Arc<Notify>,
+    unstored: Arc<Unstored>,
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
@@ -50,13 +52,17 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         absences: Absences::default(),
         local_documents: node.find(),
         settings_changed: Arc::default(),
+        unstored: Arc::default(),
     });
+    let unstored = Arc::clone(&users.unstored);
     let (changed, changes) = mpsc::channel(SETTINGS_MAX);
     node.spawn("user settings", users.follow_settings(changes));
     node.on_event(move |event| {
         let Event::UserSettings { aor, settings } = event else { return };
-        tracing::info!(user = %aor, "a user has changed its settings by a code");
+        tracing::info!(user = %aor, "a user has changed its settings by a code or a key");
+        unstored.add(aor);
         if let Err(error) = changed.try_send((aor.clone(), settings.clone())) {
+            unstored.remove(aor, || ());
             tracing::warn!(%error, "settings of a user are lost at the next restart");
         }
     });
@@ -67,7 +73,11 @@ impl Component for Users {
     fn start(self: Arc<Self>) {
         tokio::spawn(supervised("settings for BLF", Arc::clone(&self).announce_settings()));
         let Some(cluster) = self.cluster.clone() else { return };
-        settings::follow_shared_settings(&cluster, Arc::clone(&self.settings_changed));
+        settings::follow_shared_settings(
+            &cluster,
+            Arc::clone(&self.unstored),
+            Arc::clone(&self.settings_changed),
+        );
         let owners = Arc::clone(&self).follow_owners(Arc::clone(&cluster));
         tokio::spawn(supervised("owners of addresses", owners));
         tokio::spawn(supervised("users", self.follow_shared(cluster)));

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
+use parking_lot::Mutex;
 use sbc_cluster::Command;
 use sbc_core::contract::{Input, RegistrarConfig};
 use sbc_core::presence::PresenceUpdate;
@@ -23,6 +24,37 @@ const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(250);
 
 /// The settings that a user has changed, with its address of record.
 type ChangedByUser = (Box<str>, Box<UserSettings>);
+
+/// The number of each user's changes that are in force on this node, and wait to be stored. A phone sends
+/// several keys in a row, and the stored result of one must not undo the next.
+#[derive(Debug, Default)]
+pub(super) struct Unstored(Mutex<HashMap<Box<str>, usize>>);
+
+impl Unstored {
+    pub(super) fn add(&self, aor: &str) {
+        *self.0.lock().entry(aor.into()).or_default() += 1;
+    }
+
+    /// Ends the wait of one change. After the user's last one it calls `catch_up`, before anything else is
+    /// applied.
+    pub(super) fn remove(&self, aor: &str, catch_up: impl FnOnce()) {
+        let mut waiting = self.0.lock();
+        let Some(count) = waiting.get_mut(aor) else { return };
+        *count -= 1;
+        if *count == 0 {
+            waiting.remove(aor);
+            catch_up();
+        }
+    }
+
+    /// Calls `apply`, unless a change of the user waits.
+    fn unless_waiting(&self, aor: &str, apply: impl FnOnce()) {
+        let waiting = self.0.lock();
+        if !waiting.contains_key(aor) {
+            apply();
+        }
+    }
+}
 
 impl Users {
     /// The address of record of a user, and its call settings. `user` is a name, a number or an
@@ -105,7 +137,10 @@ impl Users {
             Some((name, domain)) => (name.to_owned(), domain.to_owned()),
             None => (key.to_owned(), source.realm.clone().unwrap_or_default()),
         };
-        self.edit_file(Edit::Settings(name, realm, settings)).await?;
+        self.edit_file(Edit::Settings(name, realm, settings.clone())).await?;
+        if registrar.settings.get(aor).is_some_and(|later| *later != settings) {
+            return Ok(());
+        }
         // From now on the settings in the file apply, which an operator may edit.
         registrar.settings.set(aor, None)?;
         self.settings_changed.notify_one();
@@ -140,40 +175,57 @@ impl Users {
         }
     }
 
-    /// Stores the settings that users change by feature codes.
+    /// Stores the settings that users change by feature codes and keys.
     pub(super) async fn follow_settings(
         self: Arc<Self>,
         mut changes: mpsc::Receiver<ChangedByUser>,
     ) {
         while let Some((aor, settings)) = changes.recv().await {
             self.settings_changed.notify_one();
-            if let Err(error) = self.keep_settings(&aor, *settings).await {
+            let kept = self.keep_settings(&aor, *settings).await;
+            if let Err(error) = &kept {
                 tracing::warn!(user = %aor, %error, "settings of a user are lost at the next restart");
             }
+            self.unstored.remove(&aor, || {
+                // Another node may have written later, while its change was not applied here.
+                let Some(cluster) = self.cluster.as_ref().filter(|_| kept.is_ok()) else { return };
+                if let Some(value) = cluster.items.get(&stored::settings_key(&aor)) {
+                    set(&sbc_config::changed_settings(), &aor, Some(&value));
+                    self.settings_changed.notify_one();
+                }
+            });
         }
     }
 }
 
 /// Applies the settings that users change at any node of the cluster. A node without a registrar
 /// follows them too, because a later configuration may bring one.
-pub(super) fn follow_shared_settings(cluster: &Replication, changed: Arc<Notify>) {
+pub(super) fn follow_shared_settings(
+    cluster: &Replication,
+    unstored: Arc<Unstored>,
+    changed: Arc<Notify>,
+) {
     let settings = sbc_config::changed_settings();
     cluster.items.on_change(stored::SETTINGS, move |change| {
-        apply(&settings, change);
+        apply(&settings, &unstored, change);
         changed.notify_one();
     });
 }
 
-fn apply(settings: &ChangedSettings, change: ItemChange) {
+fn set(settings: &ChangedSettings, aor: &str, value: Option<&[u8]>) {
+    if let Err(error) = settings.set(aor, value.and_then(stored::settings_in)) {
+        tracing::error!(user = aor, %error, "settings of a user are not applied");
+    }
+}
+
+fn apply(settings: &ChangedSettings, unstored: &Unstored, change: ItemChange) {
     let of = |name: &[u8]| {
         let aor = name.strip_prefix(stored::SETTINGS)?;
         Some(String::from_utf8_lossy(aor).into_owned())
     };
     let set = |name: &[u8], value: Option<&[u8]>| {
         let Some(aor) = of(name) else { return };
-        if let Err(error) = settings.set(&aor, value.and_then(stored::settings_in)) {
-            tracing::error!(user = aor, %error, "settings of a user are not applied");
-        }
+        unstored.unless_waiting(&aor, || set(settings, &aor, value));
     };
     match change {
         ItemChange::Put { name, value } => set(&name.0, Some(&value)),
@@ -185,5 +237,37 @@ fn apply(settings: &ChangedSettings, change: ItemChange) {
             }
             items.iter().for_each(|(name, value)| set(&name.0, Some(value)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sbc_cluster::ItemKey;
+
+    use super::*;
+
+    #[test]
+    fn the_stored_result_of_one_key_does_not_undo_the_next() {
+        let aor = "bob@example.com";
+        let (table, unstored) = (ChangedSettings::new(1_000), Unstored::default());
+        let first = UserSettings { do_not_disturb: true, ..UserSettings::default() };
+        let second = UserSettings { busy: Some("1".into()), ..first.clone() };
+        for settings in [&first, &second] {
+            table.set(aor, Some(settings.clone())).unwrap();
+            unstored.add(aor);
+        }
+        let first_is_stored = || {
+            let name = ItemKey(stored::settings_key(aor).into());
+            let value = stored::settings_out(&first).to_vec().into();
+            apply(&table, &unstored, ItemChange::Put { name, value });
+            table.get(aor).map(Arc::unwrap_or_clone)
+        };
+        assert_eq!(first_is_stored().as_ref(), Some(&second));
+        unstored.remove(aor, || panic!("a change still waits"));
+        assert_eq!(first_is_stored().as_ref(), Some(&second));
+        let mut has_caught_up = false;
+        unstored.remove(aor, || has_caught_up = true);
+        assert!(has_caught_up);
+        assert_eq!(first_is_stored().as_ref(), Some(&first));
     }
 }
