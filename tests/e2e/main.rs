@@ -46,6 +46,7 @@ mod members;
 mod moves;
 mod office;
 mod one;
+mod own_state;
 mod phones;
 mod pods;
 mod policy;

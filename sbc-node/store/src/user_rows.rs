@@ -146,6 +146,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
             Package::Presence => wire::Package::Presence,
             Package::Summary => wire::Package::Summary,
             Package::FeatureKeys => wire::Package::FeatureKeys,
+            Package::Reg => wire::Package::Reg,
             Package::WatcherInfo => wire::Package::WatcherInfo,
         }
         .into(),
@@ -172,6 +173,7 @@ fn watcher_in(
         Ok(wire::Package::Presence) => Package::Presence,
         Ok(wire::Package::Summary) => Package::Summary,
         Ok(wire::Package::FeatureKeys) => Package::FeatureKeys,
+        Ok(wire::Package::Reg) => Package::Reg,
         Ok(wire::Package::WatcherInfo) => Package::WatcherInfo,
         Err(_) => return Err(RecordError::Bad("package")),
     };
@@ -342,6 +344,20 @@ mod tests {
             lifetime_s: 600,
             until_ms: 1_060_000,
         }
+    }
+
+    #[test]
+    fn every_package_comes_back_and_an_unknown_one_is_not_misread() {
+        let names = names();
+        for &package in Package::ALL {
+            let held = HeldWatcher { package, ..watcher() };
+            assert_eq!(
+                watcher_in(watcher_out(&held, &names), held.until_ms, &names).ok(),
+                Some(held)
+            );
+        }
+        let later = wire::WatcherState { package: 99, ..watcher_out(&watcher(), &names) };
+        assert!(matches!(watcher_in(later, 0, &names), Err(RecordError::Bad("package"))));
     }
 
     #[test]

@@ -17,8 +17,9 @@ use super::value::{Span, yes};
 /// `[presence]`
 ///
 /// The services that the SBC itself provides to the users of its registrar, instead of a PBX behind
-/// it: BLF (`dialog`), presence, MWI, and messages to users who are offline. Without the section,
-/// such requests are routed like others. See [office.md](office.md).
+/// it: BLF (`dialog`), presence, MWI, DND and forwarding keys, the `reg` event, and messages to users
+/// who are offline. Without the section, such requests are routed like others.
+/// See [office.md](office.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Presence {

@@ -250,11 +250,11 @@ impl Presence {
             None => followers.push(Follower { shard, list, member, package, version: 0, until }),
         }
         self.expires_at(until, &aor);
-        self.notify_followers(&aor, package);
+        self.notify_followers(now, &aor, package);
     }
 
     /// Sends the document about a user to the lists that follow it.
-    pub(super) fn notify_followers(&mut self, aor: &str, package: Package) {
+    pub(super) fn notify_followers(&mut self, now: Instant, aor: &str, package: Package) {
         let Some(resource) = self.resources.get_mut(aor) else { return };
         for follower in resource.followers.iter_mut().filter(|it| it.package == package) {
             follower.version += 1;
@@ -263,7 +263,7 @@ impl Presence {
         for follower in resource.followers.iter().filter(|it| it.package == package) {
             let view = View::of_member(&follower.member, &self.outside);
             let member = (*follower.member).into();
-            let subject = Subject { resource, view, version: follower.version, watcher: None };
+            let subject = Subject { resource, view, version: follower.version, now, watcher: None };
             let document = (package.properties().write)(self, &subject).body;
             self.due.push_back(Due::SendUpdateToShard {
                 shard: follower.shard,

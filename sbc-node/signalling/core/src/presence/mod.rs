@@ -22,6 +22,7 @@
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
 //! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
 //! | `feature_keys.rs` | the DND and forwarding keys of phones |
+//! | `reginfo.rs` | the registered contacts of a user (RFC 3680) |
 //! | `inbox.rs` | stored messages for users who are offline |
 //! | `list.rs` | subscriptions to several users at once (RFC 4662) |
 //! | `rules.rs`, `authorization.rs` | users' rules on who sees their presence (RFC 5025) |
@@ -41,6 +42,7 @@ mod packed_dialog;
 mod pidf;
 mod policy;
 mod publication;
+mod reginfo;
 mod replicated;
 mod resource;
 mod roaming;
@@ -70,6 +72,7 @@ pub use notifier::{Notify, NotifyResult, WatcherKey};
 pub use package::{Audience, Package};
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
+pub use reginfo::ContactEnd;
 pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Written};
 pub use roaming::Whereabouts;
 pub use stats::Stats;
@@ -80,6 +83,7 @@ use crate::net::Flow;
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::timer::TimerWheel;
 use authorization::Rulebook;
+use reginfo::Contacts;
 use resource::Resource;
 use rules::Identity;
 use view::Outside;
@@ -216,6 +220,8 @@ pub struct Presence {
     outside: Outside,
     /// Boxed, because up to half of the table's slots are empty.
     resources: HashMap<Arc<str>, Box<Resource>>,
+    /// The contacts of the users that have a watcher of them.
+    contacts: HashMap<Arc<str>, Contacts>,
     watchers: Watchers,
     rulebook: Rulebook,
     /// The watchers of the presence of each list, on whichever shard it is.
@@ -254,6 +260,7 @@ impl Presence {
             clock: (now, unix_ms),
             shard,
             resources: HashMap::new(),
+            contacts: HashMap::new(),
             watchers: Watchers::new(policy.subscriptions_max),
             rulebook: Rulebook::default(),
             list_watchers: HashMap::new(),
@@ -293,7 +300,10 @@ impl Presence {
 
     /// Whether nothing is left to do.
     pub fn is_idle(&self) -> bool {
-        self.watchers.is_empty() && self.resources.is_empty() && self.due.is_empty()
+        self.watchers.is_empty()
+            && self.resources.is_empty()
+            && self.contacts.is_empty()
+            && self.due.is_empty()
     }
 
     pub fn poll(&mut self) -> Option<Due> {
@@ -360,6 +370,7 @@ impl Presence {
         let watchers = resource.watchers.clone();
         let aor = self.name_of(aor);
         self.drop_publications(&aor);
+        self.reject_contacts(now, &aor);
         for index in watchers {
             self.revoke(now, index, EndReason::NoResource);
         }
@@ -422,6 +433,7 @@ impl Presence {
         self.expire_messages(now, aor);
         self.expire_calls(now, aor);
         self.expire_mailbox(now, aor);
+        self.review_contacts(now, aor);
         if let Some(resource) = self.resources.get_mut(&**aor) {
             resource.followers.retain(|follower| follower.until > now);
         }

@@ -100,7 +100,7 @@ impl Presence {
         if watcher.reachability == Reachability::Lost {
             return;
         }
-        let composed = self.watchers.get(index).and_then(|watcher| self.compose(watcher));
+        let composed = self.watchers.get(index).and_then(|watcher| self.compose(now, watcher));
         let Some(mut composed) = composed else { return };
         let now_ms = self.unix_ms(now);
         let Some(watcher) = self.watchers.get_mut(index) else { return };
@@ -141,14 +141,15 @@ impl Presence {
     }
 
     /// The document for a watcher; `None` if it has the present state.
-    fn compose(&self, watcher: &Watcher) -> Option<Composed> {
+    fn compose(&self, now: Instant, watcher: &Watcher) -> Option<Composed> {
         let resource = self.resources.get(&*watcher.aor)?;
         let notified = watcher.known_state();
         if resource.is_list() {
             return resource.list(self, watcher, notified);
         }
         let view = View::of_subscription(&watcher.aor, watcher.dialog.local(), &self.outside);
-        let subject = Subject { resource, view, version: watcher.version, watcher: Some(watcher) };
+        let subject =
+            Subject { resource, view, version: watcher.version, now, watcher: Some(watcher) };
         let composed = (watcher.package.properties().write)(self, &subject);
         let composed = self.apply_rules(watcher, &subject.view.name, composed);
         (notified != Some(&composed.notified)).then_some(composed)

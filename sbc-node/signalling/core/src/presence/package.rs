@@ -4,7 +4,7 @@
 //! that writes its document.
 
 use super::resource::{Composed, Subject};
-use super::{Presence, dialog_info, feature_keys, mwi, pidf, watcher_info};
+use super::{Presence, dialog_info, feature_keys, mwi, pidf, reginfo, watcher_info};
 use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -19,6 +19,8 @@ pub enum Package {
     Summary,
     /// The DND and forwarding keys of the user's phones.
     FeatureKeys,
+    /// The registered contacts of a user (RFC 3680).
+    Reg,
     /// The watchers of the user's presence (RFC 3857).
     WatcherInfo,
 }
@@ -57,6 +59,7 @@ impl Package {
         Package::Presence,
         Package::Summary,
         Package::FeatureKeys,
+        Package::Reg,
         Package::WatcherInfo,
     ];
 
@@ -98,6 +101,16 @@ impl Package {
                 shows_calls: false,
                 pace_ms: 0,
                 write: feature_keys::document,
+            },
+            Package::Reg => Properties {
+                event: "reg",
+                media_type: reginfo::TYPE,
+                // Contacts show private addresses.
+                audience: Audience::UserAndServers,
+                is_for_lists: false,
+                shows_calls: false,
+                pace_ms: 1_000,
+                write: reginfo::document,
             },
             Package::WatcherInfo => Properties {
                 event: "presence.winfo",

@@ -80,6 +80,7 @@ pub(super) struct Subject<'a> {
     pub(super) resource: &'a Resource,
     pub(super) view: View<'a>,
     pub(super) version: u32,
+    pub(super) now: Instant,
     /// `None` if the document is for a list.
     pub(super) watcher: Option<&'a Watcher>,
 }
@@ -139,7 +140,7 @@ impl Presence {
             }
         }
         if has_followers {
-            self.notify_followers(aor, package);
+            self.notify_followers(now, aor, package);
         }
     }
 

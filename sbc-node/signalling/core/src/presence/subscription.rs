@@ -275,6 +275,9 @@ impl Presence {
             self.share_calls(&gone.aor);
         }
         self.note_watcher(&gone.aor, gone.package);
+        if gone.package == Package::Reg {
+            self.contacts_unwatched(&gone.aor);
+        }
         self.tidy(&gone.aor);
     }
 }

@@ -166,6 +166,9 @@ pub(super) fn made(
     if let Some(arrival) = &answer.arrival {
         served::phone_arrived(cx, arrival);
     }
+    if answer.status == 200 {
+        served::contacts::registered(cx, message);
+    }
     data
 }
 
@@ -216,6 +219,7 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
             registrar.note_flow(cx.now, &state.aor, &held.record.flow());
         }
     }
+    served::contacts::adopted(cx, state);
     served::note_registration(cx, &state.aor);
     served::agents::bindings_changed(cx, &state.aor);
     if served::awaits_phones(cx) {
@@ -288,6 +292,7 @@ pub(super) fn flush(cx: &mut Cx<'_>, stun: &mut StunPings) {
                 }
             }
             Due::Changed(changed) => {
+                served::contacts::changed(cx, &changed);
                 served::note_registration(cx, &changed.aor);
                 served::agents::bindings_changed(cx, &changed.aor);
                 cx.env.out.push_back(Output::Event(Event::Registration(changed)));

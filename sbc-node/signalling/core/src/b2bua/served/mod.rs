@@ -7,6 +7,7 @@
 //! a call changes ─▶ queues.rs ─ report ─▶ the dispatcher of queues ─ sign ─▶ agents.rs ─▶ the BLF of an agent's key
 //! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
 //! a DND or forwarding key ─▶ feature_keys.rs ─▶ the user's settings ─▶ NOTIFY to all its phones
+//! contacts change ─▶ contacts.rs ─▶ NOTIFY of the `reg` event
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
@@ -14,6 +15,7 @@ pub(crate) mod agents;
 pub(super) mod blf;
 mod callbacks;
 pub(super) mod charging;
+pub(crate) mod contacts;
 mod due;
 mod feature_keys;
 mod messages;
@@ -71,6 +73,7 @@ pub(crate) fn note_registration(cx: &mut Cx<'_>, aor: &str) {
     };
     let found = registrar.locate_aor(cx.now, aor, &Method::Other("".into()), &Device::Any);
     presence.registered(cx.now, aor, !found.is_empty());
+    contacts::begin(cx, aor);
     note_settings(cx, aor);
 }
 

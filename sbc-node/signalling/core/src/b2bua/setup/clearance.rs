@@ -133,8 +133,8 @@ pub(super) fn check_forwarding(
     to: &str,
 ) -> Result<(), Refuse> {
     let invite = readdressed(cx, by, request, &target_uri(user, to))?;
-    // The calls that will be forwarded have neither the Event nor the priority of this request.
-    let query = RouteQuery { event: None, emergency: false, ..by.query(cx, &invite)? };
+    // The calls that will be forwarded have no Event, so a route for a key's package is not theirs.
+    let query = RouteQuery { event: None, ..by.query(cx, &invite)? };
     // A missing route is a refusal too, if the phones of another trunk may have a route and no
     // script chooses targets.
     let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));

@@ -224,7 +224,7 @@ fn a_phone_that_repeats_its_state_changes_nothing_and_wakes_no_other() {
 #[test]
 fn a_refused_key_is_followed_by_the_state_in_force() {
     let mut settings = office(Policy::default());
-    settings.emergency = vec!["112".into()];
+    settings.admission.emergency = vec!["112".into()];
     settings.routes.insert(0, route(prefixes(&["+1900"]), RouteTarget::Reject(403)));
     // This route takes the SUBSCRIBE, but would not take the forwarded calls.
     let named = RouteMatch { events: vec!["as-feature-event".into()], ..RouteMatch::default() };
@@ -235,7 +235,7 @@ fn a_refused_key_is_followed_by_the_state_in_force() {
     Keys::subscribed(&mut w, Who::C);
     let numbers = ["112", "sip:112@example.com", "+1900555", "1 2", ""];
     for number in numbers {
-        let key = format!("Priority: emergency\n{}", forward("forwardImmediate", true, number, ""));
+        let key = forward("forwardImmediate", true, number, "");
         has(&first.press(&mut w, &key), &["<forwardTo>carol<"]);
     }
     w.nothing(Who::C);

@@ -85,6 +85,7 @@ mod recording_moves;
 mod redirect_server;
 mod redirects;
 mod refuse;
+mod reg_event;
 mod reliable;
 mod removed_users;
 mod retries;

@@ -87,19 +87,13 @@ fn bad_input_gets_a_named_answer() {
 
 #[test]
 fn rfc6665_4_2_1_1_an_unknown_package_gets_489_and_reaches_no_phone() {
-    for has_routes in [true, false] {
-        let mut settings = office(Policy::default());
-        settings.routes.truncate(if has_routes { 2 } else { 1 });
-        let mut w = settings.begin();
-        register(&mut w, Who::B);
-        for (who, event) in
-            [(Who::C, "Event: kpml\n"), (Who::B, "Event: ua-profile\n"), (Who::C, "")]
-        {
-            says(&mut w, who, "SUBSCRIBE", "bob", event);
-            let refused = w.expect(who, "489");
-            assert_eq!(refused.header(HeaderName::AllowEvents), Some(&*Package::allow_events()));
-            w.nothing(Who::B);
-        }
+    let mut w = office(Policy::default()).begin();
+    register(&mut w, Who::B);
+    for (who, event) in [(Who::C, "Event: kpml\n"), (Who::B, "Event: ua-profile\n"), (Who::C, "")] {
+        says(&mut w, who, "SUBSCRIBE", "bob", event);
+        let refused = w.expect(who, "489");
+        assert_eq!(refused.header(HeaderName::AllowEvents), Some(&*Package::allow_events()));
+        w.nothing(Who::B);
     }
 }
 

@@ -1,0 +1,243 @@
+//! The contacts of a user as a document: the `reg` event, `application/reginfo+xml` (RFC 3680).
+//!
+//! The registrar of the same shard has the bindings. A copy is kept here only while somebody watches them,
+//! and is not replicated. Every document has the full state.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::resource::{Composed, Subject, fingerprint};
+use super::watchers::Watcher;
+use super::{Package, Presence, xml};
+use crate::registrar::{Contact, contact_key, without_push_params};
+
+pub(super) const TYPE: &str = "application/reginfo+xml";
+
+/// Contacts that have ended are kept this long and up to this number, for a NOTIFY that is delayed.
+const ENDED_FOR: Duration = Duration::from_secs(120);
+const ENDED_MAX: usize = 64;
+/// The registrar counts whole seconds, so two readings of one expiry differ by less than this.
+const ROUNDING: Duration = Duration::from_secs(2);
+/// A server learns of a refresh this long before the expiry that it knows.
+const RENEWED_AHEAD: Duration = Duration::from_secs(5);
+
+/// The event that has ended a contact (RFC 3680 §4.7.1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContactEnd {
+    Expired,
+    /// A REGISTER has removed or replaced it.
+    Unregistered,
+    /// It cannot be reached any more, and its phone should register again.
+    Deactivated,
+    /// An operator has removed it, or its user.
+    Rejected,
+}
+
+impl ContactEnd {
+    fn as_str(self) -> &'static str {
+        match self {
+            ContactEnd::Expired => "expired",
+            ContactEnd::Unregistered => "unregistered",
+            ContactEnd::Deactivated => "deactivated",
+            ContactEnd::Rejected => "rejected",
+        }
+    }
+}
+
+/// The contacts of one watched user.
+#[derive(Debug, Default)]
+pub(super) struct Contacts {
+    /// In the order of their keys.
+    active: Vec<Active>,
+    /// The oldest first.
+    ended: Vec<Ended>,
+}
+
+#[derive(Debug)]
+struct Active {
+    /// See [`contact_key`]. It is the same on every node.
+    key: u64,
+    /// Without push parameters.
+    uri: Box<str>,
+    /// Thousandths.
+    q: u16,
+    until: Instant,
+    /// The earliest expiry that a watcher may know.
+    known_until: Instant,
+    /// Counts the moves of `known_until` to a later time, each of which is news for a server.
+    renewals: u32,
+    is_refreshed: bool,
+}
+
+#[derive(Debug)]
+struct Ended {
+    key: u64,
+    uri: Box<str>,
+    cause: ContactEnd,
+    at: Instant,
+}
+
+impl Contacts {
+    /// Takes the present contacts. `cause` tells by its key why another one has ended.
+    fn update(&mut self, now: Instant, present: &[Contact], cause: impl Fn(u64) -> ContactEnd) {
+        let mut before = std::mem::take(&mut self.active);
+        for contact in present {
+            let key = contact_key(&contact.uri);
+            let until = now + Duration::from_secs(contact.expires_s.into());
+            let known = before.iter().position(|it| it.key == key).map(|at| before.remove(at));
+            self.active.push(Active {
+                key,
+                uri: without_push_params(&contact.uri).into(),
+                q: contact.q,
+                until,
+                known_until: known.as_ref().map_or(until, |it| it.known_until.min(until)),
+                renewals: known.as_ref().map_or(0, |it| it.renewals),
+                is_refreshed: known
+                    .is_some_and(|it| it.is_refreshed || until > it.until + ROUNDING),
+            });
+        }
+        self.active.sort_by_key(|contact| contact.key);
+        for Active { key, uri, until, .. } in before {
+            let cause = if until <= now + ROUNDING { ContactEnd::Expired } else { cause(key) };
+            self.ended.push(Ended { key, uri, cause, at: now });
+        }
+        let is_back = |key| self.active.iter().any(|contact| contact.key == key);
+        self.ended.retain(|it| it.at + ENDED_FOR > now && !is_back(it.key));
+        self.ended.drain(..self.ended.len().saturating_sub(ENDED_MAX));
+    }
+}
+
+/// The `id` of a contact in documents.
+fn id_of(key: u64) -> Arc<str> {
+    format!("{key:016x}").into()
+}
+
+/// Whether a watcher has yet to learn that a contact has ended.
+fn is_news(presence: &Presence, watcher: &Watcher, ended: &Ended) -> bool {
+    match watcher.known_state() {
+        Some(known) => known.iter().any(|(id, _)| *id == id_of(ended.key)),
+        // It may know the contact from before a refresh, or from another node.
+        None => watcher.version > 0 && presence.unix_ms(ended.at) > watcher.sent_ms,
+    }
+}
+
+pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
+    let Subject { view, version, watcher, now, .. } = subject;
+    let contacts = watcher.and_then(|watcher| presence.contacts.get(&watcher.aor));
+    let active = contacts.map_or(&[][..], |it| &it.active);
+    let mut ended: Vec<&Ended> = contacts.iter().flat_map(|it| &it.ended).collect();
+    ended
+        .retain(|it| it.at + ENDED_FOR > *now && watcher.is_some_and(|w| is_news(presence, w, it)));
+    // RFC 3680 §4.7.1: the return from `terminated` to `init` is not reported.
+    let state = match (active.is_empty(), version) {
+        (false, _) => "active",
+        (true, 0) => "init",
+        (true, 1..) => "terminated",
+    };
+    let mut out = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
+    out.push_str("<reginfo xmlns=\"urn:ietf:params:xml:ns:reginfo\"");
+    xml::attribute(&mut out, "version", &version.to_string());
+    xml::attribute(&mut out, "state", "full");
+    out.push_str(">\n<registration");
+    xml::attribute(&mut out, "aor", &view.entity);
+    xml::attribute(&mut out, "id", &id_of(contact_key(&view.entity)));
+    xml::attribute(&mut out, "state", state);
+    out.push_str(">\n");
+    // Ended ones come first: a contact with a new push token has the URI of its former self.
+    for Ended { key, uri, cause, .. } in ended {
+        // Kamailio skips a contact without `expires`.
+        let attributes = [("state", "terminated"), ("event", cause.as_str()), ("expires", "0")];
+        push_contact(&mut out, *key, uri, &attributes);
+    }
+    for Active { key, uri, q, until, is_refreshed, .. } in active {
+        let event = if *is_refreshed { "refreshed" } else { "registered" };
+        let expires = until.saturating_duration_since(*now).as_secs().max(1).to_string();
+        let q = format!("{}.{:03}", q / 1_000, q % 1_000);
+        let attributes = [("state", "active"), ("event", event), ("expires", &expires), ("q", &q)];
+        push_contact(&mut out, *key, uri, &attributes);
+    }
+    out.push_str("</registration>\n</reginfo>\n");
+    // A phone refreshes its contact itself. A server drops one at the expiry that it was told.
+    let is_server = watcher.is_some_and(|watcher| watcher.dialog.subscriber().is_none());
+    let print = |it: &Active| fingerprint((it.q, is_server.then_some(it.renewals)));
+    Composed::new(TYPE, out, active.iter().map(|it| (id_of(it.key), print(it))).collect())
+}
+
+fn push_contact(out: &mut String, key: u64, uri: &str, attributes: &[(&str, &str)]) {
+    out.push_str("<contact");
+    xml::attribute(out, "id", &id_of(key));
+    for (name, value) in attributes {
+        xml::attribute(out, name, value);
+    }
+    out.push('>');
+    xml::element(out, "uri", uri);
+    out.push_str("</contact>\n");
+}
+
+impl Presence {
+    /// Whether the contacts of any user are watched.
+    pub fn has_contacts(&self) -> bool {
+        !self.contacts.is_empty()
+    }
+
+    /// Whether [`Presence::set_contacts`] has to follow each change of a user's contacts.
+    pub fn watches_contacts(&self, aor: &str) -> bool {
+        let watchers = self.resources.get(aor).map_or(&[][..], |resource| &resource.watchers);
+        watchers.iter().any(|at| self.watchers.get(*at).is_some_and(|w| w.package == Package::Reg))
+    }
+
+    /// Whether the first watcher of a user's contacts waits for [`Presence::set_contacts`].
+    pub fn lacks_contacts(&self, aor: &str) -> bool {
+        self.watches_contacts(aor) && !self.contacts.contains_key(aor)
+    }
+
+    /// Takes the present contacts of a watched user. `cause` tells by its [`contact_key`] why another one has
+    /// ended.
+    pub fn set_contacts(
+        &mut self,
+        now: Instant,
+        aor: &str,
+        present: &[Contact],
+        cause: impl Fn(u64) -> ContactEnd,
+    ) {
+        let aor = self.name_of(aor);
+        self.contacts.entry(aor.clone()).or_default().update(now, present, cause);
+        self.review_contacts(now, &aor);
+    }
+
+    /// Ends the contacts of a removed user, for the last NOTIFY of their watchers.
+    pub(super) fn reject_contacts(&mut self, now: Instant, aor: &str) {
+        if let Some(contacts) = self.contacts.get_mut(aor) {
+            contacts.update(now, &[], |_| ContactEnd::Rejected);
+        }
+    }
+
+    /// Notifies the watchers of a user's contacts of what is due, or forgets contacts that have no watcher.
+    pub(super) fn review_contacts(&mut self, now: Instant, aor: &Arc<str>) {
+        if !self.watches_contacts(aor) {
+            self.contacts.remove(aor);
+            return;
+        }
+        let Some(contacts) = self.contacts.get_mut(aor) else { return };
+        for contact in contacts.active.iter_mut().filter(|it| it.until > it.known_until + ROUNDING)
+        {
+            match contact.known_until.checked_sub(RENEWED_AHEAD) {
+                Some(at) if at > now => {
+                    self.expiries.insert((at, aor.clone()));
+                }
+                Some(_) | None => {
+                    contact.known_until = contact.until;
+                    contact.renewals = contact.renewals.wrapping_add(1);
+                }
+            }
+        }
+        self.changed(now, aor, Package::Reg);
+    }
+
+    /// A watcher of contacts is gone. They stay until the next tick, because a subscription that moves between
+    /// nodes is removed and added again.
+    pub(super) fn contacts_unwatched(&mut self, aor: &Arc<str>) {
+        let (past, _) = self.clock;
+        self.expires_at(past, aor);
+    }
+}
