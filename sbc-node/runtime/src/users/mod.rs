@@ -29,7 +29,7 @@ use crate::component::Component;
 use crate::in_force::InForce;
 use crate::replication::Replication;
 
-/// Settings of users that may wait to be stored.
+/// Users whose settings may wait to be stored.
 const SETTINGS_MAX: usize = 1_024;
 
 /// Edits users and their settings, and follows those of the cluster.
@@ -55,16 +55,20 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         unstored: Arc::default(),
     });
     let unstored = Arc::clone(&users.unstored);
+    let settings_changed = Arc::clone(&users.settings_changed);
     let (changed, changes) = mpsc::channel(SETTINGS_MAX);
     node.spawn("user settings", users.follow_settings(changes));
     node.on_event(move |event| {
         let Event::UserSettings { aor, settings } = event else { return };
         tracing::info!(user = %aor, "a user has changed its settings by a code or a key");
-        unstored.add(aor);
-        if let Err(error) = changed.try_send((aor.clone(), settings.clone())) {
-            unstored.remove(aor, || ());
-            tracing::warn!(%error, "settings of a user are lost at the next restart");
-        }
+        settings_changed.notify_one();
+        unstored.add(aor, (**settings).clone(), || {
+            let sent = changed.try_send(aor.clone());
+            if let Err(error) = &sent {
+                tracing::warn!(%error, "settings of a user are lost at the next restart");
+            }
+            sent.is_ok()
+        });
     });
     Ok(())
 }

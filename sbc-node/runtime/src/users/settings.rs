@@ -22,32 +22,42 @@ use crate::replication::Replication;
 /// The pause after the shards were asked to read the settings, so that an import causes few rounds.
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(250);
 
-/// The settings that a user has changed, with its address of record.
-type ChangedByUser = (Box<str>, Box<UserSettings>);
-
-/// The number of each user's changes that are in force on this node, and wait to be stored. A phone sends
-/// several keys in a row, and the stored result of one must not undo the next.
+/// The users whose changes by phone are in force on this node, and not stored yet. Each has the settings
+/// that are to be written next, or `None` while its last ones are being written.
+///
+/// A phone sends several keys in a row. They make one write, and the stored result of one does not undo
+/// the next.
 #[derive(Debug, Default)]
-pub(super) struct Unstored(Mutex<HashMap<Box<str>, usize>>);
+pub(super) struct Unstored(Mutex<HashMap<Box<str>, Option<UserSettings>>>);
 
 impl Unstored {
-    pub(super) fn add(&self, aor: &str) {
-        *self.0.lock().entry(aor.into()).or_default() += 1;
+    /// Notes a change. `enqueue` is called unless the user has a place in the queue of writes, and returns
+    /// whether it has got one.
+    pub(super) fn add(&self, aor: &str, settings: UserSettings, enqueue: impl FnOnce() -> bool) {
+        let mut waiting = self.0.lock();
+        if waiting.get(aor).is_some_and(Option::is_some) || enqueue() {
+            waiting.insert(aor.into(), Some(settings));
+        }
     }
 
-    /// Ends the wait of one change. After the user's last one it calls `catch_up`, before anything else is
-    /// applied.
-    pub(super) fn remove(&self, aor: &str, catch_up: impl FnOnce()) {
+    fn begin_write(&self, aor: &str) -> Option<UserSettings> {
+        self.0.lock().get_mut(aor)?.take()
+    }
+
+    fn has_next(&self, aor: &str) -> bool {
+        self.0.lock().get(aor).is_some_and(Option::is_some)
+    }
+
+    /// Calls `catch_up` if no further write of the user waits, before any other change is applied.
+    fn end_write(&self, aor: &str, catch_up: impl FnOnce()) {
         let mut waiting = self.0.lock();
-        let Some(count) = waiting.get_mut(aor) else { return };
-        *count -= 1;
-        if *count == 0 {
+        if waiting.get(aor).is_some_and(Option::is_none) {
             waiting.remove(aor);
             catch_up();
         }
     }
 
-    /// Calls `apply`, unless a change of the user waits.
+    /// Calls `apply`, unless a change of the user is not stored yet.
     fn unless_waiting(&self, aor: &str, apply: impl FnOnce()) {
         let waiting = self.0.lock();
         if !waiting.contains_key(aor) {
@@ -138,7 +148,8 @@ impl Users {
             None => (key.to_owned(), source.realm.clone().unwrap_or_default()),
         };
         self.edit_file(Edit::Settings(name, realm, settings.clone())).await?;
-        if registrar.settings.get(aor).is_some_and(|later| *later != settings) {
+        let has_changed = registrar.settings.get(aor).is_some_and(|later| *later != settings);
+        if has_changed || self.unstored.has_next(aor) {
             return Ok(());
         }
         // From now on the settings in the file apply, which an operator may edit.
@@ -176,24 +187,26 @@ impl Users {
     }
 
     /// Stores the settings that users change by feature codes and keys.
-    pub(super) async fn follow_settings(
-        self: Arc<Self>,
-        mut changes: mpsc::Receiver<ChangedByUser>,
-    ) {
-        while let Some((aor, settings)) = changes.recv().await {
-            self.settings_changed.notify_one();
-            let kept = self.keep_settings(&aor, *settings).await;
+    pub(super) async fn follow_settings(self: Arc<Self>, mut changes: mpsc::Receiver<Box<str>>) {
+        while let Some(aor) = changes.recv().await {
+            let Some(settings) = self.unstored.begin_write(&aor) else { continue };
+            let kept = self.keep_settings(&aor, settings).await;
             if let Err(error) = &kept {
-                tracing::warn!(user = %aor, %error, "settings of a user are lost at the next restart");
+                tracing::warn!(user = %aor, %error, "settings of a user are not stored");
             }
-            self.unstored.remove(&aor, || {
-                // Another node may have written later, while its change was not applied here.
-                let Some(cluster) = self.cluster.as_ref().filter(|_| kept.is_ok()) else { return };
-                if let Some(value) = cluster.items.get(&stored::settings_key(&aor)) {
-                    set(&sbc_config::changed_settings(), &aor, Some(&value));
-                    self.settings_changed.notify_one();
-                }
-            });
+            self.unstored.end_write(&aor, || self.catch_up(&aor, kept.is_ok()));
+        }
+    }
+
+    /// Applies the cluster's settings of a user after a write. Another node may have written later. After a
+    /// failed write, they replace settings that no other node would apply.
+    fn catch_up(&self, aor: &str, is_written: bool) {
+        let Some(cluster) = &self.cluster else { return };
+        let value = cluster.items.get(&stored::settings_key(aor));
+        // A cluster that is not updated yet has no such item.
+        if value.is_some() || !is_written {
+            set(&sbc_config::changed_settings(), aor, value.as_deref());
+            self.settings_changed.notify_one();
         }
     }
 }
@@ -252,10 +265,11 @@ mod tests {
         let (table, unstored) = (ChangedSettings::new(1_000), Unstored::default());
         let first = UserSettings { do_not_disturb: true, ..UserSettings::default() };
         let second = UserSettings { busy: Some("1".into()), ..first.clone() };
-        for settings in [&first, &second] {
-            table.set(aor, Some(settings.clone())).unwrap();
-            unstored.add(aor);
-        }
+        unstored.add(aor, first.clone(), || true);
+        assert_eq!(unstored.begin_write(aor).as_ref(), Some(&first));
+        unstored.add(aor, UserSettings::default(), || true);
+        unstored.add(aor, second.clone(), || panic!("a user has one place in the queue"));
+        table.set(aor, Some(second.clone())).unwrap();
         let first_is_stored = || {
             let name = ItemKey(stored::settings_key(aor).into());
             let value = stored::settings_out(&first).to_vec().into();
@@ -263,10 +277,11 @@ mod tests {
             table.get(aor).map(Arc::unwrap_or_clone)
         };
         assert_eq!(first_is_stored().as_ref(), Some(&second));
-        unstored.remove(aor, || panic!("a change still waits"));
+        unstored.end_write(aor, || panic!("a change still waits"));
+        assert_eq!(unstored.begin_write(aor).as_ref(), Some(&second));
         assert_eq!(first_is_stored().as_ref(), Some(&second));
         let mut has_caught_up = false;
-        unstored.remove(aor, || has_caught_up = true);
+        unstored.end_write(aor, || has_caught_up = true);
         assert!(has_caught_up);
         assert_eq!(first_is_stored().as_ref(), Some(&first));
     }

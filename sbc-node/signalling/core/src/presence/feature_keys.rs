@@ -149,7 +149,7 @@ impl KeyPress {
         Some(KeyPress { key, wish })
     }
 
-    /// The change for a user with these settings. A phone that repeats the rings that it was told leaves a
+    /// The change for a user with these settings. A phone that repeats the rings of a NOTIFY leaves a
     /// ring time as it is, which may be no multiple of a ring.
     pub fn wish(&self, settings: &UserSettings) -> Wish {
         let mut wish = self.wish.clone();

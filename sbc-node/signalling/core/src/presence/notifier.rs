@@ -163,6 +163,9 @@ impl Presence {
         if underway.is_last {
             return self.remove(index);
         }
+        if !matches!(outcome, NotifyResult::Answered(..300)) {
+            watcher.sent_ms = 0;
+        }
         match outcome {
             // These statuses say that the phone does not know the subscription (RFC 6665 §4.2.2).
             NotifyResult::Answered(404 | 405 | 410 | 416 | 480..=485 | 489 | 501 | 604) => {

@@ -145,4 +145,10 @@ impl Package {
     pub fn audience(self) -> Audience {
         self.properties().audience
     }
+
+    /// Whether a phone must prove its user even if `open-methods` has SUBSCRIBE. That holds for all that
+    /// colleagues may not see, except MWI, which earlier releases have served to such phones.
+    pub fn needs_password(self) -> bool {
+        self.audience() != Audience::Colleagues && self != Package::Summary
+    }
 }

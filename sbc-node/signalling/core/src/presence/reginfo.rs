@@ -34,8 +34,11 @@ pub enum ContactEnd {
 }
 
 impl ContactEnd {
-    fn as_str(self) -> &'static str {
+    /// `deactivated` and `rejected` tell a phone whether to register again. A server needs neither, and
+    /// Kamailio 5.6 keeps a contact that has one of them.
+    fn event(self, is_for_server: bool) -> &'static str {
         match self {
+            ContactEnd::Deactivated | ContactEnd::Rejected if is_for_server => "unregistered",
             ContactEnd::Expired => "expired",
             ContactEnd::Unregistered => "unregistered",
             ContactEnd::Deactivated => "deactivated",
@@ -128,6 +131,7 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let mut ended: Vec<&Ended> = contacts.iter().flat_map(|it| &it.ended).collect();
     ended
         .retain(|it| it.at + ENDED_FOR > *now && watcher.is_some_and(|w| is_news(presence, w, it)));
+    let is_server = watcher.is_some_and(|watcher| watcher.dialog.subscriber().is_none());
     // RFC 3680 §4.7.1: the return from `terminated` to `init` is not reported.
     let state = match (active.is_empty(), version) {
         (false, _) => "active",
@@ -146,7 +150,8 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
     // Ended ones come first: a contact with a new push token has the URI of its former self.
     for Ended { key, uri, cause, .. } in ended {
         // Kamailio skips a contact without `expires`.
-        let attributes = [("state", "terminated"), ("event", cause.as_str()), ("expires", "0")];
+        let attributes =
+            [("state", "terminated"), ("event", cause.event(is_server)), ("expires", "0")];
         push_contact(&mut out, *key, uri, &attributes);
     }
     for Active { key, uri, q, until, is_refreshed, .. } in active {
@@ -157,8 +162,7 @@ pub(super) fn document(presence: &Presence, subject: &Subject<'_>) -> Composed {
         push_contact(&mut out, *key, uri, &attributes);
     }
     out.push_str("</registration>\n</reginfo>\n");
-    // A phone refreshes its contact itself. A server drops one at the expiry that it was told.
-    let is_server = watcher.is_some_and(|watcher| watcher.dialog.subscriber().is_none());
+    // A phone refreshes its contact itself. A server drops one at the expiry that it knows.
     let print = |it: &Active| fingerprint((it.q, is_server.then_some(it.renewals)));
     Composed::new(TYPE, out, active.iter().map(|it| (id_of(it.key), print(it))).collect())
 }

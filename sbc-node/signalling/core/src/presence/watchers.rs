@@ -35,7 +35,7 @@ pub(super) struct Watcher {
     pub(super) stored_version: u32,
     /// The state that the watcher was notified of; `None` if it needs the whole document.
     pub(super) notified: Option<NotifiedState>,
-    /// The time at which the last NOTIFY left; 0 before the first.
+    /// The time at which the last NOTIFY left; 0 before the first, and after one that was not accepted.
     pub(super) sent_ms: u64,
     /// The NOTIFY that waits for its answer.
     pub(super) underway: Option<Underway>,

@@ -1,9 +1,7 @@
 //! A DND or forwarding key changes the settings of its user, by the same gate as a feature code.
-//!
-//! The shard that owns the user carries out all its keys, so one cannot undo another.
 
 use super::requests::{allowed, respond};
-use crate::b2bua::call::{Initiation, Owner, PendingRequest};
+use crate::b2bua::call::{Owner, PendingRequest};
 use crate::b2bua::env::{Cx, InboundRequest, Refuse, Sender, users_trunk};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::refusal::refuse;
@@ -71,7 +69,7 @@ pub(super) fn carry_out(
 ) {
     let before = settings_of(cx, aor).unwrap_or_default();
     let wish = press.wish(&before);
-    // Some phones report each state that they are told, so a write would make a loop among them.
+    // Some phones report each state that they receive, so a write would make a loop among them.
     if wish != Wish::Incomplete && codes::settings_after(cx, aor, &wish) == *before {
         return;
     }
@@ -97,8 +95,5 @@ fn change(
     let trunk = trunk.ok_or_else(|| Refuse::new(403, ""))?;
     let owner = Owner::new(cx.env.config.registrar.as_ref(), trunk, Some(UserId::new(aor)));
     let by = Originator::of_owner(cx, owner);
-    if by.is_shut_out(cx, Initiation::ForwardingCode) {
-        return Err(Refuse::new(403, "Locked"));
-    }
     codes::change(cx, &by, request, wish)
 }

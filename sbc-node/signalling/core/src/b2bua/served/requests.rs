@@ -13,9 +13,7 @@ use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
 use crate::contract::{Input, Locate, ResolveId};
-use crate::presence::{
-    Ask, Audience, KeyPress, Mwi, Package, PresenceReply, PresenceUpdate, bad_event,
-};
+use crate::presence::{Ask, Audience, Mwi, Package, PresenceReply, PresenceUpdate, bad_event};
 use crate::registrar::Device;
 use crate::routing::{Hop, Plan, RejectCause, Trunk};
 use crate::sip::{HeaderName, Message, Method};
@@ -149,10 +147,6 @@ pub(super) fn allowed(
     // A user that has authenticated is known by the first of its addresses.
     let addresses = [aor, config_users.main_address(aor)];
     let is_user = own.as_deref().is_some_and(|own| addresses.contains(&config_users.resolve(own)));
-    // `open-methods` may let anybody subscribe in the user's name, but not forward its calls.
-    if config.policy.auth.is_some() && sender.user.is_none() && KeyPress::is_in(message) {
-        return Err(PresenceReply::new(403, "Not Authenticated"));
-    }
     let audience = match message.method() {
         Some(Method::Subscribe) => Package::of(message).ok_or_else(bad_event)?.audience(),
         Some(Method::Publish) => Audience::UserAndServers,
@@ -165,6 +159,11 @@ pub(super) fn allowed(
         // Its subscription must not follow the phones of a user that it names in From.
         let own = own.filter(|_| message.method() != Some(&Method::Subscribe));
         return if trusted { Ok(own) } else { Err(PresenceReply::new(403, "")) };
+    }
+    let is_unproven = config.policy.auth.is_some() && sender.user.is_none();
+    let watches = message.method() == Some(&Method::Subscribe);
+    if is_unproven && watches && Package::of(message).is_some_and(Package::needs_password) {
+        return Err(PresenceReply::new(403, "Not Authenticated"));
     }
     if audience != Audience::Colleagues {
         return if is_user { Ok(own) } else { Err(PresenceReply::new(403, "Not Your Address")) };

@@ -122,9 +122,9 @@ impl Dialer<'_> {
     }
 }
 
-/// Refuses a feature code or key that forwards calls to a number which a route bars for the dialling
-/// phone. This is checked now, because when a call is forwarded the user may have no phone
-/// registered, and so no trunk whose routes could apply.
+/// Refuses a feature code or key that forwards calls to an emergency number, or to one which a route bars
+/// for the dialling phone. This is checked now, because when a call is forwarded the user may have no
+/// phone registered, and so no trunk whose routes could apply.
 pub(super) fn check_forwarding(
     cx: &mut Cx<'_>,
     by: &Originator,
@@ -132,7 +132,11 @@ pub(super) fn check_forwarding(
     user: &UserId,
     to: &str,
 ) -> Result<(), Refuse> {
-    let invite = readdressed(cx, by, request, &target_uri(user, to))?;
+    let target = target_uri(user, to);
+    if UriRef::parse(&target).is_ok_and(|uri| names_emergency(cx, by, request, uri)) {
+        return Err(Refuse::new(403, "Not To An Emergency Number"));
+    }
+    let invite = readdressed(cx, by, request, &target)?;
     // The calls that will be forwarded have no Event, so a route for a key's package is not theirs.
     let query = RouteQuery { event: None, ..by.query(cx, &invite)? };
     // A missing route is a refusal too, if the phones of another trunk may have a route and no

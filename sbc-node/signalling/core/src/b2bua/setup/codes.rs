@@ -120,11 +120,6 @@ pub(crate) fn change(
     if *wish == Wish::Incomplete {
         return Err(Refuse::new(484, ""));
     }
-    if let Wish::Forward { to: Some(to), .. } = wish
-        && cx.env.routing.table().is_emergency(to.split('@').next().unwrap_or(to))
-    {
-        return Err(Refuse::new(403, "Not To An Emergency Number"));
-    }
     if let Wish::Forward { to: Some(to), .. } = wish {
         clearance::check_forwarding(cx, by, request, user, to)?;
     }

@@ -10,7 +10,7 @@ use super::world::*;
 use crate::contract::Input;
 use crate::digest::{Account, Algorithm, Answerer};
 use crate::presence::{Policy, PresenceUpdate};
-use crate::registrar::{User, UserSettings};
+use crate::registrar::{DirectoryReply, User, UserSettings};
 use crate::routing::{RouteMatch, RouteTarget};
 use crate::sip::{HeaderName, Message, Method};
 
@@ -76,6 +76,10 @@ impl Keys {
     /// Sends a SUBSCRIBE, in the dialog if there is one, and returns its answer.
     fn send(&mut self, w: &mut World, rest: &str) -> Message {
         self.say(w, rest);
+        self.answer(w)
+    }
+
+    fn answer(&mut self, w: &mut World) -> Message {
         let answer = w.got(self.who);
         if answer.status() == Some(200) {
             self.uri = answer.contact().unwrap().unwrap().uri_str.to_owned();
@@ -86,13 +90,18 @@ impl Keys {
 
     /// Answers the challenge to a SUBSCRIBE, and returns the status that follows.
     fn send_as(&mut self, w: &mut World, name: &str, password: &str, rest: &str) -> u16 {
+        self.say_as(w, name, password, rest);
+        self.answer(w).status().unwrap()
+    }
+
+    fn say_as(&mut self, w: &mut World, name: &str, password: &str, rest: &str) {
         let challenge = self.send(w, rest);
         assert_eq!(challenge.status(), Some(407));
         let account = Account { username: name.into(), realm: None, password: password.into() };
         let challenges = challenge.values(HeaderName::ProxyAuthenticate);
         let mut answerer = Answerer::choose(challenges, &account).unwrap();
         let credentials = answerer.authorize("SUBSCRIBE", &self.uri, b"", "cn");
-        self.send(w, &format!("Proxy-Authorization: {credentials}\n{rest}")).status().unwrap()
+        self.say(w, &format!("Proxy-Authorization: {credentials}\n{rest}"));
     }
 
     /// Presses a key, and returns the document that follows.
@@ -225,6 +234,7 @@ fn a_phone_that_repeats_its_state_changes_nothing_and_wakes_no_other() {
 fn a_refused_key_is_followed_by_the_state_in_force() {
     let mut settings = office(Policy::default());
     settings.admission.emergency = vec!["112".into()];
+    settings.one.translate_in = vec![super::numbers::rule("^0", "")];
     settings.routes.insert(0, route(prefixes(&["+1900"]), RouteTarget::Reject(403)));
     // This route takes the SUBSCRIBE, but would not take the forwarded calls.
     let named = RouteMatch { events: vec!["as-feature-event".into()], ..RouteMatch::default() };
@@ -233,7 +243,7 @@ fn a_refused_key_is_followed_by_the_state_in_force() {
     set(&mut w, UserSettings { always: Some("carol".into()), ..UserSettings::default() });
     let mut first = Keys::subscribed(&mut w, Who::B);
     Keys::subscribed(&mut w, Who::C);
-    let numbers = ["112", "sip:112@example.com", "+1900555", "1 2", ""];
+    let numbers = ["112", "0112", "sip:112@example.com", "+1900555", "1 2", ""];
     for number in numbers {
         let key = forward("forwardImmediate", true, number, "");
         has(&first.press(&mut w, &key), &["<forwardTo>carol<"]);
@@ -298,15 +308,35 @@ fn a_key_inside_the_dialog_needs_the_password_and_a_refresh_does_not() {
 }
 
 #[test]
-fn an_open_method_lets_nobody_press_a_key() {
+fn a_key_inside_the_dialog_waits_for_the_user_directory() {
+    let registrar = super::user_directory::with(503).config.registrar.clone();
+    let mut w = Settings { registrar, ..office(Policy::default()) }.begin();
+    let mut keys = Keys::new(Who::B, BOB);
+    for (rest, is_on) in [(String::new(), false), (dnd(true), true)] {
+        keys.say_as(&mut w, "bob", "secret", &rest);
+        w.nothing(Who::B);
+        let (id, _) = w.asked.remove(0);
+        w.input(Input::UserFound { id, found: DirectoryReply::User(super::user_directory::bob()) });
+        assert_eq!(keys.answer(&mut w).status(), Some(200));
+        has(&notified(&mut w, Who::B).1, &[&format!("<doNotDisturbOn>{is_on}<")]);
+        // The shard forgets the user.
+        w.ms(61_000);
+    }
+}
+
+#[test]
+fn an_open_method_opens_neither_keys_nor_contacts() {
     let mut settings = tenants();
     let policy = Arc::make_mut(&mut settings.registrar.as_mut().unwrap().policy);
     policy.auth.as_mut().unwrap().open.push(Method::Subscribe);
     let mut w = settings.begin();
     let mut keys = Keys::new(Who::B, A100.0);
     assert_eq!(keys.send(&mut w, &dnd(true)).status(), Some(403));
-    keys.press(&mut w, "");
-    assert_eq!(keys.send(&mut w, &dnd(true)).status(), Some(403));
+    assert_eq!(keys.send(&mut w, "").status(), Some(403));
+    for (event, status) in [("reg", 403), ("dialog", 200), ("message-summary", 200)] {
+        A100.sends(&mut w, "SUBSCRIBE", "sip:100@a.example", &format!("Event: {event}\n"));
+        assert_eq!(w.got(Who::B).status(), Some(status), "{event}");
+    }
     assert!(w.settings.is_empty());
 }
 

@@ -9,7 +9,7 @@ use crate::contract::{AdoptMode, Input};
 use crate::routing::Translation;
 use crate::sip::{HeaderName, Message};
 
-fn rule(pattern: &str, replace: &str) -> Translation {
+pub(super) fn rule(pattern: &str, replace: &str) -> Translation {
     let pattern = regex::Regex::new(pattern).unwrap();
     Translation { fields: vec![], when: vec![], pattern, replace: replace.into() }
 }

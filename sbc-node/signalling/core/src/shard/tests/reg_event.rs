@@ -36,7 +36,7 @@ fn server_subscribes(w: &mut World) -> Message {
 }
 
 /// The next document: the state of the registration, and the event and URI of each contact, sorted.
-fn told(w: &mut World, who: Who) -> String {
+fn next_state(w: &mut World, who: Who) -> String {
     let (_, body) = notified(w, who);
     let document = xml::read(body.as_bytes()).unwrap();
     assert_eq!(document.root_element().attribute("state"), Some("full"));
@@ -87,20 +87,24 @@ fn rfc3680_a_phone_sees_its_contact_without_push_parameters() {
 fn rfc3680_4_7_1_a_contact_that_has_ended_appears_once_with_its_cause() {
     let mut w = trusting().begin();
     assert_eq!(server_subscribes(&mut w).status(), Some(200));
-    assert_eq!(told(&mut w, Who::A), "init");
+    assert_eq!(next_state(&mut w, Who::A), "init");
     registers(&mut w, 1, DESK, 600);
-    assert_eq!(told(&mut w, Who::A), "active desk=registered");
+    assert_eq!(next_state(&mut w, Who::A), "active desk=registered");
     registers(&mut w, 2, APP, 600);
-    assert_eq!(told(&mut w, Who::A), "active app=registered desk=registered");
+    assert_eq!(next_state(&mut w, Who::A), "active app=registered desk=registered");
     registers(&mut w, 3, APP, 0);
-    assert_eq!(told(&mut w, Who::A), "active app=unregistered desk=registered");
+    assert_eq!(next_state(&mut w, Who::A), "active app=unregistered desk=registered");
     registers(&mut w, 4, "sip:bob@192.0.2.1;line=short", 60);
-    assert_eq!(told(&mut w, Who::A), "active desk=registered short=registered");
+    assert_eq!(next_state(&mut w, Who::A), "active desk=registered short=registered");
     w.ms(58_000);
-    assert_eq!(told(&mut w, Who::A), "active desk=registered short=expired");
+    assert_eq!(next_state(&mut w, Who::A), "active desk=registered short=expired");
+    says(&mut w, Who::B, "SUBSCRIBE", "bob", EVENT);
+    w.expect(Who::B, "200");
+    assert_eq!(next_state(&mut w, Who::B), "active desk=registered");
     let now = w.now;
     assert_eq!(w.core.registrar().unwrap().remove(now, BOB, ""), 1);
-    assert_eq!(told(&mut w, Who::A), "terminated desk=rejected");
+    assert_eq!(next_state(&mut w, Who::A), "terminated desk=unregistered");
+    assert_eq!(next_state(&mut w, Who::B), "terminated desk=rejected");
 }
 
 #[test]
@@ -109,13 +113,13 @@ fn a_contact_that_ends_just_before_a_refresh_of_the_subscription_is_not_missed()
     registers(&mut w, 1, DESK, 600);
     says(&mut w, Who::B, "SUBSCRIBE", "bob", EVENT);
     let ok = w.expect(Who::B, "200");
-    told(&mut w, Who::B);
+    next_state(&mut w, Who::B);
     w.ms(100);
     registers(&mut w, 2, DESK, 0);
     for (seq, wanted) in [(8, "terminated desk=unregistered"), (9, "terminated")] {
         says_again(&mut w, Who::B, &ok, seq, EVENT);
         w.expect(Who::B, "200");
-        assert_eq!(told(&mut w, Who::B), wanted);
+        assert_eq!(next_state(&mut w, Who::B), wanted);
     }
 }
 
@@ -125,9 +129,9 @@ fn a_refresh_causes_no_notify_and_a_server_learns_of_it_before_the_expiry_that_i
     registers(&mut w, 1, DESK, 100);
     says(&mut w, Who::B, "SUBSCRIBE", "bob", EVENT);
     w.expect(Who::B, "200");
-    told(&mut w, Who::B);
+    next_state(&mut w, Who::B);
     server_subscribes(&mut w);
-    told(&mut w, Who::A);
+    next_state(&mut w, Who::A);
     for seq in 2..5 {
         w.ms(30_000);
         registers(&mut w, seq, DESK, 100);
@@ -142,6 +146,20 @@ fn a_refresh_causes_no_notify_and_a_server_learns_of_it_before_the_expiry_that_i
 }
 
 #[test]
+fn the_end_of_a_contact_is_repeated_if_its_notify_was_refused() {
+    let mut w = trusting().begin();
+    registers(&mut w, 1, DESK, 600);
+    server_subscribes(&mut w);
+    next_state(&mut w, Who::A);
+    registers(&mut w, 2, DESK, 0);
+    w.until(Who::A);
+    let refused = w.expect(Who::A, "NOTIFY");
+    w.answer(Who::A, &refused, 500, "", "");
+    registers(&mut w, 3, APP, 600);
+    assert_eq!(next_state(&mut w, Who::A), "active app=registered desk=unregistered");
+}
+
+#[test]
 fn only_the_user_and_trusted_trunks_see_contacts() {
     let mut w = office(Policy::default()).begin();
     says(&mut w, Who::C, "SUBSCRIBE", "bob", EVENT);
@@ -150,21 +168,21 @@ fn only_the_user_and_trusted_trunks_see_contacts() {
 }
 
 #[test]
-fn the_last_notify_about_a_removed_user_rejects_its_contacts() {
+fn the_last_notify_about_a_removed_user_ends_its_contacts() {
     let settings = || Settings { registrar: super::users::settings(true).registrar, ..trusting() };
     let mut w = settings().begin();
     let mut other = trusting().begin();
     registers(&mut other, 1, DESK, 600);
     adopt(&mut w, &other, Vec::new());
     server_subscribes(&mut w);
-    assert_eq!(told(&mut w, Who::A), "active desk=registered");
+    assert_eq!(next_state(&mut w, Who::A), "active desk=registered");
     w.ms(2_000);
     let mut after = settings();
     after.registrar.as_mut().unwrap().users = Arc::new(Users::default());
     w.input(Input::Configure(Arc::new(after.config(w.now))));
     let (last, body) = notified(&mut w, Who::A);
     assert_eq!(last.header(HeaderName::SubscriptionState), Some("terminated;reason=noresource"));
-    has(&body, &["state=\"terminated\" event=\"rejected\""]);
+    has(&body, &["state=\"terminated\" event=\"unregistered\""]);
 }
 
 /// Gives a node the contacts that another has written, without the `deleted` ones.
@@ -181,13 +199,13 @@ fn a_watcher_sees_the_contacts_at_another_node() {
     let (mut first, mut second) = (node(1), node(2));
     says(&mut first, Who::B, "SUBSCRIBE", "bob", EVENT);
     first.expect(Who::B, "200");
-    told(&mut first, Who::B);
+    next_state(&mut first, Who::B);
     registers(&mut second, 1, DESK, 600);
     registers(&mut second, 2, APP, 600);
     adopt(&mut first, &second, Vec::new());
-    assert_eq!(told(&mut first, Who::B), "active app=registered desk=registered");
+    assert_eq!(next_state(&mut first, Who::B), "active app=registered desk=registered");
     adopt(&mut first, &second, vec![contact_key(APP)]);
-    assert_eq!(told(&mut first, Who::B), "active app=unregistered desk=registered");
+    assert_eq!(next_state(&mut first, Who::B), "active app=unregistered desk=registered");
 }
 
 #[test]
@@ -197,7 +215,7 @@ fn the_heir_of_a_subscription_reports_the_contacts_that_died_with_its_node() {
     registers(&mut first, 2, APP, 600);
     says(&mut first, Who::B, "SUBSCRIBE", "bob", EVENT);
     first.expect(Who::B, "200");
-    told(&mut first, Who::B);
+    next_state(&mut first, Who::B);
     adopt(&mut second, &first, Vec::new());
     let rows = first.rows.clone();
     replicate(&mut first, &mut second, false);
@@ -206,5 +224,5 @@ fn the_heir_of_a_subscription_reports_the_contacts_that_died_with_its_node() {
     adopt(&mut second, &first, Vec::new());
     first.rows = rows;
     replicate(&mut first, &mut second, true);
-    assert_eq!(told(&mut second, Who::B), "active app=deactivated desk=registered");
+    assert_eq!(next_state(&mut second, Who::B), "active app=deactivated desk=registered");
 }

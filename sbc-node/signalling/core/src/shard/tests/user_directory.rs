@@ -14,7 +14,7 @@ use crate::sip::HeaderName;
 
 const CONTACT: &str = "Contact: <sip:zoe@192.0.2.1>\n";
 
-fn with(unavailable: u16) -> World {
+pub(super) fn with(unavailable: u16) -> World {
     directory(unavailable, false)
 }
 
@@ -48,7 +48,7 @@ fn answered(w: &mut World, seq: u32, password: &str) {
     register(w, Who::B, seq + 1, &format!("Authorization: {value}\n{CONTACT}"));
 }
 
-fn bob() -> Arc<User> {
+pub(super) fn bob() -> Arc<User> {
     Arc::new(User {
         md5: Some(Algorithm::Md5.ha1("bob", "example.com", "secret").into()),
         ..User::default()
