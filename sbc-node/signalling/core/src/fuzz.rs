@@ -18,8 +18,8 @@ use bytes::Bytes;
 use crate::digest::{Challenge, Credentials};
 use crate::sdp::{Anchoring, CodecFilter, Sdp, StreamAnchor};
 use crate::sip::value::{
-    Contact, ContentType, Date, DialogRef, Disposition, Event, FromValue, MinSe, Privacy, RAck,
-    Reason, RetryAfter, SessionExpires, SubscriptionState, Timestamp, Warning,
+    CallInfo, Contact, ContentType, Date, DialogRef, Disposition, Event, FromValue, MinSe, Privacy,
+    RAck, Reason, RetryAfter, SessionExpires, SubscriptionState, Timestamp, Warning,
 };
 use crate::sip::{
     self, Builder, Frame, Framer, HeaderName, Limits, Lines, Message, StartLine, Uri, UriRef, Via,
@@ -116,6 +116,10 @@ fn look_at_everything(m: &Message) {
         for element in m.values(header.id) {
             if let Ok(Contact::Addr(address)) = Contact::from_value(element) {
                 let _ = (address.display_name(), address.tag(), address.uri());
+            }
+            if let Ok(entry) = CallInfo::from_value(element) {
+                let _ = (entry.appearance_state(), entry.appearance_uri());
+                assert!(entry.appearance_index().is_none() || entry.is_appearance());
             }
         }
     }

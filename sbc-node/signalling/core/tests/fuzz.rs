@@ -27,6 +27,7 @@ const DIGEST: &[u8] = b"REGISTER sip:a SIP/2.0\r\nVia: SIP/2.0/UDP h;branch=z9hG
     f: \"a\\\"b\" <sip:x@y;z>;tag=1\r\nt: sip:x\r\ni: c@d\r\nCSeq: 1 REGISTER\r\nm: <sip:a@b>;expires=3, *\r\n\
     Authorization: Digest username=\"u\", realm=\"r\", nonce=\"n\", uri=\"sip:a\", response=\"00\", qop=auth, nc=00000001, cnonce=\"c\"\r\n\
     Reason: Q.850;cause=16;text=\"x\"\r\nSession-Expires: 90;refresher=uas\r\nReplaces: a;to-tag=b;from-tag=c\r\n\
+    Call-Info: <sip:h>;appearance-index=1;appearance-uri=\"<sip:a@b>\", sip:h;appearance-index=*\r\n\
     Subscription-State: active;expires=3\r\nDate: Sat, 13 Nov 2010 23:29:00 GMT\r\nWarning: 399 h \"t\"\r\n\
     Content-Type: multipart/mixed;boundary=b\r\nl: 22\r\n\r\n--b\r\nA: b\r\n\r\nx\r\n--b--\r\n";
 

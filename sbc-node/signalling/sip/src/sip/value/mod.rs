@@ -5,12 +5,14 @@
 
 mod basic;
 mod body;
+mod call_info;
 mod name_addr;
 mod session;
 mod via;
 
 pub use basic::{CSeq, RAck};
 pub use body::{ContentType, Date, Disposition, Timestamp};
+pub use call_info::CallInfo;
 pub use name_addr::{Contact, NameAddr};
 pub use session::{
     DialogRef, Event, MinSe, Privacy, Reason, Refresher, RetryAfter, SessionExpires,
