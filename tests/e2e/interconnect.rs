@@ -5,6 +5,7 @@
 
 mod amr;
 mod charging;
+mod ims;
 mod media;
 mod msrp;
 mod one_node;

@@ -38,7 +38,8 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
     curl python3-yaml pebble libfaketime bind9 bind9-dnsutils bird2
     mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp valgrind)
 interconnect=("${calls[@]}" "${phones[@]}" "${amr[@]}" rtpengine-daemon libavcodec-extra coturn rabbitmq-server python3-pika redis-server python3-venv
-    freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip prosody)
+    freediameterd freediameter-extensions kamailio kamailio-sctp-modules user-mode-linux kmod tshark tcpdump python3-pip
+    kamailio-ims-modules kamailio-presence-modules prosody)
 # Another build than Debian's will do, and conflicts with its package.
 npm=()
 command -v npm >/dev/null || npm=(npm)

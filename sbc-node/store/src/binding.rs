@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::AorKey;
 use sbc_core::net::{ConnId, Interface, InterfaceId};
-use sbc_core::registrar::{BindingRecord, Upstream};
+use sbc_core::registrar::{BindingRecord, ImsRegistration, Upstream};
 use sbc_proto::record::v1 as wire;
 use sha2::{Digest as _, Sha256};
 
@@ -73,10 +73,26 @@ pub fn encode(aor: &str, b: &BindingRecord, names: &Names, clock: RowClock) -> B
             until_ms: u.until_ms,
             since_ms: u.since_ms,
             clock_offset_ms: clock.offset_ms,
+            service_route: texts_out(u.ims.as_ref().map(|ims| &ims.service_route)),
+            public_identities: texts_out(u.ims.as_ref().map(|ims| &ims.identities)),
             ..wire::Registration::default()
         }),
     };
     binding.encode_to_vec().into()
+}
+
+fn texts_out(texts: Option<&Vec<Box<str>>>) -> Vec<String> {
+    texts.into_iter().flatten().map(ToString::to_string).collect()
+}
+
+fn ims_in(service_route: Vec<String>, identities: Vec<String>) -> Option<Arc<ImsRegistration>> {
+    if identities.is_empty() {
+        return None;
+    }
+    Some(Arc::new(ImsRegistration {
+        service_route: service_route.into_iter().map(Into::into).collect(),
+        identities: identities.into_iter().map(Into::into).collect(),
+    }))
 }
 
 /// Decodes what [`encode`] wrote into the address of record and the contact. The connection id is
@@ -116,6 +132,7 @@ pub fn decode(
             cseq: u.cseq,
             until_ms: clock.read(u.until_ms, u.clock_offset_ms),
             since_ms: clock.read(u.since_ms, u.clock_offset_ms),
+            ims: ims_in(u.service_route, u.public_identities),
         }),
     };
     Ok((b.aor, record))
@@ -161,8 +178,21 @@ mod tests {
                 cseq: 3,
                 until_ms: 9,
                 since_ms: 8,
+                ims: None,
             }),
         }
+    }
+
+    #[test]
+    fn a_registration_with_an_ims_core_keeps_its_route_and_identities() {
+        let (names, mut record) = (names(), record());
+        record.upstream.as_mut().expect("a core").ims = Some(Arc::new(ImsRegistration {
+            service_route: vec!["<sip:orig@s.example;lr>".into(), "<sip:as.example;lr>".into()],
+            identities: vec!["<sip:+4930@example.com>".into(), "<tel:+4930>".into()],
+        }));
+        let bytes = encode("alice@example.com", &record, &names, RowClock::default());
+        let read = decode(&bytes, true, record.good_until_ms, &names, RowClock::default());
+        assert_eq!(read.expect("decodes").1, record);
     }
 
     #[test]

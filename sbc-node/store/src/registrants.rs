@@ -93,6 +93,7 @@ fn encode(held: &HeldRegistration, clock: RowClock) -> Vec<u8> {
         registrar: held.server.map_or_else(String::new, |(_, addr)| addr.to_string()),
         service_route: held.routes.iter().map(ToString::to_string).collect(),
         since_ms: 0,
+        public_identities: Vec::new(),
         clock_offset_ms: clock.offset_ms,
     }
     .encode_to_vec()

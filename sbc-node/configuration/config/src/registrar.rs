@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use sbc_core::charging_vector::ChargingVector;
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::digest::{Algorithm, NonceKey};
 use sbc_core::registrar::{
@@ -13,7 +14,8 @@ use sbc_core::registrar::{
     KeepaliveKind, Overflow, RegistrarPolicy, Replays, SpeedDials, UpstreamMode, UpstreamPolicy,
     Users,
 };
-use sbc_core::sip::{Method, UriRef};
+use sbc_core::routing::{CoreRegistrar, ImsPolicy, TrunkConfig};
+use sbc_core::sip::{HeaderName, Method, UriRef};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -171,9 +173,8 @@ struct UpstreamText {
     #[serde(default)]
     domains: Vec<String>,
     /// `"contact"`: one long registration per contact; `"aor"`: one per user; `"mirror"`: every
-    /// REGISTER is passed on with the phone's own times. Default: `"contact"`.
-    #[serde(default)]
-    mode: UpstreamMode,
+    /// REGISTER is passed on with the phone's own times. Default: `"contact"`; with `ims` only `"mirror"`.
+    mode: Option<UpstreamMode>,
     /// Requested from the core registrar in the modes `contact` and `aor`. Default: `"1h"`.
     expires: Option<Spanned<Span>>,
     /// The core challenges every call and message of its phones, also those that the SBC sends it. A
@@ -181,6 +182,12 @@ struct UpstreamText {
     /// its password if it knows the user, and answers 403 if not. Default: `false`.
     #[serde(default)]
     challenges_all: bool,
+    /// The registrar is an [IMS core](ims.md), and the SBC takes the place of its P-CSCF for SIP digest.
+    /// Default: `false`.
+    #[serde(default)]
+    ims: bool,
+    /// With `ims`: the value of P-Visited-Network-ID. Default: the phone's domain.
+    visited_network: Option<String>,
 }
 
 /// The forking to contacts of equal q.
@@ -221,6 +228,61 @@ pub(super) fn is_upstream(file: &raw::File, trunk: &str) -> bool {
 pub(super) fn is_upstream_of(file: &raw::File, trunk: &str, domain: &str) -> bool {
     let all = file.registrar.iter().flat_map(|registrar| &registrar.get_ref().upstream);
     all.map(Spanned::get_ref).any(|upstream| upstream.trunk == trunk && upstream.has(domain))
+}
+
+/// The role of a trunk that leads to the registrar of some domain.
+pub(super) fn core_of(file: &raw::File, trunk: &str) -> Option<Arc<CoreRegistrar>> {
+    let registrar = file.registrar.as_ref()?.get_ref();
+    let first = registrar.upstream.iter().map(Spanned::get_ref).find(|it| it.trunk == trunk)?;
+    let served = registrar.domains.iter().map(Spanned::get_ref);
+    let domains = served.filter(|domain| is_upstream_of(file, trunk, domain));
+    let visited_network = first.visited_network.as_deref().map(Into::into);
+    Some(Arc::new(CoreRegistrar {
+        domains: domains.map(|domain| domain.to_ascii_lowercase().into()).collect(),
+        ims: first.ims.then_some(ImsPolicy { visited_network }),
+    }))
+}
+
+/// Checks the keys of IMS cores, and that the trust domain ends at the SBC.
+pub(super) fn check_ims(cx: &mut Context<'_>, file: &raw::File, trunks: &[TrunkConfig]) {
+    let all = file.registrar.as_ref().map_or(&[][..], |registrar| &registrar.get_ref().upstream);
+    for spanned in all {
+        let text = spanned.get_ref();
+        let mut refuse = |message: &str| cx.problem(spanned.span(), message);
+        if !text.ims {
+            if text.visited_network.is_some() {
+                refuse("visited-network needs ims = true");
+            }
+            continue;
+        }
+        if all.iter().filter(|other| other.get_ref().trunk == text.trunk).count() > 1 {
+            refuse("the trunk of an IMS core has one upstream, with all its domains");
+        }
+        if text.mode.is_some_and(|mode| mode != UpstreamMode::Mirror) {
+            refuse("an IMS core gets every REGISTER, so its mode is \"mirror\"");
+        }
+        if text.challenges_all {
+            refuse("only registered phones reach an IMS core, so challenges-all does not apply");
+        }
+        if text.visited_network.as_deref().is_some_and(|name| !ChargingVector::is_value(name)) {
+            refuse("visited-network has 1 to 256 printable ASCII characters");
+        }
+        if trunks.iter().any(|trunk| *trunk.name == *text.trunk && !trunk.trusted) {
+            refuse(&format!("trunk \"{}\" leads to an IMS core, and must be trusted", text.trunk));
+        }
+        for phones in trunks.iter().filter(|trunk| trunk.users && is_in_trust_domain(trunk)) {
+            refuse(&format!(
+                "phones are outside the trust domain of an IMS core: trunk \"{}\" must not be \
+                 trusted, have charging-vector, or accept P-Asserted-Identity or P-Charging-Vector",
+                phones.name
+            ));
+        }
+    }
+}
+
+fn is_in_trust_domain(trunk: &TrunkConfig) -> bool {
+    let headers = [HeaderName::PAssertedIdentity, HeaderName::PChargingVector];
+    trunk.charging_vector.is_some() || headers.into_iter().any(|name| trunk.is_believed_for(name))
 }
 
 impl UpstreamText {
@@ -375,10 +437,11 @@ fn upstream(
             cx.problem(span, "a domain has one upstream");
         }
         let expires = cx.span(text.expires.as_ref(), Duration::from_secs(3_600));
+        let usual_mode = if text.ims { UpstreamMode::Mirror } else { UpstreamMode::Contact };
         all.push(Arc::new(UpstreamPolicy {
             domains,
             trunk: text.trunk.as_str().into(),
-            mode: text.mode,
+            mode: text.mode.unwrap_or(usual_mode),
             expires_s: u32::try_from(expires.as_secs()).unwrap_or(u32::MAX).clamp(1, 604_800),
             challenges_all: text.challenges_all,
         }));

@@ -12,6 +12,7 @@ mod bots;
 mod changes;
 mod console;
 mod fleet;
+mod ims;
 mod interconnect;
 mod lookups;
 mod platforms;

@@ -59,6 +59,7 @@ pub(super) fn convert(
         if !config.takes_reinvites {
             config.session_timer.mode = SessionTimerMode::Off;
         }
+        config.core = registrar::core_of(file, trunk.name.get_ref());
         let passes = trunk.pass_challenges.as_ref().map(|p| *p.get_ref());
         if passes.unwrap_or_else(|| registrar::is_upstream(file, trunk.name.get_ref())) {
             config.pass_challenges = registrar::realms(file);
@@ -72,6 +73,7 @@ pub(super) fn convert(
     };
     let trunks: Vec<TrunkConfig> = file.trunk.iter().map(one).collect();
     dialect::check_hosts(cx, file, &trunks);
+    registrar::check_ims(cx, file, &trunks);
     trunks
 }
 

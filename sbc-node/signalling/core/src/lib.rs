@@ -18,6 +18,7 @@ mod invite_dialog;
 pub mod media;
 pub mod presence;
 mod proxy;
+mod reginfo;
 pub mod script;
 mod script_events;
 pub mod shard;

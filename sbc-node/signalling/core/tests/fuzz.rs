@@ -290,11 +290,13 @@ fn presence_documents() {
         <dm:person id=\"p\"><r:activities><r:away/></r:activities><dm:note><![CDATA[x&y]]></dm:note></dm:person></presence>";
     let summary = "Messages-Waiting: yes\r\nVoice-Message: 2/8 (0/2)\r\n";
     let bomb = "<!DOCTYPE a [<!ENTITY x \"y\">]><presence>&x;</presence>";
+    let reginfo = "<reginfo state=\"full\"><registration aor=\"tel:+4930\" state=\"active\">\
+        <contact state=\"terminated\"><uri>sip:user@10.0.0.9;rc=1</uri></contact></registration></reginfo>";
     let forwarding = "<SetForwarding><forwardingType>forwardNoAns</forwardingType><ringCount>4</ringCount>\
         <activateForward>true</activateForward><forwardDN>sip:j%C3%BC@x</forwardDN></SetForwarding>";
     let quiet =
         "<SetDoNotDisturb a='/>'><!--</b>--><doNotDisturbOn>1</doNotDisturbOn></SetDoNotDisturb>";
-    let seeds = [document, summary, bomb, forwarding, quiet].map(|seed| seed.as_bytes().to_vec());
+    let seeds = [document, summary, bomb, forwarding, quiet, reginfo].map(|seed| seed.as_bytes().to_vec());
     run(fuzz_presence, &seeds, 50_000);
 }
 

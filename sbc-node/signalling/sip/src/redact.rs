@@ -13,6 +13,8 @@ use crate::sip::{is_token_byte, percent_decode};
 
 /// Proofs of a password (RFC 7616 §3.4, §3.5). They allow guessing the password offline.
 const DIGEST_PARAMS: [&str; 2] = ["response", "rspauth"];
+/// The keys of IMS-AKA in the challenge of an S-CSCF (3GPP TS 24.229 §7.2A.1).
+const AKA_PARAMS: [&str; 2] = ["ck", "ik"];
 /// Push tokens (RFC 8599 §4.1.1), and Linphone's older name. They let anybody wake the phone.
 const PUSH_PARAMS: [&str; 2] = ["pn-prid", "pn-tok"];
 /// The parameter of Via that lets a connection act for the phones behind another SBC.
@@ -93,7 +95,7 @@ fn secret_params(text: &[u8]) -> Vec<Range<usize>> {
         };
         let name = last_name(before);
         let is_one_of = |names: [&str; 2]| names.iter().any(|own| is_name(&name, own));
-        let ends: &[u8] = if is_one_of(DIGEST_PARAMS) {
+        let ends: &[u8] = if is_one_of(DIGEST_PARAMS) || is_one_of(AKA_PARAMS) {
             b","
         } else if is_one_of(PUSH_PARAMS) {
             b";<>\""
@@ -281,7 +283,7 @@ mod tests {
     #[test]
     fn only_the_secrets_of_a_message_are_replaced() {
         let text = "INVITE sip:a@b;pn-prid=$;ob SIP/2.0\r\n\
-            WWW-Authenticate: Digest realm=\"r\", nonce=\"ab\"\r\n\
+            WWW-Authenticate: Digest realm=\"r\", nonce=\"ab\", ck=\"$\", ik=\"$\"\r\n\
             Authorization: Digest username=\"u\", response=\"$\", nc=01\r\n\
             k: timer\r\nX-Response=200\r\nX-Token: $\r\nContent-Disposition: inline\r\n\r\n\
             v=0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:$\r\na=ice-pwd:$\r\na=mid:0";

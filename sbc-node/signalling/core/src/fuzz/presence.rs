@@ -1,7 +1,9 @@
 //! Documents that phones publish, their feature keys, and summaries of mailboxes.
 
+use std::sync::Arc;
+
 use crate::presence::{Document, KeyPress, Mwi, xml};
-use crate::registrar::UserSettings;
+use crate::registrar::{ImsPhone, ImsRegistration, UserSettings};
 
 /// A document that can be read is written again with the same meaning, whatever its texts are.
 pub fn fuzz_presence(data: &[u8]) {
@@ -28,5 +30,21 @@ pub fn fuzz_presence(data: &[u8]) {
     if let Some(waiting) = Mwi::read(data) {
         let written = waiting.write("user@example.com");
         assert_eq!(Mwi::read(written.as_bytes()), Some(waiting));
+    }
+    read_registrations(data);
+}
+
+/// The `reg` event of an IMS core ends a registration only if it has an attribute `state`.
+fn read_registrations(data: &[u8]) {
+    let identities = vec!["<sip:user@example.com>".into(), "<tel:+4930>".into()];
+    let phone = ImsPhone {
+        aor: "user@example.com".into(),
+        contact: "sip:user@192.0.2.1".into(),
+        held: "sip:user@10.0.0.9;rc=1".into(),
+        device: 1,
+        registration: Arc::new(ImsRegistration { service_route: Vec::new(), identities }),
+    };
+    if crate::reginfo::deregisters(data, &phone) {
+        assert!(String::from_utf8_lossy(data).contains("state"));
     }
 }

@@ -261,6 +261,9 @@ impl Core {
             }
             Input::Served { id, answer } => served::answered(&mut cx, id, &answer),
             Input::PresenceUpdate { aor, update } => served::apply_update(&mut cx, &aor, *update),
+            Input::Deregistered { aor, device } => {
+                crate::b2bua::cache::deregistered(&mut cx, &aor, device);
+            }
             Input::FindDialog { from, id, name } => {
                 crate::b2bua::dialog_lookup::answer_find_dialog(
                     &mut cx,

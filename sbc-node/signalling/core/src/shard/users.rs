@@ -218,6 +218,7 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
         for held in &state.bindings {
             registrar.note_flow(cx.now, &state.aor, &held.record.flow());
         }
+        registrar.note_ims_phones(cx.now, &state.aor);
     }
     served::contacts::adopted(cx, state);
     served::note_registration(cx, &state.aor);
@@ -226,7 +227,11 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
         served::phone_has_moved(cx, &state.aor);
     }
     let Some(c) = &cx.env.config.registrar else { return };
-    for b in state.bindings.iter().map(|held| &held.record).filter(|b| b.upstream.is_some()) {
+    for b in state.bindings.iter().map(|held| &held.record) {
+        // The phone of an IMS core is known only together with its identities.
+        if b.upstream.as_ref().is_none_or(|upstream| upstream.ims.is_some()) {
+            continue;
+        }
         let left_ms = b.good_until_ms.saturating_sub(cx.env.clock.unix_ms(cx.now));
         c.flows.insert(&b.flow(), &state.aor, cx.now + Duration::from_millis(left_ms), cx.now);
     }

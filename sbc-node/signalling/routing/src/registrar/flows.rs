@@ -11,6 +11,7 @@
 use std::fmt;
 use std::hash::BuildHasher;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::binding::contact_key;
+use super::ims::ImsPhone;
 use crate::net::{ConnId, Flow, InterfaceId, Transport};
 use crate::sip::{Message, UriRef};
 
@@ -32,6 +34,8 @@ enum Scope {
     Flow(u16, Option<ConnId>),
     /// The tenants on one flow. Their names are hashes of domains.
     Tenants(u16, Option<ConnId>),
+    /// The phones of an IMS core on one flow.
+    Ims(u16, Option<ConnId>),
     /// Its closed connections.
     Closed,
     /// The flow keys of the user with this hash. One entry for each user, so that `NAMES_MAX` does
@@ -42,14 +46,22 @@ enum Scope {
 }
 
 /// A user on a flow.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Name {
     /// Hash of the address of record.
     aor: u64,
     until: Instant,
     /// For a closed connection, the hash of its phone (see [`device`]). Among the keys of a user, a
-    /// [`FlowKey`]. Otherwise 0.
+    /// [`FlowKey`]. For the phone of an IMS core, its key. Otherwise 0.
     device: u64,
+    /// Set in [`Scope::Ims`].
+    ims: Option<Arc<ImsPhone>>,
+}
+
+impl Name {
+    fn new(aor: u64, until: Instant, device: u64) -> Name {
+        Name { aor, until, device, ims: None }
+    }
 }
 
 /// The secret in the Via of all requests that an SBC sends to one core registrar over connections. Other
@@ -140,12 +152,26 @@ impl Flows {
 
     /// Records that a user is registered on a flow until a time.
     pub fn insert(&self, flow: &Flow, aor: &str, until: Instant, now: Instant) {
-        self.put(key_of(flow), Name { aor: contact_key(aor), until, device: 0 }, now);
+        self.put(key_of(flow), Name::new(contact_key(aor), until, 0), now);
     }
 
     /// Records that a phone of a tenant is registered on a flow until a time.
     pub fn insert_tenant(&self, flow: &Flow, domain: &str, until: Instant, now: Instant) {
-        self.put(tenants_key(flow), Name { aor: contact_key(domain), until, device: 0 }, now);
+        self.put(tenants_key(flow), Name::new(contact_key(domain), until, 0), now);
+    }
+
+    /// Records that an IMS core has registered a phone on a flow until a time.
+    pub(super) fn insert_ims(&self, flow: &Flow, phone: ImsPhone, until: Instant, now: Instant) {
+        let name = Name::new(contact_key(&phone.aor), until, phone.device);
+        self.put(ims_key(flow), Name { ims: Some(Arc::new(phone)), ..name }, now);
+    }
+
+    /// The phones that an IMS core has registered on a flow.
+    pub fn ims_phones(&self, flow: &Flow, now: Instant) -> Vec<Arc<ImsPhone>> {
+        self.with_key(ims_key(flow), |stripe, key| {
+            let current = stripe.get(&key).into_iter().flatten().filter(|name| name.until > now);
+            current.filter_map(|name| name.ims.clone()).collect()
+        })
     }
 
     /// Those of the `domains` that are registered on a flow, the latest first.
@@ -183,11 +209,7 @@ impl Flows {
     /// phone may continue on a new connection from the same host.
     pub fn lost(&self, flow: &Flow, aor: &str, contact: &str, until: Instant, now: Instant) {
         if let Some(device) = device(contact).filter(|_| flow.transport.is_reliable()) {
-            self.put(
-                scoped(flow, Scope::Closed),
-                Name { aor: contact_key(aor), until, device },
-                now,
-            );
+            self.put(scoped(flow, Scope::Closed), Name::new(contact_key(aor), until, device), now);
         }
     }
 
@@ -220,6 +242,7 @@ impl Flows {
             }
         };
         self.with(flow, remove);
+        self.with_key(ims_key(flow), remove);
         if flow.transport.is_reliable() {
             self.with_key(scoped(flow, Scope::Closed), remove);
         }
@@ -233,8 +256,8 @@ impl Flows {
             return;
         }
         let aor = contact_key(aor);
-        self.put(scoped(flow, Scope::KeysOfUser(aor)), Name { aor, until, device: key.0 }, now);
-        self.put(scoped(flow, Scope::UsersOfKey(key.0)), Name { aor, until, device: 0 }, now);
+        self.put(scoped(flow, Scope::KeysOfUser(aor)), Name::new(aor, until, key.0), now);
+        self.put(scoped(flow, Scope::UsersOfKey(key.0)), Name::new(aor, until, 0), now);
     }
 
     /// Removes a user from all keys of the host of `flow`.
@@ -312,6 +335,10 @@ fn scoped(flow: &Flow, scope: Scope) -> Key {
 
 fn tenants_key(flow: &Flow) -> Key {
     scoped(flow, Scope::Tenants(flow.remote.port(), flow.conn))
+}
+
+fn ims_key(flow: &Flow) -> Key {
+    scoped(flow, Scope::Ims(flow.remote.port(), flow.conn))
 }
 
 fn key_of(flow: &Flow) -> Key {

@@ -4,13 +4,14 @@
 //! `b2bua/outside/cache.rs` decides when to send a REGISTER to the core, and handles the answers.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 
 use super::aor::join;
 use super::binding::{Binding, contact_key};
 use super::gruu::Device;
+use super::ims::{ImsPhone, ImsRegistration};
 use super::register::{self, RegistrarReply};
 use super::{Access, Registrar};
 use crate::net::Flow;
@@ -57,6 +58,8 @@ pub struct Upstream {
     pub until_ms: u64,
     /// The time at which the core last accepted it, in Unix milliseconds; 0 if that is not known.
     pub since_ms: u64,
+    /// Set if the core is an IMS.
+    pub ims: Option<Arc<ImsRegistration>>,
 }
 
 /// A contact in a phone's REGISTER.
@@ -331,6 +334,33 @@ impl Registrar {
         let access = Access::Anyone;
         let granted = Some(&granted);
         register::register(table, policy, users, now, salt, flow, message, &access, granted)
+    }
+
+    /// The flows by which an IMS core has registered phones of a user.
+    pub fn ims_flows(&self, aor: &str) -> Vec<Flow> {
+        let is_ims = |b: &&Binding| b.upstream.as_ref().is_some_and(|it| it.ims.is_some());
+        self.bindings.of(aor).iter().filter(is_ims).map(Binding::flow).collect()
+    }
+
+    /// Makes a user's registrations with an IMS core known to all shards, by their flows.
+    pub fn note_ims_phones(&self, now: Instant, aor: &str) {
+        let Some(flows) = &self.flows else { return };
+        let now_s = self.bindings.seconds(now);
+        for b in self.bindings.of(aor) {
+            let Some(upstream) = b.upstream.as_deref() else { continue };
+            let Some(registration) = upstream.ims.clone() else { continue };
+            let phone = ImsPhone {
+                aor: aor.into(),
+                contact: b.contact().into(),
+                held: upstream.contact.clone(),
+                device: b.device_key(),
+                registration,
+            };
+            // The copy of another node's binding may outlast the registration.
+            let end_s = b.expires_s.min(self.bindings.seconds_of_unix(upstream.until_ms));
+            let until = now + Duration::from_secs(end_s.saturating_sub(now_s).into());
+            flows.insert_ims(&b.flow(), phone, until, now);
+        }
     }
 
     /// Removes the contacts of a REGISTER that the core refused; with `all` every contact of the

@@ -135,6 +135,7 @@ impl HeaderRule {
             | H::InReplyTo
             | H::Organization
             | H::PAccessNetworkInfo
+            | H::PAssociatedUri
             | H::PCalledPartyId
             | H::PChargingFunctionAddresses
             | H::PChargingVector

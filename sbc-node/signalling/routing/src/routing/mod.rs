@@ -12,6 +12,7 @@ mod admission;
 mod audio;
 mod bandwidth;
 mod callers;
+mod core_registrar;
 mod destination;
 mod dialect;
 mod explain;
@@ -57,7 +58,7 @@ use smallvec::SmallVec;
 use crate::affinity::Affinity;
 use crate::grounds::Grounds;
 use crate::net::{Flow, NextHop, ResolveQuery, Target, Transport};
-use crate::registrar::KnownUsers;
+use crate::registrar::{ImsHop, KnownUsers};
 use crate::servers::Servers;
 use crate::sip::Method;
 use crate::user_id::UserId;
@@ -68,6 +69,7 @@ pub use admission::{CallLimits, Permit};
 pub use audio::{Announcements, AudioPolicy, DtmfMode, FaxMode};
 pub use bandwidth::{Bandwidth, BandwidthUse};
 pub use callers::{CallerLimit, CallerStatus, CallsBy};
+pub use core_registrar::{CoreRegistrar, ImsPolicy};
 pub use destination::Destination;
 pub use dialect::{CallerHeader, Dialect, DialledHeader, OwnUser, is_dialable};
 pub use explain::Explanation;
@@ -312,6 +314,8 @@ pub struct Hop {
     pub together: bool,
     /// Orders the addresses of the peer's name, if the group has a hashing order or the trunk is a proxy's.
     pub affinity: Option<Affinity>,
+    /// Set if the target gets the identities under which an IMS core has registered the caller.
+    pub ims: Option<ImsHop>,
 }
 
 impl Hop {
@@ -340,6 +344,14 @@ impl Hop {
         NextHop::Address(Target::new(transport, (ip, port).into()))
     }
 
+    /// The health of the peer; `None` if the request goes to a Service-Route instead.
+    pub fn health(&self) -> Option<&Health> {
+        if self.ims.as_ref().is_some_and(|ims| ims.has_route) {
+            return None;
+        }
+        self.trunk.peer_health(self.peer)
+    }
+
     /// A copy of this hop that uses another trunk of phones.
     pub fn by_trunk(&self, trunk: &Arc<Trunk>) -> Hop {
         let plain = self.plain.as_deref().unwrap_or(&self.numbers).clone();
@@ -355,6 +367,7 @@ impl Hop {
             chosen,
             together: false,
             affinity: None,
+            ims: None,
         }
     }
 

@@ -125,6 +125,7 @@ impl Table {
                     chosen: None,
                     together: false,
                     affinity: None,
+                    ims: None,
                 };
                 hops.push((availability != Availability::Open, hop));
             }

@@ -13,6 +13,7 @@ use sbc_base::cidr::Cidr;
 use super::admission::{CallLimits, Gate};
 use super::audio::{AudioPolicy, DtmfMode};
 use super::bandwidth::Bandwidth;
+use super::core_registrar::{CoreRegistrar, ImsPolicy};
 use super::dialect::Dialect;
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
@@ -174,6 +175,8 @@ pub struct TrunkConfig {
     /// do not answer then go to the phones, and the phones' credentials go to the trunk, except
     /// those for these realms. `None` turns such challenges into 403.
     pub pass_challenges: Option<Arc<[Box<str>]>>,
+    /// Set if phones register with its peers through the SBC.
+    pub core: Option<Arc<CoreRegistrar>>,
     /// Addresses of record that the SBC registers with the trunk.
     pub register: Vec<RegisterConfig>,
     pub failover: FailoverPolicy,
@@ -250,6 +253,7 @@ impl TrunkConfig {
             diversions: Diversions::default(),
             credentials: Vec::new(),
             pass_challenges: None,
+            core: None,
             register: Vec::new(),
             failover: FailoverPolicy::default(),
             session_timer: SessionTimerPolicy::default(),
@@ -338,6 +342,11 @@ impl TrunkConfig {
                 *names = ["X-*", "User-to-User"].into_iter().map(Into::into).collect();
             }
         }
+    }
+
+    /// `None` unless the trunk leads to an IMS core.
+    pub fn ims(&self) -> Option<&ImsPolicy> {
+        self.core.as_ref()?.ims.as_ref()
     }
 
     /// Whether the SBC believes a header by which networks speak to each other, if it comes from this trunk.

@@ -79,6 +79,7 @@ header_names! {
     Organization "Organization" 0 Once;
     PAccessNetworkInfo "P-Access-Network-Info" 0 List;
     PAssertedIdentity "P-Asserted-Identity" 0 List;
+    PAssociatedUri "P-Associated-URI" 0 List;
     PCalledPartyId "P-Called-Party-ID" 0 Once;
     PChargingFunctionAddresses "P-Charging-Function-Addresses" 0 Once;
     PChargingVector "P-Charging-Vector" 0 Once;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::registrar::ImsCaller;
 use crate::sip::Message;
 
 /// The identity that a side has announced.
@@ -42,4 +43,6 @@ pub(crate) struct CallerId {
     pub(crate) number: Option<Arc<str>>,
     /// The user part for P-Asserted-Identity, as the user wrote it.
     pub(crate) asserted: Option<String>,
+    /// Set for a phone that an IMS core has registered.
+    pub(crate) ims: Option<Arc<ImsCaller>>,
 }

@@ -172,7 +172,7 @@ pub(crate) enum RecorderState {
     Idle,
     Resolving {
         id: ResolveId,
-        hop: Hop,
+        hop: Box<Hop>,
     },
     /// The next peer is tried when this request for capacity is answered.
     Waiting(ResolveId),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::call_id::CallId;
 use crate::grounds::Grounds;
 use crate::net::Flow;
-use crate::registrar::DomainAliases;
+use crate::registrar::{DomainAliases, ImsCaller};
 use crate::routing::{RejectCause, Trunk};
 use crate::script::Vars;
 use crate::sip::{HeaderName, Message};
@@ -50,11 +50,20 @@ pub(crate) struct Sender {
     pub(crate) caller_id: Option<Arc<str>>,
     /// Set for a phone that is not challenged, and whose From therefore names its user.
     pub(crate) domain_aliases: Option<Arc<DomainAliases>>,
+    /// Set for a phone that an IMS core has registered.
+    pub(crate) ims: Option<Arc<ImsCaller>>,
 }
 
 impl From<Arc<Trunk>> for Sender {
     fn from(trunk: Arc<Trunk>) -> Self {
-        Sender { trunk, user: None, own_name: None, caller_id: None, domain_aliases: None }
+        Sender {
+            trunk,
+            user: None,
+            own_name: None,
+            caller_id: None,
+            domain_aliases: None,
+            ims: None,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::b2bua::env::{Cx, Refuse, Sender};
 use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
-use crate::registrar::is_public_number;
+use crate::registrar::{ImsCaller, is_public_number};
 use crate::routing::{Field, FromNames, Plan, RouteQuery, Transfers, Trunk, is_exempt};
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::user_id::UserId;
@@ -39,7 +39,12 @@ impl Originator {
     pub(crate) fn of_sender(sender: &Sender, named: &Message, asserted: Option<String>) -> Self {
         let user = sender.owner(named);
         let is_user = user.is_some() && sender.own_name.is_none();
-        let caller = CallerId { is_user, number: sender.caller_id.clone(), asserted };
+        let caller = CallerId {
+            is_user,
+            number: sender.caller_id.clone(),
+            asserted,
+            ims: sender.ims.clone(),
+        };
         let owner = Owner { trunk: sender.trunk.clone(), user, outsider: None };
         Originator { owner, caller, diverted: None }
     }
@@ -93,6 +98,13 @@ impl Originator {
 
     pub(crate) fn caller_id(&self) -> &CallerId {
         &self.caller
+    }
+
+    /// The phone of an IMS core, if this party is that phone and sends its own request.
+    pub(crate) fn ims_caller(&self) -> Option<&Arc<ImsCaller>> {
+        let caller = self.caller.ims.as_ref()?;
+        let is_own = self.diverted.is_none() && self.user()?.aor() == &*caller.phone.aor;
+        is_own.then_some(caller)
     }
 
     /// The tenant that the requests of this party stay in; `None` for a trunk, and without tenants.

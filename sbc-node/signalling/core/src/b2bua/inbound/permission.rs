@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::originator::Originator;
 use crate::b2bua::call::{Client, FraudEntry, Initiation, Leg, Outsider, Owner};
 use crate::b2bua::env::{Cx, Refuse, queue_plan};
+use crate::b2bua::message::ims;
 use crate::consult::{Decision, RedirectTo};
 use crate::contract::Billing;
 use crate::grounds::{Barred, Grounds, LimitReached};
@@ -69,6 +70,9 @@ impl Originator {
         // A trunk keeps its own routes when it transfers a call, but finds users as the call's tenant does.
         if plan.tenant.is_none() {
             plan.tenant = self.scope(cx).map(Into::into);
+        }
+        if self.trunk().config.users && !ims::mark_targets(&mut plan, self.ims_caller()) {
+            return Err(Refuse::new(403, "Register First"));
         }
         Ok(plan)
     }

@@ -6,6 +6,7 @@ use crate::b2bua::env::Cx;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
 use crate::contract::Billing;
+use crate::net::Host;
 use crate::routing::TrunkConfig;
 use crate::sip::{Builder, HeaderName, Message};
 
@@ -99,6 +100,13 @@ pub(crate) fn write_response(out: &mut Builder, a: &Leg, billing: &Billing) {
     if let Some(vector) = billing.vector.as_deref() {
         write(out, &a.trunk.config, ChargingVector { transit_ioi: None, ..vector.clone() });
     }
+}
+
+/// Writes a new vector into a request to an IMS core that belongs to no call. `host` is ours towards it.
+pub(crate) fn write_standalone(out: &mut Builder, to: &TrunkConfig, icid: &str, host: &Host) {
+    let Some(policy) = &to.charging_vector else { return };
+    let orig_ioi = Some(policy.ioi.clone().unwrap_or_else(|| host.to_string().into()));
+    write(out, to, ChargingVector { icid: icid.into(), orig_ioi, ..ChargingVector::default() });
 }
 
 fn write(out: &mut Builder, to: &TrunkConfig, vector: ChargingVector) {

@@ -4,7 +4,7 @@
 use std::cell::OnceCell;
 
 use super::body::{Other, is_multipart, is_of_session, others, part};
-use super::{body, identity};
+use super::{body, identity, ims};
 use crate::digest::Credentials;
 use crate::routing::{HeaderPolicy, HeaderRule, TrunkConfig, has_esnet, is_personal};
 use crate::sip::{Builder, Header, HeaderName, Message, Params, percent_decode};
@@ -78,10 +78,14 @@ impl<'a> Gate<'a> {
             HeaderRule::Always => true,
             // If the body has other parts too, these headers are written with them.
             HeaderRule::Body => !body::is_of_session(self.message),
-            HeaderRule::Identity => self.is_trusted() || self.is_named(header),
+            HeaderRule::Identity => ims::decides(header, self.from, self.to)
+                .unwrap_or_else(|| self.is_trusted() || self.is_named(header)),
             HeaderRule::Network => self.from.is_believed_for(header.id),
             HeaderRule::Location => self.emergency || self.is_named(header),
-            HeaderRule::Product | HeaderRule::Policy => self.is_named(header),
+            HeaderRule::Product => self.is_named(header),
+            HeaderRule::Policy => {
+                ims::decides(header, self.from, self.to).unwrap_or_else(|| self.is_named(header))
+            }
             HeaderRule::Challenge => challenges_pass(self.from, self.to),
             HeaderRule::Credentials => {
                 self.from.users

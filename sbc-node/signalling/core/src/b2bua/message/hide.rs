@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::gate::{Gate, is_emergency_data};
 use super::numbers::translated_uri;
-use super::{body, dialect, gate, identity};
+use super::{appearances, body, dialect, gate, identity, ims};
 use crate::b2bua::call::Diverted;
 use crate::net::Host;
 use crate::registrar::ANONYMOUS;
@@ -56,7 +56,8 @@ impl<'a> Crossing<'a> {
 
     /// A URI with our host, in the dialect of the trunk that gets it.
     pub(crate) fn shown(&self, uri: UriRef<'_>, user: Option<&str>) -> String {
-        Hosted { uri, user, host: self.host }.text(&self.to.dialect)
+        let public = ims::host_of(uri, self.from, self.to);
+        Hosted { uri, user, host: public.as_ref().unwrap_or(self.host) }.text(&self.to.dialect)
     }
 
     /// Like [`Crossing::shown`], for a party whose number is in the form used inside the SBC.
@@ -105,6 +106,10 @@ pub(crate) fn cross_all(
         && !emergency
         && !message.has(HeaderName::PAssertedIdentity);
     for header in message.headers().filter(|h| h.id != but) {
+        if matches!(header.id, HeaderName::CallInfo) && appearances::cross(out, header, way, &gate)
+        {
+            continue;
+        }
         if !gate.passes(&header) {
             continue;
         }
@@ -196,10 +201,14 @@ fn identities(
     }
 }
 
-/// Writes P-Called-Party-ID, which crosses by policy and so keeps its host.
+/// Writes P-Called-Party-ID, which keeps its host if it crosses by policy.
 fn called_party(out: &mut Builder, header: Header<'_>, way: &Crossing<'_>) {
     let called = NameAddr::from_value(header.value).ok();
     let translated = called.and_then(|called| way.translated(called.uri().ok()?, Field::Diversion));
+    let written = called.and_then(|called| called.uri().ok());
+    let public = written.filter(|uri| ims::host_of(*uri, way.from, way.to).is_some());
+    let public = public.map(|uri| or_written(translated.as_deref(), uri));
+    let translated = public.map(|uri| way.shown(uri, uri.user())).or(translated);
     match called.zip(translated.as_deref()) {
         Some((called, uri_str)) => out.header(header.id, NameAddr { uri_str, ..called }),
         None => out.crossing(header),

@@ -117,6 +117,9 @@ impl Sender {
     /// to belong to the user, or else its address of record.
     pub(crate) fn asserted(&self, message: &Message) -> Option<String> {
         let user = self.user.as_deref()?;
+        if let Some(caller) = &self.ims {
+            return caller.user();
+        }
         if let Some(own) = &self.own_name {
             return Some(escape_user(own));
         }

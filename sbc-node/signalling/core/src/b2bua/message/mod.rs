@@ -1,6 +1,7 @@
 //! The content of our messages: the parts that cross from the other side, identities, and next
 //! hops.
 
+mod appearances;
 pub(crate) mod auth;
 pub(crate) mod body;
 pub(crate) mod charging_vector;
@@ -9,6 +10,7 @@ pub(crate) mod early_media;
 pub(crate) mod gate;
 pub(crate) mod hide;
 pub(crate) mod identity;
+pub(crate) mod ims;
 pub(crate) mod local;
 pub(crate) mod numbers;
 pub(crate) mod reason;

@@ -5,12 +5,15 @@ use std::fmt;
 
 use super::dialect::contact_host;
 use super::hide::{Crossing, or_written};
+use super::ims;
 use crate::b2bua::env::Cx;
 use crate::contract::{DialogName, Replaced};
 use crate::net::{Listener, Transport};
 use crate::routing::{Dialect, Field, Trunk};
 use crate::sip::value::FromValue;
-use crate::sip::{Builder, HeaderName, Message, Method, NameAddr, Scheme, UriRef, percent_decode};
+use crate::sip::{
+    Builder, HeaderName, Message, Method, NameAddr, Scheme, UriRef, bare_user, percent_decode,
+};
 
 /// The Replaces in the Refer-To of a REFER.
 pub(crate) fn replaces(message: &Message) -> Option<Cow<'_, str>> {
@@ -31,13 +34,21 @@ pub(crate) fn crossing(
     let translated = way.translated(uri, Field::ReferTo);
     let at = Listener { advertise_host: contact_host(way.to, at), ..at.clone() };
     let uri = or_written(translated.as_deref(), uri);
+    // An address may be our own Contact, to which the transferred call has to come.
+    if let Some(host) = ims::host_of(uri, way.from, way.to)
+        && uri.is_sip()
+        && uri.ip().is_none()
+    {
+        let user = bare_user(uri.user().unwrap_or(""), uri.is_phone());
+        return refer_to(&ims::public_uri(uri, &user, &host, &way.to.dialect), replaces, more);
+    }
     refer_to(&AtOurs { uri, at: &at, dialect: &way.to.dialect }, replaces, more)
 }
 
 /// Writes Refer-To with the address of our Contact. The transferred call then comes to the listener
 /// that the other side already uses, and is routed like any other. `more` are further headers for
 /// that call.
-fn refer_to(uri: &AtOurs<'_>, replaces: Option<&str>, more: &str) -> String {
+fn refer_to(uri: &impl fmt::Display, replaces: Option<&str>, more: &str) -> String {
     let mut text = format!("<{uri}");
     if let Some(replaces) = replaces {
         text.push_str("?Replaces=");

@@ -425,6 +425,12 @@ pub(crate) fn follow_target(cx: &Cx<'_>, leg: &mut Leg) -> Option<ResolveQuery> 
             }
             None
         }
+        // The DNS may lead the phones' domain to us. Kamailio's `sca` has it in its Contact.
+        NextHop::Name(query)
+            if leg.trunk.config.core.as_ref().is_some_and(|core| core.has_domain(&query.host)) =>
+        {
+            None
+        }
         NextHop::Name(query) => Some(query),
         NextHop::Unusable => None,
     }

@@ -15,7 +15,7 @@ pub(crate) fn crossing_body(
     host: &Host,
     subscribed: Option<&str>,
 ) -> Body {
-    let reader = Reader { host, subscribed, hints: cx.env.txn.ids_ref().hints() };
+    let reader = Reader { host, subscribed, phones: &[], hints: cx.env.txn.ids_ref().hints() };
     mapped_body(message)
         .or_else(|| summary(message, host))
         .or_else(|| dialog_info::rewritten(message, &reader))

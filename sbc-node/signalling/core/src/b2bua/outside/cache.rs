@@ -17,8 +17,9 @@
 //!
 //! The registration at the core is stored with the binding (`registrar/upstream.rs`) and replicated
 //! with it. When a binding expires, its contact is removed from the core. If the core loses its
-//! contacts, `renew.rs` registers them again.
+//! contacts, `renew.rs` registers them again. `ims.rs` has the additions for an IMS core.
 
+mod ims;
 mod overtaking;
 mod renew;
 
@@ -43,7 +44,8 @@ use crate::ids::ShardHint;
 use crate::invite_dialog::{CHALLENGES_MAX, answer_for};
 use crate::net::{Flow, Target};
 use crate::registrar::{
-    CheckedRegister, FlowKey, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of,
+    CheckedRegister, FlowKey, PhoneContact, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy,
+    expiry_of,
 };
 use crate::routing::Health;
 use crate::sip::{HeaderName, Message, Method, UriRef, escape_user, reason_phrase};
@@ -86,6 +88,7 @@ pub(crate) fn register(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> bool {
     let before = cx.users.registrar.as_ref().and_then(|r| r.upstream(&checked, policy.mode));
     let (call_id, cseq) = match before {
         Some(before) => (before.call_id, before.cseq),
+        None if trunk.config.ims().is_some() => ims::first_ids(cx, incoming.message, &checked.aor),
         None => (new_call_id(cx), 0),
     };
     let origin = RegisterOrigin::Phone {
@@ -114,11 +117,25 @@ pub(crate) fn withdraw(cx: &mut Cx<'_>, aor: &str, upstream: Upstream, left: usi
     let needless = policy.mode == UpstreamMode::Aor && left > 0;
     let over = upstream.until_ms <= cx.unix_ms() || cx.users.cache.pending.len() >= PENDING_MAX;
     let Some(trunk) = trunk.filter(|_| !needless && !over) else { return };
+    // An IMS core takes no REGISTER without the phone's password.
+    if trunk.config.ims().is_some() {
+        return;
+    }
     cx.users.cache.stats.withdrawn += 1;
     let origin = RegisterOrigin::Own { contact: upstream.contact, what: Own::Withdraw };
     let call_id = upstream.call_id;
     let cseq = upstream.cseq;
     begin(cx, Pending::new(origin, aor.into(), policy, trunk, call_id, cseq, 0));
+}
+
+/// Removes the binding of a device whose registration the core has ended by itself.
+pub(crate) fn deregistered(cx: &mut Cx<'_>, aor: &str, device: u64) {
+    let Some(registrar) = &mut cx.users.registrar else { return };
+    let contacts = vec![PhoneContact { contact: "".into(), key: device, seconds: 0 }];
+    let ended = CheckedRegister { aor: aor.into(), contacts, all: false };
+    for flow in registrar.drop_refused(cx.now, &ended, false) {
+        forget_flow(cx, &flow, aor);
+    }
 }
 
 /// Answers a refresh without asking the core. The same phone must refresh over the same flow, and
@@ -292,16 +309,31 @@ fn ask(
         RegisterOrigin::Phone { message, checked, .. } => {
             let registrar = cx.users.registrar.as_ref()?;
             let mode = pending.policy.mode;
+            let is_ims = pending.trunk.config.ims().is_some();
+            // The contacts of the request come first, in their order.
+            let mut written = message.values(HeaderName::Contact);
             for (contact, seconds) in registrar.mapped(checked, mode, &at, pending.expires_s) {
-                out.header(HeaderName::Contact, format_args!("<{contact}>;expires={seconds}"));
+                let tags = written.next().filter(|_| is_ims).map(ims::feature_tags);
+                let tags = tags.unwrap_or_default();
+                out.header(
+                    HeaderName::Contact,
+                    format_args!("<{contact}>;expires={seconds}{tags}"),
+                );
             }
-            for name in [HeaderName::Authorization, HeaderName::ProxyAuthorization] {
-                for line in message.lines(name) {
-                    out.header(name, line);
+            if is_ims {
+                ims::write_phone(&mut out, message);
+            } else {
+                for name in [HeaderName::Authorization, HeaderName::ProxyAuthorization] {
+                    for line in message.lines(name) {
+                        out.header(name, line);
+                    }
                 }
             }
         }
     }
+    let to = &pending.trunk.config;
+    ims::OwnRegister { to, domain, at: &at, host: &listener.advertise_host, icid: &tag }
+        .write(&mut out);
     if let Some((name, value)) = &authorization {
         out.header(*name, value.as_str());
     }
@@ -431,13 +463,26 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
         cseq: pending.cseq,
         until_ms: now_ms.saturating_add(u64::from(granted_s) * 1_000),
         since_ms: now_ms,
+        ims: pending.trunk.config.ims().map(|_| ims::registration(message, &checked.aor)),
     });
+    let former_flows = registrar.ims_flows(&checked.aor);
     registrar.settle_upstream(&checked);
     let given = upstream.as_ref().map(|upstream| (upstream, pending.policy.mode, at.as_str()));
-    let answer =
+    let mut answer =
         registrar.granted(now, salt, &flow, &request, given, granted_s.unwrap_or(u32::MAX));
+    if pending.trunk.config.ims().is_some() {
+        ims::associate(&mut answer, upstream.as_ref().and_then(|it| it.ims.as_deref()));
+        // It has the nonce for the phone's next REGISTER (RFC 7616 §3.5).
+        let proof = message.header(HeaderName::AuthenticationInfo);
+        answer.headers.extend(proof.map(|it| (HeaderName::AuthenticationInfo, it.to_owned())));
+    }
     if pending.policy.mode == UpstreamMode::Aor {
         registrar.share_upstream(&checked.aor);
+    }
+    // Another host may get the address that an IMS phone has left.
+    let flows = registrar.ims_flows(&checked.aor);
+    for left in former_flows.iter().filter(|former| !flows.contains(former)) {
+        forget_flow(cx, left, &checked.aor);
     }
     let asks = checked.all || !checked.contacts.is_empty();
     let seconds = checked.longest_s().min(granted_s.unwrap_or(0));
@@ -465,12 +510,20 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
     let RegisterOrigin::Phone { server, flow, message: request, checked } = pending.origin else {
         return;
     };
-    let is_wrong = refused_credentials(message).is_some_and(|name| request.has(name));
+    let has_guess = |name| request.lines(name).any(|line| !ims::is_placeholder(line));
+    let is_ims = pending.trunk.config.ims().is_some();
+    let flows = cx.users.registrar.as_ref().map(|registrar| registrar.ims_flows(&checked.aor));
+    let is_ims_phone = flows.is_some_and(|flows| flows.contains(&flow));
+    // An IMS core challenges each refresh again, and does not call the former nonce stale.
+    let is_refresh = is_ims_phone && status == 401;
+    let is_wrong = !is_refresh && refused_credentials(message).is_some_and(has_guess);
     if let Some(guard) = cx.env.config.guard.as_ref().filter(|_| is_wrong) {
         guard.auth_failed(cx.now, flow.remote.ip());
     }
     if matches!(status, 403 | 404)
         && let Some(registrar) = &mut cx.users.registrar
+        // An IMS core answers a wrong password with 403, also that of a stranger.
+        && (!is_ims || is_ims_phone)
     {
         let dropped = registrar.drop_refused(cx.now, &checked, status == 404);
         dropped.iter().chain([&flow]).for_each(|flow| forget_flow(cx, flow, &checked.aor));
@@ -483,7 +536,9 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
         HeaderName::RetryAfter,
     ];
     for name in names {
-        let lines = message.lines(name).map(|line| (name, line.to_owned()));
+        let has_keys = is_ims && name == HeaderName::WwwAuthenticate;
+        let shown = |line: &str| if has_keys { ims::without_keys(line) } else { line.to_owned() };
+        let lines = message.lines(name).map(|line| (name, shown(line)));
         answer.headers.extend(lines);
     }
     let data = respond(cx, server, &flow, &request, &answer);
@@ -521,7 +576,12 @@ fn unanswered(cx: &mut Cx<'_>, index: usize) {
         let upstream = registrar.refreshed(now, &flow, &message, &checked)?;
         let left_s = upstream.until_ms.saturating_sub(now_ms) / 1_000;
         let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
-        (left_s > 0).then(|| registrar.granted(now, salt, &flow, &message, None, left_s))
+        if left_s == 0 {
+            return None;
+        }
+        let mut answer = registrar.granted(now, salt, &flow, &message, None, left_s);
+        ims::associate(&mut answer, upstream.ims.as_deref());
+        Some(answer)
     });
     let Some(answer) = bridged else {
         let data = respond(cx, server, &flow, &message, &unavailable());
@@ -548,7 +608,11 @@ fn known(cx: &mut Cx<'_>, flow: &Flow, request: &Message, aor: &str, seconds: u3
         return forget_flow(cx, flow, aor);
     }
     let until: Instant = cx.now + Duration::from_secs(seconds.into());
-    if let Some(c) = &cx.env.config.registrar {
+    if let Some(registrar) = &cx.users.registrar
+        && registrar.ims_flows(aor).contains(flow)
+    {
+        registrar.note_ims_phones(cx.now, aor);
+    } else if let Some(c) = &cx.env.config.registrar {
         c.flows.insert(flow, aor, until, cx.now);
         if let Some(key) = FlowKey::of(flow, request) {
             c.flows.insert_keyed(flow, key, aor, until, cx.now);
@@ -570,6 +634,8 @@ pub(crate) fn forget_flow(cx: &Cx<'_>, flow: &Flow, aor: &str) {
         return;
     };
     c.flows.remove(flow, aor);
+    // The flow may have further contacts of the user.
+    registrar.note_ims_phones(cx.now, aor);
     let mut left = registrar.registration(cx.now, aor).into_iter().flat_map(|r| r.contacts);
     if flow.transport.is_reliable() && !left.any(|other| other.remote.ip() == flow.remote.ip()) {
         c.flows.remove_keyed(flow, aor);

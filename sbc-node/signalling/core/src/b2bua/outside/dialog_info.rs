@@ -1,22 +1,25 @@
-//! Topology hiding for BLF bodies (`dialog-info`, RFC 4235) and presence bodies (`pidf`, RFC 3863).
+//! Topology hiding for BLF bodies (`dialog-info`, RFC 4235) and presence bodies (`pidf`, RFC 3863), and
+//! for the registrations of an IMS core (`reginfo`, RFC 3680).
 //!
 //! Addresses get our host, and Call-IDs are veiled, because many contain an address. A phone that
 //! picks up a call names the veiled Call-ID in Replaces.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use crate::b2bua::message::body::Body;
 use crate::b2bua::message::hide::Hosted;
 use crate::ids::HintKey;
 use crate::net::Host;
+use crate::registrar::ImsPhone;
 use crate::sip::{HeaderName, Message, Scheme, UriRef};
 
 /// The media types that are rewritten.
 const KINDS: [&str; 2] = ["application/dialog-info+xml", "application/pidf+xml"];
 /// Elements that only describe the path and media of the other side.
-const LEFT_OUT: [&str; 2] = ["session-description", "route-set"];
+const LEFT_OUT: [&str; 4] = ["session-description", "route-set", "pub-gruu", "temp-gruu"];
 /// Elements whose text is an address.
-const ADDRESSES: [&str; 3] = ["identity", "referred-by", "contact"];
+const ADDRESSES: [&str; 4] = ["identity", "referred-by", "contact", "uri"];
 
 /// The recipient of a body, and the names that it may see.
 pub(crate) struct Reader<'a> {
@@ -24,6 +27,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) host: &'a Host,
     /// The address that it has subscribed to, as it wrote it.
     pub(crate) subscribed: Option<&'a str>,
+    /// Its registrations with an IMS core. It knows them by its own Contacts.
+    pub(crate) phones: &'a [Arc<ImsPhone>],
     pub(crate) hints: &'a HintKey,
 }
 
@@ -34,9 +39,13 @@ pub(crate) fn rewritten(message: &Message, reader: &Reader<'_>) -> Body {
     if message.body().is_empty() || !KINDS.iter().any(|k| k.eq_ignore_ascii_case(main)) {
         return None;
     }
-    let text = std::str::from_utf8(message.body()).ok();
-    let text = text.and_then(|text| reader.rewrite(text)).unwrap_or_default();
-    Some((kind.to_owned(), text.into()))
+    Some((kind.to_owned(), for_reader(message.body(), reader).into()))
+}
+
+/// A document for the other side; empty if it cannot be read.
+pub(super) fn for_reader(body: &[u8], reader: &Reader<'_>) -> String {
+    let text = std::str::from_utf8(body).ok();
+    text.and_then(|text| reader.rewrite(text)).unwrap_or_default()
 }
 
 impl Reader<'_> {
@@ -94,7 +103,7 @@ impl Reader<'_> {
             match (name, self.subscribed) {
                 ("entity", Some(subscribed)) => push_escaped(out, subscribed),
                 ("entity" | "uri", _) => self.push_address(out, value),
-                ("call-id", _) => out.push_str(&self.hints.veil(&unescaped(value))),
+                ("call-id" | "callid", _) => out.push_str(&self.hints.veil(&unescaped(value))),
                 _ => out.push_str(value),
             }
             out.push_str(quote);
@@ -106,6 +115,9 @@ impl Reader<'_> {
     /// Writes an address with our host. One that cannot be read may name a host, so it is left out.
     fn push_address(&self, out: &mut String, escaped: &str) {
         let text = unescaped(escaped.trim());
+        if let Some(phone) = self.phones.iter().find(|phone| phone.is_held_as(&text)) {
+            return push_escaped(out, &phone.contact);
+        }
         let Ok(uri) = UriRef::parse(&text) else { return };
         if uri.scheme() != Scheme::Other {
             let shown = Hosted { uri, user: uri.user(), host: self.host };
@@ -181,7 +193,12 @@ mod tests {
     fn rfc4235_no_host_of_the_pbx_crosses_and_a_dialog_can_be_named() {
         let hints = HintKey::new(7);
         let host = Host::Name("example.com".into());
-        let reader = Reader { host: &host, subscribed: Some("sip:201@example.com"), hints: &hints };
+        let reader = Reader {
+            host: &host,
+            subscribed: Some("sip:201@example.com"),
+            phones: &[],
+            hints: &hints,
+        };
         let text = reader.rewrite(BODY).unwrap();
         for secret in ["10.0.0", "inside", "hop"] {
             assert!(!text.contains(secret), "{secret} in {text}");
@@ -206,7 +223,7 @@ mod tests {
     fn presence_has_our_host_and_broken_text_does_not_cross() {
         let hints = HintKey::new(7);
         let host = Host::Name("example.com".into());
-        let reader = Reader { host: &host, subscribed: None, hints: &hints };
+        let reader = Reader { host: &host, subscribed: None, phones: &[], hints: &hints };
         let pidf = "<presence entity='pres:bob@pbx.inside'><tuple id='a&amp;b'>\
                     <contact priority='1'>sip:bob@10.0.0.7</contact></tuple></presence>";
         let wanted = "<presence entity='pres:bob@example.com'><tuple id='a&amp;b'>\

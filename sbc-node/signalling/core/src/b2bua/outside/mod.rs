@@ -4,6 +4,8 @@
 mod bodies;
 pub(crate) mod cache;
 mod dialog_info;
+mod own_contact;
+mod reg_event;
 pub(crate) mod relay;
 mod return_path;
 pub(crate) mod subscription;

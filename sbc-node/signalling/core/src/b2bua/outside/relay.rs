@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
 use super::return_path::ReturnPath;
-use super::texts;
+use super::{own_contact, texts};
 use crate::b2bua::call::{Initiation, PeerPath, PendingRequest, Recipient, Referral};
 use crate::b2bua::env::{
     Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent, queue_plan,
@@ -19,7 +19,7 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::{demands, refusal, tenancy};
 use crate::b2bua::message::body::{any_body, finish_with_body};
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{auth, dialect, refer_to, secure, wire};
+use crate::b2bua::message::{auth, charging_vector, dialect, ims, refer_to, secure, wire};
 use crate::b2bua::setup::clearance::barring;
 use crate::b2bua::setup::failure::{held_back, mapped, relayed_status};
 use crate::b2bua::setup::outgoing::outgoing_dialog;
@@ -300,7 +300,7 @@ impl Relays {
                 relay.failure = Some(503);
                 continue;
             }
-            match hop.next_hop(relay.request.wants_tls()) {
+            match ims::next_hop(hop, relay.request.wants_tls()) {
                 NextHop::Address(target) => relay.addresses.push(target),
                 NextHop::Name(query) => {
                     cx.resolve(query, whom);
@@ -542,6 +542,7 @@ fn send(
     let target = users::expected(target, relay.contact.as_ref());
     let callee = users::callee(cx, request, &relay.plan, hop);
     let (mut dialog, mut route) = outgoing_dialog(cx, hint, request, hop, callee.as_ref(), target)?;
+    ims::address_dialog(&mut dialog, request, &relay.from.config, hop);
     if let Some(tag) = &relay.tag {
         dialog.local_tag = tag.clone();
     }
@@ -555,6 +556,8 @@ fn send(
     let seq = dialog.next_seq();
     let to = (Some(&hop.trunk.config), &route);
     let (mut out, branch) = wire::begin_request(cx, hint, &dialog, to, method, seq, forwards)?;
+    let sender = (request, &relay.from.config);
+    own_contact::write(cx, &mut out, sender, (&hop.trunk.config, &route, &dialog));
     let is_for_gateway = cx.listener(&route)?.local == INTERNAL;
     let is_text = *method == Method::Message && is_for_gateway;
     if is_for_gateway {
@@ -575,6 +578,10 @@ fn send(
         };
         hide::cross(&mut out, request, &way);
         dialect::write_caller(&mut out, request, (way.to, &hop.numbers), host);
+        ims::assert_caller(&mut out, request, hop);
+        if hop.ims.is_some() {
+            charging_vector::write_standalone(&mut out, way.to, &dialog.call_id, host);
+        }
     }
     if *method == Method::Refer {
         let listener = cx.listener(&route)?;

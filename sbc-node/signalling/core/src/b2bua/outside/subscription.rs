@@ -23,6 +23,7 @@ use rand::RngExt;
 use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
+use super::{own_contact, reg_event};
 use crate::b2bua::call::{CallKey, CallTimer, Leg, PeerPath, PendingRequest, Recipient, SubKey};
 use crate::b2bua::env::{
     Cx, Purpose, Refuse, ResolveFor, Sent, Subscription, SubscriptionRequest, Subscriptions,
@@ -436,6 +437,8 @@ impl Subscriptions {
             return cx.answer_pending(Recipient::none(), &pending, 503, &[]);
         };
         let reader = leg.trunk.clone();
+        let sender = (&message, &writer.config);
+        own_contact::write(cx, &mut out, sender, (&reader.config, &leg.hop, &leg.dialog));
         let way = Crossing::new(&writer.config, &reader.config, &host);
         match &event {
             Some(event) => {
@@ -445,7 +448,9 @@ impl Subscriptions {
             None => hide::cross(&mut out, &message, &way),
         }
         let subscribed = (to == Side::A).then(|| wire::uri_of(&leg.dialog.local));
-        let data = finish_with_body(out, crossing_body(cx, &message, &host, subscribed));
+        let body = reg_event::notified(cx, &message, &writer.config, (leg, &host));
+        let body = body.or_else(|| crossing_body(cx, &message, &host, subscribed));
+        let data = finish_with_body(out, body);
         let (dest, conn) = (wire::destination(&leg.hop), leg.connection());
         let purpose = Purpose::Subscription { index, number: sub_number, exchange: number };
         let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout: None };

@@ -102,7 +102,7 @@ impl Recorder {
             NextHop::Address(target) => self.take_addresses(cx, &hop, vec![target]),
             NextHop::Name(query) => {
                 let id = cx.resolve(query, ResolveFor::Recorder { call: scope.call });
-                self.state = RecorderState::Resolving { id, hop };
+                self.state = RecorderState::Resolving { id, hop: Box::new(hop) };
                 Ok(())
             }
             NextHop::Unusable => Err(RecordingFailure::RecorderUnreachable.into()),

@@ -14,7 +14,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
 use crate::b2bua::message::auth::why_unanswered;
-use crate::b2bua::message::{body, charging_vector, wire};
+use crate::b2bua::message::{body, charging_vector, ims, wire};
 use crate::b2bua::offer_answer::Media;
 use crate::b2bua::offer_answer::bandwidth::NO_BANDWIDTH;
 use crate::b2bua::offer_answer::demand::may_demand_srtp;
@@ -142,6 +142,9 @@ impl Dialer<'_> {
         };
         let (mut dialog, mut route) =
             outgoing_dialog(cx, self.hint, setup.invite(), hop, user.as_ref(), target)?;
+        if setup.referred.is_none() {
+            ims::address_dialog(&mut dialog, setup.invite(), &self.account.a.trunk.config, hop);
+        }
         // Messages for the waiting room do not leave the shard, so they need no TLS.
         dialog.secure &= !is_room;
         let group = match self.account.a.group {
@@ -460,7 +463,7 @@ impl Attempt {
         let attempt = CdrAttempt { trunk, peer, status, cause, said, member };
         let is_agent_absent = facts.billing().is_offer() && attempt.has_missed_callee();
         facts.target_failed(attempt, self.leg.as_ref());
-        if let Some(health) = hop.trunk.peer_health(hop.peer) {
+        if let Some(health) = hop.health() {
             health.note_problem(failure.cause.as_ref().and_then(problem_of));
         }
         let Some(leg) = &self.leg else { return };

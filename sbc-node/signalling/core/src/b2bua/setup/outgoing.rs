@@ -13,7 +13,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::dialect::write_caller;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{body, charging_vector, early_media, identity, refer_to, wire};
+use crate::b2bua::message::{body, charging_vector, early_media, identity, ims, refer_to, wire};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Host, Target};
@@ -145,6 +145,7 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
         hide::cross_all(&mut out, message, &way, but, emergency);
         hide::history(&mut out, message, diverted, &to.numbers.ruri, &way);
         write_caller(&mut out, message, (config, &to.numbers), &host);
+        ims::assert_caller(&mut out, message, to);
     }
     if returns && !to.numbers.is_apart {
         out.remove(HeaderName::ReferredBy).copy(message, HeaderName::ReferredBy);

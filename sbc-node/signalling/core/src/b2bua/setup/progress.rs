@@ -10,7 +10,7 @@ use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
-use crate::b2bua::message::{body, charging_vector, early_media, wire};
+use crate::b2bua::message::{body, charging_vector, early_media, ims, wire};
 use crate::b2bua::offer_answer::early_offer::offers_early;
 use crate::b2bua::offer_answer::passing::{Passing, Role};
 use crate::b2bua::parts::Responder;
@@ -278,6 +278,7 @@ impl Responder<'_> {
         let mut out = cx.response(&setup.received, &setup.flow, status, "", Some(tag));
         wire::write_dialog(cx, &mut out, setup.invite(), self.a);
         out.header(HeaderName::Allow, wire::Allow { to: &self.a.trunk.config, other: &b.peer });
+        ims::assert_callee(&mut out, setup.invite(), (&self.a.trunk.config, &b.trunk.config));
         out
     }
 

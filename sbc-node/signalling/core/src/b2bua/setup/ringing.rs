@@ -31,7 +31,7 @@ impl Setup {
         }
         attempt.proceeding = true;
         let hop = self.search.plan.targets.get(attempt.hop);
-        if let Some(health) = hop.and_then(|hop| hop.trunk.peer_health(hop.peer)) {
+        if let Some(health) = hop.and_then(Hop::health) {
             health.note_problem(None);
         }
         let chosen = hop.and_then(|hop| hop.chosen.as_ref()?.ring);

@@ -8,6 +8,7 @@ use crate::b2bua::call::{
     Attempt, CallKey, Facts, Failure, FinalRefusal, Search, Setup, Stage, Trying,
 };
 use crate::b2bua::env::{Cx, NO_ATTEMPT, PendingAdmission};
+use crate::b2bua::message::ims;
 use crate::b2bua::parts::Dialer;
 use crate::contract::AttemptCause;
 use crate::net::NextHop;
@@ -184,7 +185,7 @@ impl Search {
         self.targets += 1;
         let sips = self.invite.wants_tls();
         // A registered user is reached at its contacts.
-        let next_hop = (!hop.trunk.config.users).then(|| hop.next_hop(sips));
+        let next_hop = (!hop.trunk.config.users).then(|| ims::next_hop(hop, sips));
         let admitted = if matches!(next_hop, Some(NextHop::Unusable)) {
             self.insecure = true;
             Err((480, AttemptCause::Insecure))

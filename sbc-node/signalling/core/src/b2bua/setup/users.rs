@@ -19,7 +19,7 @@ use crate::dialog::Dialog;
 use crate::grounds::Grounds;
 use crate::net::{NextHop, Target, Transport};
 use crate::registrar::{
-    Device, FlowKey, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply,
+    Device, FlowKey, ImsCaller, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply,
 };
 use crate::routing::{Hop, Plan, RejectCause, Trunk, TrunkId};
 use crate::sip::value::FromValue;
@@ -52,6 +52,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
                 let user = identity::named(incoming.message);
                 Ok(Sender { user, ..trunk.into() })
             }
+            BehindCore::Ims(caller) => {
+                let user = Some(caller.phone.aor.clone());
+                Ok(Sender { user, ims: Some(Arc::new(caller)), ..trunk.into() })
+            }
             BehindCore::Challenged => Ok(trunk.into()),
             BehindCore::Unknown => Err(Refuse::new(403, "Register First")),
         };
@@ -67,7 +71,7 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             let own_name = users.and_then(|u| identity::own_name(registrar, u, &access, message));
             let shown = users.filter(|_| own_name.is_none());
             let domain_aliases = user.is_none().then(|| registrar.policy().domain_aliases.clone());
-            let sender = Sender { trunk, user, own_name, caller_id: None, domain_aliases };
+            let sender = Sender { user, own_name, domain_aliases, ..trunk.into() };
             let caller_id = shown.and_then(|users| sender.find_caller_id(users, &access, message));
             Ok(Sender { caller_id, ..sender })
         }
@@ -91,6 +95,8 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
 enum BehindCore {
     /// A phone that the core has accepted under the same name.
     Known,
+    /// A phone that an IMS core has registered on this flow.
+    Ims(ImsCaller),
     /// The core challenges the sender itself.
     Challenged,
     Unknown,
@@ -102,6 +108,25 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
     let from = incoming.message.from().ok()?.uri().ok()?;
     let c = cx.env.config.registrar.as_ref()?;
     let flows = &c.flows;
+    let core = registrar.policy().upstream_of(from.host());
+    // OPTIONS is always accepted: it costs little and reveals nothing.
+    let harmless = incoming.message.method() == Some(&Method::Options);
+    if !registrar.policy().upstream.is_empty() {
+        let phones = flows.ims_phones(&incoming.flow, cx.now);
+        if !phones.is_empty()
+            && let Some(caller) =
+                ImsCaller::of(&phones, incoming.message, identity::is_nameless(incoming.message))
+        {
+            return Some(BehindCore::Ims(caller));
+        }
+        // An IMS core believes every identity that we assert, so no other proof will do.
+        let trunk =
+            core.as_ref().and_then(|core| cx.env.routing.table().trunk_by_name(&core.trunk));
+        let is_ims = trunk.is_some_and(|trunk| trunk.config.ims().is_some());
+        if is_ims || (!from.is_sip() && !phones.is_empty()) {
+            return Some(if harmless { BehindCore::Challenged } else { BehindCore::Unknown });
+        }
+    }
     let key = FlowKey::of(&incoming.flow, incoming.message);
     let holds = |aor: Option<&str>| {
         flows.holds(&incoming.flow, aor, cx.now)
@@ -109,7 +134,6 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
     };
     let nameless = from.host().eq_ignore_ascii_case(crate::registrar::ANONYMOUS);
     let anonymous = nameless && holds(None);
-    let core = registrar.policy().upstream_of(from.host());
     let aor = crate::registrar::aor_of(&from);
     // The phone may have lost its connection since it registered.
     let resumes = |aor: &str| {
@@ -117,8 +141,6 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
         contact.is_some_and(|c| flows.resume(&incoming.flow, aor, c.uri_str, cx.now))
     };
     let known = anonymous || aor.as_deref().is_some_and(|aor| holds(Some(aor)) || resumes(aor));
-    // OPTIONS is always accepted: it costs little and reveals nothing.
-    let harmless = incoming.message.method() == Some(&Method::Options);
     let can_prove = |aor: &str| registrar.can_prove(incoming.message, aor);
     match core {
         _ if anonymous => Some(BehindCore::Known),

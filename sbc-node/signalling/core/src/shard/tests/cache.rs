@@ -626,7 +626,7 @@ fn register_as(w: &mut World, user: &str) {
 }
 
 /// The replicated state of Bob after the last write of `w`, for another node.
-fn state(w: &World) -> AorState {
+pub(super) fn state(w: &World) -> AorState {
     let record = w.aors.last().unwrap();
     let held =
         |b: &BindingRecord| ReplicatedBinding { record: b.clone(), ours: false, keeper: false };

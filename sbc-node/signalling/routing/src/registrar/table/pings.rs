@@ -59,6 +59,11 @@ impl Bindings {
             let stays = misses == 0 || b.missed < misses;
             if !stays {
                 lost.push(b.gone());
+                // Another host may get the address, and an IMS core would not challenge it.
+                if b.upstream.as_ref().is_some_and(|upstream| upstream.ims.is_some()) {
+                    let aor = entry.name.as_str().into();
+                    self.due.push_back(Due::Left { aor, flow: b.flow() });
+                }
                 ended.extend(b.upstream.take().filter(|_| b.own).map(|u| *u));
             }
             stays

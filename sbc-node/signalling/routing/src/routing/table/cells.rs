@@ -296,5 +296,6 @@ fn hop(trunk: &Arc<Trunk>, peer: usize, numbers: Numbers, query: &RouteQuery<'_>
         chosen: None,
         together: false,
         affinity,
+        ims: None,
     }
 }

@@ -113,6 +113,7 @@ impl Table {
                 chosen: None,
                 together: false,
                 affinity: None,
+                ims: None,
             }
         });
         plan.targets.insert(0, first);
@@ -233,7 +234,8 @@ impl Table {
                 let chosen = None;
                 let together = false;
                 let trunk = trunk.clone();
-                let hop = Hop { trunk, peer, numbers, plain, chosen, together, affinity };
+                let hop =
+                    Hop { trunk, peer, numbers, plain, chosen, together, affinity, ims: None };
                 match availability {
                     Availability::Open => hops.push(hop),
                     Availability::Silent | Availability::Closed => silent.push(hop),
@@ -274,6 +276,7 @@ impl Table {
                     chosen: None,
                     together: false,
                     affinity: None,
+                    ims: None,
                 });
             }
         }

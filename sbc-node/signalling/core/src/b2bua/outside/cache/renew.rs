@@ -192,6 +192,10 @@ fn register(cx: &mut Cx<'_>, what: Own, aor: &str, upstream: Upstream) {
     let Some(policy) = policy_of(cx, aor) else { return };
     let trunk = cx.env.routing.table().trunk_by_name(&policy.trunk).cloned();
     let Some(trunk) = trunk.filter(|_| is_here(cx, &policy, &upstream.contact)) else { return };
+    // An IMS core challenges every REGISTER, and each challenge costs a request to its HSS.
+    if trunk.config.ims().is_some() {
+        return;
+    }
     // In mode `Mirror` the core holds a contact for the time that the phone asked for.
     let left_s = upstream.until_ms.saturating_sub(cx.unix_ms()) / 1_000;
     let expires_s = match policy.mode {
