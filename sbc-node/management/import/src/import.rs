@@ -8,9 +8,9 @@ use hashbrown::{HashMap, HashSet};
 use crate::plan::Plan;
 use crate::report::Report;
 use crate::row::{Row, Skip};
-use crate::server;
 pub use crate::server::Server;
 use crate::source::{Source, Table};
+use crate::{modules, server};
 
 pub struct Import<'s> {
     source: &'s mut dyn Source,
@@ -109,6 +109,9 @@ impl<'s> Import<'s> {
 }
 
 fn why_not_converted(table: &str) -> &'static str {
+    if let Some(advice) = modules::of_table(table) {
+        return advice;
+    }
     match table {
         "location" => "phones register again with the SBC (see --registrations)",
         "location_attrs" => "phones register again with the SBC",

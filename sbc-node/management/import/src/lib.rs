@@ -13,6 +13,7 @@ mod destination;
 mod edits;
 pub mod import;
 mod installation;
+mod modules;
 pub mod options;
 mod output;
 mod peers;
@@ -82,6 +83,7 @@ fn convert(source: &mut dyn Source, options: &Options, output: &Path) -> anyhow:
     proxy::adapt_or_offer(&mut import, options)?;
     server::check_versions(&mut import);
     import.report_other_tables();
+    import.plan.tasks.extend(modules::tasks(&options.script)?);
     let Import { server, plan, mut report, .. } = import;
     let advice = output::write(plan, &mut report, server, options)?;
     let tables = report.finish()?;

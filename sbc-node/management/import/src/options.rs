@@ -105,6 +105,10 @@ pub struct Options {
     /// A TOML file with your own sections and keys, which are laid over the result.
     #[arg(long, value_name = "FILE")]
     pub edits: Option<PathBuf>,
+    /// A file of the old server's script. The summary names the counterparts of its modules for CPL, OSP,
+    /// shared lines, presence, XMPP and IMS.
+    #[arg(long, value_name = "FILE")]
+    pub script: Vec<PathBuf>,
     #[command(flatten)]
     pub routing: crate::routing::Options,
 }

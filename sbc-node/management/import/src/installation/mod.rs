@@ -132,7 +132,7 @@ fn open_database(url: &str, options: &TableOptions) -> anyhow::Result<Box<dyn So
 }
 
 /// Reads a file in any usual encoding.
-fn read_text(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn read_text(path: &Path) -> anyhow::Result<String> {
     let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(Text::of);
     let text = text.map_err(anyhow::Error::msg);
     Ok(text.with_context(|| format!("cannot read {}", path.display()))?.text)
