@@ -39,7 +39,7 @@ alone='package(sbc-tests) & binary(e2e) & (test(browser) | test(soak) | (test(/^
 build() {
     local tests programs=(--workspace --bins)
     case $profile:$part in
-    check:*) tests=(--tests --package=sbc-{core,routing,sip,config,prepaid,queues,sms,xmpp,table,cluster,simulation,tests,features}) ;;
+    check:*) tests=(--tests --package=sbc-{core,routing,sip,config,lines,prepaid,queues,sms,xmpp,table,cluster,simulation,tests,features}) ;;
     *:) tests=(--workspace --tests) programs+=(--lib --tests) ;;
     *:e2e | *:deploy) tests=(--workspace --test "$part") programs+=(--test "$part") ;;
     *:tidy) tests=(--workspace --test tidy) programs=() ;;

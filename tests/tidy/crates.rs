@@ -37,6 +37,7 @@ const WITHOUT_IO: &[&str] = &[
     "sbc-bot-types",
     "sbc-cdr-words",
     "sbc-core",
+    "sbc-line-types",
     "sbc-queue-types",
     "sbc-routing",
     "sbc-sip",

@@ -30,6 +30,7 @@ pub mod guard;
 pub mod history;
 mod in_force;
 pub mod interfaces;
+pub mod lines;
 pub mod media;
 mod member_requests;
 pub mod membership;

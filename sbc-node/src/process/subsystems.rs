@@ -1,9 +1,9 @@
 //! The list from which the process and the simulation assemble a node.
 
 use sbc_runtime::{
-    Assembly, agreement, audit, cdr_search, cdrs, certificates, guard, history, interfaces, media,
-    monitor, numbers, prepare, queues, recordings, reload, replication, room, services, switches,
-    users, versions,
+    Assembly, agreement, audit, cdr_search, cdrs, certificates, guard, history, interfaces, lines,
+    media, monitor, numbers, prepare, queues, recordings, reload, replication, room, services,
+    switches, users, versions,
 };
 
 use super::node_handle::telemetry;
@@ -62,6 +62,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     #[cfg(feature = "full")]
     real("bots", sbc_bot_subsystem::assemble),
     simulated("queues", queues::assemble),
+    real("shared lines", lines::assemble),
     #[cfg(feature = "full")]
     real("MSRP", sbc_msrp::assemble),
     #[cfg(feature = "full")]

@@ -148,6 +148,8 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
             Package::FeatureKeys => wire::Package::FeatureKeys,
             Package::Reg => wire::Package::Reg,
             Package::WatcherInfo => wire::Package::WatcherInfo,
+            Package::CallInfo => wire::Package::CallInfo,
+            Package::LineSeize => wire::Package::LineSeize,
         }
         .into(),
         event: held.event.to_string(),
@@ -158,6 +160,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
         natted: held.way.natted,
         version: held.version,
         lifetime_s: held.lifetime_s,
+        seized_index: held.seized_index.into(),
     }
 }
 
@@ -175,6 +178,8 @@ fn watcher_in(
         Ok(wire::Package::FeatureKeys) => Package::FeatureKeys,
         Ok(wire::Package::Reg) => Package::Reg,
         Ok(wire::Package::WatcherInfo) => Package::WatcherInfo,
+        Ok(wire::Package::CallInfo) => Package::CallInfo,
+        Ok(wire::Package::LineSeize) => Package::LineSeize,
         Err(_) => return Err(RecordError::Bad("package")),
     };
     let flow = Flow {
@@ -192,6 +197,7 @@ fn watcher_in(
         way: WatcherRoute { flow, natted: state.natted },
         version: state.version,
         lifetime_s: state.lifetime_s,
+        seized_index: state.seized_index.try_into().map_err(|_| RecordError::Bad("index"))?,
         until_ms,
     })
 }
@@ -317,6 +323,7 @@ mod tests {
         HeldWatcher {
             package: Package::Presence,
             event: "presence;id=3".into(),
+            seized_index: 2,
             subscriber: Some(UserId::new("carol@example.com")),
             dialog: Dialog {
                 call_id: text("call"),

@@ -95,6 +95,7 @@ pub fn user_out(user: &SharedUser) -> Bytes {
             aliases: row.aliases.clone(),
             caller_id: row.caller_id.clone().unwrap_or_default(),
             removed: false,
+            appearances: row.appearances,
         },
     };
     stored.encode_to_vec().into()
@@ -112,6 +113,7 @@ pub fn user_in(value: &[u8]) -> Option<SharedUser> {
         addresses: stored.addresses,
         aliases: stored.aliases,
         caller_id: known(stored.caller_id),
+        appearances: stored.appearances,
         settings: UserSettings::default(),
     };
     Some(SharedUser { name, realm, row: Some(row).filter(|_| !stored.removed) })
@@ -155,6 +157,7 @@ mod tests {
             md5: Some("1".repeat(32)),
             aliases: vec!["+4930".to_owned()],
             caller_id: Some("+4930".to_owned()),
+            appearances: 4,
             ..Row::default()
         };
         for row in [Some(row), None] {

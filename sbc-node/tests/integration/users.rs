@@ -238,7 +238,7 @@ fn a_user_is_changed_in_place_by_options_and_by_an_edited_export() {
     let alice = || node.ctl("users list alice")["users"][0].clone();
     let (code, out) = ctl_with_input(&node, "users set alice --alias 72", "");
     assert!(code == 1 && out.contains("is taken"), "{out}");
-    node.ctl("users set alice --alias 73 --caller-id +4930");
+    node.ctl("users set alice --alias 73 --caller-id +4930 --appearances 4");
     assert_eq!(alice()["aliases"], serde_json::json!(["73@example.com"]));
     assert_eq!(alice()["caller_id"], "+4930");
 
@@ -248,6 +248,7 @@ fn a_user_is_changed_in_place_by_options_and_by_an_edited_export() {
     assert!(code == 0 && out.contains("0 added, 2 replaced, 0 unchanged"), "{out}");
     assert_eq!(alice()["aliases"], serde_json::json!(["72@example.com"]));
     assert_eq!(alice()["settings"]["forward_busy"], "4711");
+    assert_eq!(alice()["appearances"], 4);
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
     node.stop();
 }

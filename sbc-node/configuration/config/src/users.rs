@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::registrar::{RegistrarPolicy, User, UserSettings, Users};
+use sbc_core::registrar::{APPEARANCES_MAX, RegistrarPolicy, User, UserSettings, Users};
 use sbc_lists::users::RING_S;
 use serde::Deserialize;
 use toml::Spanned;
@@ -39,6 +39,9 @@ pub(super) struct UserText {
     aliases: Vec<Spanned<String>>,
     /// The number that carriers and PBXs see when the user calls. Default: the name in From.
     caller_id: Option<Spanned<String>>,
+    /// The number of line keys that the user's phones share, up to 24. A
+    /// [shared line](shared-lines.md) needs `[presence]`. Default: `0`.
+    appearances: Option<Spanned<u8>>,
     /// Number or user to which all calls of the user go. Users change this and the following keys by
     /// `sbcctl users set` or by feature codes.
     forward: Option<Spanned<String>>,
@@ -103,6 +106,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
             aors,
             foreign_callers: text.foreign_callers,
             caller_id: target(cx, text.caller_id.as_ref()),
+            appearances: appearances(cx, file, text),
             settings: settings(cx, text),
         };
         let key = match domains.first().filter(|_| policy.tenants) {
@@ -134,6 +138,17 @@ fn domains_of(cx: &mut Context<'_>, text: &UserText, policy: &RegistrarPolicy) -
         cx.problem(domain.span(), message);
     }
     vec![domain.get_ref().to_ascii_lowercase().into()]
+}
+
+fn appearances(cx: &mut Context<'_>, file: &raw::File, text: &UserText) -> u8 {
+    let Some(given) = &text.appearances else { return 0 };
+    let keys = *given.get_ref();
+    if keys > APPEARANCES_MAX {
+        cx.problem(given.span(), format!("appearances is 0 to {APPEARANCES_MAX}"));
+    } else if keys > 0 && file.presence.is_none() {
+        cx.problem(given.span(), "a shared line needs [presence]");
+    }
+    keys.min(APPEARANCES_MAX)
 }
 
 /// The call settings of a user; `None` if nothing is set.

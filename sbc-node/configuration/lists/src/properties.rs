@@ -60,10 +60,11 @@ proptest! {
         md5 in "[0-9a-f]{32}",
         aliases in prop::collection::vec("\\+[1-9][0-9]{2,8}", 0..3),
         caller_id in prop::option::of("\\+[1-9][0-9]{2,8}"),
+        appearances in 0..=24u32,
         form: u8,
     ) {
         let realm = "example.com".to_owned();
-        let user = Row { name, realm, md5: Some(md5), aliases, caller_id, ..Row::default() };
+        let user = Row { name, realm, md5: Some(md5), aliases, caller_id, appearances, ..Row::default() };
         let before = saved(&format!("# ours\n0 example.com md5={}\n", "a".repeat(32)), form);
         let after = users::edited(&before, &Edit::Add(user.clone())).unwrap();
         let (rows, faults) = users::rows(&saved(&after, form));

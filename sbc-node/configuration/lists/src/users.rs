@@ -17,7 +17,7 @@ use std::time::Duration;
 use hashbrown::{HashMap, HashSet};
 use sbc_files::replace::{Access, directory, read_file, replace_file};
 use sbc_files::tables::{self, Faults, Form, Text, is_entry, read_rows, unspoiled, whole};
-use sbc_routing::registrar::UserSettings;
+use sbc_routing::registrar::{APPEARANCES_MAX, UserSettings};
 
 /// The allowed ring times, in seconds.
 pub const RING_S: std::ops::RangeInclusive<u64> = 5..=600;
@@ -33,6 +33,8 @@ pub struct Row {
     pub aliases: Vec<String>,
     /// The number that carriers and PBXs see when the user calls.
     pub caller_id: Option<String>,
+    /// The number of line keys that its phones share. [`Row::check`] bounds it.
+    pub appearances: u32,
     pub settings: UserSettings,
 }
 
@@ -61,7 +63,7 @@ pub enum Edit {
 }
 
 /// The columns of a table of users, by the names that a header may give them.
-pub const COLUMNS: [&[&str]; 13] = [
+pub const COLUMNS: [&[&str]; 14] = [
     &["name", "user", "username", "user name"],
     &["realm", "domain"],
     &["md5", "ha1-md5", "ha1_md5", "ha1"],
@@ -75,9 +77,10 @@ pub const COLUMNS: [&[&str]; 13] = [
     &["forward-offline", "forward offline", "forward_offline"],
     &["do-not-disturb", "do not disturb", "do_not_disturb", "dnd"],
     &["ring-time", "ring time", "ring_time"],
+    &["appearances"],
 ];
 /// The columns after the aliases, whose first names are also the keys of a line.
-const DETAILS: std::ops::Range<usize> = 6..13;
+const DETAILS: std::ops::Range<usize> = 6..14;
 
 /// A file that a spreadsheet has saved.
 pub const FORM: Form = Form {
@@ -211,6 +214,7 @@ impl Row {
             text(offline),
             if *do_not_disturb { "yes".to_owned() } else { String::new() },
             ring.map_or_else(String::new, |ring| ring.as_secs().to_string()),
+            if self.appearances > 0 { self.appearances.to_string() } else { String::new() },
         ];
         let names = COLUMNS.iter().skip(DETAILS.start).filter_map(|names| names.first().copied());
         names.zip(values).collect()
@@ -243,6 +247,11 @@ impl Row {
                     return Err(format!("ring-time is 5 to 600 seconds, not \"{value}\""));
                 }
                 settings.ring = ring.map(Duration::from_secs);
+            }
+            "appearances" if value.is_empty() => self.appearances = 0,
+            "appearances" => {
+                let wrong = |_| format!("appearances is a number, not \"{value}\"");
+                self.appearances = value.parse().map_err(wrong)?;
             }
             _ => {
                 let known: Vec<&str> =
@@ -277,6 +286,9 @@ impl Row {
         }
         if let Some(id) = self.caller_id.as_ref().filter(|id| !UserSettings::is_target(id)) {
             return Err(format!("the caller ID \"{id}\" is neither a number nor a user"));
+        }
+        if self.appearances > APPEARANCES_MAX.into() {
+            return Err(format!("appearances is 0 to {APPEARANCES_MAX}"));
         }
         let mut all = self.addresses.iter().chain(&self.aliases);
         if let Some(bad) = all.clone().find(|a| !plain(a) || a.contains([',', ';'])) {
@@ -580,7 +592,8 @@ mod tests {
             [
                 "line 1: a user has a name and a realm",
                 "line 2: \"x\" is none of md5, sha256, addresses, aliases, caller-id, forward, \
-                 forward-busy, forward-no-answer, forward-offline, do-not-disturb, ring-time",
+                 forward-busy, forward-no-answer, forward-offline, do-not-disturb, ring-time, \
+                 appearances",
                 "line 4: user \"carol\" has neither md5 nor sha256",
                 "line 5: \"y\" is not KEY=VALUE",
             ]
@@ -654,7 +667,13 @@ mod tests {
         let edit = Edit::Settings("100".to_owned(), "x".to_owned(), quiet);
         let changed = edited(&text(&line), &edit).ok().unwrap();
         assert_eq!(changed, format!("100 x md5={one} caller-id=+4930100\n"));
-        for wrong in ["ring-time=4", "do-not-disturb=maybe", "forward=a@b@c"] {
+        for wrong in [
+            "appearances=25",
+            "appearances=two",
+            "ring-time=4",
+            "do-not-disturb=maybe",
+            "forward=a@b@c",
+        ] {
             let (_, faults) = rows(&text(&format!("100 x md5={one} {wrong}")));
             assert!(!faults.is_empty(), "{wrong}");
         }

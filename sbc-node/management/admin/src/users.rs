@@ -174,6 +174,7 @@ fn list_among(
             algorithms: has.iter().filter(|(_, has)| *has).map(|(a, _)| (*a).into()).collect(),
             fixed: source.fixed.get(name).is_some(),
             caller_id: user.caller_id.as_deref().unwrap_or_default().to_owned(),
+            appearances: user.appearances.into(),
             settings: user
                 .aors
                 .first()
@@ -387,6 +388,7 @@ fn exported(row: Row) -> pb::PutUserRequest {
         create: true,
         realm: row.realm,
         caller_id: row.caller_id.unwrap_or_default(),
+        appearances: row.appearances,
         settings: Some(settings),
     }
 }
@@ -407,6 +409,7 @@ async fn change(
     if let Some(caller_id) = request.caller_id {
         row.caller_id = given(caller_id);
     }
+    row.appearances = request.appearances.unwrap_or(row.appearances);
     if !request.ha1_md5.is_empty() || !request.ha1_sha256.is_empty() {
         row.md5 = given(request.ha1_md5);
         row.sha256 = given(request.ha1_sha256);
@@ -429,6 +432,7 @@ fn row_of(source: &Source, user: pb::PutUserRequest) -> Row {
         addresses: user.addresses,
         aliases: user.aliases,
         caller_id: given(user.caller_id),
+        appearances: user.appearances,
         ..Row::default()
     }
 }

@@ -39,8 +39,11 @@ pub(super) enum Users {
         /// The number that carriers and PBXs see when the user calls.
         #[arg(long)]
         caller_id: Option<String>,
+        /// The number of line keys that the user's phones share.
+        #[arg(long, default_value_t = 0)]
+        appearances: u32,
     },
-    /// Show and change the call settings of a user, or change its addresses, aliases and caller ID.
+    /// Show and change the call settings of a user, or change its addresses, aliases, caller ID and line keys.
     Set {
         /// Name, number or address of record.
         user: String,
@@ -96,12 +99,16 @@ pub(super) struct Details {
     /// The number that carriers and PBXs see; `off` for none.
     #[arg(long)]
     caller_id: Option<String>,
+    /// The number of line keys that the user's phones share; 0 for none.
+    #[arg(long)]
+    appearances: Option<u32>,
 }
 
 impl Details {
     /// `None` if no option is given.
     fn request(self, name: &str) -> Option<pb::ChangeUserRequest> {
-        if self.addresses.is_empty() && self.aliases.is_empty() && self.caller_id.is_none() {
+        let has_lists = !self.addresses.is_empty() || !self.aliases.is_empty();
+        if !has_lists && self.caller_id.is_none() && self.appearances.is_none() {
             return None;
         }
         let list = |given: Vec<String>| {
@@ -113,6 +120,7 @@ impl Details {
             addresses: list(self.addresses),
             aliases: list(self.aliases),
             caller_id: self.caller_id.map(empty_if_off),
+            appearances: self.appearances,
             ..pb::ChangeUserRequest::default()
         })
     }
@@ -234,11 +242,12 @@ pub(super) fn local(command: &Users, json: bool) -> Option<Done> {
     let file = command.file()?;
     let changed = |edit| change(file, &edit, |_| Ok(())).map_err(|e| refused(&e));
     Some(match command {
-        Users::Add { name, how, addresses, aliases, caller_id } => {
+        Users::Add { name, how, addresses, aliases, caller_id, appearances } => {
             Realms::of_file(file, how).and_then(|realms| user(name, how, &realms)).and_then(|row| {
                 let (addresses, aliases) = (addresses.clone(), aliases.clone());
                 let caller_id = caller_id.clone();
-                changed(Edit::Add(Row { addresses, aliases, caller_id, ..row }))
+                let appearances = *appearances;
+                changed(Edit::Add(Row { addresses, aliases, caller_id, appearances, ..row }))
             })
         }
         Users::Passwd { name, how } => Realms::of_file(file, how)
@@ -266,9 +275,10 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
                 reply.notes.iter().for_each(|note| eprintln!("note: {note}"));
             })
         }
-        Users::Add { name, how, addresses, aliases, caller_id } => {
+        Users::Add { name, how, addresses, aliases, caller_id, appearances } => {
             let row = user(&name, &how, &Realms::of(&mut client).await?)?;
-            put(&mut client, Row { addresses, aliases, caller_id, ..row }, true, json).await
+            let row = Row { addresses, aliases, caller_id, appearances, ..row };
+            put(&mut client, row, true, json).await
         }
         Users::Passwd { name, how } => {
             let row = user(&name, &how, &Realms::of(&mut client).await?)?;
@@ -387,6 +397,7 @@ fn request(row: Row, create: bool) -> pb::PutUserRequest {
         create,
         realm: row.realm,
         caller_id: row.caller_id.unwrap_or_default(),
+        appearances: row.appearances,
         settings: Some(settings),
     }
 }
@@ -404,6 +415,7 @@ fn row_of(user: pb::PutUserRequest) -> Row {
         addresses: user.addresses,
         aliases: user.aliases,
         caller_id: given(user.caller_id),
+        appearances: user.appearances,
         settings: UserSettings {
             always: target(settings.forward),
             busy: target(settings.forward_busy),
@@ -551,6 +563,7 @@ fn list_file(file: &Path, filter: &str, limit: u32, json: bool) -> Done {
                 algorithms: has.iter().filter(|(_, has)| *has).map(|(a, _)| (*a).into()).collect(),
                 fixed: false,
                 caller_id: row.caller_id.unwrap_or_default(),
+                appearances: row.appearances,
                 ..pb::UserEntry::default()
             });
         }

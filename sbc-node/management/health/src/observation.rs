@@ -157,7 +157,10 @@ fn fate(attempt: &CdrAttempt, unanswered: Option<&Cdr>) -> Fate {
         };
     };
     match cause {
-        AttemptCause::NoAnswer | AttemptCause::DoNotDisturb | AttemptCause::Offline => Fate::Missed,
+        AttemptCause::NoAnswer
+        | AttemptCause::DoNotDisturb
+        | AttemptCause::LineBusy
+        | AttemptCause::Offline => Fate::Missed,
         AttemptCause::Cancelled if has_rung => Fate::Missed,
         AttemptCause::Cancelled if waited_ms >= PATIENCE_MS => {
             Fate::Doubtful("the caller gave up before it rang".to_owned())

@@ -442,6 +442,7 @@ impl<'c> Stage<'c> {
                 Reply::Screened(findings)
             }
             Question::Push(_) => Reply::Pushed(false),
+            Question::Line(_) => question.unanswered(),
             Question::Credit(_) | Question::CreditUnused(_) => Reply::Credited(Ok(())),
             Question::Control { application, .. } => {
                 let answer = self.call.applications.get(&**application);

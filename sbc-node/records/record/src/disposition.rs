@@ -136,6 +136,7 @@ impl Attempt {
                 AttemptCause::NoAnswer
                 | AttemptCause::Cancelled
                 | AttemptCause::DoNotDisturb
+                | AttemptCause::LineBusy
                 | AttemptCause::Forwarded,
             ) => Disposition::Missed,
             Some(_) => Disposition::Failed,

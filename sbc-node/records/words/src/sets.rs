@@ -193,6 +193,8 @@ words! {
         Forwarded = "forwarded" => "the user forwards its calls",
         /// The call must be recorded, and no file or recorder can take it.
         NotRecorded(why: RecordingFailure) = "not-recorded" => format!("it cannot be recorded: {why}"),
+        /// All keys of the registered user's shared line are in use.
+        LineBusy = "line-busy" => "all keys of the shared line are in use",
     }
 
     /// The reason why a connection that we opened could not be secured. The edge's log has the details.

@@ -10,6 +10,7 @@ use hashbrown::HashSet;
 
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
+use crate::lines::{LineQuestion, LineReply};
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
 use crate::routing::RedirectWith;
@@ -109,6 +110,8 @@ pub enum Question {
     Credit(Charge),
     /// Gives that credit back, because the call has gone elsewhere.
     CreditUnused(Charge),
+    /// Asks for a key of a shared line.
+    Line(LineQuestion),
 }
 
 impl Question {
@@ -120,6 +123,7 @@ impl Question {
             Question::LookUp(_) => Reply::Found(Err("too many questions wait".into())),
             Question::Push(_) => Reply::Pushed(false),
             Question::Credit(_) | Question::CreditUnused(_) => Reply::Credited(Err(503)),
+            Question::Line(_) => Reply::Line(LineReply::Undecided),
         }
     }
 }
@@ -171,6 +175,7 @@ pub enum Reply {
     Pushed(bool),
     /// Whether the call may begin, or else the status that refuses it.
     Credited(Result<(), u16>),
+    Line(LineReply),
 }
 
 /// The results of the look-ups about a call.

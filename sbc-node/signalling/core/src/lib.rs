@@ -29,6 +29,7 @@ mod siprec;
 pub mod stun;
 pub mod transaction;
 
+pub use sbc_line_types as lines;
 pub use sbc_queue_types as queues;
 pub use sbc_routing::{
     affinity, elsewhere, fleet, grounds, guard, names, net, registrar, routing, rules, servers,

@@ -90,6 +90,7 @@ fn query_out(query: &PickupQuery) -> wire::PickupQuery {
         PickupTarget::Any => Target::Any(true),
         PickupTarget::User(user) => Target::User(user.to_string()),
         PickupTarget::Dialog(name) => Target::Dialog(name.value()),
+        PickupTarget::Appearance(index) => Target::Appearance((*index).into()),
     };
     let domain = query.domain.as_deref().map(Into::into);
     wire::PickupQuery { picker: query.picker.to_string(), domain, target: Some(target) }
@@ -100,6 +101,9 @@ fn query_in(query: wire::PickupQuery) -> Result<PickupQuery, RecordError> {
         Target::Any(_) => PickupTarget::Any,
         Target::User(user) => PickupTarget::User(UserId::new(user)),
         Target::Dialog(value) => PickupTarget::Dialog(dialog_in(&value)?),
+        Target::Appearance(index) => {
+            PickupTarget::Appearance(index.try_into().map_err(|_| RecordError::Bad("appearance"))?)
+        }
     };
     Ok(PickupQuery {
         picker: UserId::new(query.picker),
@@ -168,6 +172,7 @@ mod tests {
         let unchanged = [
             PickupStep::Search(query(PickupTarget::User(user))),
             PickupStep::Search(query(PickupTarget::Dialog(dialog))),
+            PickupStep::Search(query(PickupTarget::Appearance(3))),
             PickupStep::Found(found),
             PickupStep::Answer(Bytes::from_static(b"SIP/2.0 200")),
             PickupStep::Refusal(PickupStep::GONE),

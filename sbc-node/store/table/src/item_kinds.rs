@@ -83,6 +83,8 @@ kinds! {
     /// Further sessions live on the node that began them.
     SESSIONS = left_out("console/session/").at_most(1_000);
     CREDIT_SESSIONS = left_out("credit/call/").at_most(200_000);
+    /// The appearances of a shared line.
+    LINES = left_out("line/user/").at_most(200_000);
     /// Stored messages and MWI.
     MESSAGES = left_out("msg/");
     PUBLICATIONS = left_out("pub/");

@@ -51,6 +51,8 @@ fn settings_of_a_user_are_checked() {
         ("forward = \"sip:1\"", "\"sip:1\" is neither a number nor a user"),
         ("caller-id = \"\"", "\"\" is neither a number nor a user"),
         ("ring-time = \"2s\"", "ring-time is 5s to 10m"),
+        ("appearances = 25", "appearances is 0 to 24"),
+        ("appearances = 4", "a shared line needs [presence]"),
     ] {
         let problems = problems_in(&format!("{MINIMAL}{PHONES}{}", user(wrong)));
         assert!(problems.len() == 1 && problems[0].ends_with(said), "{problems:?}");

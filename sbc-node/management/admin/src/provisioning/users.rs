@@ -35,6 +35,7 @@ pub(crate) struct WantedUser {
     pub(crate) addresses: Vec<String>,
     pub(crate) aliases: Vec<String>,
     pub(crate) caller_id: Option<String>,
+    pub(crate) appearances: u32,
 }
 
 /// The users of the node, for the holder of the `provision-token`; or those of one tenant, for its token.
@@ -203,7 +204,8 @@ impl PortalUsers {
             (row.md5, row.sha256) = (lower(&wanted.md5), lower(&wanted.sha256));
         }
         let (addresses, aliases) = (wanted.addresses.clone(), wanted.aliases.clone());
-        Row { addresses, aliases, caller_id: wanted.caller_id.clone(), ..row }
+        let caller_id = wanted.caller_id.clone();
+        Row { addresses, aliases, caller_id, appearances: wanted.appearances, ..row }
     }
 }
 

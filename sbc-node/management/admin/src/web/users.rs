@@ -34,6 +34,7 @@ fn shown(users: &PortalUsers, row: &Row) -> Value {
         "addresses": row.addresses,
         "aliases": row.aliases,
         "caller-id": row.caller_id.as_deref().unwrap_or_default(),
+        "appearances": row.appearances,
     })
 }
 
@@ -72,6 +73,7 @@ struct Body {
     addresses: Vec<String>,
     aliases: Vec<String>,
     caller_id: String,
+    appearances: u32,
 }
 
 fn wanted(name: &str, body: &[u8]) -> Result<WantedUser, Fault> {
@@ -93,6 +95,7 @@ fn wanted(name: &str, body: &[u8]) -> Result<WantedUser, Fault> {
         addresses: body.addresses,
         aliases: body.aliases,
         caller_id: Some(body.caller_id).filter(|id| !id.is_empty()),
+        appearances: body.appearances,
     })
 }
 

@@ -14,13 +14,13 @@ use crate::sheet::{self, Layout, Notes, Sheet};
 const FORM: Form = Form {
     columns: &{
         let [name, realm, md5, sha256, addresses, _, caller_id, rest @ ..] = users::COLUMNS;
-        let [forward, busy, no_answer, offline, quiet, ring] = rest;
+        let [forward, busy, no_answer, offline, quiet, ring, keys] = rest;
         // A users file may have a column DID that it has never meant as aliases.
         let aliases = &["aliases", "alias", "numbers", "did", "ddi"];
         let known = &["password", "secret"];
         [
             name, realm, md5, sha256, addresses, aliases, caller_id, forward, busy, no_answer,
-            offline, quiet, ring, known,
+            offline, quiet, ring, keys, known,
         ]
     },
     ..users::FORM

@@ -225,7 +225,9 @@ impl Services {
             Question::Screen(subject) => Reply::Screened(set.screen(subject).await),
             Question::LookUp(look_up) => Reply::Found(set.find(look_up).await),
             // The node gives these to another component, if it has one.
-            Question::Credit(_) | Question::CreditUnused(_) => question.unanswered(),
+            Question::Credit(_) | Question::CreditUnused(_) | Question::Line(_) => {
+                question.unanswered()
+            }
             Question::Push(wake) => Reply::Pushed(match &set.push {
                 Some(push) => push.wake(wake).await,
                 None => false,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 use sbc_core::digest::Algorithm;
-use sbc_core::registrar::{User, UserSettings, Users};
+use sbc_core::registrar::{APPEARANCES_MAX, User, UserSettings, Users};
 use sbc_files::tables::{Faults, Text};
 use sbc_lists::users as file;
 use sbc_lists::users::Row;
@@ -255,7 +255,8 @@ impl Source {
         let caller_id = text(row.caller_id);
         let settings = Some(row.settings).filter(|settings| *settings != UserSettings::default());
         let settings = settings.map(Arc::new);
-        let user = User { md5, sha256, aors, caller_id, settings, ..User::default() };
+        let appearances = u8::try_from(row.appearances).unwrap_or(u8::MAX).min(APPEARANCES_MAX);
+        let user = User { md5, sha256, aors, caller_id, appearances, settings, ..User::default() };
         match users.insert(&self.key(&row.name, &row.realm), user) {
             true => Ok(()),
             false => Err(format!("the user \"{}\" is there twice", row.name)),

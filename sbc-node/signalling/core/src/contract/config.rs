@@ -68,6 +68,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether any user has a shared line in force.
+    pub fn has_shared_lines(&self) -> bool {
+        self.presence.is_some()
+            && self.registrar.as_ref().is_some_and(|it| it.users.has_shared_lines())
+    }
+
     /// Lets all shards know that a server has not answered a request from an address of `group`. That proves
     /// nothing while the cloud may have dropped the packets of the group.
     pub(crate) fn note_silence(&self, now: Instant, server: Server, group: u32) {

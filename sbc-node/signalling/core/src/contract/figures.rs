@@ -56,6 +56,7 @@ impl CdrAttempt {
                     | AttemptCause::Cancelled
                     | AttemptCause::Offline
                     | AttemptCause::DoNotDisturb
+                    | AttemptCause::LineBusy
                     | AttemptCause::Forwarded
             ),
         }

@@ -63,6 +63,12 @@ pub struct PickupQuery {
     pub target: PickupTarget,
 }
 
+impl PickupQuery {
+    pub(crate) fn is_for_held_call(&self) -> bool {
+        matches!(self.target, PickupTarget::Appearance(_))
+    }
+}
+
 /// The way in which a picker names a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PickupTarget {
@@ -71,6 +77,8 @@ pub enum PickupTarget {
     User(UserId),
     /// The call of this early dialog with a phone, as BLF shows it.
     Dialog(DialogName),
+    /// The held call at this key of the picker's own shared line.
+    Appearance(u8),
 }
 
 /// A call that rings and fits a [`PickupQuery`].

@@ -10,6 +10,7 @@ use sbc_bot_types::BotReport;
 use super::WallClock;
 use crate::call_id::CallId;
 use crate::charging_vector::ChargingVector;
+use crate::lines::{Appearance, LineName, LineReport};
 use crate::queues::{AgentReport, CallReport, QueueOrder, QueueSign};
 
 /// A change of something that a component watches.
@@ -18,6 +19,8 @@ pub enum WatchReport {
     /// A call with a caller in a queue, or with an agent.
     Queued(CallId, CallReport),
     Agents(AgentReport),
+    /// A call or a seizure on a shared line.
+    Line(LineReport),
     /// A call that may have credit: it has asked for some, has come from another node, or has a leg of
     /// another call. The clock is that of its times, as read at the report.
     Charged(CallId, ChargedCall, WallClock),
@@ -59,6 +62,8 @@ pub enum ComponentOrder {
     Queue(CallId, QueueOrder),
     /// Goes to every shard.
     Sign(QueueSign),
+    /// The keys of a shared line that are in use. Goes to every shard.
+    Line(LineName, Arc<[Appearance]>),
     /// Ends a prepaid call whose credit is used up.
     NoCredit(CallId),
     /// Reports the dialog of a leg or a recorder with this local tag: now, when a transfer brings that leg into

@@ -19,6 +19,7 @@
 //! | `view.rs` | the names and addresses that a watcher may see |
 //! | `resource.rs` | the state of one user, and the documents about it |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
+//! | `appearances.rs` | the lamps and seizures of shared lines |
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
 //! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
 //! | `feature_keys.rs` | the DND and forwarding keys of phones |
@@ -30,6 +31,7 @@
 //! | `replicated.rs` | the state that other nodes need |
 
 mod authorization;
+mod appearances;
 mod calls;
 mod dialog_info;
 mod feature_keys;
@@ -63,6 +65,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 pub use authorization::RuleChanges;
+pub use appearances::{appearance_in, call_info, index_in, without_shared_line};
 pub use dialog_info::{CallPhase, UserCall};
 pub use feature_keys::KeyPress;
 pub use inbox::{Delivery, Envelope};
@@ -79,6 +82,7 @@ pub use stats::Stats;
 pub(crate) use subscription::bad_event;
 
 use crate::ids::HintKey;
+use crate::lines::{Appearance, LineName, LineReport};
 use crate::net::Flow;
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::timer::TimerWheel;
@@ -155,6 +159,8 @@ pub enum Due {
     Broadcast(PresenceUpdate),
     /// Send the stored messages of a user to the phones that have registered at this node.
     Deliver(Arc<str>),
+    /// Report a seizure to the switchboard of shared lines.
+    Line(LineReport),
     /// Write a row to the replicated table.
     Store(Box<Row>),
     /// Send an update to the shard that owns an address of record, which may be an alias.
@@ -226,6 +232,8 @@ pub struct Presence {
     rulebook: Rulebook,
     /// The watchers of the presence of each list, on whichever shard it is.
     list_watchers: HashMap<Box<str>, Arc<[Identity]>>,
+    /// The keys in use on all shared lines of the cluster. Every shard has them, for its calls.
+    lines: HashMap<LineName, Arc<[Appearance]>>,
     /// Phones that the shards have not learned of yet, and the earliest time for that.
     announcements: Vec<Whereabouts>,
     next_announcement: Instant,
@@ -264,6 +272,7 @@ impl Presence {
             watchers: Watchers::new(policy.subscriptions_max),
             rulebook: Rulebook::default(),
             list_watchers: HashMap::new(),
+            lines: HashMap::new(),
             announcements: Vec::new(),
             next_announcement: now,
             next_orphan: now,
@@ -482,6 +491,9 @@ pub fn uri_of(aor: &str) -> String {
 /// 423 if it is below the minimum.
 fn expires(policy: &Policy, message: &Message) -> Result<u32, PresenceReply> {
     let wished = message.number(HeaderName::Expires).ok().flatten();
+    if Package::of(message) == Some(Package::LineSeize) {
+        return Ok(appearances::seizure_s(wished));
+    }
     match wished.unwrap_or(policy.expires_default) {
         0 => Ok(0),
         s if s < policy.expires_min => {

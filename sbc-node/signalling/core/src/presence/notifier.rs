@@ -35,6 +35,7 @@ pub struct Notify {
     pub event: Box<str>,
     /// Value of Subscription-State.
     pub state: String,
+    pub call_info: Option<String>,
     pub content_type: Box<str>,
     /// Empty if the NOTIFY has no document.
     pub body: Bytes,
@@ -132,6 +133,7 @@ impl Presence {
             way: watcher.way,
             event: watcher.dialog.event().into(),
             state,
+            call_info: composed.call_info,
             content_type: composed.content_type,
             body: composed.body,
         };

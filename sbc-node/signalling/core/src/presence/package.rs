@@ -4,7 +4,7 @@
 //! that writes its document.
 
 use super::resource::{Composed, Subject};
-use super::{Presence, dialog_info, feature_keys, mwi, pidf, reginfo, watcher_info};
+use super::{Presence, appearances, dialog_info, feature_keys, mwi, pidf, reginfo, watcher_info};
 use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -23,6 +23,10 @@ pub enum Package {
     Reg,
     /// The watchers of the user's presence (RFC 3857).
     WatcherInfo,
+    /// The lamps of a shared line (BroadSoft).
+    CallInfo,
+    /// A phone's claim to one key of a shared line (BroadSoft).
+    LineSeize,
 }
 
 /// The senders that may subscribe to a user.
@@ -39,7 +43,8 @@ pub enum Audience {
 /// The rules of one package.
 pub(super) struct Properties {
     /// Its name in Event and Allow-Events.
-    event: &'static str,
+    pub(super) event: &'static str,
+    /// Empty if its NOTIFYs have no body.
     media_type: &'static str,
     audience: Audience,
     /// A subscription to a list may have it (RFC 4662).
@@ -61,6 +66,8 @@ impl Package {
         Package::FeatureKeys,
         Package::Reg,
         Package::WatcherInfo,
+        Package::CallInfo,
+        Package::LineSeize,
     ];
 
     pub(super) fn properties(self) -> Properties {
@@ -120,6 +127,24 @@ impl Package {
                 shows_calls: false,
                 pace_ms: 1_000,
                 write: watcher_info::document,
+            },
+            Package::CallInfo => Properties {
+                event: "call-info",
+                media_type: "",
+                audience: Audience::User,
+                is_for_lists: false,
+                shows_calls: false,
+                pace_ms: 0,
+                write: appearances::lamps,
+            },
+            Package::LineSeize => Properties {
+                event: "line-seize",
+                media_type: "",
+                audience: Audience::User,
+                is_for_lists: false,
+                shows_calls: false,
+                pace_ms: 0,
+                write: appearances::seizure,
             },
         }
     }

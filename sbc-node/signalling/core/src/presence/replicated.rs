@@ -53,6 +53,8 @@ pub struct HeldWatcher {
     pub package: Package,
     /// The subscriber's Event header.
     pub event: Box<str>,
+    /// The line key of a subscription to `line-seize`; otherwise 0.
+    pub seized_index: u8,
     pub dialog: Dialog,
     /// The user that has subscribed; `None` in rows of earlier releases.
     pub subscriber: Option<UserId>,

@@ -46,6 +46,8 @@ pub(super) type NotifiedState = Box<[(Arc<str>, u64)]>;
 pub(super) struct Composed {
     pub(super) content_type: Box<str>,
     pub(super) body: Bytes,
+    /// Shared lines have their state in this header.
+    pub(super) call_info: Option<String>,
     pub(super) notified: NotifiedState,
     /// A part of the state is left for the next NOTIFY.
     pub(super) has_more: bool,
@@ -62,6 +64,7 @@ impl Composed {
         Composed {
             content_type: media_type.into(),
             body: body.into(),
+            call_info: None,
             notified,
             has_more: false,
             withheld: None,

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::appearances::seized_index;
 use super::packed_dialog::PackedDialog;
 use super::watchers::{EndReason, Reachability, Watcher};
 use super::{
@@ -60,6 +61,7 @@ impl Presence {
         let held = HeldWatcher {
             package,
             event: ask.message.header(HeaderName::Event).unwrap_or_default().into(),
+            seized_index: seized_index(package, &ask.message),
             dialog,
             subscriber: ask.sender.clone().map(UserId::new),
             way: way_of(&ask.message, ask.flow),
@@ -147,6 +149,7 @@ impl Presence {
             self.wheel.cancel(timer);
         }
         watcher.expiry = Some(self.wheel.insert(at, Alarm::Expired(index)));
+        self.renew_seizure(index);
     }
 
     /// Nobody has renewed a subscription.
@@ -227,6 +230,7 @@ impl Presence {
         let index = self.watchers.insert(Watcher {
             aor: aor.clone(),
             package: held.package,
+            seized_index: held.seized_index,
             dialog: PackedDialog::new(&held.dialog, &held.event, subscriber)?,
             way: held.way,
             reachability: if here { Reachability::Untried } else { Reachability::Answering },
@@ -252,6 +256,7 @@ impl Presence {
 
     /// The next NOTIFY ends the subscription.
     pub(super) fn end(&mut self, index: u32, reason: EndReason) {
+        self.end_seizure(index);
         if let Some(watcher) = self.watchers.get_mut(index) {
             watcher.ends = Some(reason);
             watcher.notified = None;
@@ -260,6 +265,7 @@ impl Presence {
 
     /// Removes a subscription. If this node serves it, all nodes do.
     pub(super) fn remove(&mut self, index: u32) {
+        self.end_seizure(index);
         let Some(gone) = self.watchers.remove(index) else { return };
         for timer in [gone.expiry, gone.pause].into_iter().flatten() {
             self.wheel.cancel(timer);
@@ -315,6 +321,9 @@ pub(crate) fn bad_event() -> PresenceReply {
 fn accepts(message: &Message, package: Package, is_list: bool) -> Result<(), PresenceReply> {
     if is_list && !message.lists(HeaderName::Supported, "eventlist") {
         return Err(PresenceReply::new(421, "").with(HeaderName::Require, "eventlist"));
+    }
+    if package.media_type().is_empty() {
+        return Ok(());
     }
     let mut named = message.values(HeaderName::Accept).peekable();
     let reads = |value: &str| {

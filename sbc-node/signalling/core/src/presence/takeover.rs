@@ -53,6 +53,7 @@ impl Presence {
             package: watcher.package,
             subscriber: watcher.dialog.user(),
             event: watcher.dialog.event().into(),
+            seized_index: watcher.seized_index,
             dialog: watcher.dialog.unpack(),
             way: watcher.way,
             version: watcher.version,

@@ -19,6 +19,8 @@ pub(super) const RESERVED_MAX: usize = 1 << 20;
 pub(super) struct Watcher {
     pub(super) aor: Arc<str>,
     pub(super) package: Package,
+    /// See [`HeldWatcher::seized_index`](super::HeldWatcher::seized_index).
+    pub(super) seized_index: u8,
     pub(super) dialog: PackedDialog,
     pub(super) way: WatcherRoute,
     pub(super) reachability: Reachability,

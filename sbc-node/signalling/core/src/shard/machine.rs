@@ -254,11 +254,7 @@ impl Core {
             Input::Locate { from, id, ask } => super::users::answer_locate(&mut cx, from, id, &ask),
             Input::Located { id, found } => self.calls.located(&mut cx, id, found),
             Input::PhonesMoved(moves) => self.calls.phones_moved(&mut cx, &moves),
-            Input::Serve { from, id, ask } => {
-                let answer = Box::new(served::answer(&mut cx, &ask));
-                let input = Box::new(Input::Served { id, answer });
-                cx.env.out.push_back(Output::Shard { shard: from, input });
-            }
+            Input::Serve { from, id, ask } => served::serve(&mut cx, (from, id), ask),
             Input::Served { id, answer } => served::answered(&mut cx, id, &answer),
             Input::PresenceUpdate { aor, update } => served::apply_update(&mut cx, &aor, *update),
             Input::Deregistered { aor, device } => {

@@ -11,6 +11,7 @@
 //! | `dialects.rs`, `no_reinvite.rs`, `overtaking.rs` | peers that are untidy, have a dialect, take no re-INVITE, or call before their 200 to a REGISTER |
 //! | `mobile.rs`, `early_media.rs`, `charging_vector.rs`, `bandwidth.rs`, `media_end.rs` | mobile networks: their headers, bandwidth, our RTCP and our choice of a codec |
 //! | `chat.rs`, `early_offers.rs` | MSRP; offers of a ringing callee that the caller cannot get |
+//! | `shared_lines.rs` | the switchboard, and the lamps of users with a shared line |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -54,6 +55,7 @@ mod script;
 mod sdp;
 mod session;
 mod session_timer;
+mod shared_lines;
 mod transactions;
 mod transports;
 mod world;
@@ -81,6 +83,7 @@ const MOBILE_SEEDS: u64 = 200;
 const CHAT_SEEDS: u64 = 60;
 const EARLY_OFFER_SEEDS: u64 = 100;
 const OVERTAKING_SEEDS: u64 = 30;
+const SHARED_LINE_SEEDS: u64 = 200;
 const BOT_SEEDS: u64 = 200;
 const INTERCONNECT_SEEDS: u64 = 400;
 
@@ -286,6 +289,19 @@ fn generated_calls_may_overtake_the_200_to_a_register() {
     let seeds = variable("CALL_SEEDS").unwrap_or(OVERTAKING_SEEDS);
     let coverage = play_all(overtaking::script, seeds);
     assert!(seeds < OVERTAKING_SEEDS || coverage.has(Action::CallBeforeRegistered));
+}
+
+#[test]
+fn generated_calls_light_the_lamps_of_shared_lines_and_leave_none_lit() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(shared_lines::script, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(SHARED_LINE_SEEDS);
+    let coverage = play_all(shared_lines::script, seeds);
+    for kind in ["active lamps", "held lamps", "crashes"] {
+        assert!(seeds < SHARED_LINE_SEEDS || coverage.count(kind) >= 20, "too few of {kind}");
+    }
 }
 
 /// Plays fixed scripts. None may break a rule, and each step must end in a way that `is_right`.

@@ -24,6 +24,7 @@ use crate::relay;
 use crate::script::{BOT, Feature, Party, RECORDER, name};
 use crate::session::Scheme;
 use crate::session_timer::LONG_INTERVAL_S;
+use crate::shared_lines;
 use crate::transports;
 
 /// The realm of every peer's challenges.
@@ -114,7 +115,7 @@ fn registrar(parties: &[Party]) -> Option<RegistrarConfig> {
     Some(RegistrarConfig {
         queues: Arc::default(),
         policy: Arc::new(policy),
-        users: Arc::default(),
+        users: Arc::new(shared_lines::users(parties)),
         replays: Arc::new(Replays::new(64)),
         settings: Arc::new(ChangedSettings::new(64)),
         flows: Arc::new(Flows::new(1_024)),
@@ -229,5 +230,13 @@ pub(crate) fn config(parties: &[Party], now: Instant) -> Config {
     let registrar = registrar(parties);
     // Only a node with a guard traces the refused calls of phones without a password.
     let guard = registrar.as_ref().map(|_| Arc::new(Guard::new(GuardConfig::default(), now)));
-    Config { product: "".into(), calls, registrar, guard, ..fixtures::config(interfaces, routing) }
+    let presence = shared_lines::are_among(parties).then(Arc::default);
+    Config {
+        product: "".into(),
+        calls,
+        registrar,
+        guard,
+        presence,
+        ..fixtures::config(interfaces, routing)
+    }
 }

@@ -96,6 +96,8 @@ pub(crate) enum Feature {
     Chats,
     /// As a user, it is registered with phone 0, which is the core registrar.
     RegistersAtCaller,
+    /// As a user, it has a shared line.
+    SharesLine,
     /// Is a user of the SBC's registrar. Only phones 1 and 2 can be, each on its interface.
     Registers,
     /// Has `transport=udp` in its Contact, whatever its trunk has.

@@ -27,6 +27,7 @@ use crate::relay;
 use crate::script::{BOT, Crash, Feature, Party, Step, name};
 use crate::sdp::Sdp;
 use crate::session::Session;
+use crate::shared_lines::{self, Lines};
 use crate::transports;
 
 const LATENCY_MS: u64 = 10;
@@ -57,6 +58,8 @@ pub(crate) struct World {
     pub(crate) peers: Vec<Peer>,
     /// It takes the place of the peer [`BOT`].
     pub(crate) gateway: Option<Gateway>,
+    /// `None` unless a party has a shared line.
+    lines: Option<Lines>,
     monitor: Monitor,
     ladders: Ladders,
     wire: VecDeque<Datagram>,
@@ -109,6 +112,7 @@ impl World {
             relay: relay::anchor(2_002),
             peers: parties.iter().cloned().enumerate().map(|(at, p)| Peer::new(at, p)).collect(),
             gateway: parties[BOT].has(Feature::Bot).then(|| Gateway::new(&parties[BOT])),
+            lines: shared_lines::are_among(parties).then(Lines::new),
             monitor: Monitor::default(),
             ladders: Ladders::default(),
             wire: VecDeque::new(),
@@ -183,6 +187,9 @@ impl World {
             while let Some(output) = self.core.poll() {
                 inputs.extend(self.output(output)?);
             }
+            if let Some(lines) = self.lines.as_mut().filter(|_| inputs.is_empty()) {
+                inputs.extend(lines.turn(now, &self.records, self.deaths.is_empty()));
+            }
         }
         self.ladders.check(false)
     }
@@ -224,6 +231,9 @@ impl World {
 
     /// Does the edge's part. Returns its answer to the core.
     fn output(&mut self, output: Output) -> Checked<Option<Input>> {
+        if self.lines.as_mut().is_some_and(|lines| lines.takes(&output)) {
+            return Ok(None);
+        }
         match output {
             Output::Transmit(transmit) => self.transmit(transmit)?,
             Output::Store { .. } if !self.deaths.is_empty() => {}
@@ -326,7 +336,8 @@ impl World {
     fn step(&mut self, end: u64) -> Checked<bool> {
         self.send_for_peers()?;
         let arrival = self.wire.front().map(|datagram| datagram.arrives_at);
-        let core = self.core.deadline().map(|at| {
+        let lines = self.lines.as_ref().and_then(Lines::deadline);
+        let core = self.core.deadline().into_iter().chain(lines).min().map(|at| {
             let micros = at.saturating_duration_since(self.start).as_micros();
             u64::try_from(micros.div_ceil(1000)).expect("a call of minutes")
         });
@@ -388,10 +399,21 @@ impl World {
             self.run_for(SILENCE_MS.saturating_sub(self.now - self.last_sent_at).max(500))?;
             let is_silent = self.now - self.last_sent_at >= SILENCE_MS;
             if is_silent && self.peers.iter().all(Peer::is_idle) {
+                self.check_lamps()?;
                 return self.ladders.check(true);
             }
             ensure!(self.now < limit, "a step does not come to rest");
         }
+    }
+
+    fn check_lamps(&mut self) -> Checked {
+        let Some(lines) = self.lines.as_ref().filter(|_| self.deaths.is_empty()) else {
+            return Ok(());
+        };
+        for state in lines.check(&self.core)? {
+            self.count(&format!("{state} lamps"));
+        }
+        Ok(())
     }
 
     /// The node dies, and another one goes on from the replicated calls.
@@ -409,6 +431,7 @@ impl World {
         }
         self.monitor.take_over();
         self.ladders.take_over();
+        self.lines.iter_mut().for_each(|lines| lines.take_over(self.nodes));
         (self.core, self.routing) = new_core(&self.parties, self.start, self.now, self.nodes);
         self.relay = relay::anchor(self.relay.next_port);
         for record in self.records.clone() {
@@ -428,6 +451,7 @@ impl World {
             "bandwidth is left in use"
         );
         ensure!(self.records.is_empty(), "a replicated call is left");
+        ensure!(self.lines.as_ref().is_none_or(Lines::is_idle), "a lamp is left lit");
         ensure!(self.core.is_idle(), "the core is not idle", "{:?}", self.core.transaction_stats());
         Ok(())
     }

@@ -92,6 +92,7 @@ fn is_effective(attempt: &CdrAttempt) -> bool {
             AttemptCause::NoAnswer
                 | AttemptCause::Cancelled
                 | AttemptCause::DoNotDisturb
+                | AttemptCause::LineBusy
                 | AttemptCause::Forwarded
         ),
     }

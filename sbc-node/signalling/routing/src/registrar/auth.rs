@@ -24,6 +24,9 @@ use crate::digest::{Algorithm, Credentials, Denied, HeaderFault, Presented, Serv
 use crate::net::Flow;
 use crate::sip::{HeaderName, Message, Method, NameAddr};
 
+/// The most line keys of a user. The states of all of them travel in one header.
+pub const APPEARANCES_MAX: u8 = 24;
+
 /// A user's stored credentials: HA1 per algorithm, in hex (never the password). No `Debug`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct User {
@@ -36,6 +39,8 @@ pub struct User {
     pub foreign_callers: bool,
     /// The caller ID that is shown to targets other than phones.
     pub caller_id: Option<Box<str>>,
+    /// The number of line keys that its phones share; 0 without a shared line.
+    pub appearances: u8,
     /// The settings for calls to the user until it changes them.
     pub settings: Option<Arc<UserSettings>>,
 }
@@ -58,6 +63,7 @@ pub struct Users {
     first_numbers: HashMap<Box<str>, Box<str>>,
     /// The keys of the entries that are ring groups, queues or park slots.
     services: HashSet<Box<str>>,
+    has_shared_lines: bool,
 }
 
 /// Longest number that can be in a block. E.164 allows 15 digits, PBXs add some of their own.
@@ -77,8 +83,14 @@ impl Users {
                 self.note_number(aor);
             }
         }
+        self.has_shared_lines |= user.appearances > 0;
         self.by_name.insert(name.into(), user);
         true
+    }
+
+    /// Whether any user has [`User::appearances`].
+    pub fn has_shared_lines(&self) -> bool {
+        self.has_shared_lines
     }
 
     /// Adds a ring group, a queue or a park slot, which is called like a user; false if the name is taken.

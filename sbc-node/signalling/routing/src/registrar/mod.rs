@@ -31,7 +31,7 @@ mod view;
 
 pub use aor::{DomainAliases, aor_of};
 pub use auth::web::{WebLogin, WebRefusal};
-pub use auth::{Access, Guard, Replays, User, Users, further_domains};
+pub use auth::{APPEARANCES_MAX, Access, Guard, Replays, User, Users, further_domains};
 pub use binding::{
     AorRecord, AorState, BindingRecord, Gone, LocatedContact, Reach, ReplicatedBinding, contact_key,
 };

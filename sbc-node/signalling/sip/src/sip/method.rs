@@ -105,14 +105,14 @@ impl fmt::Display for Method {
 ///   target has TLS ([tls.md](tls.md#sips))
 /// - 480: a user without a registered contact; a redirection without a usable contact; a forwarding
 ///   loop; a MESSAGE for an offline user that cannot be stored; a call that the SBC ended before it
-///   was answered
+///   was answered; a key of a [shared line](shared-lines.md) that cannot be seized
 /// - 481: an in-dialog request, a CANCEL or a Replaces that matches nothing on any node; INFO
 ///   outside a call; NOTIFY without a subscription, unless its trunk has `unsolicited-notify`
 /// - 482: the same request arrived by several paths (merged request); a request has come back to
 ///   the proxy unchanged
 /// - 483: Max-Forwards is 0
 /// - 484: a feature code for call forwarding without its number
-/// - 486: the called user has set do not disturb
+/// - 486: the called user has set do not disturb, or has no idle key of its shared line
 /// - 487: the INVITE was cancelled
 /// - 488: SDP that cannot be parsed or has a forbidden address; no codec that any target allows, or
 ///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity;

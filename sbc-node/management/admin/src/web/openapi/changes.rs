@@ -1,6 +1,7 @@
 //! Describes provisioning and the versions of the configuration.
 
 use sbc_config::provisioned::{self, Kind};
+use sbc_core::registrar::APPEARANCES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::messages::reference;
@@ -47,6 +48,7 @@ pub(super) fn schemas() -> Map<String, Value> {
     let user = json!({
         "name": string(), "password": secret, "ha1-md5": secret, "ha1-sha256": secret,
         "addresses": list(string()), "aliases": list(string()), "caller-id": string(),
+        "appearances": { "type": "integer", "minimum": 0, "maximum": APPEARANCES_MAX },
     });
     let schemas = [
         ("Trunk", provisioned::schema(Kind::Trunk)),

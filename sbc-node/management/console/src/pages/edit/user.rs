@@ -21,6 +21,7 @@ impl Subject for User {
         Field::text("address", "Addresses", "Empty: the name at every domain."),
         Field::text("alias", "Aliases", "Numbers that ring the user: `+49305551234, 10`"),
         Field::text("caller-id", "Caller ID", "The number that carriers and PBXs see."),
+        Field::text("appearances", "Shared line keys", "Up to 24. Empty: no shared line."),
         Field::text("forward", "Forward all calls to", "A number or a user."),
         Field::text("forward-busy", "Forward if busy to", ""),
         Field::text("forward-no-answer", "Forward if not answered to", ""),
@@ -98,6 +99,9 @@ fn values_of(user: pb::UserEntry) -> Values {
     values.set("address", user.addresses.join(", "));
     values.set("alias", user.aliases.join(", "));
     values.set("caller-id", user.caller_id);
+    if user.appearances > 0 {
+        values.set("appearances", user.appearances.to_string());
+    }
     values.set("forward", settings.forward);
     values.set("forward-busy", settings.forward_busy);
     values.set("forward-no-answer", settings.forward_no_answer);
@@ -111,14 +115,18 @@ fn values_of(user: pb::UserEntry) -> Values {
     values
 }
 
+/// An empty field stands for 0.
+fn number_in(typed: &Values, field: &'static str) -> Result<u32, Refusal> {
+    let wrong = |_| Refusal::Field(field, "this is not a whole number".to_owned());
+    match typed.get(field) {
+        "" => Ok(0),
+        text => text.parse().map_err(wrong),
+    }
+}
+
 fn settings_of(typed: &Values) -> Result<pb::SetUserRequest, Refusal> {
     let target = |field| Some(typed.get(field).to_owned());
-    let ring_s = match typed.get("ring") {
-        "" => 0,
-        text => text
-            .parse()
-            .map_err(|_| Refusal::Field("ring", "this is not a whole number".to_owned()))?,
-    };
+    let ring_s = number_in(typed, "ring")?;
     Ok(pb::SetUserRequest {
         user: String::new(),
         forward: target("forward"),
@@ -171,6 +179,7 @@ async fn add(ask: &Ask, typed: &Values) -> Result<(), Refusal> {
         addresses: typed.list("address"),
         aliases: typed.list("alias"),
         caller_id: typed.get("caller-id").to_owned(),
+        appearances: number_in(typed, "appearances")?,
         settings: Some(settings_of(typed)?),
         ..credentials
     };
@@ -197,6 +206,7 @@ async fn change(ask: &Ask, typed: &Values, stored: &Values) -> Result<(), Refusa
         addresses: changed("address"),
         aliases: changed("alias"),
         caller_id: Some(typed.get("caller-id").to_owned()),
+        appearances: Some(number_in(typed, "appearances")?),
         ha1_md5: credentials.ha1_md5,
         ha1_sha256: credentials.ha1_sha256,
         settings: Some(settings_of(typed)?),

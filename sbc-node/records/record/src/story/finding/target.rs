@@ -116,6 +116,11 @@ pub(super) fn not_reached(record: &ShownCall) -> Option<Finding> {
             format!("{} did not want to be disturbed.", called(record)),
             "Nothing is broken. The user has switched do-not-disturb on.".to_owned(),
         ),
+        AttemptCause::LineBusy => (
+            "line-busy",
+            format!("All line keys of {} were in use.", called(record)),
+            "Nothing is broken. `appearances` of the user sets their number.".to_owned(),
+        ),
         AttemptCause::Cancelled
         | AttemptCause::Forwarded
         | AttemptCause::NotRecorded

@@ -14,7 +14,7 @@ pub(crate) enum Initiation {
     Dial,
     /// The INVITE of a trunk's peer or of a bot.
     TrunkCall,
-    /// The INVITE of a phone for a call that rings or is parked.
+    /// The INVITE of a phone for a call that rings, is parked, or is held on its shared line.
     Pickup,
     /// Both calls of a click-to-dial.
     ClickToDial,

@@ -184,6 +184,8 @@ pub(crate) struct Attempt {
     pub(crate) preconditions: Option<PeerPreconditions>,
     /// The INVITE is held back until the caller's preconditions are met.
     pub(crate) awaits_caller: bool,
+    /// It has the contacts of a shared line, and has asked for the key at which they ring.
+    pub(crate) wants_appearance: bool,
     pub(crate) timer: Option<TimerKey>,
     pub(crate) scripted: Option<Scripted>,
 }

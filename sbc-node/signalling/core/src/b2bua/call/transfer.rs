@@ -196,7 +196,7 @@ pub(crate) enum TargetKind {
     Dialled,
     /// An agent of a queue, or the user who has parked the call.
     Member(Member, Box<QueueVisit>),
-    /// Nobody is called, because a phone has dialled the slot of the parked call.
+    /// Nobody is called, because a phone has dialled the slot of the parked call, or takes a held one.
     Picker,
 }
 

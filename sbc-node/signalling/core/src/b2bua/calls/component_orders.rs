@@ -16,6 +16,11 @@ impl CallTable {
         match order {
             ComponentOrder::Queue(id, order) => self.queue_order(cx, id, &order),
             ComponentOrder::Sign(sign) => take_sign(cx, &sign),
+            ComponentOrder::Line(line, appearances) => {
+                if let Some(presence) = &mut cx.users.presence {
+                    presence.line_changed(cx.now, &line, appearances);
+                }
+            }
             ComponentOrder::NoCredit(id) => {
                 let Some(key) = self.key_of(id) else { return };
                 let by = EndedBy::Sbc(EndCause::NoCredit);

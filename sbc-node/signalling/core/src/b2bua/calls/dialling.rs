@@ -14,6 +14,7 @@ use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::refer_to::named;
 use crate::b2bua::offer_answer::passing::Refusal;
 use crate::b2bua::recording::Recordings;
+use crate::b2bua::served::seizures;
 use crate::b2bua::setup::answered::{LOST, is_answer_in};
 use crate::b2bua::setup::attempt::offer;
 use crate::b2bua::setup::dial::{Dial, NotDialled};
@@ -95,6 +96,14 @@ impl CallTable {
             }
             (Some(Waiter::Credit { call, is_of_caller }), Reply::Credited(result)) => {
                 self.with_dialer(cx, call, |it, cx| it.credit_answered(cx, result, is_of_caller));
+            }
+            (Some(Waiter::Appearance(phones)), Reply::Line(reply)) => {
+                self.with_dialer(cx, phones.call, |it, cx| {
+                    it.appearance_decided(cx, *phones, reply)
+                });
+            }
+            (Some(Waiter::Seizure(asker, ask)), Reply::Line(reply)) => {
+                seizures::decided(cx, asker, &ask, reply);
             }
             (_, _) => {}
         }

@@ -15,7 +15,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::in_dialog::commit;
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::recording::UNAVAILABLE;
-use crate::b2bua::served::{blf, charging, queues};
+use crate::b2bua::served::{blf, charging, lines, queues};
 use crate::b2bua::view::Order;
 use crate::contract::{EndCause, EndedBy, Record};
 use crate::invite_dialog::{DialogDue, earlier};
@@ -96,6 +96,9 @@ impl Call {
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
+        if cx.users.presence.is_some() || !cx.users.lines.is_empty() {
+            lines::update(cx, self.view());
+        }
         if let Some(order) = queues::sound(cx, self.view()) {
             self.obey(cx, [order]);
         }

@@ -18,8 +18,10 @@ use bytes::Bytes;
 use super::CallTable;
 use super::call::Call;
 use super::dialling::conclude;
-use crate::b2bua::call::{Leg, Negotiation, PeerPath, Phase, PickerAnswer, Step, Taker};
-use crate::b2bua::env::{Cx, GroupState};
+use crate::b2bua::call::{
+    ConnectedIdentity, Leg, Negotiation, PeerPath, Phase, PickerAnswer, Step, Taker,
+};
+use crate::b2bua::env::{Cx, GroupState, holder_of};
 use crate::b2bua::inbound::permission;
 use crate::b2bua::message::uas::uas_dialog;
 use crate::b2bua::message::{body, identity, wire};
@@ -28,12 +30,15 @@ use crate::b2bua::offer_answer::preconditions::first_offer;
 use crate::b2bua::setup::answered::write_supported;
 use crate::b2bua::setup::pickup;
 use crate::b2bua::view::CallView;
+use crate::b2bua::waiting::held::held_call;
 use crate::b2bua::waiting::ringing::{longest_ringing, parked_in, ringing_fork};
 use crate::contract::{
-    EndCause, EndedBy, PickupClaim, PickupMessage, PickupStep, ResolveId, ShardAddress,
+    EndCause, EndedBy, PickupClaim, PickupMessage, PickupStep, PickupTarget, ResolveId,
+    ShardAddress,
 };
 use crate::media::Side;
 use crate::net::Flow;
+use crate::presence::call_info;
 use crate::sip::value::FromValue;
 use crate::sip::{self, HeaderName, Message, NameAddr};
 use crate::transaction::reply_route;
@@ -71,6 +76,9 @@ impl CallTable {
         reply_to: (ShardAddress, ResolveId),
         claim: &PickupClaim,
     ) -> Result<(), u16> {
+        if claim.query.is_for_held_call() {
+            return self.claim_held(cx, reply_to, claim);
+        }
         let call = self.find(claim.call).ok_or(PickupStep::GONE)?;
         let mut key = call.key;
         let parked = parked_in(cx, call, &claim.query).and_then(|slot| parked_name(call, slot));
@@ -80,9 +88,39 @@ impl CallTable {
         if is_parked {
             key = self.unpark(cx, key, &claim.query.picker).ok_or(PickupStep::GONE)?;
         }
-        let result = self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, caller));
+        let result =
+            self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, (caller, false)));
         let result = result.unwrap_or(Err(PickupStep::GONE));
         if is_parked && result.is_err() {
+            self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
+        }
+        result
+    }
+
+    /// Transfers a held call to another phone of its shared line. The phone that holds it gets a BYE.
+    fn claim_held(
+        &mut self,
+        cx: &mut Cx<'_>,
+        reply_to: (ShardAddress, ResolveId),
+        claim: &PickupClaim,
+    ) -> Result<(), u16> {
+        let held = held_call(cx, self, &claim.query).filter(|(call, _)| call.key.id == claim.call);
+        let (call, side) = held.ok_or(PickupStep::GONE)?;
+        let (leg, presence) =
+            call.leg(side).zip(cx.users.presence.as_ref()).ok_or(PickupStep::GONE)?;
+        let holder = holder_of(presence, leg);
+        let shown = call.identity(side.other()).shown.as_deref();
+        let names = (shown.unwrap_or(&leg.dialog.local).into(), call.is_private(side));
+        let held = call.key;
+        self.with(cx, held, |call, cx| {
+            call.may_be_controlled(cx)?;
+            call.bridge().connect_held(cx, side)
+        });
+        let key = self.target_of(held).ok_or(480u16)?;
+        cx.users.lines.entry(key).or_default().predecessors.push(holder);
+        let result = self.with(cx, key, |call, cx| connect(call, cx, reply_to, claim, names));
+        let result = result.unwrap_or(Err(PickupStep::GONE));
+        if result.is_err() {
             self.transfer(cx, Step::Abandoned { call: Taker::Target(key) });
         }
         result
@@ -117,7 +155,8 @@ struct Picker {
     leg: Leg,
 }
 
-/// Answers a call by the picker. `caller` is the name that the picker is shown.
+/// Answers a call by the picker. `caller` is the name that the picker is shown. With `is_private`, the
+/// caller does not learn the picker's.
 ///
 /// # Errors
 /// The status for the picker. The call rings on, unless the relay fails after its phones were
@@ -127,7 +166,7 @@ fn connect(
     cx: &mut Cx<'_>,
     reply_to: (ShardAddress, ResolveId),
     claim: &PickupClaim,
-    caller: Arc<str>,
+    (caller, is_private): (Arc<str>, bool),
 ) -> Result<(), u16> {
     let mut picker = Picker::new(cx, call.view(), claim, caller).ok_or(503u16)?;
     let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
@@ -160,8 +199,14 @@ fn connect(
     cx.env.dialogs.begun(b.dialog.local_tag.clone(), call.key(), Side::B, 0);
     // The picker's shard has admitted it, so no limit refuses it here.
     call.admitted(cx.env.routing.carry_on(cx.now, &b.trunk));
-    call.facts.picked_up();
-    call.admitted(permission::count_picker(cx, call.facts.billing(), &b));
+    if claim.query.is_for_held_call() {
+        // The user owns this call as its transferor, and must not count twice.
+        call.admitted(permission::count(cx, call.facts.billing().user.as_deref(), ""));
+        call.party_joined(Side::B, ConnectedIdentity { private: is_private, ..<_>::default() });
+    } else {
+        call.facts.picked_up();
+        call.admitted(permission::count_picker(cx, call.facts.billing(), &b));
+    }
     conclude(call, cx, b, answered);
     Ok(())
 }
@@ -218,6 +263,9 @@ impl Picker {
         // Phones show this name in place of the code that was dialled.
         if NameAddr::from_value(&leg.dialog.local).is_ok_and(|name| !identity::is_nobody(&name)) {
             out.header(HeaderName::PAssertedIdentity, &*leg.dialog.local);
+        }
+        if let PickupTarget::Appearance(index) = claim.query.target {
+            out.header(HeaderName::CallInfo, call_info(claim.query.picker.aor(), index).as_str());
         }
         let by_via = received.via().map(|via| reply_route(&claim.flow, &via).dest);
         PickerAnswer {

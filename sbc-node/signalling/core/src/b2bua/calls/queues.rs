@@ -76,7 +76,7 @@ impl CallTable {
         });
     }
 
-    fn target_of(&self, key: CallKey) -> Option<CallKey> {
+    pub(super) fn target_of(&self, key: CallKey) -> Option<CallKey> {
         let TransferTarget::Called(call) = self.get(key)?.phase.transfer()?.target else {
             return None;
         };

@@ -7,9 +7,11 @@ use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::held_registers::HeldRegisters;
+use super::lines::CallLines;
 use super::push::Push;
 use super::queues::Queues;
 use super::registers::Cache;
+use crate::b2bua::call::CallKey;
 use crate::call_id::CallId;
 use crate::presence::{Presence, UserCall};
 use crate::registrar::{LocatedContact, Registrar};
@@ -25,6 +27,8 @@ pub(crate) struct Users {
     /// Stored messages that are on their way, by the id of their transaction.
     pub(crate) deliveries: HashMap<u64, PendingDelivery>,
     pub(crate) blf: HashMap<CallId, BlfState>,
+    /// The calls with a phone of a shared line.
+    pub(crate) lines: HashMap<CallKey, CallLines>,
     pub(crate) push: Push,
     pub(crate) queues: Queues,
 }
@@ -45,6 +49,7 @@ impl Users {
             && self.held_registers.is_empty()
             && self.deliveries.is_empty()
             && self.blf.is_empty()
+            && self.lines.is_empty()
             && self.queues.calls.is_empty()
             && self.queues.cancelled.is_empty()
             && !self.push.has_sleepers()

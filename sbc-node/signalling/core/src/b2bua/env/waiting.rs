@@ -15,6 +15,7 @@ use crate::b2bua::call::{CallKey, PendingRequest};
 use crate::call_id::CallId;
 use crate::consult::{Decision, Findings, Question};
 use crate::contract::{Output, Replaced, ResolveId, StoreId};
+use crate::presence::Ask;
 use crate::registrar::{AskUser, LocatedContact};
 use crate::routing::{CapacityRequest, Claims, Plan, Trunk};
 use crate::script::Vars;
@@ -108,6 +109,10 @@ pub(crate) enum Waiter {
     Failure { call: CallKey, ticket: u64, over: bool },
     /// A prepaid call waits for its credit. With `is_of_caller`, the caller pays or has asked for it.
     Credit { call: CallKey, is_of_caller: bool },
+    /// The phones of a shared line wait for the key at which they ring.
+    Appearance(Box<PendingPhones>),
+    /// A SUBSCRIBE for `line-seize` waits for its key. The answer goes to this shard, with this id.
+    Seizure((u32, ResolveId), Box<Ask>),
     /// Waits until the cluster has answered whether a limit has capacity.
     Admission(PendingAdmission),
     /// Waits for an external system that knows its user.
@@ -141,6 +146,8 @@ impl Waiter {
             Waiter::Candidate { .. }
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
+            | Waiter::Appearance(_)
+            | Waiter::Seizure(..)
             | Waiter::Credit { .. } => WaitsFor::Service,
             Waiter::Admission(_) => WaitsFor::Admission,
             Waiter::User(_) | Waiter::Forwarder(..) => WaitsFor::User,
@@ -170,6 +177,8 @@ impl Waiter {
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
             | Waiter::Credit { .. }
+            | Waiter::Appearance(_)
+            | Waiter::Seizure(..)
             | Waiter::Forwarder(..)
             | Waiter::Admission(
                 PendingAdmission::Contact(_)

@@ -15,6 +15,7 @@ use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, early_media, hide, wire};
 use crate::b2bua::offer_answer::passing::Role;
 use crate::b2bua::parts::Bridge;
+use crate::b2bua::served::lines;
 use crate::contract::EndCause;
 use crate::invite_dialog::{OpenOffer, OwedAck, interval_too_small};
 use crate::media::Side;
@@ -53,6 +54,7 @@ impl Bridge<'_> {
             return agent.answer(cx, &pending, 422, &[(HeaderName::MinSe, min_se.to_string())]);
         }
         agent.refresh_peer(cx, request);
+        lines::note_offer(cx, self.view(), side, request);
         let is_new_identity = self.parties(fork).identify(cx, side, request);
 
         // Each leg has its own session timer, so a refresh does not cross.

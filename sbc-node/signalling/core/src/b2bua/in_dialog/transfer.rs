@@ -317,6 +317,16 @@ impl Bridge<'_> {
         Ok(())
     }
 
+    /// Transfers the other side to a phone that takes the call which its user holds on side `by`.
+    pub(crate) fn connect_held(&mut self, cx: &mut Cx<'_>, by: Side) -> Result<(), Obstacle> {
+        let (owner, _) = self.referrer(cx, by).ok_or(Obstacle::NotUp)?;
+        let to = uri_of(owner.user.as_ref().ok_or(Obstacle::Target)?.aor());
+        let begin = self.call_to(cx, Initiation::Pickup, by.other(), &to)?;
+        let begin = Begin { owner, target: TargetKind::Picker, ..begin };
+        self.begin_transfer(cx, Step::Begin(Box::new(begin)), Transfer::new(by, 0, true));
+        Ok(())
+    }
+
     /// Lets the queue or park slot on side B transfer its caller, as a user's phone would.
     pub(crate) fn connect_waiting(
         &mut self,

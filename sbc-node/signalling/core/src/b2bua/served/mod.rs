@@ -8,6 +8,7 @@
 //! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
 //! a DND or forwarding key ─▶ feature_keys.rs ─▶ the user's settings ─▶ NOTIFY to all its phones
 //! contacts change ─▶ contacts.rs ─▶ NOTIFY of the `reg` event
+//! a call changes ─▶ lines.rs ─ report ─▶ the switchboard of shared lines ─ order ─▶ the lamps of all phones
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
@@ -18,6 +19,7 @@ pub(super) mod charging;
 pub(crate) mod contacts;
 mod due;
 mod feature_keys;
+pub(super) mod lines;
 mod messages;
 mod mwi;
 mod notify;
@@ -25,6 +27,7 @@ mod push;
 pub(super) mod queues;
 mod requests;
 mod roaming;
+pub(super) mod seizures;
 
 use super::call::Recipient;
 use super::env::{Cx, Sent, users_trunk};
@@ -42,6 +45,7 @@ pub(crate) use notify::event;
 pub(crate) use push::{pushed, wake, wake_for_refresh};
 pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub(crate) use roaming::phone_arrived;
+pub(crate) use seizures::serve;
 
 /// Sends an update to the shard that owns a user.
 pub(crate) fn send_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {

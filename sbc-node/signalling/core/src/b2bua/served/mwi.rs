@@ -37,6 +37,7 @@ fn unsolicited(cx: &mut Cx<'_>, aor: &str, phone: Phone, waiting: Mwi) -> Notify
         way: WatcherRoute { flow: phone.flow, natted: phone.by_flow },
         event: "message-summary".into(),
         state: "active".to_owned(),
+        call_info: None,
         content_type: Package::Summary.media_type().into(),
         body: waiting.write(aor).into(),
     }

@@ -33,6 +33,9 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
     if notify.content_type.starts_with("multipart/related") {
         out.header(HeaderName::Require, "eventlist");
     }
+    if let Some(call_info) = &notify.call_info {
+        out.header(HeaderName::CallInfo, call_info.as_str());
+    }
     let data = if notify.body.is_empty() {
         out.finish()
     } else {

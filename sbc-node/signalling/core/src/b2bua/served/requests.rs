@@ -59,7 +59,7 @@ pub(crate) fn takes(
         Ok(sender_aor) => {
             let envelope = messages::envelope(cx, message, &sender.trunk, None, &aor);
             let question = Ask {
-                aor,
+                aor: super::seizures::served_address(cx, message, aor),
                 message: message.clone(),
                 flow: incoming.flow,
                 sender: sender_aor,
@@ -180,7 +180,7 @@ pub(super) fn allowed(
 fn ask(cx: &mut Cx<'_>, pending: PendingRequest, trunk: &Arc<Trunk>, ask: Ask) {
     let owner = users::owner(cx, &ask.aor);
     let own = cx.env.node.shard();
-    if owner == own {
+    if owner == own && !super::seizures::is_for_line(&ask.message) {
         let answer = answer(cx, &ask);
         return respond(cx, &pending, trunk, &answer);
     }

@@ -8,7 +8,7 @@ use super::failure::{explanation, keep_best, problem_of};
 use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
 use super::visit;
-use super::{preconditions, users};
+use super::{lines, preconditions, users};
 use crate::b2bua::call::{
     Attempt, CallTimer, Facts, Failure, Leg, Negotiation, Peer, QueueStay, Recipient, Scripted,
 };
@@ -234,6 +234,7 @@ impl Dialer<'_> {
             offer.as_deref().unwrap_or_default(),
             cx.ids().rng(),
         );
+        lines::name_appearance(cx, &mut out, key.id, &leg);
         let to = &hop.trunk.config;
         let written = Invite {
             message: &search.invite,

@@ -9,7 +9,7 @@
 
 use super::announce::announcement;
 use super::invite::{self, Accepted, Briefing, CallService, NewCall, NotYet};
-use super::{blocked, codes, pickup, users, verstat};
+use super::{blocked, codes, lines, pickup, users, verstat};
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
     new_call_id,
@@ -86,6 +86,11 @@ impl Candidate {
         {
             return candidate.refuse_audibly(cx, refuse, calls.len());
         }
+        match lines::held_call(cx, &candidate) {
+            Ok(Some(query)) => return pickup::begin(cx, calls, candidate, query),
+            Ok(None) => {}
+            Err(refuse) => return candidate.refused(cx, refuse),
+        }
         if let Some(query) = pickup::query(cx, calls, &candidate) {
             return pickup::begin(cx, calls, candidate, query);
         }
@@ -140,7 +145,8 @@ impl Candidate {
                 let result = script.resume(ticket, found);
                 self.scripted(cx, result, calls)
             }
-            (Reply::Found(_), None) | (Reply::Pushed(_) | Reply::Credited(_), _) => None,
+            (Reply::Found(_), None)
+            | (Reply::Pushed(_) | Reply::Credited(_) | Reply::Line(_), _) => None,
         }
     }
 
@@ -325,6 +331,7 @@ impl Candidate {
         let fields = self.fields.clone();
         let refuse = Refuse { sender, call, fields, ..refuse };
         refusal::refuse_call(cx, &received.incoming(), &refuse);
+        lines::call_refused(cx, self);
     }
 
     fn decide(&mut self, decision: Decision) {

@@ -80,6 +80,7 @@ impl Failure {
                 | AttemptCause::Insecure
                 | AttemptCause::Offline
                 | AttemptCause::DoNotDisturb
+                | AttemptCause::LineBusy
                 | AttemptCause::Forwarded
                 | AttemptCause::Password(_)
                 | AttemptCause::Cancelled,
@@ -119,6 +120,7 @@ pub(super) fn problem_of(cause: &AttemptCause) -> Option<PeerProblem> {
         | AttemptCause::Codec(_)
         | AttemptCause::Media
         | AttemptCause::DoNotDisturb
+        | AttemptCause::LineBusy
         | AttemptCause::Forwarded
         | AttemptCause::NotRecorded(_)
         | AttemptCause::Offline => None,

@@ -28,7 +28,8 @@ fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
         return None;
     }
     match (&failure.cause, failure.status) {
-        (Some(AttemptCause::DoNotDisturb), _) | (None, 486 | 600 | 603) => Some(Unreached::Busy),
+        (Some(AttemptCause::DoNotDisturb | AttemptCause::LineBusy), _)
+        | (None, 486 | 600 | 603) => Some(Unreached::Busy),
         (Some(AttemptCause::NoAnswer), _) => Some(Unreached::NoAnswer),
         (None, 408 | 480) if rang => Some(Unreached::NoAnswer),
         // A phone that does not want to be disturbed.

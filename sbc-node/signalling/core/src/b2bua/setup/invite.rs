@@ -121,8 +121,12 @@ pub(crate) fn accept(
             Some(routed) => *routed,
             None => route(cx, candidate, &originator, unless_redirected)?,
         };
-        let caller =
-            Caller { trunk: Some(trunk), ..permission::caller(cx, user, routed.plan.called()) };
+        let caller = Caller {
+            trunk: Some(trunk),
+            // The user's limits count its held call already.
+            is_successor: candidate.pickup.as_ref().is_some_and(|it| it.query.is_for_held_call()),
+            ..permission::caller(cx, user, routed.plan.called())
+        };
         let claims = &mut candidate.claims;
         match cx.env.routing.claim_call(cx.now, &caller, &routed.plan, claims) {
             Claimed::Decided => {}
@@ -420,6 +424,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
             setup.refuse(FinalRefusal::own(status, reason.into()));
         }
     }
+    super::lines::call_begins(cx, key, &a, received);
     cx.env.dialogs.begun(a_tag, key, Side::A, 0);
     cx.env.stats.attempts += 1;
     cx.env.wiretap.begin(cx.now, key.id, Destination::Flow(flow), received);

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `briefing.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
-//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `ringing.rs`, `phones.rs`, `groups.rs`, `roaming.rs`, `credit.rs`, `lines.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `one_dialog.rs`, `waking.rs`, `preconditions.rs`, `answered.rs` |
 //!
 //! None of them can change the phase of a call. `calls/dialling.rs` passes events to them, and
@@ -28,6 +28,7 @@ pub(crate) mod forward;
 mod group_progress;
 mod groups;
 pub(crate) mod invite;
+pub(crate) mod lines;
 mod loops;
 mod one_dialog;
 pub(crate) mod outgoing;

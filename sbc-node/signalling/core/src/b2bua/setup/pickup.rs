@@ -1,4 +1,5 @@
-//! The INVITE of a phone that picks up a call: by a feature code, by a park slot, or with Replaces from BLF.
+//! The INVITE of a phone that picks up a call: by a feature code, by a park slot, with Replaces from BLF, or
+//! by the key of a shared line (`lines.rs`).
 //!
 //! ```text
 //! search ─▶ the steps of a call to the user whose phone rings (`candidate.rs`) ─▶ claim ─▶ 200
@@ -138,7 +139,7 @@ fn search(
     let pickup = candidate.pickup.as_mut()?;
     let own = longest_ringing(cx, calls, &pickup.query);
     let is_only_shard = cx.env.node.shards() == 1 && cx.env.config.node.is_none();
-    let is_settled = is_only_shard || (own.is_some() && pickup.names_dialog());
+    let is_settled = is_only_shard || (own.is_some() && pickup.names_one_call());
     let time = own.as_ref().map_or(SEARCH_TIME, |found| time_after(cx, &pickup.query, found));
     pickup.searches += 1;
     pickup.stage = PickupStage::Searching(own.map(|found| (cx.shard_address(), found)));
@@ -176,7 +177,7 @@ pub(crate) fn found(cx: &mut Cx<'_>, id: ResolveId, shard: ShardAddress, call: F
     let Some(query) = cx.env.waiters.pickup_mut(id).map(|it| it.query.clone()) else { return };
     let time = time_after(cx, &query, &call);
     let Some(pickup) = cx.env.waiters.pickup_mut(id) else { return };
-    let time = if pickup.names_dialog() { Duration::ZERO } else { time };
+    let time = if pickup.names_one_call() { Duration::ZERO } else { time };
     let PickupStage::Searching(best) = &mut pickup.stage else { return };
     if best.as_ref().is_none_or(|(_, best)| call.started_ms < best.started_ms) {
         *best = Some((shard, call));
@@ -324,7 +325,7 @@ pub(crate) fn refused(
 ) -> Option<NewCall> {
     let mut candidate = take(cx, id)?;
     let pickup = candidate.pickup.as_ref()?;
-    if status != PickupStep::GONE || pickup.names_dialog() {
+    if status != PickupStep::GONE || pickup.names_one_call() {
         return candidate.refused(cx, Refuse::new(status, ""));
     }
     if pickup.searches >= SEARCHES_MAX {
@@ -338,7 +339,7 @@ pub(crate) fn refused(
 
 impl Pickup {
     /// Whether the query fits one call at most.
-    fn names_dialog(&self) -> bool {
-        matches!(self.query.target, PickupTarget::Dialog(_))
+    fn names_one_call(&self) -> bool {
+        matches!(self.query.target, PickupTarget::Dialog(_) | PickupTarget::Appearance(_))
     }
 }

@@ -21,6 +21,8 @@ pub(crate) fn cancel_waiting(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRe
         | Waiter::Contact { .. }
         | Waiter::Failure { .. }
         | Waiter::Credit { .. }
+        | Waiter::Appearance(_)
+        | Waiter::Seizure(..)
         | Waiter::Pickup(_)
         | Waiter::User(_)
         | Waiter::Forwarder(..)

@@ -2,6 +2,7 @@
 
 pub(crate) mod cancel;
 pub(crate) mod dialog_lookup;
+pub(crate) mod held;
 pub(crate) mod replaces;
 pub(crate) mod ringing;
 pub(crate) mod user_lookup;

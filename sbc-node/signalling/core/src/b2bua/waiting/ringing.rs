@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::held::held_call;
 use super::replaces::named_for_peer;
 use crate::b2bua::call::{Leg, Phase, Setup};
 use crate::b2bua::env::{Cx, queue_plan};
@@ -29,6 +30,11 @@ pub(crate) fn longest_ringing(
     calls: &impl CallViews,
     query: &PickupQuery,
 ) -> Option<FoundCall> {
+    if query.is_for_held_call() {
+        let (call, _) = held_call(cx, calls, query)?;
+        let (started_ms, user) = (call.facts.started_ms(), query.picker.clone());
+        return Some(FoundCall { call: call.key.id, started_ms, user, caller: None });
+    }
     let parked = calls.iter().filter_map(|call| Some((call, parked_in(cx, call, query)?)));
     if let Some((call, slot)) = parked.min_by_key(|(call, _)| call.facts.started_ms()) {
         let started_ms = call.facts.started_ms();
@@ -46,7 +52,10 @@ pub(crate) fn longest_ringing(
         PickupTarget::Dialog(name) if may_take_replaces(cx, call, setup) => {
             caller_dialog(call, &fork, name.early_only)
         }
-        PickupTarget::Dialog(_) | PickupTarget::User(_) | PickupTarget::Any => None,
+        PickupTarget::Dialog(_)
+        | PickupTarget::User(_)
+        | PickupTarget::Any
+        | PickupTarget::Appearance(_) => None,
     };
     let user = fork.leg.user.clone()?;
     Some(FoundCall { call: call.key.id, started_ms: call.facts.started_ms(), user, caller })
@@ -64,7 +73,7 @@ pub(crate) fn parked_in<'c>(
         PickupTarget::User(wanted) => slot == wanted,
         // RFC 5359 §2.15: the BLF of the slot shows this dialog.
         PickupTarget::Dialog(name) => is_dialog(room, name),
-        PickupTarget::Any => false,
+        PickupTarget::Any | PickupTarget::Appearance(_) => false,
     };
     let is_visible = query.domain.as_deref().is_none_or(|domain| domain == slot.domain());
     (is_named && is_visible && queue_plan(cx)?.is_slot(slot.aor())).then_some(slot)
@@ -126,6 +135,7 @@ pub(crate) fn ringing_fork<'c>(
                 !is_own_call && (is_group || config.main_address(user) == wanted.aor())
             }
             PickupTarget::Dialog(name) => is_dialog(fork.leg, name),
+            PickupTarget::Appearance(_) => false,
         };
         is_visible && is_named
     })

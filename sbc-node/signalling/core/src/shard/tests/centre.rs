@@ -8,6 +8,7 @@ use sbc_queues::{AgentState, Dispatcher, Input as QueueInput, Output};
 
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::hoster::*;
+use super::switchboard::Lines;
 use super::world::*;
 use crate::b2bua::{CallState, CallSummary};
 use crate::call_id::CallId;
@@ -22,6 +23,7 @@ pub(super) struct Centre {
     pub(super) h: Hoster,
     dispatcher: Dispatcher,
     rows: sbc_table::Memory,
+    pub(super) lines: Lines,
 }
 
 /// The groups, queues and slots of `a.example`, by their names.
@@ -66,6 +68,7 @@ impl Centre {
         let plan = Arc::new(QueuePlan::new(by_address(groups), by_address(queues), &pickup_groups));
         registrar.queues = Arc::clone(&plan);
         let mut centre = Centre {
+            lines: Lines::new(settings.seed),
             h: Hoster::begin(settings),
             dispatcher: Dispatcher::new(1),
             rows: Default::default(),
@@ -88,7 +91,8 @@ impl Centre {
             while let Some(output) = self.dispatcher.poll() {
                 self.carry_out(output);
             }
-            if !self.react() && self.h.w.for_queues.is_empty() && self.h.w.shards.is_empty() {
+            let has_acted = self.lines.turn(&mut self.h.w) | self.react();
+            if !has_acted && self.h.w.for_queues.is_empty() && self.h.w.shards.is_empty() {
                 return;
             }
         }
@@ -318,6 +322,7 @@ impl Centre {
         let w = &self.h.w;
         assert!(w.core.calls().next().is_none() && w.anchor.sessions.is_empty(), "{}", w.ladder);
         assert!(self.dispatcher.is_idle(), "{:#?}", self.dispatcher);
+        assert!(self.lines.board.is_idle(), "{:#?}", self.lines.board);
     }
 }
 

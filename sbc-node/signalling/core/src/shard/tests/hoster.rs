@@ -71,6 +71,19 @@ pub(super) fn with_pickup(mut settings: Settings) -> Settings {
     settings
 }
 
+/// Gives user 100 of both tenants a shared line with two keys.
+pub(super) fn with_shared_lines(mut settings: Settings) -> Settings {
+    let users = &mut settings.registrar.as_mut().unwrap().users;
+    let mut shared = Users::default();
+    for (name, user) in users.iter() {
+        let appearances = if name.starts_with("100@") { 2 } else { 0 };
+        assert!(shared.insert(name, User { appearances, ..user.clone() }));
+    }
+    users.aliases().for_each(|(alias, aor)| assert!(shared.alias(alias, aor)));
+    *users = Arc::new(shared);
+    settings
+}
+
 /// Gives a single shard the messages that it has sent to itself.
 pub(super) fn pass_on(w: &mut World) {
     while !w.shards.is_empty() {
@@ -113,7 +126,11 @@ impl Phone {
     }
 
     fn contact(self) -> String {
-        format!("sip:{}@{}", self.0.replace('@', "."), self.who().addr())
+        self.contact_at(self.who())
+    }
+
+    fn contact_at(self, who: Who) -> String {
+        format!("sip:{}@{}", self.0.replace('@', "."), who.addr())
     }
 
     /// Sends a request outside dialogs and answers its challenge.
@@ -122,6 +139,18 @@ impl Phone {
     }
 
     pub(super) fn sends_as(self, w: &mut World, from: &str, method: &str, uri: &str, rest: &str) {
+        self.sends_at(w, (self.who(), from), method, uri, rest);
+    }
+
+    /// The same from any address. Returns the Call-ID.
+    pub(super) fn sends_at(
+        self,
+        w: &mut World,
+        (who, from): (Who, &str),
+        method: &str,
+        uri: &str,
+        rest: &str,
+    ) -> String {
         let (name, domain) = self.0.split_once('@').unwrap();
         let to = if method == "REGISTER" { format!("sip:{}", self.0) } else { uri.to_owned() };
         let call_id = w.branch();
@@ -130,22 +159,23 @@ impl Phone {
                 "{method} {uri} SIP/2.0\nVia: SIP/2.0/UDP {};branch={};rport\nMax-Forwards: 70\n\
                  From: {from};tag=phone\nTo: <{to}>\nCall-ID: {call_id}\nCSeq: {seq} {method}\n\
                  Contact: <{}>\n{credentials}{rest}",
-                self.who().addr(),
+                who.addr(),
                 w.branch(),
-                self.contact()
+                self.contact_at(who)
             );
-            w.says(self.who(), &text);
+            w.says(who, &text);
         };
         send(w, 1, "");
-        let Some(reply) = received(w, self.who()).pop() else { return };
+        let Some(reply) = received(w, who).pop() else { return call_id };
         let (challenge, header) = match reply.status() {
             Some(401) => (HeaderName::WwwAuthenticate, "Authorization"),
             Some(407) => (HeaderName::ProxyAuthenticate, "Proxy-Authorization"),
-            _ => return,
+            _ => return call_id,
         };
         let account = Account { username: name.into(), realm: None, password: domain.into() };
         let mut answerer = Answerer::choose(reply.values(challenge), &account).unwrap();
         send(w, 2, &format!("{header}: {}\n", answerer.authorize(method, uri, b"", "cn")));
+        call_id
     }
 
     pub(super) fn calls(self, w: &mut World, uri: &str) {

@@ -268,6 +268,11 @@ rows! {
         (CallerPays, &[TrunkLimit, Credit, RingTimeout, Cdr]),
         (NotForEmergencies, EMERGENCIES),
     ];
+    HeldCall as Pickup => User, held_call, [
+        (CallerPays, &[TrunkLimit, Credit, RingTimeout]),
+        (CountedAlready, OWN_LIMITS),
+        (NotForEmergencies, EMERGENCIES),
+    ];
     FirstCall as ClickToDial => User, first_call, [
         (NoPhone, &[LockedEmergency]),
         (SecondCall, OF_USERS),

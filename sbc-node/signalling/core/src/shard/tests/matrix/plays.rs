@@ -206,6 +206,22 @@ pub(super) fn retrieval(s: &mut Stage) {
     s.wait_s(1);
 }
 
+/// The owner holds a call on its shared line, and a phone calls that line with the key.
+pub(super) fn held_call(s: &mut Stage) {
+    s.c.caller("100");
+    s.settle();
+    let invite = s.c.responds(A100, 200);
+    let hold = sdp(&format!("{SDP_B}a=sendonly\n"));
+    let hold = b_request(&mut s.c.h.w, &invite, "phone", "INVITE", 1, &hold);
+    s.c.h.w.says(Who::B, &hold);
+    s.settle();
+    s.arm();
+    let rest = format!("Call-Info: <sip:a.example>;appearance-index=1\n{}", sdp(SDP_B));
+    let (phone, uri) = (s.phone_at_slot(), s.uri());
+    phone.sends(&mut s.c.h.w, "INVITE", &uri, &rest);
+    s.wait_s(1);
+}
+
 pub(super) fn transfer_by_api(s: &mut Stage) {
     talks(s);
     s.arm();

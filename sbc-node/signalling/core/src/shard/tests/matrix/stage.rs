@@ -106,6 +106,8 @@ impl Stage {
             (Scenario::Park, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
             (Scenario::Park | Scenario::Retrieval, Some(Rule::Isolation)) => "701@a.example",
             (Scenario::Park | Scenario::Retrieval, _) => SLOT,
+            (Scenario::HeldCall, Some(Rule::Isolation)) => A100.0,
+            (Scenario::HeldCall, _) => "100",
             (_, Some(Rule::Isolation)) => B101.0,
             (Scenario::Pickup, _) | (_, Some(Rule::OwnExtension)) => "101",
             (_, Some(Rule::Emergency | Rule::LockedEmergency)) => EMERGENCY,
@@ -145,7 +147,7 @@ impl Stage {
         if to.contains('@') { format!("sip:{to}") } else { format!("sip:{to}@10.0.0.9") }
     }
 
-    /// The phone that parks or retrieves a call. Only `a.example` has a slot, so the other tenant tries it.
+    /// The phone that parks or retrieves a call. Only `a.example` has such a call, so the other tenant tries it.
     pub(super) fn phone_at_slot(&self) -> Phone {
         if self.rule == Some(Rule::Isolation) { B100 } else { A100 }
     }
@@ -297,6 +299,9 @@ impl Stage {
             Scenario::AttendedTransfer => self.has_call_with(None, Some(B100.0)),
             Scenario::Park => self.has_call_with(Some(&address(SLOT)), None),
             Scenario::Retrieval => self.has_call_with(Some(self.phone_at_slot().0), None),
+            Scenario::HeldCall => {
+                w.cdrs.iter().any(|cdr| cdr.ended_by == EndedBy::Sbc(EndCause::Transferred))
+            }
             Scenario::FirstCall => A100.got(w).is_some(),
             Scenario::ForwardingCode => !w.settings.is_empty(),
             Scenario::Receipt => A100.got(w).is_some(),
@@ -316,7 +321,10 @@ impl Stage {
 
     /// Whether the way leads to a call that is there already, or to a slot, and not to the carrier.
     fn stays_inside(&self) -> bool {
-        matches!(self.way, Scenario::Pickup | Scenario::Park | Scenario::Retrieval)
+        matches!(
+            self.way,
+            Scenario::Pickup | Scenario::Park | Scenario::Retrieval | Scenario::HeldCall
+        )
     }
 
     fn reaches(&self, phone: Phone) -> bool {
@@ -485,7 +493,8 @@ fn refusal() -> Decision {
 }
 
 pub(super) fn settings(way: Scenario, target: &'static str, rule: Option<Rule>) -> Settings {
-    let mut settings = hoster();
+    let mut settings =
+        if way == Scenario::HeldCall { with_shared_lines(hoster()) } else { hoster() };
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.unsolicited_notify = true;
     if way == Scenario::PassedTransfer {

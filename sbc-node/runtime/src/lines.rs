@@ -1,0 +1,178 @@
+//! Runs the switchboard of shared lines (`sbc-lines`): brings it the reports and questions of the shards and the
+//! rows of the cluster, and carries out its outputs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use sbc_base::metrics::{Sample, Source};
+use sbc_base::samples;
+use sbc_base::supervisor::supervised;
+use sbc_cluster::Handle;
+use sbc_core::call_id::CallId;
+use sbc_core::consult::{Question, Reply};
+use sbc_core::contract::{ComponentOrder, Event, Input as ShardInput, ResolveId, WatchReport};
+use sbc_core::lines::{LineCall, LineReply, LineReport};
+use sbc_edge::shard::shards::Shards;
+use sbc_lines::{Cluster, Input, Output, Switchboard, Ticket};
+use sbc_policy::services::PendingQuestion;
+use sbc_store::feed::Feed;
+
+use crate::assembly::Assembly;
+use crate::component::Component;
+use crate::driver::{Driver, Inbox, Pace};
+use crate::in_force::InForce;
+use crate::ports::{Port, WatchedCalls};
+
+/// The questions and the reports of seizures that may wait for a turn. Further seizures are refused.
+const INBOX_MAX: usize = 200_000;
+
+struct Lines {
+    switchboard: Mutex<Switchboard>,
+    calls: WatchedCalls<LineCall>,
+    inbox: Inbox<Input>,
+    /// A node that has never had a shared line does not follow the log.
+    is_in_use: AtomicBool,
+    /// The replies that were granted, busy and undecided.
+    replies: [AtomicU64; 3],
+    running: Arc<InForce>,
+    shards: Arc<Shards>,
+    cluster: Option<Handle>,
+}
+
+pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
+    let cluster = node.member.clone();
+    let id = cluster.as_ref().map_or(0, |cluster| cluster.id().0);
+    let lines: Arc<Lines> = node.add_with_metrics(Lines {
+        switchboard: Mutex::new(Switchboard::new(id)),
+        calls: WatchedCalls::default(),
+        inbox: Inbox::new(INBOX_MAX),
+        is_in_use: AtomicBool::new(false),
+        replies: Default::default(),
+        running: node.get()?,
+        shards: Arc::clone(&node.shards),
+        cluster,
+    });
+    node.add_port(lines);
+    Ok(())
+}
+
+impl Lines {
+    async fn run(self: Arc<Self>) {
+        while !self.is_in_use.load(Ordering::Relaxed) {
+            self.inbox.woken().await;
+        }
+        let feed = Feed::new(self.cluster.clone(), sbc_lines::KINDS);
+        let mut driver = Driver::new(feed, Arc::clone(&self.shards));
+        loop {
+            for output in self.turn(&mut driver) {
+                self.carry_out(&mut driver, output);
+            }
+            let deadline = self.switchboard.lock().deadline();
+            driver.wait(Pace::Batched, deadline, self.inbox.woken()).await;
+        }
+    }
+
+    fn turn(&self, driver: &mut Driver) -> Vec<Output> {
+        // The calls are taken last, so that a phone's INVITE is never later than the end of its seizure.
+        let others = self.inbox.take();
+        let calls = self.calls.take().into_iter();
+        let calls = calls.map(|(id, call)| Input::Report(LineReport::Call(id.0, call)));
+        let inputs = [Input::Rows(driver.feed.news())].into_iter().chain(calls).chain(others);
+        let mut switchboard = self.switchboard.lock();
+        switchboard.handle(driver.now().at, &Members(&driver.feed), inputs);
+        std::iter::from_fn(|| switchboard.poll()).collect()
+    }
+
+    fn carry_out(&self, driver: &mut Driver, output: Output) {
+        match output {
+            Output::Write(write) => driver.feed.write(write),
+            Output::Show(line, appearances) => {
+                for shard in 0..self.shards.len() {
+                    driver.order(shard, ComponentOrder::Line(line.clone(), appearances.clone()));
+                }
+            }
+            Output::Reply(Ticket { shard, id }, reply) => {
+                let [granted, busy, undecided] = &self.replies;
+                let count = match reply {
+                    LineReply::Granted => granted,
+                    LineReply::Busy => busy,
+                    LineReply::Undecided => undecided,
+                };
+                count.fetch_add(1, Ordering::Relaxed);
+                driver.give(
+                    shard,
+                    ShardInput::Answered { id: ResolveId(id), reply: Reply::Line(reply) },
+                );
+            }
+        }
+    }
+}
+
+struct Members<'f>(&'f Feed);
+
+impl Cluster for Members<'_> {
+    fn has_lease(&self) -> bool {
+        self.0.has_lease()
+    }
+
+    fn live_nodes(&self) -> Vec<u64> {
+        self.0.live_nodes()
+    }
+
+    fn has_call(&self, call: u64) -> bool {
+        self.0.has_call(CallId(call))
+    }
+}
+
+impl Port for Lines {
+    fn event(&self, shard: usize, event: &Event) {
+        let Event::Watched(report) = event else { return };
+        let WatchReport::Line(report) = &**report else { return };
+        self.is_in_use.store(true, Ordering::Relaxed);
+        if let LineReport::Call(id, call) = report {
+            let is_last = matches!(call, LineCall::Over { .. });
+            self.calls.report(shard, CallId(*id), call.clone(), is_last);
+            self.inbox.wake();
+        } else if self.inbox.has_room() {
+            self.inbox.push(Input::Report(report.clone()));
+        }
+    }
+
+    fn ask(&self, pending: PendingQuestion) -> Option<PendingQuestion> {
+        let Question::Line(question) = &*pending.question else { return Some(pending) };
+        if !self.inbox.has_room() {
+            return Some(pending);
+        }
+        let ticket = Ticket { shard: pending.shard, id: pending.id.0 };
+        self.is_in_use.store(true, Ordering::Relaxed);
+        self.inbox.push(Input::Question(ticket, question.clone()));
+        None
+    }
+}
+
+impl Component for Lines {
+    /// The shards report a later first line, because users also change without a reload.
+    fn start(self: Arc<Self>) {
+        self.is_in_use.fetch_or(self.running.load().core.has_shared_lines(), Ordering::Relaxed);
+        tokio::spawn(supervised("shared lines", self.run()));
+    }
+}
+
+impl Source for Lines {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        if !self.is_in_use.load(Ordering::Relaxed) {
+            return;
+        }
+        for (result, count) in ["granted", "busy", "undecided"].into_iter().zip(&self.replies) {
+            samples! { out;
+                /// Seizures and incoming calls that have asked for a key of a [shared line](shared-lines.md).
+                counter "sbc_appearance_claims" {result} = count;
+            }
+        }
+        samples! { out;
+            /// Keys of shared lines that are in use in the whole cluster.
+            gauge "sbc_appearances" = self.switchboard.lock().appearances().count();
+        }
+    }
+}

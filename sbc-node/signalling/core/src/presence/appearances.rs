@@ -1,0 +1,161 @@
+//! Shared lines as phones see them: the lamps (`call-info`) and the seizure of a key (`line-seize`). Both packages
+//! are BroadSoft's, and have their state in Call-Info instead of a body.
+//!
+//! The switchboard (`sbc-lines`) decides who holds a key. A seizure lasts as long as its subscription.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::resource::{Composed, Subject, fingerprint};
+use super::view::View;
+use super::watchers::{EndReason, Watcher};
+use super::{Due, Package, Presence, PresenceReply};
+use crate::lines::{Appearance, Holder, LineName, LineReport, PhoneId, SEIZURE};
+use crate::sip::value::{CallInfo, FromValue};
+use crate::sip::{HeaderName, Message, UriRef, quote};
+
+/// The entry of a message's Call-Info that is about a shared line.
+pub fn appearance_in(message: &Message) -> Option<CallInfo<'_>> {
+    let mut entries = message.values(HeaderName::CallInfo).flat_map(CallInfo::from_value);
+    entries.find(CallInfo::is_appearance)
+}
+
+/// The line key that a message names. One beyond all keys stays so.
+pub fn index_in(message: &Message) -> Option<u8> {
+    Some(u8::try_from(appearance_in(message)?.appearance_index()?).unwrap_or(u8::MAX))
+}
+
+/// The value of a Call-Info that names a key. `name` is that of the line, as `user@host`.
+pub fn call_info(name: &str, index: impl std::fmt::Display) -> String {
+    format!("<sip:{}>;appearance-index={index}", name.rsplit('@').next().unwrap_or_default())
+}
+
+/// The refusal of both packages for a user without a shared line (RFC 6665 §4.2.1.1).
+pub fn without_shared_line() -> PresenceReply {
+    let others = Package::ALL.iter().filter(|package| !package.is_of_shared_line());
+    let events: Vec<_> = others.map(|package| package.properties().event).collect();
+    PresenceReply::new(489, "").with(HeaderName::AllowEvents, events.join(", "))
+}
+
+/// The lifetime of a seizure. The minimum of other subscriptions would keep a key from the other phones.
+pub(super) fn seizure_s(wished: Option<u32>) -> u32 {
+    let max = u32::try_from(SEIZURE.as_secs()).unwrap_or(u32::MAX);
+    wished.unwrap_or(max).min(max)
+}
+
+pub(super) fn seized_index(package: Package, subscribe: &Message) -> u8 {
+    if package == Package::LineSeize { index_in(subscribe).unwrap_or(0) } else { 0 }
+}
+
+pub(super) fn lamps(presence: &Presence, subject: &Subject<'_>) -> Composed {
+    let line = subject.watcher.map_or("", |watcher| &watcher.aor);
+    let view = &subject.view;
+    let mut entries: Vec<_> = presence.appearances(line).iter().map(|it| lamp(view, it)).collect();
+    entries.push(call_info(&view.name, "*") + ";appearance-state=idle");
+    in_header(entries.join(","))
+}
+
+fn lamp(view: &View<'_>, appearance: &Appearance) -> String {
+    let Appearance { index, state, party, .. } = appearance;
+    let mut entry = format!("{};appearance-state={}", call_info(&view.name, index), state.as_str());
+    let Some(party) = party else { return entry };
+    let address = view.address(&party.uri);
+    if !address.is_empty() {
+        let name = if party.name.is_empty() { String::new() } else { quote(&party.name) + " " };
+        entry.push_str(";appearance-uri=");
+        entry.push_str(&quote(&format!("{name}<{address}>")));
+    }
+    entry
+}
+
+pub(super) fn seizure(_: &Presence, subject: &Subject<'_>) -> Composed {
+    let index = subject.watcher.map_or(0, |watcher| watcher.seized_index);
+    in_header(call_info(&subject.view.name, index))
+}
+
+fn in_header(call_info: String) -> Composed {
+    let notified = [(Arc::default(), fingerprint(&call_info))].into();
+    Composed { call_info: Some(call_info), ..Composed::new("", Bytes::new(), notified) }
+}
+
+impl Package {
+    pub fn is_of_shared_line(self) -> bool {
+        matches!(self, Package::CallInfo | Package::LineSeize)
+    }
+}
+
+impl Presence {
+    /// The keys of a line that are in use.
+    pub fn appearances(&self, line: &str) -> &[Appearance] {
+        self.lines.get(line).map_or(&[], |appearances| appearances)
+    }
+
+    pub fn appearance_of(&self, line: &str, holder: Holder) -> Option<&Appearance> {
+        self.appearances(line).iter().find(|it| it.holder == holder)
+    }
+
+    /// The holder for a phone's dialog in a call.
+    pub fn holder_of_dialog(&self, call_id: &str, phones_tag: &str) -> Holder {
+        Holder(self.outside.hints.token(&format!("dialog {call_id} {phones_tag}")))
+    }
+
+    /// The holder for a subscription to `line-seize`.
+    pub fn holder_of_seizure(&self, call_id: &str, phones_tag: &str) -> Holder {
+        Holder(self.outside.hints.token(&format!("seizure {call_id} {phones_tag}")))
+    }
+
+    /// Phones behind two NATs may have the same Contact, and its parameters differ from request to request.
+    pub fn phone_id(&self, source: IpAddr, contact: &str) -> PhoneId {
+        let place = UriRef::parse(contact).ok().map(|uri| (uri.host(), uri.port()));
+        let (host, port) = place.unwrap_or_default();
+        PhoneId(self.outside.hints.token(&format!("phone {source} {host} {}", port.unwrap_or(0))))
+    }
+
+    /// Takes the state of a line from the switchboard.
+    pub fn line_changed(&mut self, now: Instant, line: &LineName, appearances: Arc<[Appearance]>) {
+        if appearances.is_empty() {
+            self.lines.remove(line);
+        } else {
+            self.lines.insert(line.clone(), appearances);
+        }
+        // A seizure whose key has passed to the phone's call, or has been lost, is over.
+        let watchers = self.resources.get(line).map(|resource| resource.watchers.clone());
+        for index in watchers.unwrap_or_default() {
+            let holder = self.watchers.get(index).and_then(|watcher| self.seizure_of(watcher));
+            if holder.is_some_and(|holder| self.appearance_of(line, holder).is_none()) {
+                self.revoke(now, index, EndReason::NoResource);
+            }
+        }
+        self.changed(now, line, Package::CallInfo);
+    }
+
+    /// The seizure of a subscription that this node serves, unless it has ended.
+    fn seizure_of(&self, watcher: &Watcher) -> Option<Holder> {
+        if watcher.package != Package::LineSeize || !watcher.here || watcher.ends.is_some() {
+            return None;
+        }
+        let dialog = watcher.dialog.unpack();
+        Some(self.holder_of_seizure(&dialog.call_id, &dialog.remote_tag))
+    }
+
+    /// A subscription has got a new lifetime. That of a seizure that has lost its key ends instead.
+    pub(super) fn renew_seizure(&mut self, index: u32) {
+        let Some(watcher) = self.watchers.get(index) else { return };
+        let Some(holder) = self.seizure_of(watcher) else { return };
+        if self.appearance_of(&watcher.aor, holder).is_none() {
+            return self.end(index, EndReason::NoResource);
+        }
+        self.due.push_back(Due::Line(LineReport::Renewed(watcher.aor.clone(), holder)));
+    }
+
+    /// A subscription is about to end. That of a seizure frees its key.
+    pub(super) fn end_seizure(&mut self, index: u32) {
+        let Some(watcher) = self.watchers.get(index) else { return };
+        if let Some(holder) = self.seizure_of(watcher) {
+            self.due.push_back(Due::Line(LineReport::Released(watcher.aor.clone(), holder)));
+        }
+    }
+}
