@@ -14,4 +14,4 @@ mod switchboard;
 #[cfg(test)]
 mod tests;
 
-pub use switchboard::{Cluster, Input, KINDS, Output, Standalone, Switchboard, Ticket};
+pub use switchboard::{Cluster, Input, KINDS, Output, Switchboard, Ticket};

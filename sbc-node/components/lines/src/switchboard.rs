@@ -48,23 +48,6 @@ pub trait Cluster {
     fn has_call(&self, call: u64) -> bool;
 }
 
-/// A node without a cluster.
-pub struct Standalone;
-
-impl Cluster for Standalone {
-    fn has_lease(&self) -> bool {
-        true
-    }
-
-    fn live_nodes(&self) -> Vec<u64> {
-        Vec::new()
-    }
-
-    fn has_call(&self, _: u64) -> bool {
-        false
-    }
-}
-
 /// The receiver of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {

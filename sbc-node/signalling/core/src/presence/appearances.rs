@@ -103,15 +103,19 @@ impl Presence {
     }
 
     /// The holder for a subscription to `line-seize`.
-    pub fn holder_of_seizure(&self, call_id: &str, phones_tag: &str) -> Holder {
-        Holder(self.outside.hints.token(&format!("seizure {call_id} {phones_tag}")))
+    pub fn holder_of_seizure(&self, call_id: &str, phones_tag: &str, index: u8) -> Holder {
+        Holder(self.outside.hints.token(&format!("seizure {call_id} {phones_tag} {index}")))
     }
 
     /// Phones behind two NATs may have the same Contact, and its parameters differ from request to request.
     pub fn phone_id(&self, source: IpAddr, contact: &str) -> PhoneId {
-        let place = UriRef::parse(contact).ok().map(|uri| (uri.host(), uri.port()));
-        let (host, port) = place.unwrap_or_default();
-        PhoneId(self.outside.hints.token(&format!("phone {source} {host} {}", port.unwrap_or(0))))
+        let place = UriRef::parse(contact).ok().map(|uri| {
+            // The GRUUs of a user differ only in `gr`, or in the user part (RFC 5627 §3.1).
+            let gr = uri.params().iter().find(|(name, _)| name.eq_ignore_ascii_case("gr"));
+            let gruu = gr.and_then(|(_, instance)| instance.or(uri.user()));
+            format!("{} {} {}", uri.host(), uri.port().unwrap_or(0), gruu.unwrap_or_default())
+        });
+        PhoneId(self.outside.hints.token(&format!("phone {source} {}", place.unwrap_or_default())))
     }
 
     /// Takes the state of a line from the switchboard.
@@ -132,13 +136,25 @@ impl Presence {
         self.changed(now, line, Package::CallInfo);
     }
 
+    /// Ends this node's subscriptions to names that are no line's any more, so that their phones subscribe again.
+    pub fn keep_lines(&mut self, now: Instant, is_line: impl Fn(&str) -> bool) {
+        let all = self.resources.values().flat_map(|resource| &resource.watchers).copied();
+        let is_stale = |it: &Watcher| {
+            it.package.is_of_shared_line() && it.here && it.ends.is_none() && !is_line(&it.aor)
+        };
+        let stale: Vec<_> = all.filter(|at| self.watchers.get(*at).is_some_and(is_stale)).collect();
+        for index in stale {
+            self.revoke(now, index, EndReason::Deactivated);
+        }
+    }
+
     /// The seizure of a subscription that this node serves, unless it has ended.
     fn seizure_of(&self, watcher: &Watcher) -> Option<Holder> {
         if watcher.package != Package::LineSeize || !watcher.here || watcher.ends.is_some() {
             return None;
         }
         let dialog = watcher.dialog.unpack();
-        Some(self.holder_of_seizure(&dialog.call_id, &dialog.remote_tag))
+        Some(self.holder_of_seizure(&dialog.call_id, &dialog.remote_tag, watcher.seized_index))
     }
 
     /// A subscription has got a new lifetime. That of a seizure that has lost its key ends instead.

@@ -51,7 +51,13 @@ impl Presence {
         if is_to_user && self.blocks(&ask.aor, ask.sender.as_deref(), &dialog.remote) {
             return PresenceReply::new(403, "");
         }
-        if !self.has_room(now, &ask.aor) {
+        // A phone needs its seizure for a dial tone, and the keys of its line bound those that were granted.
+        let has_room = if package == Package::LineSeize && seconds > 0 {
+            self.watchers.len() < self.policy.subscriptions_max
+        } else {
+            self.has_room(now, &ask.aor)
+        };
+        if !has_room {
             self.stats.subscriptions_refused += 1;
             let seconds = RETRY_S + salt % RETRY_SPREAD_S;
             return PresenceReply::new(503, "Too Many Subscriptions")

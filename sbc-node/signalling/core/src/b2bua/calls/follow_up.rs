@@ -96,7 +96,7 @@ impl Call {
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
-        if cx.users.presence.is_some() || !cx.users.lines.is_empty() {
+        if cx.env.config.has_shared_lines() || !cx.users.lines.is_empty() {
             lines::update(cx, self.view());
         }
         if let Some(order) = queues::sound(cx, self.view()) {

@@ -2,7 +2,7 @@
 
 use super::Cx;
 use crate::b2bua::call::Leg;
-use crate::contract::WatchReport;
+use crate::contract::{Config, WatchReport};
 use crate::lines::{AppearanceState, Holder, LineName, LineReport, LineUse, PhoneId};
 use crate::media::StreamKind;
 use crate::presence::Presence;
@@ -23,6 +23,8 @@ pub(crate) struct CallLines {
     pub(crate) predecessors: Vec<Holder>,
     /// Of sides A and B; `None` unless the side has held the call while it was on this node.
     pub(crate) holds: [Option<Hold>; 2],
+    /// The number that the user has dialled for a call which another of its phones has taken since.
+    pub(crate) dialled: Option<Box<str>>,
     pub(crate) reported: Vec<LineUse>,
 }
 
@@ -30,7 +32,7 @@ pub(crate) struct CallLines {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hold {
     pub(crate) is_private: bool,
-    /// The phone has offered to resume since.
+    /// The phone has resumed since, or offered to.
     pub(crate) is_withdrawn: bool,
 }
 
@@ -59,15 +61,24 @@ pub(crate) fn holder_of(presence: &Presence, leg: &Leg) -> Holder {
     presence.holder_of_dialog(&leg.dialog.call_id, &leg.dialog.remote_tag)
 }
 
+fn line_of<'c>(config: &'c Config, aor: &str) -> Option<SharedLine<'c>> {
+    let registrar = config.registrar.as_ref().filter(|_| config.has_shared_lines())?;
+    let user = registrar.users.owner(registrar.users.resolve(aor))?;
+    let is_own = registrar.policy.upstream_of(aor.rsplit('@').next()?).is_none();
+    let line = SharedLine { name: user.aors.first()?, keys: user.appearances };
+    (is_own && line.keys > 0).then_some(line)
+}
+
 impl Cx<'_> {
     /// The shared line of a user, by any of its addresses. A core registrar keeps the lines of its own users.
     pub(crate) fn shared_line(&self, aor: &str) -> Option<SharedLine<'_>> {
-        let config = &self.env.config;
-        let registrar = config.registrar.as_ref().filter(|_| config.has_shared_lines())?;
-        let user = registrar.users.owner(registrar.users.resolve(aor))?;
-        let is_own = registrar.policy.upstream_of(aor.rsplit('@').next()?).is_none();
-        let line = SharedLine { name: user.aors.first()?, keys: user.appearances };
-        (is_own && line.keys > 0).then_some(line)
+        line_of(&self.env.config, aor)
+    }
+
+    /// Ends the subscriptions to lines that a change of the users has removed or renamed.
+    pub(crate) fn end_former_lines(&mut self) {
+        let (Some(presence), config) = (&mut self.users.presence, &self.env.config) else { return };
+        presence.keep_lines(self.now, |aor| line_of(config, aor).is_some_and(|it| it.name == aor));
     }
 
     pub(crate) fn report_line(&mut self, report: LineReport) {

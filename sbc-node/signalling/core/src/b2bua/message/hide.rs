@@ -13,7 +13,7 @@ use crate::b2bua::call::Diverted;
 use crate::net::Host;
 use crate::registrar::ANONYMOUS;
 use crate::routing::{Dialect, Diversions, Field, HeaderRule, TrunkConfig, is_emergency};
-use crate::sip::value::FromValue;
+use crate::sip::value::{CallInfo, FromValue};
 use crate::sip::{
     Builder, Header, HeaderName, Lines, List, Message, Method, NameAddr, Out, Params, Scheme,
     UriRef, WriteValue, bare_user, is_token, percent_decode, push_escaped,
@@ -86,6 +86,28 @@ pub(crate) fn cross(out: &mut Builder, message: &Message, way: &Crossing<'_>) {
     cross_all(out, message, way, HeaderName::Via, is_emergency(message));
 }
 
+/// The key of one phone means nothing to another. Its wish for an intercom call does.
+fn without_line_keys(out: &mut Builder, header: Header<'_>) {
+    let key = |one| CallInfo::from_value(one).ok().filter(CallInfo::is_appearance);
+    if List::new(header.value).all(|one| key(one).is_none()) {
+        out.crossing(header);
+        return;
+    }
+    for one in List::new(header.value) {
+        let Some(entry) = key(one) else {
+            out.header(HeaderName::CallInfo, one);
+            continue;
+        };
+        let wish = entry.params.iter().find(|(name, _)| name.eq_ignore_ascii_case("answer-after"));
+        if let Some((name, Some(seconds))) = wish {
+            out.header(
+                HeaderName::CallInfo,
+                format!("<{}>;{name}={seconds}", entry.uri_str).as_str(),
+            );
+        }
+    }
+}
+
 /// Copies what may cross, except for one header that the caller writes itself.
 pub(crate) fn cross_but(out: &mut Builder, message: &Message, way: &Crossing<'_>, but: HeaderName) {
     cross_all(out, message, way, but, is_emergency(message));
@@ -120,6 +142,9 @@ pub(crate) fn cross_all(
                 for one in List::new(header.value).filter(|one| is_emergency_data(one)) {
                     out.header(HeaderName::CallInfo, one);
                 }
+            }
+            HeaderName::CallInfo if way.from.users && way.to.users => {
+                without_line_keys(out, header)
             }
             HeaderName::Privacy if !way.to.trusted => privacy(out, header.value),
             // RFC 3325 §9.3: only `id` makes the next network withhold the number that we assert.

@@ -19,7 +19,10 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
                 super::mwi::send_unsolicited(cx, &aor, only.as_deref())
             }
             Due::FindPhones { aor } => super::roaming::announce_phones(cx, &aor, None),
-            Due::ReadSettings => super::note_all_settings(cx),
+            Due::ReadSettings => {
+                super::note_all_settings(cx);
+                cx.end_former_lines();
+            }
             Due::Broadcast(update) => {
                 for shard in 0..cx.env.node.shards() {
                     super::send_update_to_shard(cx, shard, "", update.clone());

@@ -18,11 +18,8 @@ use crate::user_id::UserId;
 const NAME_CHARS_MAX: usize = 64;
 const URI_BYTES_MAX: usize = 256;
 
-/// Runs after every event.
+/// Runs after every event, while there are shared lines or calls on them.
 pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
-    if !cx.env.config.has_shared_lines() && cx.users.lines.is_empty() {
-        return;
-    }
     let known = cx.users.lines.remove(&call.key);
     if call.progress() == Progress::Ending {
         return known.into_iter().for_each(|lines| end(cx, call, lines));
@@ -30,6 +27,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     let is_known = known.is_some();
     let mut lines = known.unwrap_or_default();
     note_replaced(cx, call, &mut lines);
+    note_resumed(call, &mut lines);
     let uses = uses(cx, call, &lines);
     if uses != lines.reported {
         cx.report_line(LineReport::Call(call.key.id.0, LineCall::Uses(uses.clone())));
@@ -37,6 +35,16 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     }
     if is_known || !lines.reported.is_empty() || !lines.predecessors.is_empty() {
         cx.users.lines.insert(call.key, lines);
+    }
+}
+
+/// A hold also ends without an offer of the phone: by a refusal, or by an answer in an ACK.
+fn note_resumed(call: CallView<'_>, lines: &mut CallLines) {
+    for side in Side::BOTH {
+        let (Some(hold), Some(leg)) = (&mut lines.holds[slot(side)], call.leg(side)) else {
+            continue;
+        };
+        hold.is_withdrawn |= !call.is_changing() && connected_state(leg, None).is_some();
     }
 }
 

@@ -63,7 +63,11 @@ fn question(cx: &Cx<'_>, ask: &Ask) -> Result<Option<LineQuestion>, PresenceRepl
 
 fn holder(cx: &Cx<'_>, subscribe: &Message) -> Option<Holder> {
     let presence = cx.users.presence.as_ref()?;
-    Some(presence.holder_of_seizure(subscribe.call_id().ok()?, subscribe.from_tag()))
+    Some(presence.holder_of_seizure(
+        subscribe.call_id().ok()?,
+        subscribe.from_tag(),
+        index_in(subscribe)?,
+    ))
 }
 
 /// Takes the switchboard's reply to a seizure.
@@ -76,7 +80,7 @@ pub(crate) fn decided(cx: &mut Cx<'_>, asker: (u32, ResolveId), ask: &Ask, decis
         let entry = index_in(&ask.message).map(|index| call_info(&ask.aor, index));
         answer.headers.extend(entry.map(|entry| (HeaderName::CallInfo, entry)));
     } else if let Some(holder) = holder(cx, &ask.message) {
-        // A limit of subscriptions has refused it.
+        // The table of subscriptions is full.
         cx.report_line(LineReport::Released((*ask.aor).into(), holder));
     }
     reply(cx, asker, answer);

@@ -30,10 +30,10 @@ fn caller(cx: &Cx<'_>, candidate: &Candidate) -> Option<UserId> {
 /// The held call that an INVITE asks for: a phone calls its own line, and names the key.
 ///
 /// # Errors
-/// Another phone talks at that key, or holds its call privately.
+/// The call at that key has ended, is not held, or is held privately.
 pub(super) fn held_call(cx: &Cx<'_>, candidate: &Candidate) -> Result<Option<PickupQuery>, Refuse> {
     let Some((picker, index, state)) = own_key(cx, candidate) else { return Ok(None) };
-    match state {
+    match state.ok_or_else(|| Refuse::new(404, "No Held Call"))? {
         // The phone has a dial tone, and calls the other phones of its line.
         AppearanceState::Seized(_) => Ok(None),
         AppearanceState::Held => {
@@ -47,8 +47,8 @@ pub(super) fn held_call(cx: &Cx<'_>, candidate: &Candidate) -> Result<Option<Pic
     }
 }
 
-/// The sender of an INVITE to its own line, and the key that it names, unless that is idle.
-fn own_key(cx: &Cx<'_>, candidate: &Candidate) -> Option<(UserId, u8, AppearanceState)> {
+/// The sender of an INVITE to its own line, and the key that it names. An idle key has no state.
+fn own_key(cx: &Cx<'_>, candidate: &Candidate) -> Option<(UserId, u8, Option<AppearanceState>)> {
     let user = caller(cx, candidate).filter(|_| !candidate.emergency)?;
     let index = index_in(&candidate.received)?;
     let line = cx.shared_line(user.aor())?.name;
@@ -60,7 +60,7 @@ fn own_key(cx: &Cx<'_>, candidate: &Candidate) -> Option<(UserId, u8, Appearance
         return None;
     }
     let mut appearances = cx.users.presence.as_ref()?.appearances(line).iter();
-    let state = appearances.find(|it| it.index == index)?.state;
+    let state = appearances.find(|it| it.index == index).map(|it| it.state);
     Some((user, index, state))
 }
 

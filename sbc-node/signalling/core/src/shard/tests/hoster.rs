@@ -142,7 +142,7 @@ impl Phone {
         self.sends_at(w, (self.who(), from), method, uri, rest);
     }
 
-    /// The same from any address. Returns the Call-ID.
+    /// Sends a request from the address of `who`, and answers its challenge. Returns the Call-ID.
     pub(super) fn sends_at(
         self,
         w: &mut World,

@@ -1,14 +1,17 @@
 //! Shared lines through a whole shard and the real switchboard. User 100 of `a.example` has two keys, on two phones.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use super::basic::{SDP_A, SDP_B, sdp};
 use super::centre::{Centre, Services, addresses};
 use super::hoster::*;
 use super::world::*;
 use crate::contract::{AdoptMode, Input};
+use crate::guard::{FraudProfile, Guard, GuardConfig, OverLimit, Threshold};
 use crate::queues::{RingGroup, RingOrder};
 use crate::registrar::UserSettings;
+use crate::routing::{CallLimits, CallerLimit, CallsBy};
 use crate::sip::value::{CallInfo, FromValue};
 use crate::sip::{HeaderName, List, Message};
 
@@ -418,6 +421,7 @@ fn the_other_phone_takes_a_held_call_of_either_direction_also_after_a_kill() {
         let again = Talk::new(FRONT, o.takes(FRONT, 1));
         o.assert_lamps(&["1 active"]);
         o.says(&mut far, "BYE", "");
+        assert_eq!(o.takes(BACK, 1).status(), Some(404));
         assert!(o.has_bye(&taken) && o.has_bye(&again));
         o.assert_idle();
     }
@@ -483,7 +487,7 @@ fn no_other_user_watches_seizes_or_takes_a_line() {
 }
 
 #[test]
-fn a_user_without_a_shared_line_is_told_so() {
+fn a_user_without_a_shared_line_gets_489() {
     let mut o = Office::new();
     let call_id = o.sends_as(A101, FRONT, "SUBSCRIBE", "sip:101@a.example", "Event: call-info\n");
     let refusal = o.response(FRONT, &call_id);
@@ -563,4 +567,89 @@ fn a_name_stays_text_and_a_withheld_caller_is_not_shown() {
         let all = o.call_info() + &String::from_utf8_lossy(ok.as_bytes());
         assert_eq!(all.contains("4989555"), privacy.is_empty(), "{all}");
     }
+}
+
+#[test]
+fn the_gruus_of_one_address_are_different_phones() {
+    let o = Office::new();
+    let presence = o.c.h.w.core.users.presence.as_ref().unwrap();
+    let id = |contact: &str| presence.phone_id(FRONT.addr().ip(), contact);
+    assert_ne!(id("sip:100@a.example;gr=urn:uuid:1"), id("sip:100@a.example;gr=urn:uuid:2"));
+    assert_ne!(id("sip:temporary1@a.example;gr"), id("sip:temporary2@a.example;gr"));
+    assert_eq!(id("sip:100@10.1.1.1;line=1"), id("sip:100@10.1.1.1;transport=udp"));
+}
+
+#[test]
+fn a_call_that_is_taken_stays_in_the_limit_and_the_fraud_profile_of_its_number() {
+    for is_fraud in [false, true] {
+        let mut settings = hoster();
+        let prefixes = vec!["+4989".into()];
+        if is_fraud {
+            let concurrent = Threshold { warning: None, critical: Some(2) };
+            let fraud =
+                vec![FraudProfile { block: true, prefixes, concurrent, ..Default::default() }];
+            let config = GuardConfig { fraud, ..GuardConfig::default() };
+            settings.guard = Some(Arc::new(Guard::new(config, std::time::Instant::now())));
+        } else {
+            settings.admission.callers.push(CallerLimit {
+                name: "limit".into(),
+                by: CallsBy::Prefix(vec!["+4989".into()]),
+                limits: CallLimits { max_calls: Some(1), max_cps: None },
+                over: OverLimit::Forbidden,
+                retry_after_s: 1,
+            });
+        }
+        let mut o = Office::with(settings, Services::default());
+        let [mut own, _] = o.calls_out(FRONT, "");
+        for phone in [BACK, FRONT] {
+            o.offers(&mut own, "", "sendonly");
+            own = Talk::new(phone, o.takes(phone, 1));
+            o.assert_lamps(&["1 active"]);
+        }
+        let second = o.dials(BACK, OUTSIDE, "");
+        assert_eq!(o.response(BACK, &second).status(), Some(403));
+    }
+}
+
+#[test]
+fn the_limits_of_blf_refuse_no_seizure_and_a_removed_line_ends_its_subscriptions() {
+    let mut o = Office::new();
+    let mut config = (*o.c.h.w.config).clone();
+    Arc::make_mut(config.presence.as_mut().unwrap()).watchers_max = 2;
+    o.c.h.w.input(Input::Configure(Arc::new(config.clone())));
+    assert_eq!(o.status(FRONT, "SUBSCRIBE", LINE, "Event: dialog\n"), 503);
+    assert_eq!(o.seizes(FRONT, 1).status(), Some(200));
+
+    config.registrar.as_mut().unwrap().users = hoster().registrar.unwrap().users;
+    o.c.h.w.input(Input::Configure(Arc::new(config)));
+    o.c.wait_s(1);
+    let last = o.last(BACK, |it| it.is_request());
+    assert_eq!(last.header(HeaderName::SubscriptionState), Some("terminated;reason=deactivated"));
+}
+
+#[test]
+fn a_hold_that_was_refused_does_not_come_back() {
+    let mut o = Office::new();
+    let [mut own, mut far] = o.calls_out(FRONT, "");
+    own.sends(&mut o.c.h.w, "INVITE", &offer(SDP_B, "sendonly"));
+    let hold = o.c.h.w.expect(CARRIER, "INVITE");
+    o.c.h.w.answer(CARRIER, &hold, 488, "", "");
+    o.c.wait_s(40);
+    far.sends(&mut o.c.h.w, "INVITE", &offer(SDP_A, "inactive"));
+    let hold = o.c.h.w.expect(FRONT, "INVITE");
+    o.c.h.w.answer(FRONT, &hold, 200, "", &offer(SDP_B, "inactive"));
+    o.settle();
+    o.assert_lamps(&["1 active"]);
+}
+
+#[test]
+fn the_key_of_an_intercom_call_does_not_reach_the_other_phone() {
+    let mut settings = hoster();
+    settings.one.headers.accept = vec!["Call-Info".into()];
+    settings.one.headers.pass = vec!["Call-Info".into()];
+    let mut o = Office::with(settings, Services::default());
+    o.dials(FRONT, "sip:101@a.example", &key(1, ";answer-after=0"));
+    let invite = o.c.invite(A101);
+    let entries: Vec<_> = invite.values(HeaderName::CallInfo).collect();
+    assert_eq!(entries, ["<sip:a.example>;answer-after=0"]);
 }
