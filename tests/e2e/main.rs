@@ -62,6 +62,7 @@ mod released;
 mod replay;
 mod sealed;
 mod shared;
+mod shared_lines;
 mod sides;
 mod sips;
 mod snmp;

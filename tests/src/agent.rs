@@ -217,14 +217,18 @@ impl Agent {
 
     /// A media socket in the phone's namespace. `to` is set once the SBC has named its address.
     pub fn audio(&self, address: &str) -> Audio {
-        let socket = socket_in(&self.ns, address);
-        socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
-        let to = SocketAddr::from(([0, 0, 0, 0], 0));
-        Audio { socket, to, ssrc: u32::from_be_bytes([7, 7, 0, 1]), seq: 0 }
+        Audio::new(&self.ns, address)
     }
 }
 
 impl Audio {
+    pub fn new(ns: &str, address: &str) -> Audio {
+        let socket = socket_in(ns, address);
+        socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+        let to = SocketAddr::from(([0, 0, 0, 0], 0));
+        Audio { socket, to, ssrc: u32::from_be_bytes([7, 7, 0, 1]), seq: 0 }
+    }
+
     pub fn address(&self) -> SocketAddr {
         self.socket.local_addr().expect("bound")
     }
