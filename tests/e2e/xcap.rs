@@ -6,7 +6,7 @@ use std::path::Path;
 
 use sbc_kit::certificates::{Certified, for_names};
 use sbc_kit::command::{in_namespace, run};
-use sbc_kit::message::{credentials, header};
+use sbc_kit::message::{credentials, header, status};
 use sbc_tests::agent::Agent;
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::net::{ip, wait_listening};
@@ -16,7 +16,7 @@ use sbc_tests::{can_make_namespaces, wait_for};
 const RULES: &str = "pres-rules/users/sip:bob@example.com/index";
 const HANDLINGS: [&str; 4] = ["allow", "block", "confirm", "polite-block"];
 
-/// Bob and carol have the password `secret`. A SUBSCRIBE needs none, so that watchers may have any name.
+/// All users have the password `secret`.
 fn with_xcap(dir: &Path, config: String) -> String {
     if !dir.join("xcap.pem").exists() {
         Certified::self_signed(&for_names(&["xcap.example.com"])).write(dir, "xcap");
@@ -25,14 +25,14 @@ fn with_xcap(dir: &Path, config: String) -> String {
         let ha1 = sbc_sip::digest::Algorithm::Md5.ha1(name, "example.com", "secret");
         format!("[[user]]\nname = \"{name}\"\nha1-md5 = \"{ha1}\"\n")
     };
+    let users: String =
+        HANDLINGS.into_iter().chain(["bob", "carol", "stranger"]).map(user).collect();
     let more = format!(
         "[[trunk]]\nname = \"phones\"\ninterface = \"access\"\n\
-         [registrar]\ntrunk = \"phones\"\ndomains = \"example.com\"\nopen-methods = [\"SUBSCRIBE\"]\n\
-         {}{}[presence.rules]\ndefault = \"confirm\"\n\
+         [registrar]\ntrunk = \"phones\"\ndomains = \"example.com\"\n\
+         {users}[presence.rules]\ndefault = \"confirm\"\n\
          [xcap]\nlisten = \"0.0.0.0:8443\"\ncertificate = \"{dir}/xcap.pem\"\nkey = \"{dir}/xcap.key\"\n\
          [[route]]",
-        user("bob"),
-        user("carol"),
         dir = dir.display()
     );
     config.replacen("[[route]]", &more, 1)
@@ -74,15 +74,22 @@ fn wait_for_tag(three: &Three, node: usize, etag: &str) {
     wait_for("the document", LONG, || (curl(three, node, RULES, &[]).1 == etag).then_some(()));
 }
 
+/// The status of a user's request for bob, after its answer to a challenge.
+fn ask(phone: &mut Agent, user: &str, method: &str, headers: &str) -> Option<u16> {
+    let answer = phone.ask(method, "bob", "example.com", headers);
+    let Some(challenged @ (401 | 407)) = status(&answer) else { return status(&answer) };
+    let login =
+        credentials(&answer, challenged, (user, "secret"), (method, "sip:bob@example.com", ""));
+    status(&phone.ask(method, "bob", "example.com", &(login + headers)))
+}
+
 /// The state of a subscription to bob for each name of [`HANDLINGS`], and for a stranger.
 fn verdicts(out: &str, server: &str, first_port: u16) -> Vec<String> {
     let verdict = |(name, port): (&'static str, u16)| {
         let server = server.parse().expect("address");
         let mut watcher = Agent::new(out, name, &format!("10.1.0.20:{port}"), server);
-        let answer =
-            watcher.ask("SUBSCRIBE", "bob", "example.com", "Event: presence\r\nExpires: 600");
-        // Kamailio accepts the subscription, and ends it at once.
-        if answer.starts_with("SIP/2.0 403") {
+        // Kamailio accepts a blocked subscription, and ends it at once.
+        if ask(&mut watcher, name, "SUBSCRIBE", "Event: presence\r\nExpires: 600") == Some(403) {
             return "terminated".to_owned();
         }
         let notify = watcher.notified(&[], LONG);
@@ -138,14 +145,11 @@ fn a_user_decides_who_sees_its_presence_at_any_node_and_after_a_kill() {
 
     let sbc: SocketAddr = "10.1.0.100:5060".parse().expect("address");
     let mut bob = Agent::new(&out, "bob", "10.1.0.20:5081", sbc);
-    let challenge = bob.ask("REGISTER", "bob", "example.com", "");
-    let login =
-        credentials(&challenge, 401, ("bob", "secret"), ("REGISTER", "sip:example.com", ""));
-    let answer = bob.ask("REGISTER", "bob", "example.com", &login);
-    assert!(answer.contains("200 OK"), "{answer}");
-    let winfo = "Event: presence.winfo\r\nExpires: 600\r\n";
-    let answer = bob.ask("SUBSCRIBE", "bob", "example.com", winfo);
-    assert!(answer.contains("200 OK"), "{answer}");
+    assert_eq!(ask(&mut bob, "bob", "REGISTER", ""), Some(200));
+    assert_eq!(
+        ask(&mut bob, "bob", "SUBSCRIBE", "Event: presence.winfo\r\nExpires: 600"),
+        Some(200)
+    );
     bob.notified(&["<watcher-list"], LONG);
     let phone = Phone {
         user: "carol",
@@ -156,7 +160,7 @@ fn a_user_decides_who_sees_its_presence_at_any_node_and_after_a_kill() {
         dial: None,
         quit_after_s: 300,
     };
-    let account = "<sip:carol@example.com>;outbound=\"sip:10.1.0.100\";regint=0";
+    let account = "<sip:carol@example.com>;outbound=\"sip:10.1.0.100\";regint=0;auth_pass=secret";
     let carol = Baresip::watch(&out, three.dir.path(), &phone, account, "sip:bob@example.com");
     bob.notified(&["status=\"pending\"", "sip:carol@example.com"], LONG);
     assert_eq!(put_rule(&three, others[0], ("carol", "polite-block"), "*"), 201);

@@ -296,7 +296,8 @@ fn presence_documents() {
         <activateForward>true</activateForward><forwardDN>sip:j%C3%BC@x</forwardDN></SetForwarding>";
     let quiet =
         "<SetDoNotDisturb a='/>'><!--</b>--><doNotDisturbOn>1</doNotDisturbOn></SetDoNotDisturb>";
-    let seeds = [document, summary, bomb, forwarding, quiet, reginfo].map(|seed| seed.as_bytes().to_vec());
+    let seeds =
+        [document, summary, bomb, forwarding, quiet, reginfo].map(|seed| seed.as_bytes().to_vec());
     run(fuzz_presence, &seeds, 50_000);
 }
 

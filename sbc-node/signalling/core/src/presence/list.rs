@@ -102,7 +102,14 @@ impl Resource {
             return None;
         }
         let (content_type, body) = write(watcher, notified.is_none(), &listed);
-        Some(Composed { content_type, body, call_info: None, notified: conveyed.into(), has_more, withheld: None })
+        Some(Composed {
+            content_type,
+            body,
+            call_info: None,
+            notified: conveyed.into(),
+            has_more,
+            withheld: None,
+        })
     }
 }
 

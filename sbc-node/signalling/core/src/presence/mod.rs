@@ -30,8 +30,8 @@
 //! | `watcher_info.rs` | the watchers of a user, for the user itself (RFC 3857) |
 //! | `replicated.rs` | the state that other nodes need |
 
-mod authorization;
 mod appearances;
+mod authorization;
 mod calls;
 mod dialog_info;
 mod feature_keys;
@@ -64,8 +64,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use hashbrown::HashMap;
 
-pub use authorization::RuleChanges;
 pub use appearances::{appearance_in, call_info, index_in, without_shared_line};
+pub use authorization::RuleChanges;
 pub use dialog_info::{CallPhase, UserCall};
 pub use feature_keys::KeyPress;
 pub use inbox::{Delivery, Envelope};
