@@ -20,7 +20,7 @@ fn key() -> MasterKey {
 pub(crate) fn start(encrypts: bool) -> Option<Rtpengine> {
     let sides = [IpAddr::from([127, 0, 0, 32]); 2];
     let mut relay = Rtpengine::new(Rtpengine::spawn(sides, None)?, sides);
-    relay.key = encrypts.then(|| BASE64.encode(key().expose()));
+    relay.key = encrypts.then(|| (key().suite().name(), BASE64.encode(key().expose())));
     Some(relay)
 }
 

@@ -14,8 +14,8 @@ pub(crate) struct Rtpengine {
     /// Its addresses on side A and side B.
     sides: [IpAddr; 2],
     cookie: u32,
-    /// Encrypts what the endpoint on side A sends, in Base64. Without it, both sides are plain.
-    pub(crate) key: Option<String>,
+    /// The suite and the key in Base64 with which side A encrypts. Without it, both sides are plain.
+    pub(crate) key: Option<(&'static str, String)>,
     /// The format of side A, which is transcoded to A-law for side B. Without it, both speak A-law.
     pub(crate) converted: Option<AudioFormat>,
 }
@@ -93,9 +93,7 @@ impl Rtpengine {
     /// Sends an offer or answer. Returns the port in the reply.
     fn exchange(&mut self, command: &str, call: usize, rtp: SocketAddr) -> Option<u16> {
         let (protocol, crypto) = match self.key.as_ref().filter(|_| command == "offer") {
-            Some(key) => {
-                ("RTP/SAVP", format!("a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:{key}\r\n"))
-            }
+            Some((suite, key)) => ("RTP/SAVP", format!("a=crypto:1 {suite} inline:{key}\r\n")),
             None => ("RTP/AVP", String::new()),
         };
         let converted = self.converted.filter(|_| command == "offer");

@@ -1,0 +1,130 @@
+//! The relays under test, in the middle namespace.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface};
+use media_anchor::kernel::{KernelConfig, open};
+use media_anchor::{
+    EventSink, Handle, InterfaceId, Latch, MediaAnchor, Protection, Remote, SessionId, Side,
+    SideSpec, SrtpKeys, StreamKind,
+};
+use media_crypto::{MasterKey, Suite};
+use media_types::Keys;
+
+use crate::clock;
+use crate::netns::Net;
+use crate::rtpengine::Rtpengine;
+
+const SIDES: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), IpAddr::V4(Ipv4Addr::new(10, 2, 0, 1))];
+
+/// The fate of a packet in the middle namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RelayKind {
+    Discard,
+    Forward,
+    /// As a node runs by default.
+    Ours,
+    /// As with `media.kernel = "off"`.
+    OursWithoutKernel,
+    Rtpengine,
+}
+
+pub(crate) enum Relay {
+    None,
+    Ours { handle: Box<Handle>, suite: Suite, _anchor: Box<MediaAnchor> },
+    Rtpengine(Rtpengine),
+}
+
+/// The key with which the endpoints on side A encrypt.
+pub(crate) fn key(suite: Suite) -> MasterKey {
+    MasterKey::generate(suite, |bytes| bytes.fill(2))
+}
+
+impl Relay {
+    /// `None` if rtpengine is not installed.
+    pub(crate) fn start(net: &Net, way: RelayKind, suite: Suite, threads: usize) -> Option<Relay> {
+        match way {
+            RelayKind::Discard => Some(Relay::None),
+            RelayKind::Forward => {
+                net.sbc.sysctl("ipv4/ip_forward", "1");
+                Some(Relay::None)
+            }
+            RelayKind::Ours | RelayKind::OursWithoutKernel => {
+                Some(net.sbc.run(|| ours(way, suite, threads)))
+            }
+            RelayKind::Rtpengine => {
+                let child = Rtpengine::spawn(SIDES, Some(&net.sbc.path()))?;
+                let mut relay = net.sbc.run(|| Rtpengine::new(child, SIDES));
+                relay.key = Some((suite.name(), BASE64.encode(key(suite).expose())));
+                Some(Relay::Rtpengine(relay))
+            }
+        }
+    }
+
+    /// Sets up a call. Returns the address to which each of its endpoints sends.
+    pub(crate) fn call(&mut self, index: usize, [a, b]: [SocketAddr; 2]) -> [SocketAddr; 2] {
+        match self {
+            Relay::None => [b, a],
+            Relay::Ours { handle, suite, .. } => our_call(handle, *suite, index, [a, b]),
+            Relay::Rtpengine(relay) => relay.call(index, a, b).expect("rtpengine takes the call"),
+        }
+    }
+
+    /// CPU time of the relay's threads so far.
+    pub(crate) fn cpu(&self) -> Duration {
+        match self {
+            Relay::None => Duration::ZERO,
+            Relay::Ours { .. } => {
+                clock::threads(std::process::id(), |name| name.starts_with("media-"))
+            }
+            Relay::Rtpengine(relay) => clock::threads(relay.pid(), |_| true),
+        }
+    }
+}
+
+fn ours(way: RelayKind, suite: Suite, threads: usize) -> Relay {
+    let interface = |(id, ip)| MediaInterface {
+        id: InterfaceId(id),
+        group: 0,
+        v4: Some(MediaAddr { local: ip, advertise: ip }),
+        v6: None,
+        ports: 10_000..=29_999,
+        dscp: Dscp::default(),
+    };
+    let mut config = Config::new((0..).zip(SIDES).map(interface).collect());
+    config.relay_threads = threads;
+    let offload =
+        if way == RelayKind::Ours { open(&KernelConfig::default()).offload } else { None };
+    let anchor = MediaAnchor::start(config, offload).expect("starts");
+    let handle = anchor.handle(0, &EventSink::new(100_000, Arc::new(|| {})).0);
+    Relay::Ours { handle: Box::new(handle), suite, _anchor: Box::new(anchor) }
+}
+
+fn our_call(
+    handle: &mut Handle,
+    suite: Suite,
+    index: usize,
+    [a, b]: [SocketAddr; 2],
+) -> [SocketAddr; 2] {
+    let id = SessionId(index as u64);
+    handle.open(id, None).expect("opens");
+    [(Side::A, 0, a), (Side::B, 1, b)].map(|(side, interface, rtp)| {
+        let spec = SideSpec { interface: InterfaceId(interface), ipv6: false, group: 0 };
+        let local = handle.bind(id, 0, StreamKind::Audio, side, spec).expect("binds");
+        if side == Side::A {
+            let ours = MasterKey::generate(suite, |bytes| bytes.fill(1));
+            let keys = Keys::Sdes(SrtpKeys { ours, theirs: key(suite), mki_len: 0 });
+            let protection = Protection { keys, ..Protection::default() };
+            handle.protect(id, 0, side, &protection).expect("takes it");
+        }
+        let (rtp, latch) = (Some(rtp), Latch::Auto);
+        let remote =
+            Remote { rtp, rtcp: None, rtcp_mux: false, sends: true, receives: true, latch };
+        handle.remote(id, 0, side, &remote, true).expect("takes it");
+        local.rtp
+    })
+}
