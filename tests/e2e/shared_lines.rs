@@ -38,8 +38,8 @@ struct Day {
 
 impl Day {
     #[track_caller]
-    fn shows(&mut self, lamps: &[&str]) {
-        self.seen.push(self.office.shows(lamps));
+    fn shows(&mut self, lights: &[&str]) {
+        self.seen.push(self.office.shows(lights));
     }
 
     fn seizes(&mut self, phone: usize, call_info: &str) -> Dialog {
@@ -85,13 +85,13 @@ impl Day {
         self.office.result(FRONT, &mut call);
         self.shows(&["1 active"]);
         self.seizes(BACK, &key(1, ""));
-        for (more, direction, lamp) in [
+        for (more, direction, light) in [
             (";appearance-state=held-private", "sendonly", "1 held-private"),
             ("", "sendrecv", "1 active"),
             ("", "sendonly", "1 held"),
         ] {
             self.office.offers(FRONT, &mut call, &key(1, more), direction);
-            self.shows(&[lamp]);
+            self.shows(&[light]);
         }
         let mut taken = self.office.dialog(BACK, "10");
         let ok = self.office.offers(BACK, &mut taken, &key(1, ""), "sendrecv");

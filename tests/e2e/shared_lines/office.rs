@@ -53,10 +53,10 @@ struct Desk {
     sip: Phone,
     user: &'static str,
     server: SocketAddr,
-    /// All that it has received, except the NOTIFYs of its lamps.
+    /// All that it has received, except the NOTIFYs of its lights.
     inbox: Vec<Received>,
     /// The CSeq and the Call-Info of the newest of those.
-    lamps: Option<(u32, String)>,
+    lights: Option<(u32, String)>,
     /// Makes its branches, Call-IDs and SDP versions.
     count: u32,
 }
@@ -96,7 +96,7 @@ impl Desk {
         }
         if method == "NOTIFY" && header(message, "Event") == "call-info" {
             let newer = Some((number, header(message, "Call-Info").to_owned()));
-            self.lamps = self.lamps.take().max(newer);
+            self.lights = self.lights.take().max(newer);
         } else {
             self.inbox.push(received);
         }
@@ -104,13 +104,13 @@ impl Desk {
 
     /// The keys that are not idle, as `1 active`.
     fn lit(&self) -> Option<Vec<String>> {
-        let entries = self.lamps.as_ref()?.1.split(ENTRY).skip(1);
-        let lamps = entries.filter_map(|entry| {
+        let entries = self.lights.as_ref()?.1.split(ENTRY).skip(1);
+        let lights = entries.filter_map(|entry| {
             let (index, rest) = entry.split_once(";appearance-state=")?;
             let state = rest.split([';', ',']).next().filter(|state| *state != "idle")?;
             Some(format!("{index} {state}"))
         });
-        Some(lamps.collect())
+        Some(lights.collect())
     }
 }
 
@@ -119,14 +119,14 @@ pub(super) struct Office {
 }
 
 impl Office {
-    /// The phones register at their servers, and those of the line subscribe to its lamps.
+    /// The phones register at their servers, and those of the line subscribe to its lights.
     pub(super) fn open(ns: &str, servers: [&str; 3]) -> Office {
         let desks = [FRONT, BACK, OTHER].map(|phone| Desk {
             sip: Phone::new(socket_in(ns, &format!("10.1.0.20:{}", 5_081 + phone))),
             user: if phone == OTHER { "20" } else { "10" },
             server: format!("{}:5060", servers[phone]).parse().expect("an address"),
             inbox: Vec::new(),
-            lamps: None,
+            lights: None,
             count: 0,
         });
         let mut office = Office { desks };
@@ -161,7 +161,7 @@ impl Office {
             if let Some(found) = find(&self.desks) {
                 return found;
             }
-            let state = self.desks.each_ref().map(|desk| (&desk.lamps, &desk.inbox));
+            let state = self.desks.each_ref().map(|desk| (&desk.lights, &desk.inbox));
             assert!(Instant::now() < end, "waited in vain for {what}: {state:#?}");
         }
     }
@@ -184,13 +184,13 @@ impl Office {
         self.desks.iter_mut().for_each(|desk| desk.inbox.clear());
     }
 
-    /// Waits until both phones of the line show these lamps. Returns the Call-Info that says so.
+    /// Waits until both phones of the line show these lights. Returns the Call-Info that says so.
     #[track_caller]
-    pub(super) fn shows<T: AsRef<str>>(&mut self, lamps: &[T]) -> String {
-        let lamps: Vec<_> = lamps.iter().map(|lamp| lamp.as_ref().to_owned()).collect();
-        self.wait(&format!("the lamps {lamps:?}"), |desks| {
-            let is_shown = desks[..OTHER].iter().all(|desk| desk.lit().as_ref() == Some(&lamps));
-            desks[FRONT].lamps.clone().filter(|_| is_shown).map(|(_, call_info)| call_info)
+    pub(super) fn shows<T: AsRef<str>>(&mut self, lights: &[T]) -> String {
+        let lights: Vec<_> = lights.iter().map(|light| light.as_ref().to_owned()).collect();
+        self.wait(&format!("the lights {lights:?}"), |desks| {
+            let is_shown = desks[..OTHER].iter().all(|desk| desk.lit().as_ref() == Some(&lights));
+            desks[FRONT].lights.clone().filter(|_| is_shown).map(|(_, call_info)| call_info)
         })
     }
 

@@ -284,7 +284,7 @@ fn without_a_majority_no_key_is_granted_and_a_call_gets_its_own_afterwards() {
 }
 
 #[test]
-fn a_seizure_that_is_committed_after_its_refusal_lights_no_lamp_for_long() {
+fn a_seizure_that_is_committed_after_its_refusal_shows_no_key_for_long() {
     let mut nodes = Nodes::new();
     nodes.seize(0, 1, 1);
     let late = nodes.all[0].writes.pop_front().unwrap();

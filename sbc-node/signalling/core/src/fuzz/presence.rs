@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::presence::{Document, KeyPress, Mwi, xml};
+use crate::presence::{Document, KeyChange, Mwi, xml};
 use crate::registrar::{ImsPhone, ImsRegistration, UserSettings};
 
 /// A document that can be read is written again with the same meaning, whatever its texts are.
@@ -18,7 +18,7 @@ pub fn fuzz_presence(data: &[u8]) {
         let blank = |text: &str| text.split_whitespace().collect::<String>();
         assert_eq!(blank(&again.note).len(), blank(&read.note).len());
     }
-    if let Some(press) = KeyPress::read(data) {
+    if let Some(press) = KeyChange::read(data) {
         let before = UserSettings::default();
         let after = before.after(&press.wish(&before), &before);
         let target = [&after.always, &after.busy, &after.no_answer].into_iter().flatten().next();

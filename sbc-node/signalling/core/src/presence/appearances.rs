@@ -1,4 +1,4 @@
-//! Shared lines as phones see them: the lamps (`call-info`) and the seizure of a key (`line-seize`). Both packages
+//! Shared lines as phones see them: the lights (`call-info`) and the seizure of a key (`line-seize`). Both packages
 //! are BroadSoft's, and have their state in Call-Info instead of a body.
 //!
 //! The switchboard (`sbc-lines`) decides who holds a key. A seizure lasts as long as its subscription.
@@ -50,15 +50,15 @@ pub(super) fn seized_index(package: Package, subscribe: &Message) -> u8 {
     if package == Package::LineSeize { index_in(subscribe).unwrap_or(0) } else { 0 }
 }
 
-pub(super) fn lamps(presence: &Presence, subject: &Subject<'_>) -> Composed {
+pub(super) fn lights(presence: &Presence, subject: &Subject<'_>) -> Composed {
     let line = subject.watcher.map_or("", |watcher| &watcher.aor);
     let view = &subject.view;
-    let mut entries: Vec<_> = presence.appearances(line).iter().map(|it| lamp(view, it)).collect();
+    let mut entries: Vec<_> = presence.appearances(line).iter().map(|it| light(view, it)).collect();
     entries.push(call_info(&view.name, "*") + ";appearance-state=idle");
     in_header(entries.join(","))
 }
 
-fn lamp(view: &View<'_>, appearance: &Appearance) -> String {
+fn light(view: &View<'_>, appearance: &Appearance) -> String {
     let Appearance { index, state, party, .. } = appearance;
     let mut entry = format!("{};appearance-state={}", call_info(&view.name, index), state.as_str());
     let Some(party) = party else { return entry };

@@ -95,12 +95,12 @@ fn rings(ring: Duration) -> u64 {
 
 /// The change that a phone asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyPress {
+pub struct KeyChange {
     key: Key,
     wish: Wish,
 }
 
-impl KeyPress {
+impl KeyChange {
     /// Whether a request asks for a change, be its body readable or not.
     pub fn is_in(message: &Message) -> bool {
         message.method() == Some(&Method::Subscribe)
@@ -109,20 +109,20 @@ impl KeyPress {
     }
 
     /// Reads `SetDoNotDisturb` or `SetForwarding`; `None` for any other body.
-    pub fn read(body: &[u8]) -> Option<KeyPress> {
+    pub fn read(body: &[u8]) -> Option<KeyChange> {
         let document = xml::read(body)?;
         let root = document.root_element();
         match root.tag_name().name() {
             "SetDoNotDisturb" => {
                 let wish = Wish::DoNotDisturb(boolean(root, "doNotDisturbOn")?);
-                Some(KeyPress { key: Key::DoNotDisturb, wish })
+                Some(KeyChange { key: Key::DoNotDisturb, wish })
             }
-            "SetForwarding" => KeyPress::read_forwarding(root),
+            "SetForwarding" => KeyChange::read_forwarding(root),
             _ => None,
         }
     }
 
-    fn read_forwarding(root: Node<'_, '_>) -> Option<KeyPress> {
+    fn read_forwarding(root: Node<'_, '_>) -> Option<KeyChange> {
         let text = |name| xml::child(root, name).map(xml::text).unwrap_or_default();
         let kind = text("forwardingType");
         let key = Key::ALL.into_iter().find(|key| *key.name() == *kind)?;
@@ -133,7 +133,7 @@ impl KeyPress {
             Key::NoAnswer => Some(Unreached::NoAnswer),
         };
         if !boolean(root, "activateForward")? {
-            return Some(KeyPress { key, wish: Wish::Forward { when, to: None, ring: None } });
+            return Some(KeyChange { key, wish: Wish::Forward { when, to: None, ring: None } });
         }
         // Phones send an empty `ringCount`, or 0, if their user has set none.
         let ring = match text("ringCount").parse() {
@@ -146,7 +146,7 @@ impl KeyPress {
             Some(to) => Wish::Forward { when, to: Some(to), ring },
             None => Wish::Incomplete,
         };
-        Some(KeyPress { key, wish })
+        Some(KeyChange { key, wish })
     }
 
     /// The change for a user with these settings. A phone that repeats the rings of a NOTIFY leaves a
@@ -161,7 +161,7 @@ impl KeyPress {
         wish
     }
 
-    /// The document that tells a phone the state of the pressed key.
+    /// The document that tells a phone the state of this key.
     pub(crate) fn confirmation(&self, settings: &UserSettings) -> String {
         self.key.write("device", settings)
     }
@@ -226,15 +226,15 @@ impl Presence {
     ///
     /// # Errors
     /// The answer to a body that cannot be read.
-    pub fn key_press(&mut self, message: &Message) -> Result<Option<KeyPress>, PresenceReply> {
-        if !KeyPress::is_in(message) {
+    pub fn key_change(&mut self, message: &Message) -> Result<Option<KeyChange>, PresenceReply> {
+        if !KeyChange::is_in(message) {
             return Ok(None);
         }
         let kind =
             message.header(HeaderName::ContentType).and_then(|it| ContentType::from_value(it).ok());
         let refusal = if !kind.is_some_and(|it| it.is("application", "x-as-feature-event+xml")) {
             PresenceReply::new(415, "").with(HeaderName::Accept, TYPE)
-        } else if let Some(press) = KeyPress::read(message.body()) {
+        } else if let Some(press) = KeyChange::read(message.body()) {
             return Ok(Some(press));
         } else {
             PresenceReply::new(400, "Bad Request: feature key")
@@ -260,7 +260,7 @@ impl Presence {
         now: Instant,
         message: &Message,
         flow: &Flow,
-        press: &KeyPress,
+        press: &KeyChange,
     ) -> Option<PresenceReply> {
         let index = self.watchers.with_tag(message.to_tag()?)?;
         let watcher = self.watchers.get(index)?;
@@ -288,7 +288,7 @@ mod tests {
             "<SetForwarding xmlns='{NAMESPACE}'><device>7</device>\
              <forwardingType>{kind}</forwardingType>{rest}</SetForwarding>"
         );
-        KeyPress::read(body.as_bytes()).map(|press| press.wish)
+        KeyChange::read(body.as_bytes()).map(|press| press.wish)
     }
 
     #[test]
@@ -340,7 +340,7 @@ mod tests {
             assert_eq!(forwarding(kind, rest), None, "{kind}");
         }
         for body in ["<SetAgentState/>", "<SetDoNotDisturb/>", "<SetDoNotDisturb>", "on"] {
-            assert_eq!(KeyPress::read(body.as_bytes()), None, "{body}");
+            assert_eq!(KeyChange::read(body.as_bytes()), None, "{body}");
         }
     }
 

@@ -19,7 +19,7 @@
 //! | `view.rs` | the names and addresses that a watcher may see |
 //! | `resource.rs` | the state of one user, and the documents about it |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
-//! | `appearances.rs` | the lamps and seizures of shared lines |
+//! | `appearances.rs` | the lights and seizures of shared lines |
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
 //! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
 //! | `feature_keys.rs` | the DND and forwarding keys of phones |
@@ -67,7 +67,7 @@ use hashbrown::HashMap;
 pub use appearances::{appearance_in, call_info, index_in, without_shared_line};
 pub use authorization::RuleChanges;
 pub use dialog_info::{CallPhase, UserCall};
-pub use feature_keys::KeyPress;
+pub use feature_keys::KeyChange;
 pub use inbox::{Delivery, Envelope};
 pub use list::Member;
 pub use mwi::Mwi;

@@ -11,7 +11,7 @@
 //! | `dialects.rs`, `no_reinvite.rs`, `overtaking.rs` | peers that are untidy, have a dialect, take no re-INVITE, or call before their 200 to a REGISTER |
 //! | `mobile.rs`, `early_media.rs`, `charging_vector.rs`, `bandwidth.rs`, `media_end.rs` | mobile networks: their headers, bandwidth, our RTCP and our choice of a codec |
 //! | `chat.rs`, `early_offers.rs` | MSRP; offers of a ringing callee that the caller cannot get |
-//! | `shared_lines.rs` | the switchboard, and the lamps of users with a shared line |
+//! | `shared_lines.rs` | the switchboard, and the lights of users with a shared line |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
@@ -292,14 +292,14 @@ fn generated_calls_may_overtake_the_200_to_a_register() {
 }
 
 #[test]
-fn generated_calls_light_the_lamps_of_shared_lines_and_leave_none_lit() {
+fn generated_calls_light_the_keys_of_shared_lines_and_leave_none_lit() {
     play::catch_panics();
     if let Some(seed) = variable("CALL_SEED") {
         return replay(shared_lines::script, seed);
     }
     let seeds = variable("CALL_SEEDS").unwrap_or(SHARED_LINE_SEEDS);
     let coverage = play_all(shared_lines::script, seeds);
-    for kind in ["active lamps", "held lamps", "crashes"] {
+    for kind in ["active lights", "held lights", "crashes"] {
         assert!(seeds < SHARED_LINE_SEEDS || coverage.count(kind) >= 20, "too few of {kind}");
     }
 }

@@ -141,24 +141,25 @@ impl Lines {
         for_core
     }
 
-    /// Compares the lamps with the calls, when all has come to rest. Returns their states.
+    /// Compares the lights with the calls, when all has come to rest. Returns their states.
     pub(crate) fn check(&self, core: &Core) -> Checked<Vec<&'static str>> {
-        for (_, lamp) in self.board.appearances() {
-            let has_call = core.calls().any(|call| Some(call.id.0) == lamp.call);
-            ensure!(has_call, "a lamp is lit without its call", "{lamp:?}");
+        for (_, light) in self.board.appearances() {
+            let has_call = core.calls().any(|call| Some(call.id.0) == light.call);
+            ensure!(has_call, "a light is lit without its call", "{light:?}");
         }
         for call in core.calls().filter(|call| call.state == CallState::Up) {
             let legs = [&call.a].into_iter().chain(&call.b);
             let mut users: Vec<_> = legs.filter_map(|leg| Some(leg.user.as_ref()?.aor())).collect();
             users.sort_unstable();
-            let lamps = self.board.appearances().filter(|(_, lamp)| lamp.call == Some(call.id.0));
-            let lit: Vec<_> = lamps.map(|(line, _)| &**line).collect();
+            let lights =
+                self.board.appearances().filter(|(_, light)| light.call == Some(call.id.0));
+            let lit: Vec<_> = lights.map(|(line, _)| &**line).collect();
             ensure!(
                 lit == users,
-                "the lamps of a call are not those of its phones",
+                "the lights of a call are not those of its phones",
                 "{lit:?} for {users:?}"
             );
         }
-        Ok(self.board.appearances().map(|(_, lamp)| lamp.state.as_str()).collect())
+        Ok(self.board.appearances().map(|(_, light)| light.state.as_str()).collect())
     }
 }

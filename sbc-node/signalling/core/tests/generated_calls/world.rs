@@ -399,19 +399,19 @@ impl World {
             self.run_for(SILENCE_MS.saturating_sub(self.now - self.last_sent_at).max(500))?;
             let is_silent = self.now - self.last_sent_at >= SILENCE_MS;
             if is_silent && self.peers.iter().all(Peer::is_idle) {
-                self.check_lamps()?;
+                self.check_lights()?;
                 return self.ladders.check(true);
             }
             ensure!(self.now < limit, "a step does not come to rest");
         }
     }
 
-    fn check_lamps(&mut self) -> Checked {
+    fn check_lights(&mut self) -> Checked {
         let Some(lines) = self.lines.as_ref().filter(|_| self.deaths.is_empty()) else {
             return Ok(());
         };
         for state in lines.check(&self.core)? {
-            self.count(&format!("{state} lamps"));
+            self.count(&format!("{state} lights"));
         }
         Ok(())
     }
@@ -451,7 +451,7 @@ impl World {
             "bandwidth is left in use"
         );
         ensure!(self.records.is_empty(), "a replicated call is left");
-        ensure!(self.lines.as_ref().is_none_or(Lines::is_idle), "a lamp is left lit");
+        ensure!(self.lines.as_ref().is_none_or(Lines::is_idle), "a light is left lit");
         ensure!(self.core.is_idle(), "the core is not idle", "{:?}", self.core.transaction_stats());
         Ok(())
     }

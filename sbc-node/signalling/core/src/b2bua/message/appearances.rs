@@ -1,7 +1,7 @@
 //! The shared lines of a PBX: entries of Call-Info with `appearance-index`, between the PBX and phones.
 
+use super::crossing::{Crossing, Hosted, or_written};
 use super::gate::Gate;
-use super::hide::{Crossing, Hosted, or_written};
 use crate::net::Host;
 use crate::routing::{Field, TrunkConfig};
 use crate::sip::value::{CallInfo, FromValue};

@@ -5,6 +5,7 @@ mod appearances;
 pub(crate) mod auth;
 pub(crate) mod body;
 pub(crate) mod charging_vector;
+mod crossing;
 pub(crate) mod dialect;
 pub(crate) mod early_media;
 pub(crate) mod gate;

@@ -1,62 +1,15 @@
 //! A DND or forwarding key changes the settings of its user, by the same gate as a feature code.
 
-use super::requests::{allowed, respond};
-use crate::b2bua::call::{Owner, PendingRequest};
-use crate::b2bua::env::{Cx, InboundRequest, Refuse, Sender, users_trunk};
+use crate::b2bua::call::Owner;
+use crate::b2bua::env::{Cx, Refuse, users_trunk};
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::inbound::refusal::refuse;
+use crate::b2bua::setup::codes;
 use crate::b2bua::setup::forward::settings_of;
-use crate::b2bua::setup::{codes, users};
-use crate::b2bua::waiting::user_lookup;
 use crate::net::Flow;
-use crate::presence::{KeyPress, PresenceReply};
+use crate::presence::KeyChange;
 use crate::registrar::Wish;
 use crate::sip::Message;
 use crate::user_id::UserId;
-
-/// Answers a SUBSCRIBE that reports a key inside its dialog, and returns any other request.
-///
-/// It is challenged, unlike a refresh: a subscription outlasts a change of the password, and whoever sees
-/// its packets knows its tags.
-#[inline]
-pub(crate) fn key_in_dialog(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRequest> {
-    let Some(presence) = &cx.users.presence else { return Some(request) };
-    if !KeyPress::is_in(&request.message) {
-        return Some(request);
-    }
-    let Some(aor) = request.message.to_tag().and_then(|tag| presence.user_of_keys(tag)) else {
-        return Some(request);
-    };
-    let request = user_lookup::wait(cx, request)?;
-    match users::sender(cx, &request.incoming()) {
-        Ok(sender) => {
-            let InboundRequest { server, flow, message, .. } = request;
-            let pending = PendingRequest { server, request: message, flow };
-            let (Ok(answer) | Err(answer)) = refresh(cx, &pending, &sender, &aor);
-            respond(cx, &pending, &sender.trunk, &answer);
-        }
-        Err(refusal) => refuse(cx, &request.incoming(), &refusal),
-    }
-    None
-}
-
-fn refresh(
-    cx: &mut Cx<'_>,
-    pending: &PendingRequest,
-    sender: &Sender,
-    aor: &str,
-) -> Result<PresenceReply, PresenceReply> {
-    let PendingRequest { request, flow, .. } = pending;
-    let unknown = || PresenceReply::new(481, "");
-    allowed(cx, request, sender, aor)?;
-    let presence = cx.users.presence.as_mut().ok_or_else(unknown)?;
-    let press = presence.key_press(request)?.ok_or_else(unknown)?;
-    let answer = presence.refresh_with_key(cx.now, request, flow, &press).ok_or_else(unknown)?;
-    if answer.status == 200 {
-        carry_out(cx, aor, request, flow, &press);
-    }
-    Ok(answer)
-}
 
 /// Carries out a key whose sender has proven to be the user. The SUBSCRIBE gets 200 also if the change is
 /// refused, because only a NOTIFY corrects the phone's display.
@@ -65,7 +18,7 @@ pub(super) fn carry_out(
     aor: &str,
     request: &Message,
     flow: &Flow,
-    press: &KeyPress,
+    press: &KeyChange,
 ) {
     let before = settings_of(cx, aor).unwrap_or_default();
     let wish = press.wish(&before);

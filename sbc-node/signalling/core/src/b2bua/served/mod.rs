@@ -8,7 +8,7 @@
 //! a call changes ─▶ charging.rs ─ report ─▶ the component of prepaid calls
 //! a DND or forwarding key ─▶ feature_keys.rs ─▶ the user's settings ─▶ NOTIFY to all its phones
 //! contacts change ─▶ contacts.rs ─▶ NOTIFY of the `reg` event
-//! a call changes ─▶ lines.rs ─ report ─▶ the switchboard of shared lines ─ order ─▶ the lamps of all phones
+//! a call changes ─▶ lines.rs ─ report ─▶ the switchboard of shared lines ─ order ─▶ the lights of all phones
 //! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
@@ -19,6 +19,7 @@ pub(super) mod charging;
 pub(crate) mod contacts;
 mod due;
 mod feature_keys;
+mod key_refresh;
 pub(super) mod lines;
 mod messages;
 mod mwi;
@@ -40,7 +41,7 @@ use crate::registrar::Device;
 use crate::sip::Method;
 
 pub(crate) use due::flush;
-pub(crate) use feature_keys::key_in_dialog;
+pub(crate) use key_refresh::key_in_dialog;
 pub(crate) use notify::event;
 pub(crate) use push::{pushed, wake, wake_for_refresh};
 pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};

@@ -200,7 +200,7 @@ pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
     let hint = cx.ids().hints().hash(ask.aor.to_ascii_lowercase().as_bytes());
     let tag: Arc<str> = cx.ids().tag(hint).as_str().into();
     let Some(presence) = &mut cx.users.presence else { return PresenceReply::new(404, "") };
-    let press = match presence.key_press(&ask.message) {
+    let press = match presence.key_change(&ask.message) {
         Ok(press) => press,
         Err(answer) => return answer,
     };

@@ -123,4 +123,5 @@ mod user_calls;
 mod user_directory;
 mod users;
 mod visits;
+mod wire_form;
 mod world;

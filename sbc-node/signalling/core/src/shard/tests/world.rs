@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+pub(super) use super::wire_form::wire_form;
 use crate::b2bua::{Control, NotDialled, Obstacle};
 use crate::call_id::CallId;
 use crate::contract::{
@@ -763,16 +764,6 @@ impl World {
             self.ladder
         );
     }
-}
-
-/// Text with CRLF line ends and a correct Content-Length.
-pub(super) fn wire_form(text: &str) -> String {
-    let text = text.replace('\n', "\r\n");
-    let (head, body) = match text.split_once("\r\n\r\n") {
-        Some((head, body)) => (head.trim_end().to_owned(), body.to_owned()),
-        None => (text.trim_end().to_owned(), String::new()),
-    };
-    format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }
 
 /// A response of a peer. `rest` is further headers, a blank line and a body.
