@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use sbc_core::presence::Document;
+use sbc_core::presence::{Document, xml};
 use serde::{Deserialize, Serialize};
 
 use crate::address::fingerprint;
@@ -127,9 +127,9 @@ impl Availability {
     }
 }
 
-/// The `<show/>` and the priority in a document that [`Document::read`] has accepted, and so has bounded.
+/// The `<show/>` and the priority in a document, which [`Document`] does not keep.
 fn extensions(body: &[u8]) -> Option<(Option<Show>, Option<u8>)> {
-    let document = roxmltree::Document::parse(str::from_utf8(body).ok()?.trim_start()).ok()?;
+    let document = xml::read(body)?;
     let show = document.descendants().find(|it| it.has_tag_name(("jabber:client", "show")));
     let priorities = document.descendants().filter_map(|it| it.attribute("priority"));
     let highest = priorities.filter_map(|it| it.parse::<f32>().ok()).reduce(f32::max);

@@ -97,6 +97,7 @@ fn a_draining_node_repeats_a_release_that_has_failed_and_no_holder_is_an_alarm()
     let mut w = World::new(2, Server::Up);
     w.node(0).has_lease = false;
     w.node(0).is_draining = true;
+    w.settle();
     w.pass_ms(5_000);
     assert!(w.connected().is_empty());
     w.node(0).has_lease = true;

@@ -294,7 +294,7 @@ impl Relays {
                 continue;
             }
             if relay.text.is_some()
-                && texts::is_centre(cx, hop)
+                && texts::is_gateway(cx, hop)
                 && !cx.env.routing.table().takes_text(cx.now, &relay.plan, hop)
             {
                 relay.failure = Some(503);

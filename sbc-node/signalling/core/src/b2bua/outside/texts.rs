@@ -12,7 +12,7 @@ use crate::routing::{Field, Hop, Plan};
 use crate::sip::{Message, Method};
 
 /// Whether a target is a gateway inside the process. Those to SMS and XMPP take a MESSAGE.
-pub(super) fn is_centre(cx: &Cx<'_>, hop: &Hop) -> bool {
+pub(super) fn is_gateway(cx: &Cx<'_>, hop: &Hop) -> bool {
     let interface = cx.env.config.interfaces.get(usize::from(hop.trunk.config.interface.0));
     interface.is_some_and(|it| it.listeners.iter().any(|listener| listener.local == INTERNAL))
 }
@@ -24,7 +24,7 @@ pub(super) fn admit(
     request: &Message,
     plan: &Plan,
 ) -> Result<Option<Box<TextSender>>, Refuse> {
-    let mut centres = plan.targets.iter().filter(|hop| is_centre(cx, hop)).peekable();
+    let mut centres = plan.targets.iter().filter(|hop| is_gateway(cx, hop)).peekable();
     if request.method() != Some(&Method::Message) || centres.peek().is_none() {
         return Ok(None);
     }
