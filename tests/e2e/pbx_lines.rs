@@ -56,7 +56,8 @@ fn two_phones_share_a_line_of_the_pbx_and_one_takes_the_held_call_after_a_kill()
     both_show("*;appearance-state=idle");
 
     let seize = format!("Event: line-seize\r\nExpires: 15\r\n{KEY}");
-    let granted = one.expect(200, (&mut one.dialog(LINE, LINE), "SUBSCRIBE"), &seize, "");
+    one.expect(200, (&mut one.dialog(LINE, LINE), "SUBSCRIBE"), &seize, "");
+    let granted = one.last_has(("NOTIFY", "Event: line-seize"), "Subscription-State: active");
     assert_eq!(header(&granted, "Call-Info"), "<sip:core.example>;appearance-index=1");
     both_show("1;appearance-state=seized");
     two.expect(480, (&mut two.dialog(LINE, LINE), "SUBSCRIBE"), &seize, "");

@@ -117,6 +117,7 @@ fn phones_register_call_and_are_deregistered_by_an_s_cscf_through_a_kill() {
     alice.phone.expect(200, (&mut watching, "SUBSCRIBE"), watch, "");
     let state = alice.phone.last_has(REG, &format!("<uri>{}</uri>", alice.phone.contact));
     assert!(state.contains("+g.3gpp.smsip"), "{state}");
+    assert!(!state.contains("terminated"), "{state}");
     alice.phone.expect(
         403,
         (&mut alice.phone.dialog(&alice.sip, &bob.sip), "SUBSCRIBE"),

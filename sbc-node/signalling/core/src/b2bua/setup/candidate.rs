@@ -9,7 +9,7 @@
 
 use super::announce::announcement;
 use super::invite::{self, Accepted, Briefing, CallService, NewCall, NotYet};
-use super::{blocked, codes, lines, pickup, users, verstat};
+use super::{blocked, codes, lines, pickup, replacing, users, verstat};
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, internal_call_id,
     new_call_id,
@@ -59,7 +59,7 @@ impl Candidate {
             true => internal_call_id(cx.ids().hints(), received.call_id().unwrap_or_default()),
             false => new_call_id(cx),
         };
-        let candidate = Box::new(Candidate {
+        let mut candidate = Box::new(Candidate {
             id,
             request,
             received,
@@ -79,6 +79,9 @@ impl Candidate {
         });
         if let Some(briefing) = briefing {
             return candidate.brief(cx, briefing, calls.len());
+        }
+        if let Err(refuse) = replacing::address_user(cx, calls, &mut candidate) {
+            return candidate.refused(cx, refuse);
         }
         if let Err(refuse) = blocked::check(cx, &candidate)
             && !emergency

@@ -40,6 +40,7 @@ mod preconditions;
 pub(crate) mod progress;
 pub(crate) mod redirect;
 pub(crate) mod redirect_server;
+mod replacing;
 mod ringing;
 mod roaming;
 mod script;

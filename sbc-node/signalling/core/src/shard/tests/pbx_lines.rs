@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::basic::{SDP_A, SDP_B, invite_text, sdp};
+use super::basic::{SDP_A, SDP_B, a_request, invite_text, sdp};
 use super::cache::{cache_settings, grant, resolve};
 use super::users::register;
 use super::world::*;
@@ -132,6 +132,32 @@ fn a_call_and_its_private_hold_name_their_key() {
         sends(&mut w, Who::B, ("ACK", seq), &tag, "");
         w.expect(Who::A, "ACK");
     }
+}
+
+#[test]
+fn rfc3891_an_invite_to_our_contact_reaches_the_phone_of_the_call_that_it_replaces() {
+    let mut w = settings().begin();
+    let contact = registers(&mut w, Who::B);
+    let invite = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &invite.replacen("sip:+4930123@10.0.0.9", &contact, 1));
+    let first = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &first, 200, "phone", &sdp(SDP_B));
+    let ok = w.all(Who::A).pop().unwrap();
+    let ack = a_request(&mut w, &ok, "ACK", 101, "");
+    w.says(Who::A, &ack);
+    w.expect(Who::B, "ACK");
+
+    let tag = ok.to_tag().unwrap();
+    let replaces = format!("Replaces: inside-call-1@10.0.0.1;to-tag={tag};from-tag=alicetag\n");
+    let invite = invite_text(&mut w, &format!("{replaces}{}", sdp(SDP_A)))
+        .replacen("sip:+4930123@10.0.0.9", ok.contact().unwrap().unwrap().uri_str, 1)
+        .replacen("Call-ID: inside-call-1", "Call-ID: inside-call-2", 1);
+    w.says(Who::A, &invite);
+    let (call_id, ours) = (first.call_id().unwrap(), first.from_tag());
+    assert_eq!(
+        w.expect(Who::B, "INVITE").header(HeaderName::Replaces).unwrap(),
+        format!("{call_id};to-tag=phone;from-tag={ours}")
+    );
 }
 
 #[test]
