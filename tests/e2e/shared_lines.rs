@@ -83,6 +83,7 @@ impl Day {
         self.shows(&["1 progressing"]);
         self.office.responds(OTHER, &invite, "200 OK", "");
         self.office.result(FRONT, &mut call);
+        self.office.is_acknowledged(OTHER);
         self.shows(&["1 active"]);
         self.seizes(BACK, &key(1, ""));
         for (more, direction, light) in [
@@ -91,6 +92,7 @@ impl Day {
             ("", "sendonly", "1 held"),
         ] {
             self.office.offers(FRONT, &mut call, &key(1, more), direction);
+            self.office.is_acknowledged(OTHER);
             self.shows(&[light]);
         }
         let mut taken = self.office.dialog(BACK, "10");
@@ -109,7 +111,7 @@ impl Day {
         self.office.responds(BACK, &back, "486 Busy Here", "");
         let mut own = self.office.responds(FRONT, &front, "200 OK", &key(1, ""));
         self.office.result(OTHER, &mut call);
-        self.office.gets(FRONT, "the ACK", |it| it.starts_with("ACK "));
+        self.office.is_acknowledged(FRONT);
         self.shows(&["1 active"]);
         self.office.succeeds(FRONT, &mut own, "BYE", &key(1, ""));
         self.shows(&[]);

@@ -48,8 +48,9 @@ fn a_thousand_pairs_of_seizures_at_two_nodes_have_one_winner_each_and_a_call_pas
     let invite = office.rings(OTHER, "");
     office.responds(OTHER, &invite, "200 OK", "");
     office.result(FRONT, &mut call);
-    office.gets(OTHER, "the ACK", |it| it.starts_with("ACK "));
+    office.is_acknowledged(OTHER);
     office.offers(FRONT, &mut call, &key(1, ""), "sendonly");
+    office.is_acknowledged(OTHER);
     office.shows(&["1 held"]);
     let mut taken = office.dialog(BACK, "10");
     office.offers(BACK, &mut taken, &key(1, ""), "sendrecv");
@@ -105,7 +106,7 @@ fn a_held_call_is_taken_at_the_other_phone_after_its_node_was_killed() {
     let answer = office.result(OTHER, &mut call);
     office.gets(BACK, "the CANCEL", |it| it.starts_with("CANCEL "));
     office.responds(BACK, &back, "487 Request Terminated", "");
-    office.gets(FRONT, "the ACK", |it| it.starts_with("ACK "));
+    office.is_acknowledged(FRONT);
     office.offers(FRONT, &mut held, &key(1, ""), "sendonly");
     office.shows(&["1 held"]);
     // The log keeps the order of a node's writes, so it has the call and the subscriptions once it has this key.

@@ -180,6 +180,12 @@ impl Office {
         found
     }
 
+    /// Waits for the ACK that ends an offer. Until then no phone can take the call.
+    #[track_caller]
+    pub(super) fn is_acknowledged(&mut self, phone: usize) {
+        self.gets(phone, "the ACK", |it| it.starts_with("ACK "));
+    }
+
     pub(super) fn forget_messages(&mut self) {
         self.desks.iter_mut().for_each(|desk| desk.inbox.clear());
     }

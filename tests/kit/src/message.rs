@@ -36,9 +36,10 @@ pub fn cseq(message: &str) -> (u32, &str) {
     (number.parse().expect(message), method)
 }
 
-/// The URI in Contact.
+/// The URI in Contact. Without brackets, that is the whole value.
 pub fn contact(message: &str) -> &str {
-    header(message, "Contact").split(['<', '>']).nth(1).expect(message)
+    let value = header(message, "Contact");
+    value.split(['<', '>']).nth(1).unwrap_or(value)
 }
 
 /// The address of the first audio stream, if the message has SDP with one.
