@@ -7,7 +7,7 @@ use crate::b2bua::env::{Cx, InboundRequest, Sender};
 use crate::b2bua::inbound::refusal::refuse;
 use crate::b2bua::setup::users;
 use crate::b2bua::waiting::user_lookup;
-use crate::presence::{KeyPress, PresenceReply};
+use crate::presence::{KeyChange, PresenceReply};
 
 /// Answers a SUBSCRIBE that reports a key inside its dialog, and returns any other request.
 ///
@@ -16,7 +16,7 @@ use crate::presence::{KeyPress, PresenceReply};
 #[inline]
 pub(crate) fn key_in_dialog(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRequest> {
     let Some(presence) = &cx.users.presence else { return Some(request) };
-    if !KeyPress::is_in(&request.message) {
+    if !KeyChange::is_in(&request.message) {
         return Some(request);
     }
     let Some(aor) = request.message.to_tag().and_then(|tag| presence.user_of_keys(tag)) else {
