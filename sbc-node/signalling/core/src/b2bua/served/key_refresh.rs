@@ -45,7 +45,7 @@ fn refresh(
     let unknown = || PresenceReply::new(481, "");
     allowed(cx, request, sender, aor)?;
     let presence = cx.users.presence.as_mut().ok_or_else(unknown)?;
-    let press = presence.read_key(request)?.ok_or_else(unknown)?;
+    let press = presence.key_change(request)?.ok_or_else(unknown)?;
     let answer = presence.refresh_with_key(cx.now, request, flow, &press).ok_or_else(unknown)?;
     if answer.status == 200 {
         carry_out(cx, aor, request, flow, &press);
