@@ -95,8 +95,9 @@ impl Presence {
             sent_ms,
             until_ms: self.unix_ms(now + life),
         };
-        // Two nodes may store messages in the same millisecond.
-        let id = sent_ms << 16 | salt & 0xffff;
+        // The messages of one millisecond keep their order. The salt keeps those of two nodes apart.
+        let last_id = self.waiting(aor).last().map_or(0, |waits| waits.id);
+        let id = last_id.max(sent_ms << 16).saturating_add(1 + (salt & 0xffff));
         let waits = Waits { id, until: now + life, kept };
         let bytes = waits.bytes();
         let aor = self.name_of(aor);

@@ -256,6 +256,22 @@ fn a_message_waits_for_its_user_and_arrives_once() {
 }
 
 #[test]
+fn the_stored_messages_of_one_millisecond_keep_their_order() {
+    let mut w = office(Policy::default()).begin();
+    let texts = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for text in texts {
+        says(&mut w, Who::C, "MESSAGE", "bob", &format!("Content-Type: text/plain\n\n{text}"));
+        w.expect(Who::C, "202");
+    }
+    register(&mut w, Who::B);
+    for text in texts {
+        let message = w.expect(Who::B, "MESSAGE");
+        assert_eq!(message.body(), text.as_bytes());
+        w.answer(Who::B, &message, 200, "t", "");
+    }
+}
+
+#[test]
 fn an_erased_message_never_arrives_and_the_others_do() {
     let mut w = office(Policy::default()).begin();
     for text in ["one", "two"] {
