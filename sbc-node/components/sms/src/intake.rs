@@ -181,7 +181,10 @@ fn response(request: &Message, (status, reason): Status) -> Bytes {
     let mut out = sip::response(request, status, reason, Some("sms"), None);
     match status {
         405 => _ = out.header(HeaderName::Allow, "MESSAGE, OPTIONS"),
-        415 => _ = out.header(HeaderName::Accept, "text/plain, message/cpim"),
+        415 => {
+            out.header(HeaderName::Accept, "text/plain, message/cpim");
+            out.header(HeaderName::AcceptEncoding, "identity");
+        }
         _ => {}
     }
     out.finish()

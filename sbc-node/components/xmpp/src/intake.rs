@@ -342,7 +342,10 @@ fn response(request: &Message, (status, reason): Refusal, tag: &str) -> sip::Bui
     match status {
         405 => _ = out.header(HeaderName::Allow, "MESSAGE, SUBSCRIBE, NOTIFY, OPTIONS"),
         406 => _ = out.header(HeaderName::Accept, PIDF),
-        415 => _ = out.header(HeaderName::Accept, "text/plain, message/cpim"),
+        415 => {
+            out.header(HeaderName::Accept, "text/plain, message/cpim");
+            out.header(HeaderName::AcceptEncoding, "identity");
+        }
         423 => _ = out.header(HeaderName::MinExpires, EXPIRES_MIN_S),
         489 => _ = out.header(HeaderName::AllowEvents, "presence"),
         _ => {}
