@@ -259,16 +259,16 @@ fn the_200_to_a_bye_over_a_connection_waits_for_its_commit() {
 }
 
 #[test]
-fn a_request_over_a_connection_is_sent_again_when_its_address_is_back() {
+fn the_probe_for_a_request_takes_the_connection_that_the_sbc_has_opened() {
     let mut w = settings(1).begin();
     let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
     a_says(&mut w, &call, "INFO", 102, "");
     let first = w.expect(Who::B, "INFO");
     group_is(&mut w, GroupChange::Lost);
     group_is(&mut w, GroupChange::Held);
-    let again = w.expect(Who::B, "INFO");
-    assert_eq!(again.as_bytes(), first.as_bytes());
-    w.answer(Who::B, &again, 200, "", "");
+    w.nothing(Who::B);
+    assert_eq!(w.pinged, [Who::B]);
+    w.answer(Who::B, &first, 200, "", "");
     w.expect(Who::A, "200");
 }
 
