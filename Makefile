@@ -74,7 +74,7 @@ test-kubernetes: ## only the test of the chart in a real Kubernetes API
 	@tests/scripts/test.sh --all deploy kubernetes
 
 .PHONY: test-interconnect test-systemd
-test-interconnect: ## only AMR, Diameter, SMS, XMPP, MSRP, SCTP, RabbitMQ and TURN against real peers, each through a cluster that loses a node
+test-interconnect: ## only AMR, Diameter, SMS, XMPP, MSRP, SCTP, RabbitMQ, TURN and IMS against real peers, each through a cluster that loses a node
 	@tests/scripts/deps.sh interconnect
 	@tests/scripts/test.sh --all e2e interconnect::
 
