@@ -60,7 +60,9 @@ impl<'a> UriRef<'a> {
         if params.is_empty() {
             return;
         }
-        let same = self.user().is_some_and(|own| *bare_user(own, self.is_phone()) == *user);
+        // The caller may have escaped the number already.
+        let number = percent_decode(user);
+        let same = self.user().is_some_and(|own| bare_user(own, self.is_phone()) == number);
         for (name, value) in params.iter() {
             let is = |other: &str| name.eq_ignore_ascii_case(other);
             if LOCAL.into_iter().any(is) || (is("phone-context") && !same) {
@@ -222,6 +224,8 @@ mod tests {
             ("tel:7001;phone-context=+4930", "7001", "7001;phone-context=+4930"),
             ("tel:7001;phone-context=+4930", "+49307001", "+49307001"),
             ("tel:*31#1", "*31#1", "*31%231"),
+            ("tel:*21%23;phone-context=a", "*21#", "*21%23;phone-context=a"),
+            ("sip:*21%23;phone-context=a@h", "*21%23", "*21%23;phone-context=a"),
             ("sip:+4930;cpc=payphone@h", "004930", "004930;cpc=payphone"),
             ("sip:+4930;tgrp=t1;trunk-context=pbx.example@h", "+4930", "+4930"),
             ("sip:alice;x=1@h", "alice;x=1", "alice;x=1"),

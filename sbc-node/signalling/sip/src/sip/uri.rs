@@ -159,7 +159,8 @@ impl<'a> UriRef<'a> {
         let legal =
             |b: u8| b.is_ascii_hexdigit() || matches!(b, b'*' | b'#' | b'-' | b'.' | b'(' | b')');
         if !digits.bytes().any(|b| b.is_ascii_hexdigit() || matches!(b, b'*' | b'#'))
-            || !digits.bytes().all(legal)
+            // RFC 3966 has a plain `#`, but RFC 3986 wants it escaped, and we write it so.
+            || !digits.split("%23").flat_map(str::bytes).all(legal)
         {
             return Err(ValueError::Uri);
         }

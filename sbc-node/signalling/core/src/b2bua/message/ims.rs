@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use super::{identity, wire};
 use crate::dialog::Dialog;
+use crate::ids::HintKey;
 use crate::net::{Host, NextHop, Transport};
 use crate::registrar::{ImsCaller, ImsHop};
 use crate::routing::{Dialect, Hop, Plan, TrunkConfig, is_dialable, is_service};
 use crate::sip::value::FromValue;
-use crate::sip::{Builder, Header, HeaderName, Message, NameAddr, Scheme, UriRef};
+use crate::sip::{Builder, Header, HeaderName, Message, Method, NameAddr, Scheme, UriRef};
 
 /// Further headers that only the nodes of the network may write or read (RFC 4457, 5002, 5502, 6050, 7316;
 /// TS 24.229 §7.2).
@@ -33,6 +34,9 @@ const OF_THE_NETWORK: [&str; 12] = [
 
 /// The core believes a location with this mark (RFC 7315 §4.4).
 const NETWORK_PROVIDED: &str = "network-provided";
+
+/// A longer Call-ID would make too much of a datagram when it is veiled.
+const VEILED_BYTES_MAX: usize = 128;
 
 /// The one of two trunks that leads to an IMS core, if the other stands for phones.
 fn core_trunk<'t>(from: &'t TrunkConfig, to: &'t TrunkConfig) -> Option<&'t TrunkConfig> {
@@ -102,7 +106,12 @@ pub(super) fn public_uri(uri: UriRef<'_>, user: &str, host: &Host, dialect: &Dia
     host.push_to(&mut text);
     let params_at = text.len();
     uri.push_params(&mut text);
-    dialect.mark_number(&mut text, params_at, user);
+    // RFC 4967: without this mark, the core takes a service code for a name.
+    if uri.params().get("user").is_some_and(|kind| kind.eq_ignore_ascii_case("dialstring")) {
+        text.push_str(";user=dialstring");
+    } else {
+        dialect.mark_number(&mut text, params_at, user);
+    }
     text
 }
 
@@ -183,6 +192,33 @@ pub(crate) fn address_dialog(dialog: &mut Dialog, request: &Message, from: &Trun
     let display = NameAddr::from_value(&dialog.local).map_or("", |name| name.display_raw);
     if let Some(uri) = request.from().ok().and_then(|it| public(it.uri_str, &to.numbers.from)) {
         dialog.local = NameAddr::new(display, &uri, "").to_string().into();
+    }
+}
+
+/// Our Call-ID for a MESSAGE between a phone and its core. It holds the sender's, because the report
+/// on an SMS names it in In-Reply-To (TS 24.341 §5.3), and may come to any node.
+pub(crate) fn message_id(
+    hints: &HintKey,
+    request: &Message,
+    (from, to): (&TrunkConfig, &TrunkConfig),
+) -> Option<Arc<str>> {
+    core_trunk(from, to)?;
+    let theirs = request.call_id().ok()?;
+    let is_message = request.method() == Some(&Method::Message);
+    (is_message && theirs.len() <= VEILED_BYTES_MAX).then(|| hints.veil(theirs).into())
+}
+
+/// Lets In-Reply-To name the Call-ID that the sender of the former MESSAGE has chosen; see [`message_id`].
+pub(crate) fn write_reply(
+    out: &mut Builder,
+    hints: &HintKey,
+    request: &Message,
+    (from, to): (&TrunkConfig, &TrunkConfig),
+) {
+    if core_trunk(from, to).is_some()
+        && let Some(former) = request.values(HeaderName::InReplyTo).find_map(|id| hints.unveil(id))
+    {
+        out.remove(HeaderName::InReplyTo).header(HeaderName::InReplyTo, former);
     }
 }
 

@@ -543,6 +543,12 @@ fn send(
     let callee = users::callee(cx, request, &relay.plan, hop);
     let (mut dialog, mut route) = outgoing_dialog(cx, hint, request, hop, callee.as_ref(), target)?;
     ims::address_dialog(&mut dialog, request, &relay.from.config, hop);
+    // The sender has no say in this one.
+    let icid = dialog.call_id.clone();
+    let trunks = (&relay.from.config, &hop.trunk.config);
+    if let Some(call_id) = ims::message_id(cx.ids().hints(), request, trunks) {
+        dialog.call_id = call_id;
+    }
     if let Some(tag) = &relay.tag {
         dialog.local_tag = tag.clone();
     }
@@ -579,8 +585,9 @@ fn send(
         hide::cross(&mut out, request, &way);
         dialect::write_caller(&mut out, request, (way.to, &hop.numbers), host);
         ims::assert_caller(&mut out, request, hop);
+        ims::write_reply(&mut out, cx.ids().hints(), request, trunks);
         if hop.ims.is_some() {
-            charging_vector::write_standalone(&mut out, way.to, &dialog.call_id, host);
+            charging_vector::write_standalone(&mut out, way.to, &icid, host);
         }
     }
     if *method == Method::Refer {

@@ -172,6 +172,11 @@ fn rfc3608_requests_follow_the_service_route_with_their_uris_and_without_forged_
         for (dialled, sent) in [
             ("tel:+49-40-1", "tel:+49401"),
             ("tel:123;phone-context=example.com", "tel:123;phone-context=example.com"),
+            ("tel:*21%23;phone-context=example.com", "tel:*21%23;phone-context=example.com"),
+            (
+                "sip:*100#;phone-context=example.com@example.com;user=dialstring",
+                "sip:*100%23;phone-context=example.com@example.com;user=dialstring",
+            ),
             ("sip:carol@other.example", "sip:carol@other.example"),
             ("sip:+4940@203.0.113.9;user=phone", "sip:+4940@example.com;user=phone"),
         ] {
@@ -296,6 +301,32 @@ fn ts24229_5_2_6_4_a_called_phone_sees_both_identities_and_answers_as_the_called
         assert_eq!(values(&response, HeaderName::PAssertedIdentity), ["<tel:+4930111>"]);
         assert!(!text(&response).contains("forged"), "{}", text(&response));
     }
+}
+
+#[test]
+fn ts24341_5_3_a_report_names_the_call_id_that_the_sender_of_the_message_has_chosen() {
+    let (mut w, held) = registered();
+    let core_sends = |w: &mut World, call_id: &str, more: &str| {
+        let message = invite_text(w, more).replace("INVITE", "MESSAGE");
+        let message = message.replacen("sip:+4930123@10.0.0.9", &held, 1);
+        w.says(Who::A, &message.replace("inside-call-1@10.0.0.1", call_id));
+        let message = w.expect(Who::B, "MESSAGE");
+        w.answer(Who::B, &message, 200, "b", "");
+        w.expect(Who::A, "200");
+        message
+    };
+    let in_reply_to = |message: &Message| format!("In-Reply-To: {}\n", message.call_id().unwrap());
+
+    let delivered = core_sends(&mut w, "sms@10.0.0.1", "");
+    assert!(!text(&delivered).contains("10.0.0."), "{}", text(&delivered));
+    sends(&mut w, Who::B, ("MESSAGE", "tel:+4940"), DEFAULT, &in_reply_to(&delivered));
+    let of_phone = w.expect(Who::A, "MESSAGE");
+    assert_eq!(values(&of_phone, HeaderName::InReplyTo), ["sms@10.0.0.1"]);
+    w.answer(Who::A, &of_phone, 200, "core", "");
+    let ok = w.expect(Who::B, "200");
+
+    let report = core_sends(&mut w, "report@10.0.0.1", &in_reply_to(&of_phone));
+    assert_eq!(values(&report, HeaderName::InReplyTo), [ok.call_id().unwrap()]);
 }
 
 #[test]
