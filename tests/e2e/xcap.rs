@@ -169,14 +169,16 @@ fn a_user_decides_who_sees_its_presence_at_any_node_and_after_a_kill() {
         (three.node(first).sum("sbc_presence_notifies") >= 5.0).then_some(())
     });
     assert_eq!(put_rule(&three, others[0], ("carol", "allow"), "*"), 200);
-    carol.proc.wait_output("from Offline to Online", LONG);
+    carol.proc.wait_output("Online", LONG);
 
     three.kill(first);
     bob.notified(&["status=\"active\"", "sip:carol@example.com"], LONG);
     assert_eq!(put_rule(&three, others[1], ("carol", "block"), "*"), 200);
     carol.proc.wait_output("rejected", LONG);
     let seen = carol.proc.output();
-    assert_eq!(seen.matches("to Online").count(), 1, "{seen}");
+    // From offline to online, and from there to unknown: the takeover has shown nothing else.
+    let counts = ["changed status", "Offline", "Online"].map(|text| seen.matches(text).count());
+    assert_eq!(counts, [2, 1, 2], "{seen}");
     let ours = verdicts(&out, "10.1.0.100:5060", 5110);
     assert_eq!(ours, ["active", "terminated", "pending", "active", "pending"]);
     let (_, _, stored) = curl(&three, others[1], RULES, &[]);
