@@ -62,11 +62,11 @@ pub(crate) fn aor_in(uri: &str, home: &str, policy: &RegistrarPolicy) -> Option<
     // A phone has that name at the SBC's host.
     let host = uri.host().to_ascii_lowercase();
     if scheme.eq_ignore_ascii_case("xmpp") {
-        return Some(format!("{user}*{host}@{host}"));
+        return Some(format!("{}*{host}@{host}", user.to_lowercase()));
     }
     if let Some((name, domain)) = user.rsplit_once('*').filter(|(_, it)| it.contains('.')) {
         let domain = domain.to_ascii_lowercase();
-        return Some(format!("{name}*{domain}@{domain}"));
+        return Some(format!("{}*{domain}@{domain}", name.to_lowercase()));
     }
     let host = policy.domain_aliases.domain(&host);
     let is_sbc = uri.ip().is_some() && !policy.serves(host);

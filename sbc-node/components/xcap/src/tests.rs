@@ -234,7 +234,7 @@ fn names(addresses: &[&str]) -> Names {
 #[test]
 fn rfc5025_identities_are_compiled_in_every_spelling() {
     let identity = "<identity><one id='sip:%63arol@EXAMPLE.com;x=y'/><one id='tel:+49-30-1'/>\
-        <one id='sip:dave@192.0.2.1:5060'/><one id='xmpp:erin@chat.example'/><one id='http://a'/>\
+        <one id='sip:dave@192.0.2.1:5060'/><one id='xmpp:Erin@chat.example'/><one id='http://a'/>\
         <one id='sip:a%3Bb*Chat.example@example.com'/>\
         <many domain='B.example'><except id='sip:eve@b.example'/></many></identity>";
     let one = [

@@ -205,7 +205,9 @@ pub(crate) fn message_id(
     core_trunk(from, to)?;
     let theirs = request.call_id().ok()?;
     let is_message = request.method() == Some(&Method::Message);
-    (is_message && theirs.len() <= VEILED_BYTES_MAX).then(|| hints.veil(theirs).into())
+    // No Call-ID has a blank, so `write_reply` reveals none that was veiled for BLF.
+    (is_message && theirs.len() <= VEILED_BYTES_MAX)
+        .then(|| hints.veil(&format!(" {theirs}")).into())
 }
 
 /// Lets In-Reply-To name the Call-ID that the sender of the former MESSAGE has chosen; see [`message_id`].
@@ -217,6 +219,7 @@ pub(crate) fn write_reply(
 ) {
     if core_trunk(from, to).is_some()
         && let Some(former) = request.values(HeaderName::InReplyTo).find_map(|id| hints.unveil(id))
+        && let Some(former) = former.strip_prefix(' ')
     {
         out.remove(HeaderName::InReplyTo).header(HeaderName::InReplyTo, former);
     }

@@ -107,6 +107,13 @@ impl Dialer<'_> {
             called.trunk = trunk;
         }
         let called = called.clone();
+        // Nor do they apply if the user is in the call that this one replaces.
+        if self.setup.replaced.as_ref().is_some_and(|it| it.users.contains(&called.user)) {
+            if let Some(trying) = self.setup.trying_mut() {
+                trying.users.clear();
+            }
+            return false;
+        }
         // A member that is away is left out of its group.
         let is_member = self.setup.search.redirections.member_ring.is_some();
         let config = cx.env.config.registrar.as_ref();

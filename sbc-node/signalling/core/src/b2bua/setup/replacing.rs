@@ -3,7 +3,6 @@
 
 use super::clearance::readdressed;
 use crate::b2bua::env::{Candidate, Cx, Refuse};
-use crate::b2bua::message::dialect::names_nobody;
 use crate::b2bua::message::refer_to::named;
 use crate::b2bua::view::CallViews;
 use crate::b2bua::waiting::replaces::find_anywhere;
@@ -28,7 +27,8 @@ pub(super) fn address_user(
 fn user_in_call(cx: &Cx<'_>, calls: &impl CallViews, candidate: &Candidate) -> Option<UserId> {
     let from = &candidate.sender.trunk;
     let name = named(cx, &candidate.request.message).ok()??;
-    if from.config.users || !names_nobody(candidate.named.request_uri().ok()?, &from.config) {
+    // A user part, such as a registered number, is for the routes.
+    if from.config.users || candidate.named.request_uri().ok()?.user().is_some() {
         return None;
     }
     let replaced = find_anywhere(calls, cx, candidate.request.server, &name)?;

@@ -6,7 +6,7 @@ use super::basic::{SDP_A, SDP_B, a_request, invite_text, sdp};
 use super::cache::{cache_settings, grant, resolve};
 use super::users::register;
 use super::world::*;
-use crate::registrar::UpstreamMode;
+use crate::registrar::{UpstreamMode, UserSettings};
 use crate::routing::CoreRegistrar;
 use crate::sip::{HeaderName, Message};
 
@@ -136,7 +136,9 @@ fn a_call_and_its_private_hold_name_their_key() {
 
 #[test]
 fn rfc3891_an_invite_to_our_contact_reaches_the_phone_of_the_call_that_it_replaces() {
-    let mut w = settings().begin();
+    let settings = settings();
+    let of_users = settings.registrar.as_ref().unwrap().settings.clone();
+    let mut w = settings.begin();
     let contact = registers(&mut w, Who::B);
     let invite = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &invite.replacen("sip:+4930123@10.0.0.9", &contact, 1));
@@ -147,6 +149,9 @@ fn rfc3891_an_invite_to_our_contact_reaches_the_phone_of_the_call_that_it_replac
     w.says(Who::A, &ack);
     w.expect(Who::B, "ACK");
 
+    // DND is for new calls.
+    let quiet = UserSettings { do_not_disturb: true, ..UserSettings::default() };
+    of_users.set("bob@example.com", Some(quiet)).unwrap();
     let tag = ok.to_tag().unwrap();
     let replaces = format!("Replaces: inside-call-1@10.0.0.1;to-tag={tag};from-tag=alicetag\n");
     let invite = invite_text(&mut w, &format!("{replaces}{}", sdp(SDP_A)))
