@@ -110,7 +110,12 @@ impl KeyChange {
 
     /// Reads `SetDoNotDisturb` or `SetForwarding`; `None` for any other body.
     pub fn read(body: &[u8]) -> Option<KeyChange> {
-        let document = xml::read(body)?;
+        // BroadSoft's documents declare ISO-8859-1.
+        let text: String = match std::str::from_utf8(body) {
+            Ok(text) => text.to_owned(),
+            Err(_) => body.iter().copied().map(char::from).collect(),
+        };
+        let document = xml::read(text.as_bytes())?;
         let root = document.root_element();
         match root.tag_name().name() {
             "SetDoNotDisturb" => {
@@ -289,6 +294,13 @@ mod tests {
              <forwardingType>{kind}</forwardingType>{rest}</SetForwarding>"
         );
         KeyChange::read(body.as_bytes()).map(|press| press.wish)
+    }
+
+    #[test]
+    fn a_key_may_be_in_iso_8859_1() {
+        let body = b"<?xml version='1.0' encoding='ISO-8859-1'?><SetDoNotDisturb>\
+            <device>B\xfcro</device><doNotDisturbOn>true</doNotDisturbOn></SetDoNotDisturb>";
+        assert_eq!(KeyChange::read(body).map(|it| it.wish), Some(Wish::DoNotDisturb(true)));
     }
 
     #[test]
