@@ -9,28 +9,31 @@ use crate::sip::UriRef;
 
 pub(crate) const MEDIA_TYPE: &str = "application/reginfo+xml";
 
-/// Whether a document leaves the phone none of its identities. One that cannot be read ends nothing.
-pub(crate) fn deregisters(body: &[u8], phone: &ImsPhone) -> bool {
-    let Some(document) = xml::read(body) else { return false };
+/// The identities that a document takes from the phone. One that cannot be read ends nothing.
+///
+/// No document adds an identity: the core may have passed it on from whomever the phone has subscribed to.
+pub(crate) fn ended_identities(body: &[u8], phone: &ImsPhone) -> Vec<Box<str>> {
+    let Some(document) = xml::read(body) else { return Vec::new() };
     let root = document.root_element();
-    let is_full = root.attribute("state") == Some("full");
-    let mut ended = Vec::new();
+    let (mut active, mut ended) = (Vec::new(), Vec::new());
     for registration in named(root, "registration") {
         let aor = registration.attribute("aor").and_then(|aor| UriRef::parse(aor).ok());
         let Some(identity) = aor.and_then(|aor| phone.identity(aor)) else { continue };
         let mut contacts = named(registration, "contact").filter(|it| is_held(*it, phone));
         // A core may list the former registration of the same contact too.
         if contacts.clone().any(|contact| !is_terminated(contact)) {
-            return false;
-        }
-        // Kamailio leaves the contact out once it has deleted it.
-        if contacts.next().is_some() || is_terminated(registration) {
+            active.push(identity);
+        } else if contacts.next().is_some() || is_terminated(registration) {
+            // Kamailio leaves the contact out once it has deleted it.
             ended.push(identity);
         }
     }
-    let mut all = phone.registration.identities.iter();
+    ended.retain(|identity| !active.contains(identity));
     // A partial document says nothing about the identities that it leaves out.
-    !ended.is_empty() && (is_full || all.all(|identity| ended.contains(&&**identity)))
+    let is_full = root.attribute("state") == Some("full");
+    let ends_all = is_full && active.is_empty() && !ended.is_empty();
+    let all = phone.registration.identities.iter();
+    all.filter(|identity| ends_all || ended.contains(&&***identity)).cloned().collect()
 }
 
 fn named<'a, 'i>(

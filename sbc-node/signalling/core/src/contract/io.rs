@@ -118,8 +118,8 @@ pub enum Input {
     Served { id: ResolveId, answer: Box<presence::PresenceReply> },
     /// A presence update about a user, for the shard that owns the address of record.
     PresenceUpdate { aor: Box<str>, update: Box<presence::PresenceUpdate> },
-    /// An IMS core has ended the registration of a device; for the shard that owns the address of record.
-    Deregistered { aor: Box<str>, device: u64 },
+    /// An IMS core has deregistered identities of a device; for the shard that owns the address of record.
+    Deregistered { aor: Box<str>, device: u64, identities: Box<[Box<str>]> },
     /// Another shard of this node asks which call a dialog belongs to.
     FindDialog { from: u32, id: ResolveId, name: Box<DialogName> },
     /// The answer to [`Input::FindDialog`]. If it names no call, the edge looks in the replicated

@@ -257,8 +257,8 @@ impl Core {
             Input::Serve { from, id, ask } => served::serve(&mut cx, (from, id), ask),
             Input::Served { id, answer } => served::answered(&mut cx, id, &answer),
             Input::PresenceUpdate { aor, update } => served::apply_update(&mut cx, &aor, *update),
-            Input::Deregistered { aor, device } => {
-                crate::b2bua::cache::deregistered(&mut cx, &aor, device);
+            Input::Deregistered { aor, device, identities } => {
+                crate::b2bua::cache::deregistered(&mut cx, &aor, device, &identities);
             }
             Input::FindDialog { from, id, name } => {
                 crate::b2bua::dialog_lookup::answer_find_dialog(

@@ -363,6 +363,31 @@ impl Registrar {
         }
     }
 
+    /// Takes identities from a device of an IMS core. Returns `false`, and changes nothing, if none would be left.
+    pub fn end_identities(
+        &mut self,
+        now: Instant,
+        aor: &str,
+        device: u64,
+        ended: &[Box<str>],
+    ) -> bool {
+        let mut bindings: Vec<Binding> = self.bindings.of(aor).iter().map(Binding::copy).collect();
+        let Some(b) = bindings.iter_mut().find(|b| b.device_key() == device) else { return false };
+        let Some(ims) = b.upstream.as_mut().and_then(|it| it.ims.as_mut()) else { return false };
+        Arc::make_mut(ims).identities.retain(|identity| !ended.contains(identity));
+        if ims.identities.is_empty() {
+            return false;
+        }
+        if b.own {
+            // The replicated copy is outdated.
+            b.stored_s = 0;
+        }
+        // A set of the same size always fits.
+        let _ = self.bindings.replace(now, aor, bindings);
+        self.note_ims_phones(now, aor);
+        true
+    }
+
     /// Removes the contacts of a REGISTER that the core refused; with `all` every contact of the
     /// user. Returns the flows of the removed contacts.
     pub fn drop_refused(

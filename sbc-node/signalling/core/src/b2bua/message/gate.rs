@@ -105,6 +105,7 @@ impl<'a> Gate<'a> {
         let lets = |trunk: &TrunkConfig| trunk.passes_body(kind);
         body::is_free(self.message, kind)
             || (lets(self.from) && lets(self.to))
+            || ims::is_instruction(kind, self.from, self.to)
             || id.is_some_and(|id| self.refers_to(id))
     }
 

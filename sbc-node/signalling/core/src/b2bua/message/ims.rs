@@ -72,6 +72,11 @@ pub(super) fn decides(header: &Header<'_>, from: &TrunkConfig, to: &TrunkConfig)
     }
 }
 
+/// Whether a body is an IMS core's instruction to its phone, such as to register again (TS 24.229 §7.6).
+pub(super) fn is_instruction(kind: &str, from: &TrunkConfig, to: &TrunkConfig) -> bool {
+    to.users && from.ims().is_some() && kind.eq_ignore_ascii_case("application/3gpp-ims+xml")
+}
+
 /// Whether a text has a word anywhere and in any case, however a parser would divide it.
 pub(crate) fn mentions(text: &str, word: &str) -> bool {
     text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))

@@ -128,9 +128,12 @@ pub(crate) fn withdraw(cx: &mut Cx<'_>, aor: &str, upstream: Upstream, left: usi
     begin(cx, Pending::new(origin, aor.into(), policy, trunk, call_id, cseq, 0));
 }
 
-/// Removes the binding of a device whose registration the core has ended by itself.
-pub(crate) fn deregistered(cx: &mut Cx<'_>, aor: &str, device: u64) {
+/// Takes from a device the identities that the core has ended by itself, and with the last its binding.
+pub(crate) fn deregistered(cx: &mut Cx<'_>, aor: &str, device: u64, identities: &[Box<str>]) {
     let Some(registrar) = &mut cx.users.registrar else { return };
+    if registrar.end_identities(cx.now, aor, device, identities) {
+        return;
+    }
     let contacts = vec![PhoneContact { contact: "".into(), key: device, seconds: 0 }];
     let ended = CheckedRegister { aor: aor.into(), contacts, all: false };
     for flow in registrar.drop_refused(cx.now, &ended, false) {

@@ -37,13 +37,17 @@ pub(super) fn notified(
         conn: None,
     });
     let phones = cx.env.config.registrar.as_ref()?.flows.ims_phones(&flow, cx.now);
-    for phone in phones.iter().filter(|phone| reginfo::deregisters(notify.body(), phone)) {
+    for phone in &phones {
+        let identities = reginfo::ended_identities(notify.body(), phone).into_boxed_slice();
+        if identities.is_empty() {
+            continue;
+        }
         let owner = users::owner(cx, &phone.aor);
         if owner == cx.env.node.shard() {
-            cache::deregistered(cx, &phone.aor, phone.device);
+            cache::deregistered(cx, &phone.aor, phone.device, &identities);
         } else {
             let aor = (*phone.aor).into();
-            cx.send_to_shard(owner, Input::Deregistered { aor, device: phone.device });
+            cx.send_to_shard(owner, Input::Deregistered { aor, device: phone.device, identities });
         }
     }
     let hints = cx.env.txn.ids_ref().hints();

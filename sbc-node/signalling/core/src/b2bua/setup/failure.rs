@@ -161,6 +161,8 @@ pub(super) fn keep_best(best: &mut Option<Failure>, new: Failure) {
 pub(crate) fn relayed_status(status: u16, from: &TrunkConfig, to: &TrunkConfig) -> u16 {
     match status {
         401 | 407 if gate::challenges_pass(from, to) => status,
+        // The phone is to repeat its call as an emergency call (3GPP TS 24.229 §5.1.6.8.1).
+        380 if to.users && from.ims().is_some() => status,
         300..=399 if from.redirects == Redirects::Pass => status,
         other => mapped(other),
     }

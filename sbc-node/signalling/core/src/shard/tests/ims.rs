@@ -515,3 +515,51 @@ fn a_flow_keeps_its_identities_until_its_last_contact_has_missed_its_keepalives(
     w.forget(Who::B);
     assert!(!is_let_in(&mut w, Who::B, DEFAULT));
 }
+
+/// The identities that the core gets in a MESSAGE of the phone.
+fn asserted(w: &mut World, preferred: &str) -> String {
+    let more = format!("P-Preferred-Identity: {preferred}\n");
+    sends(w, Who::B, ("MESSAGE", "tel:+4940"), "<sip:bob@example.com>", &more);
+    values(&w.expect(Who::A, "MESSAGE"), HeaderName::PAssertedIdentity).join(", ")
+}
+
+#[test]
+fn ts24229_5_2_4_no_node_asserts_an_identity_that_a_notify_has_ended_or_added() {
+    for kind in ["full", "partial"] {
+        let (mut one, held) = registered();
+        let listed = |aor, state| registration(aor, state, &[(&held, state)]);
+        let document = [
+            listed("sip:+4930111@example.com", "terminated"),
+            listed("tel:+4930111", "active"),
+            listed("tel:+4930999", "active"),
+        ];
+        is_notified(&mut one, kind, &document.concat());
+        let mut two = settings().begin();
+        two.input(Input::Bindings(Box::new(state(&one))));
+        for w in [&mut one, &mut two] {
+            assert_eq!(asserted(w, DEFAULT), "<tel:+4930111>");
+            assert_eq!(asserted(w, "<tel:+4930999>"), "<tel:+4930111>");
+            assert_eq!(asserted(w, "<sip:work@b.example>"), "<sip:work@b.example>");
+            assert!(!is_let_in(w, Who::B, DEFAULT));
+        }
+        registers(&mut one, Who::B, 2);
+        assert_eq!(asserted(&mut one, DEFAULT), DEFAULT);
+    }
+}
+
+#[test]
+fn ts24229_7_6_a_phone_gets_the_instruction_in_a_refusal_of_its_core() {
+    const BODY: &str = "<ims-3gpp version='1'><alternative-service/></ims-3gpp>";
+    for (status, kind, crosses) in
+        [(504, "3gpp-ims+xml", true), (380, "3gpp-ims+xml", true), (504, "isup", false)]
+    {
+        let (mut w, _) = registered();
+        sends(&mut w, Who::B, ("INVITE", "tel:+4940"), DEFAULT, "");
+        let invite = w.expect(Who::A, "INVITE");
+        let rest = format!("Content-Type: application/{kind}\n\n{BODY}");
+        w.answer(Who::A, &invite, status, "core", &rest);
+        let refusal = w.all(Who::B).pop().unwrap();
+        assert_eq!(refusal.status(), Some(status));
+        assert_eq!(refusal.body() == BODY.as_bytes(), crosses, "{}", text(&refusal));
+    }
+}
