@@ -12,7 +12,7 @@ use crate::routing::{HeaderPolicy, is_listed};
 use crate::sip::value::FromValue;
 use crate::sip::{
     Builder, Header, HeaderName, List, Message, NameAddr, Repeat, Scheme, StartLine, UriRef,
-    escape_user, is_token, percent_decode, quote,
+    bare_user, escape_user, is_token, percent_decode, quote,
 };
 
 /// The headers and the body of a message, changed step by step.
@@ -211,8 +211,8 @@ impl Draft {
         })
     }
 
-    /// Changes the number in an address. Its parameters stay, except `phone-context`, which belongs
-    /// to the old number (RFC 3966 §5.1.5).
+    /// Changes the number in an address. Its parameters stay, but `phone-context` only if the digits do:
+    /// it belongs to the old number (RFC 3966 §5.1.5).
     ///
     /// # Errors
     /// The address may not be changed any more, or is missing.
@@ -220,8 +220,9 @@ impl Draft {
         let with_number = |text: &str| {
             let uri = UriRef::parse(text).ok()?;
             let mut user = written_user(number);
+            let is_same = uri.user().is_some_and(|old| bare_user(old, uri.is_phone()) == number);
             for (name, value) in uri.number_params().iter() {
-                if !name.eq_ignore_ascii_case("phone-context") {
+                if is_same || !name.eq_ignore_ascii_case("phone-context") {
                     user.push(';');
                     user.push_str(name);
                     user.extend(value.iter().flat_map(|value| ["=", value]));
