@@ -273,7 +273,8 @@ pub(super) struct FraudProfile {
 ///
 /// Load is the worst of queue delay, CPU, and a cluster's delay of commits. Above the low values,
 /// new calls are refused in proportion to the load, and REGISTERs only in the upper half.
-/// New SUBSCRIBEs and PUBLISHes are refused first, and all from a quarter of the range. Requests
+/// New SUBSCRIBEs and PUBLISHes are refused first, and all from a quarter of the range; the
+/// seizure of a shared line counts as a REGISTER. Requests
 /// inside dialogs and emergency calls are never refused.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]

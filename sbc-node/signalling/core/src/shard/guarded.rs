@@ -14,6 +14,7 @@ use super::received::answer_alone;
 use crate::b2bua::{Cx, Env, Refuse};
 use crate::guard::{Fingerprint, Guard, Reason, RequestFacts, Verdict, Work};
 use crate::net::Flow;
+use crate::presence::Package;
 use crate::routing::{RejectCause, is_emergency};
 use crate::sip::{HeaderName, Message, Method, NameAddr};
 use crate::transaction::RequestKey;
@@ -129,6 +130,10 @@ fn refusal(status: u16, retry_after_s: Option<u32>, cause: RejectCause) -> Refus
 fn work(cx: &Cx<'_>, trunk: bool, message: &Message) -> Work {
     match message.method() {
         Some(Method::Invite) => {}
+        // A phone needs its seizure for a dial tone, also to call an emergency number.
+        Some(Method::Subscribe) if Package::of(message) == Some(Package::LineSeize) => {
+            return Work::Register;
+        }
         Some(Method::Subscribe | Method::Publish) => return Work::Watch,
         Some(_) | None => return Work::Register,
     }

@@ -373,6 +373,21 @@ fn overload_sheds_new_calls_says_when_to_come_back_and_keeps_dialogs() {
 }
 
 #[test]
+fn slight_overload_sheds_new_subscriptions_but_not_the_seizure_of_a_line() {
+    let overload = Arc::new(Overload::new(OverloadConfig::default()));
+    for _ in 0..400 {
+        overload.observe(Duration::from_millis(90), 0.0);
+    }
+    let mut settings = super::presence::office(Default::default());
+    settings.overload = Some(overload);
+    let mut w = settings.begin();
+    for (event, is_shed) in [("dialog", true), ("line-seize", false)] {
+        super::presence::says(&mut w, Who::B, "SUBSCRIBE", "bob", &format!("Event: {event}\n"));
+        assert_eq!(w.got(Who::B).status() == Some(503), is_shed, "{event}");
+    }
+}
+
+#[test]
 fn a_registered_phone_has_an_allowance_and_a_stranger_at_its_address_has_none() {
     let mut settings = super::users::settings(false);
     let pike = PikeConfig { density: 20, ..PikeConfig::default() };
