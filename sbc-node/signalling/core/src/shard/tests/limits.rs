@@ -381,9 +381,13 @@ fn slight_overload_sheds_new_subscriptions_but_not_the_seizure_of_a_line() {
     let mut settings = super::presence::office(Default::default());
     settings.overload = Some(overload);
     let mut w = settings.begin();
-    for (event, is_shed) in [("dialog", true), ("line-seize", false)] {
+    // Bob has no shared line, so a seizure that is admitted gets 489.
+    for (event, status) in [("dialog", 503), ("line-seize", 489)] {
         super::presence::says(&mut w, Who::B, "SUBSCRIBE", "bob", &format!("Event: {event}\n"));
-        assert_eq!(w.got(Who::B).status() == Some(503), is_shed, "{event}");
+        while let Some((_, input)) = w.shards.pop() {
+            w.input(input);
+        }
+        assert_eq!(w.got(Who::B).status(), Some(status), "{event}");
     }
 }
 
