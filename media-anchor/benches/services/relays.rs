@@ -1,10 +1,9 @@
 //! The relays under test, in the middle namespace: ours in this process, and rtpengine.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface};
 use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::{
     EventSink, Handle, InterfaceId, Latch, MediaAnchor, Processing, Remote, SessionId, Side,
@@ -14,10 +13,8 @@ use media_types::{AudioCodec, AudioFormat, RecordingFile, Transcoding};
 
 use crate::netns::Net;
 use crate::rtpengine::Rtpengine;
+use crate::sides::{self, SIDES};
 use crate::{Service, clock};
-
-const SIDES: [IpAddr; 2] =
-    [IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), IpAddr::V4(Ipv4Addr::new(10, 2, 0, 1))];
 
 pub(crate) trait Relay: Send {
     /// Sets up a call between two endpoints. Returns the relay's address for each of them.
@@ -39,16 +36,8 @@ struct Ours {
 
 /// `None` if the service needs eBPF, and that does not work here.
 pub(crate) fn ours(net: &Net, service: Service) -> Option<Box<dyn Relay>> {
-    let interface = |(id, ip)| MediaInterface {
-        id: InterfaceId(id),
-        group: 0,
-        v4: Some(MediaAddr { local: ip, advertise: ip }),
-        v6: None,
-        ports: 10_000..=29_999,
-        dscp: Dscp::default(),
-    };
     let recordings = tempfile::tempdir().expect("a directory");
-    let mut config = Config::new((0..).zip(SIDES).map(interface).collect());
+    let mut config = sides::config();
     config.recordings = Some(recordings.path().into());
     let anchor = net.sbc.run(|| {
         let offload = match service {

@@ -29,6 +29,8 @@ mod netns;
 mod relays;
 #[path = "../support/rtpengine.rs"]
 mod rtpengine;
+#[path = "../support/sides.rs"]
+mod sides;
 
 use std::time::Duration;
 

@@ -1,11 +1,10 @@
 //! The relays under test, in the middle namespace.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface};
 use media_anchor::kernel::{KernelConfig, open};
 use media_anchor::{
     EventSink, Handle, InterfaceId, Latch, MediaAnchor, Protection, Remote, SessionId, Side,
@@ -17,9 +16,7 @@ use media_types::Keys;
 use crate::clock;
 use crate::netns::Net;
 use crate::rtpengine::Rtpengine;
-
-const SIDES: [IpAddr; 2] =
-    [IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), IpAddr::V4(Ipv4Addr::new(10, 2, 0, 1))];
+use crate::sides::{self, SIDES};
 
 /// The fate of a packet in the middle namespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,15 +84,7 @@ impl Relay {
 }
 
 fn ours(way: RelayKind, suite: Suite, threads: usize) -> Relay {
-    let interface = |(id, ip)| MediaInterface {
-        id: InterfaceId(id),
-        group: 0,
-        v4: Some(MediaAddr { local: ip, advertise: ip }),
-        v6: None,
-        ports: 10_000..=29_999,
-        dscp: Dscp::default(),
-    };
-    let mut config = Config::new((0..).zip(SIDES).map(interface).collect());
+    let mut config = sides::config();
     config.relay_threads = threads;
     let offload =
         if way == RelayKind::Ours { open(&KernelConfig::default()).offload } else { None };
