@@ -7,8 +7,6 @@ use crate::presence::xml;
 use crate::registrar::ImsPhone;
 use crate::sip::UriRef;
 
-pub(crate) const MEDIA_TYPE: &str = "application/reginfo+xml";
-
 /// The identities that a document takes from the phone. One that cannot be read ends nothing.
 ///
 /// No document adds an identity: the core may have passed it on from whomever the phone has subscribed to.

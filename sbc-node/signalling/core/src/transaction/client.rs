@@ -296,9 +296,9 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// Sends a keepalive by the connection of a request, so that a peer that has lost the connection resets
-    /// it. The request then fails, also after a provisional response. Returns `false` if the connection is
-    /// known to have ended.
+    /// Sends a keepalive by the connection of a request. If the peer has lost that connection, it resets it,
+    /// and the request fails even after a provisional response. Returns `false`, and sends nothing, if the
+    /// request has no open connection.
     pub fn probe_connection(&mut self, id: ClientId) -> bool {
         let index = self.clients.check(id.index, id.generation);
         let Some((_, client)) = index.and_then(|index| self.clients.get(index)) else {
@@ -465,7 +465,7 @@ impl<O: Copy> TransactionLayer<O> {
     /// Handles a closed connection. Requests sent on it fail at once if they have no response yet.
     /// The others go on, because the peer opens a new connection for its response (RFC 3261
     /// §18.2.2). Only a WebSocket client cannot do that (RFC 7118 §5), so its requests fail too.
-    /// So do those whose connection was probed: their final response may be lost already.
+    /// A request also fails if its connection ends after a probe: its final response may be lost already.
     pub fn handle_conn_closed(&mut self, now: Instant, flow: &Flow) {
         let range = (flow.remote, 0)..=(flow.remote, u32::MAX);
         let on_it: Vec<u32> = self.by_stream.range(range).map(|&(_, index)| index).collect();

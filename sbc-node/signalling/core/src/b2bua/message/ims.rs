@@ -210,7 +210,7 @@ pub(crate) fn message_id(
     core_trunk(from, to)?;
     let theirs = request.call_id().ok()?;
     let is_message = request.method() == Some(&Method::Message);
-    // No Call-ID has a blank, so `write_reply` reveals none that was veiled for BLF.
+    // The blank marks this use. `write_reply` demands it, so it reveals no Call-ID that was veiled for BLF.
     (is_message && theirs.len() <= VEILED_BYTES_MAX)
         .then(|| hints.veil(&format!(" {theirs}")).into())
 }

@@ -9,6 +9,7 @@ use crate::b2bua::message::body::Body;
 use crate::b2bua::setup::users;
 use crate::contract::Input;
 use crate::net::{Flow, Host};
+use crate::presence::Package;
 use crate::reginfo;
 use crate::routing::TrunkConfig;
 use crate::sip::{HeaderName, Message};
@@ -23,7 +24,7 @@ pub(super) fn notified(
 ) -> Body {
     from.ims()?;
     let kind = notify.header(HeaderName::ContentType)?;
-    let is_reginfo = kind.split(';').next()?.trim().eq_ignore_ascii_case(reginfo::MEDIA_TYPE);
+    let is_reginfo = kind.split(';').next()?.trim().eq_ignore_ascii_case(Package::Reg.media_type());
     if !is_reginfo || !to.trunk.config.users {
         return None;
     }

@@ -107,7 +107,7 @@ impl Dialer<'_> {
             called.trunk = trunk;
         }
         let called = called.clone();
-        // Nor do they apply if the user is in the call that this one replaces.
+        // The settings are for new calls, not for one that replaces a call of this user.
         if self.setup.replaced.as_ref().is_some_and(|it| it.users.contains(&called.user)) {
             if let Some(trying) = self.setup.trying_mut() {
                 trying.users.clear();
