@@ -124,12 +124,13 @@ impl Tables {
 /// Ends the doubt about an outage, if the members have confirmed the claim or no longer can.
 fn settle(outage: &mut pb::Outage, clocks: &pb::WallClocks, now_ms: u64) {
     let Some(pb::OutageDoubt { agreed_ms, claimed_ms }) = outage.doubt else { return };
-    let is_claimed = clocks.nodes.iter().any(|clock| is_same(clock.offset_ms, claimed_ms));
-    if is_same(clocks.agreed_ms, claimed_ms) {
+    let claims = clocks.nodes.iter().filter(|clock| is_same(clock.offset_ms, claimed_ms)).count();
+    // The median alone confirms nothing: of three clocks that all differ, it is the opinion of one.
+    if is_same(clocks.agreed_ms, claimed_ms) && claims > clocks.nodes.len() / 2 {
         outage.missed_ms = clocks.agreed_ms.abs_diff(agreed_ms);
         outage.corrected_at_ms = now_ms;
         outage.doubt = None;
-    } else if clocks.is_complete || !is_claimed {
+    } else if clocks.is_complete || claims == 0 {
         outage.doubt = None;
     }
 }
@@ -192,6 +193,8 @@ mod tests {
         assert_eq!(corrections(&[]), [0; 0]);
         assert_eq!(corrections(&[confirmed, confirmed]), [2 * HOUR_MS]);
         assert_eq!(corrections(&[([0; 3], 0), confirmed]), [0; 0], "a step after its withdrawal");
+        let all_differ = ([AHEAD_MS, 0, 9 * AHEAD_MS], AHEAD_MS);
+        assert_eq!(corrections(&[all_differ]), [0; 0], "the claim is only the median");
     }
 
     #[test]
