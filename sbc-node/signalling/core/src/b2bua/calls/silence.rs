@@ -21,8 +21,9 @@ use crate::sip::{Message, Method};
 
 /// The first pause between two looks at the relay's counters. It doubles until [`MEDIA_WITHIN`].
 const CHECK_AFTER: Duration = Duration::from_millis(250);
-/// The time for which a side may be silent before it gets a refresh, if the other one is not.
-const MEDIA_WITHIN: Duration = Duration::from_secs(4);
+/// The time for which a side may be silent before it gets a refresh, if the other one is not. It exceeds T2:
+/// a peer that has hung up in the outage repeats its BYE that often (RFC 3261 §17.1.2.2), and would refuse the refresh.
+const MEDIA_WITHIN: Duration = Duration::from_secs(5);
 /// People hang up within this time when a call has no audio. A later BYE comes from a peer's own timer.
 const PATIENCE_MS: u64 = 300_000;
 /// A shorter time without a majority is an ordinary election.
@@ -160,7 +161,8 @@ impl Call {
         let Some(silence) = &mut self.silence else { return };
         let lasted = cx.now.saturating_duration_since(silence.began);
         if silence.check_at.is_some_and(|at| at <= cx.now) {
-            silence.check_at = (lasted < MEDIA_WITHIN).then(|| cx.now + lasted);
+            let next = silence.began + MEDIA_WITHIN.min(lasted * 2);
+            silence.check_at = (lasted < MEDIA_WITHIN).then_some(next);
         }
         let is_one_sided = silence.sides.contains(&Liveness::Alive) && lasted >= MEDIA_WITHIN;
         let times_out = cx.env.config.calls.media_timeout.is_some()

@@ -135,13 +135,27 @@ fn a_side_that_stays_silent_while_the_other_sends_is_asked() {
     for (status, is_silent) in [(200, false), (481, true)] {
         let (mut w, _) = after_outage(AdoptMode::Address);
         send_media(&mut w, &[Side::A]);
-        w.ms(4_100);
+        w.ms(5_100);
         let refresh = w.expect(Who::B, "INVITE");
         let body = if is_silent { String::new() } else { sdp(SDP_B) };
         w.answer(Who::B, &refresh, status, "", &body);
         w.input(Input::Command(Command::HangupAll));
         assert_eq!(billed(&w).1, is_silent);
     }
+}
+
+#[test]
+fn rfc3261_17_1_2_2_a_silent_side_is_asked_only_after_it_could_have_repeated_a_bye() {
+    let (first, _) = call_with(settings(1));
+    // At floating addresses, the takeover itself sends no request.
+    let mut w = settings(2).begin();
+    w.ms(30_000);
+    w.input(Input::Adopt { record: Box::new(interrupted(&first)), mode: AdoptMode::Address });
+    send_media(&mut w, &[Side::A]);
+    w.ms(4_500);
+    w.nothing(Who::B);
+    w.ms(600);
+    w.expect(Who::B, "INVITE");
 }
 
 #[test]
