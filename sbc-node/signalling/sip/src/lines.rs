@@ -262,8 +262,11 @@ pub(crate) fn any(text: &[u8], is: impl Fn(u8) -> bool) -> bool {
         let (chunks, _) = text.as_chunks::<CHUNK>();
         return of(last, &is) || chunks.iter().any(|chunk| of(chunk, &is));
     }
-    match (text.first_chunk::<8>(), text.last_chunk::<8>()) {
-        (Some(first), Some(last)) => of(first, &is) | of(last, &is),
+    if let (Some(first), Some(last)) = (text.first_chunk::<8>(), text.last_chunk::<8>()) {
+        return of(first, &is) | of(last, &is);
+    }
+    match (text.first_chunk::<4>(), text.last_chunk::<4>()) {
+        (Some(&[a, b, c, d]), Some(&[e, f, g, h])) => of(&[a, b, c, d, e, f, g, h], &is),
         _ => text.iter().any(|b| is(*b)),
     }
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::lines::position;
 use crate::sip::{is_token_byte, percent_decode};
 
 /// Proofs of a password (RFC 7616 §3.4, §3.5). They allow guessing the password offline.
@@ -53,14 +54,18 @@ pub fn message(message: &Bytes) -> Bytes {
 pub fn uri(uri: &str) -> Cow<'_, str> {
     let mut secrets = secret_params(uri.as_bytes());
     // A password has a colon of its own before the host, besides that of the scheme.
-    let before_host = uri.get(..memchr::memrchr(b'@', uri.as_bytes()).unwrap_or(0)).unwrap_or(uri);
-    if memchr::memchr_iter(b':', before_host.as_bytes()).nth(1).is_some() {
+    if after(uri.as_bytes(), b':').and_then(|rest| after(after(rest, b':')?, b'@')).is_some() {
         secrets.extend(uri_passwords(uri.as_bytes()));
     }
     if secrets.is_empty() {
         return Cow::Borrowed(uri);
     }
     Cow::Owned(String::from_utf8_lossy(&overwritten(uri.as_bytes(), secrets)).into_owned())
+}
+
+/// The text after the first `mark`.
+fn after(text: &[u8], mark: u8) -> Option<&[u8]> {
+    text.get(position(text, mark)? + 1..)
 }
 
 /// Whether the name of a header says that its value is a credential.

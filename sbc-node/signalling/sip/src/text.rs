@@ -58,13 +58,12 @@ impl Dotted {
 /// Parses an address like the standard library does, IPv6 without brackets.
 #[inline]
 pub(crate) fn parse_ip(text: &str) -> Option<IpAddr> {
-    parse_ipv4(text).map(IpAddr::V4).or_else(|| text.parse().ok())
+    parse_ipv4(text.as_bytes()).map(IpAddr::V4).or_else(|| text.parse().ok())
 }
 
 /// A fast path for IPv4 addresses; `None` for anything else.
 #[inline]
-pub(crate) fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
-    let bytes = text.as_bytes();
+pub(crate) fn parse_ipv4(bytes: &[u8]) -> Option<Ipv4Addr> {
     let digit = |at: usize| {
         let value = bytes.get(at)?.wrapping_sub(b'0');
         (value < 10).then_some(u32::from(value))

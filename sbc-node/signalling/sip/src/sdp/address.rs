@@ -39,9 +39,14 @@ pub enum Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
+    /// A fast path for one IPv4 address; `None` for anything else.
+    fn usual(value: &[u8]) -> Option<Self> {
+        Some(Connection::Ip(parse_ipv4(value.strip_prefix(b"IN IP4 ")?)?.into()))
+    }
+
     pub(super) fn parse(value: &'a str) -> Option<Self> {
-        if let Some(ip) = value.strip_prefix("IN IP4 ").and_then(parse_ipv4) {
-            return Some(Connection::Ip(ip.into()));
+        if let Some(usual) = Connection::usual(value.as_bytes()) {
+            return Some(usual);
         }
         let mut fields = fields(value);
         let net = fields.next()?;
@@ -128,7 +133,10 @@ pub fn first_address(sdp: &[u8]) -> Option<IpAddr> {
             [b'm', b'=', ..] => streams = 1,
             [b'c', b'=', rest @ ..] if connections[streams].is_none() => {
                 let value = rest.get(..position(rest, b'\n').unwrap_or(rest.len()))?;
-                connections[streams] = Connection::parse(str::from_utf8(value).ok()?.trim_end());
+                connections[streams] = match Connection::usual(value.trim_ascii_end()) {
+                    None => Connection::parse(str::from_utf8(value).ok()?.trim_end()),
+                    usual => usual,
+                };
             }
             _ => {}
         }

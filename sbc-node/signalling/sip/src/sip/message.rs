@@ -34,6 +34,8 @@ pub(super) struct Inner {
     from: Result<Address, HeaderError>,
     to: Result<Address, HeaderError>,
     via: Result<ViaSpans, HeaderError>,
+    /// The number and the method.
+    cseq: Result<(u32, Span), HeaderError>,
 }
 
 /// A piece of the head.
@@ -112,6 +114,14 @@ impl<'a> Head<'a> {
         })
     }
 
+    #[inline]
+    fn cseq(self, index: &Index) -> Result<(u32, Span), HeaderError> {
+        let line = index.only(HeaderName::CSeq)?;
+        let cseq = CSeq::from_value(self.slice(line.value, line.end))
+            .map_err(|e| HeaderError::Bad(HeaderName::CSeq, e))?;
+        Ok((cseq.number, self.span(cseq.method)))
+    }
+
     fn address(self, index: &Index, name: HeaderName) -> Result<Address, HeaderError> {
         let line = index.only(name)?;
         let value = NameAddr::from_value(self.slice(line.value, line.end))
@@ -140,6 +150,7 @@ impl Message {
         let via = head.hop(&index);
         let from = head.address(&index, HeaderName::From);
         let to = head.address(&index, HeaderName::To);
+        let cseq = head.cseq(&index);
         let unrepaired = None;
         Message(Arc::new(Inner {
             data,
@@ -151,6 +162,7 @@ impl Message {
             from,
             to,
             via,
+            cseq,
         }))
     }
 }
@@ -260,11 +272,13 @@ impl Message {
     }
 
     /// The Request-URI, parsed.
+    #[inline]
     pub fn request_uri(&self) -> Result<UriRef<'_>, ValueError> {
         UriRef::parse(self.request_uri_str())
     }
 
     /// Whether it is a request for a `sips:` URI (RFC 5630).
+    #[inline]
     pub fn wants_tls(&self) -> bool {
         is_sips(self.request_uri_str())
     }
@@ -278,6 +292,7 @@ impl Message {
     }
 
     /// All header lines in order.
+    #[inline]
     pub fn headers(&self) -> impl Iterator<Item = Header<'_>> + Clone {
         self.0.index.lines().iter().map(|line| self.view(line))
     }
@@ -288,6 +303,7 @@ impl Message {
     }
 
     /// All lines of one header in order.
+    #[inline]
     pub fn headers_named(&self, name: HeaderName) -> impl Iterator<Item = Header<'_>> + Clone {
         self.0.index.named(name).map(|line| self.view(line))
     }
@@ -316,6 +332,7 @@ impl Message {
     }
 
     /// Values of all lines of that name, unsplit.
+    #[inline]
     pub fn lines(&self, name: HeaderName) -> impl Iterator<Item = &str> + Clone {
         self.0.index.named(name).map(|l| self.slice(l.value, l.end))
     }
@@ -336,12 +353,22 @@ impl Message {
     }
 
     /// Each value of that name: list headers are split at commas, the others are one per line.
+    #[inline]
     pub fn values(&self, name: HeaderName) -> impl Iterator<Item = &str> + Clone {
         let split = name.repeat() == Repeat::List;
-        self.lines(name).flat_map(move |line| {
-            let (list, whole) =
-                if split { (List::new(line), None) } else { (List::end(), Some(line)) };
-            whole.into_iter().chain(list)
+        let mut lines = self.lines(name);
+        let mut list = List::end();
+        std::iter::from_fn(move || {
+            loop {
+                if let Some(value) = list.next() {
+                    return Some(value);
+                }
+                let line = lines.next()?;
+                if !split {
+                    return Some(line);
+                }
+                list = List::new(line);
+            }
         })
     }
 
@@ -379,15 +406,13 @@ impl Message {
         })
     }
 
+    #[inline]
     fn only(&self, name: HeaderName) -> Result<&str, HeaderError> {
         self.0.index.only(name).map(|l| self.slice(l.value, l.end))
     }
 
-    fn only_as<'a, T: FromValue<'a>>(&'a self, name: HeaderName) -> Result<T, HeaderError> {
-        T::from_value(self.only(name)?).map_err(|e| HeaderError::Bad(name, e))
-    }
-
     /// The topmost Via.
+    #[inline]
     pub fn via(&self) -> Result<Via<'_>, HeaderError> {
         let ViaSpans { transport, host, params, port, .. } = self.0.via?;
         let transport = self.text(transport);
@@ -399,28 +424,33 @@ impl Message {
     pub fn has_further_via(&self) -> bool {
         let line = self.header(HeaderName::Via).unwrap_or("");
         self.is_repeated(HeaderName::Via)
-            || (memchr::memchr(b',', line.as_bytes()).is_some() && List::new(line).nth(1).is_some())
+            || (position(line.as_bytes(), b',').is_some() && List::new(line).nth(1).is_some())
     }
 
     /// The branch of the topmost Via; empty where there is none.
+    #[inline]
     pub fn branch(&self) -> &str {
         self.0.via.as_ref().map_or("", |hop| self.text(hop.branch))
     }
 
+    #[inline]
     pub fn from(&self) -> Result<NameAddr<'_>, HeaderError> {
         self.0.from.as_ref().map(|from| self.name_addr(from)).map_err(|e| *e)
     }
 
+    #[inline]
     pub fn to(&self) -> Result<NameAddr<'_>, HeaderError> {
         self.0.to.as_ref().map(|to| self.name_addr(to)).map_err(|e| *e)
     }
 
     /// From tag; empty where there is none (RFC 2543 peers).
+    #[inline]
     pub fn from_tag(&self) -> &str {
         self.0.from.as_ref().map_or("", |from| self.text(from.tag))
     }
 
     /// To tag, `None` before a dialog exists.
+    #[inline]
     pub fn to_tag(&self) -> Option<&str> {
         let to = self.0.to.as_ref().ok()?;
         Some(self.text(to.tag)).filter(|tag| !tag.is_empty())
@@ -445,8 +475,9 @@ impl Message {
         Ok(value)
     }
 
+    #[inline]
     pub fn cseq(&self) -> Result<CSeq<'_>, HeaderError> {
-        self.only_as(HeaderName::CSeq)
+        self.0.cseq.map(|(number, method)| CSeq { number, method: self.text(method) })
     }
 
     /// Max-Forwards, where present (RFC 3261 §20.22: 0–255).
@@ -481,6 +512,7 @@ impl Message {
     }
 
     /// A header that is one decimal number (Expires, Min-Expires, RSeq, …).
+    #[inline]
     pub fn number(&self, name: HeaderName) -> Result<Option<u32>, HeaderError> {
         match self.header(name) {
             None => Ok(None),
@@ -503,6 +535,7 @@ impl Message {
     }
 
     /// The body up to Content-Length; bytes after it in a datagram are ignored (RFC 3261 §18.3).
+    #[inline]
     pub fn body(&self) -> &[u8] {
         self.0.data.get(self.0.head_end..self.0.body_end).unwrap_or_default()
     }

@@ -17,7 +17,14 @@ macro_rules! methods {
             /// The method of a token. The caller has checked that it is one.
             #[inline]
             pub fn new(token: &str) -> Method {
-                match token { $($name => Method::$id,)* _ => Method::Other(token.into()) }
+                Method::known(token.as_bytes()).unwrap_or_else(|| Method::Other(token.into()))
+            }
+
+            /// `None` for an extension method, and for bytes that are not a method.
+            #[inline]
+            pub(super) fn known(token: &[u8]) -> Option<Method> {
+                $(if token == $name.as_bytes() { return Some(Method::$id); })*
+                None
             }
 
             /// The name as written in messages.

@@ -229,6 +229,14 @@ impl HeaderName {
         Self::find(lines::words(name), name.len(), rest).map_or(HeaderName::Other, |known| known.id)
     }
 
+    /// [`HeaderName::from_bytes`] for the first `len` bytes of a chunk. `None` for an unknown name, and for
+    /// one that fills the chunk.
+    #[inline]
+    pub(super) fn at_start_of(chunk: &[u8; 16], len: u32) -> Option<HeaderName> {
+        let name = u128::from_le_bytes(*chunk) & (1u128.checked_shl(8 * len)? - 1);
+        Self::find(lines::words(&name.to_le_bytes()), len as usize, &[]).map(|known| known.id)
+    }
+
     /// Finds a name by its first 16 bytes, its length, and the bytes after the first 16.
     #[inline]
     fn find(words: [u64; 2], len: usize, rest: &[u8]) -> Option<&'static Spelling> {

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::scan::{Params, hex, is_user_byte, is_usual_user, percent_decode};
 use super::uri::{Scheme, UriRef};
-use crate::lines::any;
+use crate::lines::{any, position};
 
 /// Parameters of a number that name trunk groups (RFC 4904). They mean nothing on the other leg.
 const LOCAL: [&str; 2] = ["tgrp", "trunk-context"];
@@ -31,18 +31,17 @@ impl<'a> UriRef<'a> {
     }
 
     /// The whole URI where it is a service URN (`urn:service:sos.fire`).
+    #[inline]
     pub fn service(&self) -> Option<&'a str> {
         let text = self.as_str();
-        text.get(..SERVICE.len())
-            .is_some_and(|head| head.eq_ignore_ascii_case(SERVICE))
-            .then_some(text)
+        (!self.is_sip() && text.get(..SERVICE.len())?.eq_ignore_ascii_case(SERVICE)).then_some(text)
     }
 
     /// The parameters of the number, each with its semicolon. Empty if the user part is a name.
     pub fn number_params(&self) -> Params<'a> {
         match (self.scheme(), self.user()) {
             (Scheme::Tel, _) => self.params(),
-            (_, Some(user)) => match user.find(';') {
+            (_, Some(user)) => match position(user.as_bytes(), b';') {
                 Some(at) if is_number(user.get(..at).unwrap_or("")) => {
                     Params(user.get(at..).unwrap_or(""))
                 }
@@ -105,7 +104,9 @@ impl<'a> UriRef<'a> {
 /// also loses its parameters, and a telephone number (`phone` is set, or it begins with `+`) the
 /// separators `-.()` and blanks.
 pub fn bare_user(user: &str, phone: bool) -> Cow<'_, str> {
-    let odd = |b| matches!(b, b';' | b'%' | b'-' | b'.' | b'(' | b')' | b':');
+    // Free of branches, so that the compiler can check many bytes at once.
+    let is_in = |b: u8, first: u8, last: u8| b.wrapping_sub(first) <= last - first;
+    let odd = |b| (b == b'%') | is_in(b, b'(', b')') | is_in(b, b'-', b'.') | is_in(b, b':', b';');
     if !any(user.as_bytes(), odd) {
         return Cow::Borrowed(user);
     }

@@ -3,14 +3,13 @@
 //! `validate.rs` checks the values.
 
 use bytes::{Bytes, BytesMut};
-use memchr::memchr;
 
 use super::index::{Index, Line};
 use super::message::{Message, Start};
 use super::method::Method;
 use super::name::HeaderName;
-use super::scan::{is_token, is_token_byte, number, number_in};
-use crate::lines::{self, LineSpan, Lines};
+use super::scan::{is_token, is_token_byte, number_in};
+use crate::lines::{LineSpan, Lines, any, equal, position, position2};
 
 /// Bounds on what is parsed at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,33 +130,39 @@ pub(super) fn at(offset: usize) -> u32 {
 /// Parses a message line by line. After an error, `data` is unchanged.
 fn index(data: &mut Bytes, limits: &Limits, mode: Mode) -> Result<Message, ParseError> {
     let head_max = limits.head_bytes_max.min(u32::MAX as usize - 4);
-    let begin = data.iter().position(|b| !matches!(b, b'\r' | b'\n')).unwrap_or(data.len());
-    if begin == data.len() {
+    let text: &[u8] = data;
+    let begin = text.iter().position(|b| !matches!(b, b'\r' | b'\n')).unwrap_or(text.len());
+    if begin == text.len() {
         return fail(ParseErrorKind::Empty, 0);
     }
-    let mut scan = Lines::new(data, begin);
+    let mut scan = Lines::new(text, begin);
     let (line_end, mut next) = match scan.next_line() {
         Some(found) => (found.end, found.next),
-        None if data.len() > head_max => return fail(ParseErrorKind::HeadTooLarge, head_max),
-        None => return fail(ParseErrorKind::NoEndOfHeaders, data.len()),
+        None if text.len() > head_max => return fail(ParseErrorKind::HeadTooLarge, head_max),
+        None => return fail(ParseErrorKind::NoEndOfHeaders, text.len()),
     };
-    let start = start_line(data, begin, line_end, mode)?;
+    // No SIP message has a NUL or CR in its first line.
+    if scan.odd() && text.get(begin..line_end).and_then(|line| position2(line, b'\r', 0)).is_some()
+    {
+        return fail(ParseErrorKind::BadStartLine, begin);
+    }
+    let start = start_line(text, begin, line_end, mode)?;
 
     let mut headers = Index::new();
     let mut folded = false;
     let body_at = loop {
         let line_start = next;
         let Some(LineSpan { mut end, next: mut after }) = scan.next_line() else {
-            match (mode, data.len() > head_max) {
-                (Mode::Salvage, _) => break data.len(),
+            match (mode, text.len() > head_max) {
+                (Mode::Salvage, _) => break text.len(),
                 (Mode::Strict, true) => return fail(ParseErrorKind::HeadTooLarge, head_max),
-                (Mode::Strict, false) => return fail(ParseErrorKind::NoEndOfHeaders, data.len()),
+                (Mode::Strict, false) => return fail(ParseErrorKind::NoEndOfHeaders, text.len()),
             }
         };
         if end == line_start {
             break after;
         }
-        while matches!(data.get(after), Some(b' ' | b'\t')) {
+        while matches!(text.get(after), Some(b' ' | b'\t')) {
             let Some(fold) = scan.next_line() else { break };
             end = fold.end;
             after = fold.next;
@@ -166,7 +171,7 @@ fn index(data: &mut Bytes, limits: &Limits, mode: Mode) -> Result<Message, Parse
         next = after;
         if after > head_max || headers.lines().len() >= limits.headers_max {
             if mode == Mode::Salvage {
-                break data.len();
+                break text.len();
             }
             let too_large = after > head_max;
             let kind = if too_large {
@@ -176,7 +181,11 @@ fn index(data: &mut Bytes, limits: &Limits, mode: Mode) -> Result<Message, Parse
             };
             return fail(kind, line_start);
         }
-        match any_header_line(data, line_start, end) {
+        if let Some(line) = usual_header_line(text, line_start, end) {
+            headers.push(line);
+            continue;
+        }
+        match any_header_line(text, line_start, end) {
             Ok(line) => headers.push(line),
             Err(_) if mode == Mode::Salvage => {}
             Err(error) => return Err(error),
@@ -215,17 +224,18 @@ fn index(data: &mut Bytes, limits: &Limits, mode: Mode) -> Result<Message, Parse
 fn start_line(data: &[u8], begin: usize, end: usize, mode: Mode) -> Result<Start, ParseError> {
     let bad = ParseError { kind: ParseErrorKind::BadStartLine, offset: begin };
     let text = data.get(begin..end).ok_or(bad)?;
-    // No SIP message has a NUL or CR here.
-    if memchr::memchr2(b'\r', 0, text).is_some() {
-        return Err(bad);
-    }
-    let space = memchr(b' ', text).ok_or(bad)?;
+    let space = position(text, b' ').ok_or(bad)?;
     let first = text.get(..space).ok_or(bad)?;
-    if memchr(b'/', first).is_some() {
+    if first == b"SIP/2.0" {
         return status_line(text, begin, space, bad);
     }
-    let method = std::str::from_utf8(first).ok().filter(|m| is_token(m)).ok_or(bad)?;
-    let last = memchr::memrchr(b' ', text.trim_ascii_end()).filter(|l| *l > space).ok_or(bad)?;
+    let method = match Method::known(first) {
+        Some(method) => method,
+        None if first.contains(&b'/') => return status_line(text, begin, space, bad),
+        None => Method::new(std::str::from_utf8(first).ok().filter(|m| is_token(m)).ok_or(bad)?),
+    };
+    let last = text.trim_ascii_end().iter().rposition(|b| *b == b' ');
+    let last = last.filter(|last| *last > space).ok_or(bad)?;
     let version = text.get(last + 1..).ok_or(bad)?.trim_ascii_end();
     let known = version == b"SIP/2.0" || version.eq_ignore_ascii_case(b"SIP/2.0");
     if !known && mode == Mode::Strict {
@@ -236,10 +246,8 @@ fn start_line(data: &[u8], begin: usize, end: usize, mode: Mode) -> Result<Start
     let uri = (at(begin + space + 1), at(begin + last));
     // Exactly one SP around the URI and none after the version (§7.1); `validate` answers 400.
     let well_formed = text.len() == last + 1 + version.len()
-        && text.get(space + 1..last).is_some_and(|u| {
-            !u.is_empty() && !u.iter().fold(false, |blank, b| blank | (*b <= b' '))
-        });
-    Ok(Start::Request { method: Method::new(method), uri, well_formed })
+        && text.get(space + 1..last).is_some_and(|u| !u.is_empty() && !any(u, |b| b <= b' '));
+    Ok(Start::Request { method, uri, well_formed })
 }
 
 fn status_line(
@@ -254,9 +262,8 @@ fn status_line(
         let kind = if sip { ParseErrorKind::BadVersion } else { ParseErrorKind::BadStartLine };
         return fail(kind, begin);
     }
-    let code =
-        text.get(space + 1..space + 4).and_then(|c| std::str::from_utf8(c).ok()).ok_or(bad)?;
-    let status = number(code).and_then(|c| u16::try_from(c).ok()).ok_or(bad)?;
+    let code = text.get(space + 1..space + 4).ok_or(bad)?;
+    let status = number_in(code).and_then(|c| u16::try_from(c).ok()).ok_or(bad)?;
     let reason = match text.get(space + 4) {
         None => text.len(),
         Some(b' ') => space + 5,
@@ -268,10 +275,26 @@ fn status_line(
     Ok(Start::Response { status, reason: (at(begin + reason), at(begin + text.len())) })
 }
 
-pub(super) fn any_header_line(data: &[u8], start: usize, end: usize) -> Result<Line, ParseError> {
+/// A line that reads `Name: value`, with a short and known name. `None` for all others, right or wrong.
+#[inline]
+fn usual_header_line(data: &[u8], start: usize, end: usize) -> Option<Line> {
+    let chunk = data.get(start..)?.first_chunk()?;
+    let name_len = equal(chunk, b':').trailing_zeros();
+    let id = HeaderName::at_start_of(chunk, name_len)?;
+    let colon = start + name_len as usize;
+    let [_, b' ', value @ ..] = data.get(colon..end)? else { return None };
+    if *value.first()? <= b' ' || *value.last()? <= b' ' {
+        return None;
+    }
+    let name_len = u16::try_from(name_len).ok()?;
+    Some(Line { id, name_len, name: at(start), value: at(colon + 2), end: at(end) })
+}
+
+#[inline(never)]
+fn any_header_line(data: &[u8], start: usize, end: usize) -> Result<Line, ParseError> {
     let bad = ParseError { kind: ParseErrorKind::BadHeaderLine, offset: start };
     let line = data.get(start..end).ok_or(bad)?;
-    let colon = start + lines::position(line, b':').ok_or(bad)?;
+    let colon = start + position(line, b':').ok_or(bad)?;
     let mut name = data.get(start..colon).ok_or(bad)?;
     // `Name  : value` is legal (§7.3.1, HCOLON).
     while let [rest @ .., b' ' | b'\t'] = name {
@@ -353,4 +376,39 @@ fn body_end(data: &[u8], headers: &Index, head_end: usize) -> usize {
         .and_then(|n| head_end.checked_add(n))
         .filter(|end| *end <= data.len())
         .unwrap_or(data.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_usual_header_line_reads_the_same_either_way() {
+        let names = [
+            "To",
+            "tO",
+            "t",
+            "",
+            "X",
+            "Q",
+            "To ",
+            "To\0",
+            "To\r\nTo",
+            "Session-Expires",
+            "Content-Language",
+        ];
+        let values =
+            [": a", ": a b", ":a", ":  a", ":\ta", ": a ", ": ", ":", "", ": a\r\n b", ": ä"];
+        let parts = |line: Line| (line.id, line.name, line.name_len, line.value, line.end);
+        let mut usual = 0;
+        for line in names.iter().flat_map(|name| values.map(|value| format!("{name}{value}"))) {
+            let data = format!("\n{line}\r\nt: the following line\r\n").into_bytes();
+            let end = 1 + line.len();
+            if let Some(found) = usual_header_line(&data, 1, end) {
+                assert_eq!(any_header_line(&data, 1, end).map(parts), Ok(parts(found)), "{line:?}");
+                usual += 1;
+            }
+        }
+        assert_eq!(usual, 5 * 4, "X is the compact form of Session-Expires");
+    }
 }

@@ -74,13 +74,7 @@ pub(crate) fn is_usual_user(bytes: &[u8]) -> bool {
 /// Length of the run of host name characters at the start of `bytes`.
 #[inline]
 pub(crate) fn host_run(bytes: &[u8]) -> usize {
-    // A colon or semicolon usually ends the host. One check then covers all bytes before it.
-    let end = position2(bytes, b':', b';').unwrap_or(bytes.len());
-    let odd = |b| !(is_alphanumeric(b) | matches!(b, b'-'..=b'.') | (b == b'_'));
-    match bytes.get(..end) {
-        Some(host) if !any(host, odd) => end,
-        _ => bytes.iter().position(|b| CLASS[usize::from(*b)] & HOST == 0).unwrap_or(end),
-    }
+    bytes.iter().position(|b| CLASS[usize::from(*b)] & HOST == 0).unwrap_or(bytes.len())
 }
 
 /// Free of branches, so that the compiler can check many bytes at once.
@@ -98,6 +92,11 @@ pub(crate) fn trim(text: &str) -> &str {
         (None, _) | (_, None) => return text,
         (Some(_), Some(_)) => {}
     }
+    trim_blanks(text)
+}
+
+#[cold]
+fn trim_blanks(text: &str) -> &str {
     text.trim_matches([' ', '\t', '\r', '\n'])
 }
 
@@ -144,6 +143,10 @@ pub(crate) fn find_outside(text: &str, a: u8, b: u8, angles: bool) -> usize {
 /// whatever is written after it.
 #[inline]
 pub(crate) fn quotes_closed(text: &str) -> bool {
+    !any(text.as_bytes(), |b| b == b'"') || each_quote_is_closed(text)
+}
+
+fn each_quote_is_closed(text: &str) -> bool {
     let mut at = 0;
     while let Some(open) = position(text.as_bytes().get(at..).unwrap_or_default(), b'"') {
         match quoted_end(text, at + open) {
@@ -162,32 +165,42 @@ pub struct List<'a> {
 
 impl<'a> List<'a> {
     /// Splits at commas outside quoted strings and `<>`.
+    #[inline]
     pub fn new(text: &'a str) -> Self {
         List { rest: Some(text) }
     }
 
     /// An empty list.
+    #[inline]
     pub(crate) fn end() -> Self {
         List { rest: None }
     }
-}
 
-impl<'a> Iterator for List<'a> {
-    type Item = &'a str;
-
-    fn next(&mut self) -> Option<&'a str> {
+    fn next_of_several(&mut self) -> Option<&'a str> {
         loop {
             let text = self.rest?;
-            let at = match position(text.as_bytes(), b',') {
-                None => text.len(),
-                Some(_) => find_outside(text, b',', b',', true),
-            };
+            let at = find_outside(text, b',', b',', true);
             self.rest = text.get(at + 1..);
             let element = trim(text.get(..at).unwrap_or(""));
             if !element.is_empty() {
                 return Some(element);
             }
         }
+    }
+}
+
+impl<'a> Iterator for List<'a> {
+    type Item = &'a str;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a str> {
+        let text = self.rest?;
+        // Most lists have one element.
+        if position(text.as_bytes(), b',').is_some() {
+            return self.next_of_several();
+        }
+        self.rest = None;
+        Some(trim(text)).filter(|element| !element.is_empty())
     }
 }
 
@@ -202,17 +215,23 @@ impl<'a> Params<'a> {
     /// Quotes of a quoted value are kept: see [`unquote`].
     #[inline]
     pub fn get(self, name: &str) -> Option<&'a str> {
+        self.get_inlined(name)
+    }
+
+    /// [`Params::get`] for the parameters of every message, whose names are then compared as constants.
+    #[inline(always)]
+    pub(super) fn get_inlined(self, name: &str) -> Option<&'a str> {
         if self.0.is_empty() {
             return None;
         }
         self.leading(name).or_else(|| self.search(name))
     }
 
-    /// The first parameter in the usual spelling: `;name=value`, no blank, no quote.
+    /// The first parameter in the usual spelling: `;name=value` in the given case, no blank, no quote.
     #[inline(always)]
     fn leading(self, name: &str) -> Option<&'a str> {
         let (own, value) = self.0.strip_prefix(';')?.split_at_checked(name.len())?;
-        let value = value.strip_prefix('=').filter(|_| own.eq_ignore_ascii_case(name))?;
+        let value = value.strip_prefix('=').filter(|_| own == name)?;
         let end = end_of_word(value.as_bytes(), b';');
         matches!(value.as_bytes().get(end), None | Some(b';')).then(|| value.get(..end))?
     }
@@ -459,7 +478,9 @@ mod tests {
         fn a_parameter_is_found_either_way(text in "[;;; =\"abAB1]{0,24}", name in "[aAbB]{1,2}") {
             let params = Params(&text);
             let found = params.iter().find(|(n, _)| n.eq_ignore_ascii_case(&name));
-            proptest::prop_assert_eq!(params.search(&name), found.map(|(_, value)| value.unwrap_or("")));
+            let found = found.map(|(_, value)| value.unwrap_or(""));
+            proptest::prop_assert_eq!(params.search(&name), found);
+            proptest::prop_assert_eq!(params.get(&name), found);
         }
     }
 

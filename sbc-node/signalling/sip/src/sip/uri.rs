@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::scan::{Params, hex, is_user_byte, is_usual_user, percent_decode};
+use super::scan::{Params, hex, host_run, is_user_byte, percent_decode};
 use super::value::parse_ip;
 use super::value::{FromValue, Host, ValueError};
 use super::write::{Out, WriteValue};
@@ -39,7 +39,6 @@ pub struct UriRef<'a> {
 impl<'a> UriRef<'a> {
     /// # Errors
     /// [`ValueError`] if the text is not a URI, or is a sip, sips or tel URI outside its grammar.
-    #[inline]
     pub fn parse(raw: &'a str) -> Result<Self, ValueError> {
         match Self::plain(raw) {
             Some(uri) => Ok(uri),
@@ -48,6 +47,7 @@ impl<'a> UriRef<'a> {
     }
 
     /// Fast path for sip and sips URIs in their usual form. `None` for all others, right or wrong.
+    #[inline]
     fn plain(raw: &'a str) -> Option<Self> {
         let (scheme, begin) = match raw.as_bytes() {
             [b's' | b'S', b'i' | b'I', b'p' | b'P', b':', ..] => (Scheme::Sip, 4),
@@ -55,17 +55,18 @@ impl<'a> UriRef<'a> {
             _ => return None,
         };
         let bytes = raw.as_bytes();
-        let (user, host_at) = match position(bytes.get(begin..)?, b'@') {
-            Some(len) => {
-                let user = raw.get(begin..begin + len)?;
-                if user.is_empty() || !is_usual_user(user.as_bytes()) {
-                    return None;
-                }
-                (Some(user), begin + len + 1)
+        // A usual user part has the characters of a host name, after the `+` of a number.
+        let run_at = begin + usize::from(bytes.get(begin) == Some(&b'+'));
+        let run_end = run_at + host_run(bytes.get(run_at..)?);
+        let (user, host_at, host_end) = match bytes.get(run_end) {
+            Some(b'@') if run_end > begin => {
+                let host_at = run_end + 1;
+                (Some(raw.get(begin..run_end)?), host_at, host_at + host_run(bytes.get(host_at..)?))
             }
-            None => (None, begin),
+            _ if run_at == begin => (None, begin, run_end),
+            _ => return None,
         };
-        let (Host { host, port }, end) = Host::plain(raw, host_at)?;
+        let (Host { host, port }, end) = Host::with_port(raw, host_at, host_end)?;
         let mut uri = UriRef { scheme, user, host, port, ..Self::blank(raw) };
         match bytes.get(end) {
             None => {}
@@ -82,6 +83,7 @@ impl<'a> UriRef<'a> {
         Some(uri)
     }
 
+    #[inline(never)]
     fn any(raw: &'a str) -> Result<Self, ValueError> {
         let colon = position(raw.as_bytes(), b':').ok_or(ValueError::Uri)?;
         let (scheme, rest) = raw.split_at_checked(colon).ok_or(ValueError::Uri)?;
@@ -320,6 +322,32 @@ impl WriteValue for Uri {
 }
 
 /// Whether a text is a `sips:` URI.
+#[inline]
 pub fn is_sips(uri: &str) -> bool {
-    uri.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("sips:"))
+    matches!(uri.as_bytes(), [b's' | b'S', b'i' | b'I', b'p' | b'P', b's' | b'S', b':', ..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_uri_reads_the_same_either_way() {
+        let users = ["", "a@", "+1@", "+@", "@", "+", "a+b@", "a,b@", "a:1@", "a;x@", "a@b@", "ä@"];
+        let hosts = ["h", "a.b-c_d", "", "+1", "[::1]", "h,"];
+        let ports = ["", ":1", ":65535", ":", ":0", ":65536", ":005060", ":123456", ":1x"];
+        let mut plain = 0;
+        for start in users.iter().flat_map(|user| hosts.map(|host| format!("sip:{user}{host}"))) {
+            for (port, end) in
+                ports.iter().flat_map(|p| ["", ";lr", ";a@b", "?a=b"].map(|e| (p, e)))
+            {
+                let text = format!("{start}{port}{end}");
+                if let Some(uri) = UriRef::plain(&text) {
+                    assert_eq!(UriRef::any(&text), Ok(uri), "{text}");
+                    plain += 1;
+                }
+            }
+        }
+        assert_eq!(plain, 4 * 2 * 3 * 2);
+    }
 }

@@ -133,7 +133,7 @@ pub fn validate(message: &Message) -> Result<(), Reject> {
         if !message.has(name) {
             continue;
         }
-        for value in message.lines(name).flat_map(List::new) {
+        for value in message.values(name) {
             match Contact::from_value(value).map_err(|e| HeaderError::Bad(name, e))? {
                 Contact::Addr(value) => address(name, &value)?,
                 Contact::Star => {}
@@ -181,6 +181,9 @@ fn unambiguous_for_routes(request: &Message) -> Result<(), Reject> {
 fn vias(message: &Message) -> Result<(), Reject> {
     // The topmost Via is parsed already; the loop checks the others.
     message.via()?;
+    if !message.has_further_via() {
+        return Ok(());
+    }
     for (n, line) in message.lines(HeaderName::Via).enumerate() {
         for via in List::new(line).skip(usize::from(n == 0)) {
             Via::from_value(via).map_err(|e| HeaderError::Bad(HeaderName::Via, e))?;

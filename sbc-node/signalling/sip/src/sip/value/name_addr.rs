@@ -22,6 +22,7 @@ pub struct NameAddr<'a> {
 
 impl<'a> NameAddr<'a> {
     /// For writing: display name raw (see [`quote`](crate::sip::quote)), URI and `;a=b` parameters.
+    #[inline]
     pub fn new(display_raw: &'a str, uri_str: &'a str, params: &'a str) -> Self {
         NameAddr { display_raw, uri_str, params: Params(params) }
     }
@@ -33,6 +34,7 @@ impl<'a> NameAddr<'a> {
 
     /// # Errors
     /// [`ValueError`] when the URI is not in its grammar.
+    #[inline]
     pub fn uri(&self) -> Result<UriRef<'a>, ValueError> {
         UriRef::parse(self.uri_str)
     }
@@ -40,7 +42,7 @@ impl<'a> NameAddr<'a> {
     /// The `tag` parameter, if there and not empty.
     #[inline]
     pub fn tag(&self) -> Option<&'a str> {
-        self.params.get("tag").filter(|tag| !tag.is_empty())
+        self.params.get_inlined("tag").filter(|tag| !tag.is_empty())
     }
 }
 

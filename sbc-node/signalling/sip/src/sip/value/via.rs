@@ -4,7 +4,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use super::{FromValue, ValueError};
 use crate::lines::position;
-use crate::sip::scan::{Params, host_run, is_host_name, is_token, number, quotes_closed, trim};
+use crate::sip::scan::{
+    Params, host_run, is_host_name, is_token_byte, number, quotes_closed, trim,
+};
 use crate::sip::write::{Out, WriteValue};
 use crate::text;
 
@@ -14,11 +16,10 @@ pub const BRANCH_COOKIE: &str = "z9hG4bK";
 /// Whether a branch names an RFC 3261 transaction: the cookie in any case, and more after it.
 #[inline]
 pub fn has_cookie(branch: &str) -> bool {
-    let branch = branch.as_bytes();
-    branch.len() > BRANCH_COOKIE.len()
-        && branch
-            .get(..BRANCH_COOKIE.len())
-            .is_some_and(|c| c.eq_ignore_ascii_case(BRANCH_COOKIE.as_bytes()))
+    let Some((cookie, [_, ..])) = branch.as_bytes().split_at_checked(BRANCH_COOKIE.len()) else {
+        return false;
+    };
+    cookie == BRANCH_COOKIE.as_bytes() || cookie.eq_ignore_ascii_case(BRANCH_COOKIE.as_bytes())
 }
 
 /// One Via element.
@@ -36,7 +37,7 @@ impl<'a> Via<'a> {
     /// The `branch` parameter; empty when absent.
     #[inline]
     pub fn branch(&self) -> &'a str {
-        self.params.get("branch").unwrap_or("")
+        self.params.get_inlined("branch").unwrap_or("")
     }
 
     /// Whether the branch names an RFC 3261 transaction: the cookie in any case, and more after it.
@@ -94,20 +95,23 @@ impl<'a> Host<'a> {
     /// offset of its end. `None` for all other forms, right or wrong.
     #[inline]
     pub(crate) fn plain(text: &'a str, begin: usize) -> Option<(Self, usize)> {
+        Self::with_port(text, begin, begin + host_run(text.as_bytes().get(begin..)?))
+    }
+
+    /// The host at `begin..host_end` with the port behind it, and the offset of their end. A port has five
+    /// digits at most, so the caller must refuse a digit at that offset.
+    #[inline(always)]
+    pub(crate) fn with_port(text: &'a str, begin: usize, host_end: usize) -> Option<(Self, usize)> {
         let bytes = text.as_bytes();
-        let host_end = begin + host_run(bytes.get(begin..)?);
         let host = text.get(begin..host_end).filter(|host| !host.is_empty())?;
         if bytes.get(host_end) != Some(&b':') {
             return Some((Host { host, port: None }, host_end));
         }
         let mut port = 0u32;
         let mut end = host_end + 1;
-        while let Some(digit @ b'0'..=b'9') = bytes.get(end) {
+        for digit in bytes.get(end..)?.iter().take(5).take_while(|b| b.is_ascii_digit()) {
             port = port * 10 + u32::from(digit - b'0');
             end += 1;
-            if end - host_end > 6 {
-                return None;
-            }
         }
         let port = u16::try_from(port).ok().filter(|port| *port != 0)?;
         Some((Host { host, port: Some(port) }, end))
@@ -151,10 +155,9 @@ impl<'a> FromValue<'a> for Via<'a> {
             Some(rest) => rest.trim_ascii_start(),
             None => spaced_protocol(text)?,
         };
-        let blank =
-            rest.bytes().position(|b| matches!(b, b' ' | b'\t')).ok_or(ValueError::Syntax)?;
+        let blank = rest.bytes().position(|b| !is_token_byte(b)).ok_or(ValueError::Syntax)?;
         let (transport, rest) = rest.split_at_checked(blank).ok_or(ValueError::Syntax)?;
-        if !is_token(transport) {
+        if !matches!(rest.as_bytes(), [b' ' | b'\t', ..]) {
             return Err(ValueError::Syntax);
         }
         let plain = Host::plain(rest, 1)
