@@ -5,6 +5,7 @@
 //! [`srtp::Sender`] encrypts outgoing packets, [`srtp::Receiver`] decrypts incoming ones, both in
 //! place. Another node can continue from their exported state.
 
+pub mod cache;
 #[cfg(feature = "dtls")]
 mod certificate;
 #[cfg(feature = "dtls")]

@@ -6,12 +6,12 @@ use aes::Aes128Enc;
 use ctr::CtrCore;
 use ctr::cipher::{InnerIvInit, KeyInit, StreamCipherCore};
 use ctr::flavors::Ctr128BE;
-use hmac::{Hmac, Mac};
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use sha1::Sha1;
 use zeroize::{Zeroize, Zeroizing};
 
 use super::Error;
+use super::mac::HmacSha1;
+use crate::cache::prefetch;
 use crate::key::Label;
 use crate::{MasterKey, Suite};
 
@@ -24,7 +24,7 @@ pub(super) enum Cipher {
 /// AES in counter mode with HMAC-SHA1.
 pub(super) struct CounterMode {
     aes: Aes128Enc,
-    mac: Hmac<Sha1>,
+    mac: HmacSha1,
     salt: Zeroizing<[u8; 14]>,
     tag_len: usize,
 }
@@ -63,8 +63,7 @@ impl Cipher {
                     Kind::Rtcp => suite.rtcp_tag_len(),
                 };
                 let aes = Aes128Enc::new((&*master.derive::<16>(key)).into());
-                let secret = master.derive::<20>(mac);
-                let mac = Hmac::new_from_slice(&*secret).expect("HMAC takes keys of any length");
+                let mac = HmacSha1::new(&master.derive(mac));
                 Cipher::Cm(Box::new(CounterMode { aes, mac, salt: master.derive(salt), tag_len }))
             }
             Suite::AeadAes128Gcm => {
@@ -75,6 +74,13 @@ impl Cipher {
                 let key = AeadKey::new(&AES_256_GCM, &*master.derive::<32>(key));
                 Cipher::Gcm(Gcm { key, salt: master.derive(salt) })
             }
+        }
+    }
+
+    pub(super) fn prefetch(&self) {
+        match self {
+            Cipher::Cm(cm) => prefetch(&**cm),
+            Cipher::Gcm(gcm) => prefetch(&*gcm.key),
         }
     }
 
@@ -97,20 +103,17 @@ impl CounterMode {
             .apply_keystream_partial(data.into());
     }
 
-    /// The authentication tag over `parts`, before truncation.
-    pub(super) fn tag(&self, parts: [&[u8]; 2]) -> Hmac<Sha1> {
-        let mut mac = self.mac.clone();
-        parts.iter().for_each(|part| mac.update(part));
-        mac
+    /// Authenticates a packet with its rollover counter or SRTCP index (RFC 3711 §4.2).
+    pub(super) fn write_tag(&self, packet: &[u8], word: [u8; 4], out: &mut [u8]) {
+        out.iter_mut().zip(self.mac.tag(packet, word)).for_each(|(to, from)| *to = from);
     }
 
-    pub(super) fn write_tag(&self, parts: [&[u8]; 2], out: &mut [u8]) {
-        let tag = self.tag(parts).finalize().into_bytes();
-        out.iter_mut().zip(tag).for_each(|(to, from)| *to = from);
-    }
-
-    pub(super) fn check_tag(&self, parts: [&[u8]; 2], tag: &[u8]) -> Result<(), Error> {
-        self.tag(parts).verify_truncated_left(tag).map_err(|_| Error::NotAuthentic)
+    pub(super) fn check_tag(&self, packet: &[u8], word: [u8; 4], tag: &[u8]) -> Result<(), Error> {
+        // As numbers, the tags compare in constant time.
+        let number = |tag: &[u8]| tag.iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte));
+        let ours = self.mac.tag(packet, word);
+        let is_right = tag.len() == self.tag_len && number(tag) == number(&ours[..self.tag_len]);
+        if is_right { Ok(()) } else { Err(Error::NotAuthentic) }
     }
 }
 
@@ -176,7 +179,7 @@ impl CounterMode {
     pub(super) fn with_session_keys(key: &[u8], salt: &[u8]) -> CounterMode {
         CounterMode {
             aes: Aes128Enc::new_from_slice(key).unwrap(),
-            mac: Hmac::new_from_slice(&[]).unwrap(),
+            mac: HmacSha1::new(&[0; 20]),
             salt: Zeroizing::new(salt.try_into().unwrap()),
             tag_len: 10,
         }

@@ -5,6 +5,7 @@
 
 mod cipher;
 mod index;
+mod mac;
 mod packet;
 mod receiver;
 mod search;

@@ -7,6 +7,7 @@ use super::index::{Age, Run, Window, estimate};
 use super::packet::{self, RTCP_HEADER};
 use super::search::Search;
 use super::{Error, SOURCES_MAX};
+use crate::cache::prefetch;
 use crate::{MasterKey, Suite};
 
 /// After this many packets a source is settled: its numbering is known, and it will not restart.
@@ -118,6 +119,14 @@ impl Receiver {
         }
     }
 
+    /// Loads what the next RTP packet needs into the processor's caches.
+    pub fn prefetch(&self) {
+        self.rtp.prefetch();
+        if let Some(source) = self.sources.last() {
+            prefetch(&**source);
+        }
+    }
+
     /// Decrypts an RTP packet in place and returns its new length.
     pub fn unprotect_rtp(&mut self, packet: &mut [u8]) -> Result<usize, Error> {
         let header = packet::header(packet).ok_or(Error::Malformed)?;
@@ -201,7 +210,7 @@ impl Receiver {
                 let (packet, rest) = packet.split_at_mut(len);
                 let tag = rest.get(self.mki_len..).unwrap_or_default();
                 let rollovers = u32::try_from(at.index >> 16).map_err(|_| Error::Exhausted)?;
-                cm.check_tag([packet, &rollovers.to_be_bytes()], tag)?;
+                cm.check_tag(packet, rollovers.to_be_bytes(), tag)?;
                 cm.apply(at, packet.get_mut(head..).unwrap_or_default());
             }
             Cipher::Gcm(gcm) => {
@@ -264,7 +273,7 @@ impl Receiver {
             Cipher::Cm(cm) => {
                 let (packet, rest) = packet.split_at_mut(len);
                 let tag = rest.get(4 + self.mki_len..).unwrap_or_default();
-                cm.check_tag([packet, &word], tag)?;
+                cm.check_tag(packet, word, tag)?;
                 if encrypted {
                     cm.apply(at, packet.get_mut(RTCP_HEADER..).unwrap_or_default());
                 }

@@ -15,6 +15,7 @@ use super::cipher::{Cipher, Kind, Position};
 use super::index::{Age, Run, Window, estimate};
 use super::packet::{self, RTCP_HEADER};
 use super::{Error, SOURCES_MAX};
+use crate::cache::prefetch;
 use crate::{MasterKey, Suite};
 
 /// Number of refused packets in a row after which a source counts as restarted. Two are enough if
@@ -92,6 +93,14 @@ impl Sender {
         self.suite
     }
 
+    /// Loads what the next RTP packet needs into the processor's caches.
+    pub fn prefetch(&self) {
+        self.rtp.prefetch();
+        if let Some(source) = self.sources.last() {
+            prefetch(&**source);
+        }
+    }
+
     /// Encrypts the RTP packet in `buffer[..len]` and returns its new length.
     pub fn protect_rtp(&mut self, buffer: &mut [u8], len: usize) -> Result<usize, Error> {
         let header = buffer.get(..len).and_then(packet::header).ok_or(Error::Malformed)?;
@@ -106,7 +115,7 @@ impl Sender {
             Cipher::Cm(cm) => {
                 cm.apply(at, payload);
                 let rollovers = u32::try_from(at.index >> 16).map_err(|_| Error::Exhausted)?;
-                cm.write_tag([packet, &rollovers.to_be_bytes()], tag);
+                cm.write_tag(packet, rollovers.to_be_bytes(), tag);
             }
             Cipher::Gcm(gcm) => tag.copy_from_slice(&gcm.seal(at, head, payload)?),
         }
@@ -133,7 +142,7 @@ impl Sender {
                 cm.apply(at, body);
                 let (place, tag) = trailer.split_at_mut(4);
                 place.copy_from_slice(&index);
-                cm.write_tag([packet, &index], tag);
+                cm.write_tag(packet, index, tag);
             }
             Cipher::Gcm(gcm) => {
                 let mut aad = [0; RTCP_HEADER + 4];

@@ -44,6 +44,22 @@ fn unprotect(receiver: &mut Receiver, packet: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(buffer)
 }
 
+/// The bytes were computed from the RFC's rules with OpenSSL's AES and Python's HMAC.
+#[test]
+fn rfc3711_4_2_tags_cover_the_rollover_counter_and_the_srtcp_index() {
+    let srtp = "80080000000000a000000007843b4db57f13b7eabaeb4157047097";
+    let srtcp = "80cb000200000007cef0c067800000004f06e27e7a18fcd3a7c4";
+    for (suite, cut) in [(Suite::AesCm128HmacSha1_80, 0), (Suite::AesCm128HmacSha1_32, 6)] {
+        let (mut sender, _) = pair(suite);
+        protect(&mut sender, &rtp(7, 65_535, b"audio")).unwrap();
+        let sealed = protect(&mut sender, &rtp(7, 0, b"audio")).unwrap();
+        assert_eq!(HEX.encode(&sealed), srtp[..srtp.len() - 2 * cut]);
+        let mut buffer = [&[0x80, 203, 0, 2, 0, 0, 0, 7, 3][..], b"bye", &[0; GROWTH_MAX]].concat();
+        let len = sender.protect_rtcp(&mut buffer, 12).unwrap();
+        assert_eq!(HEX.encode(&buffer[..len]), srtcp);
+    }
+}
+
 #[test]
 fn rfc3711_appendix_b2_key_stream() {
     let session = HEX.decode(b"2B7E151628AED2A6ABF7158809CF4F3C").unwrap();
