@@ -1,10 +1,11 @@
-//! Compiles the eBPF programs with clang: the TC program of the kernel relay, and the program that
+//! Compiles the eBPF programs with clang: the TC programs of the kernel relay, and the program that
 //! steers media ports to relay threads.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-const SOURCES: [&str; 2] = ["src/kernel/ebpf/relay.bpf.c", "src/steer/steer.bpf.c"];
+const SOURCES: [&str; 3] =
+    ["src/kernel/ebpf/relay.bpf.c", "src/kernel/ebpf/intake.bpf.c", "src/steer/steer.bpf.c"];
 
 fn main() -> ExitCode {
     println!("cargo::rerun-if-env-changed=CLANG");

@@ -224,7 +224,7 @@ drain:
 
 kernelMedia:
   # Relays media in the kernel of the pod's network namespace. This needs NET_ADMIN, and for the fastest backend
-  # BPF. With NET_RAW as well, media ports need no sockets. The chart adds by itself what floating addresses
+  # BPF and PERFMON. With NET_RAW as well, media ports need no sockets. The chart adds by itself what floating addresses
   # and ports below 1024 need. docs/start/kubernetes.md says what the nodes and the namespace must allow.
   enabled: false
   capabilities: [NET_ADMIN, NET_RAW, BPF, PERFMON]

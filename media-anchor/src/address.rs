@@ -41,6 +41,8 @@ pub(crate) struct BindAddress {
     pub(crate) ports: Arc<PortPool>,
     /// The address's row in the steering table, if its ports can do without sockets.
     pub(crate) row: Option<Row>,
+    /// Its ports lead to a peer inside the process.
+    pub(crate) is_in_process: bool,
     /// The interface was removed or changed. Existing calls keep their ports.
     closed: bool,
 }
@@ -153,13 +155,14 @@ impl Addresses {
     }
 
     /// If `addr` names one of our media ports, by its local or advertised address, returns the port
-    /// with its local address.
+    /// with its local address. SDP cannot name an internal port: another program may have its number.
     pub(crate) fn media_port(&self, addr: SocketAddr) -> Option<SocketAddr> {
         let state = self.state.load();
         let ip = addr.ip().to_canonical();
         let here = |address: &&Arc<BindAddress>| {
             let named = address.addr.local == ip || address.addr.advertise == ip;
-            named && !address.is_done() && address.ports.contains(addr.port())
+            let is_open = !address.is_done() && !address.is_in_process;
+            named && is_open && address.ports.contains(addr.port())
         };
         let mut addresses = state.addresses.iter().filter(here);
         // Several interfaces may advertise the same address; prefer the one where the port is in
@@ -217,6 +220,7 @@ impl State {
             // while it was closed.
             here.filter(|d| !Arc::ptr_eq(&d.ports, &ports))
                 .for_each(|d| ports.claim_from(&d.ports));
+            let is_in_process = config.policy.is_in_process(interface);
             let address = Arc::new(BindAddress {
                 free_bind: config.free_bind,
                 interface: interface.id,
@@ -224,7 +228,8 @@ impl State {
                 addr,
                 dscp: interface.dscp,
                 ports,
-                row: steering.and_then(|steering| steering.row(addr.local)),
+                row: if is_in_process { None } else { steering.and_then(|it| it.row(addr.local)) },
+                is_in_process,
                 closed: false,
             });
             // Reuse the index of the same bind address if it was closed, else that of a bind
@@ -276,6 +281,7 @@ fn closed(address: &BindAddress) -> Arc<BindAddress> {
         dscp: address.dscp,
         ports: Arc::clone(&address.ports),
         row: address.row,
+        is_in_process: address.is_in_process,
         closed: true,
     })
 }

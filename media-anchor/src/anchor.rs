@@ -8,20 +8,22 @@ use std::time::Duration;
 
 use media_crypto::Fingerprint;
 use media_crypto::dtls::{self, Identity};
+use media_sockets::InternalNetwork;
 use media_types::InterfaceId;
 
 use crate::address::{Addresses, TooManyAddresses};
-use crate::config::Config;
+use crate::config::{BypassMode, Config};
 use crate::dormant::Dormant;
 use crate::driver::Driver;
 use crate::engine::{Engine, KernelStats};
 use crate::events::EventSink;
 use crate::handle::Handle;
+use crate::kernel::{Firewall, FirewallWatch};
 use crate::links::Links;
-use crate::offload::Offload;
+use crate::offload::{NO_INTAKE, Offload};
 use crate::ports::PortCounts;
 use crate::record::{self, Notify, Recorders};
-use crate::relay::{Mailbox, Message, Relay, ThreadTotals};
+use crate::relay::{Bypass, Mailbox, Message, Relay, ThreadTotals};
 use crate::services::{ServiceTotals, Services};
 use crate::shared::{Dormants, Shared};
 use crate::standby::Standby;
@@ -50,6 +52,10 @@ pub struct Totals {
     pub bytes: u64,
     /// Dropped datagrams by reason, in the order of [`DropReason::ALL`].
     pub dropped: [u64; DropReason::COUNT],
+    /// Datagrams that relay threads have received past the network stack.
+    pub bypassed_in: u64,
+    /// Datagrams that they have sent past it.
+    pub bypassed_out: u64,
     /// Number of times that relay threads woke up.
     pub wakes: u64,
     /// Open media ports, with or without a socket of their own.
@@ -71,6 +77,14 @@ impl Totals {
     }
 }
 
+/// The way of the packets of relay threads through the kernel, for the status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UserspacePath {
+    /// `bypass` or `stack`.
+    pub way: &'static str,
+    pub reason: String,
+}
+
 /// The running anchor. Dropping it stops its threads, closes every media socket and finishes
 /// every recording.
 pub struct MediaAnchor {
@@ -83,6 +97,8 @@ pub struct MediaAnchor {
     kernel: Option<&'static str>,
     standby: Option<Standby>,
     own_sockets: Option<String>,
+    /// The firewall if the bypass depends on it, or the reason why there is no bypass.
+    bypass: Result<Option<Arc<Firewall>>, String>,
     fingerprint: Fingerprint,
 }
 
@@ -91,7 +107,7 @@ impl MediaAnchor {
     /// there is an `offload`.
     pub fn start(
         config: Config,
-        offload: Option<Box<dyn Offload>>,
+        mut offload: Option<Box<dyn Offload>>,
     ) -> Result<MediaAnchor, StartError> {
         let threads = config.relay_threads.max(1);
         let identity = match &config.identity {
@@ -103,6 +119,14 @@ impl MediaAnchor {
             Err(reason) => (None, Some(reason)),
         };
         let (steering, sockets) = steering.unzip();
+        let opened = bypasses(&config, offload.as_mut(), sockets.as_deref())
+            .inspect_err(|reason| tracing::info!(reason, "no media bypasses the network stack"));
+        let bypass = match &opened {
+            Ok((_, watch)) => Ok(watch.as_ref().map(FirewallWatch::firewall)),
+            Err(reason) => Err(reason.clone()),
+        };
+        let (bypasses, watch) = opened.unwrap_or_default();
+        let mut bypasses = bypasses.into_iter();
         let addresses = Arc::new(Addresses::new(&config, steering));
         let kernel = offload.as_ref().map(|offload| offload.name());
         let relays =
@@ -110,6 +134,7 @@ impl MediaAnchor {
         let quarantine = config.quarantine.max(MIN_QUARANTINE);
         let (changes, from_relays) = mpsc::channel();
         let services = Arc::new(Services::new(&config));
+        let (internal, internal_queues) = InternalNetwork::new(threads)?;
         let shared = Arc::new(Shared {
             services: services.clone(),
             addresses: addresses.clone(),
@@ -120,6 +145,7 @@ impl MediaAnchor {
             quarantine,
             early: quarantine.saturating_sub(config.quarantine_min.max(MIN_QUARANTINE)),
             relays: relays.clone(),
+            internal,
         });
         let copies = offload.as_ref().and_then(|offload| offload.copies());
         let insight = if copies.is_some() { KernelStats::Packets } else { KernelStats::Counts };
@@ -133,12 +159,16 @@ impl MediaAnchor {
             kernel,
             standby: kernel.map(|_| standby),
             own_sockets,
+            bypass,
             fingerprint: identity.fingerprint(),
         };
+        if let Some(watch) = watch {
+            anchor.spawn("media-firewall".to_owned(), move || watch.run())?;
+        }
         anchor.start_recorders()?;
         let queues = anchor.start_workers()?;
         let mut sockets = sockets.into_iter().flatten();
-        for (index, mailbox) in relays.iter().enumerate() {
+        for (index, (mailbox, internal)) in relays.iter().zip(internal_queues).enumerate() {
             let totals = Arc::new(ThreadTotals::default());
             anchor.totals.push(totals.clone());
             let engine =
@@ -148,6 +178,8 @@ impl MediaAnchor {
             let driver = kernel.map(|_| changes.clone());
             let (mailbox, steered) = (mailbox.clone(), sockets.next());
             let relay = Relay::new(engine, mailbox, totals, driver, config.coalesce, steered)?
+                .with_internal(internal)?
+                .with_bypass(bypasses.next())?
                 .with_helpers(queues.for_relay(index), anchor.recorders.clone(), services.clone());
             anchor.spawn(format!("media-{index}"), move || relay.run())?;
         }
@@ -226,6 +258,11 @@ impl MediaAnchor {
         self.fingerprint.clone()
     }
 
+    /// The way of peers inside the process to the ports at [`InternalMedia::relay`](crate::config::InternalMedia).
+    pub fn internal_network(&self) -> Arc<InternalNetwork> {
+        Arc::clone(&self.shared.internal)
+    }
+
     /// The kernel relay in use: `nftables` or `ebpf`.
     pub fn kernel(&self) -> Option<&'static str> {
         self.kernel
@@ -235,6 +272,19 @@ impl MediaAnchor {
     /// datagrams of all ports to one socket per relay thread.
     pub fn own_sockets(&self) -> Option<&str> {
         self.own_sockets.as_deref()
+    }
+
+    /// The way of the packets of relay threads through the kernel.
+    pub fn userspace_path(&self) -> UserspacePath {
+        let (way, reason) = match &self.bypass {
+            Ok(Some(firewall)) => match firewall.obstacle() {
+                Some(obstacle) => ("stack", obstacle.to_string()),
+                None => ("bypass", "it skips no rule of nftables, iptables or TC".to_owned()),
+            },
+            Ok(None) => ("bypass", "asked for in the configuration".to_owned()),
+            Err(reason) => ("stack", reason.clone()),
+        };
+        UserspacePath { way, reason }
     }
 
     /// The interface for calls of other nodes, whose media this node's kernel is prepared to relay.
@@ -275,6 +325,8 @@ impl MediaAnchor {
         for thread in &self.totals {
             totals.relayed += thread.relayed.load(Ordering::Relaxed);
             totals.bytes += thread.bytes.load(Ordering::Relaxed);
+            totals.bypassed_in += thread.bypassed_in.load(Ordering::Relaxed);
+            totals.bypassed_out += thread.bypassed_out.load(Ordering::Relaxed);
             totals.wakes += thread.wakes.load(Ordering::Relaxed);
             totals.sockets += thread.sockets.load(Ordering::Relaxed);
             totals.sessions += thread.sessions.load(Ordering::Relaxed);
@@ -301,7 +353,7 @@ fn steer(config: &Config, threads: usize) -> Result<(Arc<Steering>, Vec<SteeredS
         return Err("asked for in the configuration".to_owned());
     }
     let (steering, sockets) = Steering::open(threads).map_err(|error| error.to_string())?;
-    for interface in &config.interfaces {
+    for interface in config.interfaces.iter().filter(|it| !config.policy.is_in_process(it)) {
         let count = steering.uncovered(&interface.ports);
         if count > 0 {
             let (first, last) = (interface.ports.start(), interface.ports.end());
@@ -317,10 +369,32 @@ fn steer(config: &Config, threads: usize) -> Result<(Arc<Steering>, Vec<SteeredS
     Ok((Arc::new(steering), sockets))
 }
 
+/// Opens the bypass of each relay thread, or returns the reason why it cannot.
+fn bypasses(
+    config: &Config,
+    offload: Option<&mut Box<dyn Offload>>,
+    sockets: Option<&[SteeredSockets]>,
+) -> Result<(Vec<Bypass>, Option<FirewallWatch>), String> {
+    if config.bypass == BypassMode::Off {
+        return Err("switched off in the configuration".to_owned());
+    }
+    let sockets = sockets.ok_or("each port has its own socket")?;
+    let intakes = offload.ok_or(NO_INTAKE)?.intakes(sockets.len())?;
+    let watch = (config.bypass == BypassMode::Auto).then(FirewallWatch::open).transpose();
+    let watch = watch.map_err(|error| format!("the firewall cannot be read: {error}"))?;
+    let opened = intakes.into_iter().zip(sockets).map(|(intake, sockets)| {
+        Bypass::open(intake, sockets, watch.as_ref().map(FirewallWatch::firewall))
+    });
+    Ok((opened.collect::<Result<_, _>>().map_err(|error| error.to_string())?, watch))
+}
+
 impl Drop for MediaAnchor {
     fn drop(&mut self) {
         for relay in &self.shared.relays {
             relay.post(Message::Stop);
+        }
+        if let Ok(Some(firewall)) = &self.bypass {
+            firewall.stop();
         }
         join(&mut self.threads);
         self.recorders.stop();

@@ -13,6 +13,7 @@ use std::time::Duration;
 use media_crypto::dtls;
 pub use media_dsp::Sound;
 use media_types::{InterfaceId, StreamKind};
+use serde::Deserialize;
 
 /// Maximum number of streams (`m=` lines) in a session.
 pub const MAX_STREAMS: usize = 8;
@@ -102,8 +103,15 @@ pub struct AddressPolicy {
     pub internal: Option<InternalMedia>,
 }
 
-/// The loopback addresses between the relay and a peer inside the process. Only the ports at `relay` may
-/// send to loopback without `allow_local`.
+impl AddressPolicy {
+    /// Whether the ports of an interface lead to a peer inside the process.
+    pub(crate) fn is_in_process(&self, interface: &MediaInterface) -> bool {
+        self.internal.zip(interface.v4).is_some_and(|(internal, v4)| v4.local == internal.relay)
+    }
+}
+
+/// The loopback addresses by which the SDPs of the relay and of a peer inside the process name their ports.
+/// No socket has them. Only a side with ports at `relay` may name loopback without `allow_local`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InternalMedia {
     pub relay: IpAddr,
@@ -134,6 +142,18 @@ impl Default for OffloadConfig {
     }
 }
 
+/// The condition under which the packets of relay threads bypass the network stack, if the kernel can.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BypassMode {
+    /// While they would skip no rule of a firewall.
+    #[default]
+    Auto,
+    /// Also if rules then see only one packet a second.
+    Always,
+    Off,
+}
+
 /// The complete configuration of the anchor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -149,8 +169,8 @@ pub struct Config {
     /// The shorter rest when a range would be exhausted otherwise; at least 100 ms. Such reuse is
     /// counted.
     pub quarantine_min: Duration,
-    /// The time for which a relay thread rests after it has served all waiting datagrams. Adds at
-    /// most this much latency, and none to a lone packet. Zero disables the rest.
+    /// A relay thread rests for three quarters of this after it has served all waiting datagrams, so
+    /// that a packet seldom waits longer than this. A lone one does not wait. Zero disables the rest.
     pub coalesce: Duration,
     pub learning: Learning,
     pub policy: AddressPolicy,
@@ -161,6 +181,7 @@ pub struct Config {
     /// Lets the kernel steer the datagrams of all media ports to one socket per relay thread, if it
     /// can. Otherwise every port has its own socket.
     pub steer: bool,
+    pub bypass: BypassMode,
     /// Our certificate for DTLS-SRTP. All nodes of a cluster need the same one. Generated at the
     /// start if `None`.
     pub identity: Option<dtls::Identity>,
@@ -194,6 +215,7 @@ impl Config {
             offload: OffloadConfig::default(),
             free_bind: false,
             steer: true,
+            bypass: BypassMode::Auto,
             identity: None,
             seed: 0,
             sounds: Sounds::new(),

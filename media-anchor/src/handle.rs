@@ -173,6 +173,7 @@ impl Handle {
             taken: port.is_some(),
             linked: false,
             row: address.row.filter(|_| matches!(pair.sockets, Sockets::Steered)),
+            is_in_process: address.is_in_process,
             local: address.advertised(pair.port),
             remote: None,
         };
@@ -193,6 +194,9 @@ impl Handle {
         }
         // The port opens only now, so that the relay thread gets the message before any datagram.
         self.open_steered(id, &new);
+        if new.is_in_process {
+            self.shared.internal.assign(pair.port, self.shared.thread(id));
+        }
         address.ports.give_to(pair.port, place);
         if let Some(entry) = self.sessions.get_mut(&id) {
             entry.set_side(index, side, kind, cell, new);
@@ -494,6 +498,7 @@ impl Handle {
         let entry = self.sessions.get_mut(&id).ok_or(MediaError::Unknown)?;
         let ports = entry.stream_or_insert(index, kind, cell);
         ports.converted[slot(side)] = !processing.convert.is_empty();
+        ports.plays[slot(side)] = processing.play.is_some();
         let converts = entry.converts();
         self.count_transcoded(converted, converts);
         Ok(())
@@ -641,12 +646,14 @@ impl Handle {
     }
 
     /// Whether to wake the relay thread for a change: if the kernel may have flows of the session,
-    /// or if it has sockets of its own to watch. Otherwise the thread reads the change before the
-    /// next datagram, so that call set-up wakes no thread.
+    /// if it has sockets of its own to watch, or if a prompt may wait for the change. Otherwise the
+    /// thread reads the change before the next datagram, so that call set-up wakes no thread.
     fn is_urgent(&self, id: SessionId) -> bool {
         let urgent = |stream: &StreamPorts| {
-            let own_sockets = |side: &SidePorts| side.row.is_none();
-            stream.cell.is_latched() || stream.sides.iter().flatten().any(own_sockets)
+            let own_sockets = |side: &SidePorts| side.row.is_none() && !side.is_in_process;
+            stream.plays.contains(&true)
+                || stream.cell.is_latched()
+                || stream.sides.iter().flatten().any(own_sockets)
         };
         self.sessions.get(&id).is_some_and(|entry| entry.streams.iter().flatten().any(urgent))
     }

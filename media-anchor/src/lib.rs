@@ -13,7 +13,7 @@
 //! shared.rs      shared state of all handles: addresses, links, mailboxes
 //! driver.rs      the thread that talks to the kernel
 //! standby.rs     kernel flows for the calls of other nodes
-//! relay/         the relay thread: epoll, sockets, clock
+//! relay/         the relay thread: epoll, sockets, the bypass of the network stack, clock
 //! workers.rs     the threads that run codecs
 //! engine/        the sessions of a relay thread, sans-IO: latching, verdicts, flows, processing
 //! record/        the threads that write recordings
@@ -65,10 +65,11 @@ mod workers;
 /// Entry points for fuzzing. The product does not use them.
 pub mod fuzz {
     pub use crate::engine::fuzz::fuzz_ports;
+    pub use crate::relay::fuzz_frame;
 }
 
 pub use address::TooManyAddresses;
-pub use anchor::{MediaAnchor, StartError, Totals};
+pub use anchor::{MediaAnchor, StartError, Totals, UserspacePath};
 pub use clock::follow_time;
 pub use dormant::{Dormant, SecuredStream};
 pub use engine::{StandbySide, StandbyStream};

@@ -10,6 +10,7 @@
 //! ```
 
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -123,6 +124,24 @@ pub trait Copies: Send + Sync {
     /// Passes the waiting packets to `each`, oldest first.
     fn drain(&self, each: &mut dyn FnMut(Copied<'_>));
 }
+
+/// A ring into which a kernel relay puts packets for one relay thread, past the network stack. Its
+/// descriptor is readable while a packet waits.
+pub trait Intake: AsFd + Send {
+    /// Takes the packets of a flow that arrive on a device, at most until then. It may end early, for
+    /// example when the ring is full. All later packets then pass the stack.
+    fn clear(&mut self, flow: Tuple, device: u32, until: Instant);
+
+    /// Deletes a flow that was cleared.
+    fn forget(&mut self, flow: Tuple, device: u32);
+
+    /// Passes the oldest packet to `read`, if one waits. It begins with its IP header, and is not
+    /// checked.
+    fn take(&mut self, read: &mut dyn FnMut(&[u8]));
+}
+
+/// The reason why there is no [`Intake`] without eBPF.
+pub(crate) const NO_INTAKE: &str = "the kernel relay is not eBPF";
 
 /// A change that the relay requests. The changes of a batch are applied in order and, where the
 /// kernel allows, in one transaction: both directions of a call are in one batch. The relay never
@@ -284,6 +303,11 @@ pub trait Offload: Send {
     /// and jitter of audio, too, and renumbers it.
     fn copies(&self) -> Option<Arc<dyn Copies>> {
         None
+    }
+
+    /// One [`Intake`] for each relay thread, or the reason why there is none. Called at most once.
+    fn intakes(&mut self, _threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
+        Err(NO_INTAKE.to_owned())
     }
 
     /// Applies `changes` and appends one outcome for each, in order.

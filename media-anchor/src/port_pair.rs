@@ -72,8 +72,8 @@ pub(crate) fn open_at(
     }
 }
 
-/// Opens the sockets of a pair, or none if the kernel steers its datagrams. A port that another
-/// process holds counts as occupied even then, or we would receive its datagrams.
+/// Opens the sockets of a pair, or none if it is internal or the kernel steers its datagrams. A steered
+/// port that another process holds counts as occupied too, or we would receive its datagrams.
 fn open_sockets(
     shared: &Shared,
     address: &BindAddress,
@@ -81,6 +81,9 @@ fn open_sockets(
     port: u16,
     now: Instant,
 ) -> io::Result<Sockets> {
+    if address.is_in_process {
+        return Ok(Sockets::Internal);
+    }
     let steering = shared.addresses.steering().filter(|_| address.row.is_some());
     let Some(steering) = steering.filter(|steering| steering.covers(port)) else {
         return own_sockets(address, kind, port);

@@ -32,6 +32,8 @@ pub(crate) struct StreamPorts {
     pub(crate) spares: Vec<(Side, SidePorts)>,
     /// Whether the audio of sides A and B is transcoded.
     pub(crate) converted: [bool; 2],
+    /// Whether sides A and B have a prompt.
+    pub(crate) plays: [bool; 2],
 }
 
 /// A port pair of one side.
@@ -45,8 +47,10 @@ pub(crate) struct SidePorts {
     pub(crate) taken: bool,
     /// SDP names a port of another session of this node (`links.rs`).
     pub(crate) linked: bool,
-    /// The row in the steering table; `None` if the ports have sockets.
+    /// The row in the steering table; `None` if the ports have sockets or are internal.
     pub(crate) row: Option<Row>,
+    /// The ports lead to a peer inside the process.
+    pub(crate) is_in_process: bool,
     pub(crate) local: Local,
     /// The endpoint in SDP.
     pub(crate) remote: Option<Remote>,
@@ -134,6 +138,7 @@ impl SessionPorts {
             sides: [None, None],
             spares: Vec::new(),
             converted: [false; 2],
+            plays: [false; 2],
         })
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use hashbrown::HashMap;
+use media_sockets::InternalNetwork;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::address::Addresses;
@@ -26,6 +27,7 @@ pub(crate) struct Shared {
     /// By how much the quarantine may be shortened before a call is refused.
     pub(crate) early: Duration,
     pub(crate) relays: Vec<Arc<Mailbox>>,
+    pub(crate) internal: Arc<InternalNetwork>,
 }
 
 impl Shared {

@@ -7,13 +7,17 @@ use media_types::{
 };
 
 use super::*;
-use crate::config::{Config, Dscp, MediaAddr, MediaInterface};
+use crate::config::{Config, Dscp, InternalMedia, MediaAddr, MediaInterface};
 use crate::engine::StandbySide;
 use crate::offload::{FlowCounters, UserspaceReason};
 
 const CALL: SessionId = SessionId(7);
 
 fn standby() -> (Standby, StandbyTable) {
+    standby_with(None)
+}
+
+fn standby_with(internal: Option<InternalMedia>) -> (Standby, StandbyTable) {
     let interface = |id: u16, ip: [u8; 4]| MediaInterface {
         id: InterfaceId(id),
         group: 0,
@@ -25,7 +29,9 @@ fn standby() -> (Standby, StandbyTable) {
         ports: 40_000..=49_999,
         dscp: Dscp::default(),
     };
-    let config = Config::new(vec![interface(0, [192, 0, 2, 1]), interface(1, [198, 51, 100, 1])]);
+    let mut config =
+        Config::new(vec![interface(0, [192, 0, 2, 1]), interface(1, [198, 51, 100, 1])]);
+    config.policy.internal = internal;
     Standby::new(Arc::new(Addresses::new(&config, None)), config.offload, KernelStats::Packets)
 }
 
@@ -70,6 +76,14 @@ fn installs(changes: &[FlowChange]) -> Vec<String> {
         FlowChange::Remove(id) => format!("remove {:?}", id.from),
     };
     changes.iter().map(text).collect()
+}
+
+#[test]
+fn a_stream_with_an_internal_port_gets_no_flow() {
+    let [relay, peer] = [1, 9].map(|host| IpAddr::from([198, 51, 100, host]));
+    let (standby, mut book) = standby_with(Some(InternalMedia { relay, peer }));
+    standby.put(CALL, &[Some(audio())]).expect("taken");
+    assert!(polled(&mut book, Instant::now()).is_empty());
 }
 
 #[test]

@@ -21,7 +21,8 @@ pub enum DropReason {
     Garbage,
     /// Longer than the relay's buffer.
     Oversize,
-    /// The kernel refused to send the datagram (no route, full buffer, refused port).
+    /// The kernel refused to send the datagram (no route, full buffer, refused port), or a queue to
+    /// or from a peer inside the process was full.
     Send,
     /// The packet is not authentic, or came before.
     Auth,

@@ -5,9 +5,13 @@
 //! served. Nobody sends RTP, and the music goes to a socket that is not read. In the second row the callers
 //! offer `sendonly`, and so get no music.
 //!
+//! A node that keeps up sends each listener 50 packets a second. "Bypass" is the share of them that has
+//! not passed the network stack; it is 0 without the eBPF relay.
+//!
 //! ```text
 //! QUEUE_CALLERS=5000   the callers that wait
 //! QUEUE_AGENTS=1000
+//! QUEUE_DIRECTIONS=sendrecv,sendonly   the rows
 //! BENCH_SECONDS=20     the time of each measurement
 //! ```
 
@@ -18,13 +22,14 @@ use sbc_kit::dialog::Dialog;
 use sbc_kit::message::{cseq, header, response, status};
 use sbc_kit::phone::Phone;
 use sbc_tests::can_make_namespaces;
-use sbc_tests::load::{number, resident_kib};
-use sbc_tests::net::{Net, socket_in};
+use sbc_tests::load::{env, number, resident_kib};
+use sbc_tests::net::{Net, inside, socket_in};
 use sbc_tests::node::Node;
 use sbc_tests::usage::{Usage, run_on};
 
 const SBC: &str = "10.1.0.1:5060";
 const OWN: &str = "sip:load@10.1.0.10";
+const MUSIC_PORT: u16 = 4_000;
 const FIRST_AGENT: u64 = 30_000;
 const TALK: Duration = Duration::from_secs(20);
 /// The interval of the calls that fill the queue.
@@ -49,15 +54,27 @@ fn main() {
         return;
     }
     println!(
-        "| music | waiting | agents | calls/s | cores | MB | to the next INVITE, p50 / p99 / most |"
+        "| music | waiting | packets/s each | bypass | agents | calls/s | cores | of these, the relay | MB \
+         | to the next INVITE, p50 / p99 / most |"
     );
-    println!("|---|---|---|---|---|---|---|");
-    for direction in ["sendrecv", "sendonly"] {
+    println!("|---|---|---|---|---|---|---|---|---|---|");
+    for direction in env("QUEUE_DIRECTIONS", "sendrecv,sendonly").split(',') {
         measure(number("QUEUE_CALLERS", "5000"), number("QUEUE_AGENTS", "1000"), direction);
     }
 }
 
-fn measure(callers: u64, agents: u64, direction: &'static str) {
+/// The packets of music so far: all that have arrived, and those that the node has sent past the stack.
+fn packets(net: &Net, node: &Node) -> [f64; 2] {
+    let bypassed = node.sum("sbc_media_bypass_sent_datagrams");
+    let sockets = inside(&net.ns("out"), || std::fs::read_to_string("/proc/thread-self/net/udp"));
+    let sockets = sockets.expect("the table of sockets");
+    // The socket is full, so the last column, its drops, counts each packet.
+    let music = sockets.lines().find(|line| line.contains(&format!(":{MUSIC_PORT:04X} ")));
+    let drops = music.and_then(|line| line.split_whitespace().last()?.parse().ok());
+    [drops.expect("the socket of the music"), bypassed]
+}
+
+fn measure(callers: u64, agents: u64, direction: &str) {
     let net = Net::new(&["out", "sbc"]);
     net.link("out", "10.1.0.10/24", "sbc", "10.1.0.1/24");
     let dir = tempfile::tempdir().expect("temporary directory");
@@ -67,7 +84,7 @@ fn measure(callers: u64, agents: u64, direction: &'static str) {
     let config = CONFIG.replace("@AGENTS@", &format!("{names:?}"));
     let node = Node::start(&net.ns("sbc"), dir.path(), "sbc", &config);
     run_on(&[1]);
-    let _music = socket_in(&net.ns("out"), "10.1.0.10:4000");
+    let _music = socket_in(&net.ns("out"), &format!("10.1.0.10:{MUSIC_PORT}"));
     let phone = Phone::without_repeats(socket_in(&net.ns("out"), "10.1.0.10:5060"));
     let (talks, freed, delays) = Default::default();
     let mut load = Load { phone, direction, calls: 0, served: 0, refused: 0, talks, freed, delays };
@@ -80,21 +97,29 @@ fn measure(callers: u64, agents: u64, direction: &'static str) {
         load.run_for(FILL_EVERY * 30 * u32::from(load.refused > refused));
     }
     load.run_for(Duration::from_secs(3));
+    let [arrived_before, bypassed_before] = packets(&net, &node);
+    let counted_from = Instant::now();
     load.delays.clear();
     let (before, time) = (Usage::of(&node), Duration::from_secs(number("BENCH_SECONDS", "20")));
     load.run_for(time);
     let cores = Usage::of(&node).since(&before, time.as_secs_f64() * 1e6);
+    let [arrived, bypassed] = packets(&net, &node);
+    let (arrived, bypassed) = (arrived - arrived_before, bypassed - bypassed_before);
+    let packet_rate = arrived / counted_from.elapsed().as_secs_f64();
+    let waiting = node.sum("sbc_queue_callers");
     load.delays.sort();
     let at = |percent| {
         let last = load.delays.len().saturating_sub(1);
         load.delays.get(last * percent / 100).map_or(0, Duration::as_millis)
     };
     println!(
-        "| {} | {} | {agents} | {:.0} | {:.2} | {} | {} / {} / {} ms |",
+        "| {} | {waiting} | {:.0} | {:.0} % | {agents} | {:.0} | {:.2} | {:.2} | {} | {} / {} / {} ms |",
         if direction == "sendrecv" { "yes" } else { "no" },
-        node.sum("sbc_queue_callers"),
+        packet_rate / waiting.max(1.0),
+        100.0 * bypassed / arrived.max(1.0),
         load.delays.len() as f64 / time.as_secs_f64(),
         cores.all(),
+        cores.threads["media"],
         resident_kib(node.proc.pid().as_raw().cast_unsigned()) / 1_000,
         at(50),
         at(99),
@@ -103,9 +128,9 @@ fn measure(callers: u64, agents: u64, direction: &'static str) {
     eprintln!("{} calls refused; cores by thread: {:.2?}", load.refused, cores.threads);
 }
 
-struct Load {
+struct Load<'d> {
     phone: Phone,
-    direction: &'static str,
+    direction: &'d str,
     calls: u64,
     served: u64,
     refused: u64,
@@ -119,11 +144,11 @@ struct Load {
 fn sdp(direction: &str) -> String {
     format!(
         "v=0\r\no=- 1 1 IN IP4 10.1.0.10\r\ns=-\r\nc=IN IP4 10.1.0.10\r\nt=0 0\r\n\
-         m=audio 4000 RTP/AVP 8\r\na={direction}\r\n"
+         m=audio {MUSIC_PORT} RTP/AVP 8\r\na={direction}\r\n"
     )
 }
 
-impl Load {
+impl Load<'_> {
     fn dial(&mut self) {
         self.calls += 1;
         let id = format!("call-{}", self.calls);

@@ -8,6 +8,8 @@ pub(crate) mod server;
 use std::path::Path;
 
 use media_types::AudioCodec::{Opus, Pcma, Pcmu};
+use sbc_kit::command::{in_namespace, stdout};
+use sbc_tests::net::nft;
 use sbc_tests::three::{Plan, Three};
 use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::json;
@@ -20,6 +22,11 @@ use crate::codecs::softphone::Softphone;
 const SERVER: &str = "10.2.0.10:8080";
 const TRANSCRIBER: &str = "10.2.0.10:8081";
 const RECORDED: &str = "record = \"always\"";
+const COUNT_LOOPBACK: &str = "table inet loopback {
+    chain sent {
+        type filter hook output priority 0; oif lo meta l4proto udp counter
+    }
+}";
 const BOTS: &str = r#"
 [[trunk]]
 name = "closed"
@@ -77,6 +84,8 @@ fn callers_with_any_codec_talk_with_a_bot_reach_a_person_from_it_and_are_transcr
     );
     let lines = Lines::new(&[["", &person], ["", ""], ["", ""], [RECORDED, ANY_CODEC], ["", ""]]);
     let server = Server::start(&lines.bed.net.ns("in"), SERVER);
+    let sbc = lines.bed.net.ns("sbc");
+    nft(&sbc, COUNT_LOOPBACK);
 
     let mut callers =
         [(0, Pcmu), (1, Pcma), (2, Opus)].map(|(line, codec)| lines.caller(line, codec));
@@ -146,6 +155,11 @@ fn callers_with_any_codec_talk_with_a_bot_reach_a_person_from_it_and_are_transcr
     call.wait_both_hear();
     call.end();
     listener.first("stop");
+    let counted = stdout(in_namespace(&sbc, "nft").arg("list table inet loopback"));
+    assert!(
+        counted.contains("counter packets 0 "),
+        "UDP has passed the loopback device: {counted}"
+    );
     lines.bed.finish();
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use sbc_kit::message::response;
 use sbc_kit::phone::Phone as Socket;
+use sbc_kit::until;
 use sbc_tests::baresip::{Baresip, Phone};
 use sbc_tests::bed::{Bed, V4};
 use sbc_tests::can_make_namespaces;
@@ -43,12 +44,14 @@ fn encrypted_outside(test: &str, setting: &str, mediaenc: &str) {
         return;
     }
     let bed = Bed::prepared(V4, "udp", |_, config| {
+        // Ports from 32768 on receive through the stack. So does the outside, where NAT may change Alice's port.
+        let config = config.replace("30000-39999", "30000-31999");
         let outside = "name = \"outside\"\n";
         config.replace(outside, &format!("{outside}media-security = \"{setting}\"\n"))
     });
-    let start = |ns: &str, user, listen: &str, tone_hz, dial, quit_after_s| {
+    let start = |ns: &str, user, listen: &str, tone_hz, dial| {
         let phone =
-            Phone { user, listen, transport: "udp", tone_hz, params: "", dial, quit_after_s };
+            Phone { user, listen, transport: "udp", tone_hz, params: "", dial, quit_after_s: 120 };
         let host = listen.trim_end_matches(":5060");
         let (params, modules) = match ns {
             "out" => (format!(";mediaenc={mediaenc}"), "module srtp.so\nmodule dtls_srtp.so\n"),
@@ -57,12 +60,21 @@ fn encrypted_outside(test: &str, setting: &str, mediaenc: &str) {
         let account = format!("<sip:{user}@{host}>;regint=0{params}");
         Baresip::start_as(&bed.net.ns(ns), bed.dir.path(), &phone, &account, modules)
     };
-    let mut bob = start("in", "1234", "10.2.0.10:5060", 1000, None, 12);
+    let mut bob = start("in", "1234", "10.2.0.10:5060", 1000, None);
     bed.wait_listening("in", 5060);
     let dial = Some("sip:1234@203.0.113.5");
-    let mut alice = start("out", "alice", "10.1.0.10:5060", 440, dial, 7);
-    alice.proc.wait(LONG);
-    bob.proc.wait(LONG);
+    let mut alice = start("out", "alice", "10.1.0.10:5060", 440, dial);
+    let status = bed.node().ctl("status");
+    let has_ebpf = status["kernel_way"] == "ebpf";
+    assert_eq!(status["userspace_way"], if has_ebpf { "bypass" } else { "stack" }, "{status}");
+    for direction in ["sent", "received"] {
+        let metric = format!("sbc_media_bypass_{direction}_datagrams_total");
+        until(&metric, LONG, || (bed.node().metric(&metric, "") > 0) == has_ebpf);
+    }
+    alice.wait_hears(3, LONG);
+    bob.wait_hears(3, LONG);
+    alice.quit();
+    bob.quit();
     alice.assert_heard(1000.0, 3.0);
     bob.assert_heard(440.0, 3.0);
     let cdrs = bed.node().wait_cdrs(1);

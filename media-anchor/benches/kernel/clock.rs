@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::time::Duration;
 
 use nix::sched::{CpuSet, sched_setaffinity};
@@ -18,30 +19,30 @@ pub(crate) fn thread() -> Duration {
     read(ClockId::CLOCK_THREAD_CPUTIME_ID)
 }
 
-/// CPU time of those threads of a process whose names satisfy `wanted`.
-pub(crate) fn threads(pid: u32, wanted: impl Fn(&str) -> bool) -> Duration {
-    let tasks = fs::read_dir(format!("/proc/{pid}/task")).expect("the process runs");
-    let times = tasks.flatten().filter_map(|task| {
-        let name = fs::read_to_string(task.path().join("comm")).ok()?;
-        let stat = fs::read_to_string(task.path().join("schedstat")).ok()?;
-        let nanos = stat.split(' ').next()?.parse().ok()?;
-        wanted(name.trim()).then_some(Duration::from_nanos(nanos))
+/// CPU time of the thread with this folder in `/proc`.
+pub(crate) fn task(folder: &Path) -> Option<Duration> {
+    let stat = fs::read_to_string(folder.join("schedstat")).ok()?;
+    Some(Duration::from_nanos(stat.split(' ').next()?.parse().ok()?))
+}
+
+/// CPU time of those tasks in a folder whose names satisfy `wanted`.
+fn named(folder: &str, wanted: impl Fn(&str) -> bool) -> Duration {
+    let entries = fs::read_dir(folder).expect("a folder of procfs").flatten();
+    let times = entries.filter_map(|entry| {
+        let name = fs::read_to_string(entry.path().join("comm")).ok()?;
+        wanted(name.trim()).then(|| task(&entry.path()))?
     });
     times.sum()
 }
 
+/// CPU time of those threads of a process whose names satisfy `wanted`.
+pub(crate) fn threads(pid: u32, wanted: impl Fn(&str) -> bool) -> Duration {
+    named(&format!("/proc/{pid}/task"), wanted)
+}
+
 /// CPU time of all ksoftirqd threads.
 pub(crate) fn softirq() -> Duration {
-    let mut total = 0;
-    for entry in fs::read_dir("/proc").expect("procfs").flatten() {
-        let path = entry.path();
-        let comm = fs::read_to_string(path.join("comm")).unwrap_or_default();
-        if comm.starts_with("ksoftirqd/") {
-            let stat = fs::read_to_string(path.join("schedstat")).unwrap_or_default();
-            total += stat.split(' ').next().and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);
-        }
-    }
-    Duration::from_nanos(total)
+    named("/proc", |name| name.starts_with("ksoftirqd/"))
 }
 
 /// CPU time of the ksoftirqd thread of one CPU. It is cheap to read, also around a short slice.

@@ -14,7 +14,7 @@ use nix::sys::time::TimeSpec;
 use crate::frames::{Wire, frame};
 use crate::netns::{Net, Ns};
 use crate::relays::{Relay, RelayKind, key};
-use crate::{Options, clock};
+use crate::{Options, clock, machine};
 
 /// The packets of all calls are spread over 20 ticks of one millisecond.
 const SLOTS: usize = 20;
@@ -68,7 +68,7 @@ struct Load {
 /// Measures one way in namespaces of its own. `None` if its relay is not installed.
 pub(crate) fn run(way: RelayKind, suite: Suite, options: &Options) -> Option<LoadResult> {
     let net = network();
-    let mut relay = Relay::start(&net, way, suite, options.threads)?;
+    let mut relay = Relay::start(&net, way, suite, options)?;
     let calls = net.sbc.run(|| {
         let call = |index| (endpoints(index), relay.call(index, endpoints(index)));
         (0..options.calls).map(call).collect::<Vec<_>>()
@@ -80,18 +80,20 @@ pub(crate) fn run(way: RelayKind, suite: Suite, options: &Options) -> Option<Loa
 
     let others = || relay.cpu() + clock::softirq();
     let (arrived_before, others_before) = (arrived(&net), others());
-    let (thread_before, idle_before, began) = (clock::thread(), idle(), Instant::now());
+    let (machine_before, thread_before) = (machine::Snapshot::take(), clock::thread());
     load.talk(WARM_UP_TICKS..end);
-    let (cores, idle_after) = idle();
-    let machine = (began.elapsed() * cores).saturating_sub(idle_after - idle_before.1);
     let threads = (clock::thread() - thread_before) + (others() - others_before);
+    let whole = machine_before.cpu_since();
 
     let sent = load.ticks[WARM_UP_TICKS..].iter().flatten().map(Vec::len).sum::<usize>() as f64;
     assert!(way == RelayKind::Discard || !load.delays_us.is_empty(), "no audio has come through");
+    if way == RelayKind::Ours && !relay.has_bypassed() {
+        println!("the row sbc has measured sockets: the bypass does not work here");
+    }
     load.delays_us.sort_by(f64::total_cmp);
     let rank = |percent: usize| load.delays_us.get(load.delays_us.len() * percent / 100);
     Some(LoadResult {
-        cpu_ns: [machine, threads].map(|time| time.as_nanos() as f64 / sent),
+        cpu_ns: [whole, threads].map(|time| time.as_nanos() as f64 / sent),
         arrived: (arrived(&net) - arrived_before) as f64 / sent,
         delay_us: [50, 99].map(|percent| rank(percent).copied().unwrap_or_default()),
     })
@@ -201,16 +203,6 @@ fn arrived(net: &Net) -> u64 {
         line.split_whitespace().nth(1)?.parse().ok()
     };
     [&net.a, &net.b].into_iter().map(|ns| received(ns).expect("eth0 has counters")).sum()
-}
-
-/// The number of cores, and the time in which they were idle or taken by the hypervisor. A tickless
-/// kernel measures idle time exactly, while it only samples the other columns of `/proc/stat`.
-fn idle() -> (u32, Duration) {
-    let stat = std::fs::read_to_string("/proc/stat").expect("procfs");
-    let cores = stat.lines().skip(1).take_while(|line| line.starts_with("cpu")).count();
-    let columns: Vec<u64> = stat.split_whitespace().skip(1).map_while(|n| n.parse().ok()).collect();
-    let (idle, iowait, steal) = (columns[3], columns[4], columns[7]);
-    (u32::try_from(cores).expect("few"), Duration::from_millis(10 * (idle + iowait + steal)))
 }
 
 /// The mean CPU time of encrypting and of decrypting a packet, with the keys of `calls` in turn.

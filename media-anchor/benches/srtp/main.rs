@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo bench -p media-anchor --bench srtp [-- calls=1000 seconds=4 rounds=3 threads=2 suite=gcm
-//!     only=sbc], as root
+//!     coalesce_us=2000 only=sbc], as root
 //! ```
 //!
 //! Two network namespaces talk through a third one, over veth. Each endpoint sends 50 packets of
@@ -13,8 +13,12 @@
 //! in which the relay's namespace discards them too, and is subtracted from each row. What remains is
 //! counted in two ways:
 //!
-//! - `machine`: all time in which a core is not idle, with interrupts. It needs a calm machine.
+//! - `machine`: every thread of the machine, also the kernel's. It needs a calm machine, and no
+//!   container.
 //! - `threads`: the relay's threads, ksoftirqd, and the sender, on whose clock veth receives.
+//!
+//! An interrupt counts for the thread that it interrupts, so one that wakes an idle core is missed. A
+//! kernel with `CONFIG_IRQ_TIME_ACCOUNTING` counts none for a thread, and is not fit for this benchmark.
 //!
 //! The delay is from the send of an encrypted packet to the kernel's time of its arrival at side B.
 
@@ -23,6 +27,7 @@
 mod clock;
 mod frames;
 mod load;
+mod machine;
 #[path = "../../tests/kernel/netns.rs"]
 #[expect(dead_code, reason = "shared with the tests")]
 mod netns;
@@ -43,7 +48,7 @@ const SUITES: [(&str, Suite); 2] =
 
 const RELAYS: [(&str, RelayKind); 3] = [
     ("sbc", RelayKind::Ours),
-    ("sbc-kernel-off", RelayKind::OursWithoutKernel),
+    ("sbc-sockets", RelayKind::OursBySockets),
     ("rtpengine", RelayKind::Rtpengine),
 ];
 
@@ -52,6 +57,7 @@ pub(crate) struct Options {
     pub(crate) time: Duration,
     /// Our relay threads. A node has one for each core.
     pub(crate) threads: usize,
+    pub(crate) coalesce: Option<Duration>,
 }
 
 /// The rounds of one suite.
@@ -82,6 +88,8 @@ fn main() {
         calls: number("calls", 1_000),
         time: Duration::from_secs(number("seconds", 4) as u64),
         threads: number("threads", std::thread::available_parallelism().map_or(1, usize::from)),
+        coalesce: text("coalesce_us")
+            .map(|us| Duration::from_micros(us.parse().expect("a number"))),
     };
     let rounds = number("rounds", 3);
     let suites = SUITES.into_iter().filter(|(name, _)| is_chosen("suite", name));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::BASE64;
+use media_anchor::config::BypassMode;
 use media_anchor::kernel::{KernelConfig, open};
 use media_anchor::{
     EventSink, Handle, InterfaceId, Latch, MediaAnchor, Protection, Remote, SessionId, Side,
@@ -13,10 +14,10 @@ use media_anchor::{
 use media_crypto::{MasterKey, Suite};
 use media_types::Keys;
 
-use crate::clock;
 use crate::netns::Net;
 use crate::rtpengine::Rtpengine;
 use crate::sides::{self, SIDES};
+use crate::{Options, clock};
 
 /// The fate of a packet in the middle namespace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,14 +26,14 @@ pub(crate) enum RelayKind {
     Forward,
     /// As a node runs by default.
     Ours,
-    /// As with `media.kernel = "off"`.
-    OursWithoutKernel,
+    /// As with `media.bypass = "off"`.
+    OursBySockets,
     Rtpengine,
 }
 
 pub(crate) enum Relay {
     None,
-    Ours { handle: Box<Handle>, suite: Suite, _anchor: Box<MediaAnchor> },
+    Ours { handle: Box<Handle>, suite: Suite, anchor: Box<MediaAnchor> },
     Rtpengine(Rtpengine),
 }
 
@@ -43,15 +44,20 @@ pub(crate) fn key(suite: Suite) -> MasterKey {
 
 impl Relay {
     /// `None` if rtpengine is not installed.
-    pub(crate) fn start(net: &Net, way: RelayKind, suite: Suite, threads: usize) -> Option<Relay> {
+    pub(crate) fn start(
+        net: &Net,
+        way: RelayKind,
+        suite: Suite,
+        options: &Options,
+    ) -> Option<Relay> {
         match way {
             RelayKind::Discard => Some(Relay::None),
             RelayKind::Forward => {
                 net.sbc.sysctl("ipv4/ip_forward", "1");
                 Some(Relay::None)
             }
-            RelayKind::Ours | RelayKind::OursWithoutKernel => {
-                Some(net.sbc.run(|| ours(way, suite, threads)))
+            RelayKind::Ours | RelayKind::OursBySockets => {
+                Some(net.sbc.run(|| ours(way, suite, options)))
             }
             RelayKind::Rtpengine => {
                 let child = Rtpengine::spawn(SIDES, Some(&net.sbc.path()))?;
@@ -71,6 +77,13 @@ impl Relay {
         }
     }
 
+    /// Whether most packets have bypassed the network stack in both directions.
+    pub(crate) fn has_bypassed(&self) -> bool {
+        let Relay::Ours { anchor, .. } = self else { return false };
+        let totals = anchor.totals();
+        totals.bypassed_in.min(totals.bypassed_out) > totals.relayed / 2
+    }
+
     /// CPU time of the relay's threads so far.
     pub(crate) fn cpu(&self) -> Duration {
         match self {
@@ -83,14 +96,15 @@ impl Relay {
     }
 }
 
-fn ours(way: RelayKind, suite: Suite, threads: usize) -> Relay {
+fn ours(way: RelayKind, suite: Suite, options: &Options) -> Relay {
     let mut config = sides::config();
-    config.relay_threads = threads;
-    let offload =
-        if way == RelayKind::Ours { open(&KernelConfig::default()).offload } else { None };
+    config.relay_threads = options.threads;
+    config.bypass = if way == RelayKind::Ours { BypassMode::Auto } else { BypassMode::Off };
+    config.coalesce = options.coalesce.unwrap_or(config.coalesce);
+    let offload = open(&KernelConfig::default()).offload;
     let anchor = MediaAnchor::start(config, offload).expect("starts");
     let handle = anchor.handle(0, &EventSink::new(100_000, Arc::new(|| {})).0);
-    Relay::Ours { handle: Box::new(handle), suite, _anchor: Box::new(anchor) }
+    Relay::Ours { handle: Box::new(handle), suite, anchor: Box::new(anchor) }
 }
 
 fn our_call(

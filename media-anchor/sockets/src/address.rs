@@ -6,8 +6,10 @@ use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 const AF_INET: u16 = libc::AF_INET as u16;
 #[expect(clippy::cast_possible_truncation, reason = "AF_INET6 is 10")]
 const AF_INET6: u16 = libc::AF_INET6 as u16;
+#[expect(clippy::cast_possible_truncation, reason = "AF_PACKET is 17")]
+const AF_PACKET: u16 = libc::AF_PACKET as u16;
 
-/// The bytes of a `sockaddr_in` or `sockaddr_in6`.
+/// The bytes of a `sockaddr_in`, `sockaddr_in6` or `sockaddr_ll`.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, align(4))]
 pub(crate) struct Address([u8; size_of::<libc::sockaddr_in6>()]);
@@ -31,15 +33,25 @@ impl Address {
         raw
     }
 
+    /// The device by which an Ethernet frame leaves, and the frame's protocol.
+    pub(crate) fn of_frame(device: u32, frame: &[u8]) -> Address {
+        let mut raw = Address::EMPTY;
+        raw.0[..2].copy_from_slice(&AF_PACKET.to_ne_bytes());
+        raw.0[2..4].copy_from_slice(frame.get(12..14).unwrap_or(&[0; 2]));
+        raw.0[4..8].copy_from_slice(&device.to_ne_bytes());
+        raw
+    }
+
     /// The address; `None` if it is neither IPv4 nor IPv6.
     pub(crate) fn get(&self) -> Option<SocketAddr> {
         read(&self.0)
     }
 
-    /// The length of an address that [`Address::new`] made.
+    /// The length of an address that this program made.
     pub(crate) fn len(&self) -> usize {
         match u16::from_ne_bytes([self.0[0], self.0[1]]) {
             AF_INET => size_of::<libc::sockaddr_in>(),
+            AF_PACKET => size_of::<libc::sockaddr_ll>(),
             _ => size_of::<libc::sockaddr_in6>(),
         }
     }

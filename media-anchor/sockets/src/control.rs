@@ -1,8 +1,11 @@
 //! Control messages, which the kernel and a program attach to datagrams (cmsg(3)).
 
+use std::io;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 
 use libc::c_int;
+use nix::sys::socket::{TimestampingFlag, setsockopt, sockopt};
 
 /// Room for all control messages of one datagram. The size is not a multiple of the cache line, so
 /// that the messages of a batch use all cache sets.
@@ -17,6 +20,9 @@ pub struct Source {
     pub ip: IpAddr,
     /// Code point, 0 to 63.
     pub dscp: u8,
+    /// The stack puts a copy of the frame into the socket's error queue, as it hands it to a device
+    /// (`SOF_TIMESTAMPING_TX_SCHED`). [`crate::Messages::receive_echoes`] reads it.
+    pub is_echoed: bool,
 }
 
 /// Aligned space for the control messages of one datagram.
@@ -27,10 +33,10 @@ pub(crate) struct Control([u8; BYTES]);
 impl Control {
     pub(crate) const EMPTY: Control = Control([0; BYTES]);
 
-    /// Writes the control messages that set the source address and DSCP. Returns their length.
+    /// Writes the control messages that a [`Source`] asks for. Returns their length.
     pub(crate) fn write(&mut self, source: Source) -> usize {
         let class = (c_int::from(source.dscp) << 2).to_ne_bytes();
-        match source.ip {
+        let end = match source.ip {
             IpAddr::V4(ip) => {
                 // in_pktinfo: interface, source, and a destination that is used only on receiving.
                 let mut info = [0; 12];
@@ -45,7 +51,12 @@ impl Control {
                 let at = self.put(0, libc::IPPROTO_IPV6, libc::IPV6_PKTINFO, &info);
                 self.put(at, libc::IPPROTO_IPV6, libc::IPV6_TCLASS, &class)
             }
+        };
+        if !source.is_echoed {
+            return end;
         }
+        let when = libc::SOF_TIMESTAMPING_TX_SCHED.to_ne_bytes();
+        self.put(end, libc::SOL_SOCKET, libc::SO_TIMESTAMPING, &when)
     }
 
     /// Writes one message at offset `at`. Returns the offset of the next one.
@@ -62,6 +73,19 @@ impl Control {
     /// The messages that the kernel wrote.
     pub(crate) fn filled(&self, length: usize) -> &[u8] {
         self.0.get(..length).unwrap_or_default()
+    }
+}
+
+/// Makes a socket report the device of each datagram and echo ([`Source::is_echoed`]).
+///
+/// # Errors
+/// The system's error.
+pub fn report_devices(socket: impl AsFd, is_ipv6: bool) -> io::Result<()> {
+    let with_messages = TimestampingFlag::from_bits_retain(libc::SOF_TIMESTAMPING_OPT_CMSG);
+    setsockopt(&socket, sockopt::Timestamping, &with_messages)?;
+    match is_ipv6 {
+        true => Ok(setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?),
+        false => Ok(setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?),
     }
 }
 

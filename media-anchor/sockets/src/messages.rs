@@ -33,6 +33,14 @@ pub struct Datagram<'d> {
     pub source: Option<Source>,
 }
 
+/// An Ethernet frame to send.
+#[derive(Clone, Copy, Debug)]
+pub struct Frame<'d> {
+    /// The index of the device.
+    pub device: u32,
+    pub data: &'d [u8],
+}
+
 /// The metadata of a received datagram.
 #[derive(Clone, Copy, Debug)]
 pub struct Received<'m> {
@@ -93,9 +101,41 @@ impl Messages {
         socket: impl AsFd,
         buffers: impl Iterator<Item = &'b mut [u8]>,
     ) -> io::Result<usize> {
+        self.receive_with(libc::MSG_TRUNC, socket, buffers)
+    }
+
+    /// Receives the beginnings of echoed frames ([`Source::is_echoed`]), and returns their number.
+    pub fn receive_echoes<'b>(
+        &mut self,
+        socket: impl AsFd,
+        buffers: impl Iterator<Item = &'b mut [u8]>,
+    ) -> usize {
+        self.receive_with(libc::MSG_ERRQUEUE, socket, buffers).unwrap_or(0)
+    }
+
+    /// The index of the device of the datagram or echo `nth` that was received last, if the socket
+    /// reports it ([`crate::report_devices`]).
+    pub fn device(&self, nth: usize) -> Option<u32> {
+        let control = self.controls.get(nth)?.filled(self.headers.get(nth)?.msg_hdr.msg_controllen);
+        // The index is the first field of an in_pktinfo, and the last of an in6_pktinfo.
+        let index = match control::find(control, &[(libc::IPPROTO_IP, libc::IP_PKTINFO)]) {
+            Some(info) => info.first_chunk(),
+            None => {
+                control::find(control, &[(libc::IPPROTO_IPV6, libc::IPV6_PKTINFO)])?.last_chunk()
+            }
+        };
+        index.map(|index| u32::from_ne_bytes(*index))
+    }
+
+    fn receive_with<'b>(
+        &mut self,
+        flags: libc::c_int,
+        socket: impl AsFd,
+        buffers: impl Iterator<Item = &'b mut [u8]>,
+    ) -> io::Result<usize> {
         let wanted = self.aim(buffers);
         let fd = socket.as_fd().as_raw_fd();
-        let flags = libc::MSG_DONTWAIT | libc::MSG_TRUNC;
+        let flags = flags | libc::MSG_DONTWAIT;
         let headers = self.headers.as_mut_ptr();
         // SAFETY: the first `wanted` headers point into boxes of `self` and at the buffers lent by
         // `buffers`, all of which live through the call.
@@ -165,14 +205,34 @@ impl Messages {
         socket: impl AsFd,
         datagrams: impl Iterator<Item = Datagram<'d>>,
     ) -> io::Result<usize> {
+        self.send_to(socket, datagrams.map(|d| (Address::new(d.to), d.data, d.source)))
+    }
+
+    /// Sends frames through a packet socket, as [`Messages::send`] sends datagrams.
+    ///
+    /// # Errors
+    /// The system's error for the first frame, if none could be sent.
+    pub fn send_frames<'d>(
+        &mut self,
+        socket: impl AsFd,
+        frames: impl Iterator<Item = Frame<'d>>,
+    ) -> io::Result<usize> {
+        self.send_to(socket, frames.map(|f| (Address::of_frame(f.device, f.data), f.data, None)))
+    }
+
+    fn send_to<'d>(
+        &mut self,
+        socket: impl AsFd,
+        datagrams: impl Iterator<Item = (Address, &'d [u8], Option<Source>)>,
+    ) -> io::Result<usize> {
         let mut filled = 0;
         let mut controls = self.controls.iter_mut();
         let slots = self.headers.iter_mut().zip(&mut self.iovecs).zip(&mut self.names);
-        for (((header, iovec), name), Datagram { to, data, source }) in slots.zip(datagrams) {
+        for (((header, iovec), name), (to, data, source)) in slots.zip(datagrams) {
             // The kernel only reads through this pointer.
             let start = data.as_ptr().cast_mut().cast();
             *iovec = libc::iovec { iov_base: start, iov_len: data.len() };
-            *name = Address::new(to);
+            *name = to;
             let control = source.zip(controls.next()).map(|(source, control)| {
                 let length = control.write(source);
                 (control, length)
@@ -238,7 +298,7 @@ mod tests {
             let (ours, from) = socket(local);
             let (theirs, to) = socket(local);
             let texts: [&[u8]; 3] = [b"one", b"", b"longer than its buffer"];
-            let source = Some(Source { ip: from.ip(), dscp: 46 });
+            let source = Some(Source { ip: from.ip(), dscp: 46, is_echoed: false });
             let datagrams = texts.iter().map(|data| Datagram { to, data, source });
             let mut messages = Messages::new(4, 4);
             assert_eq!(messages.send(&ours, datagrams).expect("sent"), 3);

@@ -12,9 +12,10 @@
 //! ```
 //!
 //! - `packet.rs`, `protection.rs`, `negotiate.rs`: datagrams; their encryption; those that agree on
-//!   addresses and keys
+//!   addresses and keys; `prefetch.rs`: the caches for a batch of them
 //! - `flows.rs`: the flows in the kernel; `standby.rs`: kernel flows for calls of other nodes
-//! - `process.rs`, `work/`, `dtmf.rs`: transcoding, DTMF, playback and recording; `mos.rs`: MOS
+//! - `process.rs`, `work/`, `dtmf.rs`: transcoding, DTMF, playback and recording; `timers.rs`: their
+//!   timers; `mos.rs`: MOS
 //! - `sources.rs`, `source/`: the one RTP source that each endpoint hears
 //! - `checks.rs`, `fax.rs`: the packets that the relay originates
 //! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`
@@ -40,6 +41,7 @@ mod model_tests;
 mod mos;
 mod negotiate;
 mod packet;
+mod prefetch;
 mod process;
 mod protection;
 mod secure;
@@ -52,13 +54,13 @@ mod srtp;
 mod standby;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod work;
 #[cfg(test)]
 mod work_tests;
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -85,6 +87,7 @@ pub(crate) use mos::KernelStats;
 use session::{Session, SideState, Stream};
 pub(crate) use standby::standby_flows;
 pub use standby::{StandbySide, StandbyStream};
+use timers::Timers;
 pub(crate) use work::{Done, FaxOrder, FaxStep, Job};
 
 /// The period in which `tick` must be called.
@@ -334,7 +337,7 @@ pub(crate) struct Engine {
     /// T.38 streams whose fax machines may wait for each other, by time.
     prompts: VecDeque<fax::Prompt>,
     /// Streams with prompts or DTMF, by the time of their next packet.
-    timers: BinaryHeap<Reverse<(Instant, SessionId, u8)>>,
+    timers: Timers,
     /// The last packets of our own sources in the sessions that have ended last, with the time of that end.
     ended_sources: VecDeque<(Instant, LastPacket)>,
     scan_at: usize,
@@ -358,6 +361,7 @@ impl Engine {
         offload: OffloadConfig,
         kernel: bool,
     ) -> Engine {
+        let clock = Clock::now();
         Engine {
             sessions: Slab::new(),
             by_id: HashMap::new(),
@@ -366,10 +370,10 @@ impl Engine {
             settling: VecDeque::new(),
             retrying: VecDeque::new(),
             prompts: VecDeque::new(),
-            timers: BinaryHeap::new(),
+            timers: Timers::new(clock.at),
             ended_sources: VecDeque::new(),
             scan_at: 0,
-            clock: Clock::now(),
+            clock,
             services: Arc::default(),
             kernel,
             insight: KernelStats::Counts,
@@ -622,8 +626,11 @@ impl Engine {
     }
 
     /// Something that affects flows has changed. Removes outdated flows from the kernel now. New
-    /// flows are planned when the session has settled.
+    /// flows are planned when the session has settled. The same changes let an endpoint receive.
     fn changed(&mut self, now: Instant, id: SessionId) {
+        if let Some(slot) = self.slot(id) {
+            self.wake_players(now, slot);
+        }
         if self.kernel {
             self.plan(now, id, false);
             self.settling.push_back((now + self.offload.settle, id));

@@ -130,6 +130,7 @@ impl Engine {
             self.outputs.push_back(Output::Event { shard, event });
         }
         self.continue_handshake(now, id, at.stream, at.side);
+        self.wake_players(now, at.slot);
     }
 
     /// Handles a DTLS record.

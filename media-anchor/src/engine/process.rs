@@ -1,13 +1,13 @@
 //! Joins the processing of audio (`work/`) to the engine: commands, packets, results of workers,
 //! and the timers of prompts and DTMF digits.
 
-use std::cmp::Reverse;
 use std::time::Instant;
 
 use media_types::{Digit, Processing, Side, StreamKind};
 
 use super::mos::KernelStats;
 use super::session::Stream;
+use super::timers::Timer;
 use super::work::{Done, StreamContext, Work, is_unreadable};
 use super::{At, Engine, NO_SHARD, Process};
 use crate::ids::SessionId;
@@ -15,17 +15,52 @@ use crate::ids::SessionId;
 impl Engine {
     /// The time at which [`Engine::pace`] must be called next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.timers.peek().map(|Reverse((at, _, _))| *at)
+        self.timers.deadline()
     }
 
     /// Sends the packets of prompts and DTMF digits that are due.
     pub(crate) fn pace(&mut self, now: Instant) {
-        while let Some(&Reverse((at, id, index))) = self.timers.peek().filter(|t| t.0.0 <= now) {
-            self.timers.pop();
-            let Some(slot) = self.slot(id) else { continue };
-            self.work(now, slot, index, |work, _| {
-                work.timer.take_if(|timer| *timer == at);
-            });
+        while let Some(due) = self.timers.take_due(now) {
+            for timer in due {
+                self.expire(now, timer);
+            }
+        }
+    }
+
+    /// Handles a timer; `None` if its stream has ended or has set another one.
+    fn expire(&mut self, now: Instant, timer: Timer) -> Option<()> {
+        let Timer { slot, stream: index, .. } = timer;
+        let session = self.sessions.get_mut(slot as usize).filter(|it| it.id == timer.session)?;
+        let place = &mut session.stream_mut(index)?.work;
+        let mut work = place.take_if(|work| work.timer == Some(timer.at))?;
+        let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
+        let mut context = StreamContext { now, clock, slot, session, index, outputs, services };
+        let next = work.play_on(&mut context);
+        work.timer = next;
+        session.stream_mut(index)?.work = Some(work);
+        match next {
+            Some(at) => self.timers.set(Timer { at, ..timer }),
+            None => _ = self.work(now, slot, index, |_, _| {}),
+        }
+        Some(())
+    }
+
+    /// Sets the timers of a session's suspended players whose endpoints can receive now. Call it after
+    /// a change of a direction or a destination.
+    pub(super) fn wake_players(&mut self, now: Instant, slot: u32) {
+        let Some(session) = self.sessions.get_mut(slot as usize) else { return };
+        let id = session.id;
+        for (index, stream) in (0u8..).zip(session.slots_mut()) {
+            let Some(stream) = stream else { continue };
+            let is_due = |side| {
+                stream.work.as_ref().is_some_and(|work| work.is_suspended(side))
+                    && stream.side(side).is_reachable()
+            };
+            if Side::BOTH.into_iter().any(is_due)
+                && stream.work.as_mut().is_some_and(|work| work.advance_timer(now))
+            {
+                self.timers.set(Timer { at: now, session: id, slot, stream: index });
+            }
         }
     }
 
@@ -133,10 +168,10 @@ impl Engine {
         act(&mut work, &mut context);
         work.pace(&mut context);
         work.review(self.insight == KernelStats::Packets);
-        if let Some(at) = work.deadline(now).filter(|at| work.timer.is_none_or(|timer| *at < timer))
+        if let Some(at) = work.schedule(now)
+            && work.advance_timer(at)
         {
-            work.timer = Some(at);
-            self.timers.push(Reverse((at, id, index)));
+            self.timers.set(Timer { at, session: id, slot, stream: index });
         }
         let affects_flows = flows(&work) != before;
         if let Some(stream) = session.stream_mut(index) {

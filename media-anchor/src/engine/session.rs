@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use media_crypto::cache::prefetch;
 use media_crypto::ice::Agent;
 use media_types::{Latch, Remote, Side, StreamKind};
 
@@ -111,6 +112,10 @@ impl Session {
         self.signalled_at(now);
     }
 
+    pub(super) fn stream(&self, index: u8) -> Option<&Stream> {
+        self.streams.get(usize::from(index))?.as_deref()
+    }
+
     pub(super) fn stream_mut(&mut self, index: u8) -> Option<&mut Stream> {
         self.streams.get_mut(usize::from(index))?.as_deref_mut()
     }
@@ -210,6 +215,24 @@ impl Stream {
     pub(super) fn new(kind: StreamKind, cell: Arc<StreamCell>) -> Stream {
         let side = || SideState { unprompted: kind == StreamKind::Image, ..SideState::default() };
         Stream { kind, sides: [side(), side()], cell, dropped: false, prompting: false, work: None }
+    }
+
+    /// Loads the fields that a packet from a side needs into the processor's caches.
+    pub(super) fn prefetch(&self, side: Side) {
+        let (from, to) = (self.side(side), self.side(side.other()));
+        prefetch(&self.kind);
+        prefetch(&self.cell);
+        for side in [from, to] {
+            prefetch(&side.remote);
+            prefetch(&side.latch);
+            prefetch(&side.secure);
+        }
+        prefetch(&from.reception);
+        prefetch(&from.payload_type);
+        prefetch(from.flow(Component::Rtp));
+        prefetch(&to.bound);
+        prefetch(&to.source);
+        prefetch(&to.unprompted);
     }
 
     /// The processing, unless the stream has changed to another kind than audio.
@@ -338,6 +361,7 @@ impl SideState {
         self.linked
     }
 
+    /// Whether the endpoint is a peer inside the process. Only internal ports have such a one.
     pub(super) fn is_in_process(&self) -> bool {
         self.remote.is_some_and(|remote| remote.latch == Latch::Internal)
     }
@@ -423,6 +447,11 @@ impl SideState {
 
     pub(super) fn receives(&self) -> bool {
         self.remote.is_some_and(|remote| remote.receives)
+    }
+
+    /// Whether the endpoint receives, and has an address.
+    pub(super) fn is_reachable(&self) -> bool {
+        self.receives() && self.destination().is_some()
     }
 
     pub(super) fn rtcp_mux(&self) -> bool {

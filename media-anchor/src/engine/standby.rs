@@ -74,6 +74,10 @@ pub(crate) fn standby_flows(
 
 fn bound(stream: &StandbyStream, side: &StandbySide, addresses: &Addresses) -> Option<Bound> {
     let (_, address) = addresses.find(side.spec).ok()?;
+    // The kernel cannot reach a peer inside the process.
+    if address.is_in_process {
+        return None;
+    }
     Some(Bound {
         rtp: SocketAddr::new(address.addr.local, side.port),
         dscp: address.dscp.of(stream.kind),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 
 use super::element::{Counters, Element, Key};
-use crate::offload::Copies;
+use crate::offload::{Copies, Intake, NO_INTAKE};
 
 /// One change of the kernel's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +83,16 @@ pub(crate) trait Backend: Send {
 
     /// Creates an empty table without devices. Replaces a table that a dead process left.
     fn reset(&mut self) -> Result<(), Fault>;
+
+    /// See [`crate::offload::Offload::intakes`].
+    fn intakes(&mut self, _threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
+        Err(NO_INTAKE.to_owned())
+    }
+
+    /// The indexes of the devices on which intakes have cleared flows since the last call.
+    fn intake_devices(&mut self) -> Vec<u32> {
+        Vec::new()
+    }
 
     /// Starts to look up packets that arrive through `device`. Replaces a former attachment.
     fn attach(&mut self, device: &Device) -> Result<(), Fault>;

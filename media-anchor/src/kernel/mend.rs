@@ -34,6 +34,7 @@ impl Relay {
                 self.replan(&changes);
             }
         }
+        self.attach_for_intakes();
         if now.duration_since(self.checked_at) >= self.settings.check_every {
             self.checked_at = now;
             match self.backend.stands() {
@@ -46,6 +47,18 @@ impl Relay {
         if self.auditing || now.duration_since(self.audited_at) >= self.settings.audit_every {
             self.auditing = true;
             self.audit(now);
+        }
+    }
+
+    /// Attaches the devices on which relay threads expect packets. `sync_devices` keeps them attached.
+    fn attach_for_intakes(&mut self) {
+        for index in self.backend.intake_devices() {
+            if let Some((device, _)) = self.network.device(index)
+                && !self.wanted.contains(&device.name)
+            {
+                // `look_at` logs the reason if it fails.
+                let _logged = self.look_at(&device);
+            }
         }
     }
 
@@ -92,6 +105,14 @@ impl Relay {
         let txs: Vec<Tx> = moves.iter().map(|(_, _, tx)| tx.clone()).collect();
         let results = self.applier.run(self.backend.as_mut(), &txs);
         if results.iter().any(|r| matches!(r, Err(Fault::TableGone | Fault::Permission))) {
+            // The new table gets the flows as they are planned now.
+            for (id, desired, _) in moves {
+                match (desired, self.flows.get_mut(&id)) {
+                    (Ok(element), Some(installed)) => installed.element = element,
+                    (Ok(_), None) => {}
+                    (Err(reason), _) => self.evict(id, reason),
+                }
+            }
             self.rebuild();
             return;
         }

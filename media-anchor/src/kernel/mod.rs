@@ -7,6 +7,9 @@
 //! plan.rs      computes elements from flows and next hops, and operations from differences
 //! apply.rs     commits transactions, and handles refusals
 //! network.rs   next hops, devices, addresses, and notices of changes
+//! ipsec.rs     the policies that keep flows in userspace
+//! route_watch.rs, deadlines.rs   changes of routes, and the fence, for the bypass of relay threads
+//! firewall/    the rules of other programs, which that bypass must not skip
 //! element.rs   the key and the action of a flow in the kernel
 //! backend.rs   the interface of nft/ and ebpf/, and its errors
 //! bans.rs      the thread of the ban set
@@ -22,8 +25,11 @@
 mod apply;
 mod backend;
 mod bans;
+mod deadlines;
 mod ebpf;
 mod element;
+mod firewall;
+mod ipsec;
 mod mend;
 mod netlink;
 mod network;
@@ -32,10 +38,14 @@ mod open;
 mod plan;
 mod relay;
 mod report;
+mod route_watch;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use deadlines::{Silenced, silenced};
 pub(crate) use ebpf::{LoadError, refused};
+pub(crate) use firewall::{Firewall, FirewallWatch};
+pub(crate) use route_watch::RouteWatch;
 
 pub use bans::{BanStatus, Bans, NotTaken};
 pub use nft::{Ban, BanConfig, BanError, BanSet, BanTarget, Fence, FenceError};

@@ -8,18 +8,19 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hashbrown::HashMap;
-use nix::errno::Errno;
 
 use super::backend::Device;
+use super::ipsec::Policies;
 use super::netlink::{
-    Attrs, Bus, MsgBuf, NLM_F_DUMP, NLM_F_REQUEST, NetlinkSocket, NlMsgView, RecvError, ne32,
+    Attrs, Bus, MsgBuf, NLM_F_REQUEST, NetlinkSocket, NlMsgView, RecvError, ne32,
 };
 use super::plan::{NextHop, Reason};
+use crate::offload::Flow;
 
 /// Changes since the last poll.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
-    /// Devices or addresses in use have changed: all flows must be planned again.
+    /// IPsec policies, or devices or addresses in use have changed: all flows must be planned again.
     pub(crate) all: bool,
     /// Devices have appeared, disappeared or changed.
     pub(crate) devices: bool,
@@ -76,6 +77,9 @@ pub(crate) trait Network: Send {
     /// A device by name, with its MTU.
     fn named(&self, name: &str) -> Option<(Device, u32)>;
 
+    /// Whether IPsec must see the packets of a flow.
+    fn has_policy(&self, flow: &Flow) -> bool;
+
     /// Reads the pending notices.
     fn poll(&mut self) -> Changes;
 }
@@ -102,14 +106,15 @@ pub(crate) struct Stack {
     hops: HashMap<(IpAddr, IpAddr), Result<NextHop, Reason>>,
     /// The cache was full and cleared once, so it does not contain all devices in use.
     hops_partial: bool,
+    policies: Option<Policies>,
 }
 
-const GROUPS: u32 = group(1) // links
+pub(super) const GROUPS: u32 = group(1) // links
     | group(5) | group(7) | group(8) // IPv4 addresses, routes, rules
     | group(9) | group(11) | group(19) // IPv6 addresses, routes, rules
     | group(32); // next hop objects
 
-const fn group(number: u32) -> u32 {
+pub(super) const fn group(number: u32) -> u32 {
     1 << (number - 1)
 }
 
@@ -145,16 +150,22 @@ impl Stack {
             addrs: HashMap::new(),
             hops: HashMap::new(),
             hops_partial: false,
+            policies: None,
         };
         stack.refresh()?;
         Ok(stack)
+    }
+
+    /// Follows the IPsec policies too.
+    pub(crate) fn with_policies(self) -> io::Result<Self> {
+        Ok(Stack { policies: Policies::open()?, ..self })
     }
 
     /// Reads devices and addresses again, and returns the changes. Changes of unused devices do not
     /// affect all flows, because container hosts add and remove devices all the time.
     fn refresh(&mut self) -> io::Result<Changes> {
         let mut links = HashMap::new();
-        self.dump(libc::RTM_GETLINK, IFINFO_LEN, |message| {
+        self.requests.dump(libc::RTM_GETLINK, &[0; IFINFO_LEN], &[], |message| {
             if let Some(link) = parse_link(message) {
                 links.insert(link.device.index, link);
             }
@@ -169,7 +180,7 @@ impl Stack {
             }
         }
         let mut addrs = HashMap::new();
-        self.dump(libc::RTM_GETADDR, IFADDR_LEN, |message| {
+        self.requests.dump(libc::RTM_GETADDR, &[0; IFADDR_LEN], &[], |message| {
             if let Some((ip, index)) = parse_addr(message) {
                 // Several devices may have the same link-local address, and media does not use
                 // them.
@@ -192,39 +203,6 @@ impl Stack {
         self.links = links;
         self.addrs = addrs;
         Ok(changes)
-    }
-
-    fn dump(
-        &mut self,
-        kind: u16,
-        fixed: usize,
-        mut each: impl FnMut(&NlMsgView<'_>),
-    ) -> io::Result<()> {
-        self.buf.clear();
-        let seq = self.requests.next_seq();
-        let header = [0u8; IFINFO_LEN];
-        self.buf.message(kind, NLM_F_REQUEST | NLM_F_DUMP, seq, &header[..fixed]);
-        self.buf.finish();
-        self.requests.send(&self.buf)?;
-        loop {
-            match self.requests.recv() {
-                Ok(messages) => {
-                    for message in messages.filter(|m| m.seq == seq) {
-                        match message.errno() {
-                            Some(errno) if errno != 0 => {
-                                return Err(io::Error::from_raw_os_error(errno));
-                            }
-                            Some(_) => {}
-                            None if message.is_done() => return Ok(()),
-                            None => each(&message),
-                        }
-                    }
-                }
-                Err(RecvError::Empty) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Err(RecvError::Overrun) => return Err(Errno::ENOBUFS.into()),
-                Err(RecvError::Errno(errno)) => return Err(errno.into()),
-            }
-        }
     }
 
     fn look_up(&mut self, src: IpAddr, dst: IpAddr) -> Result<NextHop, Reason> {
@@ -303,8 +281,13 @@ impl Network for Stack {
         self.shown(link.device.index)
     }
 
+    fn has_policy(&self, flow: &Flow) -> bool {
+        self.policies.as_ref().is_some_and(|policies| policies.cover(flow))
+    }
+
     fn poll(&mut self) -> Changes {
-        let mut changes = Changes::default();
+        let all = self.policies.as_mut().is_some_and(Policies::poll);
+        let mut changes = Changes { all, ..Changes::default() };
         let mut look_again = false;
         for _ in 0..NOTICES_MAX {
             match self.notices.recv() {

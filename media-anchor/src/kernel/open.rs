@@ -72,10 +72,13 @@ pub struct Opened {
 pub fn open(config: &KernelConfig) -> Opened {
     let report = Arc::new(Report::default());
     let (backend, reason) = choose(config);
-    let opened = backend.map(|backend| match Stack::open(&config.wires) {
-        Ok(stack) => Ok((backend, stack)),
-        Err(error) => Err(format!("{} needs route look-ups: {error}", backend.name())),
-    });
+    let opened =
+        backend.map(|backend| match Stack::open(&config.wires).and_then(Stack::with_policies) {
+            Ok(stack) => Ok((backend, stack)),
+            Err(error) => {
+                Err(format!("{} needs routes and IPsec policies: {error}", backend.name()))
+            }
+        });
     let (way, reason, ready) = match opened {
         Some(Ok((backend, stack))) => (backend.name(), reason, Some((backend, stack))),
         Some(Err(reason)) => ("off", reason, None),

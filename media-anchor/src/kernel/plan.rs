@@ -49,11 +49,13 @@ pub enum Reason {
     Refused,
     #[error("the kernel relay is down")]
     Down,
+    #[error("an IPsec policy covers it")]
+    Ipsec,
 }
 
 impl Reason {
     /// All reasons, in the order of the counters.
-    pub const ALL: [Reason; 13] = [
+    pub const ALL: [Reason; 14] = [
         Reason::Family,
         Reason::Address,
         Reason::NoRoute,
@@ -67,6 +69,7 @@ impl Reason {
         Reason::Full,
         Reason::Refused,
         Reason::Down,
+        Reason::Ipsec,
     ];
 
     /// The label in metrics.
@@ -85,6 +88,7 @@ impl Reason {
             Reason::Full => "full",
             Reason::Refused => "refused",
             Reason::Down => "down",
+            Reason::Ipsec => "ipsec",
         }
     }
 
@@ -102,7 +106,8 @@ impl Reason {
             | Reason::GatewayFamily
             | Reason::DeviceDown
             | Reason::DeviceKind
-            | Reason::Mtu => UserspaceReason::NoRoute,
+            | Reason::Mtu
+            | Reason::Ipsec => UserspaceReason::NoRoute,
             Reason::Full => UserspaceReason::Full,
             Reason::Down => UserspaceReason::Off,
             Reason::Address | Reason::KeyTaken | Reason::Refused => UserspaceReason::Refused,

@@ -15,7 +15,9 @@ use super::element::{Counters, Element, Key};
 use super::network::Network;
 use super::plan::{self, Reason};
 use super::report::{Report, Totals};
-use crate::offload::{Copies, Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload};
+use crate::offload::{
+    Copies, Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Intake, Offload,
+};
 
 /// Limits and periods.
 #[derive(Clone, Debug)]
@@ -140,6 +142,9 @@ impl Relay {
             return Err(Reason::Down);
         }
         plan::quads(flow)?;
+        if self.network.has_policy(flow) {
+            return Err(Reason::Ipsec);
+        }
         let (src, dst) = (flow.leaves.src.ip().to_canonical(), flow.leaves.dst.ip().to_canonical());
         let hop = self.network.next_hop(src, dst)?;
         // On a standby node, the address has no device yet. The configured devices and those of the
@@ -414,6 +419,10 @@ impl Offload for Relay {
 
     fn copies(&self) -> Option<Arc<dyn Copies>> {
         self.backend.copies()
+    }
+
+    fn intakes(&mut self, threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
+        self.backend.intakes(threads)
     }
 
     fn apply(&mut self, changes: &[FlowChange], outcomes: &mut Vec<FlowOutcome>) {

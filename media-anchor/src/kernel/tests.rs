@@ -41,6 +41,8 @@ struct World {
     changes: Changes,
     /// Next hops by destination. Other destinations are directly reachable through device 7.
     hops: BTreeMap<IpAddr, Result<NextHop, Reason>>,
+    /// An IPsec policy covers this flow.
+    covered: Option<FlowId>,
 }
 
 #[derive(Clone, Default)]
@@ -149,6 +151,10 @@ impl Network for Fake {
     fn next_hop(&mut self, _src: IpAddr, dst: IpAddr) -> Result<NextHop, Reason> {
         let direct = Ok(NextHop { oif: 7, via: dst, mtu: 1500 });
         self.world().hops.get(&dst).copied().unwrap_or(direct)
+    }
+
+    fn has_policy(&self, flow: &Flow) -> bool {
+        self.world().covered == Some(flow.id)
     }
 
     fn device_of(&self, _local: IpAddr) -> Option<(Device, u32)> {
@@ -410,6 +416,21 @@ fn a_route_change_moves_what_it_touches_and_keeps_the_count() {
         counted(7)
     )));
     assert_eq!((fake.world().table.len(), report.status().totals.replanned), (0, 2));
+}
+
+#[test]
+fn a_table_that_is_made_again_obeys_the_changes_that_found_it_gone() {
+    let (mut relay, fake, _) = relay(1000);
+    assert_eq!(install(&mut relay, 0..2), installed(0..2));
+    let dst = flow(1).leaves.dst.ip();
+    fake.world().hops.insert(dst, Ok(NextHop { oif: 9, via: dst, mtu: 1500 }));
+    fake.world().covered = Some(flow(0).id);
+    fake.world().changes.all = true;
+    fake.world().gone = true;
+    let evicted = FlowOutcome::Evicted(flow(0).id, UserspaceReason::NoRoute, counted(0));
+    assert_eq!(poll(&mut relay), [evicted]);
+    let table: Vec<_> = fake.world().table.iter().map(|(key, (to, _))| (*key, to.oif)).collect();
+    assert_eq!(table, [(key(1), 9)]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::os::fd::OwnedFd;
 
 use media_sockets::{Datagram, Messages, Source};
 
+use crate::engine::Token;
 use crate::steer::RawSockets;
 
 /// Maximum number of datagrams in a batch.
@@ -17,18 +18,18 @@ pub(crate) const BATCH: usize = 64;
 /// Longer datagrams are dropped. RTP over UDP fits into an Ethernet frame.
 pub(crate) const MAX_DATAGRAM: usize = 2048;
 
-/// Space before each payload for the UDP header that a raw socket needs.
-const HEADROOM: usize = 32;
+/// Space before each payload for the headers that a raw socket or a packet socket needs.
+pub(super) const HEADROOM: usize = 64;
 
 /// Space for a payload. Encryption makes it longer.
-const BUFFER_BYTES: usize = MAX_DATAGRAM + 32;
+const BUFFER_BYTES: usize = MAX_DATAGRAM + 128;
 const _: () = assert!(BUFFER_BYTES >= MAX_DATAGRAM + media_crypto::srtp::GROWTH_MAX);
 
 /// An odd number of cache lines, so that the beginnings of all slots use all cache sets.
 const SLOT_BYTES: usize = HEADROOM + BUFFER_BYTES;
 const _: () = assert!(SLOT_BYTES % 128 == 64);
 
-const UDP_HEADER: usize = 8;
+pub(super) const UDP_HEADER: usize = 8;
 
 /// A received datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,10 +49,14 @@ pub(crate) struct Transmit {
     /// Its slot in the batch.
     pub(crate) slot: usize,
     pub(crate) len: usize,
+    /// The port that it is sent from.
+    pub(crate) by: Token,
     pub(crate) from: SocketAddr,
     pub(crate) to: SocketAddr,
     /// Code point, 0 to 63.
     pub(crate) dscp: u8,
+    /// See [`Source::is_echoed`].
+    pub(crate) is_echoed: bool,
 }
 
 /// Buffers for datagrams.
@@ -102,6 +107,19 @@ impl Batch {
         self.data.get(from..from + len.min(BUFFER_BYTES))
     }
 
+    /// A datagram with the `headers` bytes before its payload.
+    pub(crate) fn with_headers(&self, transmit: &Transmit, headers: usize) -> Option<&[u8]> {
+        self.data.get(range(transmit, headers))
+    }
+
+    pub(crate) fn with_headers_mut(
+        &mut self,
+        transmit: &Transmit,
+        headers: usize,
+    ) -> Option<&mut [u8]> {
+        self.data.get_mut(range(transmit, headers))
+    }
+
     /// The space at a slot, which begins with the payload.
     pub(crate) fn buffer(&mut self, slot: usize) -> Option<&mut [u8]> {
         let from = slot * SLOT_BYTES + HEADROOM;
@@ -144,6 +162,11 @@ impl Batch {
         Some(Received { slot, from: received.from, to, len: received.length })
     }
 
+    /// The device on which a datagram of the last call of [`Batch::receive`] has arrived.
+    pub(crate) fn device(&self, slot: usize) -> Option<u32> {
+        self.messages.device(slot.checked_sub(self.first)?)
+    }
+
     /// Sends datagrams of the batch. Their order is kept within runs of one address family. Calls
     /// `failed` with the index of each datagram that the kernel refused.
     pub(crate) fn send(
@@ -159,7 +182,7 @@ impl Batch {
                 transmits.iter().skip(next).take(BATCH).take_while(|t| t.to.is_ipv6() == ipv6);
             let mut count = 0;
             for transmit in run.clone() {
-                if let Some(datagram) = self.data.get_mut(with_header(transmit)) {
+                if let Some(datagram) = self.with_headers_mut(transmit, UDP_HEADER) {
                     write_header(datagram, transmit.from, transmit.to);
                 }
                 count += 1;
@@ -167,8 +190,12 @@ impl Batch {
             let datagrams = run.map(|transmit| Datagram {
                 // An IPv6 raw socket would interpret the port as a protocol number.
                 to: SocketAddr::new(transmit.to.ip(), 0),
-                data: self.data.get(with_header(transmit)).unwrap_or_default(),
-                source: Some(Source { ip: transmit.from.ip(), dscp: transmit.dscp }),
+                data: self.data.get(range(transmit, UDP_HEADER)).unwrap_or_default(),
+                source: Some(Source {
+                    ip: transmit.from.ip(),
+                    dscp: transmit.dscp,
+                    is_echoed: transmit.is_echoed,
+                }),
             });
             let socket = if ipv6 { raw.v6.as_ref() } else { Some(&raw.v4) };
             let sent =
@@ -183,22 +210,21 @@ impl Batch {
     }
 }
 
-/// The range of a datagram in the batch, with its UDP header.
-fn with_header(transmit: &Transmit) -> std::ops::Range<usize> {
+/// The range of a datagram in the batch, with headers of at most [`HEADROOM`] bytes.
+fn range(transmit: &Transmit, headers: usize) -> std::ops::Range<usize> {
     let payload = transmit.slot * SLOT_BYTES + HEADROOM;
-    payload - UDP_HEADER..payload + transmit.len
+    payload - headers..payload + transmit.len
 }
 
 /// Writes the UDP header before a payload: ports, length and checksum (RFC 768; RFC 8200 §8.1).
-fn write_header(datagram: &mut [u8], from: SocketAddr, to: SocketAddr) {
+pub(super) fn write_header(datagram: &mut [u8], from: SocketAddr, to: SocketAddr) {
     let len = u16::try_from(datagram.len()).unwrap_or(0).to_be_bytes();
     let [from_port, to_port] = [from.port(), to.port()].map(u16::to_be_bytes);
     let header = [from_port, to_port, len, [0; 2]];
     if let Some(start) = datagram.get_mut(..UDP_HEADER) {
         start.copy_from_slice(header.as_flattened());
     }
-    let pseudo = sum_of(from.ip()) + sum_of(to.ip()) + sum(&[0, 17]) + sum(&len);
-    let checksum = match !folded(pseudo + sum(datagram)) {
+    let checksum = match !folded(pseudo_sum(from, to, len) + sum(datagram)) {
         // A checksum of 0 would mean that there is none.
         0 => u16::MAX,
         checksum => checksum,
@@ -206,6 +232,11 @@ fn write_header(datagram: &mut [u8], from: SocketAddr, to: SocketAddr) {
     if let Some(field) = datagram.get_mut(6..8) {
         field.copy_from_slice(&checksum.to_ne_bytes());
     }
+}
+
+/// The sum of the pseudo header of a UDP datagram of `len` bytes.
+pub(super) fn pseudo_sum(from: SocketAddr, to: SocketAddr, len: [u8; 2]) -> u64 {
+    sum_of(from.ip()) + sum_of(to.ip()) + sum(&[0, 17]) + sum(&len)
 }
 
 fn sum_of(addr: IpAddr) -> u64 {
@@ -217,7 +248,7 @@ fn sum_of(addr: IpAddr) -> u64 {
 
 /// The unfolded sum of RFC 1071. It works in host byte order, because the result does not depend on
 /// the order.
-fn sum(data: &[u8]) -> u64 {
+pub(super) fn sum(data: &[u8]) -> u64 {
     let (words, rest) = data.as_chunks::<4>();
     let mut last = [0; 4];
     for (to, from) in last.iter_mut().zip(rest) {
@@ -228,7 +259,7 @@ fn sum(data: &[u8]) -> u64 {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the sum is folded until it fits")]
-fn folded(mut sum: u64) -> u16 {
+pub(super) fn folded(mut sum: u64) -> u16 {
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }

@@ -67,6 +67,8 @@ pub(crate) enum Sockets {
     },
     /// The ports have no sockets: the kernel steers their datagrams to the relay thread's socket.
     Steered,
+    /// The ports lead to a peer inside the process, and the kernel does not know them.
+    Internal,
 }
 
 /// The mailbox of one relay thread.

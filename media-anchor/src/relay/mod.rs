@@ -1,14 +1,16 @@
 //! The relay thread: it owns sockets, a clock and its share of the sessions.
 //!
-//! A thread sleeps in epoll. When it has served all waiting datagrams, it rests for
+//! A thread sleeps in epoll. When it has served all waiting datagrams, it rests for most of
 //! `Config::coalesce` before it looks again. Under load one wake-up thus serves many packets, which
 //! saves system calls; an idle relay forwards a lone packet at once. The datagrams of steered ports
 //! (`steer/`) are received through one socket and sent through another, many per system call. Ports
-//! with their own sockets use level-triggered epoll and one `recvfrom` per event.
-//! `docs/internals/relay.md` gives the reasons.
+//! with their own sockets use level-triggered epoll and one `recvfrom` per event. Where the eBPF relay
+//! works too, most packets pass neither socket (`bypass/`). `docs/internals/relay.md` gives the reasons.
 
 mod batch;
+mod bypass;
 mod gateways;
+mod internal;
 mod mailbox;
 mod steered_ports;
 #[cfg(test)]
@@ -16,19 +18,21 @@ mod tests;
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use media_sockets::{Events, Interest, Poller};
+use media_crypto::cache::prefetch;
+use media_sockets::{Events, Interest, Poller, RelayQueue};
 use slab::Slab;
+use smallvec::SmallVec;
 
 use crate::clock::Clock;
 use crate::engine::{At, Bound, Command, Engine, Output, TICK, Token, Verdict};
 use crate::events::Sinks;
 use crate::ids::{Component, SessionId, rtcp_of};
-use crate::offload::FlowChange;
+use crate::kernel::silenced;
+use crate::offload::{FlowChange, Tuple};
 use crate::port_socket;
 use crate::record::Recorders;
 use crate::services::Services;
@@ -36,7 +40,11 @@ use crate::stats::DropReason;
 use crate::steer::SteeredSockets;
 use crate::workers::Queues;
 use batch::{BATCH, Batch, MAX_DATAGRAM, Received, Transmit};
+pub(crate) use bypass::Bypass;
+use bypass::Taken;
+pub use bypass::fuzz_frame;
 use gateways::{FAX, Gateways};
+use internal::INTERNAL;
 pub(crate) use mailbox::{Mailbox, Message, NewSide, Sockets};
 use steered_ports::SteeredPorts;
 
@@ -48,8 +56,12 @@ const ROUNDS: usize = 16;
 /// Number of batches taken from the socket of the steered ports before other sockets are served.
 const STEERED_ROUNDS: usize = 16;
 
+/// Maximum number of packets taken from the ring before sockets are served. It holds no more.
+const RING_PACKETS: usize = 8_192;
+
 const WAKER: u64 = u64::MAX;
 const STEERED: [u64; 2] = [u64::MAX - 1, u64::MAX - 2];
+const RING: u64 = u64::MAX - 4;
 
 /// Counters of one relay thread, over all sessions.
 #[derive(Debug, Default)]
@@ -57,6 +69,8 @@ pub(crate) struct ThreadTotals {
     pub(crate) relayed: AtomicU64,
     pub(crate) bytes: AtomicU64,
     pub(crate) dropped: [AtomicU64; DropReason::COUNT],
+    pub(crate) bypassed_in: AtomicU64,
+    pub(crate) bypassed_out: AtomicU64,
     pub(crate) wakes: AtomicU64,
     pub(crate) sockets: AtomicU64,
     pub(crate) sessions: AtomicU64,
@@ -68,24 +82,29 @@ struct Counts {
     relayed: u64,
     bytes: u64,
     dropped: [u64; DropReason::COUNT],
+    bypassed_in: u64,
+    bypassed_out: u64,
     wakes: u64,
 }
 
 /// A media port and the side it belongs to.
 struct Port {
-    /// `None` if the port is steered.
+    /// `None` if the port is steered or internal.
     socket: Option<UdpSocket>,
+    is_in_process: bool,
     at: At,
     local: SocketAddr,
     dscp: u8,
 }
 
-/// The port that a datagram is sent from, and the side that it is counted for.
-struct Outgoing {
-    by: Token,
-    /// `None` for our own datagrams.
-    relayed: Option<(At, Component)>,
+impl Port {
+    fn transmit(&self, by: Token, slot: usize, len: usize, to: SocketAddr) -> Transmit {
+        Transmit { slot, len, by, from: self.local, to, dscp: self.dscp, is_echoed: false }
+    }
 }
+
+/// The side that a datagram is counted for; `None` for our own datagrams.
+type Relayed = Option<(At, Component)>;
 
 /// The result of waiting for input.
 enum Drained {
@@ -103,9 +122,14 @@ pub(crate) struct Relay {
     /// The sockets that serve all steered ports. If present, they also send for all other ports.
     steered: Option<SteeredSockets>,
     steered_ports: SteeredPorts,
+    internal: Option<RelayQueue>,
+    internal_ports: SteeredPorts,
+    bypass: Option<Bypass>,
+    /// Datagrams for steered ports that are in the batch, and not judged yet.
+    arrived: Vec<Received>,
     transmits: Vec<Transmit>,
     /// Parallel to `transmits`.
-    outgoing: Vec<Outgoing>,
+    relayed: Vec<Relayed>,
     /// Buffers for the datagrams that the engine generates, allocated on first use.
     made: Option<Batch>,
     workers: Queues,
@@ -143,8 +167,12 @@ impl Relay {
             poller,
             steered,
             steered_ports: SteeredPorts::default(),
+            internal: None,
+            internal_ports: SteeredPorts::default(),
+            bypass: None,
+            arrived: Vec::with_capacity(BATCH),
             transmits: Vec::with_capacity(BATCH),
-            outgoing: Vec::with_capacity(BATCH),
+            relayed: Vec::with_capacity(BATCH),
             made: None,
             workers: Queues::default(),
             recorders: None,
@@ -167,6 +195,14 @@ impl Relay {
         services: Arc<Services>,
     ) -> Relay {
         Relay { workers, recorders: Some(recorders), gateways: Gateways::new(services), ..self }
+    }
+
+    /// Lets packets bypass the network stack. The thread must have steered sockets.
+    pub(crate) fn with_bypass(self, bypass: Option<Bypass>) -> io::Result<Relay> {
+        if let Some(bypass) = &bypass {
+            self.poller.add(bypass.ring(), RING, Interest::READ)?;
+        }
+        Ok(Relay { bypass, ..self })
     }
 
     /// Runs until a `Stop` message arrives.
@@ -194,7 +230,8 @@ impl Relay {
                 Drained::Stop => return self.outputs(),
                 Drained::All => {
                     self.outputs();
-                    std::thread::sleep(self.coalesce);
+                    // A packet also waits for the timer, which is late, and for the rest of its batch.
+                    std::thread::sleep(self.coalesce * 3 / 4);
                 }
             }
             self.counts.wakes += 1;
@@ -227,15 +264,55 @@ impl Relay {
     /// Serves epoll events; whatever remains is reported again. All datagrams of a round are
     /// received before any is sent, which keeps the kernel's code for each in the cache.
     fn serve(&mut self, now: Instant, events: &Events, batch: &mut Batch) {
+        // A flow leaves the ring for the socket when its clearance ends.
+        self.receive_from_ring(now, batch);
+        let mut more_waits = false;
         for event in events.iter() {
             match STEERED.iter().position(|key| *key == event.token) {
-                Some(family) => self.receive_steered(now, family, batch),
-                None if event.token == WAKER => {}
+                Some(family) => more_waits |= self.receive_steered(now, family, batch),
+                None if event.token == WAKER || event.token == RING => {}
                 None if event.token == FAX => self.gateways.receive(now, &mut self.engine),
+                None if event.token == INTERNAL => self.receive_internal(now, batch),
                 None => self.receive(now, event.token, batch),
             }
         }
+        // It returns to the ring behind the last of its datagrams in the socket.
+        if !more_waits && self.bypass.as_mut().is_some_and(Bypass::clear_earned) {
+            for family in 0..STEERED.len() {
+                self.receive_steered(now, family, batch);
+            }
+        }
         self.send(batch);
+    }
+
+    /// Receives the packets that have bypassed the stack.
+    fn receive_from_ring(&mut self, now: Instant, batch: &mut Batch) {
+        let Some(bypass) = &mut self.bypass else { return };
+        bypass.obey_firewall(now);
+        let silenced = silenced(now);
+        for _ in 0..RING_PACKETS {
+            if batch.is_full() {
+                self.judge_arrived(now, batch);
+                self.send(batch);
+            }
+            let taken = self.bypass.as_mut().and_then(|bypass| bypass.receive(batch, &silenced));
+            match taken {
+                None => break,
+                Some(Taken::Fenced) => {}
+                Some(Taken::Damaged(to)) => {
+                    self.count_drop(DropReason::Garbage);
+                    let token = to.and_then(|to| self.steered_ports.get(to));
+                    if let Some((bypass, token)) = self.bypass.as_mut().zip(token) {
+                        bypass.damaged(token);
+                    }
+                }
+                Some(Taken::Datagram(received)) => {
+                    self.counts.bypassed_in += 1;
+                    self.arrived.push(received);
+                }
+            }
+        }
+        self.judge_arrived(now, batch);
     }
 
     /// Receives one datagram from a port's own socket.
@@ -252,8 +329,9 @@ impl Relay {
         }
     }
 
-    /// Receives the waiting datagrams of the steered ports of one address family.
-    fn receive_steered(&mut self, now: Instant, family: usize, batch: &mut Batch) {
+    /// Receives the waiting datagrams of the steered ports of one address family. Returns whether
+    /// more may wait.
+    fn receive_steered(&mut self, now: Instant, family: usize, batch: &mut Batch) -> bool {
         for _ in 0..STEERED_ROUNDS {
             if batch.is_full() {
                 self.send(batch);
@@ -262,24 +340,46 @@ impl Relay {
             let socket =
                 steered.and_then(|e| if family == 0 { Some(&e.v4) } else { e.v6.as_ref() });
             let Some(Ok((slots, more))) = socket.map(|socket| batch.receive(socket)) else {
-                return;
+                return false;
             };
-            self.judge_steered(now, slots, batch);
+            self.arrived.extend(slots.filter_map(|slot| batch.received(slot)));
+            if let Some(bypass) = self.bypass.as_mut().filter(|bypass| bypass.is_in_use()) {
+                for received in &self.arrived {
+                    if let Some((dst, device)) = received.to.zip(batch.device(received.slot))
+                        && let Some(token) = self.steered_ports.get(dst)
+                    {
+                        bypass.delivered(now, token, Tuple { src: received.from, dst }, device);
+                    }
+                }
+            }
+            self.judge_arrived(now, batch);
             if !more {
-                return;
+                return false;
             }
         }
+        true
     }
 
-    fn judge_steered(&mut self, now: Instant, slots: Range<usize>, batch: &mut Batch) {
-        for slot in slots {
-            let Some(received) = batch.received(slot) else { continue };
-            match received.to.and_then(|to| self.steered_ports.get(to)) {
+    /// Passes the datagrams of `arrived` to the engine. Each step looks at all of them, so that the
+    /// processor waits for their memory at once.
+    fn judge_arrived(&mut self, now: Instant, batch: &mut Batch) {
+        let mut arrived = std::mem::take(&mut self.arrived);
+        let tokens = arrived.iter().map(|received| self.steered_ports.get(received.to?));
+        let tokens: SmallVec<[Option<Token>; BATCH]> = tokens.collect();
+        let ports = tokens.iter().flatten().filter_map(|token| self.ports.get(*token as usize));
+        let ports: SmallVec<[At; BATCH]> = ports.map(|port| port.at).collect();
+        self.engine.prefetch(&ports, |by| {
+            self.ports.get(by as usize).into_iter().for_each(prefetch);
+            self.bypass.iter().for_each(|bypass| bypass.prefetch(by));
+        });
+        for (received, token) in arrived.drain(..).zip(tokens) {
+            match token {
                 Some(token) => self.judge(now, token, received, batch),
                 // The call ended while the datagram was waiting.
                 None => self.count_drop(DropReason::NoPeer),
             }
         }
+        self.arrived = arrived;
     }
 
     /// Passes a datagram that arrived at port `token` to the engine.
@@ -301,19 +401,25 @@ impl Relay {
                 Verdict::Drop(reason) => return self.count_drop(reason),
             };
         let Some(port) = self.ports.get(by as usize) else { return };
-        self.transmits.push(Transmit { slot, len, from: port.local, to, dscp: port.dscp });
-        self.outgoing.push(Outgoing { by, relayed });
+        if port.is_in_process {
+            let data = batch.payload(slot, len).unwrap_or_default();
+            return self.send_internal(port.local, to, data, relayed);
+        }
+        self.transmits.push(port.transmit(by, slot, len, to));
+        self.relayed.push(relayed);
     }
 
     fn send(&mut self, batch: &mut Batch) {
         let mut failed = Vec::new();
-        match &self.steered {
-            Some(steered) => batch.send(&steered.raw, &self.transmits, |nth| failed.push(nth)),
-            None => {
-                for (nth, (transmit, outgoing)) in
-                    self.transmits.iter().zip(&self.outgoing).enumerate()
-                {
-                    let port = self.ports.get(outgoing.by as usize);
+        let fail = |nth| failed.push(nth);
+        match (&self.steered, &mut self.bypass) {
+            (Some(steered), Some(bypass)) => {
+                self.counts.bypassed_out += bypass.send(batch, &steered.raw, &self.transmits, fail);
+            }
+            (Some(steered), None) => batch.send(&steered.raw, &self.transmits, fail),
+            (None, _) => {
+                for (nth, transmit) in self.transmits.iter().enumerate() {
+                    let port = self.ports.get(transmit.by as usize);
                     let socket = port.and_then(|port| port.socket.as_ref());
                     let data = batch.payload(transmit.slot, transmit.len);
                     let sent = socket
@@ -326,7 +432,7 @@ impl Relay {
             }
         }
         for (transmit, _) in
-            self.transmits.iter().zip(&self.outgoing).filter(|(_, o)| o.relayed.is_some())
+            self.transmits.iter().zip(&self.relayed).filter(|(_, side)| side.is_some())
         {
             self.counts.relayed += 1;
             self.counts.bytes += transmit.len as u64;
@@ -335,16 +441,16 @@ impl Relay {
             self.unsent(nth);
         }
         self.transmits.clear();
-        self.outgoing.clear();
+        self.relayed.clear();
         batch.clear();
     }
 
     /// Corrects the counters for a datagram that the kernel refused to send.
     fn unsent(&mut self, nth: usize) {
-        let Some((transmit, outgoing)) = self.transmits.get(nth).zip(self.outgoing.get(nth)) else {
+        let Some((transmit, relayed)) = self.transmits.get(nth).zip(self.relayed.get(nth)) else {
             return;
         };
-        if let Some((at, component)) = outgoing.relayed {
+        if let Some((at, component)) = *relayed {
             self.engine.unsent(at, component, transmit.len);
             self.counts.relayed -= 1;
             self.counts.bytes -= transmit.len as u64;
@@ -394,10 +500,17 @@ impl Relay {
         let Some(slot) = self.engine.slot(new.id) else { return };
         let at = |component| At { slot, stream: new.stream, side: new.side, component };
         let dscp = new.dscp.unwrap_or(0);
-        let port = |component, socket, local| Port { socket, at: at(component), local, dscp };
+        let is_in_process = matches!(new.sockets, Sockets::Internal);
+        let port = |component, socket, local| Port {
+            socket,
+            is_in_process,
+            at: at(component),
+            local,
+            dscp,
+        };
         let (rtp, rtcp) = match new.sockets {
             Sockets::Own { rtp, rtcp } => (Some(rtp), Some(rtcp)),
-            Sockets::Steered => (None, None),
+            Sockets::Steered | Sockets::Internal => (None, None),
         };
         let Some(rtp_token) = self.watch(port(Component::Rtp, rtp, new.rtp)) else { return };
         let rtcp_token = self.watch(port(Component::Rtcp, rtcp, rtcp_of(new.rtp)));
@@ -428,6 +541,7 @@ impl Relay {
                     return None;
                 }
             }
+            None if port.is_in_process => self.internal_ports.insert(port.local, token),
             None => self.steered_ports.insert(port.local, token),
         }
         entry.insert(port);
@@ -436,9 +550,13 @@ impl Relay {
 
     /// Closes a port. Closing its socket also removes it from epoll.
     fn unwatch(&mut self, token: Token) {
+        if let Some(bypass) = &mut self.bypass {
+            bypass.close(token);
+        }
         let port = self.ports.try_remove(token as usize);
         if let Some(port) = port.filter(|port| port.socket.is_none()) {
             self.steered_ports.remove(port.local, token);
+            self.internal_ports.remove(port.local, token);
         }
     }
 
@@ -466,9 +584,9 @@ impl Relay {
                 self.unwatch(token);
             }
             Output::SetDscp(token, dscp) => self.set_dscp(token, dscp),
-            Output::Send { by, to, data } => self.queue(to, &data, Outgoing { by, relayed: None }),
+            Output::Send { by, to, data } => self.queue(by, to, &data, None),
             Output::Relay { at, by, to, data } => {
-                self.queue(to, &data, Outgoing { by, relayed: Some((at, Component::Rtp)) });
+                self.queue(by, to, &data, Some((at, Component::Rtp)));
             }
             Output::Dropped(reason) => self.count_drop(reason),
             Output::Job(job) => self.workers.push(job),
@@ -493,17 +611,20 @@ impl Relay {
     }
 
     /// Adds a datagram that the engine has generated to the next batch.
-    fn queue(&mut self, to: SocketAddr, data: &[u8], outgoing: Outgoing) {
+    fn queue(&mut self, by: Token, to: SocketAddr, data: &[u8], relayed: Relayed) {
         if self.transmits.len() >= BATCH {
             self.send_made();
         }
-        let Some(port) = self.ports.get(outgoing.by as usize) else { return };
+        let Some(port) = self.ports.get(by as usize) else { return };
+        if port.is_in_process {
+            return self.send_internal(port.local, to, data, relayed);
+        }
         let batch = self.made.get_or_insert_with(|| Batch::new(BATCH));
         let Some((slot, len)) = batch.put(data) else {
             return self.count_drop(DropReason::Oversize);
         };
-        self.transmits.push(Transmit { slot, len, from: port.local, to, dscp: port.dscp });
-        self.outgoing.push(outgoing);
+        self.transmits.push(port.transmit(by, slot, len, to));
+        self.relayed.push(relayed);
     }
 
     /// Sends the datagrams that the engine has made.
@@ -537,6 +658,8 @@ impl Relay {
         let (counts, totals) = (&self.counts, &self.totals);
         totals.relayed.store(counts.relayed, Ordering::Relaxed);
         totals.bytes.store(counts.bytes, Ordering::Relaxed);
+        totals.bypassed_in.store(counts.bypassed_in, Ordering::Relaxed);
+        totals.bypassed_out.store(counts.bypassed_out, Ordering::Relaxed);
         totals.wakes.store(counts.wakes, Ordering::Relaxed);
         totals.sockets.store(self.ports.len() as u64, Ordering::Relaxed);
         totals.sessions.store(self.engine.len() as u64, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Maps the steered ports of one relay thread to their tokens.
+//! Maps the steered ports of one relay thread to their tokens. Its internal ports have a second table.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -27,7 +27,7 @@ use sockets::Ports;
 
 use crate::kernel::{LoadError, refused};
 
-pub(crate) use sockets::{RawSockets, SteeredSockets};
+pub(crate) use sockets::{PRIORITY, RawSockets, SteeredSockets};
 
 static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/steer.bpf.o"));
 

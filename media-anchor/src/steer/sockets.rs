@@ -13,7 +13,7 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 const QUEUE_BYTES: usize = 16 << 20;
 
 /// `TC_PRIO_INTERACTIVE`, the priority that the kernel gives to datagrams marked EF.
-const PRIORITY: u32 = 6;
+pub(crate) const PRIORITY: u32 = 6;
 
 /// `BPF_RET`; with the value 0 it drops every datagram.
 const DROP: u16 = 6;

@@ -34,7 +34,7 @@ pub(crate) struct Bench {
     pub(crate) sequence: u16,
 }
 
-fn interface(id: u16, ip: &str) -> MediaInterface {
+pub(crate) fn interface(id: u16, ip: &str) -> MediaInterface {
     let ip: IpAddr = ip.parse().expect("an address");
     let addr = Some(MediaAddr { local: ip, advertise: ip });
     let (v4, v6) = if ip.is_ipv4() { (addr, None) } else { (None, addr) };
@@ -48,7 +48,7 @@ fn interface(id: u16, ip: &str) -> MediaInterface {
     }
 }
 
-fn remote(rtp: SocketAddr) -> Remote {
+pub(crate) fn remote(rtp: SocketAddr) -> Remote {
     Remote {
         rtp: Some(rtp),
         rtcp: None,

@@ -8,7 +8,7 @@ use media_anchor::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome,
 use media_anchor::{Component, SessionId, Side, StreamKind};
 use sbc_kit::again;
 
-use crate::netns::Net;
+use crate::netns::{Net, Ns};
 
 /// Opens a kernel relay for a test. `None`, with a message, if it does not work on this machine; in
 /// CI that is a failure.
@@ -25,6 +25,19 @@ pub(crate) fn opened_with(
         sbc_skip::skip(test, &opened.report.status().reason);
     }
     opened.offload.map(|offload| (offload, opened.report))
+}
+
+/// Whether both programs of iptables-legacy work. If not, records the test as skipped.
+pub(crate) fn has_legacy_iptables(test: &str) -> bool {
+    let list = "iptables-legacy -w -S && ip6tables-legacy -w -S";
+    let works = Ns::new().is_ok_and(|ns| {
+        let output = ns.run(|| std::process::Command::new("sh").args(["-c", list]).output());
+        output.is_ok_and(|output| output.status.success())
+    });
+    if !works {
+        sbc_skip::skip(test, "iptables-legacy does not work here");
+    }
+    works
 }
 
 pub(crate) fn addr(text: &str) -> SocketAddr {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use media_anchor::Side;
 use media_anchor::kernel::{KernelConfig, KernelMode};
-use media_anchor::offload::{FlowChange, FlowOutcome, Offload, UserspaceReason};
+use media_anchor::offload::{FlowChange, FlowOutcome, Offload, Tuple, UserspaceReason};
 
 use crate::call::{Call, addr, apply, count, flow, flow_id, opened, opened_with, receive, waits};
 use crate::netns::{Net, Ns, available};
@@ -41,6 +41,66 @@ fn poll(offload: &mut dyn Offload) -> Vec<FlowOutcome> {
     let mut outcomes = Vec::new();
     offload.poll(&mut outcomes);
     outcomes
+}
+
+#[test]
+fn a_flow_that_an_ipsec_policy_covers_stays_in_userspace() {
+    const ESP: &str = "tmpl proto esp mode transport";
+    each_way("a_flow_that_an_ipsec_policy_covers", |net, offload| {
+        let (v4, v6) = (Call::v4(net, 1), Call::v6(net, 2));
+        let flows = [v4.flows(), v6.flows()].concat();
+        let Tuple { src, dst } = flows[0].leaves;
+        let (from, to) = (src.port(), dst.port());
+        let b6 = flows[2].leaves.dst.ip();
+        // Each policy, with the flows that it covers: A to B and B to A, for IPv4 and then IPv6.
+        for (policy, covered) in [
+            (format!("dst 10.2.0.0/24 dir out {ESP}"), &[0][..]),
+            (format!("dst 10.2.0.0/24 dir out {ESP} level use"), &[0]),
+            (format!("dst {b6} dir out {ESP}"), &[2]),
+            (format!("src 10.2.0.2 dir in {ESP}"), &[1]),
+            (format!("src 10.2.0.1 proto udp sport {from} dport {to} dir out {ESP}"), &[0]),
+            ("dst 10.0.0.0/8 dir out action block".to_owned(), &[0, 1]),
+            ("dst 10.2.0.2 dir out".to_owned(), &[]),
+            (format!("src 10.2.0.2 dir in {ESP} level use"), &[]),
+            (format!("dst 10.2.0.3 dir out {ESP}"), &[]),
+            (format!("dst 10.2.0.2 dir fwd {ESP}"), &[]),
+            (format!("dst 10.2.0.2 proto tcp dir out {ESP}"), &[]),
+            (format!("dst 10.2.0.2 proto udp dport 5060 dir out {ESP}"), &[]),
+            (format!("dst 10.2.0.2 dir out mark 7 {ESP}"), &[]),
+            (format!("dst 10.2.0.2 dir out if_id 7 {ESP}"), &[]),
+        ] {
+            let installs: Vec<_> = flows.iter().copied().map(FlowChange::Install).collect();
+            let installed: Vec<_> = flows.iter().map(|f| FlowOutcome::Installed(f.id)).collect();
+            assert_eq!(apply(offload, &installs), installed, "before {policy}");
+            net.sbc.ip(&format!("xfrm policy add {policy}"));
+            let outcomes = poll(offload);
+            assert_eq!(outcomes.len(), covered.len(), "{policy}: {outcomes:?}");
+            for &nth in covered {
+                let refused = FlowOutcome::Refused(flows[nth].id, UserspaceReason::NoRoute);
+                assert_eq!(apply(offload, &installs[nth..=nth]), [refused], "{policy}");
+            }
+            net.sbc.ip("xfrm policy flush");
+            poll(offload);
+            apply(offload, &flows.iter().map(|f| FlowChange::Remove(f.id)).collect::<Vec<_>>());
+        }
+    });
+}
+
+#[test]
+fn the_kernel_takes_a_flow_again_when_its_ipsec_policy_has_expired() {
+    each_way("the_kernel_takes_a_flow_again", |net, offload| {
+        let [flow, _] = Call::v4(net, 1).flows();
+        net.sbc.ip("xfrm policy add dst 10.2.0.2 dir out action block limit time-hard 1");
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            poll(offload);
+            if apply(offload, &[FlowChange::Install(flow)]) == [FlowOutcome::Installed(flow.id)] {
+                break;
+            }
+            assert!(Instant::now() < deadline, "the flow is still refused");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
 }
 
 #[test]

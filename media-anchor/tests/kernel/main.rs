@@ -2,6 +2,7 @@
 
 mod anchored;
 mod bans;
+mod bypass;
 mod call;
 mod changes;
 mod frame;

@@ -7,12 +7,13 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
-use media_anchor::Side;
+use media_anchor::config::Config;
 use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::offload::{Flow, FlowChange, FlowOutcome};
+use media_anchor::{MediaAnchor, Side};
 use sbc_skip::skip;
 
-use crate::call::{Call, addr, apply, flow, waits};
+use crate::call::{Call, addr, apply, flow, has_legacy_iptables, waits};
 use crate::netns::{Net, available};
 
 const CHILD: &str = "SBC_KERNEL_CHILD";
@@ -50,6 +51,17 @@ fn ask() {
     }
 }
 
+/// Not a test itself: prints the kernel relay, and the path of the relay threads.
+#[test]
+fn ask_for_bypass() {
+    if std::env::var_os(CHILD).is_some() {
+        let opened = open(&KernelConfig::default());
+        let anchor = MediaAnchor::start(Config::new(Vec::new()), opened.offload).expect("starts");
+        let (kernel, path) = (opened.report.status(), anchor.userspace_path());
+        println!("WAY {} {} {}; {}", kernel.way, path.way, path.reason, kernel.reason);
+    }
+}
+
 /// Whether this process can make namespaces and become another user. If not, records the test as
 /// skipped.
 fn can_drop_privileges(test: &str) -> bool {
@@ -68,7 +80,9 @@ fn as_nobody(dir: &tempfile::TempDir) -> (String, Vec<String>) {
     };
     open(dir.path());
     let copy = dir.path().join("kernel");
-    std::fs::copy(std::env::current_exe().expect("this program"), &copy).expect("copy");
+    // The child of another test would inherit our descriptor, and the copy could not run meanwhile.
+    let program = std::env::current_exe().expect("this program");
+    assert!(Command::new("cp").arg(program).arg(&copy).status().expect("cp runs").success());
     open(&copy);
     let words = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
     (copy.to_string_lossy().into_owned(), words.map(str::to_owned).into())
@@ -89,6 +103,39 @@ fn an_ordinary_user_with_cap_net_admin_relays_by_nftables() {
     let caps = ["--bounding-set", "--inh-caps", "--ambient-caps"];
     words.extend(caps.iter().flat_map(|c| [(*c).to_owned(), "-all,+net_admin".to_owned()]));
     relays_by_nftables(&net, &call, &program, words);
+}
+
+/// The verifier may refuse the eBPF relay without CAP_PERFMON. Only root may list the tables of
+/// iptables-legacy, so an ordinary user may not know whether they have rules.
+#[test]
+fn an_ordinary_user_has_ebpf_with_cap_perfmon_and_never_bypasses_unknown_rules() {
+    if !can_drop_privileges("an_ordinary_user_has_ebpf") {
+        return;
+    }
+    let net = Net::new();
+    let dir = tempfile::tempdir().expect("directory");
+    let (program, words) = as_nobody(&dir);
+    let ask = |more: &str| {
+        let mut words = words.clone();
+        let caps = ["--bounding-set", "--inh-caps", "--ambient-caps"];
+        words.extend(caps.map(|option| format!("{option}=-all,+net_admin,+net_raw,+bpf{more}")));
+        let child = format!("{CHILD}=1");
+        let test =
+            ["env", &child, &program, "--exact", "privileges::ask_for_bypass", "--nocapture"];
+        let args: Vec<&str> = words[1..].iter().map(String::as_str).chain(test).collect();
+        net.sbc.cmd(&words[0], &args)
+    };
+    let said = ask("");
+    let is_refused = said.contains("WAY nftables stack the kernel relay is not eBPF");
+    assert!(is_refused || said.contains("WAY ebpf"), "{said}");
+    let said = ask(",+perfmon");
+    let is_unknown = said.contains("WAY ebpf stack the rules of ip");
+    assert!(is_unknown || said.contains("WAY ebpf bypass"), "{said}");
+    if has_legacy_iptables("an_ordinary_user_has_ebpf") {
+        net.sbc.cmd("iptables-legacy", &["-w", "-A", "INPUT", "-j", "ACCEPT"]);
+        let said = ask(",+perfmon");
+        assert!(said.contains("WAY ebpf stack the rules of iptables-legacy cannot be"), "{said}");
+    }
 }
 
 /// File capabilities, as set by `setcap` or a package, for a user who inherits none.

@@ -3,6 +3,7 @@
 
 mod cases;
 mod dormant;
+mod internal;
 mod joined;
 mod secured;
 mod services;

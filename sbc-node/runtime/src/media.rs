@@ -25,6 +25,7 @@ pub fn relay(node: &mut Assembly) -> anyhow::Result<()> {
     let offload = node.take::<kernel::Opened>()?.offload;
     let mut anchor = MediaAnchor::start(config, offload).context("media relay")?;
     let standby = anchor.take_standby();
+    node.put(anchor.internal_network());
     let anchor: Arc<MediaAnchor> = node.add(anchor);
     let running: Arc<InForce> = node.get()?;
     let cluster = Replication::for_components(node);

@@ -6,7 +6,7 @@
 //! flood and read nothing; its delays are those of the other calls.
 //!
 //! ```text
-//! BOT_CALLS=100,200,500   the numbers of simultaneous calls, unless the node refuses one before
+//! BOT_CALLS=100,200,600   the numbers of simultaneous calls, unless the node refuses one before
 //! BENCH_SECONDS=20        the time of each measurement
 //! BOT_KILLS=5             kills of the node that carries 100 calls, in a cluster of three on both cores
 //! ```
@@ -43,7 +43,7 @@ fn main() {
         "| calls | cores | of these, the gateway | MB | to the bot | to the caller | `clear` | frames lost |"
     );
     println!("|---|---|---|---|---|---|---|---|");
-    for calls in env("BOT_CALLS", "100,200,500").split(',') {
+    for calls in env("BOT_CALLS", "100,200,600").split(',') {
         steady(calls.parse().expect("BOT_CALLS has numbers"), 0);
     }
     steady(100, BAD_BOTS);

@@ -43,7 +43,10 @@ impl ToneFilter {
             let mean = |group: &[i16]| {
                 group.iter().map(|sample| f32::from(*sample)).sum::<f32>() / stride as f32
             };
-            self.detector.push(piece.chunks(stride).map(mean), &mut out);
+            match stride {
+                1 => self.detector.push(piece.iter().copied().map(f32::from), &mut out),
+                _ => self.detector.push(piece.chunks(stride).map(mean), &mut out),
+            }
             if let Some(delayed) = &mut self.delayed {
                 delayed.resize(rate.samples(DELAY_MS), 0);
                 delayed.extend(piece.iter());

@@ -11,7 +11,9 @@ mod signature;
 mod tests;
 mod wav;
 
+use std::borrow::Cow;
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -110,19 +112,24 @@ impl Sound {
         at_ms: u64,
         packet_ms: u16,
         repeat: bool,
-    ) -> Option<Vec<u8>> {
+    ) -> Option<Cow<'_, [u8]>> {
         let first = usize::try_from(at_ms).ok()? / FRAME_MS;
         if first >= self.frames() && !repeat {
             return None;
         }
         let count = (usize::from(packet_ms) / FRAME_MS).clamp(1, FILL_FRAMES + 1);
         if let AudioCodec::Amr(format) = codec {
-            return self.amr_packet(format, first / 2, count.div_ceil(2), repeat);
+            return self.amr_packet(format, first / 2, count.div_ceil(2), repeat).map(Cow::Owned);
         }
         let track = self.track(codec)?;
+        let first = first % self.frames();
+        // Only Opus has a table before its frames. Other payloads are a part of the track.
+        if codec != AudioCodec::Opus && (!repeat || first + count <= self.frames()) {
+            return track.frames(first..first + count).map(Cow::Borrowed);
+        }
         let frame = |index| track.frame(if repeat { index % self.frames() } else { index });
         let frames: Vec<&[u8]> = (first..first + count).map(frame).collect::<Option<_>>()?;
-        Some(join_frames(codec, &frames))
+        Some(Cow::Owned(join_frames(codec, &frames)))
     }
 
     fn track(&self, codec: AudioCodec) -> Option<&Track> {
@@ -181,7 +188,11 @@ pub fn resampled(samples: &[i16], from_hz: u32, to: Rate) -> Vec<i16> {
 
 impl Track {
     fn frame(&self, index: usize) -> Option<&[u8]> {
-        let [start, end] = self.bounds.get(index..)?.first_chunk()?;
+        self.frames(index..index + 1)
+    }
+
+    fn frames(&self, indexes: Range<usize>) -> Option<&[u8]> {
+        let (start, end) = (self.bounds.get(indexes.start)?, self.bounds.get(indexes.end)?);
         self.bytes.get(*start as usize..*end as usize)
     }
 

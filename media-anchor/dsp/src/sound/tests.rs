@@ -103,6 +103,17 @@ fn g711_prompts_keep_their_bytes_among_other_chunks() {
 }
 
 #[test]
+fn listeners_share_the_bytes_of_a_payload_unless_it_spans_the_repeat() {
+    let sound = Sound::from_tones("440/20,700/30").unwrap();
+    for codec in [AudioCodec::Pcmu, AudioCodec::Pcma, AudioCodec::G722, AudioCodec::G729] {
+        let packet = |at_ms, packet_ms| sound.packet(codec, at_ms, packet_ms, true).unwrap();
+        assert_eq!(packet(30, 20).as_ptr(), packet(130, 20).as_ptr());
+        assert_eq!(packet(30, 20), [packet(30, 10), packet(40, 10)].concat());
+        assert_eq!(packet(90, 30), [packet(40, 10), packet(0, 20)].concat());
+    }
+}
+
+#[test]
 fn a_file_from_a_pipe_has_no_length_and_may_have_doubles() {
     let samples = tone(440.0, Rate::Narrow, 200);
     let data = samples.iter().flat_map(|sample| (f64::from(*sample) / FULL_SCALE).to_le_bytes());

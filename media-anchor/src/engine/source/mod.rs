@@ -85,6 +85,11 @@ impl Source {
         self.ours.is_some()
     }
 
+    /// Whether the last packet was our own, so that another one changes no offsets.
+    pub(super) fn is_own_only(&self) -> bool {
+        self.certainty == Certainty::Exact && self.is_ours() && self.renumbering().is_none()
+    }
+
     /// The SSRC that the endpoint hears, if it has heard any.
     pub(super) fn ssrc(&self) -> Option<u32> {
         self.last.map(|last| last.ssrc)
@@ -187,7 +192,10 @@ impl Source {
     pub(super) fn write(&mut self, at: Instant, header: Header, ticks: u32, len: usize) -> Header {
         self.claim();
         self.interrupt();
-        let LastPacket { ssrc, sequence, .. } = self.next(at);
+        let LastPacket { ssrc, sequence, .. } = match self.last {
+            Some(last) => LastPacket { sequence: last.sequence.wrapping_add(1), ..last },
+            None => self.next(at),
+        };
         let sent = Header { ssrc, sequence, ..header };
         self.certainty = Certainty::Exact;
         // Like an event, our packet may repeat an earlier timestamp.

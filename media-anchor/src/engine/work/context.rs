@@ -41,6 +41,14 @@ impl StreamContext<'_> {
         Some(&mut self.stream()?.side_mut(side).source)
     }
 
+    /// Shows signalling the last packet of a source, from which a transfer continues it.
+    pub(super) fn publish_source(&mut self, side: Side) {
+        let (now, clock) = (self.now, self.clock);
+        if let Some(stream) = self.stream() {
+            stream.cell.side(side).try_set_source(stream.side(side).source.checkpoint(now, clock));
+        }
+    }
+
     /// Makes the source that an endpoint hears ours, and splices the next packet into it.
     pub(super) fn take_source(&mut self, side: Side) {
         if let Some(source) = self.source(side) {
@@ -69,11 +77,16 @@ impl StreamContext<'_> {
     ) -> bool {
         let Some(side) = self.stream().map(|stream| stream.side_mut(to)) else { return false };
         // A packet that is not sent must leave no gap.
-        if !side.receives() || side.destination().is_none() {
+        if !side.is_reachable() {
             return false;
         }
         let header = side.source.write(at, header, ticks, payload.len());
         self.send(self.index, to, rtp::build(header, payload))
+    }
+
+    /// Whether the endpoint of a side receives, and has an address.
+    pub(super) fn reaches(&mut self, side: Side) -> bool {
+        self.stream().is_some_and(|stream| stream.side(side).is_reachable())
     }
 
     /// Whether SDP lets the endpoint of a side send.

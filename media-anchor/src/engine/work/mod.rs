@@ -27,7 +27,7 @@ mod reporter;
 mod screen;
 mod taps;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use media_dsp::{DtmfEvent, Header, mode_request};
 use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, OwnRtcp, Processing, Side};
@@ -48,6 +48,10 @@ use reporter::Reporter;
 use screen::{Screen, Screened};
 use taps::Taps;
 
+/// Steady music is reviewed this often. A new checkpoint may have been held back, or become due by
+/// another packet time.
+const REVIEW_EVERY: Duration = Duration::from_millis(200);
+
 /// The processing of both sides of a stream.
 pub(super) struct Work {
     ends: [End; 2],
@@ -59,6 +63,17 @@ pub(super) struct Work {
     userspace_reason: Option<UserspaceReason>,
     /// The earliest time for which the stream is in the engine's timers.
     pub(super) timer: Option<Instant>,
+    steady: Option<Steady>,
+}
+
+/// A time in which a stream has nothing to do but to continue the prompt of one side.
+#[derive(Clone, Copy)]
+struct Steady {
+    side: Side,
+    /// The earliest of all other deadlines.
+    others: Option<Instant>,
+    /// It ends with that deadline, or with the next review.
+    until: Instant,
 }
 
 /// The processing of one side.
@@ -93,6 +108,7 @@ impl Work {
             lasting: None,
             userspace_reason: None,
             timer: None,
+            steady: None,
         }
     }
 
@@ -125,14 +141,58 @@ impl Work {
         self.lasting == Some(UserspaceReason::Fax)
     }
 
-    /// The time at which `pace` must be called next.
-    pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
-        let deadlines = self.ends.iter().flat_map(|end| {
+    /// The time at which `play_on` or `pace` must be called next. Call it after anything else has
+    /// happened.
+    pub(super) fn schedule(&mut self, now: Instant) -> Option<Instant> {
+        let is_steady = |side: &Side| self.ends[slot(*side)].outlet.is_steady();
+        let steady = Side::BOTH.into_iter().find(is_steady);
+        let (mut frame, mut others) = (None, None);
+        for (side, end) in Side::BOTH.into_iter().zip(&self.ends) {
             let screen = end.screen.as_ref().and_then(|screen| screen.deadline(now));
             let report = end.reporter.as_ref().map(|reporter| reporter.deadline());
-            [screen, end.inlet.deadline(), end.outlet.deadline(), report]
+            others =
+                earliest([others, screen, end.inlet.deadline(), end.outlet.deadline(), report]);
+            if steady == Some(side) {
+                frame = end.outlet.player_deadline();
+            } else {
+                others = earliest([others, end.outlet.player_deadline()]);
+            }
+        }
+        self.steady = steady.map(|side| {
+            let review_at = now + REVIEW_EVERY;
+            Steady { side, others, until: others.map_or(review_at, |at| at.min(review_at)) }
         });
-        deadlines.flatten().min()
+        earliest([frame, others])
+    }
+
+    /// Returns true if the stream needs a timer for this time, because it has no earlier one.
+    pub(super) fn advance_timer(&mut self, at: Instant) -> bool {
+        let is_earlier = self.timer.is_none_or(|timer| at < timer);
+        if is_earlier {
+            self.timer = Some(at);
+        }
+        is_earlier
+    }
+
+    /// Sends the due frames of a prompt if nothing else is due, and returns the next deadline.
+    /// After `None`, `pace` and the reviews must follow.
+    pub(super) fn play_on(&mut self, context: &mut StreamContext) -> Option<Instant> {
+        let Steady { side, others, until } = self.steady?;
+        if until <= context.now || !context.source(side)?.is_own_only() {
+            return None;
+        }
+        let End { outlet, processing, .. } = &mut self.ends[slot(side)];
+        outlet.send_sound(context, side, processing, &self.taps);
+        if !outlet.is_steady() {
+            return None;
+        }
+        context.publish_source(side);
+        earliest([outlet.player_deadline(), others])
+    }
+
+    /// Whether the prompt of a side waits for its endpoint to receive.
+    pub(super) fn is_suspended(&self, side: Side) -> bool {
+        self.ends[slot(side)].outlet.is_suspended()
     }
 
     /// Sets the processing of a side. `taken` says that another node had the call before.
@@ -415,6 +475,10 @@ impl Work {
             Side::B => (b, a),
         }
     }
+}
+
+fn earliest<const N: usize>(deadlines: [Option<Instant>; N]) -> Option<Instant> {
+    deadlines.into_iter().flatten().min()
 }
 
 /// Counts a digit that was read from the media. `packet.rs` has reported it already if it is an event.

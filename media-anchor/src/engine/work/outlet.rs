@@ -60,16 +60,34 @@ impl Outlet {
         self.keepalive.map(|_| UserspaceReason::Keepalive)
     }
 
+    /// The next time for anything but the player.
     pub(super) fn deadline(&self) -> Option<Instant> {
         match self.delay {
             Delay::None => {
                 let keys = self.keys.as_ref().and_then(|keys| keys.deadline());
-                let player = self.player.as_ref().map(|player| player.deadline());
-                [keys, player, self.keepalive.map(Keepalive::deadline)].into_iter().flatten().min()
+                keys.into_iter().chain(self.keepalive.map(Keepalive::deadline)).min()
             }
             Delay::Kernel => None,
             Delay::Until(at) => Some(at),
         }
+    }
+
+    pub(super) fn player_deadline(&self) -> Option<Instant> {
+        match self.delay {
+            Delay::None => self.player.as_ref()?.deadline(),
+            Delay::Kernel | Delay::Until(_) => None,
+        }
+    }
+
+    /// Whether the previous frame of a prompt was sent, and no digit waits.
+    pub(super) fn is_steady(&self) -> bool {
+        self.delay == Delay::None
+            && self.player.as_ref().is_some_and(|player| player.continues.is_some())
+            && self.keys.as_ref().is_none_or(|keys| keys.is_idle())
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.player.as_ref().is_some_and(|player| player.is_suspended())
     }
 
     /// Gives the source the clock of the endpoint's codec, and begins or ends its keepalives.
@@ -254,7 +272,8 @@ impl Outlet {
         }
     }
 
-    fn send_sound(
+    /// Sends the frames of the prompt that are due.
+    pub(super) fn send_sound(
         &mut self,
         context: &mut StreamContext,
         side: Side,
@@ -266,7 +285,12 @@ impl Outlet {
         let packet_ms = processing.own_packet_ms();
         // Without a format, the prompt ends as if it were over.
         while let Some(&AudioFormat { payload_type, codec }) = processing.formats.first() {
-            player.continues = match player.poll(context.now, codec, packet_ms) {
+            let frame = if context.reaches(side) {
+                player.poll(context.now, codec, packet_ms)
+            } else {
+                player.suspend(context.now, packet_ms)
+            };
+            player.continues = match frame {
                 None => return,
                 Some(Frame::End) => break,
                 Some(Frame::Audio { due, continues, payload }) if !is_keying => {
@@ -283,6 +307,9 @@ impl Outlet {
                 }
                 Some(Frame::Audio { .. } | Frame::Yielded) => None,
             };
+            if player.deadline().is_some_and(|due| context.now < due) {
+                return;
+            }
         }
         played(context, side, player.play.began_ms);
         self.stop(context);

@@ -1,5 +1,6 @@
 //! The position in a prompt that an endpoint hears.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use media_dsp::{SilenceDetector, Sound};
@@ -18,12 +19,16 @@ const HANG_OVER: Duration = Duration::from_secs(1);
 /// packets to open the path, and not all of them are silent.
 const AUDIBLE_PACKETS: u8 = 10;
 
+/// A timer cannot be cancelled, so a suspended player's timer is at most this far ahead.
+const SUSPENDED_MAX: Duration = Duration::from_secs(5);
+
 pub(super) struct Player {
     pub(super) play: Play,
     sound: Sound,
     /// The position of the next frame, counted over all repeats, and its time.
     at_ms: u64,
     due: Instant,
+    pacing: Pacing,
     /// Until this time the endpoint hears the other side instead of the prompt.
     yields_until: Option<Instant>,
     silence: SilenceDetector,
@@ -33,13 +38,22 @@ pub(super) struct Player {
     pub(super) continues: Option<u32>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pacing {
+    EachFrame,
+    /// The endpoint receives nothing. The position is not kept up, and only the prompt's end needs a timer.
+    Suspended {
+        until: Option<Instant>,
+    },
+}
+
 /// The output of a player for one packet time.
-pub(super) enum Frame {
+pub(super) enum Frame<'s> {
     Audio {
         due: Instant,
         /// See [`Player::continues`].
         continues: Option<u32>,
-        payload: Vec<u8>,
+        payload: Cow<'s, [u8]>,
     },
     /// The other side is heard instead.
     Yielded,
@@ -57,6 +71,7 @@ impl Player {
             sound,
             at_ms,
             due: now,
+            pacing: Pacing::EachFrame,
             yields_until: None,
             silence,
             audible: 0,
@@ -64,13 +79,22 @@ impl Player {
         }
     }
 
-    pub(super) fn deadline(&self) -> Instant {
-        self.due
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        match self.pacing {
+            Pacing::EachFrame => Some(self.due),
+            Pacing::Suspended { until } => until,
+        }
     }
 
-    /// Moves the next frame to `now`, after a time in which none could be sent.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.pacing != Pacing::EachFrame
+    }
+
+    /// Moves the next frame to `now`, after a time in which none could be numbered.
     pub(super) fn postpone(&mut self, now: Instant) {
-        self.due = self.due.max(now);
+        if !self.is_suspended() {
+            self.due = self.due.max(now);
+        }
     }
 
     /// Whether the endpoint hears the prompt, and not the other side.
@@ -92,25 +116,57 @@ impl Player {
         self.play.mode == PlayMode::Fill || self.audible < AUDIBLE_PACKETS
     }
 
+    /// Takes the place of [`Player::poll`] while the endpoint receives nothing. The only frame is the
+    /// end, at the same time as for a listener.
+    pub(super) fn suspend(&mut self, now: Instant, packet_ms: u16) -> Option<Frame<'_>> {
+        if now < self.due {
+            return None;
+        }
+        self.continues = None;
+        if self.play.repeat {
+            self.pacing = Pacing::Suspended { until: None };
+            return None;
+        }
+        let left_ms = self.sound.duration_ms().saturating_sub(self.at_ms);
+        let end = self.due + Duration::from_millis(left_ms.next_multiple_of(packet_ms.into()));
+        self.pacing = Pacing::Suspended { until: Some(end.min(now + SUSPENDED_MAX)) };
+        (end <= now).then_some(Frame::End)
+    }
+
     /// The next frame of `packet_ms`, if it is due.
     pub(super) fn poll(
         &mut self,
         now: Instant,
         codec: AudioCodec,
         packet_ms: u16,
-    ) -> Option<Frame> {
+    ) -> Option<Frame<'_>> {
         let packet_time = Duration::from_millis(packet_ms.into());
-        let late = now.checked_duration_since(self.due)?.as_micros() / packet_time.as_micros();
-        let skipped = u32::try_from(late).unwrap_or(u32::MAX).saturating_sub(CATCH_UP_FRAMES);
-        let continues = if skipped == 0 { self.continues } else { None };
-        let at_ms = self.at_ms + u64::from(skipped) * u64::from(packet_ms);
-        let due = self.due + packet_time * skipped;
-        self.at_ms = at_ms + u64::from(packet_ms);
-        self.due = due + packet_time;
+        let late = now.checked_duration_since(self.due)?;
+        if self.is_suspended() {
+            // The endpoint gets no frame from the time in which it received nothing.
+            self.pacing = Pacing::EachFrame;
+            self.skip(late.as_nanos().div_ceil(packet_time.as_nanos()), packet_ms);
+        } else if late >= packet_time * (CATCH_UP_FRAMES + 1) {
+            let frames = late.as_nanos() / packet_time.as_nanos();
+            self.skip(frames - u128::from(CATCH_UP_FRAMES), packet_ms);
+        }
+        let (at_ms, due, continues) = (self.at_ms, self.due, self.continues);
+        if now < due {
+            return None;
+        }
+        self.at_ms += u64::from(packet_ms);
+        self.due += packet_time;
         Some(match self.sound.packet(codec, at_ms, packet_ms, self.play.repeat) {
             None => Frame::End,
             Some(payload) if self.is_audible(now) => Frame::Audio { due, continues, payload },
             Some(_) => Frame::Yielded,
         })
+    }
+
+    fn skip(&mut self, frames: u128, packet_ms: u16) {
+        let ms = u64::from(u32::try_from(frames).unwrap_or(u32::MAX)) * u64::from(packet_ms);
+        self.at_ms += ms;
+        self.due += Duration::from_millis(ms);
+        self.continues = None;
     }
 }

@@ -19,7 +19,7 @@ impl Call {
         Processing { play: Some(play), ..speaking(format) }
     }
 
-    fn played(&mut self) -> Vec<(Side, u64)> {
+    pub(super) fn played(&mut self) -> Vec<(Side, u64)> {
         self.events(|event| match event {
             Event::Played { side, began_ms, .. } => Some((*side, *began_ms)),
             _ => None,

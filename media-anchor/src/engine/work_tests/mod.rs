@@ -7,6 +7,7 @@ mod dtmf;
 mod fax;
 mod generated;
 mod keepalive;
+mod listeners;
 mod mos;
 mod network;
 mod receiver;
@@ -42,8 +43,8 @@ const G729: AudioFormat = AudioFormat { payload_type: 18, codec: AudioCodec::G72
 const OPUS: AudioFormat = AudioFormat { payload_type: 111, codec: AudioCodec::Opus };
 const EVENTS: EventFormat = EventFormat { payload_type: 101, clock_hz: 8_000 };
 
-static SOUNDS: LazyLock<[(&str, Sound); 2]> = LazyLock::new(|| {
-    let patterns = [("beep", "1000/400"), ("scale", "500/1000,1500/1000")];
+static SOUNDS: LazyLock<[(&str, Sound); 3]> = LazyLock::new(|| {
+    let patterns = [("beep", "1000/400"), ("scale", "500/1000,1500/1000"), ("long", "0/5010")];
     patterns.map(|(name, pattern)| (name, Sound::from_tones(pattern).unwrap()))
 });
 

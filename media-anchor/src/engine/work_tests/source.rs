@@ -313,6 +313,21 @@ fn music_goes_on_after_a_takeover_with_the_same_ssrc_and_higher_numbers() {
 }
 
 #[test]
+fn shorter_packets_of_music_renew_the_checkpoint_without_a_tick() {
+    let mut call = Call::new(KernelStats::Packets);
+    let music = call.playing(PCMA, "scale", PlayMode::Replace, true);
+    call.process(Side::A, music.clone());
+    assert!(call.is_reported());
+    call.process(Side::A, Processing { packet_ms: Some(10), ..music });
+    for _ in 0..22 {
+        call.bench.now += STEP;
+        call.bench.engine.pace(call.bench.now);
+    }
+    call.bench.outputs();
+    assert!(call.is_reported());
+}
+
+#[test]
 fn a_checkpoint_is_renewed_before_silence_takes_its_estimate_too_far() {
     let mut call = Call::new(KernelStats::Packets);
     call.process(Side::A, call.playing(PCMA, "beep", PlayMode::Replace, false));

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use aya::maps::{Map as AyaMap, MapData};
+use aya::maps::{Map as AyaMap, MapData, ProgramArray};
 use aya::programs::tc::{self, SchedClassifierLinkId};
 use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
 use aya::util::KernelVersion;
@@ -18,14 +18,15 @@ use nix::errno::Errno;
 use super::super::backend::{Backend, CommitError, Device, Fault, Op};
 use super::super::element::{Counters, Element, Key, QUAD4, QUAD6, Quad};
 use super::audio::{self, AUDIO};
+use super::intake::Intakes;
 use super::map::Map;
 use super::ring::Ring;
-use crate::offload::Copies;
+use crate::offload::{Copies, Intake};
 
 static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/relay.bpf.o"));
 
 /// Name of the program in the object file, and of its filter on kernels before 6.6.
-const PROGRAM: &str = "sbc_relay";
+pub(crate) const PROGRAM: &str = "sbc_relay";
 /// Number of keys in one part of a listing.
 const LISTED: usize = 512;
 
@@ -56,6 +57,7 @@ pub(crate) struct Ebpf {
     size: u32,
     loaded: Option<Loaded>,
     ring: Arc<Ring>,
+    intakes: Option<Intakes>,
     walk: Walk,
     /// [`Backend::inexact`] of former maps.
     inexact: u64,
@@ -73,11 +75,21 @@ impl Ebpf {
     pub(crate) fn open(size: u32) -> Result<Self, LoadError> {
         let ring = Arc::default();
         let loaded = Some(load(size, &ring)?);
-        Ok(Ebpf { size, loaded, ring, walk: Walk::V4(None), inexact: 0 })
+        Ok(Ebpf { size, loaded, ring, intakes: None, walk: Walk::V4(None), inexact: 0 })
     }
 
     fn loaded(&self) -> Result<&Loaded, Fault> {
         self.loaded.as_ref().ok_or(Fault::TableGone)
+    }
+
+    /// Lets the program pass the packets that it does not relay to the intake, if there is one.
+    fn join_intake(&mut self) -> Result<(), LoadError> {
+        let (Some(loaded), Some(intakes)) = (&mut self.loaded, &self.intakes) else {
+            return Ok(());
+        };
+        let slot = loaded.ebpf.map_mut("intake").ok_or(LoadError::Incomplete)?;
+        let mut slot = ProgramArray::try_from(slot).map_err(|error| refused(&error))?;
+        slot.set(0, &intakes.program, 0).map_err(|error| refused(&error))
     }
 }
 
@@ -94,7 +106,13 @@ fn load(size: u32, ring: &Ring) -> Result<Loaded, LoadError> {
         .ok_or(LoadError::Incomplete)?
         .try_into()
         .map_err(|error: ProgramError| refused(&error))?;
-    program.load().map_err(|error| refused(&error))?;
+    program.load().map_err(|error| match errno_of(&error) {
+        Some(Errno::EACCES) => LoadError::Refused(format!(
+            "the verifier refuses it, as it does without CAP_PERFMON: {}",
+            refused(&error)
+        )),
+        _ => refused(&error),
+    })?;
     let m4 = Map::new(descriptor(&mut ebpf, "m4")?);
     let m6 = Map::new(descriptor(&mut ebpf, "m6")?);
     ring.replace(ebpf.take_map("copies").ok_or(LoadError::Incomplete)?);
@@ -271,6 +289,17 @@ impl Backend for Ebpf {
         Some(self.ring.clone())
     }
 
+    fn intakes(&mut self, threads: usize) -> Result<Vec<Box<dyn Intake>>, String> {
+        let (intakes, of_threads) = Intakes::load(threads).map_err(|error| error.to_string())?;
+        self.intakes = Some(intakes);
+        self.join_intake().map_err(|error| error.to_string())?;
+        Ok(of_threads)
+    }
+
+    fn intake_devices(&mut self) -> Vec<u32> {
+        self.intakes.as_ref().map(Intakes::devices).unwrap_or_default()
+    }
+
     fn reset(&mut self) -> Result<(), Fault> {
         self.walk = Walk::V4(None);
         self.inexact = self.inexact();
@@ -282,6 +311,9 @@ impl Backend for Ebpf {
                 LoadError::Incomplete | LoadError::Refused(_) => Fault::Unsupported(Errno::EINVAL),
             }
         })?);
+        if let Err(error) = self.join_intake() {
+            tracing::warn!(%error, "userspace receives all its media through sockets");
+        }
         Ok(())
     }
 

@@ -18,6 +18,12 @@ impl KernelClock {
         Some(KernelClock { at: Instant::now(), monotonic })
     }
 
+    /// The result of `bpf_ktime_get_ns` at a moment that is not in the past.
+    pub(super) fn ns(self, at: Instant) -> u64 {
+        let monotonic = self.monotonic + at.saturating_duration_since(self.at);
+        u64::try_from(monotonic.as_nanos()).unwrap_or(0)
+    }
+
     /// The moment of an earlier result of `bpf_ktime_get_ns`.
     pub(super) fn instant(self, ns: u64) -> Instant {
         let age = self.monotonic.saturating_sub(Duration::from_nanos(ns));

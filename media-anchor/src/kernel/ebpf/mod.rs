@@ -7,6 +7,7 @@
 //! audio.rs     the part of an element that is for RTP with audio
 //! clock.rs     the times that the program writes
 //! ring.rs      the copies of recorded packets
+//! intake.rs    the rings of the relay threads, which intake.bpf.c fills
 //! backend.rs   the implementation of `Backend`: loading (with aya) and attaching
 //! ```
 //!
@@ -15,7 +16,8 @@
 mod audio;
 mod backend;
 mod clock;
+mod intake;
 mod map;
 mod ring;
 
-pub(crate) use backend::{Ebpf, LoadError, refused};
+pub(crate) use backend::{Ebpf, LoadError, PROGRAM, refused};

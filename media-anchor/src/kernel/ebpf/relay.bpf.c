@@ -2,7 +2,8 @@
 //
 // Relays media at TC ingress. If the addresses and ports of a packet are in a map, the packet leaves
 // with new ones, through the device and the neighbour in the map. All other packets pass unchanged to
-// the network stack. build.rs compiles this file with `clang -target bpf`; map.rs fills the maps.
+// intake.bpf.c and the network stack. build.rs compiles this file with `clang -target bpf`; map.rs
+// fills the maps.
 //
 // Of audio it also measures loss and jitter, counts DTMF digits, changes SSRC, sequence number and
 // timestamp where the SBC has written to the receiver, and copies the packets of recorded flows into a
@@ -42,6 +43,7 @@ static long (*store_bytes)(struct __sk_buff *skb, __u32 offset, const void *from
 static __u64 (*ktime_get_ns)(void) = (void *)BPF_FUNC_ktime_get_ns;
 static void *(*ringbuf_reserve)(void *map, __u64 size, __u64 flags) = (void *)BPF_FUNC_ringbuf_reserve;
 static void (*ringbuf_submit)(void *data, __u64 flags) = (void *)BPF_FUNC_ringbuf_submit;
+static long (*tail_call)(void *ctx, void *programs, __u32 index) = (void *)BPF_FUNC_tail_call;
 
 #define NEXT (-1) /* TC_ACT_UNSPEC, TCX_NEXT: pass the packet to the stack */
 #define AF_INET 2
@@ -154,6 +156,14 @@ struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
 	__uint(max_entries, 8 << 20);
 } copies SEC(".maps");
+
+/* intake.bpf.c, if it is loaded. */
+struct {
+	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, __u32);
+} intake SEC(".maps");
 
 struct iphdr4 {
 	__u16 version_tos;
@@ -463,6 +473,8 @@ INLINE int relay6(struct __sk_buff *skb)
 SEC("classifier")
 int sbc_relay(struct __sk_buff *skb)
 {
+	int verdict;
+
 	/* Relay only frames addressed to this host: a standby node with the same elements may receive
 	 * flooded ones. Tagged frames belong to a VLAN device on top of this one. */
 	if (skb->pkt_type != 0 /* PACKET_HOST */ || skb->vlan_present)
@@ -471,14 +483,19 @@ int sbc_relay(struct __sk_buff *skb)
 	case BE16(ETH_P_IP):
 		if (skb->data_end - skb->data < L4_4 + 8)
 			pull_data(skb, L4_4 + 8);
-		return relay4(skb);
+		verdict = relay4(skb);
+		break;
 	case BE16(ETH_P_IPV6):
 		if (skb->data_end - skb->data < L4_6 + 8)
 			pull_data(skb, L4_6 + 8);
-		return relay6(skb);
+		verdict = relay6(skb);
+		break;
 	default:
 		return NEXT;
 	}
+	if (verdict == NEXT)
+		tail_call(skb, &intake, 0);
+	return verdict;
 }
 
 /* Helpers such as redirect_neigh require the GPL. */

@@ -45,6 +45,11 @@ pub(crate) fn ne32(value: &[u8]) -> Option<u32> {
     Some(u32::from_ne_bytes(value.get(..4)?.try_into().ok()?))
 }
 
+/// Reads a u32 in network byte order.
+pub(crate) fn be32(value: &[u8]) -> Option<u32> {
+    ne32(value).map(u32::from_be)
+}
+
 /// Reads a u64 in network byte order.
 pub(crate) fn be64(value: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(value.get(..8)?.try_into().ok()?))

@@ -7,18 +7,17 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use nix::errno::Errno;
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, sendto,
-    setsockopt, socket, sockopt,
-};
+use nix::sys::socket::{MsgFlags, NetlinkAddr, bind, recv, sendto, setsockopt, sockopt};
+use socket2::{Socket, Type};
 
-use super::{Messages, MsgBuf};
+use super::{Messages, MsgBuf, NLM_F_DUMP, NLM_F_REQUEST, NlMsgView, ne32};
 
 /// The netlink protocols in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bus {
     Route,
     Netfilter,
+    Ipsec,
 }
 
 /// The reason why no message was received.
@@ -43,6 +42,8 @@ const RECV_LEN: usize = 64 * 1024;
 /// Requested size of the socket buffers. Without CAP_NET_ADMIN on the host, `net.core.[rw]mem_max`
 /// limits it.
 const SOCKET_BUFFER: usize = 8 * 1024 * 1024;
+/// Maximum number of datagrams with notices that are read in one call. More count as a change.
+const NOTICES_MAX: usize = 256;
 
 const NETLINK_CAP_ACK: libc::c_int = 10;
 const NETLINK_EXT_ACK: libc::c_int = 11;
@@ -66,11 +67,12 @@ impl NetlinkSocket {
     /// `groups` (bit n-1 for group n).
     pub(crate) fn open(bus: Bus, groups: u32) -> io::Result<Self> {
         let protocol = match bus {
-            Bus::Route => SockProtocol::NetlinkRoute,
-            Bus::Netfilter => SockProtocol::NetlinkNetFilter,
+            Bus::Route => libc::NETLINK_ROUTE,
+            Bus::Netfilter => libc::NETLINK_NETFILTER,
+            Bus::Ipsec => libc::NETLINK_XFRM,
         };
-        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
+        let (domain, kind) = (libc::AF_NETLINK.into(), Type::RAW.nonblocking());
+        let fd = OwnedFd::from(Socket::new(domain, kind, Some(protocol.into()))?);
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
         // Forced sizes need CAP_NET_ADMIN in the initial user namespace. Pods and tests get what
         // the sysctls allow, and batches are split if that is too small.
@@ -118,6 +120,52 @@ impl NetlinkSocket {
             Err(Errno::ENOBUFS) => Err(RecvError::Overrun),
             Err(errno) => Err(RecvError::Errno(errno)),
         }
+    }
+
+    /// Asks for a listing, and passes each of its messages to `each`.
+    pub(crate) fn dump(
+        &mut self,
+        kind: u16,
+        header: &[u8],
+        attrs: &[(u16, &[u8])],
+        mut each: impl FnMut(&NlMsgView<'_>),
+    ) -> io::Result<()> {
+        let (mut request, seq) = (MsgBuf::new(), self.next_seq());
+        request.message(kind, NLM_F_REQUEST | NLM_F_DUMP, seq, header);
+        attrs.iter().for_each(|(kind, value)| request.attr(*kind, value));
+        request.finish();
+        self.send(&request)?;
+        loop {
+            let messages = self.recv().map_err(|error| match error {
+                RecvError::Empty => io::Error::from(io::ErrorKind::UnexpectedEof),
+                RecvError::Overrun => Errno::ENOBUFS.into(),
+                RecvError::Errno(errno) => errno.into(),
+            })?;
+            for message in messages.filter(|message| message.seq == seq) {
+                if !message.is_done() && message.errno().is_none() {
+                    each(&message);
+                    continue;
+                }
+                // The end of a listing and an error both begin with 0 or a negative errno.
+                return match ne32(message.payload).map_or(0, u32::cast_signed) {
+                    0.. => Ok(()),
+                    errno => Err(io::Error::from_raw_os_error(errno.saturating_neg())),
+                };
+            }
+        }
+    }
+
+    /// Reads the waiting notices. Returns whether one of them matters, or may have been lost.
+    pub(crate) fn has_notice(&mut self, matters: impl Fn(&NlMsgView<'_>) -> bool) -> bool {
+        let mut is_found = false;
+        for _ in 0..NOTICES_MAX {
+            match self.recv() {
+                Ok(mut messages) => is_found |= messages.any(|message| matters(&message)),
+                Err(RecvError::Empty) => return is_found,
+                Err(RecvError::Overrun | RecvError::Errno(_)) => return true,
+            }
+        }
+        true
     }
 
     /// Discards all queued messages, after a failed exchange.

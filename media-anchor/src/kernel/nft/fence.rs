@@ -18,7 +18,7 @@
 //! - Each renewal writes the tables whole, in one transaction. That repairs whatever another program
 //!   has deleted.
 //! - Neighbour advertisements have the address as their source. The kernel relays forward packets
-//!   before these hooks, and go on.
+//!   before these hooks, and go on. The bypass of the relay threads obeys `deadlines.rs` instead.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -26,6 +26,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use nftnl::{Batch, Chain, ChainType, Hook, MsgType, ProtoFamily, Rule, Table};
 
 use super::super::backend::Fault;
+use super::super::deadlines;
 use super::super::netlink::{MsgBuf, NLM_F_CREATE, NLM_F_REQUEST};
 use super::elements::Elements;
 use super::expr::{Base, Expr, reg};
@@ -126,6 +127,7 @@ impl Fence {
         // In this order, a pause between the two readings makes the deadline earlier.
         let time_of_day = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let left = until.saturating_duration_since(Instant::now());
+        deadlines::permit(addresses, until, UNIX_EPOCH + time_of_day + left);
         let mut batch = Batch::new();
         for layout in &LAYOUTS {
             self.write_table(&mut batch, layout, time_of_day + left);
@@ -146,6 +148,7 @@ impl Fence {
     /// # Errors
     /// If the kernel refuses. The address then stays fenced for its time.
     pub fn lift(&mut self, address: IpAddr) -> Result<(), FenceError> {
+        deadlines::lift(address);
         let mut batch = Batch::new();
         for layout in &LAYOUTS {
             for sets in layout.sets {

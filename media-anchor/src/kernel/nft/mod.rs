@@ -21,3 +21,4 @@ mod ruleset;
 pub(crate) use backend::Nft;
 pub use ban::{Ban, BanConfig, BanError, BanSet, BanTarget};
 pub use fence::{Fence, FenceError};
+pub(super) use ruleset::msg_type;

@@ -44,7 +44,7 @@ const IP_CSUM: Csum = Csum::Inet { offset: 10 };
 const PACKET_HOST: u8 = 0;
 
 /// The netlink type of an nf_tables message.
-pub(super) fn msg_type(msg: i32) -> u16 {
+pub(crate) fn msg_type(msg: i32) -> u16 {
     const SUBSYSTEM: u16 = 10;
     SUBSYSTEM << 8 | u16::try_from(msg).expect("message numbers are small")
 }

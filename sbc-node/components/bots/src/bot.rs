@@ -26,6 +26,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 /// The kernel would otherwise keep minutes of audio for a bot that does not read.
 const SEND_BUFFER_BYTES: usize = 32 * 1024;
 const READ_BUFFER_BYTES: usize = 4 * 1024;
+/// Messages that are due together leave in one write, up to this size.
+const WRITE_BUFFER_BYTES: usize = 4 * 1024;
 
 pub(crate) type Socket = WebSocketStream<Stream>;
 /// An error for the caller, and its cause for the operator.
@@ -227,7 +229,7 @@ impl Bot {
 pub(crate) fn limits() -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(READ_BUFFER_BYTES)
-        .write_buffer_size(0)
+        .write_buffer_size(WRITE_BUFFER_BYTES)
         .max_message_size(Some(MESSAGE_BYTES_MAX))
         .max_frame_size(Some(MESSAGE_BYTES_MAX))
 }

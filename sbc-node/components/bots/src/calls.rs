@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use crate::sbc::Path;
 use crate::session::Note;
 
-/// A call has two file descriptors, and a listener three.
+/// Each WebSocket has a file descriptor.
 const CALLS_MAX: usize = 10_000;
 /// The mail that waits for one call. Its sender repeats a request or a note that is dropped.
 const INBOX_MAX: usize = 32;

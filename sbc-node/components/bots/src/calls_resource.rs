@@ -270,7 +270,8 @@ mod tests {
     fn gateway() -> Arc<Gateway> {
         let mut settings = settings("");
         settings.script.webhook = Some("https://bot.example/".to_owned());
-        let gateway = Gateway::start(Arc::new(NoShards), [127, 0, 0, 1].into(), 1).unwrap();
+        let (relay, _) = media_sockets::InternalNetwork::new(1).unwrap();
+        let gateway = Gateway::start(Arc::new(NoShards), relay, [127, 0, 0, 1].into(), 1).unwrap();
         gateway.configure(vec![Bot::new(settings).unwrap()], None);
         gateway
     }

@@ -1,10 +1,9 @@
 //! The task of one call: connects its [`Session`] to the shards, the relay, the bot and the clock.
 
-use std::io;
-use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
+use media_sockets::InternalSocket;
 use sbc_bot_types::NotCalled;
 use tokio::sync::oneshot;
 
@@ -17,23 +16,9 @@ use crate::session::{Brief, Input, Note, Output, ScriptEvent, Session};
 
 /// The packets of the relay that are read for one frame.
 const PACKETS_MAX: usize = 64;
-
-/// The RTP port of a track. It is read at each frame, so that a packet costs no wake-up.
-pub(crate) struct RtpPort {
-    socket: UdpSocket,
-    pub(crate) address: SocketAddr,
-}
-
-impl RtpPort {
-    pub(crate) fn open(address: SocketAddr) -> io::Result<RtpPort> {
-        let socket = UdpSocket::bind(address)?;
-        socket.set_nonblocking(true)?;
-        let address = socket.local_addr()?;
-        // A connected socket takes packets of nobody else. The relay's port comes with the offer.
-        socket.connect(address)?;
-        Ok(RtpPort { socket, address })
-    }
-}
+/// The calls are served in turns of this length, so that one wake-up serves many. It divides a frame, so the
+/// frames of a call stay 20 ms apart.
+const TURN: Duration = Duration::from_millis(5);
 
 /// The other calls of the gateway.
 pub(crate) trait Others: Send + Sync {
@@ -49,8 +34,8 @@ pub(crate) struct Driver {
     pub(crate) sbc: Arc<dyn Sbc>,
     pub(crate) others: Arc<dyn Others>,
     pub(crate) path: Path,
-    /// One for each track.
-    pub(crate) ports: Vec<RtpPort>,
+    /// One for each track. They are read at each frame, so that a packet costs no wake-up.
+    pub(crate) ports: Vec<InternalSocket>,
     /// It closes when the call has left this node.
     pub(crate) inbox: Inbox,
     /// `None` for a call without a script.
@@ -65,7 +50,7 @@ impl Driver {
         let mut timer = std::pin::pin!(tokio::time::sleep_until(Instant::now().into()));
         loop {
             self.drain(&mut link);
-            let Some(deadline) = self.session.deadline() else { return };
+            let Some(deadline) = self.session.deadline().map(turn_of) else { return };
             if timer.deadline() != deadline.into() {
                 timer.as_mut().reset(deadline.into());
             }
@@ -97,11 +82,9 @@ impl Driver {
 
     fn receive_rtp(&mut self) {
         let now = Instant::now();
-        let mut packet = [0; 2_048];
         for (track, port) in self.ports.iter().enumerate() {
-            for _ in 0..PACKETS_MAX {
-                let Ok(length) = port.socket.recv(&mut packet) else { break };
-                self.session.handle(now, Input::Rtp(track, &packet[..length]));
+            for packet in std::iter::from_fn(|| port.receive()).take(PACKETS_MAX) {
+                self.session.handle(now, Input::Rtp(track, &packet));
             }
         }
     }
@@ -110,13 +93,8 @@ impl Driver {
         while let Some(output) = self.session.poll() {
             match output {
                 Output::Sip(message) => self.sbc.send(self.path, message),
-                Output::Relay(track, address) => {
-                    if let Err(error) = self.ports[track].socket.connect(address) {
-                        tracing::error!(%error, "the gateway to bots cannot reach the relay");
-                    }
-                }
-                // The relay closes its port a moment before the BYE comes.
-                Output::Rtp(packet) => _ = self.ports[0].socket.send(&packet),
+                Output::Relay(track, address) => self.ports[track].connect(address),
+                Output::Rtp(packet) => self.ports[0].send(packet),
                 Output::Link(order) => {
                     if let Some(event) = link.carry_out(order, &self.bot) {
                         self.session.handle(Instant::now(), Input::Link(event));
@@ -139,9 +117,34 @@ impl Driver {
     }
 }
 
+/// The start of the first [`TURN`] that is not before `deadline`.
+fn turn_of(deadline: Instant) -> Instant {
+    static FIRST: OnceLock<Instant> = OnceLock::new();
+    let first = *FIRST.get_or_init(|| deadline);
+    let since_first = deadline.saturating_duration_since(first).as_nanos();
+    first + Duration::from_nanos_u128(since_first.next_multiple_of(TURN.as_nanos()))
+}
+
 async fn next_of(worker: &mut Option<ScriptWorker>) -> ScriptEvent {
     match worker {
         Some(worker) => worker.next().await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_frames_of_all_calls_fall_into_four_turns_and_keep_their_distance() {
+        let first = turn_of(Instant::now());
+        let frame = Duration::from_millis(20);
+        let turn_ms = |deadline_us| {
+            let deadline = first + Duration::from_micros(deadline_us);
+            assert_eq!(turn_of(deadline + frame), turn_of(deadline) + frame);
+            (turn_of(deadline) - first).as_millis()
+        };
+        assert_eq!([0, 1, 5_000, 5_001, 14_999, 19_999].map(turn_ms), [0, 5, 5, 10, 15, 20]);
     }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use media_sockets::{InternalNetwork, InternalSocket};
 use parking_lot::{Mutex, RwLock};
 use sbc_base::alarm::{Alarm, AlarmKind};
 use sbc_base::metrics::{Sample, Source};
@@ -19,7 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::bot::Bot;
 use crate::calls::{Calls, Inbox, Mail};
-use crate::driver::{Driver, Others, RtpPort};
+use crate::driver::{Driver, Others};
 use crate::protocol::Role;
 use crate::sbc::{Path, Sbc};
 use crate::script::ledger::Ledger;
@@ -35,6 +36,7 @@ const STOP_WITHIN: Duration = Duration::from_millis(300);
 /// See the crate's documentation. It has threads of its own, which last as long as the process.
 pub struct Gateway {
     sbc: Arc<dyn Sbc>,
+    relay: Arc<InternalNetwork>,
     /// The address of the calls' RTP ports.
     media: IpAddr,
     pub(crate) runtime: tokio::runtime::Handle,
@@ -50,12 +52,18 @@ impl Gateway {
     ///
     /// # Errors
     /// The threads cannot be started.
-    pub fn start(sbc: Arc<dyn Sbc>, media: IpAddr, node: u64) -> io::Result<Arc<Gateway>> {
+    pub fn start(
+        sbc: Arc<dyn Sbc>,
+        relay: Arc<InternalNetwork>,
+        media: IpAddr,
+        node: u64,
+    ) -> io::Result<Arc<Gateway>> {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().thread_name("bots").enable_all().build()?;
         runtime.spawn_blocking(prepare_sounds);
         let gateway = Arc::new(Gateway {
             sbc,
+            relay,
             media,
             runtime: runtime.handle().clone(),
             bots: RwLock::default(),
@@ -174,13 +182,10 @@ impl Gateway {
     }
 
     /// Opens the ports of a call.
-    fn prepare(&self, bot: &Bot, call: String, role: Role) -> Option<(Setup, Vec<RtpPort>)> {
-        let open = |_| RtpPort::open(SocketAddr::new(self.media, 0));
-        let ports: io::Result<Vec<RtpPort>> = role.tracks().iter().map(open).collect();
-        let ports = ports
-            .inspect_err(|error| tracing::warn!(%error, "the gateway to bots cannot open a port"))
-            .ok()?;
-        let addresses = ports.iter().map(|port| port.address).collect();
+    fn prepare(&self, bot: &Bot, call: String, role: Role) -> Option<(Setup, Vec<InternalSocket>)> {
+        let ports = role.tracks().iter().map(|_| self.relay.bind(self.media));
+        let ports: Vec<InternalSocket> = ports.collect::<Option<_>>()?;
+        let addresses = ports.iter().map(InternalSocket::address).collect();
         let setup = Setup {
             stats: Arc::clone(&bot.health.stats),
             budget: self.budget.clone(),

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! shard ── SIP, by queues ──▶ gateway ─▶ driver ─┬─ session ── protocol
-//! relay ◀─ RTP, by loopback ────────────▶        └─ link ◀── WebSocket ──▶ bot
+//! relay ◀─ RTP, by queues ──────────────▶        └─ link ◀── WebSocket ──▶ bot
 //! ```
 //!
 //! The core knows a bot only as the peer of a trunk, so limits, failover, transcoding, transfers and

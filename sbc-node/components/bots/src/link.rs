@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::task::AtomicWaker;
 use futures_util::{SinkExt as _, StreamExt as _};
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
@@ -109,8 +110,26 @@ impl Link {
     }
 }
 
+/// Tells the wake-ups for reading apart from all others of a call's task.
+#[derive(Default)]
+struct ReadWaker {
+    /// The socket has had nothing to read, and has not woken the task since.
+    is_idle: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Wake for ReadWaker {
+    fn wake(self: Arc<Self>) {
+        self.is_idle.store(false, Ordering::Release);
+        self.task.wake();
+    }
+}
+
 pub(crate) struct Connection {
     socket: Socket,
+    reader: Arc<ReadWaker>,
+    /// The socket has passed on all messages that have left the outbox.
+    is_flushed: bool,
     /// The messages that wait, and whether each is audio.
     outbox: VecDeque<(Message, bool)>,
     frames: usize,
@@ -129,6 +148,8 @@ impl Connection {
         let outbox = VecDeque::new();
         Connection {
             socket,
+            reader: Arc::default(),
+            is_flushed: true,
             outbox,
             frames: 0,
             bytes: 0,
@@ -167,7 +188,7 @@ impl Connection {
         // A failed write is no loss yet: the bot's last audio and its close frame may still be unread.
         let _ = self.poll_send(cx);
         while self.credit > 0 {
-            let event = match ready!(self.socket.poll_next_unpin(cx)) {
+            let event = match ready!(self.poll_read(cx)) {
                 Some(Ok(message)) => {
                     self.credit = self.credit.saturating_sub_unsigned(cost(&message));
                     event_of(message)
@@ -188,14 +209,37 @@ impl Connection {
         Poll::Pending
     }
 
+    /// Each attempt to read clears a buffer of the WebSocket, so there is none for a mere frame of audio.
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Message, Error>>> {
+        self.reader.task.register(cx.waker());
+        if self.reader.is_idle.swap(true, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        let waker = Waker::from(Arc::clone(&self.reader));
+        let message = ready!(self.socket.poll_next_unpin(&mut Context::from_waker(&waker)));
+        self.reader.is_idle.store(false, Ordering::Release);
+        Poll::Ready(message)
+    }
+
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        // Audio can give way only in the outbox, so it stays there while the socket is full.
+        ready!(self.poll_flush(cx))?;
         while !self.outbox.is_empty() {
             ready!(self.socket.poll_ready_unpin(cx))?;
             if let Some(message) = self.take(0) {
+                self.is_flushed = false;
                 self.socket.start_send_unpin(message)?;
             }
         }
-        self.socket.poll_flush_unpin(cx)
+        self.poll_flush(cx)
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        if !self.is_flushed {
+            ready!(self.socket.poll_flush_unpin(cx))?;
+            self.is_flushed = true;
+        }
+        Poll::Ready(Ok(()))
     }
 
     async fn close(mut self: Box<Self>, code: CloseCode) {
@@ -271,6 +315,23 @@ mod tests {
         }
         assert_eq!(read, Vec::from_iter([0, 7].into_iter().chain(400..500)));
         assert_eq!(unsent, vec![LinkEvent::Unsent; 398]);
+    }
+
+    #[tokio::test]
+    async fn an_idle_connection_is_read_again_once_the_bot_sends_and_its_ping_is_answered() {
+        let (mut ours, mut bot) = pair(1_024).await;
+        for _ in 0..2 {
+            assert_eq!([ready_event(&mut ours), ready_event(&mut ours)], [None, None]);
+            bot.send(Message::Ping("p".into())).await.expect("sent");
+            assert_eq!(
+                [ready_event(&mut ours), ready_event(&mut ours)],
+                [Some(LinkEvent::Pong), None]
+            );
+            assert_eq!(
+                bot.next().now_or_never().flatten().and_then(Result::ok),
+                Some(Message::Pong("p".into()))
+            );
+        }
     }
 
     #[tokio::test]

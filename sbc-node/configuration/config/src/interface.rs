@@ -286,6 +286,7 @@ pub(super) fn media(
         },
         recordings: super::recording::directory(cx, file),
         steer: m.sockets == raw::MediaSockets::Auto,
+        bypass: m.bypass,
         ..base
     }
 }

@@ -127,7 +127,7 @@ pub(super) fn interface(id: InterfaceId, node: &str) -> (Interface, MediaInterfa
     };
     let local = media_addresses(node).relay;
     let v4 = Some(MediaAddr { local, advertise: local });
-    // Below the ports that the kernel gives to clients.
+    // Nodes of earlier releases open sockets at these ports when they take a call over.
     let ports = 10_000..=31_999;
     (interface, MediaInterface { id, group: 0, v4, v6: None, ports, dscp: Dscp::default() })
 }

@@ -30,6 +30,7 @@ const MACHINE_KEYS: &[(&str, Applied)] = &[
     ("media.kernel-devices", Restart),
     ("media.kernel-flows-max", Restart),
     ("media.sockets", Restart),
+    ("media.bypass", Restart),
     ("media.coalesce", Restart),
     ("media.quarantine", Restart),
     ("media.learning-packets", Restart),

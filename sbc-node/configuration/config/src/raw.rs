@@ -7,6 +7,7 @@
 
 use std::path::PathBuf;
 
+use media_anchor::config::BypassMode;
 use media_anchor::kernel::KernelMode;
 use sbc_core::net::Mode;
 use sbc_core::routing::UnknownSource;
@@ -226,8 +227,8 @@ pub(super) struct Media {
     /// A released port is not used again for this long, or only for 1 s where the range would be
     /// exhausted. Default: `"10s"`.
     pub(super) quarantine: Option<Span>,
-    /// Packets are gathered for this long before a thread wakes: less CPU for more latency. `"0ms"`
-    /// to `"10ms"`. Default: `"2ms"`.
+    /// A busy thread gathers packets for three quarters of this, so that few wait longer:
+    /// less CPU for more latency. `"0ms"` to `"10ms"`. Default: `"2ms"`.
     pub(super) coalesce: Option<Spanned<Span>>,
     /// Whether the kernel relays media. `"auto"`: by the fastest backend that works; `"ebpf"`,
     /// `"nftables"`: by that backend or not at all; `"off"`: never; `"required"`: as `"auto"`, but
@@ -243,6 +244,10 @@ pub(super) struct Media {
     /// `"auto"`: media ports have no sockets where the kernel allows that; `"each"`: every port has
     /// its own ([media.md](media.md#sockets)). Default: `"auto"`.
     pub(super) sockets: MediaSockets,
+    /// Whether media in userspace [skips the network stack](media-rules.md#bypass-of-the-network-stack)
+    /// where the kernel allows that. `"auto"`: while no firewall rule would see it; `"always"`: also
+    /// then, and rules see one packet a second; `"off"`: never. Default: `"auto"`.
+    pub(super) bypass: BypassMode,
     /// Lets SDP name loopback and our own addresses. For tests. Default: `false`.
     pub(super) allow_local: bool,
     /// Networks that SDP may not send media to. Default: `[]`.

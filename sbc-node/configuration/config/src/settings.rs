@@ -6,6 +6,7 @@ use super::Config;
 use sbc_cdrs::writer;
 use sbc_edge::transport;
 use sbc_edge::transport::connection_policy::ConnectionPolicies;
+use sbc_edge::transport::open_connections::OpenConnections;
 use sbc_edge::transport::peer_certificates::PeerCertificates;
 use sbc_edge::transport::shared::SharedConnections;
 use sbc_edge::transport::sources::Sources;
@@ -18,6 +19,7 @@ impl Config {
         let floating = self.cluster.iter().flat_map(|cluster| &cluster.addresses);
         transport::Settings {
             floating: floating.map(|floating| floating.address).collect(),
+            open: OpenConnections::default(),
             is_fenced: self.cluster.as_ref().is_some_and(|cluster| cluster.timing.is_short()),
             udp_buffer_bytes: from.udp_buffer_bytes,
             udp_queue_max: from.udp_queue,

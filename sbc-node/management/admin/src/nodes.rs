@@ -82,6 +82,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
     let alarms = context.monitor.alarms(answers.len()).into_iter().map(|alarm| alarm.text());
     let handovers = context.cluster.as_ref().map(|own| sbc_runtime::fence::handovers(&own.handle));
     let cover = context.cluster.as_ref().and_then(|cluster| cluster.cover());
+    let userspace = context.anchor.userspace_path();
     Ok(pb::StatusReply {
         guardian: cover.as_ref().map(ToString::to_string).unwrap_or_default(),
         guardian_pid: cover.and_then(|cover| cover.pid()).unwrap_or(0),
@@ -105,6 +106,8 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         kernel_standby_flows: kernel.standby,
         kernel_devices: kernel.devices,
         own_media_sockets: context.anchor.own_sockets().unwrap_or_default().to_owned(),
+        userspace_way: userspace.way.to_owned(),
+        userspace_reason: userspace.reason,
         load: Some(context.monitor.load()),
         config_version: running.sources.version(),
     })

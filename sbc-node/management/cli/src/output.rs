@@ -62,6 +62,9 @@ pub(super) fn status(status: &pb::StatusReply) {
     if !status.own_media_sockets.is_empty() {
         println!("  media ports   a socket each: {}", status.own_media_sockets);
     }
+    if !status.userspace_way.is_empty() {
+        println!("  userspace     {}: {}", status.userspace_way, status.userspace_reason);
+    }
     println!("  connections   {}", status.connections);
     println!("  shards        {}", status.shards);
     println!("  configuration {} of {}", status.config_path, Utc(status.config_loaded_ms));

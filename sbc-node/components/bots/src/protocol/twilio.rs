@@ -1,5 +1,7 @@
 //! The messages of Twilio's Media Streams, and those that we add.
 
+use std::fmt::{Display, Write as _};
+
 use data_encoding::BASE64;
 use media_dsp::DtmfEvent;
 use sbc_bot_types::{Parameters, Tracks};
@@ -7,6 +9,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Data, Messages, Mistake, Names, Order, TRACKS};
+
+/// Room for a message with a frame of audio.
+const MEDIA_BYTES: usize = 448;
 
 #[derive(Deserialize)]
 struct Envelope {
@@ -39,16 +44,16 @@ impl Twilio {
         Twilio { sid: super::stream_sid(id), sequence: 0, tracks, chunks: [0; 2] }
     }
 
-    fn message(&mut self, event: &str, content: &Value) -> String {
-        self.envelope(event, &content.to_string())
-    }
-
-    fn envelope(&mut self, event: &str, content: &str) -> String {
+    fn message(&mut self, event: &str, content: impl Display) -> String {
         self.sequence += 1;
         let Twilio { sid, sequence, .. } = self;
-        format!(
+        let mut text = String::with_capacity(MEDIA_BYTES);
+        // Writing to a `String` cannot fail.
+        _ = write!(
+            text,
             r#"{{"event":"{event}","sequenceNumber":"{sequence}","streamSid":"{sid}","{event}":{content}}}"#
-        )
+        );
+        text
     }
 }
 
@@ -85,28 +90,27 @@ impl Messages for Twilio {
             "customParameters": parameters,
             "mediaFormat": { "encoding": "audio/x-mulaw", "sampleRate": 8_000, "channels": 1 },
         });
-        self.message("start", &start)
+        self.message("start", start)
     }
 
     fn media(&mut self, track: usize, frame: Vec<u8>) -> Data {
         let timestamp_ms = self.chunks[track] * 20;
         self.chunks[track] += 1;
-        let media = format!(
-            r#"{{"track":"{}","chunk":"{}","timestamp":"{timestamp_ms}","payload":"{}"}}"#,
-            TRACKS[track],
-            self.chunks[track],
-            BASE64.encode(&frame)
+        let (name, chunk) = (TRACKS[track], self.chunks[track]);
+        let payload = BASE64.encode(&frame);
+        let media = format_args!(
+            r#"{{"track":"{name}","chunk":"{chunk}","timestamp":"{timestamp_ms}","payload":"{payload}"}}"#
         );
-        Data::Text(self.envelope("media", &media))
+        Data::Text(self.message("media", media))
     }
 
     fn dtmf(&mut self, event: DtmfEvent) -> Option<String> {
         let DtmfEvent::Down(digit) = event else { return None };
-        Some(self.message("dtmf", &json!({ "track": "inbound_track", "digit": digit.key() })))
+        Some(self.message("dtmf", json!({ "track": "inbound_track", "digit": digit.key() })))
     }
 
     fn mark(&mut self, name: &str) -> String {
-        self.message("mark", &json!({ "name": name }))
+        self.message("mark", json!({ "name": name }))
     }
 
     fn cleared(&mut self) -> Option<String> {
@@ -114,10 +118,10 @@ impl Messages for Twilio {
     }
 
     fn notice(&mut self, event: &str, content: Value) -> String {
-        self.message(event, &content)
+        self.message(event, content)
     }
 
     fn stop(&mut self, names: &Names<'_>) -> Option<String> {
-        Some(self.message("stop", &json!({ "accountSid": names.account, "callSid": names.call })))
+        Some(self.message("stop", json!({ "accountSid": names.account, "callSid": names.call })))
     }
 }

@@ -5,6 +5,7 @@
 //! the track for good.
 
 use std::collections::VecDeque;
+use std::io::Read as _;
 use std::time::{Duration, Instant};
 
 use media_dsp::{DtmfEvent, Header, Sorted, Sorter, SorterLimits};
@@ -173,7 +174,12 @@ impl Hearing {
     pub(super) fn next_frame(&mut self) -> Option<Vec<u8>> {
         let Timeline { samples, format, .. } = &mut self.timeline;
         let bytes = format.bytes(FRAME_TICKS);
-        (samples.len() >= bytes).then(|| samples.drain(..bytes).collect())
+        if samples.len() < bytes {
+            return None;
+        }
+        let mut frame = vec![0; bytes];
+        samples.read_exact(&mut frame).ok()?;
+        Some(frame)
     }
 
     pub(super) fn next_dtmf(&mut self) -> Option<DtmfEvent> {

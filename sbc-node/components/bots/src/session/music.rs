@@ -49,6 +49,6 @@ impl Music {
         let codec = if self.format == Format::Ulaw { AudioCodec::Pcmu } else { AudioCodec::G722 };
         let payload = self.sound.packet(codec, self.at_ms, 20, true);
         self.at_ms += 20;
-        payload
+        payload.map(Vec::from)
     }
 }

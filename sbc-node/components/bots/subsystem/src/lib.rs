@@ -12,6 +12,7 @@ use std::sync::{Arc, Once, OnceLock};
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use media_sockets::InternalNetwork;
 use sbc_base::alarm::Alarm;
 use sbc_base::metrics::{Sample, Source};
 use sbc_base::supervisor::supervised;
@@ -37,6 +38,7 @@ use self::heirs::Heirs;
 struct Bots {
     shards: Arc<Shards>,
     cluster: Option<Handle>,
+    relay: Arc<InternalNetwork>,
     gateway: OnceLock<Arc<Gateway>>,
     /// The rows are followed from the first bot with a script on.
     rows: Once,
@@ -48,6 +50,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let bots = Bots {
         shards: Arc::clone(&node.shards),
         cluster: node.member.clone(),
+        relay: node.get()?,
         gateway: OnceLock::new(),
         rows: Once::new(),
     };
@@ -103,8 +106,8 @@ impl Component for Bots {
                 cluster: self.cluster.clone(),
             });
             let node = self.cluster.as_ref().map_or(0, |cluster| cluster.id().0);
-            let gateway =
-                Gateway::start(shards, media.peer, node).context("the gateway to bots")?;
+            let gateway = Gateway::start(shards, Arc::clone(&self.relay), media.peer, node)
+                .context("the gateway to bots")?;
             self.gateway.get_or_init(|| gateway);
         }
         Ok(Box::new(move || {

@@ -16,6 +16,10 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
         counter "sbc_media_relayed_datagrams" = totals.relayed;
         /// Payload bytes relayed in userspace.
         counter "sbc_media_relayed_bytes" = totals.bytes;
+        /// Media datagrams that userspace has received past the kernel's network stack.
+        counter "sbc_media_bypass_received_datagrams" = totals.bypassed_in;
+        /// Media datagrams that userspace has sent past the kernel's network stack.
+        counter "sbc_media_bypass_sent_datagrams" = totals.bypassed_out;
         /// Media sessions.
         gauge "sbc_media_sessions" = totals.sessions;
         /// Media ports open.

@@ -55,7 +55,8 @@ fn a_cell_records_the_real_peers_and_either_of_them_hangs_up() {
     }
     let traces: Vec<_> = lab.nodes[1..].iter().flat_map(|node| &node.traces).collect();
     let is_party = |remote| [CARRIER.addr(), PBX.addr()].contains(&remote);
-    let of_calls = traces.iter().filter(|it| !it.data.windows(7).any(|word| word == b"OPTIONS"));
+    let of_calls =
+        traces.iter().filter(|it| !it.data.redacted().windows(7).any(|word| word == b"OPTIONS"));
     assert!(
         !traces.is_empty() && of_calls.clone().all(|it| is_party(it.remote)),
         "{:#?}",
