@@ -26,6 +26,7 @@ use crate::raft_node::{LeaseCell, RaftNode, RaftNodeConfig};
 use crate::seal::SealKeys;
 use crate::state::{Node, Position, Tables};
 use crate::store::{self, Identity, Log, Opened, Room, Scrubber, Snapshots, StoreError, Writer};
+use crate::timer::Timer;
 use crate::types::NodeId;
 use crate::{clock, recover};
 
@@ -286,6 +287,7 @@ fn run(
         .thread_name("sbc-channel")
         .enable_all()
         .build()?;
+    let timer = Timer::new(&streams)?;
     let (mailbox, inbox) = Mailbox::new();
     let (events, first_subscriber) = broadcast::channel(EVENTS_MAX);
     let (changes, _) = broadcast::channel(CHANGES_MAX);
@@ -333,6 +335,7 @@ fn run(
         core,
         dir: config.dir.clone(),
         inbox,
+        timer,
         writer,
         scrubber,
         repair: Repair::default(),

@@ -32,12 +32,14 @@ use crate::raft_node::{
 };
 use crate::store::{self, Job, Scrubber, StoreError, Writer};
 use crate::time_of_day::Clock;
+use crate::timer::Timer;
 
 /// The driver's state.
 pub(crate) struct Driver {
     pub(crate) core: RaftNode,
     pub(crate) dir: PathBuf,
     pub(crate) inbox: Inbox,
+    pub(crate) timer: Timer,
     pub(crate) writer: Writer,
     pub(crate) scrubber: Scrubber,
     pub(crate) repair: Repair,
@@ -164,7 +166,7 @@ impl Driver {
         self.writer.close();
         let mut retry_at = clock::now() + DISK_RETRY;
         loop {
-            match self.inbox.recv(retry_at.saturating_sub(clock::now()), false).await {
+            match self.next_message(retry_at, false).await {
                 Ok(Message::Propose { reply, .. }) => reply(Err(ProposeError::Stopped)),
                 Ok(Message::Stop) | Err(TryRecvError::Disconnected) => {
                     return Some(error.to_string());
@@ -220,9 +222,8 @@ impl Driver {
                 self.core.set_wall_origin(clock::wall_origin_ms());
                 self.publish_status();
             }
-            let wait = self.core.deadline().saturating_sub(now);
             let is_gathering = self.core.gathers_until().is_some();
-            let first = match self.inbox.recv(wait, is_gathering).await {
+            let first = match self.next_message(self.core.deadline(), is_gathering).await {
                 Ok(message) => message,
                 Err(TryRecvError::Empty) => Message::Input(Input::Tick),
                 Err(TryRecvError::Disconnected) => return End::Stopped,
@@ -234,6 +235,23 @@ impl Driver {
                 }
             }
         }
+    }
+
+    async fn next_message(
+        &mut self,
+        deadline: Time,
+        is_gathering: bool,
+    ) -> Result<Message, TryRecvError> {
+        let wait = deadline.saturating_sub(clock::now());
+        let sleep = async {
+            if is_gathering {
+                // This timer rounds up to whole milliseconds, and the sizes of batches count on that.
+                tokio::time::sleep(wait).await;
+            } else {
+                self.timer.sleep_until_uptime(deadline).await;
+            }
+        };
+        self.inbox.recv((!wait.is_zero()).then_some(sleep), is_gathering).await
     }
 
     fn receive(&mut self, message: Message) -> Option<End> {
@@ -343,13 +361,20 @@ impl Driver {
     }
 
     fn publish_status(&mut self) {
-        self.published.status.store(Arc::new(self.core.progress()));
+        store_changed(&self.published.status, self.core.progress());
         self.inbox.note_published();
-        self.published.counters.store(Arc::new(self.core.counters()));
+        store_changed(&self.published.counters, self.core.counters());
         self.repair.fault.take_if(|(_, until)| *until <= clock::now());
         let damaged = self.repair.fault.as_ref().map(|(fault, _)| fault.clone());
         let fault = if self.core.is_disk_hung() { Some(DiskFault::Hung) } else { damaged };
         *self.published.disk_fault.lock() = fault;
+    }
+}
+
+/// A store visits every thread that has ever read such a value.
+fn store_changed<T: PartialEq>(published: &ArcSwap<T>, value: T) {
+    if **published.load() != value {
+        published.store(Arc::new(value));
     }
 }
 
@@ -409,7 +434,10 @@ mod tests {
             Scrubber::start(&config.dir, &opened.log, snapshots, config.scrub_every, drop);
         let writer = Writer::start(Broken, opened.snapshots, move |done| report.report(done));
         let (events, mut received) = broadcast::channel(64);
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let driver = Driver {
+            timer: Timer::new(&runtime).expect("a timer"),
             core,
             dir: config.dir,
             inbox,
@@ -425,9 +453,7 @@ mod tests {
             next_reply: 1,
             reopen: Arc::new(|| panic!("the log contradicts itself")),
         };
-        driver.run(
-            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime"),
-        );
+        driver.run(runtime);
         drop(mailbox);
         let stopped = std::iter::from_fn(|| received.try_recv().ok()).last();
         let reason = "consensus panicked: the log contradicts itself".to_owned();

@@ -29,6 +29,9 @@ use crate::state::{Node, SEALED, Tables};
 use crate::time_of_day::Clock;
 use crate::types::{CommandResult, NodeId, Rejection};
 
+/// An operator waits for a join token, so its write may take longer than that of a call.
+const TOKEN_WITHIN: Duration = Duration::from_secs(5);
+
 /// The running cluster node. It stops when the last clone is dropped, or by [`Handle::stop`].
 #[derive(Clone)]
 pub struct Handle {
@@ -268,7 +271,7 @@ impl Handle {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let hash = Bytes::copy_from_slice(&hash);
         let command = Command::new(Op::PutToken(pb::PutToken { hash, ttl_ms }));
-        match self.propose(command).await?.outcome {
+        match self.propose_within(command, TOKEN_WITHIN).await?.outcome {
             CommandResult::Done { .. } => Ok(token),
             CommandResult::Node(_) => Err(Rejection::Malformed.into()),
             CommandResult::Rejected(why) => Err(why.into()),
@@ -409,7 +412,7 @@ impl Signals {
 pub struct Events(pub(crate) broadcast::Receiver<Event>);
 
 impl Events {
-    /// The next event; `None` once the node has stopped. Works on any async runtime.
+    /// The next event; `None` once the node and all its handles are gone. Works on any async runtime.
     pub async fn next(&mut self) -> Option<Event> {
         match self.0.recv().await {
             Ok(event) => Some(event),

@@ -44,6 +44,7 @@ mod standing;
 mod state;
 mod store;
 mod time_of_day;
+mod timer;
 mod types;
 pub mod waiting;
 
@@ -71,4 +72,5 @@ pub use state::{
 };
 pub use store::{CONFIGURATION_COPY, Damage, REMOVED, StoreError, log_bytes};
 pub use time_of_day::{Clock, TimeOfDay};
+pub use timer::Timer;
 pub use types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};

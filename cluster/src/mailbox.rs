@@ -97,11 +97,12 @@ impl Inbox {
         self.bell.proposals.fetch_sub(self.taken.take(), Ordering::Relaxed);
     }
 
-    /// Waits for the next message; `Empty` if none came within `wait`. While the driver `is_gathering`,
-    /// a proposal does not end the wait. Other tasks of the thread run first in any case.
+    /// Waits for the next message; `Empty` if none came before the end of `sleep`, which is `None` if no
+    /// time is left. While the driver `is_gathering`, a proposal does not end the wait. Other tasks of the
+    /// thread run first in any case.
     pub(crate) async fn recv(
         &mut self,
-        wait: Duration,
+        sleep: Option<impl Future<Output = ()>>,
         is_gathering: bool,
     ) -> Result<Message, TryRecvError> {
         self.bell.is_gathering.store(is_gathering, Ordering::Relaxed);
@@ -109,12 +110,16 @@ impl Inbox {
         fence(Ordering::SeqCst);
         // Discard an earlier notification: its message was taken already, or is found below.
         std::pin::pin!(self.bell.ring.notified()).enable();
-        match self.try_recv() {
-            Err(TryRecvError::Empty) if !wait.is_zero() => {
-                let _ = tokio::time::timeout(wait, self.bell.ring.notified()).await;
+        match (self.try_recv(), sleep) {
+            (Err(TryRecvError::Empty), Some(sleep)) => {
+                tokio::select! {
+                    biased;
+                    () = self.bell.ring.notified() => {}
+                    () = sleep => {}
+                }
                 self.try_recv()
             }
-            next => {
+            (next, _) => {
                 tokio::task::yield_now().await;
                 next
             }
@@ -360,9 +365,8 @@ mod tests {
     async fn a_driver_that_gathers_wakes_for_all_but_proposals() {
         let (mailbox, mut inbox) = Mailbox::new();
         let propose = || mailbox.propose(pb::Command::default(), Duration::ZERO, Box::new(drop));
-        let hour = Duration::from_secs(3_600);
         for is_gathering in [false, true] {
-            let mut next = std::pin::pin!(inbox.recv(hour, is_gathering));
+            let mut next = std::pin::pin!(inbox.recv(Some(std::future::pending()), is_gathering));
             let mut poll =
                 async || std::future::poll_fn(|cx| Poll::Ready(next.as_mut().poll(cx))).await;
             assert!(poll().await.is_pending());

@@ -20,8 +20,8 @@ use sbc_cdrs::writer::{CdrWriter, Settings};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Billing, Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Written};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+#[path = "../src/global_allocator.rs"]
+mod global_allocator;
 
 /// The time for which messages gather at a shard under load.
 const BATCH: Duration = Duration::from_micros(500);

@@ -1,5 +1,7 @@
 //! The node's binary: `sbc-node init`, `sbc-node check FILE`, `sbc-node run --config FILE`.
 
+mod global_allocator;
+
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,9 +14,6 @@ use sbc_config::{Problem, RootOid};
 use sbc_import as import;
 use sbc_node::account::{self, Account};
 use sbc_node::init::{self, Init};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A Session Border Controller.
 #[derive(Parser)]

@@ -22,6 +22,9 @@ use crate::replication::Replication;
 use crate::switches::Switches;
 
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
+/// The comparisons that are left out after all have agreed, unless this node changes. A node that comes to
+/// differ notices that itself.
+const RESTS: u32 = 4;
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The name under which the nodes' own rate decks are compared, beside the sections.
 const DECKS: &str = "rate decks";
@@ -91,12 +94,18 @@ impl Agreement {
 
     /// Compares this node's configuration with those of the others, as long as the runtime lives.
     async fn compare(self: Arc<Self>, cluster: Arc<Replication>) {
+        let mut agreed = None;
+        let mut rests_left = 0;
         loop {
-            tokio::time::sleep(COMPARE_EVERY).await;
+            cluster.beat.next(COMPARE_EVERY).await;
             let needless = self.switches.needless(&self.running.load().config.portal);
             let Some(mut own) = self.renewed_digests(&cluster).await else { continue };
             let decks = self.running.load().config.decks.own_digest();
             own.insert(DECKS.to_owned(), decks.clone());
+            if rests_left > 0 && agreed.as_ref() == Some(&own) && needless.is_empty() {
+                rests_left -= 1;
+                continue;
+            }
             let others = members::others(&cluster.handle);
             let reports = join_all(others.iter().map(|other| report_of(other, &decks))).await;
             let agrees = |report: &Report| matches!(report, Report::Runs(other) if *other == own);
@@ -107,6 +116,8 @@ impl Agreement {
             if all_agree && cluster.handle.lease_valid() {
                 self.switches.forget(&cluster, &needless);
             }
+            agreed = all_agree.then_some(own);
+            rests_left = RESTS;
         }
     }
 }

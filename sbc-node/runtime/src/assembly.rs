@@ -14,6 +14,7 @@ use sbc_core::contract::Event;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::metrics::{CallMetrics, Metrics};
+use sbc_store::beat::Beat;
 
 use crate::component::{Component, Components};
 use crate::ports::{Port, Ports};
@@ -31,6 +32,7 @@ pub struct Assembly {
     /// `None` on a node alone. So it is on a witness, whose components would take the rows of the nodes'
     /// queues, sessions and users for obsolete, because its configuration is empty.
     pub member: Option<sbc_cluster::Handle>,
+    pub(crate) beat: Beat,
     pub(crate) components: Components,
     ports: Vec<Arc<dyn Port>>,
     starts: Vec<Box<dyn FnOnce()>>,
@@ -52,6 +54,7 @@ impl Assembly {
             events: metrics.with(EventHub::default()),
             metrics,
             member: None,
+            beat: Beat::starting_now(),
             components: Components::default(),
             starts: Vec::new(),
             parts: vec![Box::new(calls)],

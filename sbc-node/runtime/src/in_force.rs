@@ -11,7 +11,7 @@ use sbc_core::net::{Interface, InterfaceId};
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::listen::Opened;
 use sbc_edge::shard::shards::Shards;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::sources::Sources;
 
@@ -49,12 +49,18 @@ pub struct Retiring {
 pub struct InForce {
     running: ArcSwap<Running>,
     changing: Mutex<()>,
+    changed: watch::Sender<()>,
     shards: Arc<Shards>,
 }
 
 impl InForce {
     pub(crate) fn new(running: Running, shards: Arc<Shards>) -> InForce {
-        InForce { running: ArcSwap::from_pointee(running), changing: Mutex::new(()), shards }
+        InForce {
+            running: ArcSwap::from_pointee(running),
+            changing: Mutex::new(()),
+            changed: watch::Sender::default(),
+            shards,
+        }
     }
 
     /// For a short look. Take [`InForce::load_full`] across an `await`.
@@ -81,6 +87,11 @@ impl InForce {
     /// lock from its first look at the configuration until its [`InForce::store`].
     pub(crate) async fn lock(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().await
+    }
+
+    /// Signals each [`InForce::store`] from now on.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
     }
 
     pub(crate) fn is_changing(&self) -> bool {
@@ -112,5 +123,6 @@ impl InForce {
     /// Call it when the shards have the configuration, by [`InForce::give`].
     pub(crate) fn store(&self, running: Running) {
         self.running.store(Arc::new(running));
+        self.changed.send_replace(());
     }
 }

@@ -126,12 +126,10 @@ impl Component for RetiredListeners {
 
 impl RetiredListeners {
     async fn watch(self: Arc<Self>) {
-        let mut every = tokio::time::interval(LOOK_EVERY);
-        loop {
-            every.tick().await;
-            if !self.running.load().retiring.is_empty() {
-                self.close_unused().await;
-            }
+        let mut changes = self.running.changes();
+        while changes.wait_for(|()| !self.running.load().retiring.is_empty()).await.is_ok() {
+            tokio::time::sleep(LOOK_EVERY).await;
+            self.close_unused().await;
         }
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,9 @@ use sbc_health::traffic::{Condition, TrunkRules};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use sbc_record::peers::{PeerKind, without_addresses};
+use sbc_store::beat::Beat;
 use sbc_store::members;
+use tokio::sync::Notify;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
@@ -103,6 +105,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     };
     node.put(Arc::new(Monitor {
         reports,
+        beat: node.beat,
         shards: Arc::clone(&node.shards),
         anchor: node.get()?,
         events: node.events.clone(),
@@ -110,7 +113,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         health: Mutex::new(former.health),
         file: former.path.map(Mutex::new),
         crashed_ms: former.crashed_ms,
-        is_unsaved: AtomicBool::new(true),
+        unsaved: Notify::new(),
         meter: Mutex::default(),
         disks: Mutex::default(),
         notifier: OnceLock::new(),
@@ -121,6 +124,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
 /// The alarms and the load of a node.
 pub struct Monitor {
     reports: Reports,
+    beat: Beat,
     shards: Arc<Shards>,
     anchor: Arc<MediaAnchor>,
     events: EventHub,
@@ -129,8 +133,8 @@ pub struct Monitor {
     /// The file, locked while it is written. `None` on a node that stores nothing.
     file: Option<Mutex<PathBuf>>,
     crashed_ms: Option<u64>,
-    /// Whether the alarms have changed since they were saved.
-    is_unsaved: AtomicBool,
+    /// Signals that the alarms have changed since they were saved.
+    unsaved: Notify,
     meter: Mutex<Meter>,
     disks: Mutex<Vec<pb::DiskUse>>,
     /// Set at the start of a node that has `[snmp]`.
@@ -236,7 +240,7 @@ impl Monitor {
         let changes =
             health.log.update(unix_ms(), reported, |open| self.reports.is_undecided(open));
         if !changes.is_empty() {
-            self.is_unsaved.store(true, Ordering::Relaxed);
+            self.unsaved.notify_one();
             self.report_alarms(&health.node, &changes);
         }
         let mut open: Vec<LoggedAlarm> =
@@ -305,8 +309,8 @@ impl Monitor {
     async fn watch_health(self: Arc<Self>, mut observed: Receiver<Observed>) {
         let cpu_seconds = ProcessUse::cpu_seconds();
         let mut counters = Counters { at: Instant::now(), cpu_seconds, attempts: BTreeMap::new() };
+        sleep(LOOK_EVERY).await;
         loop {
-            sleep(LOOK_EVERY).await;
             let shards = self.shards.ask(|core, _, _| (core.stats().calls, core.stats().attempts));
             let shards = shards.await;
             // Shards that end with the node are not an alarm.
@@ -320,6 +324,7 @@ impl Monitor {
             if let Some((history, totals)) = self.history.as_ref().zip(totals) {
                 history.add_load(totals.at_ms, totals.trunks.into_iter().collect());
             }
+            self.beat.next(LOOK_EVERY).await;
         }
     }
 
@@ -372,24 +377,23 @@ impl Monitor {
     }
 
     async fn save_health(self: Arc<Self>) {
-        let (mut written, mut touched) = (Instant::now(), Instant::now());
+        let mut written = Instant::now();
+        self.unsaved.notify_one();
         let mut is_failing = false;
         loop {
-            sleep(if is_failing { SLOW_EVERY } else { LOOK_EVERY }).await;
-            let is_unsaved = self.is_unsaved.swap(false, Ordering::Relaxed);
+            let pause = if is_failing { SLOW_EVERY } else { LOOK_EVERY };
+            sleep(pause).await;
+            let is_unsaved = timeout(SLOW_EVERY - pause, self.unsaved.notified()).await.is_ok();
             let is_changed = is_unsaved || is_failing || written.elapsed() >= SAVE_EVERY;
-            if !is_changed && touched.elapsed() < SLOW_EVERY {
-                continue;
-            }
             let monitor = Arc::clone(&self);
             let saving = tokio::task::spawn_blocking(move || monitor.save(is_changed));
             let Ok(result) = saving.await else { return };
             if let (Err(error), false) = (&result, is_failing) {
                 tracing::warn!(%error, "cannot write alarms.json: a restart would end the alarms");
             }
-            (touched, is_failing) = (Instant::now(), result.is_err());
+            is_failing = result.is_err();
             if is_changed {
-                written = touched;
+                written = Instant::now();
             }
         }
     }

@@ -16,7 +16,7 @@ use sbc_cdrs::sinks::Sinks;
 use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
     CertificateFault, Command, Config, DiskFault, Handle as ClusterHandle, JoinKey, NodeId,
-    NodeState, ProposeError,
+    NodeState, ProposeError, Timer,
 };
 use sbc_config::{ClusterConfig, JoinToken, Keys};
 use sbc_core::contract::{Duties, Input, ProxyKey};
@@ -47,7 +47,7 @@ use sbc_store::takeover::{Driver, KernelDevices, OwnVersion, TakeoverHandle, dra
 use sbc_store::user_follower::UserFollower;
 use sbc_store::versions::ClusterVersions;
 use tokio::runtime::Runtime;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::assembly::Assembly;
 use crate::component::Component;
@@ -96,6 +96,8 @@ pub struct Replication {
     /// The other end of `share_inputs`, until the task that adjusts the shares starts.
     requests: Mutex<Option<mpsc::Receiver<sbc_core::shares::Input>>>,
     interfaces: Arc<ArcSwap<Vec<Interface>>>,
+    /// Wakes the task of the registrations with trunks.
+    reconfigured: Arc<Notify>,
     /// Set once this node no longer registers with trunks.
     leaving: Arc<AtomicBool>,
     /// Calls that have ended here and are not settled yet.
@@ -105,7 +107,7 @@ pub struct Replication {
     pub cdrs: Arc<CdrSearch>,
     /// Bans of the whole cluster.
     pub bans: ClusterBans,
-    /// Small records about phones, shared by all nodes.
+    /// Small records that all nodes share, such as users and subscriptions.
     pub items: ClusterItems,
     /// The versions of the configuration.
     pub versions: ClusterVersions,
@@ -285,7 +287,7 @@ pub fn connect(
     let followed = Arc::default();
     let replication = Replication {
         is_witness: config.witness,
-        beat: Beat::starting_now(),
+        beat: node.beat,
         timing: config.timing,
         data: config.data.clone(),
         ended,
@@ -300,6 +302,7 @@ pub fn connect(
         share_inputs: ask,
         requests: Mutex::new(Some(requests)),
         interfaces: Arc::default(),
+        reconfigured: Arc::default(),
         leaving: Arc::default(),
         cdrs: Arc::new(CdrSearch::new(handle.clone())),
         versions: ClusterVersions::new(handle.clone()),
@@ -330,7 +333,7 @@ fn start_takeover(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let devices = KernelDevices::open(config, handle.clone(), fencing.into_permit())
         .context("floating addresses")?;
-    let takeover = Driver::new(handle, delivery, config, devices);
+    let takeover = Driver::new(handle, delivery, config, devices).with_timer(Timer::new(&runtime)?);
     let taken = takeover.handle();
     let (ended, end) = oneshot::channel();
     std::thread::Builder::new().name("sbc-addresses".to_owned()).spawn(move || {
@@ -380,6 +383,15 @@ impl Replication {
 
     pub fn cloud(&self) -> Option<&Cloud> {
         self.cloud.get().map(Arc::as_ref)
+    }
+
+    /// The floating addresses that are on this node's devices, and that a cloud has delivered to it.
+    pub(crate) fn reachable_addresses(&self) -> Vec<std::net::IpAddr> {
+        let (mut placed, cloud) = (self.taken.status().placed, self.taken.cloud());
+        let group = |ip: String| self.handle.read(|tables| Some(tables.address(&ip)?.group));
+        placed
+            .retain(|ip| group(ip.to_string()).is_some_and(|it| !cloud.undelivered.contains(&it)));
+        placed
     }
 
     /// The time that a cloud may add to a planned move.
@@ -454,6 +466,7 @@ impl Replication {
             routing: Arc::clone(&self.routing),
             interfaces: Arc::clone(&self.interfaces),
             delivery: Arc::clone(&self.delivery),
+            reconfigured: Arc::clone(&self.reconfigured),
             leaving: Arc::clone(&self.leaving),
             takeover: Arc::clone(&self.taken),
             has_cloud: self.cloud().is_some(),
@@ -477,6 +490,9 @@ impl Replication {
         self.interfaces.store(Arc::new(core.interfaces.clone()));
         core.routing.share_limits();
         self.routing.store(Some(Arc::clone(&core.routing)));
+        self.reconfigured.notify_one();
+        // A full queue wakes the task too.
+        let _ = self.share_inputs.try_send(sbc_core::shares::Input::Tick);
     }
 
     /// A removed node keeps voting until the others no longer need its vote: otherwise they might
@@ -746,7 +762,7 @@ impl Source for Replication {
             counter "sbc_cluster_bans_failed" = &bans.failed;
             /// Bans not proposed or not passed on because they hit a trusted network.
             counter "sbc_cluster_bans_trusted" = &bans.trusted;
-            /// Small records about phones: subscriptions, users, stored messages.
+            /// Small records, such as subscriptions, users, stored messages and lists of connections.
             gauge "sbc_cluster_items" = self.handle.read(|tables| tables.len(sbc_cluster::Table::Items));
             /// Such records written and deleted by this node.
             counter "sbc_cluster_items_written" = &self.items.stats().written;

@@ -9,6 +9,7 @@ use media_anchor::MediaAnchor;
 use sbc_base::supervisor::supervised;
 use sbc_cdrs::room::{Volume, VolumeUser};
 use sbc_cdrs::writer::CdrSink;
+use sbc_store::beat::Beat;
 
 use crate::assembly::Assembly;
 use crate::component::Component;
@@ -16,6 +17,8 @@ use crate::history::History;
 use crate::in_force::InForce;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(250);
+/// The interval while the volume has ample room.
+const AMPLE_EVERY: Duration = Duration::from_secs(2);
 
 /// Measures the volume of the cluster's log, and closes it to the other writers.
 struct RoomWatch {
@@ -23,6 +26,7 @@ struct RoomWatch {
     cdrs: CdrSink,
     history: Option<History>,
     anchor: Arc<MediaAnchor>,
+    beat: Beat,
 }
 
 pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
@@ -31,6 +35,7 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
         cdrs: node.get()?,
         history: node.find(),
         anchor: node.get()?,
+        beat: node.beat,
     });
     Ok(())
 }
@@ -47,19 +52,22 @@ impl RoomWatch {
     async fn watch(self: Arc<Self>) {
         loop {
             let own = Arc::clone(&self);
-            if tokio::task::spawn_blocking(move || own.measure()).await.is_err() {
+            let Ok(pause) = tokio::task::spawn_blocking(move || own.measure()).await else {
                 return;
-            }
-            tokio::time::sleep(MEASURE_EVERY).await;
+            };
+            self.beat.next(pause).await;
         }
     }
 
-    fn measure(&self) {
+    /// Returns the time until the next measurement.
+    fn measure(&self) -> Duration {
         let running = self.running.load_full();
         let config = &running.config;
-        let Some(cluster) = &config.cluster else { return };
-        let is_closed = |path: Option<&Path>, user| {
+        let Some(cluster) = &config.cluster else { return AMPLE_EVERY };
+        let mut is_ample = true;
+        let mut is_closed = |path: Option<&Path>, user| {
             let volume = path.and_then(|path| Volume::of(path, &cluster.data));
+            is_ample &= volume.is_none_or(|volume| volume.is_ample());
             volume.is_some_and(|volume| volume.is_closed_to(user))
         };
         let cdrs = is_closed(self.cdrs.file().as_deref(), VolumeUser::Cdrs);
@@ -70,5 +78,6 @@ impl RoomWatch {
         }
         let directory = config.recordings.as_ref().map(|recordings| recordings.directory.as_path());
         self.anchor.set_no_room(is_closed(directory, VolumeUser::HistoryAndRecordings));
+        if is_ample { AMPLE_EVERY } else { MEASURE_EVERY }
     }
 }

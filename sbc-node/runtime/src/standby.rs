@@ -27,7 +27,7 @@ use sbc_store::replicated_call;
 use crate::in_force::InForce;
 use crate::replication::Replication;
 
-/// The interval at which to check the table for changes.
+/// The interval at which to look at the table while it changes.
 const TICK: Duration = Duration::from_millis(50);
 /// The number of dialogs read each time the table's lock is taken.
 const AT_ONCE: usize = 256;
@@ -101,7 +101,17 @@ pub(crate) fn spawn(
 impl DialogFollower {
     async fn run(mut self, in_force: Arc<InForce>, beat: Beat) {
         let mut tick = beat.every(TICK);
+        let mut writes = self.handle.writes();
+        let mut reloads = in_force.changes();
+        let mut has_caught_up = false;
         loop {
+            if has_caught_up {
+                tokio::select! {
+                    biased;
+                    () = writes.next() => {}
+                    Ok(()) = reloads.changed() => {}
+                }
+            }
             tick.tick().await;
             // Records are readable from the first lease on: by then this node has the keys.
             self.leased |= self.handle.lease_valid();
@@ -121,6 +131,7 @@ impl DialogFollower {
                 self.place = ChangePlace::default();
             }
             self.gather();
+            has_caught_up = self.pending.is_empty();
             self.work(&running.config);
         }
     }

@@ -1,4 +1,4 @@
-//! Settings of the allocator that its crate does not offer.
+//! Settings of the allocator (`global_allocator.rs`) that its crate does not offer.
 
 use std::ffi::{c_int, c_long};
 

@@ -22,6 +22,7 @@ use sbc_core::routing::{Table, Trunk};
 use sbc_edge::cluster::keys::lookup;
 use sbc_edge::shard::delivery::Delivery;
 use sbc_proto::record::v1 as wire;
+use tokio::sync::Notify;
 
 use crate::beat::Beat;
 use crate::replicated_call::{VERSION, transport_in, transport_out};
@@ -45,6 +46,8 @@ pub struct Registrants {
     pub routing: Arc<ArcSwapOption<Table>>,
     pub interfaces: Arc<ArcSwap<Vec<Interface>>>,
     pub delivery: Arc<Delivery>,
+    /// Signals each change of `routing`.
+    pub reconfigured: Arc<Notify>,
     /// Set when this node stops: the shard gets no further duties.
     pub leaving: Arc<AtomicBool>,
     /// The source of the addresses on the devices, and of the steward's verdict.
@@ -142,6 +145,10 @@ impl Registrants {
                     .collect(),
             };
             if assigned.as_ref() == Some(&mine) {
+                if table.trunks().all(|trunk| trunk.registrations().next().is_none()) {
+                    drop(table);
+                    self.reconfigured.notified().await;
+                }
                 continue;
             }
             let withdraw = self.handle.lease_valid() && map.heirs.is_empty();

@@ -78,10 +78,14 @@ impl ShareKeeper {
         let mut writes = Writes::new();
         let mut deadline: Option<Instant> = None;
         let mut batch = Vec::new();
+        let mut events = self.handle.subscribe();
+        let mut is_idle = false;
         loop {
             tokio::select! {
                 biased;
-                _ = tick.tick() => batch.push(Input::Tick),
+                _ = tick.tick(), if !is_idle => batch.push(Input::Tick),
+                // Each change of the standing comes with an event.
+                Some(_) = events.next() => {}
                 Some(result) = writes.next() => batch.push(result),
                 Some(input) = inputs.recv() => batch.push(input),
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
@@ -99,6 +103,7 @@ impl ShareKeeper {
             while let Some(output) = shares.poll() {
                 self.carry_out(output, &mut writes);
             }
+            is_idle = shares.is_idle(&table);
             deadline = shares.deadline(now, &table).map(Instant::from_std);
             // Without a quorum the last known number stays, so the rates stay divided.
             if let Some(guard) = &self.guard {

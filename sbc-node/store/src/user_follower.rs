@@ -193,6 +193,12 @@ impl UserFollower {
         };
         let writer = NodeId(decoded.node);
         if (writer, decoded.boot) == own {
+            if let Value::Watcher { held: Some(held), .. } = decoded.row.value
+                && present.is_some()
+                && scope == Scope::All
+            {
+                self.deliver(&decoded.row.aor, PresenceUpdate::Stored(held));
+            }
             return;
         }
         // An earlier run of this node is gone as well, and so is the writer of a row that an heir has deleted.
@@ -220,9 +226,13 @@ impl UserFollower {
             }
         }
         let written = Written { row: decoded.row, node: decoded.node, orphan: gone && heir, gone };
+        self.deliver(&aor, PresenceUpdate::Written(Box::new(written)));
+    }
+
+    fn deliver(&self, aor: &str, update: PresenceUpdate) {
         let shard = self.delivery.shard_of(self.hints.hash(aor.to_ascii_lowercase().as_bytes()).0);
-        let update = Box::new(PresenceUpdate::Written(Box::new(written)));
-        self.delivery.deliver(shard, Input::PresenceUpdate { aor: (*aor).into(), update });
+        let update = Box::new(update);
+        self.delivery.deliver(shard, Input::PresenceUpdate { aor: aor.into(), update });
     }
 }
 

@@ -323,6 +323,8 @@ fn register(bench: &Running, server: SocketAddr) {
         let interface = InterfaceId(0);
         m.outputs.push_back(Output::KeepServerConnection { interface, target, until });
     });
+    // `ask` returns before the shard has handled the job's outputs. A second job waits for that.
+    bench.ask(0, |_| ());
 }
 
 #[test]

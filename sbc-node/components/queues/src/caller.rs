@@ -255,6 +255,13 @@ impl Caller {
         self.overdue = Some((outcome, Exit::Parker));
     }
 
+    /// Whether `follow_key`, `follow_booking` or `tend_ticket` may have work for it; a tick skips all other
+    /// callers. After a takeover, the former node may have booked its callback.
+    pub(crate) fn may_have_chosen(&self) -> bool {
+        let has_key = self.wish.is_some() || self.books_until_ms().is_some();
+        has_key || self.callback().is_some() || self.waiting.takeovers > 0
+    }
+
     /// Whether an agent is called for it although it has chosen another way.
     pub(crate) fn spurns_agent(&self) -> bool {
         let leaves = matches!(self.wish, Some(CallerWish::Leave | CallerWish::CallBack(Some(_))));

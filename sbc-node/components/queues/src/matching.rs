@@ -11,6 +11,10 @@ use crate::table::{Place, Table};
 
 pub(crate) type FreeAgents<'a> = BTreeMap<&'a Address, &'a AgentRow>;
 
+/// The configured agents whose rows let them get a caller now or after a rest, with copies of these rows.
+/// Each turn reads all of them, and so neither visits a busy agent nor looks a row up.
+pub(crate) type Available = BTreeMap<Address, AgentRow>;
+
 /// All that a node knows of the agents.
 #[derive(Clone, Copy)]
 pub(crate) struct Staff<'a> {
@@ -39,28 +43,17 @@ impl<'a> Staff<'a> {
     pub(crate) fn free(
         self,
         now_ms: u64,
+        available: &'a Available,
         is_busy_here: impl Fn(&Address) -> bool,
     ) -> (FreeAgents<'a>, Option<u64>) {
         let mut free = FreeAgents::new();
         let mut next_ms: Option<u64> = None;
-        // Agents and rows are both sorted by name. Looking each row up would take most of the dispatcher's time.
-        let mut rows = self.table.agents().peekable();
-        for agent in self.plan.agents() {
-            let mut row: &AgentRow = &WITHOUT_ROW;
-            while let Some((name, next)) = rows.next_if(|(name, _)| *name <= agent) {
-                if name == agent {
-                    row = next;
-                    break;
-                }
-            }
-            match row.free_from_ms() {
-                Some(from_ms) if from_ms > now_ms => {
-                    next_ms = Some(next_ms.map_or(from_ms, |next_ms| next_ms.min(from_ms)));
-                }
-                Some(_) if !is_busy_here(agent) && !self.absent.contains_key(agent) => {
-                    free.insert(agent, row);
-                }
-                Some(_) | None => {}
+        for (agent, row) in available {
+            let Some(from_ms) = row.free_from_ms() else { continue };
+            if from_ms > now_ms {
+                next_ms = Some(next_ms.map_or(from_ms, |next_ms| next_ms.min(from_ms)));
+            } else if !is_busy_here(agent) && !self.absent.contains_key(agent) {
+                free.insert(agent, row);
             }
         }
         (free, next_ms)

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use sbc_base::alarm::{Alarm, AlarmKind};
-use sbc_cluster::Handle;
+use sbc_cluster::{Handle, NodeId};
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use tokio::time::sleep;
@@ -88,13 +88,13 @@ impl Copier {
 
     /// Runs as long as the runtime.
     pub async fn run(mut self) {
-        let mut log_writes = self.handle.writes();
         let mut progress = self.writer_progress();
         loop {
             let before = std::mem::replace(&mut progress, self.writer_progress());
             let copying = &self.archive.copying;
             let lacks_copy = copying.uncopied_bytes.load(Ordering::Relaxed) > 0;
             copying.wants_copy.store(lacks_copy || progress != before, Ordering::Relaxed);
+            let members = self.members();
             let is_calm = self.round().await;
             sleep(ROUND_EVERY).await;
             if is_calm {
@@ -102,8 +102,7 @@ impl Copier {
                     () = sleep(REST_MAX) => {}
                     () = self.writer_passes(progress) => {}
                     () = self.archive.copying.copy_wanted.notified() => {}
-                    // A member may have come or gone.
-                    () = log_writes.next() => {}
+                    () = self.members_differ_from(&members) => {}
                 }
             }
         }
@@ -117,7 +116,21 @@ impl Copier {
 
     async fn writer_passes(&self, progress: [u64; 2]) {
         while self.writer_progress() == progress {
-            sleep(ROUND_EVERY).await;
+            self.archive.writer.progress.notified().await;
+        }
+    }
+
+    /// The members, and whether each is alive.
+    fn members(&self) -> Vec<(NodeId, bool)> {
+        self.handle
+            .read(|tables| tables.nodes().map(|(id, row)| (id, row.state.is_live())).collect())
+    }
+
+    async fn members_differ_from(&self, members: &[(NodeId, bool)]) {
+        let mut events = self.handle.subscribe();
+        while self.members() == members {
+            // The events do not end while the handle exists.
+            events.next().await;
         }
     }
 

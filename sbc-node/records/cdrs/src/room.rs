@@ -13,6 +13,9 @@ const LOG_GROWTH_BYTES: u64 = 256 << 20;
 /// The distance between the levels at which the users stop.
 const STEP_BYTES: u64 = 64 << 20;
 
+/// Room that the node's writers cannot fill in a few seconds.
+const AMPLE_BYTES: u64 = 4 << 30;
+
 /// A user of the volume. Its value is the number of steps that it leaves free beyond the log's room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeUser {
@@ -51,6 +54,11 @@ impl Volume {
         self.cluster_bytes.is_some() && self.free_bytes < self.reserved_from(user)
     }
 
+    /// Whether the volume will stay open to all users for some seconds.
+    pub fn is_ample(&self) -> bool {
+        self.cluster_bytes.is_none() || self.allowance(VolumeUser::Copies, 0) >= AMPLE_BYTES
+    }
+
     /// The size that the files of `user` may have, if they have `used_bytes` now.
     pub(crate) fn allowance(&self, user: VolumeUser, used_bytes: u64) -> u64 {
         self.free_bytes.saturating_add(used_bytes).saturating_sub(self.reserved_from(user))
@@ -79,6 +87,13 @@ mod tests {
     fn volume(mib: u64, free_mib: u64, cluster_mib: Option<u64>) -> Volume {
         let cluster_bytes = cluster_mib.map(|mib| mib << 20);
         Volume { bytes: mib << 20, free_bytes: free_mib << 20, cluster_bytes }
+    }
+
+    #[test]
+    fn room_is_ample_far_above_the_reserve_and_on_another_volume() {
+        assert!(volume(10_000, 4_580, Some(100)).is_ample());
+        assert!(!volume(10_000, 4_579, Some(100)).is_ample());
+        assert!(volume(10_000, 0, None).is_ample());
     }
 
     #[test]

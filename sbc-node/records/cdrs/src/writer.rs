@@ -30,6 +30,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::Cdr;
 use sbc_files::call_records::rotated;
 use sbc_files::time::{Utc, unix_ms};
+use tokio::sync::Notify;
 
 use crate::journal::Journal;
 use crate::{json, unfinished};
@@ -103,6 +104,8 @@ pub struct CdrStats {
     pub synced_mark: AtomicU64,
     /// While this is set, records wait as they do for a full disk.
     pub no_room: AtomicBool,
+    /// Signals a change of `written` or `synced_mark` to one task.
+    pub(crate) progress: Notify,
     stopping: AtomicBool,
 }
 
@@ -418,6 +421,7 @@ impl Writer {
                 Ok(()) => {
                     self.stats.failing.store(false, Ordering::Relaxed);
                     self.stats.written.fetch_add(count, Ordering::Relaxed);
+                    self.stats.progress.notify_one();
                     break;
                 }
                 Err(error) => {
@@ -457,6 +461,7 @@ impl Writer {
         }
         self.stats.failing.store(false, Ordering::Relaxed);
         self.stats.synced_mark.store(self.mark, Ordering::Relaxed);
+        self.stats.progress.notify_one();
         if let Some(Err(error)) = self.unfinished.as_mut().map(Journal::sync) {
             self.stats.errors.fetch_add(1, Ordering::Relaxed);
             tracing::error!(%error, "cannot note which calls are up");
@@ -660,7 +665,9 @@ mod tests {
         let writer = CdrWriter::start(settings, "n1").unwrap();
         writer.sink().push(&cdr(1));
         writer.sink().push(&cdr(2));
+        let stats = writer.sink().stats;
         writer.stop();
+        assert!(std::pin::pin!(stats.progress.notified()).enable(), "the copier is woken");
         let records = records(&path);
         assert_eq!(records.len(), 2);
         assert_eq!(records[0]["dialled"], "sip:1\"2\n@example.com");

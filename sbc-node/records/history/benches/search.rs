@@ -97,7 +97,9 @@ fn fill(writer: &mut Writer, calls: u64) {
         lines.push(record(&mut random, started_ms));
         if lines.len() == BATCH || call + 1 == calls {
             let before = cpu_time();
-            writer.add_records(started_ms, &lines, b"").expect("room for the calls");
+            writer
+                .add_records(started_ms, &sbc_history::Record::parse_all(&lines), b"")
+                .expect("room for the calls");
             spent += cpu_time() - before;
             lines.clear();
         }

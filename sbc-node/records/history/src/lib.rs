@@ -22,6 +22,7 @@ mod writer;
 pub use error::Error;
 pub use number::{NotANumber, PersonalNumber};
 pub use reader::{PersonalCalls, Reader};
+pub use record::Record;
 pub use view::{Show, TenantView, summary};
 pub use writer::{Added, Erasure, Outgoing, Receipt, Settings, Writer};
 

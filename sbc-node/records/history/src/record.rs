@@ -39,7 +39,7 @@ pub(crate) struct Shape {
 }
 
 /// A CDR that has an id and a beginning.
-pub(crate) struct Record<'a> {
+pub struct Record<'a> {
     pub(crate) json: &'a str,
     pub(crate) key: Key,
     cdr: ShownCall,
@@ -48,7 +48,8 @@ pub(crate) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    pub(crate) fn parse(line: &'a [u8]) -> Option<Record<'a>> {
+    /// `None` for a line that is no such CDR, or is too long to be stored.
+    pub fn parse(line: &'a [u8]) -> Option<Record<'a>> {
         if line.len() > UNPACKED_MAX {
             return None;
         }
@@ -59,6 +60,20 @@ impl<'a> Record<'a> {
         let outcome = cdr.disposition();
         let finding = story::finding(&cdr);
         Some(Record { json, key, cdr, outcome, finding })
+    }
+
+    /// The lines that [`Record::parse`] takes.
+    pub fn parse_all(lines: &'a [String]) -> Vec<Record<'a>> {
+        lines.iter().filter_map(|line| Record::parse(line.as_bytes())).collect()
+    }
+
+    pub fn cdr(&self) -> &ShownCall {
+        &self.cdr
+    }
+
+    /// Whether [`story::finding`] has something to say about the call.
+    pub fn has_finding(&self) -> bool {
+        self.finding.is_some()
     }
 
     pub(crate) fn id(&self) -> &str {

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesOrdered;
 use sbc_base::backoff::Backoff;
 use tokio::task::spawn_blocking;
 
@@ -106,16 +107,16 @@ impl Uploader {
 
     /// Returns the number of failures in a row at the end.
     async fn move_files(&mut self, names: Vec<String>, step: &mut Step) -> usize {
-        let (directory, bucket) = (self.directory.clone(), self.bucket.clone());
-        let moves = stream::iter(names).map(move |name| {
-            let (directory, bucket) = (directory.clone(), bucket.clone());
-            async move { (move_file(directory, &bucket, &name).await, name) }
-        });
-        let mut moves = moves.buffered(PARALLEL);
+        let (mut names, mut moves) = (names.into_iter(), FuturesOrdered::new());
         let mut in_a_row = 0;
-        while in_a_row < PARALLEL
-            && let Some((result, name)) = moves.next().await
-        {
+        loop {
+            // Each failure in a row allows one parallel move less, so none is under way when the step
+            // ends. A dropped move would still hold its file for a while, or delete it uncounted.
+            for name in names.by_ref().take(PARALLEL - in_a_row - moves.len()) {
+                let (directory, bucket) = (self.directory.clone(), self.bucket.clone());
+                moves.push_back(async move { (move_file(directory, &bucket, &name).await, name) });
+            }
+            let Some((result, name)) = moves.next().await else { return in_a_row };
             self.after = name;
             match result {
                 Ok(Some(bytes)) => {
@@ -129,7 +130,6 @@ impl Uploader {
                 }
             }
         }
-        in_a_row
     }
 
     fn fail(&mut self, error: &UploadError, step: &mut Step) {

@@ -39,7 +39,8 @@ pub fn assemble(node: &mut Assembly) -> anyhow::Result<()> {
     let bans = node.find::<Arc<Replication>>().map(|cluster| cluster.bans.clone());
     let border = Border::new(&node.config, bans, node.events.clone()).context("guard")?;
     let border = node.add_with_metrics(border);
-    node.spawn("load", load::measure(border, node.shards.stats.clone(), node.member.clone()));
+    let load = load::LoadWatch::new(border, node.shards.stats.clone(), node.member.clone());
+    node.add(load.context("the thread that measures the load")?);
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use sbc_record::story::RegistrationEnd;
 
 /// One message of a call's ladder.
 pub fn trace(trace: &Trace) -> pb::TraceEvent {
+    let data = trace.data.redacted();
     pb::TraceEvent {
         at_ms: trace.at_ms,
         call: trace.call.to_string(),
@@ -20,16 +21,16 @@ pub fn trace(trace: &Trace) -> pb::TraceEvent {
         local: trace.local.map(|a| a.to_string()).unwrap_or_default(),
         remote: trace.remote.to_string(),
         transport: trace.transport.to_string(),
-        summary: summary(trace),
-        message: without_digits(&trace.data),
+        summary: summary(&data),
+        message: without_digits(&data),
         note: String::new(),
         rules: trace.rules.iter().map(ToString::to_string).collect(),
     }
 }
 
 /// `INVITE (SDP)`, `200 OK (INVITE, SDP)`.
-fn summary(trace: &Trace) -> String {
-    let Ok(message) = sip::parse(trace.data.clone(), &Limits::default()) else {
+fn summary(data: &bytes::Bytes) -> String {
+    let Ok(message) = sip::parse(data.clone(), &Limits::default()) else {
         return "unreadable".to_owned();
     };
     let sdp = if message.body().starts_with(b"v=0") { "SDP" } else { "" };

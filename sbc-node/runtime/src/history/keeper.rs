@@ -13,9 +13,9 @@ use sbc_core::call_id::CallId;
 use sbc_edge::telemetry::tap::{Observed, Share};
 use sbc_edge::telemetry::trace::Note;
 use sbc_files::time::unix_ms;
-use sbc_history::{Settings, Writer};
+use sbc_history::{Record, Settings, Writer};
 use sbc_proto::admin::v1 as pb;
-use sbc_record::{CallRecord, Disposition, ShownCall, story};
+use sbc_record::Disposition;
 use serde::Deserialize;
 
 use super::ladders::{self, Rung};
@@ -49,6 +49,16 @@ struct Files {
     follower: Follower,
 }
 
+/// The amount of work that a turn has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WorkFound {
+    Nothing,
+    /// A turn without a pause would spend a transaction on the few CDRs that have come meanwhile.
+    Little,
+    /// More is probably waiting.
+    Much,
+}
+
 /// The part of a CDR that names its call.
 #[derive(Deserialize)]
 struct Named<'a> {
@@ -64,7 +74,7 @@ impl Keeper {
     /// Runs until no [`History`](super::History) is left.
     pub(super) fn run(mut self, jobs: &Receiver<Job>) {
         loop {
-            let pause = if self.turn() { Duration::ZERO } else { TURN };
+            let pause = if self.turn() == WorkFound::Much { Duration::ZERO } else { TURN };
             match jobs.recv_timeout(pause) {
                 Ok(first) => {
                     let waiting = std::iter::once(first).chain(jobs.try_iter().take(JOBS_MAX));
@@ -76,31 +86,29 @@ impl Keeper {
         }
     }
 
-    /// Does a bounded piece of each duty. Returns whether more is waiting.
-    fn turn(&mut self) -> bool {
-        let records = self.store_records_unless_failing();
-        // The messages of a call were queued before its record was written, so they are all here now.
+    /// Does a bounded piece of each duty.
+    fn turn(&mut self) -> WorkFound {
+        let found = self.store_records_unless_failing();
         self.take_observed();
-        self.end_calls(&records);
         let more_ladders = self.store_ladders(unix_ms());
         let (bytes, evicted) = self.shared.own.lock().figures();
         self.shared.ladder_bytes.store(bytes as u64, Ordering::Relaxed);
         self.shared.evicted_ladders.store(evicted, Ordering::Relaxed);
         self.maintain();
-        more_ladders || !records.is_empty()
+        if more_ladders { WorkFound::Much } else { found }
     }
 
-    fn store_records_unless_failing(&mut self) -> Vec<String> {
+    fn store_records_unless_failing(&mut self) -> WorkFound {
         if self.failure.as_ref().is_some_and(|(_, retry)| Instant::now() < *retry) {
-            return Vec::new();
+            return WorkFound::Nothing;
         }
         match self.store_records() {
-            Ok(records) => {
+            Ok(found) => {
                 if self.failure.take().is_some() {
                     tracing::info!("history stores calls again");
                     self.maintained = None;
                 }
-                records
+                found
             }
             Err(error) => {
                 self.shared.errors.fetch_add(1, Ordering::Relaxed);
@@ -110,13 +118,13 @@ impl Keeper {
                 }
                 self.failure =
                     Some((format!("calls are not stored: {error}"), Instant::now() + RETRY));
-                Vec::new()
+                WorkFound::Nothing
             }
         }
     }
 
-    /// Stores the next batch of CDRs, and returns it.
-    fn store_records(&mut self) -> anyhow::Result<Vec<String>> {
+    /// Stores the next batch of CDRs, and ends their ladders.
+    fn store_records(&mut self) -> anyhow::Result<WorkFound> {
         let now_ms = unix_ms();
         let files = match self.files.take() {
             Some(files) => files,
@@ -131,16 +139,19 @@ impl Keeper {
         }
         let Some(batch) = batch else {
             self.shared.complete_until_ms.store(now_ms, Ordering::Relaxed);
-            return Ok(Vec::new());
+            return Ok(WorkFound::Nothing);
         };
-        writer.add_records(now_ms, &batch.records, &follower.position_after_batch()?)?;
+        let records = Record::parse_all(&batch.records);
+        writer.add_records(now_ms, &records, &follower.position_after_batch()?)?;
         follower.done()?;
         self.shared.calls.fetch_add(batch.records.len() as u64, Ordering::Relaxed);
-        let last = batch.records.last().and_then(|line| CallRecord::parse(line));
-        if let Some(ended) = last.and_then(|record| record.ended) {
+        if let Some(ended) = records.last().and_then(|record| record.cdr().ended) {
             self.shared.complete_until_ms.store(ended.0, Ordering::Relaxed);
         }
-        Ok(batch.records)
+        // The messages of a call were queued before its record was written, so they are all here now.
+        self.take_observed();
+        self.end_calls(&records);
+        Ok(if batch.is_large() { WorkFound::Much } else { WorkFound::Little })
     }
 
     fn open(&self, now_ms: u64) -> anyhow::Result<Files> {
@@ -194,15 +205,15 @@ impl Keeper {
     }
 
     /// Decides for each of these records whether the ladder of its call is kept.
-    fn end_calls(&self, records: &[String]) {
+    fn end_calls(&self, records: &[Record<'_>]) {
         let Some(share) = self.shared.config.ladders else { return };
         let now_ms = unix_ms();
-        for line in records {
-            let Some(record) = CallRecord::parse(line).map(ShownCall::from) else { continue };
+        for parsed in records {
+            let record = parsed.cdr();
             let Ok(call) = record.call.parse() else {
                 continue;
             };
-            let is_kept = is_kept(call, &record, share);
+            let is_kept = is_kept(call, parsed, share);
             let mut own = self.shared.own.lock();
             if !is_kept {
                 own.close(now_ms, call);
@@ -210,7 +221,7 @@ impl Keeper {
             }
             if own.is_in_progress(call) && record.is_answered() {
                 let ended_ms = record.ended.map_or(now_ms, |ended| ended.0);
-                for note in events::media_notes(ended_ms, call, &record) {
+                for note in events::media_notes(ended_ms, call, record) {
                     own.push(now_ms, call, Rung::Event(Box::new(note)));
                 }
             }
@@ -285,7 +296,10 @@ impl Keeper {
                 drop(reply.send(result.map(|()| erasure)));
             }
             Job::Flush(reply) => {
-                while !reply.is_closed() && (self.turn() || self.store_ladders(END_OF_TIME_MS)) {}
+                while !reply.is_closed()
+                    && (self.turn() != WorkFound::Nothing || self.store_ladders(END_OF_TIME_MS))
+                {
+                }
                 drop(reply.send(Ok(())));
             }
         }
@@ -329,18 +343,50 @@ impl Keeper {
 }
 
 /// Whether somebody is likely to ask for the messages of this call.
-fn is_kept(call: CallId, record: &ShownCall, share: Share) -> bool {
+fn is_kept(call: CallId, record: &Record<'_>, share: Share) -> bool {
     share.holds(call)
-        || record.disposition() == Disposition::Failed
-        || !record.takeovers.is_empty()
-        || story::finding(record).is_some()
+        || record.cdr().disposition() == Disposition::Failed
+        || !record.cdr().takeovers.is_empty()
+        || record.has_finding()
 }
 
 #[cfg(test)]
 mod tests {
+    use sbc_config::HistoryConfig;
+    use sbc_files::time::Utc;
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn only_a_backlog_of_cdrs_is_read_without_a_pause() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = HistoryConfig {
+            directory: folder.path().join("history"),
+            days: 1,
+            max_bytes: u64::MAX,
+            rate: 0,
+            copies: 1,
+            ladders: Some(Share::default()),
+        };
+        let shared = Arc::new(Shared::new(config, "n1", Vec::new()));
+        let note = events::note(unix_ms(), CallId(7), None, "x".repeat(300_000));
+        shared.own.lock().push(unix_ms(), CallId(7), Rung::Event(Box::new(note)));
+        let path = folder.path().join("cdr.jsonl");
+        let mut keeper = Keeper::new(Arc::clone(&shared), &path, std::sync::mpsc::channel().1);
+        assert_eq!(keeper.turn(), WorkFound::Nothing, "a call in progress is no work");
+
+        let started = Utc(unix_ms()).to_string();
+        let more = "x".repeat(10_000);
+        let line = |call| json!({ "call": format!("{call}"), "started": started, "more": more });
+        let lines: Vec<String> = (0..30).map(|call| line(call).to_string() + "\n").collect();
+        std::fs::write(&path, lines.concat()).unwrap();
+        assert_eq!(
+            [(); 3].map(|()| keeper.turn()),
+            [WorkFound::Much, WorkFound::Little, WorkFound::Nothing]
+        );
+        assert_eq!(shared.calls.load(Ordering::Relaxed), 30);
+    }
 
     #[test]
     fn ladders_of_failed_bad_and_moved_calls_are_kept_and_a_share_of_the_others() {
@@ -349,7 +395,11 @@ mod tests {
             "media": [{ "a": { "packets": 9 }, "b": { "packets": 9 } }],
         });
         let kept = |record: &Value, share| {
-            is_kept(CallId(7), &CallRecord::deserialize(record).unwrap().into(), Share::of(share))
+            let mut record = record.clone();
+            record["call"] = "7".into();
+            record["started"] = "2026-12-21T10:00:00.000Z".into();
+            let line = record.to_string();
+            is_kept(CallId(7), &Record::parse(line.as_bytes()).unwrap(), Share::of(share))
         };
         assert!(!kept(&good, 0.0) && kept(&good, 1.0));
         let mut one_way = good.clone();

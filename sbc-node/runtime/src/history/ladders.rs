@@ -8,7 +8,6 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use hashbrown::HashMap;
 use prost::Message as _;
 use sbc_cluster::NodeId;
@@ -40,11 +39,9 @@ pub(super) enum Rung {
 }
 
 impl Rung {
-    /// Copies the text of a message, which may be part of a much larger buffer of the shard.
-    pub(super) fn message(trace: Arc<Trace>) -> Rung {
-        let mut trace = Arc::unwrap_or_clone(trace);
-        trace.data = Bytes::copy_from_slice(&trace.data);
-        Rung::Message(Arc::new(trace))
+    pub(super) fn message(mut trace: Arc<Trace>) -> Rung {
+        Arc::make_mut(&mut trace).data.detach();
+        Rung::Message(trace)
     }
 
     /// The rung as it is stored and shown.
@@ -72,7 +69,7 @@ impl Rung {
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Rung::Message(trace) => trace.data.len(),
+                Rung::Message(trace) => trace.data.size_bytes(),
                 Rung::Event(event) => event.encoded_len(),
             }
     }

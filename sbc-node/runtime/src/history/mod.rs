@@ -115,6 +115,32 @@ enum Job {
     Flush(Reply<()>),
 }
 
+impl Shared {
+    fn new(config: HistoryConfig, node: &str, lasting: Vec<pb::AlarmEntry>) -> Shared {
+        Shared {
+            node: node.to_owned(),
+            lasting,
+            reader: Mutex::new(Reader::new(config.directory.clone())),
+            config,
+            own: Mutex::new(Ladders::new(OWN_LADDER_BYTES)),
+            held: Mutex::new(Ladders::new(HELD_LADDER_BYTES)),
+            problems: Mutex::default(),
+            copy_problem: Mutex::default(),
+            no_room: AtomicBool::new(false),
+            complete_until_ms: AtomicU64::new(unix_ms()),
+            copied_until_ms: AtomicU64::default(),
+            overflowed_ms: Arc::default(),
+            calls: AtomicU64::default(),
+            ladders: AtomicU64::default(),
+            evicted_ladders: AtomicU64::default(),
+            ladder_bytes: AtomicU64::default(),
+            copies: AtomicU64::default(),
+            errors: AtomicU64::default(),
+            bytes: AtomicU64::default(),
+        }
+    }
+}
+
 impl History {
     /// Starts the thread, which follows the CDRs in `records`. A directory that cannot be used
     /// raises an alarm, and is tried again. This node's stored alarms end unless they are `lasting`.
@@ -134,28 +160,8 @@ impl History {
         }
         let (queue, observed) = sync_channel(OBSERVED_MAX);
         let ladders = config.ladders.is_some();
-        let feed = HistoryFeed { queue, ladders, overflowed_ms: Arc::default() };
-        let shared = Arc::new(Shared {
-            node: node.to_owned(),
-            lasting,
-            reader: Mutex::new(Reader::new(config.directory.clone())),
-            config,
-            own: Mutex::new(Ladders::new(OWN_LADDER_BYTES)),
-            held: Mutex::new(Ladders::new(HELD_LADDER_BYTES)),
-            problems: Mutex::default(),
-            copy_problem: Mutex::default(),
-            no_room: AtomicBool::new(false),
-            complete_until_ms: AtomicU64::new(unix_ms()),
-            copied_until_ms: AtomicU64::default(),
-            overflowed_ms: Arc::clone(&feed.overflowed_ms),
-            calls: AtomicU64::default(),
-            ladders: AtomicU64::default(),
-            evicted_ladders: AtomicU64::default(),
-            ladder_bytes: AtomicU64::default(),
-            copies: AtomicU64::default(),
-            errors: AtomicU64::default(),
-            bytes: AtomicU64::default(),
-        });
+        let shared = Arc::new(Shared::new(config, node, lasting));
+        let feed = HistoryFeed { queue, ladders, overflowed_ms: Arc::clone(&shared.overflowed_ms) };
         let (jobs, waiting) = sync_channel(JOBS_MAX);
         let keeper = Keeper::new(Arc::clone(&shared), records, observed);
         std::thread::Builder::new().name("history".to_owned()).spawn(move || {

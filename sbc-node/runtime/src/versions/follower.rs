@@ -133,7 +133,11 @@ impl Follower {
             let expired =
                 self.state.lock().prepared.take_if(|kept| kept.at.elapsed() >= KEEP_PREPARED);
             drop(expired);
-            let _ = tokio::time::timeout(LOOK_EVERY, cluster.versions.changed(&seen)).await;
+            tokio::select! {
+                biased;
+                _ = cluster.versions.changed(&seen) => {}
+                () = cluster.beat.next(LOOK_EVERY) => {}
+            }
         }
     }
 

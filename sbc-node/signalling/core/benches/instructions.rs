@@ -19,6 +19,8 @@
 mod call;
 #[path = "common/callgrind.rs"]
 mod callgrind;
+#[path = "../../../src/global_allocator.rs"]
+mod global_allocator;
 #[path = "common/message.rs"]
 mod message;
 #[path = "common/proxy.rs"]
@@ -37,9 +39,6 @@ use call::{Bench, Meter, STEPS_PER_SECOND, Stream, hang_up, set_up};
 use message::{b_leg, invite, rewrite_sdp, routing_headers};
 use sbc_core::ids::HintKey;
 use sbc_core::sip::{self, Limits};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Environment variable with the operation that the child process runs.
 const CHILD: &str = "COUNTED_OPERATION";

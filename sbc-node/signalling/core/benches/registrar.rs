@@ -13,9 +13,8 @@ use sbc_core::net::{Flow, InterfaceId, Transport};
 use sbc_core::registrar::{Device, Registrar, RegistrarPolicy, Replays, Users};
 use sbc_core::sip::{self, Limits, Message, Method};
 
-/// The allocator of the node.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+#[path = "../../../src/global_allocator.rs"]
+mod global_allocator;
 
 /// Minimum number of lookups.
 const LOOKUPS: usize = 5_000_000;

@@ -127,6 +127,7 @@ pub fn shared_part(tag: &str) -> Option<&str> {
     ShardHint::of_tag(tag.as_bytes()).and(tag.get(..TAG_LEN - 1))
 }
 
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 const CALL_ID_LEN: usize = 32;
 const TAG_LEN: usize = 20;
 const BRANCH_LEN: usize = 31;
@@ -148,7 +149,7 @@ impl<const N: usize> Token<N> {
     /// Writes the lowest `len` hexadecimal digits of `value` at position `at`.
     fn put_hex(&mut self, at: usize, len: usize, value: u64) {
         for (n, byte) in self.0[at..at + len].iter_mut().rev().enumerate() {
-            *byte = b"0123456789abcdef"[(value >> (4 * n) & 0xf) as usize];
+            *byte = HEX_DIGITS[(value >> (4 * n) & 0xf) as usize];
         }
     }
 }
@@ -452,14 +453,23 @@ fn carried<const N: usize>(value: &[u8]) -> Option<ShardHint> {
 
 /// Up to 16 lower-case hexadecimal digits.
 fn hex_value(digits: &[u8]) -> Option<u64> {
-    digits.iter().try_fold(0u64, |value, &digit| {
-        let digit = match digit {
-            b'0'..=b'9' => digit - b'0',
-            b'a'..=b'f' => digit - b'a' + 10,
-            _ => return None,
-        };
-        Some(value << 4 | u64::from(digit))
-    })
+    const NO_DIGIT: u8 = 16;
+    static VALUES: [u8; 256] = {
+        let mut values = [NO_DIGIT; 256];
+        let mut value = 0;
+        while value < NO_DIGIT {
+            values[HEX_DIGITS[value as usize] as usize] = value;
+            value += 1;
+        }
+        values
+    };
+    let mut number = 0;
+    let mut seen = 0;
+    for value in digits.iter().map(|digit| VALUES[usize::from(*digit)]) {
+        number = number << 4 | u64::from(value);
+        seen |= value;
+    }
+    (seen < NO_DIGIT).then_some(number)
 }
 
 /// SipHash-2-4. It must be the same on every node and in every version, because calls must keep

@@ -398,7 +398,7 @@ impl Interface {
     }
 
     /// The listeners with the transport and address family of `target`. Retired ones come last.
-    fn fitting(&self, target: &Target) -> impl Iterator<Item = &Listener> + Clone {
+    fn fitting(&self, target: &Target) -> impl Iterator<Item = &Listener> {
         let (transport, is_ipv4) = (target.transport, target.addr.is_ipv4());
         let fits = move |l: &&Listener| {
             l.transport == transport && (l.local.is_ipv4() == is_ipv4 || transport.is_fronted())
@@ -411,12 +411,15 @@ impl Interface {
     /// node holds. If the expected address belongs to another node or transport, a listener with
     /// the same port is preferred, then one with the same IP address.
     pub fn listener_for(&self, target: &Target) -> Option<&Listener> {
+        // Most interfaces have one listener for each transport and address family.
+        let mut others = self.fitting(target);
+        let first = others.next()?;
+        if others.next().is_none() {
+            return Some(first);
+        }
         let mut fitting = self.fitting(target);
         match target.local {
-            None => {
-                let here = fitting.clone().find(|l| !self.elsewhere.has(l.group));
-                here.or_else(|| fitting.next())
-            }
+            None => fitting.find(|l| !self.elsewhere.has(l.group)).or(Some(first)),
             Some(known) => {
                 fitting.min_by_key(|l| (l.local.port() != known.port(), l.local.ip() != known.ip()))
             }

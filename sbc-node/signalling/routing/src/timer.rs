@@ -158,11 +158,13 @@ impl<T: Copy> TimerWheel<T> {
 
     /// Removes the next timer that is due at `now`, ordered by time and then by insertion. Returns
     /// the time it was set for (in whole milliseconds since the epoch, rounded up).
+    #[inline]
     pub fn pop(&mut self, now: Instant) -> Option<(Instant, T)> {
         self.popped = now;
-        if self.len == 0 {
-            return None;
-        }
+        if self.len == 0 { None } else { self.pop_armed(now) }
+    }
+
+    fn pop_armed(&mut self, now: Instant) -> Option<(Instant, T)> {
         let now_tick = ticks_down(self.elapsed(now));
         loop {
             let Some((place, tick)) = self.next_slot().filter(|&(_, tick)| tick <= now_tick) else {
@@ -291,12 +293,14 @@ impl<T: Copy> TimerWheel<T> {
 }
 
 /// Whole milliseconds, rounded down.
+#[inline]
 fn ticks_down(elapsed: Duration) -> u64 {
     let millis = elapsed.as_secs().saturating_mul(1_000);
     millis.saturating_add(u64::from(elapsed.subsec_millis())).min(HORIZON)
 }
 
 /// Whole milliseconds, rounded up.
+#[inline]
 fn ticks_up(elapsed: Duration) -> u64 {
     let millis = elapsed.as_secs().saturating_mul(1_000);
     let rest = elapsed.subsec_nanos().div_ceil(1_000_000);

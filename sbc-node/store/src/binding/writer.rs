@@ -17,7 +17,7 @@ use sbc_cluster::{
 use sbc_core::contract::{Input, StoreId};
 use sbc_core::registrar::{AorRecord, Gone, contact_key};
 use sbc_edge::shard::delivery::Delivery;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::sync::mpsc;
 
 use super::{Names, aor_key, encode};
 use crate::row_clock::RowClock;
@@ -42,6 +42,8 @@ pub(crate) struct BindingWriter {
     names: Arc<Names>,
     stats: Arc<StoreStats>,
     failed: Mutex<BTreeMap<Box<str>, Failed>>,
+    /// Wakes the task that repeats failed writes.
+    failures: mpsc::Sender<()>,
     /// The number of the next write.
     writes: AtomicU64,
 }
@@ -116,8 +118,11 @@ impl BindingWriter {
         stats: Arc<StoreStats>,
     ) -> Arc<BindingWriter> {
         let (failed, writes) = (Mutex::default(), AtomicU64::default());
-        let writer = Arc::new(BindingWriter { handle, delivery, names, stats, failed, writes });
-        tokio::spawn(supervised("writes of bindings", repeat_failed(Arc::downgrade(&writer))));
+        let (failures, signals) = mpsc::channel(1);
+        let writer =
+            Arc::new(BindingWriter { handle, delivery, names, stats, failed, failures, writes });
+        let repeating = repeat_failed(Arc::downgrade(&writer), signals);
+        tokio::spawn(supervised("writes of bindings", repeating));
         writer
     }
 
@@ -233,6 +238,8 @@ impl BindingWriter {
         deletions.retain(|earlier| !is_repeated(earlier.gone.contact));
         deletions.extend(&write.deletions);
         deletions.truncate(DELETIONS_MAX);
+        // One signal that waits is enough.
+        let _ = self.failures.try_send(());
         true
     }
 
@@ -262,18 +269,18 @@ impl BindingWriter {
 }
 
 /// Runs as long as the writer exists.
-async fn repeat_failed(writer: Weak<BindingWriter>) {
-    let mut tick = interval(REPEAT_EVERY);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut had_lease = false;
-    loop {
-        tick.tick().await;
-        let Some(writer) = writer.upgrade() else { return };
-        let has_lease = writer.handle.lease_valid();
-        if had_lease && has_lease {
-            writer.repeat_some();
+async fn repeat_failed(writer: Weak<BindingWriter>, mut failures: mpsc::Receiver<()>) {
+    while failures.recv().await.is_some() {
+        let mut had_lease = false;
+        while let Some(writer) = writer.upgrade().filter(|writer| !writer.failed().is_empty()) {
+            let has_lease = writer.handle.lease_valid();
+            if had_lease && has_lease {
+                writer.repeat_some();
+            }
+            had_lease = has_lease;
+            drop(writer);
+            tokio::time::sleep(REPEAT_EVERY).await;
         }
-        had_lease = has_lease;
     }
 }
 

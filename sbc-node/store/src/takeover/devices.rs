@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::future::Future;
 use std::net::IpAddr;
+use std::time::Instant;
 
 use sbc_cluster::Handle;
 use sbc_edge::cluster::config::ClusterConfig;
 use sbc_edge::floating::{Floating, FloatingError, Mac, Permit, Placed, Probe};
 
 use super::addresses::lifetime;
+use super::carriers::Carriers;
 use super::contract::{DeviceOrder, DeviceReport};
 
 /// The devices of the floating addresses.
@@ -27,6 +29,7 @@ pub struct KernelDevices {
     /// `None` on a node without floating addresses, which needs no privileges and gets no orders.
     floating: Option<Floating>,
     probes: BTreeMap<IpAddr, Probe>,
+    carriers: Carriers,
 }
 
 impl KernelDevices {
@@ -45,7 +48,7 @@ impl KernelDevices {
         if let Some(permit) = permit {
             floating.fence(permit);
         }
-        Ok(KernelDevices { floating: Some(floating), probes: BTreeMap::new() })
+        Ok(KernelDevices { floating: Some(floating), ..KernelDevices::default() })
     }
 }
 
@@ -102,10 +105,8 @@ impl Devices for KernelDevices {
         }
     }
 
-    /// Reading fails for a device that is down or missing: it has no carrier.
     fn has_carrier(&self, device: &str) -> bool {
-        std::fs::read(format!("/sys/class/net/{device}/carrier"))
-            .is_ok_and(|text| text.starts_with(b"1"))
+        self.carriers.is_up(Instant::now(), device)
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables};
+use sbc_cluster::{Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables, Timer};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
 use sbc_edge::cluster::config::{ClusterConfig, JoinToken};
@@ -151,6 +151,8 @@ pub struct Driver<D> {
     host: NodeHost<D>,
     events: Events,
     confirmations: Signals,
+    /// `None` in a simulation, whose time only the runtime knows.
+    timer: Option<Timer>,
     propose_within: Duration,
     /// The answers to proposals. The machine has one under way for each purpose at most.
     proposed: (mpsc::Sender<Input>, mpsc::Receiver<Input>),
@@ -172,6 +174,7 @@ impl<D: Devices> Driver<D> {
             machine: Takeover::new(handle.id(), &Settings::of(config), Instant::now()),
             events: handle.subscribe_from_start(),
             confirmations: handle.confirmations(),
+            timer: None,
             host: NodeHost { handle, delivery, devices, shared: Arc::default() },
             propose_within: config.timing.propose,
             proposed: mpsc::channel(PROPOSALS_MAX),
@@ -182,6 +185,11 @@ impl<D: Devices> Driver<D> {
                 JoinToken::Text(_) | JoinToken::File(_) => None,
             }),
         }
+    }
+
+    #[must_use]
+    pub fn with_timer(self, timer: Timer) -> Driver<D> {
+        Driver { timer: Some(timer), ..self }
     }
 
     pub fn handle(&self) -> Arc<TakeoverHandle> {
@@ -221,7 +229,7 @@ impl<D: Devices> Driver<D> {
             () = self.host.shared.drain_undone.notified() => Input::DrainUndone,
             () = self.confirmations.next() => Input::Tick,
             () = self.host.shared.cloud_changed.notified() => Input::Tick,
-            () = wait_until(deadline) => {
+            () = wait_until(deadline, self.timer.as_mut()) => {
                 self.shards_answer().unwrap_or(Input::Tick)
             }
         }
@@ -320,10 +328,12 @@ impl<D: Devices> Driver<D> {
     }
 }
 
-/// A timer rounds up to the next millisecond, which would slow the adoption of many calls.
-async fn wait_until(deadline: Instant) {
+/// The runtime's timer rounds up to the next millisecond, which would slow the adoption of many calls.
+async fn wait_until(deadline: Instant, timer: Option<&mut Timer>) {
     if deadline <= Instant::now() {
         tokio::task::yield_now().await;
+    } else if let Some(timer) = timer {
+        timer.sleep_until(deadline).await;
     } else {
         tokio::time::sleep_until(deadline.into()).await;
     }

@@ -23,6 +23,7 @@
 mod addresses;
 mod adoptions;
 mod audit;
+mod carriers;
 mod cloud_gate;
 mod conflicts;
 mod contract;

@@ -189,12 +189,12 @@ impl Dispatcher {
     /// Claims the agents that are due to the callers of this node.
     pub(super) fn claim_agents(&mut self, now_ms: u64) {
         self.next_free_ms = None;
-        if self.calls.values().all(|local| local.caller.is_none()) {
+        if !self.calls.values().filter_map(|local| local.caller.as_ref()).any(Caller::needs_agent) {
             return;
         }
         let is_busy =
             |agent: &Address| self.engagements.contains_key(agent) || self.is_changing(agent);
-        let (free, next_free_ms) = self.staff().free(now_ms, is_busy);
+        let (free, next_free_ms) = self.staff().free(now_ms, &self.available, is_busy);
         let pairs = matching::pairs(now_ms, self.staff(), free, |call| self.standing_of(call));
         self.next_free_ms = next_free_ms;
         for (call, agent) in pairs {

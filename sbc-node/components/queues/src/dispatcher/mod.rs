@@ -19,8 +19,9 @@ use self::calls::LocalCall;
 use self::succession::Succession;
 use self::writes::OpenWrite;
 use crate::agent::Edit;
+use crate::caller::Caller;
 use crate::contract::{Input, Output};
-use crate::matching::Staff;
+use crate::matching::{Available, Staff};
 use crate::rows::RowKey;
 use crate::status::{self, AgentStatus, QueueStatus};
 use crate::table::Table;
@@ -61,6 +62,7 @@ pub struct Dispatcher {
     makes_calls: bool,
     signs: BTreeMap<Address, AgentSign>,
     absent: BTreeMap<Address, Absence>,
+    available: Available,
     survey: Survey,
     /// The latest arrival that this node knows of.
     newest_ms: u64,
@@ -162,6 +164,8 @@ impl Dispatcher {
                 self.absent.retain(|agent, _| self.plan.agent(agent).is_some());
                 let agents: Vec<Address> = self.table.agents().map(|(a, _)| a.clone()).collect();
                 agents.iter().for_each(|agent| self.show_agent(agent));
+                self.available.clear();
+                Arc::clone(&self.plan).agents().for_each(|agent| self.note_availability(agent));
             }
             Input::Calls(reports) => self.take_reports(now_ms, reports),
             Input::Rows(news) => self.take_rows(now_ms, &news),
@@ -187,7 +191,10 @@ impl Dispatcher {
                     self.follow_ticket_row(now_ms, *call);
                     self.note_successor(now_ms, *call);
                 }
-                RowKey::Agent(agent) => self.show_agent(agent),
+                RowKey::Agent(agent) => {
+                    self.show_agent(agent);
+                    self.note_availability(agent);
+                }
             }
             self.dirty.insert(key);
         }
@@ -225,13 +232,24 @@ impl Dispatcher {
             !edits.is_empty()
         });
         self.follow_attendance(now_ms);
-        let callers = self.calls.iter().filter(|(_, local)| local.caller.is_some());
+        let callers = self.calls.iter();
+        let callers =
+            callers.filter(|it| it.1.caller.as_ref().is_some_and(Caller::may_have_chosen));
         for call in callers.map(|(call, _)| *call).collect::<Vec<_>>() {
             self.follow_key(now_ms, call);
             self.tend_ticket(now_ms, call);
         }
         self.tend_callers(now_ms);
         self.survey(now_ms);
+    }
+
+    fn note_availability(&mut self, agent: &Address) {
+        let row = self.staff().row(agent);
+        if self.plan.agent(agent).is_some() && row.free_from_ms().is_some() {
+            self.available.insert(agent.clone(), row.clone());
+        } else {
+            self.available.remove(agent);
+        }
     }
 
     fn show_agent(&mut self, agent: &Address) {

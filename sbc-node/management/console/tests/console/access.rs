@@ -128,8 +128,7 @@ async fn a_session_ends_with_its_account_or_password_and_loses_its_role() {
     let mut demoted = site.signed_in(Role::Administer).await;
     accounts::remove(&site.accounts(), "view").unwrap();
     accounts::add(&site.accounts(), "operate", Role::Operate, "another password").unwrap();
-    let text = std::fs::read_to_string(site.accounts()).unwrap();
-    std::fs::write(site.accounts(), text.replace(":administer:", ":view:")).unwrap();
+    site.edit_accounts(":administer:", ":view:");
 
     assert_eq!(removed.get("/").await.status, 303);
     assert_eq!(changed.get("/").await.status, 303);

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use reqwest::header::{self, HeaderMap};
 use reqwest::{Client, RequestBuilder, Url};
 use sbc_console::{Role, Settings, accounts};
+use sbc_files::replace::{Access, replace_file};
 use tempfile::TempDir;
 
 use crate::fake::{FakeCluster, FakeNode, Member};
@@ -41,6 +42,13 @@ impl Site {
 
     pub(crate) fn accounts(&self) -> PathBuf {
         self.dir.path().join("accounts")
+    }
+
+    /// Replaces a text in the file of accounts atomically. A console that reads the file empty ends all
+    /// sessions.
+    pub(crate) fn edit_accounts(&self, old: &str, new: &str) {
+        let text = std::fs::read_to_string(self.accounts()).unwrap().replace(old, new);
+        replace_file(&self.accounts(), text.as_bytes(), Access::Private).unwrap();
     }
 
     pub(crate) fn node(&self, index: usize) -> &FakeNode {

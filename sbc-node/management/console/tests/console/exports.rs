@@ -80,8 +80,7 @@ async fn only_an_account_with_the_right_gets_a_player_and_only_while_it_has_the_
     let mut browser = site.console(0, site.settings()).await;
     browser.sign_in("quality", PASSWORD).await;
     assert!(browser.get("/calls/8a").await.html.contains(player));
-    let lines = std::fs::read_to_string(site.accounts()).unwrap();
-    std::fs::write(site.accounts(), lines.replace(":view+recordings:", ":view:")).unwrap();
+    site.edit_accounts(":view+recordings:", ":view:");
     let page = browser.get("/calls/8a").await;
     page.says(200, "needs the right recordings");
     assert!(!page.html.contains(player));

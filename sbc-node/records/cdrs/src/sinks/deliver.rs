@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use sbc_base::backoff::Backoff;
 
-use super::follow::{BATCH_BYTES, Batch};
+use super::follow::Batch;
 use super::target::{Fault, Target};
 use super::{Sink, count};
 
@@ -73,7 +73,7 @@ impl Delivery {
             match batch {
                 Ok(Some(batch)) => {
                     let count = batch.records.len();
-                    let bytes: u64 = batch.records.iter().map(|r| super::count(r.len())).sum();
+                    let is_large = batch.is_large();
                     let refused = self.deliver(batch).await;
                     let all = refused.len() == count;
                     self.set_aside(refused).await;
@@ -85,7 +85,7 @@ impl Delivery {
                     } else {
                         pause = RETRY.first;
                         // Each batch costs syncs, which delay the cluster's log on the same disk.
-                        if bytes < BATCH_BYTES / 2 {
+                        if !is_large {
                             tokio::time::sleep(LOOK_EVERY).await;
                         }
                     }

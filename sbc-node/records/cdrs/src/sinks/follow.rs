@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::files::HEAD_BYTES;
 
 /// Most bytes of one batch; a longer record makes a batch of its own.
-pub(super) const BATCH_BYTES: u64 = 256 * 1024;
+const BATCH_BYTES: u64 = 256 * 1024;
 /// Longest record that is read.
 const RECORD_BYTES_MAX: u64 = 4 << 20;
 
@@ -33,6 +33,13 @@ pub struct Batch {
     pub records: Vec<String>,
     /// They were read before, and may have been delivered.
     pub(super) repeated: bool,
+}
+
+impl Batch {
+    /// Whether more records probably wait behind it. Otherwise a pause lets the next batch grow.
+    pub fn is_large(&self) -> bool {
+        super::count(self.records.iter().map(String::len).sum()) >= BATCH_BYTES / 2
+    }
 }
 
 /// Reads the files of CDRs for one sink, or for history.
@@ -187,11 +194,12 @@ impl Follower {
         }
         let end = memchr::memrchr(b'\n', &bytes).map_or(0, |end| end + 1);
         bytes.truncate(end);
-        let lines = bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        // The strict conversion is several times as fast.
+        let text = String::from_utf8(bytes)
+            .unwrap_or_else(|damaged| String::from_utf8_lossy(damaged.as_bytes()).into_owned());
         // A crash may have torn a line.
-        let whole =
-            lines.filter(|line| serde_json::from_slice::<serde::de::IgnoredAny>(line).is_ok());
-        let records = whole.map(|line| String::from_utf8_lossy(line).into_owned()).collect();
+        let is_whole = |line: &&str| serde_json::from_str::<serde::de::IgnoredAny>(line).is_ok();
+        let records = text.split('\n').filter(is_whole).map(str::to_owned).collect();
         Ok((records, offset + u64::try_from(end).unwrap_or(0)))
     }
 

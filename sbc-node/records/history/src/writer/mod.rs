@@ -52,7 +52,7 @@ pub struct Added {
     pub omitted: u64,
     /// Known already, or erased.
     pub repeated: u64,
-    /// Not a record, or not of the days that are kept.
+    /// Not of the days that are kept.
     pub skipped: u64,
 }
 
@@ -207,16 +207,14 @@ impl Writer {
     pub fn add_records(
         &mut self,
         now_ms: u64,
-        lines: &[impl AsRef<[u8]>],
+        records: &[Record<'_>],
         position: &[u8],
     ) -> Result<Added, Error> {
         let mut added = Added::default();
-        let mut by_day: BTreeMap<Day, Vec<(Record<'_>, Fate)>> = BTreeMap::new();
+        let mut by_day: BTreeMap<Day, Vec<(&Record<'_>, Fate)>> = BTreeMap::new();
         let mut pace = self.pace;
-        for line in lines {
-            if let Some(record) = Record::parse(line.as_ref())
-                && let Some(day) = self.kept_day(record.key.started_ms, now_ms)
-            {
+        for record in records {
+            if let Some(day) = self.kept_day(record.key.started_ms, now_ms) {
                 let is_wanted =
                     pace.admits(record.ended_ms(), self.settings.rate) || record.had_trouble();
                 let fate = if self.erased.has(record.id()) {
@@ -474,7 +472,7 @@ fn put_position(file: &Connection, serial: u64, value: &[u8]) -> Result<(), Erro
 fn put_records(
     batch: &mut Batch<'_>,
     node: &str,
-    records: &[(Record<'_>, Fate)],
+    records: &[(&Record<'_>, Fate)],
     mut added: Added,
 ) -> Result<Added, Error> {
     let mut tally = Tally::default();
@@ -527,7 +525,8 @@ mod tests {
         };
         let mut writer = Writer::open(settings, NOW_MS).unwrap();
         let record = |n| format!(r#"{{"call":"{n}","started":"2026-12-21T10:00:00.000Z"}}"#);
-        let records: Vec<String> = (0..500).map(record).collect();
+        let lines: Vec<String> = (0..500).map(record).collect();
+        let records = Record::parse_all(&lines);
         writer.add_records(NOW_MS, &records[..1], b"1").unwrap();
 
         // SQLite answers as it does for a full disk. The limit ends with the connection.

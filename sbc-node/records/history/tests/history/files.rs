@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use sbc_history::Added;
+use sbc_history::{Added, Record};
 use sbc_proto::admin::v1 as pb;
 
 use crate::node::*;
@@ -14,10 +14,12 @@ fn the_last_position_survives_a_restart_and_a_repetition_adds_nothing() {
     assert_eq!(node.writer.position(), None);
     let old = answered("too old", NOW - 31 * DAY).to_string();
     let lines = [answered("1", NOW - DAY).to_string(), old, "{\"call\":".into(), "7".into()];
-    let added = node.writer.add_records(NOW, &lines, b"first").unwrap();
-    assert_eq!(added, Added { stored: 1, skipped: 3, ..Added::default() });
+    let records = Record::parse_all(&lines);
+    assert_eq!(records.len(), 2);
+    let added = node.writer.add_records(NOW, &records, b"first").unwrap();
+    assert_eq!(added, Added { stored: 1, skipped: 1, ..Added::default() });
     // The clock was set back.
-    let added = node.writer.add_records(NOW - DAY, &lines[..1], b"second").unwrap();
+    let added = node.writer.add_records(NOW - DAY, &records[..1], b"second").unwrap();
     assert_eq!(added, Added { repeated: 1, ..Added::default() });
     let node = node.restart(|_| {});
     assert_eq!(node.writer.position(), Some(&b"second"[..]));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use sbc_files::time::Utc;
-use sbc_history::{Added, Settings, Writer, merge};
+use sbc_history::{Added, Record, Settings, Writer, merge};
 use sbc_proto::admin::v1 as pb;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -59,7 +59,7 @@ impl Node {
 
     pub(crate) fn add(&mut self, records: &[Value]) -> Added {
         let lines: Vec<String> = records.iter().map(Value::to_string).collect();
-        self.writer.add_records(NOW, &lines, b"position").unwrap()
+        self.writer.add_records(NOW, &Record::parse_all(&lines), b"position").unwrap()
     }
 
     pub(crate) fn copy_to(&mut self, holder: &mut Node) {

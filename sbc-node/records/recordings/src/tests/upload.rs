@@ -156,10 +156,11 @@ async fn a_file_stays_until_the_server_confirms_it_and_the_problem_names_the_rea
 async fn a_server_that_fails_gets_few_requests_at_growing_intervals() {
     let disk = Disk::new();
     (0..60).for_each(|second| disk.record(&name("2027/01/14", &format!("1200{second:02}")), 0));
-    let (_, config) = serve(Behaviour::Denies).await;
+    let (storage, config) = serve(Behaviour::Denies).await;
     let mut uploader = uploader(&disk, &config);
     for seconds in [4, 8, 16, 32, 60, 60] {
         let step = uploader.step().await;
+        assert_eq!(std::mem::take(&mut storage.lock().requests), PARALLEL);
         assert_eq!((step.failures, step.delay.as_secs()), (PARALLEL as u64, seconds));
     }
     assert_eq!(disk.names().len(), 60);

@@ -20,16 +20,16 @@ use crate::media::Side;
 impl Replicator<'_> {
     /// The record of an answered call, with everything that another node needs to carry it on. `b` is
     /// the record of leg B.
-    pub(crate) fn record(&mut self, cx: &mut Cx<'_>, mut b: ReplicatedLeg) -> ReplicatedCall {
+    pub(crate) fn record(&mut self, cx: &mut Cx<'_>, b: ReplicatedLeg) -> Box<ReplicatedCall> {
         let call = self.call;
-        let mut a = leg_record(cx, call.a);
-        mark_unsettled(call, [&mut a, &mut b]);
-        ReplicatedCall {
-            answered_ms: call.facts.answered_ms().unwrap_or(call.facts.started_ms()),
-            ends_by_ms: call.facts.ends_by_ms(),
-            sides: Side::BOTH.map(|side| side_record(call, cx, side)),
-            ..self.basic_record(cx, a, b)
+        let mut record = self.basic_record(cx, leg_record(cx, call.a), b);
+        mark_unsettled(call, [&mut record.a, &mut record.b]);
+        record.answered_ms = call.facts.answered_ms().unwrap_or(call.facts.started_ms());
+        record.ends_by_ms = call.facts.ends_by_ms();
+        for (side, place) in Side::BOTH.into_iter().zip(&mut record.sides) {
+            *place = side_record(call, cx, side);
         }
+        record
     }
 
     /// The part of a record that answered and unanswered calls have in common.
@@ -38,14 +38,14 @@ impl Replicator<'_> {
         cx: &mut Cx<'_>,
         a: ReplicatedLeg,
         b: ReplicatedLeg,
-    ) -> ReplicatedCall {
+    ) -> Box<ReplicatedCall> {
         let call = self.call;
         let streams = stream_records(call, cx, self.replica.revision());
         let services = services_record(call, cx, &b);
         let mut billing = call.facts.billing().clone();
         note_secrets(cx, &mut billing, call, b.user.as_ref());
         self.replica.is_undated = cx.env.clock.offset_ms.is_none();
-        ReplicatedCall {
+        Box::new(ReplicatedCall {
             id: call.key.id,
             shard_hash: call.hint.0,
             a,
@@ -64,7 +64,7 @@ impl Replicator<'_> {
             revision: self.replica.record_made(),
             written_ms: Some(cx.unix_ms()),
             clock_offset_ms: cx.env.clock.offset_ms,
-        }
+        })
     }
 
     /// Writes a call that is up; `None` for any other. With `wait`, the result comes as an input.
@@ -72,7 +72,7 @@ impl Replicator<'_> {
         let b = leg_record(cx, &self.call.phase.up()?.b);
         let record = self.record(cx, b);
         self.replica.is_unconfirmed = cx.env.node.lacks_majority;
-        Some(cx.store(self.call.key, Record::Call(Box::new(record)), wait))
+        Some(cx.store(self.call.key, Record::Call(record), wait))
     }
 
     /// Whether the record lacks something that another node needs. If so, the caller writes the call and

@@ -194,7 +194,7 @@ impl<'a> CallView<'a> {
 
     /// The leg to the queue or park slot in which side A waits. Its user is that queue.
     pub(crate) fn waiting_room(self) -> Option<&'a Leg> {
-        self.phase.up().map(|up| &up.b).filter(|b| b.trunk.config.is_waiting_room())
+        self.phase.up().map(|up| &*up.b).filter(|b| b.trunk.config.is_waiting_room())
     }
 
     /// The name of the caller that waits. An attended transfer changes it.
@@ -246,7 +246,7 @@ impl<'a> CallView<'a> {
                     && self.exchanges.bye_answer.is_none()
                     && self.phase.unconfirmed_transfer().is_none()
                     && !self.a.is_busy()
-                    && !ending.b.as_ref().is_some_and(Leg::is_busy)
+                    && !ending.b.as_deref().is_some_and(Leg::is_busy)
             }
         }
     }
@@ -293,9 +293,9 @@ impl<'a> CallView<'a> {
         self.setup().into_iter().flat_map(|setup| {
             setup.attempts().filter_map(move |attempt| {
                 let stand_in = attempt.stand_in.as_deref();
-                let early = attempt.forks.first().map(|fork| (&fork.leg, &fork.a_tag));
+                let early = attempt.forks.first().map(|fork| (&*fork.leg, &fork.a_tag));
                 let early = early.or(stand_in.map(|leg| (leg, &setup.a_tag)));
-                Some(Invitation { leg: attempt.leg.as_ref().or(stand_in)?, early })
+                Some(Invitation { leg: attempt.leg.as_deref().or(stand_in)?, early })
             })
         })
     }

@@ -434,8 +434,7 @@ pub struct Trace {
     pub at_ms: u64,
     /// It came before its call was known, and is reported later than `at_ms`.
     pub was_held: bool,
-    /// The message without its secrets; see [`crate::redact::message`].
-    pub data: Bytes,
+    pub data: super::TracedMessage,
     /// The rules that have changed the message: before it was sent, or after it was received.
     pub rules: crate::rules::Names,
 }

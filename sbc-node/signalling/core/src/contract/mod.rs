@@ -36,6 +36,7 @@ mod replicated_call;
 mod replicated_subscription;
 mod sdp_history;
 mod text;
+mod traced_message;
 mod watch;
 
 pub use cdr::*;
@@ -55,4 +56,5 @@ pub use replicated_call::*;
 pub use replicated_subscription::*;
 pub use sdp_history::*;
 pub use text::*;
+pub use traced_message::*;
 pub use watch::*;

@@ -199,6 +199,8 @@ pub enum PresenceUpdate {
     ListWatchers { list: Box<str>, watchers: Arc<[Identity]> },
     /// Another node has written a row.
     Written(Box<Written>),
+    /// The present row of a subscription is one that this node has written.
+    Stored(Box<HeldWatcher>),
     /// The row of the subscription with this tag was not written.
     Unstored { tag: Arc<str> },
     /// A subscription of the user has lost the route to its phone.
@@ -362,6 +364,7 @@ impl Presence {
                 self.list_watchers_changed(now, &list, watchers);
             }
             PresenceUpdate::Written(written) => self.written(now, *written),
+            PresenceUpdate::Stored(held) => self.watcher_stored(now, aor, &held),
             PresenceUpdate::Unstored { tag } => self.watcher_unstored(&tag),
             PresenceUpdate::Seek => self.due.push_back(Due::FindPhones { aor: aor.into() }),
             PresenceUpdate::Whereabouts(users) => {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::subscription::FIRST;
 use super::watchers::{EndReason, Reachability, Watcher};
 use super::{HeldWatcher, Presence, Value};
 
@@ -66,6 +67,26 @@ impl Presence {
         self.store(&aor, Value::Watcher { tag, held: Some(Box::new(held)) }, Some(ttl));
     }
 
+    /// Takes a subscription back if this node has written its last row. When two nodes take it over at once,
+    /// each gives way to the other's row, and neither would serve it.
+    pub(super) fn watcher_stored(&mut self, now: Instant, aor: &str, held: &HeldWatcher) {
+        let Some(index) = self.watchers.with_tag(&held.dialog.local_tag) else { return };
+        // A node that has taken over after our write ignores our row, and keeps serving (`outranks`).
+        let is_served = |copy: &Watcher| copy.version.saturating_sub(held.version) > STEP / 2;
+        if self.watchers.get(index).is_none_or(|watcher| watcher.here || is_served(watcher)) {
+            return;
+        }
+        self.forget(index);
+        let aor = self.name_of(aor);
+        let Some(index) = self.insert(&aor, held, false) else { return };
+        // With a whole step the row would be written again, and the two nodes might take turns for ever.
+        self.serve(now, index, STEP / 4);
+        if let Some(watcher) = self.watchers.get_mut(index) {
+            watcher.stored_until_ms = held.until_ms;
+        }
+        self.pause(index, now + FIRST);
+    }
+
     /// The row of a subscription was not written. Its next refresh or NOTIFY repeats the write.
     pub(super) fn watcher_unstored(&mut self, tag: &str) {
         if let Some(index) = self.watchers.with_tag(tag)
@@ -78,13 +99,18 @@ impl Presence {
     /// Takes over a subscription: from now on, this node sends its NOTIFYs. The first of them also
     /// writes the row.
     pub(super) fn take_over(&mut self, now: Instant, index: u32) {
+        self.serve(now, index, STEP);
+    }
+
+    /// Makes the copy of a subscription ours, with a jump of its CSeq and version.
+    fn serve(&mut self, now: Instant, index: u32, step: u32) {
         let now_ms = self.unix_ms(now);
         let Some(watcher) = self.watchers.get_mut(index) else { return };
         watcher.here = true;
         watcher.notified = None;
         watcher.stored_until_ms = 0;
-        watcher.version = watcher.version.saturating_add(STEP);
-        watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(STEP);
+        watcher.version = watcher.version.saturating_add(step);
+        watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(step);
         if watcher.dialog.local_seq > CSEQ_MAX {
             watcher.ends = Some(EndReason::Deactivated);
         }

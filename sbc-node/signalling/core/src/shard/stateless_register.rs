@@ -59,6 +59,9 @@ impl StatelessRegister {
 
 /// Answers the REGISTERs of a batch, in order.
 pub(super) fn answer(cx: &mut Cx<'_>, together: &mut Vec<StatelessRegister>) {
+    if together.is_empty() {
+        return;
+    }
     let now_s = cx.unix_ms() / 1_000;
     let Some(registrar) = &mut cx.users.registrar else { return together.clear() };
     for index in 0..together.len() {

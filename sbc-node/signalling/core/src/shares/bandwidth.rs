@@ -41,6 +41,10 @@ impl BandwidthRows {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Gives the trunks the use of the other nodes. Returns the writes for the use of this one.
     pub(super) fn tick(&mut self, tick: u64, log: &dyn Log) -> Vec<Reservation> {
         let mut writes = Vec::new();

@@ -73,6 +73,8 @@ pub struct Shares {
     ticks: u64,
     /// The table of the last tick.
     table: Weak<Table>,
+    /// Whether that table has a limit of calls.
+    has_limits: bool,
     /// The tick at which the table is searched for calls once more.
     next_search: Option<u64>,
     standing: Standing,
@@ -98,6 +100,7 @@ impl Shares {
             wakes: BTreeSet::new(),
             ticks: 0,
             table: Weak::new(),
+            has_limits: false,
             next_search: None,
             standing: Standing::default(),
             lease_lost_ns: None,
@@ -194,6 +197,15 @@ impl Shares {
         Some(now + Duration::from_nanos(at_ns.saturating_sub(table.ns(now))))
     }
 
+    /// Whether ticks have nothing to do, until the table or the standing changes.
+    pub fn is_idle(&self, table: &Arc<Table>) -> bool {
+        let is_unlimited = !self.has_limits && self.limits.is_empty() && self.bandwidth.is_empty();
+        is_unlimited
+            && std::ptr::eq(self.table.as_ptr(), Arc::as_ptr(table))
+            && self.standing.has_lease
+            && matches!(self.announcement, Announcement::Made { .. })
+    }
+
     /// Makes a look at a limit due; `None` if the node has no state of it.
     fn touch(&mut self, key: u64) -> Option<&mut Limit> {
         let limit = self.limits.get_mut(&key)?;
@@ -237,6 +249,7 @@ impl Shares {
         }
         if is_new {
             self.table = Arc::downgrade(table);
+            self.has_limits = table.has_call_limits();
             self.next_search = Some(self.ticks + TICKS_PER_ROUND);
             self.bandwidth.configure(table.trunks(), log);
         }

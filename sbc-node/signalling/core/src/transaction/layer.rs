@@ -175,12 +175,13 @@ impl<O: Copy> TransactionLayer<O> {
     /// A CANCEL gets the To tag of the INVITE's final response (RFC 3261 §9.2). It is answered when
     /// the TU sends that response, or at the next poll if the TU has not.
     pub fn poll_event(&mut self) -> Option<Event<O>> {
-        self.answer_cancel(None);
-        let event = self.events.pop_front();
-        if let Some(Event::Cancelled { id, flow, message }) = &event {
+        if self.open_cancel.is_some() {
+            self.answer_cancel(None);
+        }
+        if let Event::Cancelled { id, flow, message } = self.events.front()? {
             self.open_cancel = Some(OpenCancel { id: *id, flow: *flow, message: message.clone() });
         }
-        event
+        self.events.pop_front()
     }
 
     /// The next message to send.

@@ -1,6 +1,7 @@
 //! Finds the transaction of a request: RFC 3261 §17.2.3, with its rules for RFC 2543 peers, and
 //! §8.2.2.2 for merged requests. Responses are matched by the branch that we created (§17.1.3).
 
+use std::borrow::Cow;
 use std::fmt;
 
 use std::hash::Hasher as _;
@@ -42,12 +43,15 @@ impl Matcher {
         };
         let branch = request.branch();
         if crate::sip::has_cookie(branch) {
-            let mut text = Text::new(self.key, 1);
-            text.push(branch);
-            text.push_lower(via.host);
-            text.number(u64::from(via.port.unwrap_or(0)));
-            text.push(method.as_str());
-            return Ok(text.print());
+            let host = match via.host.bytes().any(|b| b.is_ascii_uppercase()) {
+                true => Cow::Owned(via.host.to_ascii_lowercase()),
+                false => Cow::Borrowed(via.host),
+            };
+            return Ok(self.print(
+                1,
+                &[branch, &host, method.as_str()],
+                via.port.unwrap_or(0).into(),
+            ));
         }
         // RFC 2543: the To tag is left out, because the ACK has the one of the response. Two
         // requests that differ only in the To tag do not occur.
@@ -55,12 +59,11 @@ impl Matcher {
         let top = List::new(line).next().unwrap_or("");
         let cseq = request.cseq()?.number;
         let uri = request.request_uri_str();
-        let mut text = Text::new(self.key, 2);
-        for part in [uri, request.from_tag(), request.call_id()?, top, method.as_str()] {
-            text.push(part);
-        }
-        text.number(u64::from(cseq));
-        Ok(text.print())
+        Ok(self.print(
+            2,
+            &[uri, request.from_tag(), request.call_id()?, top, method.as_str()],
+            cseq,
+        ))
     }
 
     /// The fingerprint that merged requests share (RFC 3261 §8.2.2.2); `None` for a request within
@@ -75,48 +78,20 @@ impl Matcher {
         }
         let call_id = request.call_id().ok()?;
         let cseq = request.cseq().ok()?;
-        let mut text = Text::new(self.key, 3);
-        for part in [request.request_uri_str(), request.from_tag(), call_id, cseq.method] {
-            text.push(part);
+        let parts = [request.request_uri_str(), request.from_tag(), call_id, cseq.method];
+        Some(self.print(3, &parts, cseq.number))
+    }
+
+    /// `rule` numbers the matching rule, and each part ends with a byte that UTF-8 does not have. So
+    /// different arguments never give the same input of the hash.
+    fn print(&self, rule: u8, parts: &[&str], number: u32) -> Fingerprint {
+        let mut hasher = SipHasher13::new_with_keys(self.key.0, self.key.1);
+        hasher.write_u64(u64::from(rule) << 32 | u64::from(number));
+        for part in parts {
+            hasher.write(part.as_bytes());
+            hasher.write_u8(0xff);
         }
-        text.number(u64::from(cseq.number));
-        Some(text.print())
-    }
-}
-
-/// The hash input: each part follows its length, so that different lists of parts never give the same
-/// input.
-struct Text(SipHasher13);
-
-impl Text {
-    /// `kind` numbers the matching rule, so that different rules never give the same input.
-    fn new((k0, k1): (u64, u64), kind: u64) -> Self {
-        let mut text = Text(SipHasher13::new_with_keys(k0, k1));
-        text.number(kind);
-        text
-    }
-
-    #[inline]
-    fn number(&mut self, n: u64) {
-        self.0.write(&n.to_le_bytes());
-    }
-
-    #[inline]
-    fn push(&mut self, part: &str) {
-        self.number(part.len() as u64);
-        self.0.write(part.as_bytes());
-    }
-
-    #[inline]
-    fn push_lower(&mut self, part: &str) {
-        self.number(part.len() as u64);
-        let (words, rest) = part.as_bytes().as_chunks::<8>();
-        words.iter().for_each(|word| self.0.write(&word.map(|b| b.to_ascii_lowercase())));
-        rest.iter().for_each(|b| self.0.write(&[b.to_ascii_lowercase()]));
-    }
-
-    fn print(self) -> Fingerprint {
-        let Hash128 { h1, h2 } = self.0.finish128();
+        let Hash128 { h1, h2 } = hasher.finish128();
         Fingerprint(h1, h2)
     }
 }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use sbc_sip::lines::{line_starts, position};
 
 use super::adopt::AdoptedServer;
 use super::invite_server::{self as ist, InviteServer};
@@ -131,12 +132,11 @@ fn must_act_once(request: &Message) -> bool {
 
 /// The To tag of a response written by [`sip::response`], which puts the tag last.
 fn to_tag(response: &[u8]) -> Option<&str> {
-    let name = b"\r\nTo: ";
-    let tag = b";tag=";
-    let line = response.get(memchr::memmem::find(response, name)? + name.len()..)?;
-    let line = line.get(..memchr::memchr(b'\r', line)?)?;
-    let tag = line.get(memchr::memmem::rfind(line, tag)? + tag.len()..)?;
-    std::str::from_utf8(tag).ok()
+    let line = line_starts(response).find_map(|at| response.get(at..)?.strip_prefix(b"To: "))?;
+    let line = line.get(..position(line, b'\r')?)?;
+    let tag =
+        memchr::memrchr_iter(b';', line).find_map(|at| line.get(at..)?.strip_prefix(b";tag="));
+    std::str::from_utf8(tag?).ok()
 }
 
 /// The cause of a state machine's step.

@@ -38,9 +38,10 @@ impl Ladders {
     }
 
     pub(crate) fn reported(&mut self, trace: &Trace) -> Checked {
+        let shown = trace.data.redacted();
         let is_same = |(direction, peer, data): &(Direction, SocketAddr, Bytes)| {
-            (*direction, *peer, data.len()) == (trace.direction, trace.remote, trace.data.len())
-                && (*data == trace.data || redact::message(data) == trace.data)
+            (*direction, *peer, data.len()) == (trace.direction, trace.remote, shown.len())
+                && (*data == shown || redact::message(data) == shown)
         };
         let Some(at) = self.unreported.iter().position(is_same) else {
             fail!("a ladder has a message that was not on the wire", "{trace:?}");
@@ -53,7 +54,7 @@ impl Ladders {
             "{trace:?}"
         );
         if let Some(known) = &mut self.known_since_takeover {
-            known.push(call_id(&trace.data));
+            known.push(call_id(&shown));
         }
         Ok(())
     }

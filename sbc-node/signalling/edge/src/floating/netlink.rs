@@ -17,6 +17,9 @@ use rtnetlink::sys::protocols::NETLINK_ROUTE;
 
 use super::{FloatingError, Placed, device_index};
 
+/// Room for the kernel's answer, which repeats a request that it refuses.
+const ANSWER_BYTES_MAX: usize = 1_024;
+
 pub(super) struct Netlink(Socket);
 
 /// Returns once none of these addresses of a process that has died is on its device.
@@ -82,7 +85,8 @@ impl Netlink {
     /// The kernel has carried out a request, and queued its answer, when `send` returns.
     fn ask(&self, request: &[u8]) -> io::Result<()> {
         self.0.send(request, 0)?;
-        let (answer, _) = self.0.recv_from_full()?;
+        let mut answer = Vec::with_capacity(ANSWER_BYTES_MAX);
+        self.0.recv(&mut answer, 0)?;
         let answer = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&answer);
         match answer.map_err(io::Error::other)?.payload {
             NetlinkPayload::Error(error) if error.code.is_none() => Ok(()),

@@ -172,7 +172,8 @@ pub fn encode(
         Direction::Sent => (ours, trace.remote),
     };
     let transport = trace.transport;
-    let content = Content { source, destination, transport, protocol: SIP, payload: &trace.data };
+    let payload = &trace.data.redacted();
+    let content = Content { source, destination, transport, protocol: SIP, payload };
     encode_content(at, &content, correlation, capture_id, key, node)
 }
 
@@ -266,7 +267,7 @@ mod tests {
             remote: "198.51.100.2:5062".parse().expect("address"),
             transport: Transport::Udp,
             at_ms: 0,
-            data: Bytes::from_static(b"BYE"),
+            data: Bytes::from_static(b"BYE").into(),
             rules: Default::default(),
         }
     }
@@ -411,7 +412,7 @@ mod tests {
     #[test]
     fn a_message_too_large_for_a_packet_is_not_cut() {
         let mut big = message(Direction::Sent);
-        big.data = Bytes::from(vec![0; 65_000]);
+        big.data = Bytes::from(vec![0; 65_000]).into();
         assert!(encode(UNIX_EPOCH, &big, "", 1, None, "n").is_none());
     }
 }

@@ -293,8 +293,8 @@ async fn watch(
             match (tapped, spans) {
                 (Tapped::Message(at, trace) | Tapped::Proxied(at, trace), spans) => {
                     let mut trace = Arc::unwrap_or_clone(trace);
-                    trace.data = without_digits(&trace.data);
-                    let message = sip::parse(trace.data.clone(), &Limits::default()).ok();
+                    trace.data.edit(without_digits);
+                    let message = sip::parse(trace.data.redacted(), &Limits::default()).ok();
                     if let Some(hep) = &mut hep {
                         hep.send(at, &trace, message.as_ref());
                     }
@@ -387,7 +387,7 @@ mod tests {
             transport: Transport::Udp,
             at_ms: 0,
             was_held: false,
-            data: Bytes::from_static(text.as_bytes()),
+            data: Bytes::from_static(text.as_bytes()).into(),
             rules: Default::default(),
         })
     }

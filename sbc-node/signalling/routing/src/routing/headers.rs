@@ -49,6 +49,7 @@ impl HeaderRule {
     ];
 
     /// The rule for a header.
+    #[inline]
     pub fn of(name: HeaderName) -> HeaderRule {
         use HeaderName as H;
         match name {

@@ -85,17 +85,17 @@ impl Phase {
     /// Leg B once a fork has answered.
     pub(crate) fn b(&self) -> Option<&Leg> {
         match self {
-            Phase::Setup(setup) => setup.committing().map(|committing| &committing.b),
+            Phase::Setup(setup) => setup.committing().map(|committing| &*committing.b),
             Phase::Up(up) => Some(&up.b),
-            Phase::Ending(ending) => ending.b.as_ref(),
+            Phase::Ending(ending) => ending.b.as_deref(),
         }
     }
 
     pub(crate) fn b_mut(&mut self) -> Option<&mut Leg> {
         match self {
-            Phase::Setup(setup) => setup.committing_mut().map(|committing| &mut committing.b),
+            Phase::Setup(setup) => setup.committing_mut().map(|committing| &mut *committing.b),
             Phase::Up(up) => Some(&mut up.b),
-            Phase::Ending(ending) => ending.b.as_mut(),
+            Phase::Ending(ending) => ending.b.as_deref_mut(),
         }
     }
 
@@ -187,7 +187,7 @@ impl Phase {
 /// The state of a call that was answered.
 #[derive(Debug)]
 pub(crate) struct Established {
-    pub(crate) b: Leg,
+    pub(crate) b: Box<Leg>,
     /// The timer of the call duration limit.
     pub(crate) duration: Option<TimerKey>,
     /// A hang-up by the SBC, deferred until a majority of the cluster confirms this node again.
@@ -201,7 +201,7 @@ pub(crate) struct Established {
 }
 
 impl Established {
-    pub(crate) fn new(b: Leg) -> Self {
+    pub(crate) fn new(b: Box<Leg>) -> Self {
         Established {
             b,
             duration: None,
@@ -226,7 +226,7 @@ pub(crate) struct PutOff {
 #[derive(Debug, Default)]
 pub(crate) struct Ending {
     /// `None` if no fork answered.
-    pub(crate) b: Option<Leg>,
+    pub(crate) b: Option<Box<Leg>>,
     /// The side that transferred the call still gets the result by NOTIFY.
     pub(crate) transfer: Option<Box<Transfer>>,
     /// The BYE or CANCEL by which a peer ended the call. Its headers cross to the other side.

@@ -27,7 +27,7 @@ pub(crate) struct Fork {
     /// Unique among the call's current forks.
     pub(crate) number: u8,
     pub(crate) a_tag: Arc<str>,
-    pub(crate) leg: Leg,
+    pub(crate) leg: Box<Leg>,
     /// RSeq on leg A → RSeq and CSeq on leg B, for the PRACK that comes from A.
     pub(crate) reliable: Option<ReliableMap>,
     pub(crate) offer_answer: OfferAnswer,
@@ -125,7 +125,7 @@ impl Trying {
     }
 
     pub(crate) fn leg(&self) -> Option<&Leg> {
-        self.attempts.iter().find_map(|a| a.leg.as_ref())
+        self.attempts.iter().find_map(|a| a.leg.as_deref())
     }
 
     pub(crate) fn attempt(&self, number: u16) -> Option<&Attempt> {
@@ -157,7 +157,7 @@ pub(crate) struct Attempt {
     /// The contact being tried.
     pub(crate) contact: Option<LocatedContact>,
     /// The dialog as our INVITE begins it, without a remote tag.
-    pub(crate) leg: Option<Leg>,
+    pub(crate) leg: Option<Box<Leg>>,
     pub(crate) client: Option<ClientId>,
     pub(crate) forks: SmallVec<[Fork; 1]>,
     /// The time at which our INVITE left; kept until the first response above 100.
@@ -375,8 +375,8 @@ impl Setup {
         flow: Flow,
         a_tag: Arc<str>,
         plan: Plan,
-    ) -> Setup {
-        Setup {
+    ) -> Box<Setup> {
+        Box::new(Setup {
             server,
             seq: invite.cseq().map_or(0, |c| c.number),
             offered,
@@ -399,7 +399,7 @@ impl Setup {
             early_writes: 0,
             credit: None,
             responding_trunk: None,
-        }
+        })
     }
 
     /// The INVITE after rules, look-ups, the script and redirections.
@@ -494,7 +494,7 @@ impl Setup {
     }
 
     /// Holds a 2xx back until `awaits` has happened.
-    pub(crate) fn hold(&mut self, b: Leg, answered: Answered, awaits: Awaited) {
+    pub(crate) fn hold(&mut self, b: Box<Leg>, answered: Answered, awaits: Awaited) {
         self.stage = Stage::Answered(Box::new(Committing { awaits, b, answered }));
     }
 
@@ -544,7 +544,7 @@ pub(crate) enum Awaited {
 pub(crate) struct Committing {
     pub(crate) awaits: Awaited,
     /// The leg of the fork that answered.
-    pub(crate) b: Leg,
+    pub(crate) b: Box<Leg>,
     pub(crate) answered: Answered,
 }
 

@@ -311,7 +311,13 @@ fn has_lost_its_ports(call: &Call, record: &ReplicatedCall) -> bool {
     had_ports && !call.media.streams().iter().any(|s| s.a.local.is_some() && s.b.local.is_some())
 }
 
-fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg, b: Leg) -> Call {
+fn restored_call(
+    cx: &mut Cx<'_>,
+    key: CallKey,
+    record: &ReplicatedCall,
+    a: Leg,
+    b: Leg,
+) -> Box<Call> {
     for (leg, side) in [(&a, Side::A), (&b, Side::B)] {
         if !record.has_handed_over(side) {
             cx.env.dialogs.begun(leg.dialog.local_tag.clone(), key, side, 0);
@@ -325,7 +331,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     let caller = permission::count(cx, record.billing.user.as_deref(), number);
     let picker = permission::count_picker(cx, &record.billing, &b);
     let facts = Facts::restored(record);
-    let mut up = Established::new(b);
+    let mut up = Established::new(Box::new(b));
     if let Some(ends_by_ms) = record.ends_by_ms {
         let left = Duration::from_millis(ends_by_ms.saturating_sub(cx.unix_ms()));
         up.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
@@ -343,9 +349,9 @@ fn restored_early_call(
     record: &ReplicatedCall,
     early: &ReplicatedSetup,
     written: Written,
-    setup: Setup,
+    setup: Box<Setup>,
     mut found: ParsedRecord,
-) -> Call {
+) -> Box<Call> {
     let facts = Facts::restored_early(record, early, written);
     // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
@@ -358,7 +364,7 @@ fn restored_early_call(
         (InviteResponse { status, data, path }, parsed.is_some_and(|m| body::sdp(&m).is_some()))
     });
     found.a.dialog.resume_provisionals(early.rseq, awaited, cx.now, &cx.env.txn.config().timers);
-    let phase = Phase::Setup(Box::new(setup));
+    let phase = Phase::Setup(setup);
     let mut call = Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts);
     call.replica = Replica::restored(record.revision);
     call.admitted(source.into_iter().chain(caller));

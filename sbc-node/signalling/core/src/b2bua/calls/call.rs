@@ -59,8 +59,14 @@ pub(super) struct Call {
 
 impl Call {
     /// A call as it begins, here or after a takeover: without exchanges, timers and permits.
-    pub(super) fn new(key: CallKey, hint: ShardHint, phase: Phase, a: Leg, facts: Facts) -> Call {
-        Call {
+    pub(super) fn new(
+        key: CallKey,
+        hint: ShardHint,
+        phase: Phase,
+        a: Leg,
+        facts: Facts,
+    ) -> Box<Call> {
+        Box::new(Call {
             key,
             hint,
             phase,
@@ -79,13 +85,13 @@ impl Call {
             conns: [None; 2],
             replica: Replica::default(),
             vars: Vars::new(),
-        }
+        })
     }
 
     /// The call of a new INVITE or of a click-to-dial.
-    pub(super) fn opened(opening: Opening, cx: &mut Cx<'_>, key: CallKey) -> Call {
+    pub(super) fn opened(opening: Opening, cx: &mut Cx<'_>, key: CallKey) -> Box<Call> {
         let Opening { hint, setup, a, facts, identity, permit, fraud_entry, vars } = opening;
-        let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
+        let mut call = Call::new(key, hint, Phase::Setup(setup), a, facts);
         call.choose_dialogs(cx);
         call.permits.push(permit);
         call.fraud_entries.extend(fraud_entry);

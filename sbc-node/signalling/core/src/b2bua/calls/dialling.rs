@@ -198,7 +198,7 @@ impl CallTable {
 }
 
 /// Leg `b` has answered. The 2xx for the caller waits for a transferee, the recording and the commit.
-pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
+pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Box<Leg>, answered: Answered) {
     let key = call.key();
     let question = acceptance::question_for(cx, call.view(), &b);
     let Phase::Setup(setup) = &mut call.phase else { return cx.bug("a call is answered twice") };
@@ -373,7 +373,7 @@ impl Call {
         let Phase::Setup(setup) = &self.phase else { return };
         let (nobody, answered) = setup.confirmation(cx, &self.a);
         self.facts.answered(cx.unix_ms());
-        self.relay_ok(cx, nobody, answered);
+        self.relay_ok(cx, Box::new(nobody), answered);
         let by = EndedBy::Sbc(EndCause::FeatureCode);
         self.hang_up(cx, by, Some(Side::B), EndHeaders::default());
     }

@@ -14,7 +14,7 @@ use crate::media::Side;
 
 impl Call {
     /// Holds the 2xx back until the dialog is replicated, if that is configured.
-    pub(super) fn commit(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
+    pub(super) fn commit(&mut self, cx: &mut Cx<'_>, b: Box<Leg>, answered: Answered) {
         self.facts.answered(cx.unix_ms());
         self.note_caller_behind_account(&b);
         let Some(wait) = cx.env.config.calls.commit_wait else {
@@ -36,7 +36,7 @@ impl Call {
                 answer_record(&answered.ok, body, &setup.flow, setup.offered, setup.seq);
         }
         self.facts.write_begun();
-        let store = cx.store(self.key(), Record::Call(Box::new(record)), Some(wait));
+        let store = cx.store(self.key(), Record::Call(record), Some(wait));
         if let Phase::Setup(setup) = &mut self.phase {
             setup.hold(b, answered, Awaited::Commit(store));
         }
@@ -64,7 +64,7 @@ impl Call {
     }
 
     /// Sends the 2xx to the caller and drops the state of the set-up.
-    pub(super) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
+    pub(super) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Box<Leg>, answered: Answered) {
         if let Some(owed) = answered.owed_ack() {
             b.dialog.owe_ack(owed);
         }
@@ -88,7 +88,7 @@ impl Call {
     }
 
     /// Ends the set-up. Returns its state.
-    fn has_answered(&mut self, cx: &mut Cx<'_>, b: Leg, status: u16) -> Option<Box<Setup>> {
+    fn has_answered(&mut self, cx: &mut Cx<'_>, b: Box<Leg>, status: u16) -> Option<Box<Setup>> {
         let to = b.trunk.name().clone();
         let up = Phase::Up(Box::new(Established::new(b)));
         let Phase::Setup(setup) = std::mem::replace(&mut self.phase, up) else { return None };

@@ -128,7 +128,7 @@ impl Call {
             setup.early_writes += 1;
         }
         self.facts.write_begun();
-        cx.store(self.key(), Record::Call(Box::new(record)), Some(EARLY_WRITE_WAIT));
+        cx.store(self.key(), Record::Call(record), Some(EARLY_WRITE_WAIT));
     }
 
     /// Does what is due in the dialogs, and arms the timer for the next deadline. It runs after each

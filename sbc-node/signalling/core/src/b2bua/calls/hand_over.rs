@@ -332,7 +332,7 @@ fn is_overruled(by: EndedBy) -> bool {
 /// Handles the 2xx of an attempt if the call would have no audio, and then returns true.
 pub(super) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok: &Message) -> bool {
     let Phase::Setup(setup) = &call.phase else { return false };
-    let b = setup.attempt(attempt).and_then(|attempt| attempt.leg.as_ref());
+    let b = setup.attempt(attempt).and_then(|attempt| attempt.leg.as_deref());
     if b.into_iter().chain([&call.a]).all(|leg| has_media_address(cx, leg)) {
         return false;
     }
@@ -392,7 +392,7 @@ pub(super) fn suspends_in_transit(call: &mut Call, cx: &mut Cx<'_>) -> bool {
         return false;
     }
     let Some(record) = call.bridge().replicator().early_record(cx) else { return false };
-    cx.env.node.groups.suspend(record);
+    cx.env.node.groups.suspend(*record);
     call.leave(cx);
     true
 }
@@ -402,7 +402,7 @@ fn suspend(call: &mut Call, cx: &mut Cx<'_>) {
     let Some(record) = call.bridge().replicator().early_record(cx) else {
         return end_without_address(call, cx);
     };
-    cx.store(call.key(), Record::Call(Box::new(record.clone())), None);
-    cx.env.node.groups.suspend(record);
+    cx.store(call.key(), Record::Call(record.clone()), None);
+    cx.env.node.groups.suspend(*record);
     call.leave(cx);
 }

@@ -159,7 +159,7 @@ impl CallTable {
         if a.group != 0 {
             b.group = a.group;
         }
-        let phase = Phase::Up(Box::new(Established::new(b)));
+        let phase = Phase::Up(Box::new(Established::new(Box::new(b))));
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |_, key| Call::new(key, hint, phase, a, facts)) else {
             return;

@@ -117,11 +117,11 @@ impl CallTable {
         &mut self,
         cx: &mut Cx<'_>,
         id: CallId,
-        make: impl FnOnce(&mut Cx<'_>, CallKey) -> Call,
+        make: impl FnOnce(&mut Cx<'_>, CallKey) -> Box<Call>,
     ) -> Option<CallKey> {
         let entry = self.slots.vacant_entry();
         let key = CallKey { index: u32::try_from(entry.key()).ok()?, id };
-        entry.insert(Box::new(make(cx, key)));
+        entry.insert(make(cx, key));
         self.by_id.insert(id, key.index);
         cx.env.stats.calls = self.slots.len() as u64;
         Some(key)

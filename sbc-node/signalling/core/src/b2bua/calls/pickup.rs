@@ -225,7 +225,7 @@ fn connect(
         call.facts.picked_up();
         call.admitted(permission::count_picker(cx, call.facts.billing(), &b));
     }
-    conclude(call, cx, b, answered);
+    conclude(call, cx, Box::new(b), answered);
     Ok(())
 }
 

@@ -328,7 +328,7 @@ impl CallTable {
 
 /// The call to a transfer target. Until the target answers, its leg A is only a copy of the leg that
 /// will be connected.
-fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
+fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Box<Call> {
     let Begin { by, hint, leg, owner, way, mut invite, transferor, replaced, server, flow, target } =
         begin;
     let is_for_picker = matches!(target, TargetKind::Picker);
@@ -357,11 +357,9 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     numbers::internationalise(&mut invite, &a.trunk.config, &[Field::From, Field::Pai]);
     numbers::internationalise(&mut invite, &owner.trunk.config, &[Field::To]);
     let offered = body::sdp(&invite).is_some();
-    let mut setup = Setup {
-        referred: Some(Referred { by, trunk: owner.trunk.clone(), dials: None, transferor }),
-        received: named.clone(),
-        ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())
-    };
+    let mut setup = Setup::new(server, invite, offered, flow, a_tag, Plan::default());
+    setup.referred = Some(Referred { by, trunk: owner.trunk.clone(), dials: None, transferor });
+    setup.received = named.clone();
     setup.search.redirections = Redirections::referred(way, dialled, owner, member);
     if is_for_picker {
         setup.stage = Stage::Trying(Box::default());
@@ -370,7 +368,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     } else {
         setup.replaced = replaced;
     }
-    let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
+    let mut call = Call::new(key, hint, Phase::Setup(setup), a, facts);
     call.party_joined(Side::A, ConnectedIdentity::of(&named));
     call
 }

@@ -22,7 +22,7 @@ pub(crate) fn make(
     let mut record = call.replicator().record(cx, b);
     record.sides[slot(gone)].end = Some(end);
     call.replica.has_end = true;
-    Some(Record::Call(Box::new(record)))
+    Some(Record::Call(record))
 }
 
 /// Whether the call has a record that lacks this end, and may be written.

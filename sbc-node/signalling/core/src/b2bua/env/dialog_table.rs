@@ -132,6 +132,9 @@ impl DialogTable {
     }
 
     pub(super) fn report_ended(&mut self, now: Instant, wiretap: &mut Wiretap) {
+        if self.ended_tags.is_empty() && self.ended_recorders.is_empty() {
+            return;
+        }
         for (tag, dialog) in self.ended_tags.drain(..) {
             let traced = Traced { call: dialog.call.id, side: dialog.side.into() };
             wiretap.dialog_ended(now, &Known::Tag(&tag), traced);

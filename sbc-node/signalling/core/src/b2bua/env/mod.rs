@@ -70,7 +70,6 @@ use crate::contract::{
 use crate::ids::{Branch, HintKey, Ids};
 use crate::media::{Anchor, Side};
 use crate::net::{Flow, InterfaceId, Listener, Target, Transport};
-use crate::redact;
 use crate::routing::{Routing, Trunk};
 use crate::rules::{self, RuleDirection};
 use crate::script::Script;
@@ -253,7 +252,7 @@ impl Env {
             transport,
             at_ms: self.clock.unix_ms(sighting.at),
             was_held: sighting.at < now,
-            data: redact::message(&sighting.data),
+            data: sighting.data.into(),
             rules: sighting.rules,
         })
     }

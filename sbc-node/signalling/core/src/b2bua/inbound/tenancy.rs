@@ -45,7 +45,10 @@ pub(crate) fn present_caller(
 /// The From of a request to a target with these numbers. Many phones have their extension in the
 /// display name, which another tenant must not see.
 pub(crate) fn without_extension<'a>(from: NameAddr<'a>, numbers: &Numbers) -> NameAddr<'a> {
-    let own = from.uri().ok().and_then(|uri| uri.user()).filter(|_| numbers.is_apart);
+    if !numbers.is_apart {
+        return from;
+    }
+    let own = from.uri().ok().and_then(|uri| uri.user());
     let is_shown = own.is_some_and(|own| own != numbers.from && from.display_raw.contains(own));
     if is_shown { NameAddr::new("", from.uri_str, "") } else { from }
 }

@@ -64,7 +64,10 @@ pub(crate) fn cross_all(
         && gate.asserts()
         && !emergency
         && !message.has(HeaderName::PAssertedIdentity);
-    for header in message.headers().filter(|h| h.id != but) {
+    // Most headers are our own, which the gate never lets pass.
+    for header in
+        message.headers().filter(|h| h.id != but && HeaderRule::of(h.id) != HeaderRule::Own)
+    {
         if matches!(header.id, HeaderName::CallInfo) && appearances::cross(out, header, way, &gate)
         {
             continue;

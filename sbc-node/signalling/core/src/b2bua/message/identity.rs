@@ -52,12 +52,15 @@ impl ConnectedIdentity {
 /// The identity headers of a message, one value per line.
 pub(crate) fn asserted(message: &Message) -> Option<Box<str>> {
     let names = [HeaderName::PAssertedIdentity, HeaderName::RemotePartyId];
+    if !names.iter().any(|name| message.has(*name)) {
+        return None;
+    }
     let mut text = String::new();
     for value in names.into_iter().flat_map(|name| message.lines(name)) {
         text.push_str(value);
         text.push('\n');
     }
-    (!text.is_empty()).then(|| text.into())
+    Some(text.into())
 }
 
 impl Sender {
@@ -216,12 +219,14 @@ pub(super) fn privacy_values(header: &str) -> impl Iterator<Item = &str> {
 /// older Remote-Party-ID, or by an anonymous From. `None` if the message does not say.
 pub(crate) fn privacy(message: &Message) -> Option<bool> {
     let mut asked = false;
-    for value in message.lines(HeaderName::Privacy).flat_map(privacy_values) {
-        let is = |name: &str| value.eq_ignore_ascii_case(name);
-        if is("none") {
-            return Some(false);
+    for line in message.lines(HeaderName::Privacy) {
+        for value in privacy_values(line) {
+            let is = |name: &str| value.eq_ignore_ascii_case(name);
+            if is("none") {
+                return Some(false);
+            }
+            asked |= is("id") || is("user") || is("header");
         }
-        asked |= is("id") || is("user") || is("header");
     }
     let party = |value: &str| {
         let params =

@@ -85,7 +85,7 @@ impl Media {
             Phase::Up(up) => up,
             Phase::Setup(setup) => {
                 let Some(bandwidth) = &mut self.bandwidth else { return };
-                let legs = || setup.attempts().filter_map(|a| a.leg.as_ref()).chain(phase.b());
+                let legs = || setup.attempts().filter_map(|a| a.leg.as_deref()).chain(phase.b());
                 return bandwidth.uses.retain(|(side, used)| {
                     *side == Side::A || legs().any(|leg| used.is_of(leg.trunk.bandwidth()))
                 });

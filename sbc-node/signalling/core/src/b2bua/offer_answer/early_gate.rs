@@ -31,7 +31,7 @@ impl Media {
     fn allowed_early(&self, a: &Leg, phase: &Phase) -> Option<Direction> {
         let Phase::Setup(setup) = phase else { return None };
         let trying = setup.trying()?;
-        let b = trying.fork(self.fork).map(|fork| &fork.leg).or_else(|| trying.leg())?;
+        let b = trying.fork(self.fork).map(|fork| &*fork.leg).or_else(|| trying.leg())?;
         let allowed = early_media::allowed(setup.invite(), a, b);
         let is_gated =
             allowed != Direction::SendRecv && setup.referred.is_none() && !setup.is_emergency();

@@ -20,11 +20,11 @@ pub(super) fn interface_name(cx: &Cx<'_>, id: InterfaceId) -> String {
 }
 
 /// Our Contact as the peer of a leg knows it.
-fn contact_of(cx: &Cx<'_>, leg: &Leg) -> String {
+fn contact_of(cx: &Cx<'_>, leg: &Leg, listener: Option<&Listener>) -> String {
     if leg.moved {
         return UNANNOUNCED.to_owned();
     }
-    let names = cx.listener(&leg.hop).and_then(|listener| cx.names(&leg.hop, listener));
+    let names = listener.and_then(|listener| cx.names(&leg.hop, listener));
     names.map_or_else(String::new, |names| names.contact(leg.dialog.secure).to_owned())
 }
 
@@ -33,13 +33,15 @@ fn contact_of(cx: &Cx<'_>, leg: &Leg) -> String {
 pub(super) const UNANNOUNCED: &str = "-";
 
 pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
+    let listener = cx.listener(&leg.hop);
+    let (ours, theirs) = leg.sdp.in_force();
     ReplicatedLeg {
         trunk: str::to_owned(&leg.trunk.config.name),
         user: leg.user.clone(),
         interface: interface_name(cx, leg.hop.interface),
         group: leg.group,
-        our_address: cx.listener(&leg.hop).map(|listener| listener.local),
-        contact: contact_of(cx, leg),
+        our_address: listener.map(|listener| listener.local),
+        contact: contact_of(cx, leg, listener),
         dialog: Dialog::clone(&leg.dialog),
         transport: leg.hop.target.transport,
         next_hop: Some(leg.hop.target.addr),
@@ -50,8 +52,8 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         min_se: leg.dialog.min_se(),
         sdp_session: leg.sdp.session(),
         sdp_version: leg.sdp.version(),
-        sdp_local: leg.sdp.in_force().0.cloned(),
-        sdp_remote: leg.sdp.in_force().1.cloned(),
+        sdp_local: ours.cloned(),
+        sdp_remote: theirs.cloned(),
         sdp_history: Some(leg.sdp.history_record()),
         moving_seq: leg.dialog.moving_seq().or(unseen_ok(cx, leg, leg.dialog.owed_ack())),
     }

@@ -35,7 +35,7 @@ pub(crate) fn services_record(
     };
     ReplicatedServices {
         converts: transcodes || call.media.is_transcoded(),
-        sides: Side::BOTH.map(side),
+        sides: [side(Side::A), side(Side::B)],
     }
 }
 

@@ -22,7 +22,7 @@ use crate::sip::{Builder, HeaderName, Lines, Message};
 
 /// The fork that answered.
 pub(crate) struct Winner {
-    pub(crate) leg: Leg,
+    pub(crate) leg: Box<Leg>,
     /// The permit of its target, which the call keeps.
     pub(crate) permit: Option<Permit>,
     fork: u8,

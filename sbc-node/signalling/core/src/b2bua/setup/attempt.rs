@@ -79,7 +79,7 @@ impl Dialer<'_> {
 
     /// The new leg of the next attempt that has an address and no INVITE yet. It must be passed to
     /// [`Dialer::invite`], or its attempt be ended.
-    pub(crate) fn next_leg(&mut self, cx: &mut Cx<'_>) -> Option<(u16, Leg)> {
+    pub(crate) fn next_leg(&mut self, cx: &mut Cx<'_>) -> Option<(u16, Box<Leg>)> {
         if self.setup.credit.as_ref().is_some_and(|credit| credit.is_waiting) {
             return None;
         }
@@ -127,7 +127,7 @@ impl Dialer<'_> {
     }
 
     /// The new dialog of an attempt, with our identifiers and the names that the trunk may see.
-    pub(super) fn new_leg(&self, cx: &mut Cx<'_>, number: u16, target: Target) -> Option<Leg> {
+    pub(super) fn new_leg(&self, cx: &mut Cx<'_>, number: u16, target: Target) -> Option<Box<Leg>> {
         let setup = &*self.setup;
         let attempt = setup.attempt(number)?;
         let hop = setup.search.plan.targets.get(attempt.hop)?;
@@ -174,14 +174,14 @@ impl Dialer<'_> {
         }
         let is_member = setup.search.redirections.member_ring.is_some();
         let preconditions = preconditions::of_target(&hop.trunk.config, attempt, is_member);
-        Some(Leg {
+        Some(Box::new(Leg {
             user,
             peer: Peer { preconditions, ..Peer::default() },
             sdp: Negotiation::new(cx.sdp_session()).with_peer_of(&hop.trunk.config),
             group,
             media_security: attempt.media_security,
             ..Leg::new(hop.trunk.clone(), dialog, route)
-        })
+        }))
     }
 
     /// Sends the INVITE of an attempt with an offer that is already written. Also used to repeat it
@@ -190,7 +190,7 @@ impl Dialer<'_> {
         &mut self,
         cx: &mut Cx<'_>,
         number: u16,
-        mut leg: Leg,
+        mut leg: Box<Leg>,
         offer: Option<Bytes>,
     ) {
         let silence_max = self.silence_max(cx, number);
@@ -460,10 +460,10 @@ impl Attempt {
         let trunk = hop.trunk.config.name.clone();
         let peer = self.leg.as_ref().map(|leg| leg.hop.target.addr);
         let said = failure.message.as_ref().and_then(explanation);
-        let member = facts.member(self.leg.as_ref(), &hop.numbers.ruri);
+        let member = facts.member(self.leg.as_deref(), &hop.numbers.ruri);
         let attempt = CdrAttempt { trunk, peer, status, cause, said, member };
         let is_agent_absent = facts.billing().is_offer() && attempt.has_missed_callee();
-        facts.target_failed(attempt, self.leg.as_ref());
+        facts.target_failed(attempt, self.leg.as_deref());
         if let Some(health) = hop.health() {
             health.note_problem(failure.cause.as_ref().and_then(problem_of));
         }

@@ -138,17 +138,9 @@ impl First {
             origin: None,
             ..Leg::new(trunk.clone(), uas_dialog(&invite, &a_tag, &flow), hop)
         };
-        let setup = Setup {
-            referred: Some(Referred { by: key, trunk, dials: Some(to), transferor: None }),
-            ..Setup::new(
-                ServerId::NONE,
-                invite.clone(),
-                !invite.body().is_empty(),
-                flow,
-                a_tag,
-                plan,
-            )
-        };
+        let offered = !invite.body().is_empty();
+        let mut setup = Setup::new(ServerId::NONE, invite.clone(), offered, flow, a_tag, plan);
+        setup.referred = Some(Referred { by: key, trunk, dials: Some(to), transferor: None });
         let permit = Permit::none();
         let identity = ConnectedIdentity::of(&invite);
         Opening { hint, setup, a, facts, identity, permit, fraud_entry: None, vars: Vars::new() }

@@ -31,7 +31,7 @@ use crate::sip::{HeaderName, Message};
 /// An INVITE that becomes a call.
 pub(crate) struct NewCall {
     pub(crate) candidate: Box<Candidate>,
-    pub(crate) accepted: Accepted,
+    pub(crate) accepted: Box<Accepted>,
     pub(crate) service: CallService,
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn accept(
     cx: &mut Cx<'_>,
     candidate: &mut Candidate,
     calls: usize,
-) -> Result<Accepted, NotYet> {
+) -> Result<Box<Accepted>, NotYet> {
     let originator = candidate.originator();
     let trunk = &*candidate.sender.trunk;
     let user = candidate.sender.account(&candidate.named, &candidate.request.flow);
@@ -140,7 +140,7 @@ pub(crate) fn accept(
         let (permit, fraud_entry) = permission::admit(cx, &caller, account, &routed.plan, claims)?;
         let Routed { plan, replaced } = routed;
         let claims = std::mem::take(claims);
-        return Ok(Accepted { originator, plan, permit, claims, fraud_entry, replaced });
+        return Ok(Box::new(Accepted { originator, plan, permit, claims, fraud_entry, replaced }));
     }
 }
 
@@ -294,15 +294,15 @@ fn check_arrival(cx: &Cx<'_>, incoming: &Incoming<'_>, calls: usize) -> Result<(
 
 impl Accepted {
     /// Accepts an INVITE that the SBC answers itself, without targets.
-    pub(crate) fn unrouted(candidate: &Candidate, permit: Permit) -> Accepted {
-        Accepted {
+    pub(crate) fn unrouted(candidate: &Candidate, permit: Permit) -> Box<Accepted> {
+        Box::new(Accepted {
             originator: candidate.originator(),
             plan: Plan::default(),
             permit,
             claims: Claims::default(),
             fraud_entry: None,
             replaced: None,
-        }
+        })
     }
 
     /// Removes the call from the fraud profiles, because it is refused after all.
@@ -350,7 +350,7 @@ fn session_interval(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
 /// The parts with which a call begins.
 pub(crate) struct Opening {
     pub(crate) hint: ShardHint,
-    pub(crate) setup: Setup,
+    pub(crate) setup: Box<Setup>,
     pub(crate) a: Leg,
     pub(crate) facts: Facts,
     pub(crate) identity: ConnectedIdentity,
@@ -398,14 +398,12 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     let invite = candidate.request.message.clone();
     let offered = body::sdp(&invite).is_some();
     let caller = a.user.is_some().then(|| accepted.originator.caller_id().clone());
-    let mut setup = Setup {
-        replaced: accepted.replaced,
-        stay: candidate.reserves_slot().then(|| Box::new(QueueStay::Reserves)),
-        named: candidate.named.clone(),
-        attestation: candidate.findings.identity.as_ref().and_then(|found| found.attestation),
-        received: received.clone(),
-        ..Setup::new(server, invite, offered, flow, a_tag.clone(), accepted.plan)
-    };
+    let mut setup = Setup::new(server, invite, offered, flow, a_tag.clone(), accepted.plan);
+    setup.replaced = accepted.replaced;
+    setup.stay = candidate.reserves_slot().then(|| Box::new(QueueStay::Reserves));
+    setup.named = candidate.named.clone();
+    setup.attestation = candidate.findings.identity.as_ref().and_then(|found| found.attestation);
+    setup.received = received.clone();
     setup.search.redirections.caller = caller;
     setup.search.claims = accepted.claims;
     match service {
@@ -431,7 +429,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Opening {
     let mut identity = ConnectedIdentity::of(&candidate.request.message);
     // Later requests are compared with what the caller has written.
     identity.learn_asserted(&candidate.named);
-    let Accepted { permit, fraud_entry, .. } = accepted;
+    let Accepted { permit, fraud_entry, .. } = *accepted;
     Opening { hint, setup, a, facts, identity, permit, fraud_entry, vars: candidate.vars }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sbc_sip::lines::position;
 use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
@@ -230,8 +231,8 @@ struct Named<'a>(Option<UriRef<'a>>);
 impl<'a> Named<'a> {
     /// Most URIs have no parameters and need not be parsed again.
     fn new(uri: &'a str) -> Self {
-        let may = memchr::memchr(b';', uri.as_bytes()).is_some() || uri.starts_with(['t', 'T']);
-        Named(UriRef::parse(uri).ok().filter(|_| may))
+        let may = position(uri.as_bytes(), b';').is_some() || uri.starts_with(['t', 'T']);
+        Named(if may { UriRef::parse(uri).ok() } else { None })
     }
 
     /// `scheme:user@host`, or `scheme:host` without a user.
@@ -268,7 +269,9 @@ pub(crate) fn push_local_name(
     text.push_str(if from.display_raw.is_empty() { "" } else { " " });
     text.push('<');
     let named = Named::new(from.uri_str);
-    let nameless = from.uri().is_ok_and(|uri| uri.host().eq_ignore_ascii_case(ANONYMOUS));
+    // `is_nobody` saves parsing the URI of nearly every caller.
+    let nameless = identity::is_nobody(from)
+        && from.uri().is_ok_and(|uri| uri.host().eq_ignore_ascii_case(ANONYMOUS));
     if nameless && !user.is_empty() {
         named.push(text, "sip:", user, &Host::Name(ANONYMOUS.into()));
     } else {

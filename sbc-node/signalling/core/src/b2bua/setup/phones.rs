@@ -140,12 +140,12 @@ impl Dialer<'_> {
     /// The early dialog that an attempt shows until its phone rings.
     pub(super) fn stand_in(&self, cx: &mut Cx<'_>, number: u16) -> Option<Box<Leg>> {
         let attempt = self.setup.attempt(number)?;
-        let mut leg = match attempt.leg.as_ref().or(attempt.stand_in.as_deref()) {
+        let mut leg = match attempt.leg.as_ref().or(attempt.stand_in.as_ref()) {
             Some(leg) => leg.clone(),
             None => self.new_leg(cx, number, nominal_target(cx, attempt.contact.as_ref()?)?)?,
         };
         leg.dialog.establish(STAND_IN_TAG.into(), Vec::new());
-        Some(Box::new(leg))
+        Some(leg)
     }
 
     /// Lets an attempt wait until its phone is awake. It then gets the contact, or none (RFC 8599

@@ -23,7 +23,7 @@ const MOVES_MAX: u8 = 8;
 impl Attempt {
     /// The user whose phone is called or woken.
     pub(crate) fn called_user(&self) -> Option<&UserId> {
-        self.leg.as_ref().or(self.stand_in.as_deref())?.user.as_ref()
+        self.leg.as_deref().or(self.stand_in.as_deref())?.user.as_ref()
     }
 
     /// The contact that is called. After a takeover only the dialog has it.

@@ -41,7 +41,7 @@ const WRITES_MAX: u8 = 16;
 
 impl Replicator<'_> {
     /// The next record of a call without a final response, if that is configured.
-    pub(crate) fn due_early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
+    pub(crate) fn due_early_record(&mut self, cx: &mut Cx<'_>) -> Option<Box<ReplicatedCall>> {
         let Phase::Setup(setup) = self.call.phase else { return None };
         let policy = &cx.env.config.calls;
         // A call that has moved has a record in any case, which must not become outdated.
@@ -65,7 +65,7 @@ impl Replicator<'_> {
         Some(record)
     }
 
-    pub(crate) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
+    pub(crate) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<Box<ReplicatedCall>> {
         let call = self.call;
         let Phase::Setup(setup) = call.phase else { return None };
         let trying = setup.trying()?;
@@ -97,7 +97,9 @@ impl Replicator<'_> {
             members: u32::try_from(setup.search.redirections.members).unwrap_or(u32::MAX),
         };
         let a = lean(leg_record(cx, call.a), received.as_ref(), None);
-        Some(ReplicatedCall { early: Some(Box::new(early)), ..self.basic_record(cx, a, b) })
+        let mut record = self.basic_record(cx, a, b);
+        record.early = Some(Box::new(early));
+        Some(record)
     }
 }
 
@@ -146,7 +148,7 @@ fn attempt_record(
     attempt: &Attempt,
     is_traceable: impl Fn(u8) -> bool,
 ) -> Option<ReplicatedAttempt> {
-    let leg = attempt.leg.as_ref()?;
+    let leg = attempt.leg.as_deref()?;
     let request = cx.env.txn.request_of(attempt.client?)?;
     let sent = sip::parse(request.clone(), &cx.env.config.limits).ok()?;
     let sent = body::sdp(&sent);
@@ -284,7 +286,7 @@ pub(crate) fn restored_setup(
     early: &ReplicatedSetup,
     (server, plan): (ServerId, Plan),
     found: &ParsedRecord,
-) -> Setup {
+) -> Box<Setup> {
     let a_tag: Arc<str> = record.a.dialog.local_tag.clone();
     cx.env.dialogs.begun(a_tag.clone(), key, Side::A, 0);
     let offered = body::sdp(&found.invite).is_some();
@@ -298,7 +300,7 @@ pub(crate) fn restored_setup(
             forks.push(Fork {
                 number: fork.number,
                 a_tag: tag,
-                leg: leg.clone(),
+                leg: Box::new(leg.clone()),
                 reliable: fork.reliable.map(|(a_rseq, b_rseq)| ReliableMap { a_rseq, b_rseq }),
                 // The record does not say whether A has acknowledged an SDP, so the 2xx repeats it.
                 offer_answer: OfferAnswer {
@@ -314,7 +316,7 @@ pub(crate) fn restored_setup(
         }
         attempts.push(Box::new(Attempt {
             number,
-            leg: Some(place.leg.clone()),
+            leg: Some(Box::new(place.leg.clone())),
             forks,
             proceeding: record.proceeding,
             retries: Retries::restored(record.challenges),
@@ -326,12 +328,10 @@ pub(crate) fn restored_setup(
     let forks = || early.attempts.iter().flat_map(|a| &a.forks);
     let a_tag_spent = forks().any(|f| f.described && *f.a_tag == *a_tag);
     let count = u16::try_from(attempts.len()).unwrap_or(u16::MAX);
-    let mut setup = Setup {
-        stage: Stage::Trying(Box::new(Trying { permits, attempts, ..Trying::default() })),
-        a_tag_spent,
-        received: found.received.clone(),
-        ..Setup::new(server, found.invite.clone(), offered, found.flow, a_tag, plan)
-    };
+    let mut setup = Setup::new(server, found.invite.clone(), offered, found.flow, a_tag, plan);
+    setup.stage = Stage::Trying(Box::new(Trying { permits, attempts, ..Trying::default() }));
+    setup.a_tag_spent = a_tag_spent;
+    setup.received = found.received.clone();
     setup.search.next_hop = 1;
     setup.search.targets = 1;
     setup.search.attempts = count;

@@ -247,7 +247,7 @@ pub(crate) fn waiting_invites(cx: &Cx<'_>) -> usize {
 /// Leg A, and leg B or the legs of all attempts.
 pub(crate) fn legs(call: CallView<'_>) -> impl Iterator<Item = &Leg> {
     let attempts = call.setup().into_iter().flat_map(Setup::attempts);
-    let tried = attempts.filter_map(|attempt| attempt.leg.as_ref());
+    let tried = attempts.filter_map(|attempt| attempt.leg.as_deref());
     [call.a].into_iter().chain(call.phase.b()).chain(tried)
 }
 

@@ -236,6 +236,33 @@ fn the_former_row_does_not_undo_a_takeover() {
 }
 
 #[test]
+fn of_two_nodes_that_take_a_subscription_at_once_the_last_writer_keeps_it() {
+    let (mut dead, mut heir, mut third) = (node(1), node(2), node(3));
+    let phone = Phone::udp(40_000);
+    let ok = phone.subscribes(&mut dead, None, 1);
+    let rows = dead.rows.clone();
+    replicate(&mut dead, &mut third, false);
+    dead.rows = rows;
+    replicate(&mut dead, &mut heir, true);
+    let (of_heir, _) = phone.is_notified(&mut heir);
+    // The phone refreshes at a node that does not have the heir's row yet.
+    phone.subscribes(&mut third, Some(&ok), 2);
+    let Value::Watcher { held: Some(held), .. } = third.rows[0].value.clone() else { panic!() };
+    replicate(&mut heir, &mut third, false);
+    replicate(&mut third, &mut heir, false);
+    for _ in 0..2 {
+        let update = Box::new(PresenceUpdate::Stored(held.clone()));
+        third.input(Input::PresenceUpdate { aor: "carol@example.com".into(), update });
+    }
+    assert_eq!([&heir, &third].map(|w| w.core.presence_stats().subscriptions), [0, 1]);
+    let (notify, _) = phone.is_notified(&mut third);
+    assert!(notify.cseq().unwrap().number > of_heir.cseq().unwrap().number);
+    messages_wait(&mut third, 4);
+    has(&phone.is_notified(&mut third).1, &["4/0"]);
+    assert!(third.rows.iter().all(|row| !matches!(row.value, Value::Watcher { .. })));
+}
+
+#[test]
 fn the_heir_finds_a_phone_that_has_registered_before_it_learned_of_the_subscription() {
     let (mut first, mut second) = (node(1), node(2));
     Phone::tcp(40_000).subscribes(&mut first, None, 1);

@@ -530,7 +530,8 @@ impl World {
                 }
                 Output::Event(Event::Cdr(cdr)) => self.cdrs.push(*cdr),
                 Output::Event(Event::Trace(t)) => {
-                    let line = String::from_utf8_lossy(&t.data);
+                    let data = t.data.redacted();
+                    let line = String::from_utf8_lossy(&data);
                     let first = line.lines().next().unwrap_or("").to_owned();
                     let mut traced = format!("{:?} {:?} {first}", t.side, t.direction);
                     if !t.rules.is_empty() {

@@ -58,7 +58,7 @@ pub(super) struct Limited {
     pub(super) limits: CallLimits,
 }
 
-fn config(limited: &[Limited]) -> RoutingConfig {
+pub(super) fn config(limited: &[Limited]) -> RoutingConfig {
     let of = |kind| limited.iter().find(|l| l.kind == kind).map(|l| l.limits).unwrap_or_default();
     let trunk = |name, host: &str, kind| TrunkConfig {
         peers: vec![Peer { host: host.into(), port: None, transport: None }],

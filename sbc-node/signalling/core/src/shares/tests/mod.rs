@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod cluster;
+mod idle;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -191,6 +191,13 @@ impl Table {
         }
     }
 
+    /// Whether a trunk, a group, a prefix or a user has a limit of calls.
+    pub fn has_call_limits(&self) -> bool {
+        self.trunks().any(|trunk| trunk.config.limits != CallLimits::default())
+            || !self.limited.is_empty()
+            || !self.callers.status().is_empty()
+    }
+
     /// The gates that have calls and may have a limit for them.
     pub fn gates_in_use(&self) -> Vec<Arc<Gate>> {
         let trunks = self.trunks().filter(|trunk| trunk.config.limits.max_calls.is_some());
