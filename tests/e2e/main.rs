@@ -47,6 +47,7 @@ mod members;
 mod moves;
 mod office;
 mod one;
+mod orphans;
 mod own_state;
 mod pbx_lines;
 mod phones;

@@ -23,6 +23,7 @@ pub mod cdr_search;
 pub mod cdrs;
 pub mod certificates;
 mod component;
+pub mod connections;
 mod context;
 pub mod driver;
 pub mod fence;

@@ -1,9 +1,9 @@
 //! The list from which the process and the simulation assemble a node.
 
 use sbc_runtime::{
-    Assembly, agreement, audit, cdr_search, cdrs, certificates, guard, history, interfaces, lines,
-    media, monitor, numbers, prepare, queues, recordings, reload, replication, room, services,
-    switches, users, versions,
+    Assembly, agreement, audit, cdr_search, cdrs, certificates, connections, guard, history,
+    interfaces, lines, media, monitor, numbers, prepare, queues, recordings, reload, replication,
+    room, services, switches, users, versions,
 };
 
 use super::node_handle::telemetry;
@@ -55,6 +55,7 @@ pub const SUBSYSTEMS: &[Subsystem] = &[
     real("numbers", numbers::assemble),
     simulated("tables", replication::follow),
     real("transport", services::transport),
+    real("connections at floating addresses", connections::assemble),
     real("DNS", services::dns),
     real("services", services::for_calls),
     real("lookup of users", services::for_users),

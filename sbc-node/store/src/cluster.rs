@@ -81,7 +81,7 @@ pub struct Parts {
     /// The address of this node in RADIUS.
     pub nas: NasAddress,
     pub node_name: Arc<str>,
-    /// Small records about phones.
+    /// Small records, such as users and subscriptions.
     pub items: ClusterItems,
     pub stats: Arc<StoreStats>,
 }

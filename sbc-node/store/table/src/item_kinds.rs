@@ -80,6 +80,8 @@ kinds! {
     CDR_BUNDLES = left_out("cdr/bundle/");
     HELD_CDRS = left_out("cdr/held/");
     CLOUD_REPORTS = left_out("cloud/node/");
+    /// The TCP connections at a floating address, in 256 rows at most.
+    CONNECTIONS = left_out("connection/open/");
     /// Further sessions live on the node that began them.
     SESSIONS = left_out("console/session/").at_most(1_000);
     CREDIT_SESSIONS = left_out("credit/call/").at_most(200_000);

@@ -73,7 +73,8 @@ fn the_prefixes_of_releases_keep_their_backup_rules() {
         switch/trunk/ blocked/b/ numbers/b/ user/all/ own/all/ set/all/";
     let left_out = "acme/request/ cdr/bundle/ cdr/held/ cloud/node/ console/session/ credit/call/ msg/ \
         pub/ queue/agent/ queue/caller/ restore/last sub/ watch/ sms/bases/ sms/bind/ sms/closed/ sms/in/ \
-        sms/joined/ sms/out/ sms/parts/ sms/receipts/ sms/submitted/ sms/tallies/ sms/unmatched/";
+        sms/joined/ sms/out/ sms/parts/ sms/receipts/ sms/submitted/ sms/tallies/ sms/unmatched/ \
+        connection/open/";
     for (prefixes, is_saved) in [(saved, true), (left_out, false)] {
         for prefix in prefixes.split(' ') {
             let kind = &KINDS[index_of(prefix.as_bytes()).expect(prefix)];

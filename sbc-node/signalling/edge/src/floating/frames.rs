@@ -1,7 +1,8 @@
 //! The Ethernet frames of ARP and neighbour discovery that announce an address or ask for it.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+const ICMPV6: u8 = 58;
 pub(super) const ETHERNET_BROADCAST: [u8; 6] = [0xff; 6];
 /// The group of all nodes on the link, ff02::1, as an Ethernet address (RFC 2464 §7).
 pub(super) const ETHERNET_ALL_NODES: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
@@ -63,7 +64,7 @@ pub(super) fn claimant(frame: &[u8]) -> Option<[u8; 6]> {
 
 /// The frame of an ICMPv6 message to a group. Fills in the checksum.
 fn multicast(mac: [u8; 6], source: Ipv6Addr, group: Ipv6Addr, mut icmp: Vec<u8>) -> Vec<u8> {
-    let sum = icmp_checksum(source, group, &icmp);
+    let sum = checksum(source.into(), group.into(), ICMPV6, &icmp);
     icmp[2..4].copy_from_slice(&sum.to_be_bytes());
 
     let mut frame = Vec::with_capacity(14 + 40 + icmp.len());
@@ -71,18 +72,23 @@ fn multicast(mac: [u8; 6], source: Ipv6Addr, group: Ipv6Addr, mut icmp: Vec<u8>)
     frame.extend(&group.octets()[12..]);
     frame.extend(mac);
     frame.extend([0x86, 0xdd]);
-    frame.extend([0x60, 0, 0, 0, 0, u8::try_from(icmp.len()).unwrap_or(u8::MAX), 58, 255]);
+    frame.extend([0x60, 0, 0, 0, 0, u8::try_from(icmp.len()).unwrap_or(u8::MAX), ICMPV6, 255]);
     frame.extend(source.octets());
     frame.extend(group.octets());
     frame.extend(icmp);
     frame
 }
 
-/// ICMPv6 checksum over the pseudo-header of RFC 8200 §8.1 (next header 58).
-fn icmp_checksum(source: Ipv6Addr, destination: Ipv6Addr, icmp: &[u8]) -> u16 {
-    let length = u16::try_from(icmp.len()).unwrap_or(u16::MAX).to_be_bytes();
-    let mut sum: u32 = 58 + u32::from(u16::from_be_bytes(length));
-    for bytes in [&source.octets()[..], &destination.octets()[..], icmp] {
+/// The checksum of a message and its pseudo-header (RFC 9293 §3.1, RFC 8200 §8.1).
+pub(super) fn checksum(source: IpAddr, destination: IpAddr, protocol: u8, message: &[u8]) -> u16 {
+    // Leading zeros do not change the sum.
+    let octets = |address| match address {
+        IpAddr::V4(address) => address.to_ipv6_compatible().octets(),
+        IpAddr::V6(address) => address.octets(),
+    };
+    let length = u16::try_from(message.len()).unwrap_or(u16::MAX);
+    let mut sum = u32::from(protocol) + u32::from(length);
+    for bytes in [&octets(source)[..], &octets(destination)[..], message] {
         for pair in bytes.chunks(2) {
             let low = pair.get(1).copied().unwrap_or(0);
             sum += u32::from(u16::from_be_bytes([pair[0], low]));
@@ -140,6 +146,6 @@ mod tests {
         assert_eq!(frame[frame.len() - 8..], [2, 1, 2, 0, 0, 0, 0, 7]);
         // The checksum over data that includes its own checksum is zero.
         let all: Ipv6Addr = "ff02::1".parse().expect("address");
-        assert_eq!(icmp_checksum(ip, all, &frame[54..]), 0);
+        assert_eq!(checksum(ip.into(), all.into(), ICMPV6, &frame[54..]), 0);
     }
 }

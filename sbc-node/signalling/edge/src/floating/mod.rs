@@ -12,6 +12,7 @@ mod netlink;
 mod packet_socket;
 mod permit;
 mod probe;
+mod tickle;
 mod watch;
 
 use std::collections::HashMap;
@@ -23,6 +24,7 @@ use netlink::Netlink;
 pub use netlink::remove_all;
 pub use permit::{PERMIT_MARGIN, Permit};
 pub use probe::{Mac, Probe};
+pub use tickle::tickle;
 pub use watch::Watch;
 
 /// One address on one device.

@@ -23,6 +23,7 @@ use socket2::Socket;
 
 use super::connection_policy::ConnectionPolicy;
 use super::identity::Identities;
+use super::open_connections::ConnectionEnds;
 use super::proxy;
 use super::tcp::TcpEvent;
 use super::ws::{Rules, Ws, WsFrame};
@@ -130,6 +131,8 @@ pub(super) struct Conn {
     pub(super) pongs: bool,
     /// Whether other shards know the connection.
     pub(super) shared: bool,
+    /// Its entry among the connections at floating addresses.
+    pub(super) listed: Option<ConnectionEnds>,
     pub(super) want_write: bool,
     pub(super) dirty: bool,
     pub(super) users: u64,
@@ -182,6 +185,7 @@ impl Conn {
             pinged_at: now,
             pongs: false,
             shared: false,
+            listed: None,
             want_write: false,
             dirty: false,
             users: 0,

@@ -8,6 +8,7 @@ pub mod connection_policy;
 pub mod held_back;
 pub mod identity;
 pub mod mmsg;
+pub mod open_connections;
 pub mod peer_certificates;
 pub mod proxy;
 pub mod remote_flow;
@@ -95,6 +96,8 @@ pub struct Settings {
     pub free_bind: bool,
     /// The floating addresses of the cluster, which are silent while the lease has lapsed.
     pub floating: Vec<std::net::IpAddr>,
+    /// The connections at the floating addresses.
+    pub open: open_connections::OpenConnections,
     /// Whether nftables fences the floating addresses. Only a short lease needs that.
     pub is_fenced: bool,
     /// The largest SIP message on a stream.
@@ -130,6 +133,7 @@ impl Default for Settings {
             write_queue_bytes_max: 1 << 20,
             free_bind: false,
             floating: Vec::new(),
+            open: open_connections::OpenConnections::default(),
             is_fenced: false,
             limits: Limits::default(),
         }

@@ -175,7 +175,7 @@ pub(super) fn dscp(socket: &Socket, local: SocketAddr, dscp: u8) -> io::Result<(
 }
 
 /// Sets a buffer size, beyond the system's limit if the process has CAP_NET_ADMIN.
-fn buffer(fd: RawFd, force: i32, plain: i32, bytes: usize) -> io::Result<()> {
+pub(crate) fn buffer(fd: RawFd, force: i32, plain: i32, bytes: usize) -> io::Result<()> {
     let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
     match set(fd, libc::SOL_SOCKET, force, bytes) {
         Err(e) if e.raw_os_error() == Some(libc::EPERM) => set(fd, libc::SOL_SOCKET, plain, bytes),

@@ -451,7 +451,9 @@ impl Tcp {
             ConnEvent::Message(data) => {
                 stats.stream_in.add(1);
                 conn.incomplete_since = None;
-                conn.sent_message = true;
+                if !std::mem::replace(&mut conn.sent_message, true) {
+                    conn.listed = floating::list(conn, &self.settings);
+                }
                 if let Some(identities) = conn.identities.as_ref().filter(|_| !conn.alias_seen) {
                     conn.alias_seen = true;
                     let flow = conn.flow;
@@ -696,6 +698,9 @@ impl Tcp {
         self.by_remote.remove(id, &flow);
         if conn.shared {
             self.settings.shared.remove(id);
+        }
+        if let Some(ends) = conn.listed {
+            self.settings.open.remove(ends);
         }
         self.settings.unfinished.change(conn.held, 0);
         if conn.in_handshake {

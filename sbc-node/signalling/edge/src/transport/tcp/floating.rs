@@ -1,17 +1,20 @@
 //! Ends the connections at floating addresses that leave this node.
 //!
 //! A peer whose request was acknowledged by TCP sends nothing more, so it never meets the reset of the
-//! address's next holder. This node has to tell it, even after the address is gone.
+//! address's next holder. This node has to tell it, even after the address is gone. In case it cannot,
+//! it lists the connections for that holder.
 
 use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use sbc_core::contract::SendError;
-use sbc_core::net::ConnId;
+use sbc_core::net::{ConnId, Transport};
 
 use super::{Conn, Tcp};
 use crate::telemetry::shard_stats::ShardStats;
+use crate::transport::Settings;
+use crate::transport::open_connections::ConnectionEnds;
 
 /// A connection that has received something within this time may have an unanswered request. It covers
 /// a lease, and the wait before [`AddressLoss::Suspected`].
@@ -71,6 +74,18 @@ impl Tcp {
             tracing::debug!(remote = %conn.flow.remote, %error, "cannot reset a connection");
         }
     }
+}
+
+/// Lists a connection if it uses TCP at a floating address, and returns its entry.
+pub(super) fn list(conn: &Conn, settings: &Settings) -> Option<ConnectionEnds> {
+    if conn.flow.transport == Transport::Sctp || !settings.floating.contains(&conn.local_ip()) {
+        return None;
+    }
+    let local = conn.socket.local_addr().ok()?.as_socket()?;
+    let remote = conn.socket.peer_addr().ok()?.as_socket()?;
+    let ends = ConnectionEnds { local, remote };
+    settings.open.insert(ends);
+    Some(ends)
 }
 
 /// Only a transparent socket may send from an address that the machine does not have. That needs
