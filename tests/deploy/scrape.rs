@@ -1,7 +1,7 @@
 //! A real Prometheus scrapes a node with the shipped alerts: it reads the metrics, and the alerts
 //! see a lost registration and a certificate that expires.
 
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use sbc_kit::certificates::{Certified, for_names};
 use sbc_kit::command::with_input;
 use sbc_kit::http;
 use sbc_kit::node::{Node, write_config};
+use sbc_kit::ports::free_local;
 use sbc_kit::proc::Proc;
 use sbc_tests::{root, skip, wait_for};
 use serde_json::Value;
@@ -17,11 +18,6 @@ use serde_json::Value;
 use super::have;
 
 const LIMIT: Duration = Duration::from_secs(60);
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
-    listener.local_addr().expect("address").port()
-}
 
 /// Head and body of the answer to a GET; `None` while nobody answers.
 fn fetch(port: u16, path: &str, accept: &str) -> Option<(String, String)> {
@@ -37,18 +33,17 @@ fn node(dir: &Path, metrics: u16) -> Node {
     let mut params = for_names(&["sip.example"]);
     params.not_after = rcgen::date_time_ymd(2020, 1, 1);
     Certified::self_signed(&params).write(dir, "cert");
-    // Nobody answers there, but the port is taken.
-    let registrar = UdpSocket::bind("127.0.0.1:0").expect("bind");
+    // Nobody answers there.
+    let registrar = free_local();
     let config = format!(
         "[admin]\nsocket = \"@DIR@/sbc.sock\"\n[metrics]\nlisten = \"127.0.0.1:{metrics}\"\n\
          [sip]\nt1 = \"50ms\"\n\
          [[interface]]\nname = \"outside\"\nlisten = [\"udp://127.0.0.1:{}\", \"tls://127.0.0.1:{}\"]\n\
          tls.certificates = {{ chain = \"cert.pem\", key = \"cert.key\" }}\n\
-         [[trunk]]\nname = \"carrier\"\ninterface = \"outside\"\npeers = \"{}\"\n\
+         [[trunk]]\nname = \"carrier\"\ninterface = \"outside\"\npeers = \"{registrar}\"\n\
          register = {{ aor = \"1@carrier.example\" }}\n",
-        free_port(),
-        free_port(),
-        registrar.local_addr().expect("address"),
+        free_local().port(),
+        free_local().port(),
     );
     write_config(dir, &config);
     Node::spawn(dir)
@@ -60,7 +55,7 @@ fn prometheus_reads_the_metrics_and_its_alerts_see_what_is_lost() {
         return skip("scrape", "no Prometheus here: make deps installs it");
     }
     let dir = tempfile::tempdir().expect("tempdir");
-    let (metrics, web) = (free_port(), free_port());
+    let (metrics, web) = (free_local().port(), free_local().port());
     let _node = node(dir.path(), metrics);
     let classic = "text/plain;version=0.0.4";
     let (head, text) = wait_for("the lost registration in the metrics", LIMIT, || {

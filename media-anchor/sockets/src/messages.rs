@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn the_kernel_counts_what_it_drops_and_says_what_was_refused() {
         let (ours, from) = socket("127.0.0.1:0");
-        let (theirs, to) = socket("127.0.0.1:0");
+        let (theirs, to) = socket(&sbc_kit::ports::free_local().to_string());
         setsockopt(&theirs, sockopt::RcvBuf, &0).expect("the least");
         let mut messages = Messages::new(64, 1);
         let flood = || std::iter::repeat_n(Datagram { to, data: &[7; 1_000], source: None }, 64);

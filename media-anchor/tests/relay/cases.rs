@@ -82,7 +82,8 @@ fn rtcp_goes_by_the_odd_ports_and_by_mux_where_agreed_rfc5761() {
 #[test]
 fn an_endpoint_whose_port_is_closed_costs_no_packet_once_it_is_open() {
     let mut bench = Bench::new(19, 21_800..=21_899);
-    let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
+    let alice = bench.endpoint(2);
+    let bob = Endpoint::new(sbc_kit::ports::free([127, 77, bench.net, 3].into()));
     let [to_a, to_b] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
     let sent = alice.send(to_a.rtp);
     assert_eq!(bob.receive(), (sent, to_b.rtp));

@@ -26,7 +26,7 @@ fn open(receiver: &mut Receiver, mut packet: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn an_encrypted_endpoint_talks_to_a_plain_one() {
-    let mut bench = Bench::new(36, 22_600..=22_639);
+    let mut bench = Bench::new(41, 23_100..=23_139);
     let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
     let [to_a, to_b] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
     let key = |n| MasterKey::generate(Suite::AeadAes256Gcm, |bytes| bytes.fill(n));

@@ -208,7 +208,7 @@ fn a_reload_that_cannot_listen_keeps_the_old_configuration() {
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let free = free_local();
     let before = node.ctl("status")["listeners"].clone();
-    let holder = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let holder = UdpSocket::bind(free_local()).unwrap();
     let held = holder.local_addr().unwrap();
     node.edit(|text| {
         let more = format!(

@@ -17,6 +17,7 @@ use sbc_edge::resolve::unresolved::Unresolved;
 use sbc_edge::resolve::{DnsAnswer, Key, Usable, dns};
 use sbc_edge::shard::command::Command;
 use sbc_kit::eventually;
+use sbc_kit::ports::free_local;
 
 /// The type of an IPv6 address record (RFC 3596 §2.1).
 const AAAA: u16 = 28;
@@ -199,7 +200,7 @@ impl Drop for Dnsmasq {
 /// The resolv.conf of a pod: a name with dots may be that of a service in the cluster.
 #[test]
 fn names_with_dots_follow_the_search_list_as_in_kubernetes() {
-    let at = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let at = free_local();
     let server = Dnsmasq::start(
         at,
         &[

@@ -107,7 +107,7 @@ fn errors_of_a_closed_port_cost_no_datagram_to_an_open_one() {
     let mut listener =
         UdpListener::bind(InterfaceId(0), local, &Settings::default()).expect("bind");
     let open = client("127.0.0.1");
-    let closed = client("127.0.0.1").local_addr().expect("was bound");
+    let closed = free_local();
     let to = open.local_addr().expect("bound");
     let (mut batch, mut failed) = (Messages::new(64, 0), Vec::new());
     let (mut refused, mut sent) = (0, 0_u64);

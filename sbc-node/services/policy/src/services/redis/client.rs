@@ -300,7 +300,7 @@ mod tests {
     }
 
     fn free_port() -> u16 {
-        std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+        sbc_kit::ports::free_local().port()
     }
 
     /// Starts `program` with a configuration that may name its port and its directory.
