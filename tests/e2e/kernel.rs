@@ -92,6 +92,7 @@ impl Talk {
     }
 
     fn relayed(&self) -> u64 {
+        wait_for_counters(self.bed.node(), &self.bed.net.ns("in"), &self.b);
         self.metric("sbc_media_relayed_datagrams_total", "")
     }
 
@@ -162,6 +163,16 @@ fn each_way(test: &str, body: impl Fn(&'static str)) {
     }
 }
 
+/// Waits until the metrics include all that userspace has relayed for the call of `audio`. A relay thread
+/// publishes its counters together, but late. So this sends it a datagram to drop, and waits for that count.
+fn wait_for_counters(node: &Node, namespace: &str, audio: &Audio) {
+    let dropped = || node.metric("sbc_media_dropped_datagrams_total", "");
+    let before = dropped();
+    let stranger = socket_in(namespace, &SocketAddr::new(audio.address().ip(), 0).to_string());
+    stranger.send_to(&[0xff; 16], audio.to).expect("sent");
+    wait_for("the count of a dropped datagram", LONG, || (dropped() > before).then_some(()));
+}
+
 /// Like [`each_way`], for a test that only waits: the ways run at the same time.
 fn all_ways_at_once(test: &str, body: fn(&'static str)) {
     if can_make_namespaces(test) {
@@ -223,10 +234,6 @@ fn numbered(way: &'static str, plan: Plan) {
         talk.exchange();
     }
     let expected = if talk.kernel() { 0 } else { 200 };
-    // The relay thread publishes its counters once it has handled all waiting packets.
-    wait_for("userspace to have counted", LONG, || {
-        (talk.relayed() - before >= expected).then_some(())
-    });
     assert_eq!(talk.relayed() - before, expected, "{way}");
     let shown = talk.bed.node().ctl("media list").to_string();
     let why = if talk.kernel() { "kernel" } else { "kernel relay off" };
@@ -503,18 +510,13 @@ fn a_call_on_one_interface_makes_a_hairpin() {
             exchange(&mut a, &mut b);
         }
         let counted = || node.metric("sbc_media_relayed_datagrams_total", "");
-        // Without the kernel there was one exchange so far, whose count may still be to come.
-        let before = if way == "off" { 2 } else { counted() };
+        wait_for_counters(&node, &net.ns("in"), &b);
+        let before = counted();
         for _ in 0..50 {
             exchange(&mut a, &mut b);
         }
-        let relayed = || counted().saturating_sub(before);
-        let wanted = if way == "off" { 100 } else { 0 };
-        // A datagram is counted only after it was sent.
-        while relayed() < wanted {
-            assert!(Instant::now() < end, "{way}: {} of {wanted} were counted", relayed());
-        }
-        assert_eq!(relayed(), wanted, "{way}");
+        wait_for_counters(&node, &net.ns("in"), &b);
+        assert_eq!(counted() - before, if way == "off" { 100 } else { 0 }, "{way}");
         caller.bye();
         callee.gone(LONG);
         assert_eq!(node.wait_cdrs(1)[0]["status"], 200);
