@@ -254,7 +254,7 @@ impl Server {
             if !store.can_serve(aor) {
                 break;
             }
-            let old = store.rows.lock().value(folder, aor);
+            let old = store.document(folder, aor);
             let (request, stored, held) = (Arc::clone(request), old.clone(), Arc::clone(&lane));
             let work = tokio::task::spawn_blocking(move || {
                 let _lane = held;
@@ -274,7 +274,7 @@ impl Server {
                 return Ok(done);
             }
             // Nobody else has changed the document, so the log has not answered.
-            if store.rows.lock().value(folder, aor) == old {
+            if store.document(folder, aor) == old {
                 break;
             }
         }

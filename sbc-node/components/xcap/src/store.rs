@@ -158,6 +158,15 @@ impl Store {
         rows.are_known && !was_missing && self.is_current()
     }
 
+    /// The present document. A cluster's tables are asked, because the copy follows them a turn later, and a
+    /// new user may log in as soon as they have lost the documents of the former one.
+    pub(crate) fn document(&self, folder: &str, aor: &str) -> Option<Bytes> {
+        let Some(cluster) = &self.cluster else { return self.rows.lock().value(folder, aor) };
+        let name = XCAP_DOCUMENTS.name(&[folder, aor].concat());
+        let value = cluster.read(|tables| Some(Arc::clone(&tables.item(name.as_bytes())?.value)));
+        value.map(Bytes::from_owner)
+    }
+
     /// Returns whether the write is known to be applied. The copy has its effect by then.
     pub(crate) async fn write(&self, lane: &Lane, write: Write) -> bool {
         let (end, ended) = oneshot::channel();
@@ -169,4 +178,38 @@ impl Store {
 /// The writes that delete all documents of an address.
 pub(crate) fn deletions(aor: &str) -> [Write; 2] {
     DOCUMENT_FOLDERS.map(|folder| Write::delete::<Text>(&[folder, aor].concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use sbc_cluster::{Cluster, Command, Config};
+    use sbc_kit::eventually;
+
+    use super::*;
+
+    #[test]
+    fn a_request_sees_each_applied_write_before_the_copy_has_it() {
+        const BOB: &str = "bob@example.com";
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let _entered = runtime.enter();
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = Cluster::start(Config::new(dir.path(), "n1")).unwrap();
+        let apply = |command: Command| {
+            eventually("the write", || {
+                let written = cluster.propose_within(command.clone(), LANE_WITHIN);
+                runtime.block_on(written).ok().filter(|it| it.outcome.is_applied())
+            })
+        };
+        let lasting = LastingRows::new(Some(cluster.clone()), &[&XCAP_DOCUMENTS], None);
+        let mut feed = lasting.feed("documents").unwrap();
+        let store = Store::new(Some(cluster.clone()), Arc::new(lasting));
+        let name = XCAP_DOCUMENTS.name(&[LISTS_FOLDER, BOB].concat());
+
+        apply(Command::put_item(name.as_bytes(), None, "lists".into()));
+        assert_eq!(store.document(LISTS_FOLDER, BOB), Some("lists".into()));
+        assert_eq!(store.rows.lock().take(&feed.news()), [BOB]);
+        apply(Command::delete_item(name.as_bytes()));
+        assert_eq!(store.document(LISTS_FOLDER, BOB), None);
+        cluster.stop();
+    }
 }
