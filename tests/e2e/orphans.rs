@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use sbc_kit::message::{read_message, response};
 use sbc_kit::until;
-use sbc_tests::net::{inside, stream_in};
+use sbc_tests::net::{inside, nft, stream_in};
 use sbc_tests::three::{LONG, Plan, Three};
 use sbc_tests::{can_make_namespaces, wait_for};
 
@@ -15,7 +15,19 @@ const INVITE: &str = "INVITE sip:1234@10.1.0.100:5060 SIP/2.0\r\n\
     Call-ID: orphan\r\nCSeq: 1 INVITE\r\nMax-Forwards: 70\r\n\
     Contact: <sip:alice@10.1.0.10:5060;transport=tcp>\r\nContent-Length: 0\r\n\r\n";
 
-/// The caller opens one connection, and the node another one to the callee. Then both peers only read.
+/// Checks sequence numbers, as a NAT router does.
+const FIREWALL: &str = "table inet stateful {\n\
+    chain input { type filter hook input priority 0; meta l4proto tcp ct state invalid drop; }\n}\n";
+
+/// Before Linux 6.1, the firewall would drop every tickle.
+fn passes_old_segments() -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("the release");
+    let version: Vec<u32> = release.split('.').map_while(|part| part.parse().ok()).collect();
+    version >= vec![6, 1]
+}
+
+/// The caller opens one connection from behind a firewall, and the node another one to the callee. Then both
+/// peers only read.
 fn silent_peers_get_a_reset(ipv6: bool) {
     if !can_make_namespaces("orphaned connections") {
         return;
@@ -26,6 +38,9 @@ fn silent_peers_get_a_reset(ipv6: bool) {
         config.replace("name = \"inside\"\n", "name = \"inside\"\ntransport = \"tcp\"\n")
     };
     let mut three = Three::with(Plan { ipv6, edit, ..Plan::default() });
+    if passes_old_segments() {
+        nft(&three.net.ns("out"), FIREWALL);
+    }
     let holder = three.holder();
     let address = three.say("10.2.0.10:5060");
     let pbx = inside(&three.net.ns("in"), move || TcpListener::bind(address)).expect("a port");

@@ -81,7 +81,7 @@ pub enum FloatingError {
     Announce { address: IpAddr, device: String, source: std::io::Error },
     #[error("opening netlink: {0}")]
     Open(std::io::Error),
-    #[error("opening a packet socket, for announcements: {0}")]
+    #[error("opening a packet socket for announcements, which needs CAP_NET_RAW: {0}")]
     Packet(std::io::Error),
     #[error("fencing the addresses: {0}")]
     Fence(media_anchor::kernel::FenceError),

@@ -16,7 +16,11 @@ use crate::transport::sockopt;
 
 const TCP: u8 = 6;
 /// A segment keeps its room in the socket while the kernel looks for its neighbour.
-const BUFFER_BYTES: usize = 2 << 20;
+const BUFFER_BYTES: usize = 8 << 20;
+const HALF: u32 = 1 << 31;
+/// The sequence and acknowledgment numbers of a tickle's segments. A router that tracks connections drops a
+/// segment if either number is ahead of the connection's. Of two numbers half their range apart, one is behind.
+const NUMBERS: [(u32, u32); 4] = [(0, 0), (0, HALF), (HALF, 0), (HALF, HALF)];
 
 /// Sends one tickle for each of these connections at `address`.
 ///
@@ -32,18 +36,23 @@ pub fn tickle(address: IpAddr, connections: &[ConnectionEnds]) -> io::Result<()>
     let mut result = Ok(());
     for ends in connections {
         let host = SocketAddr::new(ends.remote.ip(), 0);
-        if let Err(error) = socket.send_to(&segment(ends), &host.into()) {
-            result = Err(error);
+        for numbers in NUMBERS {
+            if let Err(error) = socket.send_to(&segment(ends, numbers), &host.into()) {
+                result = Err(error);
+            }
         }
     }
     result
 }
 
-/// An ACK whose sequence and acknowledgment numbers are 0.
-fn segment(ConnectionEnds { local, remote }: &ConnectionEnds) -> [u8; 20] {
+/// An empty ACK.
+fn segment(ends: &ConnectionEnds, (sequence, acknowledgment): (u32, u32)) -> [u8; 20] {
+    let ConnectionEnds { local, remote } = ends;
     let mut segment = [0; 20];
     segment[..2].copy_from_slice(&local.port().to_be_bytes());
     segment[2..4].copy_from_slice(&remote.port().to_be_bytes());
+    segment[4..8].copy_from_slice(&sequence.to_be_bytes());
+    segment[8..12].copy_from_slice(&acknowledgment.to_be_bytes());
     // The header's length in words, the flag ACK, and an open window.
     segment[12..16].copy_from_slice(&[5 << 4, 0x10, 0xff, 0xff]);
     let sum = checksum(local.ip(), remote.ip(), TCP, &segment);
