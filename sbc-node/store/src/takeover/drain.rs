@@ -150,6 +150,10 @@ impl Drain {
         }
     }
 
+    pub(super) fn is_released(&self) -> bool {
+        matches!(self.stage, Stage::Released { .. })
+    }
+
     /// Lets the other nodes take over. No address may be on a device any more.
     pub(super) fn confirm(&self, step: &mut Step<'_, impl Host>) {
         if let Stage::Released { drain } = self.stage

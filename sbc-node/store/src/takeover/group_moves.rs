@@ -194,6 +194,11 @@ impl GroupMoves {
         self.step.is_some()
     }
 
+    /// Whether the last round of a hand-over has begun, and its groups are not released yet.
+    pub(super) fn is_closing(&self) -> bool {
+        matches!(self.step, Some((Step::HandOver(HandOverRound::Last) | Step::Disconnect, _)))
+    }
+
     /// Whether the addresses of a group may be gone, and the shards still wait for its next holder.
     pub(super) fn is_in_transit(&self, group: u32) -> bool {
         let place = self.places.get(&group);

@@ -138,6 +138,11 @@ impl Groups {
         self.moves.is_busy().then_some(next)
     }
 
+    /// Whether a hand-over is in its last steps.
+    pub(super) fn is_closing(&self) -> bool {
+        self.moves.is_closing()
+    }
+
     /// Whether no call needs this address on this node any more.
     pub(super) fn may_release(&self, ip: IpAddr) -> bool {
         let mut groups = self.groups.iter().filter(|(_, addresses)| addresses.contains(&ip));

@@ -291,7 +291,9 @@ impl Parts {
     /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
     /// processor busy, and no message can reach the calls without the addresses.
     fn may_adopt_batch(&self, facts: &Facts) -> bool {
-        self.addresses.is_settled() && may_adopt(facts)
+        // A call that misses the last round of a hand-over would fail here, and go on at the next node.
+        let is_too_late = self.groups.is_closing() || self.drain.is_released();
+        self.addresses.is_settled() && may_adopt(facts) && !is_too_late
     }
 
     /// The groups whose calls are left for their next holder. One that is asked away before this node

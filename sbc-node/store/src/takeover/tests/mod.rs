@@ -102,6 +102,27 @@ fn a_group_that_moves_on_before_its_address_is_up_leaves_its_calls_to_the_next_h
 }
 
 #[test]
+fn a_node_that_drains_as_a_group_arrives_adopts_no_call_after_its_last_round() {
+    for (wait_ms, is_undone) in (0..150).step_by(5).flat_map(|ms| [(ms, false), (ms, true)]) {
+        let mut w = World::new(&[ONE, ONE, ONE]);
+        let call = w.answer(1, 7, 1);
+        move_to_a_node_that_probes(&mut w, call);
+        w.run_ms(wait_ms);
+        w.node(2).latency = Duration::from_millis(200);
+        w.write(3, Command::drain(NodeId(2), false));
+        w.run_ms(150);
+        let node = w.node(2);
+        assert_eq!(node.handed_over.as_ref(), Some(&node.calls), "after {wait_ms} ms");
+        if is_undone {
+            w.write(3, Command::drain(NodeId(2), true));
+        }
+        w.run_ms(1_000);
+        let holder = w.holder(1).expect("a holder");
+        assert_eq!((holder == 2, w.carriers(call)), (is_undone, vec![holder]), "{wait_ms} ms");
+    }
+}
+
+#[test]
 fn a_lease_that_returns_does_not_refresh_an_address_that_has_gone_elsewhere() {
     let mut w = World::new(&[TWO_GROUPS, ONE]);
     w.node(1).is_stopped = true;

@@ -11,7 +11,7 @@ use proptest::test_runner::TestRunner;
 use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Census, Command as CoreCommand, ReplicatedCall, Written};
+use sbc_core::contract::{Census, Command as CoreCommand, HandOverRound, ReplicatedCall, Written};
 use sbc_edge::cluster::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_edge::floating::Mac;
@@ -61,6 +61,8 @@ pub(super) struct Node {
     /// The addresses that a former process has left there, and that this one does not refresh.
     left_over: Vec<IpAddr>,
     pub(super) calls: BTreeSet<CallId>,
+    /// The calls that its shards had in the last round of the latest hand-over.
+    pub(super) handed_over: Option<BTreeSet<CallId>>,
     /// Calls whose rows wait for their deletes.
     pub(super) ended: BTreeSet<CallId>,
     pub(super) ends_elsewhere: BTreeMap<CallId, EndElsewhere>,
@@ -366,6 +368,7 @@ impl Node {
             devices: BTreeMap::new(),
             left_over: Vec::new(),
             calls: BTreeSet::new(),
+            handed_over: None,
             ended: BTreeSet::new(),
             ends_elsewhere: BTreeMap::new(),
             is_draining: false,
@@ -402,6 +405,10 @@ impl Node {
             Output::Adopt { record, .. } => _ = self.calls.insert(record.id),
             Output::RepeatByes(record) => {
                 self.commands.push(CoreCommand::EndedElsewhere(record.id));
+            }
+            Output::HandOver { step, round: HandOverRound::Last, .. } => {
+                self.handed_over = Some(self.calls.clone());
+                return Some(Input::Answered { step, waiting: 0 });
             }
             Output::HandOver { step, .. } | Output::Disconnect { step: Some(step), .. } => {
                 return Some(Input::Answered { step, waiting: 0 });

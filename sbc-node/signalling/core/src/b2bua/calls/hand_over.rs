@@ -234,9 +234,15 @@ impl CallTable {
     /// takeover and the caller accepts no new one, no answer will reach it either.
     pub(crate) fn caller_unreachable(&mut self, cx: &mut Cx<'_>, key: CallKey) {
         let Some(setup) = self.get(key).and_then(CallView::setup) else { return };
-        if setup.flow.transport.is_reliable() && setup.flow.conn.is_none() {
-            self.with(cx, key, end_without_address);
+        if !setup.flow.transport.is_reliable() || setup.flow.conn.is_some() {
+            return;
         }
+        self.with(cx, key, |call, cx| {
+            // In transit the fault is ours, and the next holder of the address may reach the caller.
+            if !suspends_in_transit(call, cx) {
+                end_without_address(call, cx);
+            }
+        });
     }
 }
 
@@ -385,7 +391,7 @@ fn end_without_record(call: &mut Call, cx: &mut Cx<'_>) {
     call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), Some(Side::A), Some(ADDRESS_MOVED));
 }
 
-/// Suspends a ringing call that another node may have by now, instead of giving up an attempt. That node
+/// Suspends a ringing call that another node may have by now, instead of giving up a leg. That node
 /// gets the callee's responses, and may give the call back after its answer. Returns true if it did.
 pub(super) fn suspends_in_transit(call: &mut Call, cx: &mut Cx<'_>) -> bool {
     if call.replica.revision() == 0 || !is_in_transit(cx, call.view()) {

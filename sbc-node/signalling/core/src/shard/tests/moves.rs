@@ -355,6 +355,21 @@ fn rfc3261_18_2_2_a_caller_over_tcp_gets_a_new_connection_or_the_call_ends() {
 }
 
 #[test]
+fn a_caller_that_is_not_reached_in_transit_is_left_to_the_next_holder() {
+    let (mut old, invite) = ringing_over_tcp(false);
+    let mut new = node_with(2, Settings { tcp: true, ..Settings::new() });
+    new.only_conn = Some(ConnId(99));
+    assert_eq!([old.hand_over(Last), new.hand_over(Last)], [0, 0]);
+    finish_move(&mut old, &mut new);
+    new.nothing(Who::A);
+    new.only_conn = None;
+    new.group_is(GroupChange::Held);
+    new.expect(Who::B, "180");
+    new.answer(Who::A, &invite, 200, "pbx", &sdp(SDP_A));
+    new.expect(Who::B, "200");
+}
+
+#[test]
 fn a_call_with_an_address_that_stays_behind_ends_before_the_move() {
     for groups in [[GROUP, 0], [0, GROUP], [GROUP, 2], [2, GROUP]] {
         let mut w = Settings { groups, ..Settings::new() }.begin();
