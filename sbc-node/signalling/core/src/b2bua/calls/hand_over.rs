@@ -109,7 +109,12 @@ impl CallTable {
                 self.resume(cx, group, calls);
                 self.end_left_behind(cx, group, calls);
                 for (by, _) in self.unconfirmed_transfers(group) {
-                    self.with(cx, by, Call::leave);
+                    // `Command::Forget` names a committed transfer that another node has got. Without
+                    // it, the record has stayed here, and nobody else releases the transferor.
+                    let transfer = self.get(by).and_then(|call| call.phase.transfer());
+                    if transfer.is_some_and(|transfer| !transfer.is_committed) {
+                        self.with(cx, by, Call::leave);
+                    }
                 }
             }
         }

@@ -221,6 +221,32 @@ fn a_transfer_that_is_committed_while_its_address_is_away_is_confirmed_when_it_i
 }
 
 #[test]
+fn a_committed_transfer_is_confirmed_by_a_node_that_was_down_if_no_other_has_got_it() {
+    for (has_moved, is_late) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut w = handed_over();
+        if is_late {
+            group_changes(&mut w, GroupChange::Lost);
+        }
+        while !w.held.is_empty() {
+            end_commit(&mut w, true);
+        }
+        let mut calls: Vec<_> = w.records.iter().map(|record| record.id).collect();
+        calls.sort_unstable();
+        group_changes(&mut w, GroupChange::Lost);
+        if has_moved {
+            w.input(Input::Command(Command::Forget(w.cdrs[0].call)));
+        }
+        group_changes(&mut w, GroupChange::Moved { calls: calls.into() });
+        group_changes(&mut w, GroupChange::Held);
+        transferee_accepts(&mut w);
+        if !has_moved {
+            confirmed(&mut w);
+        }
+        w.nothing(Who::A);
+    }
+}
+
+#[test]
 fn a_transfer_whose_address_has_moved_without_it_ends_only_for_the_target() {
     let mut w = handed_over_without_lease();
     let calls = [w.cdrs[0].call].into();
