@@ -7,7 +7,8 @@ use std::time::Duration;
 use sbc_core::call_id::CallId;
 use serde_json::Value;
 
-use crate::clock::{ms, now};
+use crate::clock::{self, ms, now};
+use crate::node::Node;
 use crate::plan::Bug;
 use crate::world::World;
 
@@ -64,7 +65,27 @@ impl World {
         process.set_copied_mark(if partner.is_some() { mark } else { waiting_mark });
         if let Some(partner) = partner {
             self.nodes[partner].copies.insert(id, text);
+            self.copy_lone_copies(node, partner);
         }
+    }
+
+    /// A copy whose original is lost, or has left with its machine, is copied again.
+    fn copy_lone_copies(&mut self, node: usize, partner: usize) {
+        // While a member is away, the shipped code copies only files that have changed in the last minutes.
+        let is_member_away = self.connected(node).count() + 1 < self.members().count();
+        if is_member_away && !clock::skipped().is_zero() {
+            return;
+        }
+        let is_lone = |(id, text): &(&FileId, &String)| {
+            let has_it = |other: &Node| {
+                other.file_id() == **id
+                    || other.copies.get(id).is_some_and(|copy| copy.len() >= text.len())
+            };
+            !self.reachable(node).any(|other| other != node && has_it(&self.nodes[other]))
+        };
+        let lone = self.nodes[node].copies.iter().filter(is_lone);
+        let lone: Vec<_> = lone.map(|(id, text)| (*id, text.clone())).collect();
+        self.nodes[partner].copies.extend(lone);
     }
 
     /// Answers a node's search for CDRs. Dropping the request sends the answer.

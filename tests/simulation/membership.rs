@@ -8,7 +8,7 @@ use sbc_cluster::simulated::Volume;
 use sbc_cluster::{Command, NodeId, NodeState};
 use tokio::sync::oneshot;
 
-use crate::clock::{ms, now};
+use crate::clock::{self, ms, now};
 use crate::faults::submit;
 use crate::node::Duty;
 use crate::plan::Fault;
@@ -21,6 +21,7 @@ use crate::world::World;
 const JOIN_AGAIN: Duration = ms(1_200);
 /// The time after which the operator repeats a command.
 const ORDER_AGAIN: Duration = ms(300);
+const CERTIFICATE_LASTS: Duration = Duration::from_secs(90 * 86_400);
 
 /// A step of a rotation. Each but the last names a machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -216,12 +217,17 @@ impl World {
         self.nodes[node].admit(volume);
     }
 
-    /// A node that joins needs a right clock, until its tables have the cluster's time.
-    pub(crate) fn set_clocks_of_newcomers(&mut self) {
+    /// A node that joins needs a right clock, until its tables have the cluster's time. So does one that
+    /// has been off for longer than a certificate lasts, and it must ask for that by its alarm.
+    pub(crate) fn set_needed_clocks(&mut self) {
         for node in &mut self.nodes {
-            let has_no_time = |it: &Process| it.handle().read(|tables| tables.clock_ms()) == 0;
-            if node.year_error_ms > 0 && node.process().is_some_and(has_no_time) {
-                tell(None, format!("=== {} has yet to join, and gets the right year", node.name()));
+            let Some(process) = node.process() else { continue };
+            let has_no_time = process.handle().read(|tables| tables.clock_ms()) == 0;
+            let is_expired = clock::skipped() > CERTIFICATE_LASTS
+                && process.member().certified_until_s() < clock::wall(0).as_secs().cast_signed()
+                && process.member().has_certificate_fault();
+            if (node.year_error_ms > 0 && has_no_time) || (node.year_error_ms < 0 && is_expired) {
+                tell(None, format!("=== {} cannot get in, and gets the right year", node.name()));
                 node.year_error_ms = 0;
                 self.ailments.changed = now();
             }

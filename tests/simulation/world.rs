@@ -273,7 +273,7 @@ impl World {
                 self.schedule(now() + PROBE_EVERY, Event::Probe);
                 self.change_members();
                 self.look_after_nodes();
-                self.set_clocks_of_newcomers();
+                self.set_needed_clocks();
                 self.watch_outage();
                 for node in 0..self.nodes.len() {
                     self.copy_cdrs(node);

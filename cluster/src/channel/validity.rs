@@ -100,14 +100,14 @@ pub(crate) fn verify<T>(
 
 /// The present faults of certificates.
 #[derive(Default)]
-pub(super) struct Faults {
+pub(crate) struct Faults {
     /// The last incoming handshake that failed because of a time, and when.
     handshake: Mutex<Option<(CertificateFault, Duration)>>,
     renewal: Mutex<Option<String>>,
 }
 
 impl Faults {
-    pub(super) fn note_handshake(&self, error: &io::Error) {
+    pub(crate) fn note_handshake(&self, error: &io::Error) {
         let fault = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
             // rustls also sends this alert for a certificate that is not valid yet.
             Some(Error::AlertReceived(AlertDescription::CertificateExpired)) => {
@@ -125,7 +125,7 @@ impl Faults {
 
     /// The faults to report. A stranger can cause a failed handshake, so only a node without a lease
     /// reports one.
-    pub(super) fn list(&self, has_lease: bool) -> Vec<CertificateFault> {
+    pub(crate) fn list(&self, has_lease: bool) -> Vec<CertificateFault> {
         let mut faults = Vec::new();
         faults.extend(self.renewal.lock().clone().map(CertificateFault::NotRenewed));
         if let Some((fault, at)) = &*self.handshake.lock()

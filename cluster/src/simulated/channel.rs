@@ -3,17 +3,18 @@
 //! its validity.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::CertificateError;
+use rustls::{AlertDescription, CertificateError, Error};
 use rustls_pki_types::UnixTime;
 use tokio::sync::broadcast;
 use tonic::Status;
 
 use crate::channel::removal::{Admission, REMOVED_SEND};
-use crate::channel::validity::{self, Times, Validity};
+use crate::channel::validity::{self, Faults, Times, Validity};
 use crate::channel::{FIRST_UPKEEP, UPKEEP_EVERY};
 use crate::clock;
 use crate::event::Event;
@@ -36,7 +37,7 @@ pub(super) struct Greeting {
 }
 
 impl Greeting {
-    fn accepts(&self, other: &Greeting) -> bool {
+    fn verify(&self, other: &Greeting) -> Result<(), Error> {
         let Validity { not_before_s, not_after_s } = other.certificate;
         let check = |at: UnixTime| match at.as_secs().cast_signed() {
             at_s if at_s < not_before_s => Err(CertificateError::NotValidYet.into()),
@@ -44,7 +45,7 @@ impl Greeting {
             _ => Ok(()),
         };
         let wall = UnixTime::since_unix_epoch(Duration::from_millis(self.wall_ms));
-        validity::verify(wall, self.cluster_ms, check).is_ok()
+        validity::verify(wall, self.cluster_ms, check)
     }
 }
 
@@ -67,6 +68,7 @@ pub(super) struct Channel {
     admission: Admission,
     reports: broadcast::Receiver<Event>,
     own: Greeting,
+    pub(super) faults: Faults,
     /// The nodes whose addresses are known: from the join, from the tables, or from their own streams.
     peers: BTreeSet<NodeId>,
     incoming: BTreeMap<NodeId, Stream>,
@@ -95,6 +97,7 @@ impl Channel {
                 wall_ms: clock::wall_ms(),
                 cluster_ms,
             },
+            faults: Faults::default(),
             peers: seeds,
             incoming: BTreeMap::new(),
             upkeep_at: clock::now() + FIRST_UPKEEP,
@@ -164,7 +167,11 @@ impl Channel {
             return checked.map_err(Rebuff::Refusal);
         }
         self.own.wall_ms = clock::wall_ms();
-        if !self.own.accepts(greeting) || !greeting.accepts(&self.own) {
+        // The caller checks first, and its alert ends the handshake.
+        let alert = |_| Error::AlertReceived(AlertDescription::CertificateExpired);
+        let handshake = greeting.verify(&self.own).map_err(alert);
+        if let Err(error) = handshake.and_then(|()| self.own.verify(greeting)) {
+            self.faults.note_handshake(&io::Error::other(error));
             return Err(Rebuff::Handshake);
         }
         self.admission.check_caller(from, &tables).map_err(Rebuff::Refusal)?;

@@ -247,6 +247,11 @@ impl Member {
         self.channel.greeting().certificate.not_after_s
     }
 
+    /// Whether the node would raise the alarm about its certificate.
+    pub fn has_certificate_fault(&self) -> bool {
+        !self.channel.faults.list(self.handle.lease_valid()).is_empty()
+    }
+
     pub fn term(&self) -> u64 {
         self.core.progress().term
     }
