@@ -22,7 +22,8 @@ const FIREWALL: &str = "table inet stateful {\n\
 /// Before Linux 6.1, the firewall would drop every tickle.
 fn passes_old_segments() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("the release");
-    let version: Vec<u32> = release.split('.').map_while(|part| part.parse().ok()).collect();
+    let version: Vec<u32> =
+        release.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect();
     version >= vec![6, 1]
 }
 

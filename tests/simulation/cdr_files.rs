@@ -71,7 +71,7 @@ impl World {
 
     /// A copy whose original is lost, or has left with its machine, is copied again.
     fn copy_lone_copies(&mut self, node: usize, partner: usize) {
-        // While a member is away, the shipped code copies only files that have changed in the last minutes.
+        // In a member's first minutes away, the shipped code copies no old file. A long outage makes all old.
         let is_member_away = self.connected(node).count() + 1 < self.members().count();
         if is_member_away && !clock::skipped().is_zero() {
             return;

@@ -101,7 +101,7 @@ impl Groups {
                 // The calls that come back are adopted like those of another node. The reset comes
                 // first: a parked message has its call adopted at once, and that may open a connection.
                 step.push(self.disconnect(None, &[group], AddressLoss::Certain));
-                let change = GroupChange::Moved { calls: calls_of(step, group, None) };
+                let change = GroupChange::Returned { calls: calls_of(step, group, None) };
                 step.broadcast(Command::Group { group, change });
             }
             Order::Moved(group) => {

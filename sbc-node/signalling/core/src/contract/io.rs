@@ -374,6 +374,9 @@ pub enum GroupChange {
     /// Another node holds it. `calls` are those that other nodes have records of, sorted. The group's
     /// other calls end.
     Moved { calls: Arc<[CallId]> },
+    /// This node is about to hold it again, and another one may have done so meanwhile. `calls` are those that
+    /// have records, sorted. The group's other calls end, and `Held` follows.
+    Returned { calls: Arc<[CallId]> },
 }
 
 /// A round of [`Core::hand_over`](crate::shard::Core::hand_over).

@@ -104,15 +104,16 @@ impl CallTable {
                 }
             }
             GroupChange::Lost => cx.env.node.groups.begin_transit(group),
-            GroupChange::Moved { calls } => {
+            GroupChange::Moved { calls } | GroupChange::Returned { calls } => {
                 end_transit(cx, group, GroupState::Absent);
                 self.resume(cx, group, calls);
                 self.end_left_behind(cx, group, calls);
+                let is_back = matches!(change, GroupChange::Returned { .. });
                 for (by, _) in self.unconfirmed_transfers(group) {
-                    // `Command::Forget` names a committed transfer that another node has got. Without
-                    // it, the record has stayed here, and nobody else releases the transferor.
+                    // `Command::Forget` has named the calls that another node has had. Of the others,
+                    // only this node can release the transferor.
                     let transfer = self.get(by).and_then(|call| call.phase.transfer());
-                    if transfer.is_some_and(|transfer| !transfer.is_committed) {
+                    if !(is_back && transfer.is_some_and(|transfer| transfer.is_committed)) {
                         self.with(cx, by, Call::leave);
                     }
                 }

@@ -236,7 +236,7 @@ fn a_committed_transfer_is_confirmed_by_a_node_that_was_down_if_no_other_has_got
         if has_moved {
             w.input(Input::Command(Command::Forget(w.cdrs[0].call)));
         }
-        group_changes(&mut w, GroupChange::Moved { calls: calls.into() });
+        group_changes(&mut w, GroupChange::Returned { calls: calls.into() });
         group_changes(&mut w, GroupChange::Held);
         transferee_accepts(&mut w);
         if !has_moved {
@@ -244,6 +244,21 @@ fn a_committed_transfer_is_confirmed_by_a_node_that_was_down_if_no_other_has_got
         }
         w.nothing(Who::A);
     }
+}
+
+#[test]
+fn a_committed_transfer_whose_record_has_gone_does_not_stay_behind_after_a_move() {
+    let mut w = handed_over();
+    while !w.held.is_empty() {
+        end_commit(&mut w, true);
+    }
+    let [.., new, _] = &w.records[..] else { panic!("{:?}", w.records) };
+    let new = new.id;
+    group_changes(&mut w, GroupChange::Lost);
+    w.input(Input::Command(Command::Forget(new)));
+    group_changes(&mut w, GroupChange::Moved { calls: [new].into() });
+    w.nothing(Who::A);
+    w.assert_clean();
 }
 
 #[test]
