@@ -12,7 +12,7 @@ use sbc_core::call_id::CallId;
 use super::ledger::End;
 
 /// The longest time for which a call is kept under a lease. A BYE over UDP is sent four times by then
-/// (RFC 3261 §17.1.2.2). It also bounds the table.
+/// (RFC 3261 §17.1.2.2). It also bounds the table; without a lease, the transactions of the calls do.
 const KEEP_MAX: Duration = Duration::from_secs(4);
 
 /// The step that waits for the release of a call.
@@ -33,8 +33,9 @@ struct KeptCall {
 pub(super) struct KeptCalls(BTreeMap<CallId, KeptCall>);
 
 impl KeptCalls {
-    pub(super) fn keep(&mut self, now: Instant, call: CallId) {
-        let kept = KeptCall { until: now + KEEP_MAX, is_urgent: false, waiting: None };
+    /// Without a lease, the end of the call goes to the disk at once, and only its dialog waits.
+    pub(super) fn keep(&mut self, now: Instant, call: CallId, has_lease: bool) {
+        let kept = KeptCall { until: now + KEEP_MAX, is_urgent: !has_lease, waiting: None };
         self.0.entry(call).or_insert(kept);
     }
 
@@ -96,7 +97,7 @@ mod tests {
         let now = Instant::now();
         let mut kept = KeptCalls::default();
         for call in [1, 2] {
-            kept.keep(now, CallId(call));
+            kept.keep(now, CallId(call), true);
             assert_eq!(kept.pass(end(call)), None);
         }
         assert_eq!(kept.release_overdue(now), []);
@@ -109,7 +110,7 @@ mod tests {
     fn the_dialog_of_an_end_that_has_gone_to_the_disk_stays_until_a_lease_has_lasted() {
         let now = Instant::now();
         let mut kept = KeptCalls::default();
-        kept.keep(now, CallId(1));
+        kept.keep(now, CallId(1), true);
         assert_eq!(kept.pass(end(1)), None);
         assert_eq!(kept.take_ends(), [KeptStep::End(end(1))]);
         kept.prolong(now + KEEP_MAX);
@@ -119,9 +120,18 @@ mod tests {
     }
 
     #[test]
+    fn a_call_that_ends_without_a_lease_keeps_its_dialog_until_its_release() {
+        let mut kept = KeptCalls::default();
+        kept.keep(Instant::now(), CallId(1), false);
+        assert_eq!(kept.pass(end(1)), Some(end(1)));
+        assert!(kept.defers_delete(CallId(1)));
+        assert_eq!(kept.release(CallId(1)), Some(KeptStep::Delete(CallId(1))));
+    }
+
+    #[test]
     fn an_end_that_comes_after_its_release_does_not_wait() {
         let mut kept = KeptCalls::default();
-        kept.keep(Instant::now(), CallId(1));
+        kept.keep(Instant::now(), CallId(1), true);
         assert_eq!(kept.release(CallId(1)), None);
         assert_eq!(kept.pass(end(1)), Some(end(1)));
     }

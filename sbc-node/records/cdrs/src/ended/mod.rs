@@ -482,8 +482,7 @@ impl Settler {
         let now = Instant::now();
         let replica = &self.ended.handle;
         match job {
-            Job::Keep(call) if replica.lease_valid() => self.kept.keep(now, call),
-            Job::Keep(_) => {}
+            Job::Keep(call) => self.kept.keep(now, call, replica.lease_valid()),
             Job::Release(call) => {
                 let end = self.kept.release(call);
                 self.enter(now, end);
