@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use sbc_tests::net::ip;
+use sbc_tests::net::{ip, wait_listening};
 use sbc_tests::proc::Proc;
 use sbc_tests::{can_make_namespaces, root, skip, wait_for};
 
@@ -128,6 +128,7 @@ pub(super) fn call(dir: &Path, space: &str) {
         "uas",
         &format!("-sf {} -i 172.30.7.200 -p 5060 -m 1 -nostdin -skip_rlimit", scenario.display()),
     );
+    wait_listening(space, 5060);
     let mut uac = sipp(
         "uac",
         &format!(
