@@ -310,6 +310,7 @@ fn three_containers_make_a_cluster_and_carry_a_call() {
     let uas = format!("-sf {scenario} -i {net}.200 -p 5060 -m 3 -nostdin -skip_rlimit");
     let uas: Vec<String> = uas.split(' ').map(str::to_owned).collect();
     let mut uas = Proc::start(&bridge, dir, "uas", Path::new("sipp"), &uas);
+    sbc_tests::net::wait_listening(&bridge, 5060);
     for n in 0..3 {
         let uac = format!(
             "-sf {} {net}.{}:5060 -i {net}.100 -p 5060 -s 4912345 -m 1 -d 500 -nostdin -skip_rlimit -timeout 30s",
