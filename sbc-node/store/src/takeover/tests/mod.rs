@@ -280,6 +280,25 @@ fn the_shards_get_a_group_that_returns_from_another_node_only_with_its_address()
 }
 
 #[test]
+fn the_shards_learn_that_a_group_returns_if_no_other_node_could_take_it() {
+    let mut w = World::new(&[ONE, ONE]);
+    let call = w.answer(1, 7, 1);
+    w.write(2, Command::drain(NodeId(2), false));
+    w.node(1).is_cut_off = true;
+    w.run_ms(3_000);
+    w.node(1).commands.clear();
+    w.node(1).is_cut_off = false;
+    w.run_ms(500);
+    let changes = w.node(1).commands.iter().filter_map(|command| match command {
+        CoreCommand::Group { change, .. } => Some(change.clone()),
+        _ => None,
+    });
+    let returned = GroupChange::Returned { calls: [call].into() };
+    assert_eq!(Vec::from_iter(changes), [returned, GroupChange::Held]);
+    assert_eq!(w.carriers(call), [1]);
+}
+
+#[test]
 fn a_shard_that_refuses_calls_for_no_reason_is_reopened() {
     let mut w = World::new(&[ONE]);
     w.node(1).is_draining = true;
