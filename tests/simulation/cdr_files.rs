@@ -71,7 +71,8 @@ impl World {
 
     /// A copy whose original is lost, or has left with its machine, is copied again.
     fn copy_lone_copies(&mut self, node: usize, partner: usize) {
-        // In a member's first minutes away, the shipped code copies no old file. A long outage makes all old.
+        // While a member has been away for less than 10 minutes, the product copies only files that have
+        // changed in the last 10. In a run, only a long outage makes a file older than that.
         let is_member_away = self.connected(node).count() + 1 < self.members().count();
         if is_member_away && !clock::skipped().is_zero() {
             return;

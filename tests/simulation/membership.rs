@@ -21,6 +21,7 @@ use crate::world::World;
 const JOIN_AGAIN: Duration = ms(1_200);
 /// The time after which the operator repeats a command.
 const ORDER_AGAIN: Duration = ms(300);
+/// The lifetime of the certificates of members.
 const CERTIFICATE_LASTS: Duration = Duration::from_secs(90 * 86_400);
 
 /// A step of a rotation. Each but the last names a machine.

@@ -158,8 +158,8 @@ impl Store {
         rows.are_known && !was_missing && self.is_current()
     }
 
-    /// The present document. A cluster's tables are asked, because the copy follows them a turn later, and a
-    /// new user may log in as soon as they have lost the documents of the former one.
+    /// Reads a document. In a cluster it comes from the tables, because the copy lags by a turn. In that
+    /// time a new owner of the address could read a document that was deleted with the former owner.
     pub(crate) fn document(&self, folder: &str, aor: &str) -> Option<Bytes> {
         let Some(cluster) = &self.cluster else { return self.rows.lock().value(folder, aor) };
         let name = XCAP_DOCUMENTS.name(&[folder, aor].concat());

@@ -291,7 +291,8 @@ impl Parts {
     /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
     /// processor busy, and no message can reach the calls without the addresses.
     fn may_adopt_batch(&self, facts: &Facts) -> bool {
-        // A call that misses the last round of a hand-over would fail here, and go on at the next node.
+        // No round would suspend a ringing call that is adopted now. This node might then refuse it,
+        // while the next holder continues it from its record.
         let is_too_late = self.groups.is_closing() || self.drain.is_released();
         self.addresses.is_settled() && may_adopt(facts) && !is_too_late
     }

@@ -12,7 +12,7 @@ use sbc_core::call_id::CallId;
 use super::ledger::End;
 
 /// The longest time for which a call is kept under a lease. A BYE over UDP is sent four times by then
-/// (RFC 3261 §17.1.2.2). It also bounds the table; without a lease, the transactions of the calls do.
+/// (RFC 3261 §17.1.2.2). It also bounds the table. Without a lease, a call stays until the core releases it.
 const KEEP_MAX: Duration = Duration::from_secs(4);
 
 /// The step that waits for the release of a call.

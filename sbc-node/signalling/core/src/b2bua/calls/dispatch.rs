@@ -366,7 +366,7 @@ impl CallTable {
                 call.recordings.commit_ended(id);
                 continue_change(&mut call.bridge(), cx, id, replicated);
                 bye::answer_stored(call, cx, id);
-                // After a failure in transit, the next holder of the address may undo the transfer.
+                // If the write has failed in transit, the next holder of the address may undo the transfer.
                 let may_confirm = replicated || !is_in_transit(cx, call.view());
                 if confirming_write(call.view()) == Some(id) && may_confirm {
                     cx.env.stats.unreplicated += u64::from(!replicated);

@@ -110,8 +110,8 @@ impl CallTable {
                 self.end_left_behind(cx, group, calls);
                 let is_back = matches!(change, GroupChange::Returned { .. });
                 for (by, _) in self.unconfirmed_transfers(group) {
-                    // `Command::Forget` has named the calls that another node has had. Of the others,
-                    // only this node can release the transferor.
+                    // A call that is still here at a return has been at no other node, or `Command::Forget`
+                    // would have dropped it. So this node must release the transferor of a committed transfer.
                     let transfer = self.get(by).and_then(|call| call.phase.transfer());
                     if !(is_back && transfer.is_some_and(|transfer| transfer.is_committed)) {
                         self.with(cx, by, Call::leave);
@@ -244,7 +244,7 @@ impl CallTable {
             return;
         }
         self.with(cx, key, |call, cx| {
-            // In transit the fault is ours, and the next holder of the address may reach the caller.
+            // In transit this node cannot connect, but the next holder of the address may reach the caller.
             if !suspends_in_transit(call, cx) {
                 end_without_address(call, cx);
             }
