@@ -142,6 +142,11 @@ impl AgentRow {
         }
         if let Some(known) = self.calls.iter_mut().find(|known| known.call == new.call) {
             known.role = new.role;
+            // The change of the node makes a late write of the former node fail. A claim keeps its node,
+            // because the phone may still ring for that node.
+            if new.role != Role::Claimed {
+                known.node = new.node;
+            }
         } else if self.calls.len() < CALLS_MAX {
             self.calls.push(new);
         }

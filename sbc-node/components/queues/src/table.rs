@@ -157,6 +157,13 @@ impl Table {
         self.engaged.get(&call).into_iter().flatten()
     }
 
+    /// The nodes that the rows name for a call.
+    pub(crate) fn nodes_of(&self, call: CallRef) -> impl Iterator<Item = u64> {
+        let rows = self.agents_of(call).filter_map(|(agent, _)| self.agent(agent));
+        let engaged = rows.flat_map(|row| &row.calls).filter(move |it| it.call == call);
+        engaged.map(|it| it.node).chain(self.caller(call).map(|row| row.node))
+    }
+
     /// The agent that is claimed for a caller.
     pub(crate) fn claim_of(&self, call: CallRef) -> Option<&Address> {
         self.agents_of(call).find(|(_, role)| *role == Role::Claimed).map(|(agent, _)| agent)

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use sbc_queue_types::{
     AgentChange, AgentReport, CallRef, CallReport, CallState, CallbackKey, CallbackResult,
-    CallerWish, Queue, QueueOrder, QueueOutcome, QueuePlan, QueueSign, WaitingCaller,
+    CallerWish, Part, Queue, QueueOrder, QueueOutcome, QueuePlan, QueueSign, WaitingCaller,
 };
 use sbc_table::{Memory, RowNews, Terms, Write};
 
@@ -212,6 +212,42 @@ fn a_caller_that_moves_keeps_its_place_and_its_agent() {
     two.waits(1, 1, 1);
     two.pass_s(0);
     assert_eq!(two.offers(), [(1, "a")]);
+}
+
+#[test]
+fn an_end_on_a_cut_off_node_frees_no_agent_whose_call_another_node_carries_on() {
+    let mut two = Two::new(&["a"], 9);
+    let parties = vec![("a".into(), Part::Serves("q".into()))];
+    let talk = CallReport::State(CallState { parties, ..CallState::default() });
+    two.report(0, 1, talk.clone());
+    two.pass_s(0);
+    two.waits(1, 2, 0);
+    two.pass_s(0);
+    two.report(0, 1, CallReport::Over);
+    let late = std::mem::take(&mut two.writes);
+    two.report(1, 1, talk);
+    two.writes.extend(late);
+    two.commit(0);
+    two.commit(0);
+    assert!(two.writes.is_empty(), "the agent is freed");
+    two.pass_s(5);
+    assert_eq!(two.offers(), []);
+    two.report(1, 1, CallReport::Over);
+    two.pass_s(5);
+    assert_eq!(two.offers(), [(2, "a")]);
+}
+
+#[test]
+fn an_end_on_a_cut_off_node_takes_no_place_from_a_caller_that_another_node_carries_on() {
+    let mut two = Two::new(&[], 9);
+    two.waits(0, 1, 0);
+    two.pass_s(0);
+    two.report(0, 1, CallReport::Over);
+    two.waits(1, 1, 1);
+    two.commit(1);
+    two.commit(0);
+    assert!(two.writes.is_empty(), "the place is freed");
+    assert_eq!(two.nodes[0].queues(two.now_ms)[0].callers.len(), 1);
 }
 
 #[test]

@@ -22,6 +22,21 @@ pub(super) struct LocalCall {
     pub(super) ended_wait: Option<CallRef>,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EndedCall {
+    /// It is kept at least until this time.
+    pub(super) until_ms: u64,
+    /// At its end, all its rows named this node. A row that later names another node shows that it goes on there.
+    pub(super) may_go_on: bool,
+}
+
+impl EndedCall {
+    /// A call that no node carries on.
+    pub(super) fn everywhere(now_ms: u64) -> EndedCall {
+        EndedCall { until_ms: now_ms, may_go_on: false }
+    }
+}
+
 impl LocalCall {
     pub(super) fn of(caller: Caller) -> LocalCall {
         LocalCall { caller: Some(caller), ..LocalCall::default() }
@@ -64,7 +79,10 @@ impl Dispatcher {
                     self.give_way(now_ms, wait);
                     self.follow_key(now_ms, call);
                 }
-                CallReport::Over => _ = self.ended.insert(call, now_ms + ENDED_MS),
+                CallReport::Over => {
+                    let may_go_on = self.table.nodes_of(call).all(|node| node == self.node);
+                    self.ended.insert(call, EndedCall { until_ms: now_ms + ENDED_MS, may_go_on });
+                }
                 CallReport::Moved | CallReport::CalledBack(..) => {}
             }
         }
@@ -102,7 +120,9 @@ impl Dispatcher {
 
     fn new_caller(&mut self, now_ms: u64, call: CallRef, waiting: WaitingCaller) -> Caller {
         if let Some(row) = self.table.caller(call) {
-            return Caller::new(now_ms, waiting, row.clone());
+            // The change of the node makes a late delete of the former node fail. A ticket has its own rules.
+            let node = if row.callback.is_none() { self.node } else { row.node };
+            return Caller::new(now_ms, waiting, CallerRow { node, ..row.clone() });
         }
         let WaitingCaller { queue, caller, dialled, .. } = &waiting;
         let mut since_ms = waiting.since_ms;

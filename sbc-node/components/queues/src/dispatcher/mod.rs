@@ -15,7 +15,7 @@ use sbc_queue_types::{Absence, Address, AgentSign, CallRef, QueuePlan, QueueSign
 use sbc_table::RowNews;
 
 use self::absence::Survey;
-use self::calls::LocalCall;
+use self::calls::{EndedCall, LocalCall};
 use self::succession::Succession;
 use self::writes::OpenWrite;
 use crate::agent::Edit;
@@ -44,8 +44,8 @@ pub struct Dispatcher {
     calls: BTreeMap<CallRef, LocalCall>,
     /// The calls of this node that concern each agent.
     engagements: BTreeMap<Address, BTreeSet<CallRef>>,
-    /// Calls that are over, while rows name them and at least until this time.
-    ended: BTreeMap<CallRef, u64>,
+    /// Calls that are over, while rows name them.
+    ended: BTreeMap<CallRef, EndedCall>,
     /// The transferors whose places other callers have taken.
     successions: BTreeMap<CallRef, Succession>,
     /// The edits that are not in the log yet, each with its deadline.
@@ -174,7 +174,7 @@ impl Dispatcher {
             Input::Vanished(calls) => {
                 for call in calls {
                     if !self.calls.contains_key(&call) && !self.adopt(now_ms, call) {
-                        self.ended.insert(call, now_ms);
+                        self.ended.insert(call, EndedCall::everywhere(now_ms));
                         self.mark_rows_of(call);
                     }
                 }
@@ -222,7 +222,7 @@ impl Dispatcher {
 
     fn tick(&mut self, now_ms: u64) {
         self.dirty.append(&mut self.failed);
-        self.ended.retain(|call, until_ms| *until_ms > now_ms || self.table.names(*call));
+        self.ended.retain(|call, ended| ended.until_ms > now_ms || self.table.names(*call));
         self.forget_successions(now_ms);
         self.edits.retain(|agent, edits| {
             // The edits of an open write must stay: it removes them by their number when it is applied.

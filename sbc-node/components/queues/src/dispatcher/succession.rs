@@ -3,6 +3,7 @@
 use sbc_queue_types::{CallRef, QueueOrder, QueueOutcome};
 
 use super::Dispatcher;
+use super::calls::EndedCall;
 use crate::contract::Output;
 use crate::rows::CallerRow;
 
@@ -51,7 +52,7 @@ impl Dispatcher {
             self.change_claim(former, |caller| caller.end_wait(now_ms, QueueOutcome::Transferred));
             self.out.push_back(Output::Order(former, QueueOrder::GiveWay));
         } else if self.calls.contains_key(&successor) && !self.calls.contains_key(&former) {
-            self.ended.insert(former, now_ms);
+            self.ended.insert(former, EndedCall::everywhere(now_ms));
         }
         // An agent that has answered the transferor a moment too late would wait for the caller in vain.
         for (call, local) in &mut self.calls {

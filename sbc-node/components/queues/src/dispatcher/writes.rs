@@ -5,6 +5,7 @@ use sbc_queue_types::{Address, CallRef};
 use sbc_table::Write;
 
 use super::Dispatcher;
+use super::calls::EndedCall;
 use crate::caller::Caller;
 use crate::contract::{Output, QueueEvent};
 use crate::rows::{AgentRow, Engagement, Role, RowKey};
@@ -56,15 +57,18 @@ impl Dispatcher {
         self.open.insert(key, OpenWrite { expected, ..open });
     }
 
-    /// Whether the rows that name a call are this node's to change.
-    fn answers_for(&self, call: CallRef) -> bool {
-        self.calls.contains_key(&call) || self.ended.contains_key(&call)
+    /// Whether a row that names this call and this `node` is ours to change. A node that was cut off may have
+    /// ended a call that another one has taken over.
+    fn answers_for(&self, call: CallRef, node: u64) -> bool {
+        let is_over = |ended: &EndedCall| node == self.node || !ended.may_go_on;
+        self.calls.contains_key(&call) || self.ended.get(&call).is_some_and(is_over)
     }
 
     fn write_caller(&mut self, call: CallRef) {
         let caller = self.caller(call);
         let wanted = caller.and_then(|caller| caller.row(self.plan.queue(caller.queue())));
-        if self.answers_for(call) && wanted.as_ref() != self.table.caller(call) {
+        let node = self.table.caller(call).map_or(self.node, |row| row.node);
+        if self.answers_for(call, node) && wanted.as_ref() != self.table.caller(call) {
             let write = self.table.swap_caller(call, wanted);
             self.write(RowKey::Caller(call), write, OpenWrite::default());
         }
@@ -106,7 +110,7 @@ impl Dispatcher {
     fn enter_calls(&self, now_ms: u64, agent: &Address, row: &mut AgentRow) -> Vec<CallRef> {
         let role_in = |call: &CallRef| self.calls.get(call)?.role_of(agent);
         for old in row.calls.clone() {
-            if self.answers_for(old.call) && role_in(&old.call).is_none() {
+            if self.answers_for(old.call, old.node) && role_in(&old.call).is_none() {
                 row.release(now_ms, old, self.node);
             }
         }
