@@ -69,7 +69,11 @@ impl World {
         // The first entry that is seen is less than an interval old.
         let earliest = *self.clock_origin.get_or_insert(latest - now()) + now() + clock::skipped();
         let is_ahead = latest > earliest + CLOCK_EVERY + CLOCK_WITHIN;
-        let is_behind = self.must_serve() && latest + CLOCK_EVERY + CLOCK_WITHIN < earliest;
+        // Two members whose wall clocks differ need a third one to tell the length of an outage.
+        let can_know =
+            self.darkness.is_none() || self.in_service().all(|it| it.process().is_some());
+        let is_behind =
+            self.must_serve() && can_know && latest + CLOCK_EVERY + CLOCK_WITHIN < earliest;
         if is_ahead || is_behind {
             let text = format!("the cluster's clock shows {latest:?} instead of {earliest:?}");
             self.report.violation(Kind::WrongClock, None, &text);
@@ -269,6 +273,11 @@ impl World {
     }
 }
 
+/// After a transfer the caller may have leg B.
+pub(crate) fn is_of_caller(cdr: &Value, caller: &Phone) -> bool {
+    cdr["a"]["call_id"] == *caller.call_id || cdr["b"]["call_id"] == *caller.call_id
+}
+
 /// An answered call has one CDR, and one more after a transfer. Together they have its duration.
 fn check_cdrs(
     call: &Call,
@@ -277,10 +286,8 @@ fn check_cdrs(
     ailments: &Ailments,
     report: &mut Report,
 ) {
-    let call_id = &*call.phones[CALLER].call_id;
-    let is_its = |cdr: &&Value| cdr["a"]["call_id"] == call_id || cdr["b"]["call_id"] == call_id;
     let mut billed = Vec::new();
-    for cdr in all.iter().filter(is_its) {
+    for cdr in all.iter().filter(|cdr| is_of_caller(cdr, &call.phones[CALLER])) {
         let fields = ["call", "node", "duration_ms", "transfer_of", "hangup"]
             .map(|key| cdr[key].to_string());
         tell(Some(call.number), format!("CDR {}", fields.join(" ")));

@@ -18,6 +18,8 @@ use sbc_prepaid::{Connect, Server};
 use serde_json::Value;
 use tokio::time::sleep;
 
+use crate::call::{CALLER, Call};
+use crate::checks::is_of_caller;
 use crate::clock::{Dice, ms};
 use crate::report::{Kind, Mark};
 use crate::world::World;
@@ -163,11 +165,14 @@ impl World {
             let (charged_s, talked_s) = (session.charged_s(), talked_ms.div_ceil(1_000));
             let is_true = !session.is_open && (charged_s + session.lost_s).abs_diff(talked_s) <= 1;
             let text = format!("{charged_s} s are charged for {talked_ms} ms in {session:?}");
+            let is_its =
+                |call: &&Call| own.iter().any(|cdr| is_of_caller(cdr, &call.phones[CALLER]));
+            let call = self.calls.iter().find(is_its);
             // The CDRs of a transferred leg lack the moment between its calls.
             if !own.is_empty() && charged_s > talked_s + 1 {
-                self.report.violation(Kind::ChargedTwice, None, &text);
+                self.report.violation(Kind::ChargedTwice, call, &text);
             } else if is_gentle && !is_true {
-                self.report.violation(Kind::WrongCharge, None, &text);
+                self.report.violation(Kind::WrongCharge, call, &text);
             } else if is_true {
                 let has_moved = own
                     .iter()

@@ -9,7 +9,7 @@ mod cast;
 mod checks;
 mod line;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,6 +99,11 @@ impl Centre {
 
     pub(crate) fn is_over(&self) -> bool {
         self.phones().all(|it| it.state == State::Ended && it.transactions.pending().count() == 0)
+    }
+
+    /// The number of pairs of an agent and a caller for which a phone has rung.
+    pub(crate) fn offered_pairs(&self) -> usize {
+        BTreeSet::from_iter(self.lines.iter().filter_map(|line| line.agent.zip(line.caller))).len()
     }
 
     /// The node that has the calls at this address has changed.
