@@ -164,7 +164,6 @@ impl ClusterStore {
     /// Must be called with each new configuration.
     pub fn configured(&self, core: &sbc_core::contract::Config) {
         let floats = core.interfaces.iter().all(|i| !i.media_groups.contains(&0));
-        self.ended.set_media_timeout(core.calls.media_timeout);
         self.media_floats.store(core.calls.anchor_media && floats, Ordering::Relaxed);
     }
 

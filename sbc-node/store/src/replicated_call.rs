@@ -179,6 +179,7 @@ fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
         services: services::services_in(call.services),
         sides: [side::from_wire(call.side_a)?, side::from_wire(call.side_b)?],
         written_ms: Some(call.written_ms).filter(|ms| *ms != 0),
+        served_ms: None,
         clock_offset_ms: call.clock_offset_ms,
     })
 }
@@ -642,6 +643,7 @@ pub(crate) mod tests {
                 services: Default::default(),
                 sides: [Default::default(), side::tests::busy()],
                 written_ms: Some(numbers[2]).filter(|ms| *ms != 0),
+                served_ms: None,
                 clock_offset_ms: Some(numbers[1].cast_signed()).filter(|ms| ms % 2 == 0),
                 id: CallId(numbers[0]),
                 shard_hash, a, b, streams,

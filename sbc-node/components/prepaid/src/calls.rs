@@ -37,6 +37,7 @@ impl Call {
         let times = [
             report.answered.as_mut().map(|(at_ms, _)| at_ms),
             report.silent_since_ms.as_mut(),
+            report.unheard_since_ms.as_mut(),
             report.end.as_mut().map(|end| &mut end.at_ms),
         ];
         times.into_iter().flatten().for_each(|at| *at = at.saturating_add_signed(step_ms));

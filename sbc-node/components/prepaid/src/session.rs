@@ -46,6 +46,9 @@ pub(crate) struct Session {
     ended_ms: Option<u64>,
     /// Time does not count from here on, unless the call shows that it has outlasted an outage.
     silent_since_ms: Option<u64>,
+    /// No time from here on is reported yet, because the call may have ended before it came to this node.
+    #[serde(skip)]
+    pub(crate) unheard_since_ms: Option<u64>,
     /// The clock of these times minus the cluster's clock. Rows of earlier releases lack it.
     pub(crate) clock_offset_ms: Option<i64>,
     server: Option<String>,
@@ -219,6 +222,7 @@ impl Session {
             answered_ms,
             self.ended_ms.as_mut(),
             self.silent_since_ms.as_mut(),
+            self.unheard_since_ms.as_mut(),
             self.valid_until_ms.as_mut(),
         ];
         times.into_iter().flatten().for_each(|at| *at = at.saturating_add_signed(by_ms));
@@ -235,6 +239,11 @@ impl Session {
         let until_ms =
             self.ended_ms.unwrap_or(now_ms).min(self.silent_since_ms.unwrap_or(u64::MAX));
         self.answered.as_ref().map_or(0, |(at, _)| until_ms.saturating_sub(*at))
+    }
+
+    /// The part of the talk time that may be reported while the call goes on.
+    fn heard_ms(&self, now_ms: u64) -> u64 {
+        self.talked_ms(self.unheard_since_ms.unwrap_or(now_ms).min(now_ms))
     }
 
     /// The time that a call which has ended costs in all.
@@ -255,7 +264,7 @@ impl Session {
 
     /// The time between the renewal of the credit and its end, if that renewal is due.
     pub(crate) fn renewal_margin(&self, now_ms: u64) -> Option<Duration> {
-        let is_low = self.answered.is_some() && self.talked_ms(now_ms) >= self.renew_s * 1_000;
+        let is_low = self.answered.is_some() && self.heard_ms(now_ms) >= self.renew_s * 1_000;
         let margin = Duration::from_secs(self.granted_s.saturating_sub(self.renew_s));
         (is_low && !self.is_final).then_some(margin)
     }
@@ -322,7 +331,7 @@ impl Session {
             None if self.needs_initial => Some((Step::Initial, 0)),
             None if self.ended_ms.is_some() => Some((Step::Termination, self.billable_s())),
             None if has_expired || self.renewal_margin(now_ms).is_some() => {
-                Some((Step::Update, self.talked_ms(now_ms) / 1_000))
+                Some((Step::Update, self.heard_ms(now_ms) / 1_000))
             }
             None => None,
         }

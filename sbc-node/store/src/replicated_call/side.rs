@@ -54,8 +54,7 @@ pub(super) fn from_wire(side: Option<wire::CallSide>) -> Result<ReplicatedSide, 
 
 /// A cause of a later release is unknown, but the call has ended all the same.
 fn cause_in(word: &str) -> EndCause {
-    let known = ReplicatedEnd::OWN_CAUSES.into_iter().find(|cause| cause.as_str() == word);
-    known.unwrap_or(EndCause::InternalError)
+    EndCause::named(word).unwrap_or(EndCause::InternalError)
 }
 
 fn request_out(request: &ReplicatedRequest) -> wire::OpenRequest {
@@ -120,7 +119,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_cause_of_an_end_comes_back() {
-        for cause in ReplicatedEnd::OWN_CAUSES.map(Some).into_iter().chain([None]) {
+        for cause in EndCause::ALL.map(Some).into_iter().chain([None]) {
             let side = ReplicatedSide { end: Some(ReplicatedEnd { at_ms: 11, cause }), ..busy() };
             assert_eq!(from_wire(to_wire(&side)), Ok(side));
         }

@@ -26,6 +26,8 @@ use super::version_gate::{Fitness, VersionGate};
 const TICK: Duration = Duration::from_millis(50);
 /// The time between two steps while calls are silent: they wait for an address, or for their re-INVITE.
 const HURRY: Duration = Duration::from_millis(2);
+/// A longer time between two steps is a stall of the process.
+const STALL_MIN: Duration = Duration::from_millis(500);
 /// The time after its start for which a node counts on its first lease.
 const FIRST_LEASE_WITHIN: Duration = Duration::from_secs(3);
 
@@ -60,6 +62,8 @@ enum Quorum {
 
 struct Parts {
     quorum: Quorum,
+    /// The time of the last step with a lease.
+    lease_seen_at: Instant,
     on_quorum_loss: OnQuorumLoss,
     drain: Drain,
     links: Links,
@@ -80,6 +84,7 @@ impl Takeover {
     pub fn new(id: NodeId, settings: &Settings, now: Instant) -> Takeover {
         let parts = Parts {
             quorum: Quorum::Awaited { until: now + FIRST_LEASE_WITHIN },
+            lease_seen_at: now,
             on_quorum_loss: settings.on_quorum_loss,
             drain: Drain::new(),
             links: Links::new(settings.addresses.iter().map(|floating| floating.device.clone())),
@@ -327,6 +332,9 @@ impl Parts {
     }
 
     fn follow_quorum(&mut self, step: &mut Step<'_, impl Host>) {
+        if step.facts.has_lease() {
+            self.lease_seen_at = step.now;
+        }
         match (self.quorum, step.facts.has_lease()) {
             (Quorum::Awaited { .. }, true) => {
                 self.quorum = Quorum::Held;
@@ -345,6 +353,9 @@ impl Parts {
             (Quorum::Held, false) => {
                 self.quorum = Quorum::Lost;
                 tracing::error!("no quorum: calls are unprotected from here on");
+                if step.now > self.lease_seen_at + STALL_MIN {
+                    step.broadcast(CoreCommand::StalledSince(self.lease_seen_at));
+                }
                 step.broadcast(CoreCommand::NoMajority(true));
             }
             (Quorum::Awaited { .. } | Quorum::Missed, false)

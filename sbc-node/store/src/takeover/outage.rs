@@ -75,9 +75,10 @@ impl Outage {
         if let Some(back) = ClockStep::between(own_offset_ms, call.clock_offset_ms) {
             back.apply_to_all(&mut times_ms);
         }
-        if let (Some(_), Some(recording)) = (self.began_ms, &mut call.recording) {
-            let [began_ms, now_ms] = times_ms;
-            recording.note_outage(since_ms.unwrap_or(began_ms), now_ms);
+        let [began_ms, now_ms] = times_ms;
+        call.served_ms = self.began_ms.map(|_| since_ms.unwrap_or(began_ms));
+        if let (Some(served_ms), Some(recording)) = (call.served_ms, &mut call.recording) {
+            recording.note_outage(served_ms, now_ms);
         }
         let written_ms = cluster_ms(written_ms, call.clock_offset_ms).unwrap_or(u64::MAX);
         for correction in step.host.read(Tables::outages).corrections() {

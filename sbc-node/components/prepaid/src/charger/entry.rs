@@ -123,6 +123,7 @@ impl Entry {
         let Some(call) = calls.of(session) else { return };
         let report = call.report(now);
         session.call = call.id.0;
+        session.unheard_since_ms = report.unheard_since_ms;
         session.note_silence(report.silent_since_ms, report.end.map_or(now.unix_ms, |it| it.at_ms));
     }
 }

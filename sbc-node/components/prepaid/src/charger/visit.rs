@@ -209,13 +209,16 @@ impl Charger {
         if session.ended_ms().is_none() {
             let end = self.calls.of(session)?.report(self.now).end?;
             let call = CallId(session.call);
+            // The row gets the time now, because this node may stop before it is sure of the end.
+            if !end.has_moved {
+                session.note_alive(end.at_ms);
+            }
             let look_at = if end.has_moved {
                 self.may_go_on(cluster, key, call, UNSEEN_AFTER)
             } else if end.may_go_on {
                 self.may_go_on(cluster, key, call, ABSENT_MAX)
             } else {
                 // The record is about to be deleted, unless another node has overruled the end.
-                session.note_alive(end.at_ms);
                 cluster.has_call(call).then(|| self.now.at + AGAIN)
             };
             if look_at.is_some() {
@@ -242,7 +245,7 @@ impl Charger {
             let wait =
                 if is_late { config.peers.timeout } else { margin.min(config.peers.timeout) };
             entry.waits_until.get_or_insert(self.now.at + wait);
-        } else {
+        } else if session.unheard_since_ms.is_none() {
             entry.is_behind = false;
         }
         let waits_until = entry.waits_until.filter(|_| !session.continues(config));

@@ -386,6 +386,44 @@ fn a_silent_call_is_charged_until_the_outage_unless_it_comes_back_to_life() {
 }
 
 #[test]
+fn the_time_after_a_takeover_is_reported_only_once_the_call_has_had_media() {
+    for (has_media, reports) in
+        [(false, vec![(Termination, 50)]), (true, vec![(Update, 58), (Termination, 2)])]
+    {
+        let mut b = Bench::new();
+        b.begin_elsewhere(7);
+        let up = b.answered(["a7", "b7"]);
+        b.wait(50_000);
+        let unheard = ChargedCall { unheard_since_ms: Some(b.now.unix_ms), ..up.clone() };
+        let mut ended = b.ended(&unheard, false);
+        b.report(7, &unheard);
+        b.wait(8_000);
+        assert_eq!(b.sent(), []);
+        if has_media {
+            b.report(7, &up);
+            b.wait(2_000);
+            ended = b.ended(&up, false);
+        }
+        b.report(7, &ended);
+        assert_eq!((b.sent(), &b.for_core[..]), (reports, &[][..]));
+    }
+}
+
+#[test]
+fn the_row_has_the_time_of_a_transferred_call_before_its_end_is_sure() {
+    let mut b = Bench::new();
+    let up = b.begin(7);
+    b.wait(4_000);
+    b.report(7, &b.ended(&up, true));
+    b.charger = Charger::new(2, b.now);
+    b.view.live_nodes = vec![2];
+    b.memory.rewind();
+    b.give([Input::Configure(Some(config())), peers([true, false])]);
+    b.wait(7_000);
+    assert_eq!(b.sent(), [(Initial, 0), (Termination, 4)]);
+}
+
+#[test]
 fn a_step_of_the_clock_between_a_report_and_its_turn_costs_nothing() {
     let mut b = Bench::new();
     let up = b.begin(7);

@@ -56,8 +56,6 @@ const JOBS_AT_ONCE: usize = 1_024;
 const ANSWER_WITHIN: Duration = Duration::from_secs(30 * 86_400);
 /// The timeout of a delete whose result does not matter.
 const BACKGROUND: Duration = Duration::from_secs(5);
-/// The time by which the relay may be late in reporting a media timeout.
-const TIMEOUT_LATE_MS: u64 = 3_000;
 /// An end that is older than this comes from a last record, and perhaps from a restored copy of the
 /// tables. An ordinary takeover is quicker, and its CDR needs no search.
 const OLD_END_MS: u64 = 60_000;
@@ -149,17 +147,10 @@ pub struct EndedCalls {
     /// Calls that ended without a lease, until their CDRs are complete. The lease may be back by then.
     without_lease: CallSet,
     handover_ms: u64,
-    /// 0 without a media timeout.
-    media_timeout_ms: Arc<AtomicU64>,
     pub stats: Arc<EndStats>,
 }
 
 impl EndedCalls {
-    /// Must be called with each new configuration.
-    pub fn set_media_timeout(&self, timeout: Option<Duration>) {
-        self.media_timeout_ms.store(timeout.map_or(0, millis), Ordering::Relaxed);
-    }
-
     /// Notes a call that was answered without a commit, so that a crash does not lose its CDR.
     pub fn answered_unprotected(&self, cdr: &Cdr, sink: &CdrSink) {
         if let Some(note) = sink.note(cdr) {
@@ -226,8 +217,7 @@ impl EndedCalls {
         if cdr.written == Written::Unsure && !has_lease && cdr.started_ms > lease_ended_ms {
             return self.write_at_once(&cdr, sink);
         }
-        let timeout_ms = self.media_timeout_ms.load(Ordering::Relaxed);
-        cdr.ended_ms = true_end_ms(&cdr, timeout_ms, self.handover_ms);
+        cdr.ended_ms = true_end_ms(&cdr, self.handover_ms);
         let is_stuck = sink.stats.failing.load(Ordering::Relaxed)
             && sink.stats.queued.load(Ordering::Relaxed) >= UNWRITTEN_MAX;
         if is_stuck && had_lease && has_lease {
@@ -281,10 +271,9 @@ impl EndedCalls {
     }
 }
 
-/// A call that has had no media since it was taken over had ended before: its BYE went to the former
-/// node. It is billed until that node was last seen. A call that a peer disowns right after the takeover
-/// has ended at some time in the hand-over delay, and is billed until its middle.
-fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
+/// A call that a peer disowns right after the takeover has ended at some time in the hand-over delay, and is
+/// billed until its middle.
+fn true_end_ms(cdr: &Cdr, handover_ms: u64) -> u64 {
     // The core has ended such a call at the outage.
     if cdr.billing.silent_since_ms.is_some() {
         return cdr.ended_ms;
@@ -294,17 +283,11 @@ fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
     let (Some(&taken_ms), Some(answered_ms)) = (taken_ms, cdr.answered_ms) else {
         return cdr.ended_ms;
     };
-    let carried_ms = cdr.ended_ms - taken_ms;
-    let surplus_ms = match cdr.ended_by {
-        EndedBy::Sbc(EndCause::MediaTimeout)
-            if carried_ms <= media_timeout_ms + TIMEOUT_LATE_MS =>
-        {
-            carried_ms + handover_ms
-        }
-        EndedBy::Sbc(EndCause::PeerGone) if carried_ms <= handover_ms / 2 => handover_ms / 2,
-        EndedBy::Sbc(_) | EndedBy::Caller | EndedBy::Callee => return cdr.ended_ms,
-    };
-    cdr.ended_ms.saturating_sub(surplus_ms).max(answered_ms)
+    let is_disowned = cdr.ended_by == EndedBy::Sbc(EndCause::PeerGone);
+    if !is_disowned || cdr.ended_ms - taken_ms > handover_ms / 2 {
+        return cdr.ended_ms;
+    }
+    cdr.ended_ms.saturating_sub(handover_ms / 2).max(answered_ms)
 }
 
 /// Without a lease, the BYEs of this node may not have reached the peers.
@@ -413,7 +396,6 @@ impl Settler {
             calls: CallSet::default(),
             without_lease: CallSet::default(),
             handover_ms: millis(handover),
-            media_timeout_ms: Arc::default(),
             stats: Arc::new(stats),
         };
         delivery.skip_ended(Arc::clone(&ended.calls));

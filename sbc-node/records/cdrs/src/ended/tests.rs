@@ -340,8 +340,6 @@ fn without_a_lease_only_a_peer_ends_a_call_for_all_nodes() {
 #[test]
 fn a_call_that_was_over_before_its_takeover_is_not_billed_until_the_next_node_notices() {
     for (cause, ended_ms, billed_ms) in [
-        (EndCause::MediaTimeout, 70_000, 8_720),
-        (EndCause::MediaTimeout, 90_000, 90_000),
         (EndCause::PeerGone, 10_040, 9_400),
         (EndCause::PeerGone, 12_000, 12_000),
         (EndCause::Operator, 10_040, 10_040),
@@ -349,7 +347,7 @@ fn a_call_that_was_over_before_its_takeover_is_not_billed_until_the_next_node_no
         let ended_by = EndedBy::Sbc(cause);
         let mut cdr = Cdr { answered_ms: Some(0), ended_ms, ended_by, ..*crate::tests::cdr(1) };
         cdr.billing.takeovers.push(10_000);
-        assert_eq!(true_end_ms(&cdr, 60_000, 1_280), billed_ms, "{cause:?} at {ended_ms}");
+        assert_eq!(true_end_ms(&cdr, 1_280), billed_ms, "{cause:?} at {ended_ms}");
     }
 }
 

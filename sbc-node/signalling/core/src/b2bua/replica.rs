@@ -63,6 +63,7 @@ impl Replicator<'_> {
             sides: Default::default(),
             revision: self.replica.record_made(),
             written_ms: Some(cx.unix_ms()),
+            served_ms: None,
             clock_offset_ms: cx.env.clock.offset_ms,
         })
     }

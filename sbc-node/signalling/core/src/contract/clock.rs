@@ -115,6 +115,7 @@ impl ReplicatedCall {
     pub(crate) fn step_clock(&mut self, step: ClockStep) {
         step.apply_to_all([&mut self.started_ms, &mut self.answered_ms]);
         step.apply_to_all(self.ends_by_ms.iter_mut().chain(&mut self.written_ms));
+        step.apply_to_all(&mut self.served_ms);
         step.apply_to_all(&mut self.billing.takeovers);
         step.apply_to_all(&mut self.billing.silent_since_ms);
         step.apply_to_all(self.early.iter_mut().flat_map(|early| &mut early.ringing_ms));

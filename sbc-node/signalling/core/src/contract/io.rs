@@ -341,6 +341,9 @@ pub enum Command {
     /// committed call. This node then defers its own hang-ups of committed calls. It carries them
     /// out when the majority is back, unless [`Command::Forget`] came first.
     NoMajority(bool),
+    /// The process has stood still since this time, and has lost its majority meanwhile. It precedes
+    /// [`Command::NoMajority`].
+    StalledSince(Instant),
     /// The node knows the cluster's clock now, so the calls that it has taken until then can be written.
     FirstLease,
     /// An outage has turned out longer, so the calls from before it are older.

@@ -55,6 +55,8 @@ pub struct ReplicatedCall {
     pub revision: u32,
     /// Unix time of this write, milliseconds; `None` in records of earlier releases.
     pub written_ms: Option<u64>,
+    /// The last time at which a node served the call. The node that adopts the record sets it, and it is not stored.
+    pub served_ms: Option<u64>,
     /// The [offset](super::WallClock::offset_ms) of the clock that these times are from.
     pub clock_offset_ms: Option<i64>,
 }
@@ -146,25 +148,22 @@ pub struct ReplicatedSide {
 pub struct ReplicatedEnd {
     /// Unix milliseconds.
     pub at_ms: u64,
-    /// `None` if the side has hung up. After a transfer, its leg belongs to another call. With one of
-    /// [`ReplicatedEnd::OWN_CAUSES`], both sides may lack their BYE.
+    /// `None` if the side has hung up. After a transfer, its leg belongs to another call. With any other
+    /// cause, both sides may lack their BYE.
     pub cause: Option<EndCause>,
 }
 
 impl ReplicatedEnd {
-    /// The causes for which a hang-up by the SBC is written to the record. After an internal error, a stop
-    /// or the loss of an address it is not.
-    pub const OWN_CAUSES: [EndCause; 9] = [
-        EndCause::NoAck,
-        EndCause::SessionExpired,
-        EndCause::MediaTimeout,
-        EndCause::DurationLimit,
-        EndCause::PeerGone,
-        EndCause::Operator,
-        EndCause::Media,
-        EndCause::MediaSecurity,
-        EndCause::RecordingLost,
-    ];
+    /// Whether a hang-up by the SBC with this cause is written to the record.
+    pub fn has_hang_up_for(cause: EndCause) -> bool {
+        !matches!(
+            cause,
+            // The state of the call is in doubt, or another node decides whether it goes on.
+            EndCause::InternalError | EndCause::Shutdown | EndCause::AddressMoved
+            // One leg must get no BYE: it has gone to another call, or has no peer.
+            | EndCause::Transferred | EndCause::FeatureCode
+        )
+    }
 
     /// The end of a call whose transferee has moved to another call.
     pub fn of_transfer(at_ms: u64) -> ReplicatedEnd {

@@ -193,6 +193,26 @@ fn the_shards_learn_of_the_majority_only_after_they_have_dropped_the_lost_calls(
 }
 
 #[test]
+fn the_shards_learn_when_a_stall_began_that_has_cost_the_majority() {
+    for is_stalled in [true, false] {
+        let mut w = World::new(&[ONE]);
+        let began = w.now;
+        w.node(1).commands.clear();
+        w.node(1).is_cut_off = true;
+        w.node(1).is_stopped = is_stalled;
+        w.run_ms(5_000);
+        w.node(1).is_stopped = false;
+        w.run_ms(100);
+        let commands = &w.node(1).commands;
+        let stall = commands
+            .iter()
+            .position(|command| matches!(command, CoreCommand::StalledSince(at) if *at <= began));
+        let loss = commands.iter().position(|it| *it == CoreCommand::NoMajority(true));
+        assert_eq!(stall.map(|index| index + 1), is_stalled.then_some(loss.unwrap()));
+    }
+}
+
+#[test]
 fn a_node_that_starts_without_a_quorum_soon_acts_as_one_that_has_lost_it() {
     let mut w = World::new(&[ONE]);
     w.node(1).is_cut_off = true;

@@ -30,6 +30,8 @@ pub(crate) struct Facts {
     ends_by_ms: Option<u64>,
     /// The time of the end, if a BYE had to wait or a record has it.
     hung_up_ms: Option<u64>,
+    /// The last time at which the former node served the call. `None` once the call has had media on this node.
+    unheard_since_ms: Option<u64>,
     dialled: Box<str>,
     attempts: SmallVec<[CdrAttempt; 1]>,
     /// The call has come to a ring group, so its attempts name their members.
@@ -320,6 +322,7 @@ impl Facts {
         step.apply(&mut self.started_ms);
         let Facts { ringing_ms, answered_ms, ends_by_ms, hung_up_ms, .. } = self;
         step.apply_to_all([ringing_ms, answered_ms, ends_by_ms, hung_up_ms].into_iter().flatten());
+        step.apply_to_all(&mut self.unheard_since_ms);
         step.apply_to_all(&mut self.billing.takeovers);
         step.apply_to_all(&mut self.billing.silent_since_ms);
         let place = self.billing.queue.as_mut().and_then(|visit| visit.inherited.as_mut());
@@ -335,6 +338,19 @@ impl Facts {
 
     pub(crate) fn proved_alive(&mut self) {
         self.billing.silent_since_ms = None;
+    }
+
+    /// The call may have ended at this time, with a BYE that only its former node has seen.
+    pub(crate) fn went_unheard(&mut self, since_ms: u64) {
+        self.unheard_since_ms = Some(since_ms.max(self.answered_ms.unwrap_or(0)));
+    }
+
+    pub(crate) fn was_heard(&mut self) {
+        self.unheard_since_ms = None;
+    }
+
+    pub(crate) fn unheard_since_ms(&self) -> Option<u64> {
+        self.unheard_since_ms
     }
 
     /// The time until which the call is billed, if it ends at `now_ms`.

@@ -1,4 +1,5 @@
-//! The signs of life that a call owes after an outage, as data. `calls/silence.rs` has the rules.
+//! The signs of life that a call owes after an outage or a takeover, as data. `calls/silence.rs` and
+//! `calls/first_media.rs` have the rules.
 
 use std::time::Instant;
 
@@ -21,4 +22,14 @@ pub(crate) enum Liveness {
         packets: u64,
     },
     Alive,
+}
+
+/// The wait of a call for its first media on this node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MediaWait {
+    pub(crate) began: Instant,
+    /// The packets that the relay had counted at the beginning.
+    pub(crate) packets: u64,
+    /// The next look at the relay's counters.
+    pub(crate) check_at: Instant,
 }

@@ -10,6 +10,7 @@ use super::CallTable;
 use super::call::Call;
 use super::hand_over::end_without_address;
 use super::join;
+use super::silence::PATIENCE_MS;
 use crate::b2bua::call::{
     CallKey, CallTimer, Established, Facts, Leg, Phase, Redirections, Replica, Setup, slot,
 };
@@ -43,6 +44,7 @@ const KEYLESS: (EndCause, &str) =
     (EndCause::MediaSecurity, "SIP;cause=500;text=\"the keys of the media are lost\"");
 const ADDRESS_GONE: (EndCause, &str) =
     (EndCause::AddressMoved, "SIP;cause=503;text=\"Address moved\"");
+const ABANDONED: (EndCause, &str) = (EndCause::SetupTimeout, "SIP;cause=408;text=\"Outage\"");
 const NO_PORTS: (EndCause, &str) = (EndCause::Media, "SIP;cause=503;text=\"No media port\"");
 
 impl CallTable {
@@ -60,9 +62,12 @@ impl CallTable {
             record.step_clock(step);
         }
         let LocalRecord { record, is_cut_off } = LocalRecord::of(cx, &record);
+        let unserved_ms = record.served_ms.map_or(0, |at_ms| cx.unix_ms().saturating_sub(at_ms));
         let obstacle = match (&record.early, mode) {
             (_, AdoptMode::End) => Some(KEYLESS),
             (None, _) if !is_cut_off => None,
+            // The callee would be called again for a caller that has long hung up.
+            (Some(_), _) if unserved_ms > PATIENCE_MS => Some(ABANDONED),
             (Some(early), AdoptMode::Address) if !is_cut_off => {
                 self.adopt_early(cx, &record, early, Written::Committed);
                 if self.find(record.id).is_some() || self.has_ended(record.id) {
@@ -244,6 +249,7 @@ impl CallTable {
             }
             let moved = restore_media(call, cx, record, mode);
             call.inherit_silence(cx, record);
+            call.await_media(cx, record);
             let has_hung_up = |side: &Side| record.sides[slot(*side)].has_hung_up;
             if let Some(side) = Side::BOTH.into_iter().find(has_hung_up) {
                 return call.end(cx, EndedBy::side(side), Some(side), None);

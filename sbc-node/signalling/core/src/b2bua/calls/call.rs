@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::b2bua::call::{
     CallAccount, CallKey, CallRecording, CallTimer, ConnectedIdentity, Exchanges, Facts,
-    FraudEntry, Leg, OwedPrack, Phase, Replica, Services, Silence, slot,
+    FraudEntry, Leg, MediaWait, OwedPrack, Phase, Replica, Services, Silence, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
@@ -50,6 +50,7 @@ pub(super) struct Call {
     fraud_entries: SmallVec<[FraudEntry; 1]>,
     pub(super) facts: Box<Facts>,
     pub(super) silence: Option<Box<Silence>>,
+    pub(super) media_wait: Option<Box<MediaWait>>,
     /// The peers' connections whose end is reported to this call.
     conns: [Option<ConnId>; 2],
     pub(super) replica: Replica,
@@ -82,6 +83,7 @@ impl Call {
             fraud_entries: SmallVec::new(),
             facts: Box::new(facts),
             silence: None,
+            media_wait: None,
             conns: [None; 2],
             replica: Replica::default(),
             vars: Vars::new(),

@@ -469,6 +469,7 @@ impl CallTable {
             }
             Command::TakeOver => cx.env.node.takeover_begins(cx.now),
             Command::FirstLease => self.write_again(cx, |_, replica, _| replica.is_undated),
+            Command::StalledSince(at) => cx.env.node.majority_lost_at = Some(*at),
             Command::NoMajority(on) => {
                 cx.env.node.lacks_majority = *on;
                 if !on {

@@ -97,6 +97,9 @@ impl Call {
         headers: EndHeaders<'_>,
     ) {
         self.listen(cx);
+        if by == EndedBy::Sbc(EndCause::MediaTimeout) {
+            self.bill_until_last_served(cx);
+        }
         self.facts.ending(headers.reason);
         self.bridge().refuse_pending(cx, |_| true);
         // No ACK will reach this node any more, so the BYE cannot wait for one.

@@ -93,6 +93,7 @@ impl Call {
         self.media.order_msrp(cx, &self.a, &self.phase);
         self.media.count_bandwidth(&self.a, &self.phase);
         self.follow_silence(cx);
+        self.follow_media_wait(cx);
         self.update_dialogs(cx);
         self.watch_connections(cx);
         blf::update(cx, self.view(), hasher);
@@ -155,6 +156,7 @@ impl Call {
             deadline = dialogs_deadline(self);
         }
         let check_at = self.silence.as_ref().and_then(|silence| silence.check_at);
+        let check_at = earlier(check_at, self.media_wait.as_ref().map(|wait| wait.check_at));
         self.arm_dialogs(cx, earlier(deadline, check_at));
     }
 

@@ -14,6 +14,7 @@ mod dialling;
 mod dispatch;
 mod end;
 mod establish;
+mod first_media;
 mod follow_up;
 mod hand_over;
 mod join;

@@ -25,7 +25,7 @@ const CHECK_AFTER: Duration = Duration::from_millis(250);
 /// a peer that has hung up in the outage repeats its BYE that often (RFC 3261 §17.1.2.2), and would refuse the refresh.
 const MEDIA_WITHIN: Duration = Duration::from_secs(5);
 /// People hang up within this time when a call has no audio. A later BYE comes from a peer's own timer.
-const PATIENCE_MS: u64 = 300_000;
+pub(super) const PATIENCE_MS: u64 = 300_000;
 /// A shorter time without a majority is an ordinary election.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
 
@@ -102,6 +102,14 @@ impl Call {
         [sum(|stream| stream.a.packets), sum(|stream| stream.b.packets)]
     }
 
+    /// `None` if no media timeout would end the call as it is now.
+    pub(super) fn media_timeout(&self, cx: &Cx<'_>) -> Option<Duration> {
+        if !self.media.is_open() || self.media.is_held() || self.media.is_direct() {
+            return None;
+        }
+        cx.env.config.calls.media_timeout
+    }
+
     /// A side has sent a request in its dialog.
     pub(super) fn hear_request(&mut self, cx: &Cx<'_>, side: Side, flow: &Flow, request: &Message) {
         let Some(silence) = &mut self.silence else { return };
@@ -157,7 +165,11 @@ impl Call {
         if self.phase.up().is_none() {
             self.silence = None;
         }
+        if self.silence.is_none() {
+            return;
+        }
         self.listen(cx);
+        let times_out = self.media_timeout(cx).is_some();
         let Some(silence) = &mut self.silence else { return };
         let lasted = cx.now.saturating_duration_since(silence.began);
         if silence.check_at.is_some_and(|at| at <= cx.now) {
@@ -165,10 +177,6 @@ impl Call {
             silence.check_at = (lasted < MEDIA_WITHIN).then_some(next);
         }
         let is_one_sided = silence.sides.contains(&Liveness::Alive) && lasted >= MEDIA_WITHIN;
-        let times_out = cx.env.config.calls.media_timeout.is_some()
-            && self.media.is_open()
-            && !self.media.is_held()
-            && !self.media.is_direct();
         if silence.is_probed || cx.env.node.lacks_majority || (times_out && !is_one_sided) {
             return;
         }

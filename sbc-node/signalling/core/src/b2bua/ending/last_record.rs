@@ -29,7 +29,7 @@ pub(crate) fn make(
 pub(crate) fn is_needed(call: &Bridge<'_>, cx: &Cx<'_>, by: EndedBy) -> bool {
     let is_replicated = match by {
         EndedBy::Caller | EndedBy::Callee => true,
-        EndedBy::Sbc(cause) => ReplicatedEnd::OWN_CAUSES.contains(&cause),
+        EndedBy::Sbc(cause) => ReplicatedEnd::has_hang_up_for(cause),
     };
     is_replicated
         && call.replica.revision() > 0

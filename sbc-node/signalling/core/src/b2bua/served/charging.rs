@@ -20,6 +20,7 @@ pub(crate) fn update(cx: &mut Cx<'_>, call: CallView<'_>) {
     let state = ChargedCall {
         answered: call.facts.answered_ms().zip(tags).or_else(|| known.as_ref()?.answered.clone()),
         silent_since_ms: call.facts.billing().silent_since_ms,
+        unheard_since_ms: call.facts.unheard_since_ms(),
         outgoing_trunk: b.map(|b| b.trunk.name().clone()),
         vector: call.facts.billing().vector.clone(),
         end: is_ending.then(|| CallEnd {

@@ -237,6 +237,20 @@ fn an_invite_without_any_answer_is_sent_again() {
 }
 
 #[test]
+fn nobody_is_called_again_after_an_outage_of_minutes() {
+    let (_, call) = ring("", None);
+    let mut w = node(2);
+    w.ms(301_000);
+    let record = Box::new(ReplicatedCall { served_ms: call.record.written_ms, ..call.record });
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    w.ms(1_000);
+    w.nothing(Who::B);
+    let by = crate::contract::EndedBy::Sbc(crate::contract::EndCause::SetupTimeout);
+    assert_eq!((w.cdrs[0].ended_by, w.cdrs[0].answered_ms), (by, None));
+    w.assert_clean();
+}
+
+#[test]
 fn early_media_goes_on_and_the_2xx_repeats_its_sdp() {
     let (mut first, call) = ring("", Some((183, &sdp(SDP_B))));
     let early =

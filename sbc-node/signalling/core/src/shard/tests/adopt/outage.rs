@@ -210,6 +210,73 @@ fn a_call_whose_address_was_away_without_a_majority_has_had_an_outage() {
 }
 
 #[test]
+fn a_stall_counts_as_time_without_a_majority() {
+    let (mut w, _) = call_with(settings(1));
+    let group = w.records[0].group();
+    w.ms(4_000);
+    let began = w.now;
+    w.ms(60_000);
+    w.input(Input::Command(Command::StalledSince(began)));
+    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
+    w.ms(700);
+    w.input(Input::Command(Command::NoMajority(false)));
+    command(&mut w, Command::Hangup);
+    assert_eq!(billed(&w), (4, true));
+}
+
+/// A call whose node was last seen 4 s after the answer, and 1 s before the takeover.
+fn after_takeover() -> World {
+    let mut first = World::new();
+    set_up(&mut first, "", "");
+    let record = first.records.last().unwrap().clone();
+    let record = Box::new(ReplicatedCall { served_ms: Some(OUTAGE_MS), ..record });
+    let mut w = Settings { seed: 2, ..Settings::new() }.begin();
+    w.ms(OUTAGE_MS - BEGIN_MS + 1_000);
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    w
+}
+
+/// The `unheard_since_ms` of each report to the charger, and the end in it.
+fn charged(w: &mut World) -> Vec<(Option<u64>, Option<u64>)> {
+    let reports = crate::shard::tests::prepaid::reported(w).into_iter();
+    reports.map(|(_, it)| (it.unheard_since_ms, it.end.map(|end| end.at_ms))).collect()
+}
+
+#[test]
+fn a_call_without_media_after_a_takeover_is_billed_and_charged_until_it_was_last_served() {
+    let mut w = after_takeover();
+    w.anchor.side_mut(0, Side::B).tally.packets += 5;
+    w.ms(60_000);
+    time_out(&mut w);
+    assert_eq!(billed(&w), (4, false));
+    assert_eq!(charged(&mut w), [(Some(OUTAGE_MS), None), (Some(OUTAGE_MS), Some(OUTAGE_MS))]);
+}
+
+#[test]
+fn media_of_either_side_shows_that_a_call_has_outlasted_its_takeover() {
+    for (side, packets, dropped) in [(Side::A, 50, 0), (Side::B, 50, 0), (Side::A, 0, 50)] {
+        let mut w = after_takeover();
+        w.ms(20_000);
+        let tally = &mut w.anchor.side_mut(0, side).tally;
+        tally.packets += packets;
+        tally.dropped += dropped;
+        w.ms(2_000);
+        assert_eq!(charged(&mut w), [(Some(OUTAGE_MS), None), (None, None)]);
+        w.ms(20_000);
+        time_out(&mut w);
+        assert_eq!(billed(&w), (47, false));
+    }
+}
+
+#[test]
+fn a_call_that_outlasts_its_media_timeout_after_a_takeover_is_charged() {
+    let mut w = after_takeover();
+    w.ms(306_000);
+    assert_eq!(charged(&mut w), [(Some(OUTAGE_MS), None), (None, None)]);
+}
+
+#[test]
 fn a_call_from_before_an_outage_keeps_its_times_when_that_turns_out_longer() {
     let (mut w, _) = after_outage(AdoptMode::Address);
     let missed = MissedTime { within_ms: BEGIN_MS + LASTS_MS / 2, ms: 7_200_000 };

@@ -1,7 +1,7 @@
 //! A call ends by a BYE or a transfer while its node fails.
 
 use super::*;
-use crate::contract::{EndCause, GroupChange};
+use crate::contract::{ComponentOrder, EndCause, GroupChange};
 use crate::media::Side;
 
 fn version(message: &Message) -> u64 {
@@ -79,20 +79,26 @@ fn the_next_node_repeats_our_bye_and_bills_until_the_first_one() {
 
 #[test]
 fn the_next_node_completes_our_own_hang_up_with_its_cause() {
-    let (mut old, _) = call_with(settings(1));
-    old.ms(2_000);
-    old.input(Input::Command(Command::Hangup(old.records[0].id)));
-    assert_eq!(old.ended, 0, "the record stays");
-    let mut w = take_over(&old);
-    for who in [Who::A, Who::B] {
-        let bye = w.expect(who, "BYE");
-        assert!(seq(&bye) > seq(&old.expect(who, "BYE")));
-        w.answer(who, &bye, 200, "", "");
+    for cause in [EndCause::Operator, EndCause::NoCredit] {
+        let (mut old, _) = call_with(settings(1));
+        old.ms(2_000);
+        let call = old.records[0].id;
+        match cause {
+            EndCause::NoCredit => old.order(ComponentOrder::NoCredit(call)),
+            _ => old.input(Input::Command(Command::Hangup(call))),
+        }
+        assert_eq!(old.ended, 0, "the record stays");
+        let mut w = take_over(&old);
+        for who in [Who::A, Who::B] {
+            let bye = w.expect(who, "BYE");
+            assert!(seq(&bye) > seq(&old.expect(who, "BYE")));
+            w.answer(who, &bye, 200, "", "");
+        }
+        let by = EndedBy::Sbc(cause);
+        assert_eq!((w.cdrs[0].ended_by, w.cdrs[0].ended_ms), (by, old.cdrs[0].ended_ms));
+        assert_eq!((w.records.len(), w.ended), (0, 1));
+        w.assert_clean();
     }
-    let by = EndedBy::Sbc(EndCause::Operator);
-    assert_eq!((w.cdrs[0].ended_by, w.cdrs[0].ended_ms), (by, old.cdrs[0].ended_ms));
-    assert_eq!((w.records.len(), w.ended), (0, 1));
-    w.assert_clean();
 }
 
 #[test]

@@ -1,0 +1,79 @@
+//! A call that has no media after a takeover: its BYE may have reached only the former node.
+//!
+//! Until media comes, prepaid time is not reported. If the media timeout comes first, the call is billed until
+//! the former node last served it.
+
+use std::time::Duration;
+
+use super::call::Call;
+use crate::b2bua::call::MediaWait;
+use crate::b2bua::env::Cx;
+use crate::contract::ReplicatedCall;
+use crate::media::{Side, SideStats};
+use crate::net::INTERNAL;
+
+/// The pause between two looks at the relay's counters doubles from the first of these to the second.
+const CHECK_AFTER: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The time by which the relay may be late in reporting a media timeout.
+const TIMEOUT_LATE: Duration = Duration::from_secs(3);
+/// A peer that has just hung up may still send so many packets.
+const TRAILING_PACKETS: u64 = 25;
+
+impl Call {
+    /// Must be called for each answered call that is adopted, once its media is open.
+    pub(super) fn await_media(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+        // After an outage, the stricter rules of `silence.rs` apply. Without a media timeout, nothing would
+        // end the wait.
+        if self.silence.is_some() || self.media_timeout(cx).is_none() {
+            return;
+        }
+        self.facts.went_unheard(record.served_ms.unwrap_or(cx.unix_ms()));
+        let packets = self.packets_of_peers(cx);
+        let wait = MediaWait { began: cx.now, packets, check_at: cx.now + CHECK_AFTER };
+        self.media_wait = Some(Box::new(wait));
+    }
+
+    /// Runs after every event.
+    pub(super) fn follow_media_wait(&mut self, cx: &mut Cx<'_>) {
+        let Some(wait) = &self.media_wait else { return };
+        if self.phase.up().is_none() {
+            self.media_wait = None;
+        } else if wait.check_at <= cx.now {
+            self.look_for_media(cx);
+        }
+    }
+
+    /// Must be called when the media timeout ends the call. If the call has had no media on this node, it is
+    /// billed until its former node last served it.
+    pub(super) fn bill_until_last_served(&mut self, cx: &mut Cx<'_>) {
+        self.look_for_media(cx);
+        if let Some(since_ms) = self.facts.unheard_since_ms() {
+            self.facts.hung_up(since_ms);
+        }
+    }
+
+    fn look_for_media(&mut self, cx: &mut Cx<'_>) {
+        let Some(mut wait) = self.media_wait.take() else { return };
+        let lasted = cx.now.saturating_duration_since(wait.began);
+        // RTCP restarts the timeout too, but is not counted. A call that outlasts the timeout is up.
+        let may_time_out = self.media_timeout(cx).is_some_and(|time| lasted <= time + TIMEOUT_LATE);
+        if !may_time_out || self.packets_of_peers(cx) > wait.packets + TRAILING_PACKETS {
+            return self.facts.was_heard();
+        }
+        wait.check_at = cx.now + lasted.clamp(CHECK_AFTER, CHECK_EVERY);
+        self.media_wait = Some(wait);
+    }
+
+    /// The packets that have reached the relay. It drops those for a waiting room.
+    fn packets_of_peers(&self, cx: &mut Cx<'_>) -> u64 {
+        let streams = cx.anchor.stats(self.media.id());
+        let received = |side: Side, stats: &SideStats| {
+            // A bot talks to a silent caller too.
+            let listener = self.view().leg(side).and_then(|leg| cx.listener(&leg.hop));
+            let is_bot = listener.is_some_and(|listener| listener.local == INTERNAL);
+            if is_bot { 0 } else { stats.packets + stats.dropped }
+        };
+        streams.iter().map(|it| received(Side::A, &it.a) + received(Side::B, &it.b)).sum()
+    }
+}
