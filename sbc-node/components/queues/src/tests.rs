@@ -247,7 +247,11 @@ fn an_end_on_a_cut_off_node_takes_no_place_from_a_caller_that_another_node_carri
     two.commit(1);
     two.commit(0);
     assert!(two.writes.is_empty(), "the place is freed");
-    assert_eq!(two.nodes[0].queues(two.now_ms)[0].callers.len(), 1);
+    two.waits(0, 2, 0);
+    two.pass_s(0);
+    two.configure(&["a"], 9);
+    two.pass_s(1);
+    assert_eq!(two.offers(), [(1, "a")]);
 }
 
 #[test]

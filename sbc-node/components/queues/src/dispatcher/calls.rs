@@ -195,9 +195,16 @@ impl Dispatcher {
         self.calls.get(&call)?.caller.as_ref()
     }
 
+    /// Whether a call whose row names `node` is over. A node that was cut off may have ended a call that
+    /// another one has taken over.
+    pub(super) fn is_over(&self, call: CallRef, node: u64) -> bool {
+        self.ended.get(&call).is_some_and(|ended| node == self.node || !ended.may_go_on)
+    }
+
     /// `None` for a caller that needs no agent.
     fn standing_of(&self, call: CallRef) -> Option<&Standing> {
-        if self.table.claim_of(call).is_some() || self.ended.contains_key(&call) {
+        let node = self.table.caller(call).map_or(self.node, |row| row.node);
+        if self.table.claim_of(call).is_some() || self.is_over(call, node) {
             return None;
         }
         match self.caller(call) {

@@ -5,7 +5,6 @@ use sbc_queue_types::{Address, CallRef};
 use sbc_table::Write;
 
 use super::Dispatcher;
-use super::calls::EndedCall;
 use crate::caller::Caller;
 use crate::contract::{Output, QueueEvent};
 use crate::rows::{AgentRow, Engagement, Role, RowKey};
@@ -57,11 +56,9 @@ impl Dispatcher {
         self.open.insert(key, OpenWrite { expected, ..open });
     }
 
-    /// Whether a row that names this call and this `node` is ours to change. A node that was cut off may have
-    /// ended a call that another one has taken over.
+    /// Whether a row that names this call and this `node` is this node's to change.
     fn answers_for(&self, call: CallRef, node: u64) -> bool {
-        let is_over = |ended: &EndedCall| node == self.node || !ended.may_go_on;
-        self.calls.contains_key(&call) || self.ended.get(&call).is_some_and(is_over)
+        self.calls.contains_key(&call) || self.is_over(call, node)
     }
 
     fn write_caller(&mut self, call: CallRef) {
