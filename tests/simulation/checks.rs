@@ -70,10 +70,9 @@ impl World {
         let earliest = *self.clock_origin.get_or_insert(latest - now()) + now() + clock::skipped();
         let is_ahead = latest > earliest + CLOCK_EVERY + CLOCK_WITHIN;
         // Two members whose wall clocks differ need a third one to tell the length of an outage.
-        let can_know =
-            self.darkness.is_none() || self.in_service().all(|it| it.process().is_some());
-        let is_behind =
-            self.must_serve() && can_know && latest + CLOCK_EVERY + CLOCK_WITHIN < earliest;
+        let lacks_member = self.in_service().any(|node| node.process().is_none());
+        let doubt = self.darkness.filter(|_| lacks_member).map_or(ms(0), |it| it.clock_spread);
+        let is_behind = self.must_serve() && latest + doubt + CLOCK_EVERY + CLOCK_WITHIN < earliest;
         if is_ahead || is_behind {
             let text = format!("the cluster's clock shows {latest:?} instead of {earliest:?}");
             self.report.violation(Kind::WrongClock, None, &text);

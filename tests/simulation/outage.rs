@@ -9,6 +9,7 @@ use crate::checks::{CLOCK_EVERY, DURATION_WITHIN};
 use crate::clock::{self, now};
 use crate::connections::Connections;
 use crate::faults::Ailments;
+use crate::node::Node;
 use crate::report::Mark;
 use crate::story::tell;
 use crate::world::World;
@@ -19,6 +20,8 @@ pub(crate) struct Darkness {
     begins: Duration,
     /// `Duration::MAX` while it lasts.
     ends: Duration,
+    /// The difference between the earliest and the latest wall clock at its beginning.
+    pub(crate) clock_spread: Duration,
 }
 
 impl Darkness {
@@ -45,7 +48,10 @@ impl World {
     pub(crate) fn begin_outage(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.cut_power(node));
         self.membership.lose_admission();
-        self.darkness = Some(Darkness { begins: now(), ends: Duration::MAX });
+        let errors_ms = || self.nodes.iter().map(Node::wall_error_ms);
+        let spread_ms = errors_ms().max().unwrap_or(0).abs_diff(errors_ms().min().unwrap_or(0));
+        let clock_spread = Duration::from_millis(spread_ms);
+        self.darkness = Some(Darkness { begins: now(), ends: Duration::MAX, clock_spread });
         self.calls.iter_mut().for_each(Call::note_darkness);
     }
 

@@ -168,8 +168,8 @@ impl World {
         self.run_until(now() + SILENCE + 2 * PROBE_EVERY, |_| false);
         // An agent that declines many callers rests for up to a minute each time, so a line may move slowly.
         let mut pairs = None;
-        while !self.is_centre_served() && pairs < Some(self.centre.offered_pairs()) {
-            pairs = Some(self.centre.offered_pairs());
+        while !self.is_centre_served() && pairs < Some(self.centre.refused_pairs()) {
+            pairs = Some(self.centre.refused_pairs());
             self.run_until(now() + SETTLE_WITHIN, World::is_centre_served);
         }
         self.check_served();

@@ -101,9 +101,10 @@ impl Centre {
         self.phones().all(|it| it.state == State::Ended && it.transactions.pending().count() == 0)
     }
 
-    /// The number of pairs of an agent and a caller for which a phone has rung.
-    pub(crate) fn offered_pairs(&self) -> usize {
-        BTreeSet::from_iter(self.lines.iter().filter_map(|line| line.agent.zip(line.caller))).len()
+    /// The number of pairs of an agent and a caller that it has refused.
+    pub(crate) fn refused_pairs(&self) -> usize {
+        let refusals = self.lines.iter().filter(|line| line.is_refusal());
+        BTreeSet::from_iter(refusals.filter_map(|line| line.agent.zip(line.caller))).len()
     }
 
     /// The node that has the calls at this address has changed.
