@@ -28,7 +28,7 @@ pub(crate) enum Liveness {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MediaWait {
     pub(crate) began: Instant,
-    /// The packets that the relay had counted at the beginning.
+    /// The packets that the relay had counted before.
     pub(crate) packets: u64,
     /// The next look at the relay's counters.
     pub(crate) check_at: Instant,

@@ -58,21 +58,29 @@ impl Call {
         let lasted = cx.now.saturating_duration_since(wait.began);
         // RTCP restarts the timeout too, but is not counted. A call that outlasts the timeout is up.
         let may_time_out = self.media_timeout(cx).is_some_and(|time| lasted <= time + TIMEOUT_LATE);
-        if !may_time_out || self.packets_of_peers(cx) > wait.packets + TRAILING_PACKETS {
+        let packets = self.packets_of_peers(cx);
+        if !may_time_out || packets > wait.packets + TRAILING_PACKETS {
             return self.facts.was_heard();
         }
+        // A stream that is removed takes its count with it.
+        wait.packets = wait.packets.min(packets);
         wait.check_at = cx.now + lasted.clamp(CHECK_AFTER, CHECK_EVERY);
         self.media_wait = Some(wait);
     }
 
-    /// The packets that have reached the relay. It drops those for a waiting room.
+    /// The packets that the relay has taken from the peers.
     fn packets_of_peers(&self, cx: &mut Cx<'_>) -> u64 {
         let streams = cx.anchor.stats(self.media.id());
         let received = |side: Side, stats: &SideStats| {
             // A bot talks to a silent caller too.
             let listener = self.view().leg(side).and_then(|leg| cx.listener(&leg.hop));
             let is_bot = listener.is_some_and(|listener| listener.local == INTERNAL);
-            if is_bot { 0 } else { stats.packets + stats.dropped }
+            if is_bot {
+                return 0;
+            }
+            // The relay drops all packets for a waiting room. Other drops may be those of strangers.
+            let waits = self.view().waiting_room().is_some();
+            stats.packets + if waits { stats.dropped } else { 0 }
         };
         streams.iter().map(|it| received(Side::A, &it.a) + received(Side::B, &it.b)).sum()
     }

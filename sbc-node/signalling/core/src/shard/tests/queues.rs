@@ -9,6 +9,7 @@ use super::centre::*;
 use super::hoster::*;
 use super::world::*;
 use crate::contract::{AdoptMode, Command, EndCause, EndedBy, GroupChange, HandOverRound, Input};
+use crate::media::{MediaId, Side};
 use crate::queues::{
     AgentOrder, CallRef, CallReport, PriorityRule, Queue, QueueOutcome, WaitingCaller,
 };
@@ -253,6 +254,24 @@ fn a_caller_that_leaves_the_reinvite_of_a_takeover_open_is_passed_over() {
     c.hangs_up(&served);
     c.wait_s(4);
     c.takes(A100, &next);
+}
+
+#[test]
+fn the_dropped_audio_of_a_waiting_caller_shows_that_it_has_outlasted_a_takeover() {
+    let mut c = with(queue(&["100"]));
+    let [served, waiting] = ["600"; 2].map(|name| c.caller(name));
+    c.takes(A100, &served);
+    let w = &mut c.h.w;
+    let record = w.records.iter().rfind(|it| *it.a.dialog.call_id == *waiting).unwrap().clone();
+    let session = MediaId(record.id.0);
+    w.input(Input::Command(Command::Forget(record.id)));
+    w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+    let ports = w.anchor.sessions.get_mut(&session).unwrap();
+    ports.get_mut(&(0, Side::A)).unwrap().tally.dropped += 50;
+    w.ms(300);
+    let reports = super::prepaid::reported(w);
+    let unheard = Vec::from_iter(reports.iter().map(|(_, it)| it.unheard_since_ms.is_some()));
+    assert!(unheard.ends_with(&[true, false]), "{reports:?}");
 }
 
 #[test]

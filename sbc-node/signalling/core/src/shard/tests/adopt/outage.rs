@@ -247,6 +247,7 @@ fn charged(w: &mut World) -> Vec<(Option<u64>, Option<u64>)> {
 fn a_call_without_media_after_a_takeover_is_billed_and_charged_until_it_was_last_served() {
     let mut w = after_takeover();
     w.anchor.side_mut(0, Side::B).tally.packets += 5;
+    w.anchor.side_mut(0, Side::A).tally.dropped += 500;
     w.ms(60_000);
     time_out(&mut w);
     assert_eq!(billed(&w), (4, false));
@@ -255,12 +256,10 @@ fn a_call_without_media_after_a_takeover_is_billed_and_charged_until_it_was_last
 
 #[test]
 fn media_of_either_side_shows_that_a_call_has_outlasted_its_takeover() {
-    for (side, packets, dropped) in [(Side::A, 50, 0), (Side::B, 50, 0), (Side::A, 0, 50)] {
+    for side in Side::BOTH {
         let mut w = after_takeover();
         w.ms(20_000);
-        let tally = &mut w.anchor.side_mut(0, side).tally;
-        tally.packets += packets;
-        tally.dropped += dropped;
+        send_media(&mut w, &[side]);
         w.ms(2_000);
         assert_eq!(charged(&mut w), [(Some(OUTAGE_MS), None), (None, None)]);
         w.ms(20_000);
