@@ -152,6 +152,10 @@ impl Net {
         let mut net = Net { prefix, spaces: Vec::new() };
         for name in names {
             let space = net.ns(name);
+            // A test that was killed has left its namespaces, and this process has got its id.
+            if std::fs::exists(format!("/run/netns/{space}")).is_ok_and(|exists| exists) {
+                ip(&format!("netns del {space}"));
+            }
             ip(&format!("netns add {space}"));
             net.spaces.push(space.clone());
             ip(&format!("-n {space} link set lo up"));
