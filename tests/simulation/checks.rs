@@ -272,7 +272,7 @@ impl World {
     }
 }
 
-/// After a transfer the caller may have leg B.
+/// Whether a CDR has the caller's leg. After a transfer that may be leg B.
 pub(crate) fn is_of_caller(cdr: &Value, caller: &Phone) -> bool {
     cdr["a"]["call_id"] == *caller.call_id || cdr["b"]["call_id"] == *caller.call_id
 }

@@ -152,7 +152,7 @@ impl Net {
         let mut net = Net { prefix, spaces: Vec::new() };
         for name in names {
             let space = net.ns(name);
-            // A test that was killed has left its namespaces, and this process has got its id.
+            // A killed test with the same process id may have left a namespace of this name.
             if std::fs::exists(format!("/run/netns/{space}")).is_ok_and(|exists| exists) {
                 ip(&format!("netns del {space}"));
             }

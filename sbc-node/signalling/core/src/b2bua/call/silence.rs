@@ -28,7 +28,7 @@ pub(crate) enum Liveness {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MediaWait {
     pub(crate) began: Instant,
-    /// The packets that the relay had counted before.
+    /// The relay's count of the peers' packets at the takeover.
     pub(crate) packets: u64,
     /// The next look at the relay's counters.
     pub(crate) check_at: Instant,

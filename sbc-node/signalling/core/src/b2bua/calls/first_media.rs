@@ -12,12 +12,13 @@ use crate::contract::ReplicatedCall;
 use crate::media::{Side, SideStats};
 use crate::net::INTERNAL;
 
-/// The pause between two looks at the relay's counters doubles from the first of these to the second.
+/// The first pause between two looks at the relay's counters. It doubles until [`CHECK_EVERY`].
 const CHECK_AFTER: Duration = Duration::from_millis(250);
+/// The longest such pause.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The time by which the relay may be late in reporting a media timeout.
 const TIMEOUT_LATE: Duration = Duration::from_secs(3);
-/// A peer that has just hung up may still send so many packets.
+/// The most packets that count as no media, because a peer that has just hung up may still send some.
 const TRAILING_PACKETS: u64 = 25;
 
 impl Call {
@@ -72,7 +73,7 @@ impl Call {
     fn packets_of_peers(&self, cx: &mut Cx<'_>) -> u64 {
         let streams = cx.anchor.stats(self.media.id());
         let received = |side: Side, stats: &SideStats| {
-            // A bot talks to a silent caller too.
+            // A bot goes on sending after its caller has gone, so its packets prove nothing.
             let listener = self.view().leg(side).and_then(|leg| cx.listener(&leg.hop));
             let is_bot = listener.is_some_and(|listener| listener.local == INTERNAL);
             if is_bot {
