@@ -201,9 +201,14 @@ impl Dispatcher {
         self.ended.get(&call).is_some_and(|ended| node == self.node || !ended.may_go_on)
     }
 
+    /// The node that the caller's row names, or this one if it has no row.
+    pub(super) fn node_of_caller(&self, call: CallRef) -> u64 {
+        self.table.caller(call).map_or(self.node, |row| row.node)
+    }
+
     /// `None` for a caller that needs no agent.
     fn standing_of(&self, call: CallRef) -> Option<&Standing> {
-        let node = self.table.caller(call).map_or(self.node, |row| row.node);
+        let node = self.node_of_caller(call);
         if self.table.claim_of(call).is_some() || self.is_over(call, node) {
             return None;
         }

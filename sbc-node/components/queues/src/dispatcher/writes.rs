@@ -64,7 +64,7 @@ impl Dispatcher {
     fn write_caller(&mut self, call: CallRef) {
         let caller = self.caller(call);
         let wanted = caller.and_then(|caller| caller.row(self.plan.queue(caller.queue())));
-        let node = self.table.caller(call).map_or(self.node, |row| row.node);
+        let node = self.node_of_caller(call);
         if self.answers_for(call, node) && wanted.as_ref() != self.table.caller(call) {
             let write = self.table.swap_caller(call, wanted);
             self.write(RowKey::Caller(call), write, OpenWrite::default());
