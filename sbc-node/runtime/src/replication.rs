@@ -265,6 +265,7 @@ pub fn connect(
     })
     .context("CDRs that wait for the cluster")?;
     let items = ClusterItems::new(handle.clone());
+    let (taken, takeover) = start_takeover(handle.clone(), Arc::clone(&delivery))?;
     let store = ClusterStore::new(Parts {
         ended: ended.clone(),
         nas: node.find::<Arc<Sinks>>().map(|sinks| sinks.nas_address()).unwrap_or_default(),
@@ -275,13 +276,13 @@ pub fn connect(
         handle: handle.clone(),
         delivery: Arc::clone(&delivery),
         holders: Arc::clone(&holders),
+        takeover: Arc::clone(&taken),
         names: Arc::clone(&names),
         mode: config.failover,
         linked: Arc::clone(&linked),
     });
     let store = Arc::new(store);
     let written = Arc::clone(&store.stats);
-    let (taken, takeover) = start_takeover(handle.clone(), Arc::clone(&delivery))?;
     let bans = ClusterBans::new(handle.clone());
     tracing::info!(node = handle.id().0, data = %config.data.display(), "cluster node started");
     let followed = Arc::default();

@@ -38,6 +38,7 @@ use crate::link::{self, LinkStats};
 use crate::moved_call::{self, CallOwner};
 use crate::row_clock::RowClock;
 use crate::stats::StoreStats;
+use crate::takeover::TakeoverHandle;
 use crate::{registrants, subscriptions, user_rows};
 
 /// The time that a write may take when no request waits for it.
@@ -53,6 +54,7 @@ pub struct ClusterStore {
     handle: Handle,
     delivery: Arc<Delivery>,
     holders: Arc<Holders>,
+    takeover: Arc<TakeoverHandle>,
     names: Arc<Names>,
     mode: FailoverMode,
     linked: Arc<LinkStats>,
@@ -72,6 +74,7 @@ pub struct Parts {
     pub handle: Handle,
     pub delivery: Arc<Delivery>,
     pub holders: Arc<Holders>,
+    pub takeover: Arc<TakeoverHandle>,
     pub names: Arc<Names>,
     pub mode: FailoverMode,
     pub linked: Arc<LinkStats>,
@@ -93,6 +96,7 @@ impl ClusterStore {
             handle,
             delivery,
             holders,
+            takeover,
             names,
             mode,
             linked,
@@ -113,6 +117,7 @@ impl ClusterStore {
             handle,
             delivery,
             holders,
+            takeover,
             names,
             mode,
             linked,
@@ -184,13 +189,10 @@ impl ClusterStore {
             && (self.holders.of(flow.local.ip()).is_some() || !self.handle.has_had_lease())
     }
 
-    /// Without a lease the message is dropped: a node that has just started may own the call only in its old log.
-    fn adopt_first(&self, adopt: Box<Input>) -> Forwarding {
-        if self.handle.lease_valid() {
-            Forwarding::Local(Some(adopt))
-        } else {
-            Forwarding::Forwarded
-        }
+    /// Drops the message if the call cannot be adopted now.
+    fn adopt_first(&self, record: Box<ReplicatedCall>, mode: AdoptMode) -> Forwarding {
+        let adopt = self.takeover.adopt_out_of_turn(&self.handle, record, mode);
+        adopt.map_or(Forwarding::Forwarded, |adopt| Forwarding::Local(Some(Box::new(adopt))))
     }
 
     fn pass_on(&self, to: NodeId, flow: &Flow, data: &Bytes) -> Forwarding {
@@ -346,9 +348,8 @@ impl Store for ClusterStore {
                         FailoverMode::Address => AdoptMode::Address,
                         FailoverMode::None | FailoverMode::Reinvite => AdoptMode::Reinvite,
                     };
-                    let record = read_to_adopt(&self.handle, row.value()).ok();
-                    let adopt = |record| Box::new(Input::Adopt { record: Box::new(record), mode });
-                    record.map_or(Forwarding::Local(None), |record| self.adopt_first(adopt(record)))
+                    let record = read_to_adopt(&self.handle, row.value()).map(Box::new);
+                    record.map_or(Forwarding::Local(None), |record| self.adopt_first(record, mode))
                 }
                 DialogLocation::Nowhere => {
                     let record = subscriptions::find(&self.handle, data);
@@ -357,7 +358,7 @@ impl Store for ClusterStore {
             },
             MessageOwner::Node(number) => {
                 match moved_call::owner(&self.handle, &self.delivery, data) {
-                    Some(CallOwner::Here(adopt)) => return self.adopt_first(adopt),
+                    Some(CallOwner::Here(record, mode)) => return self.adopt_first(record, mode),
                     Some(CallOwner::Other(owner)) => return self.pass_on(owner, flow, data),
                     None => {}
                 }
@@ -451,35 +452,36 @@ impl Store for ClusterStore {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use proptest::strategy::{Strategy as _, ValueTree as _};
     use proptest::test_runner::TestRunner;
     use sbc_cdrs::ended::{self, Settler};
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
+    use sbc_core::net::{InterfaceId, Transport};
     use sbc_edge::shard::delivery::EndElsewhere;
+    use tokio::time::sleep;
 
     use super::*;
     use crate::replicated_call;
 
-    #[tokio::test]
-    async fn a_call_that_another_process_has_ended_is_not_written_until_it_is_settled() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
-        let cdrs = CdrWriter::start(Settings::default(), "n1").expect("a writer");
+    fn store_of(handle: &Handle, data: &Path, cdrs: &CdrWriter) -> ClusterStore {
         let delivery = Arc::new(Delivery::new(Vec::new()));
         let settler = Settler::new(ended::Parts {
             handle: handle.clone(),
             name: "n1",
-            data: dir.path(),
+            data,
             handover: Duration::ZERO,
             delivery: Arc::clone(&delivery),
             sink: cdrs.sink(),
             searches: mpsc::channel(1).0,
         });
-        let store = ClusterStore::new(Parts {
+        ClusterStore::new(Parts {
             handle: handle.clone(),
-            delivery: Arc::clone(&delivery),
+            delivery,
             holders: Arc::default(),
+            takeover: Arc::default(),
             names: Arc::default(),
             mode: FailoverMode::Address,
             linked: Arc::default(),
@@ -489,10 +491,71 @@ mod tests {
             node_name: "n1".into(),
             items: ClusterItems::new(handle.clone()),
             stats: Arc::default(),
-        });
+        })
+    }
+
+    fn some_call() -> ReplicatedCall {
         let generated = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
-        let call = generated.expect("a call").current();
-        let call = Box::new(ReplicatedCall { clock_offset_ms: Some(0), ..call });
+        generated.expect("a call").current()
+    }
+
+    /// A cluster of one node, once its tables have an entry of the clock.
+    async fn start(data: &Path) -> Handle {
+        for _ in 0..600 {
+            // A node that has just stopped may still have its files locked.
+            let Ok(handle) = Cluster::start(Config::new(data, "n1")) else {
+                sleep(Duration::from_millis(100)).await;
+                continue;
+            };
+            while !handle.lease_valid() || handle.read(Tables::clock_ms) == 0 {
+                sleep(Duration::from_millis(20)).await;
+            }
+            return handle;
+        }
+        panic!("the node does not start");
+    }
+
+    #[tokio::test]
+    async fn a_call_that_a_message_adopts_after_an_outage_is_silent() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let cdrs = CdrWriter::start(Settings::default(), "n1").expect("a writer");
+        let handle = start(dir.path()).await;
+        let now = handle.clock().now();
+        let mut call = ReplicatedCall { early: None, sides: Default::default(), ..some_call() };
+        (call.written_ms, call.clock_offset_ms) = (Some(now.unix_ms), now.offset_ms);
+        call.billing.silent_since_ms = None;
+        let written = handle.propose_within(put(&handle, &call).0, Duration::from_secs(60));
+        written.await.expect("written");
+        handle.stop();
+        drop(handle);
+        sleep(Duration::from_millis(3_100)).await;
+
+        let handle = start(dir.path()).await;
+        let store = store_of(&handle, dir.path(), &cdrs);
+        let address = ([192, 0, 2, 1], 5060).into();
+        let (interface, transport) = (InterfaceId(0), Transport::Udp);
+        let flow = Flow { interface, transport, local: address, remote: address, conn: None };
+        let wanted = MessageOwner::Dialog((*call.a.dialog.call_id).into());
+        let adopt = loop {
+            match store.forward(&wanted, &flow, &Bytes::new()) {
+                Forwarding::Local(adopt) => break adopt.expect("the call"),
+                // The lease has lapsed.
+                Forwarding::Forwarded => sleep(Duration::from_millis(20)).await,
+            }
+        };
+        let Input::Adopt { record, .. } = *adopt else { panic!("{adopt:?}") };
+        assert!(record.billing.silent_since_ms >= call.written_ms, "{:?}", record.billing);
+        handle.stop();
+    }
+
+    #[tokio::test]
+    async fn a_call_that_another_process_has_ended_is_not_written_until_it_is_settled() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
+        let cdrs = CdrWriter::start(Settings::default(), "n1").expect("a writer");
+        let store = store_of(&handle, dir.path(), &cdrs);
+        let delivery = &store.delivery;
+        let call = Box::new(ReplicatedCall { clock_offset_ms: Some(0), ..some_call() });
         let is_written = || store.write(0, StoreId(1), None, Record::Call(call.clone()));
 
         delivery.note_end_elsewhere(call.id, EndElsewhere::Final);

@@ -253,8 +253,10 @@ impl Link {
                 let shard = self.delivery.shard_of(self.hints.of_message(&message.data).0);
                 let is_ready = match moved_call::owner(&self.handle, &self.delivery, &message.data)
                 {
-                    Some(CallOwner::Here(_)) if !self.handle.lease_valid() => false,
-                    Some(CallOwner::Here(adopt)) => self.delivery.offer_now(shard, *adopt),
+                    Some(CallOwner::Here(record, mode)) => {
+                        let adopt = self.takeover.adopt_out_of_turn(&self.handle, record, mode);
+                        adopt.is_some_and(|adopt| self.delivery.offer_now(shard, adopt))
+                    }
                     // The two nodes' tables differ for a moment, and the peer repeats its message.
                     Some(CallOwner::Other(_)) => false,
                     None => true,

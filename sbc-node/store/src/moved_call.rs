@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use sbc_cluster::{Dialog, DialogKey, Handle, NodeId, Tables};
-use sbc_core::contract::{AdoptMode, Input};
+use sbc_core::contract::{AdoptMode, ReplicatedCall};
 use sbc_core::sip::{self, Limits, Message};
 use sbc_edge::cluster::keys::{call_of, lookup};
 use sbc_edge::shard::delivery::Delivery;
@@ -15,12 +15,12 @@ use crate::call_rows::read_to_adopt;
 
 /// The owner of a call.
 pub(crate) enum CallOwner {
-    /// This node. The input adopts the call, unless its shard has it already.
-    Here(Box<Input>),
+    /// This node. It has to adopt the call, unless its shard has it already.
+    Here(Box<ReplicatedCall>, AdoptMode),
     Other(NodeId),
 }
 
-/// The owner of the call that [expects](sbc_core::contract::ReplicatedCall::expects) a message.
+/// The owner of the call that [expects](ReplicatedCall::expects) a message.
 pub(crate) fn owner(handle: &Handle, delivery: &Delivery, data: &Bytes) -> Option<CallOwner> {
     let message = sip::parse(data.clone(), &Limits::default()).ok()?;
     let row = handle.read(|tables| {
@@ -39,8 +39,7 @@ pub(crate) fn owner(handle: &Handle, delivery: &Delivery, data: &Bytes) -> Optio
         return Some(CallOwner::Other(row.owner));
     }
     let mode = if row.group == 0 { AdoptMode::Reinvite } else { AdoptMode::Address };
-    let adopt = Input::Adopt { record: Box::new(record), mode };
-    Some(CallOwner::Here(Box::new(adopt)))
+    Some(CallOwner::Here(Box::new(record), mode))
 }
 
 /// Whether a 2xx would complete a call on a node that holds no floating address, so that the call had

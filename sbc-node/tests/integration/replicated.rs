@@ -131,6 +131,7 @@ async fn a_user_who_logs_off_during_a_burst_is_deleted_after_it() {
         handle: handle.clone(),
         delivery,
         holders: Arc::default(),
+        takeover: Arc::default(),
         items: ClusterItems::new(handle.clone()),
         names: Arc::default(),
         mode: FailoverMode::None,

@@ -10,7 +10,7 @@ use sbc_edge::cluster::keys::call_of;
 use sbc_edge::shard::delivery::EndElsewhere;
 
 use super::contract::{Host, Output, Settings};
-use super::outage::Outage;
+use super::outage::{Outage, OutageProgress};
 use super::rate_limit::RateLimit;
 use super::step::Step;
 use crate::replicated_call::{LostAt, RecordError, cdr_of_lost, clock_of};
@@ -80,6 +80,10 @@ impl Adoptions {
     /// Tells the shards if an outage has turned out longer.
     pub(super) fn follow_corrections(&mut self, step: &mut Step<'_, impl Host>) {
         self.outage.follow_corrections(step);
+    }
+
+    pub(super) fn outage_progress(&self) -> OutageProgress {
+        self.outage.progress(!self.is_idle())
     }
 
     /// Whether calls have come with addresses, and wait for nothing else.

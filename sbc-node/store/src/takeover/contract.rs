@@ -16,6 +16,7 @@ use sbc_edge::floating::{Mac, Placed};
 use sbc_edge::shard::delivery::EndElsewhere;
 use sbc_edge::transport::tcp::AddressLoss;
 
+use super::outage::OutageProgress;
 use super::version_gate::OwnVersion;
 use crate::replicated_call::RecordError;
 
@@ -199,6 +200,7 @@ pub struct Status {
     /// The floating addresses that are on their devices.
     pub placed: Vec<IpAddr>,
     pub address_problems: Vec<AddressProblem>,
+    pub outage: OutageProgress,
 }
 
 /// A floating address that this node cannot serve as the cluster expects.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Event, Events, Handle, NodeId, NodeState, REMOVED, Signals, Tables, Timer};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
+use sbc_core::contract::{AdoptMode, Census, Input as CoreInput, ReplicatedCall};
 use sbc_edge::cluster::config::{ClusterConfig, JoinToken};
 use sbc_edge::shard::delivery::{Delivery, EndElsewhere};
 use tokio::sync::{Notify, mpsc};
@@ -45,6 +45,25 @@ pub struct TakeoverHandle {
 impl TakeoverHandle {
     pub fn status(&self) -> Status {
         self.status.lock().clone()
+    }
+
+    /// The input that adopts a call which a message needs before the takeover has come to it. `None` without a
+    /// lease, because a node that has just started may own the call only in its old log.
+    pub(crate) fn adopt_out_of_turn(
+        &self,
+        handle: &Handle,
+        mut record: Box<ReplicatedCall>,
+        mode: AdoptMode,
+    ) -> Option<CoreInput> {
+        if !handle.lease_valid() {
+            return None;
+        }
+        let now = handle.clock().now();
+        if let Some(now) = now.cluster_ms().zip(now.offset_ms) {
+            let progress = self.status.lock().outage;
+            progress.note_in(&mut record, &handle.read(Tables::outages), now);
+        }
+        Some(CoreInput::Adopt { record, mode })
     }
 
     /// Whether a floating address is on one of this node's devices.

@@ -26,8 +26,6 @@ use super::version_gate::{Fitness, VersionGate};
 const TICK: Duration = Duration::from_millis(50);
 /// The time between two steps while calls are silent: they wait for an address, or for their re-INVITE.
 const HURRY: Duration = Duration::from_millis(2);
-/// A longer time between two steps is a stall of the process.
-const STALL_MIN: Duration = Duration::from_millis(500);
 /// The time after its start for which a node counts on its first lease.
 const FIRST_LEASE_WITHIN: Duration = Duration::from_secs(3);
 
@@ -136,6 +134,7 @@ impl Takeover {
         self.parts.adoptions.follow_corrections(&mut step);
         self.parts.take(&mut step, input);
         self.parts.converge(&mut step);
+        self.status.outage = self.parts.adoptions.outage_progress();
         self.deadline = self.parts.deadline(now, &facts);
     }
 
@@ -211,7 +210,7 @@ impl Parts {
             // The lease ends with the cluster node, and that is no loss of the quorum to log.
             Event::Stopped { .. } => {
                 self.quorum = Quorum::Lost;
-                step.broadcast(CoreCommand::NoMajority(true));
+                step.broadcast(CoreCommand::MajorityLost(step.now));
             }
         }
     }
@@ -343,20 +342,18 @@ impl Parts {
             (Quorum::Awaited { until }, false) if step.now >= until => {
                 self.quorum = Quorum::Missed;
                 tracing::warn!("no quorum since the start: calls are unprotected");
-                step.broadcast(CoreCommand::NoMajority(true));
+                step.broadcast(CoreCommand::MajorityLost(step.now));
             }
             (Quorum::Missed, true) => {
                 self.quorum = Quorum::Held;
-                step.broadcast(CoreCommand::NoMajority(false));
+                step.broadcast(CoreCommand::MajorityBack);
                 step.broadcast(CoreCommand::FirstLease);
             }
             (Quorum::Held, false) => {
                 self.quorum = Quorum::Lost;
                 tracing::error!("no quorum: calls are unprotected from here on");
-                if step.now > self.lease_seen_at + STALL_MIN {
-                    step.broadcast(CoreCommand::StalledSince(self.lease_seen_at));
-                }
-                step.broadcast(CoreCommand::NoMajority(true));
+                // The process may have stood still since its last step.
+                step.broadcast(CoreCommand::MajorityLost(self.lease_seen_at));
             }
             (Quorum::Awaited { .. } | Quorum::Missed, false)
             | (Quorum::Held, true)
@@ -369,7 +366,7 @@ impl Parts {
         if self.quorum == Quorum::Lost && step.facts.has_lease() {
             self.quorum = Quorum::Held;
             tracing::info!("quorum regained");
-            step.broadcast(CoreCommand::NoMajority(false));
+            step.broadcast(CoreCommand::MajorityBack);
         }
     }
 

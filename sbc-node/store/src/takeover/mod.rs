@@ -48,4 +48,5 @@ pub use declarations::regrouped;
 pub use devices::{Devices, KernelDevices};
 pub use driver::{Driver, TakeoverHandle, drained};
 pub use machine::Takeover;
+pub use outage::OutageProgress;
 pub use version_gate::OwnVersion;

@@ -65,27 +65,24 @@ impl Outage {
     /// Enters the outage into a call that goes on now.
     pub(super) fn note_in(&self, step: &Step<'_, impl Host>, call: &mut ReplicatedCall) {
         let own_offset_ms = step.host.clock_offset_ms();
-        let written_ms = call.written_ms.unwrap_or(call.answered_ms);
-        let since_ms = self.unserved_since(step, (written_ms, call.clock_offset_ms));
-        if call.early.is_none() && call.end().is_none() {
-            call.billing.silent_since_ms = call.billing.silent_since_ms.or(since_ms);
-        }
+        let since_ms = self.unserved_since(step, (written_ms(call), call.clock_offset_ms));
         // The gap has times of the record's clock.
         let mut times_ms = [self.began_ms.unwrap_or(0), step.host.unix_ms()];
         if let Some(back) = ClockStep::between(own_offset_ms, call.clock_offset_ms) {
             back.apply_to_all(&mut times_ms);
         }
         let [began_ms, now_ms] = times_ms;
-        call.served_ms = self.began_ms.map(|_| since_ms.unwrap_or(began_ms));
-        if let (Some(served_ms), Some(recording)) = (call.served_ms, &mut call.recording) {
-            recording.note_outage(served_ms, now_ms);
+        match since_ms {
+            Some(since_ms) => note_cluster_outage(call, since_ms, now_ms),
+            None if self.began_ms.is_some() => note_gap(call, began_ms, now_ms),
+            None => {}
         }
-        let written_ms = cluster_ms(written_ms, call.clock_offset_ms).unwrap_or(u64::MAX);
-        for correction in step.host.read(Tables::outages).corrections() {
-            if written_ms < correction.at_ms && correction.at_ms <= self.corrected_at_ms {
-                call.add_missed_time(missed_time(correction));
-            }
-        }
+        note_corrections(call, &step.host.read(Tables::outages), self.corrected_at_ms);
+    }
+
+    pub(super) fn progress(&self, calls_wait: bool) -> OutageProgress {
+        let came_ms = self.came.as_ref().filter(|_| calls_wait).map(|(came_ms, _)| *came_ms);
+        OutageProgress { came_ms, corrected_at_ms: self.corrected_at_ms }
     }
 
     /// Corrects the calls that the shards have. [`Outage::note_in`] corrects those that come later.
@@ -99,6 +96,63 @@ impl Outage {
     }
 }
 
+/// What the takeover has done about outages. A call that a message adopts before its turn needs it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OutageProgress {
+    /// The cluster's clock when the first of the waiting calls came.
+    came_ms: Option<u64>,
+    /// As in [`Outage`].
+    corrected_at_ms: u64,
+}
+
+impl OutageProgress {
+    /// Enters the outages of the cluster into such a call. `now_ms` is from the cluster's clock, to which this
+    /// node's clock has the given offset.
+    pub(super) fn note_in(
+        self,
+        call: &mut ReplicatedCall,
+        outages: &Outages,
+        (now_ms, own_offset_ms): (u64, i64),
+    ) {
+        let offset_ms = call.clock_offset_ms.unwrap_or(own_offset_ms);
+        let since_ms = |at_ms| outages.unserved_since_in(offset_ms, written_ms(call), at_ms);
+        if let Some(since_ms) = self.came_ms.and_then(since_ms).or_else(|| since_ms(now_ms)) {
+            note_cluster_outage(call, since_ms, now_ms.saturating_add_signed(offset_ms));
+        }
+        note_corrections(call, outages, self.corrected_at_ms);
+    }
+}
+
+/// Applies the corrections that the shards have had until `until_ms`, and that the record lacks.
+fn note_corrections(call: &mut ReplicatedCall, outages: &Outages, until_ms: u64) {
+    let written_ms = cluster_ms(written_ms(call), call.clock_offset_ms).unwrap_or(u64::MAX);
+    for correction in outages.corrections() {
+        if written_ms < correction.at_ms && correction.at_ms <= until_ms {
+            call.add_missed_time(missed_time(correction));
+        }
+    }
+}
+
+fn written_ms(call: &ReplicatedCall) -> u64 {
+    call.written_ms.unwrap_or(call.answered_ms)
+}
+
+/// A gap after which the call must show that it is still up.
+fn note_cluster_outage(call: &mut ReplicatedCall, from_ms: u64, to_ms: u64) {
+    if call.early.is_none() && call.end().is_none() {
+        call.billing.silent_since_ms.get_or_insert(from_ms);
+    }
+    note_gap(call, from_ms, to_ms);
+}
+
+/// Nobody has served the call between these times of its record's clock.
+fn note_gap(call: &mut ReplicatedCall, from_ms: u64, to_ms: u64) {
+    call.served_ms = Some(from_ms);
+    if let Some(recording) = &mut call.recording {
+        recording.note_outage(from_ms, to_ms);
+    }
+}
+
 fn missed_time(correction: Correction) -> MissedTime {
     MissedTime { within_ms: correction.within_ms, ms: correction.missed_ms }
 }
@@ -106,4 +160,44 @@ fn missed_time(correction: Correction) -> MissedTime {
 /// A time of a clock with this offset, on the cluster's clock.
 fn cluster_ms(unix_ms: u64, offset_ms: Option<i64>) -> Option<u64> {
     unix_ms.checked_add_signed(offset_ms?.checked_neg()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::strategy::{Strategy as _, ValueTree as _};
+    use proptest::test_runner::TestRunner;
+    use sbc_cluster::TestTables;
+
+    use super::*;
+    use crate::replicated_call::tests::call;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn a_call_that_is_adopted_before_its_turn_is_silent_since_the_outage() {
+        let mut call = call().new_tree(&mut TestRunner::deterministic()).expect("a call").current();
+        call.early = None;
+        call.sides = Default::default();
+        call.billing.silent_since_ms = None;
+        let mut log = TestTables::new(3);
+        let after = (HOUR_MS..=HOUR_MS + 90_000).step_by(1_000);
+        for now_ms in [7_000, 9_000].into_iter().chain(after) {
+            log.move_clock(now_ms, &[0; 3], 0);
+        }
+        let (soon_ms, late_ms) = (HOUR_MS + 200, HOUR_MS + 90_000);
+        // This node's clock is 40 ms ahead of the cluster's.
+        for (written_ms, clock_offset_ms, came_ms, now_ms, since_ms) in [
+            (8_000, Some(500), None, soon_ms, Some(9_500)),
+            (8_000, None, None, soon_ms, Some(9_040)),
+            (HOUR_MS + 600, Some(500), None, soon_ms, None),
+            (8_000, Some(500), None, late_ms, None),
+            (8_000, Some(500), Some(soon_ms), late_ms, Some(9_500)),
+        ] {
+            let written_ms = Some(written_ms);
+            let mut call = ReplicatedCall { written_ms, clock_offset_ms, ..call.clone() };
+            let progress = OutageProgress { came_ms, corrected_at_ms: 0 };
+            progress.note_in(&mut call, &log.tables().outages(), (now_ms, 40));
+            assert_eq!((call.billing.silent_since_ms, call.served_ms), (since_ms, since_ms));
+        }
+    }
 }

@@ -72,7 +72,7 @@ impl Replicator<'_> {
     pub(crate) fn write(&mut self, cx: &mut Cx<'_>, wait: Option<Duration>) -> Option<StoreId> {
         let b = leg_record(cx, &self.call.phase.up()?.b);
         let record = self.record(cx, b);
-        self.replica.is_unconfirmed = cx.env.node.lacks_majority;
+        self.replica.is_unconfirmed = cx.env.node.lacks_majority();
         Some(cx.store(self.call.key, Record::Call(record), wait))
     }
 
@@ -135,7 +135,7 @@ pub(crate) fn groups(call: CallView<'_>) -> impl Iterator<Item = u32> {
 
 /// A call whose address is away may have ended on another node, and a write would bring it back.
 pub(crate) fn is_writable(call: CallView<'_>, cx: &Cx<'_>) -> bool {
-    !cx.env.node.lacks_majority
+    !cx.env.node.lacks_majority()
         && groups(call).all(|group| cx.env.node.groups.state(group) != GroupState::Absent)
 }
 

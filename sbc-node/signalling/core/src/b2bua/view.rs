@@ -172,7 +172,7 @@ impl<'a> CallView<'a> {
     pub(crate) fn may_have_moved(self, cx: &Cx<'_>) -> bool {
         let has_left =
             matches!(self.facts.ended_by(), None | Some(EndedBy::Sbc(EndCause::AddressMoved)));
-        has_left || cx.env.node.lacks_majority
+        has_left || cx.env.node.lacks_majority()
     }
 
     /// The encryption of each stream on both legs; empty until a callee has answered.

@@ -337,13 +337,11 @@ pub enum AdoptMode {
 /// A command to a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// While set, no majority of the cluster confirms this node, so another node may take over any
-    /// committed call. This node then defers its own hang-ups of committed calls. It carries them
-    /// out when the majority is back, unless [`Command::Forget`] came first.
-    NoMajority(bool),
-    /// The process has stood still since this time, and has lost its majority meanwhile. It precedes
-    /// [`Command::NoMajority`].
-    StalledSince(Instant),
+    /// No majority of the cluster has confirmed this node since this time, so another node may take over any
+    /// committed call. This node then defers its own hang-ups of committed calls.
+    MajorityLost(Instant),
+    /// The node carries out the deferred hang-ups, unless [`Command::Forget`] came first.
+    MajorityBack,
     /// The node knows the cluster's clock now, so the calls that it has taken until then can be written.
     FirstLease,
     /// An outage has turned out longer, so the calls from before it are older.

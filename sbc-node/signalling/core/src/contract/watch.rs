@@ -36,7 +36,7 @@ pub struct ChargedCall {
     pub answered: Option<(u64, [Arc<str>; 2])>,
     /// The start of an outage after which the call has shown no life.
     pub silent_since_ms: Option<u64>,
-    /// The last time at which the former node served the call. `None` once the call has had media on this node.
+    /// The last time at which the former node served the call. `None` once the call counts as still up.
     pub unheard_since_ms: Option<u64>,
     /// The trunk of leg B, once the call is up.
     pub outgoing_trunk: Option<Arc<str>>,

@@ -5,18 +5,18 @@ mod cloud;
 mod conflicts;
 mod world;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use sbc_cluster::{Change, Command, Event, NodeId, NodeState, Table};
+use sbc_cluster::{Change, Command, Event, NodeId, NodeState, Table, Timing};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, GroupChange, ReplicatedEnd};
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_edge::shard::delivery::EndElsewhere;
 use sbc_versions::{Bundle, Packed};
 
-use self::world::{List, World, ip};
+use self::world::{List, UNIX_MS, World, ip};
 use super::{AddressProblem, Input};
 
 const ONE: List = &[(1, 1)];
@@ -188,8 +188,24 @@ fn the_shards_learn_of_the_majority_only_after_they_have_dropped_the_lost_calls(
     w.node(1).is_cut_off = false;
     w.run_ms(500);
     let expected =
-        [CoreCommand::Forget(call), CoreCommand::NoMajority(false), CoreCommand::Drain(false)];
+        [CoreCommand::Forget(call), CoreCommand::MajorityBack, CoreCommand::Drain(false)];
     assert_eq!(w.node(1).commands, expected);
+}
+
+#[test]
+fn the_call_of_a_failed_node_was_last_served_before_that_failure_was_detected() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.answer(1, 7, 1);
+    w.node(1).is_stopped = true;
+    w.run_ms(3_000);
+    let served_ms = w.node(2).last_adopted.as_ref().unwrap().served_ms.unwrap();
+    assert_eq!(u128::from(UNIX_MS - served_ms), Timing::DEFAULT.handover.as_millis());
+}
+
+fn majority_lost_at(w: &mut World) -> Option<Instant> {
+    w.node(1).commands.iter().find_map(|command| {
+        if let CoreCommand::MajorityLost(at) = command { Some(*at) } else { None }
+    })
 }
 
 #[test]
@@ -203,12 +219,7 @@ fn the_shards_learn_when_a_stall_began_that_has_cost_the_majority() {
         w.run_ms(5_000);
         w.node(1).is_stopped = false;
         w.run_ms(100);
-        let commands = &w.node(1).commands;
-        let stall = commands
-            .iter()
-            .position(|command| matches!(command, CoreCommand::StalledSince(at) if *at <= began));
-        let loss = commands.iter().position(|it| *it == CoreCommand::NoMajority(true));
-        assert_eq!(stall.map(|index| index + 1), is_stalled.then_some(loss.unwrap()));
+        assert_eq!(majority_lost_at(&mut w).map(|at| at <= began), Some(is_stalled));
     }
 }
 
@@ -220,13 +231,13 @@ fn a_node_that_starts_without_a_quorum_soon_acts_as_one_that_has_lost_it() {
     w.restart(1, ONE);
     w.node(1).is_cut_off = true;
     w.run_ms(2_900);
-    assert!(!w.node(1).commands.contains(&CoreCommand::NoMajority(true)));
+    assert_eq!(majority_lost_at(&mut w), None);
     w.run_ms(200);
-    assert!(w.node(1).commands.contains(&CoreCommand::NoMajority(true)));
+    assert!(majority_lost_at(&mut w).is_some());
     assert!(w.node(1).is_draining);
     w.node(1).is_cut_off = false;
     w.run_ms(REPAIR_MS);
-    assert!(w.node(1).commands.contains(&CoreCommand::NoMajority(false)));
+    assert!(w.node(1).commands.contains(&CoreCommand::MajorityBack));
     assert!(!w.node(1).is_draining);
 }
 

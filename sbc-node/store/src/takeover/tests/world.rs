@@ -22,6 +22,8 @@ use crate::takeover::{
     DeviceOrder, DeviceReport, Host, Input, Output, OwnVersion, Purpose, Settings, Takeover,
 };
 
+/// The time of day, which stands still.
+pub(super) const UNIX_MS: u64 = 1_000_000;
 const STEP: Duration = Duration::from_millis(5);
 const RENEW_EVERY: Duration = Duration::from_millis(100);
 /// The lifetime of an address, and the most that the kernel is late.
@@ -61,6 +63,7 @@ pub(super) struct Node {
     /// The addresses that a former process has left there, and that this one does not refresh.
     left_over: Vec<IpAddr>,
     pub(super) calls: BTreeSet<CallId>,
+    pub(super) last_adopted: Option<Box<ReplicatedCall>>,
     /// The calls that its shards had in the last round of the latest hand-over.
     pub(super) handed_over: Option<BTreeSet<CallId>>,
     /// Calls whose rows wait for their deletes.
@@ -132,7 +135,7 @@ impl Host for NodeHost<'_> {
     }
 
     fn unix_ms(&self) -> u64 {
-        0
+        UNIX_MS
     }
 }
 
@@ -368,6 +371,7 @@ impl Node {
             devices: BTreeMap::new(),
             left_over: Vec::new(),
             calls: BTreeSet::new(),
+            last_adopted: None,
             handed_over: None,
             ended: BTreeSet::new(),
             ends_elsewhere: BTreeMap::new(),
@@ -402,7 +406,10 @@ impl Node {
             }
             Output::Lost(cdr) => assert!(self.ended.insert(cdr.call), "a second CDR"),
             Output::Adopt { .. } if self.drops_calls => {}
-            Output::Adopt { record, .. } => _ = self.calls.insert(record.id),
+            Output::Adopt { record, .. } => {
+                self.calls.insert(record.id);
+                self.last_adopted = Some(record);
+            }
             Output::RepeatByes(record) => {
                 self.commands.push(CoreCommand::EndedElsewhere(record.id));
             }

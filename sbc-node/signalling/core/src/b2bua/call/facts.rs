@@ -30,7 +30,7 @@ pub(crate) struct Facts {
     ends_by_ms: Option<u64>,
     /// The time of the end, if a BYE had to wait or a record has it.
     hung_up_ms: Option<u64>,
-    /// The last time at which the former node served the call. `None` once the call has had media on this node.
+    /// The last time at which the former node served the call. `None` once the call counts as still up.
     unheard_since_ms: Option<u64>,
     dialled: Box<str>,
     attempts: SmallVec<[CdrAttempt; 1]>,

@@ -51,7 +51,7 @@ impl Call {
         if self.phase.up().is_none() || self.media.holds_bye() {
             return Err(Obstacle::NotUp);
         }
-        if cx.env.node.lacks_majority {
+        if cx.env.node.lacks_majority() {
             return Err(Obstacle::NoMajority);
         }
         Ok(())

@@ -380,7 +380,7 @@ impl CallTable {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
         self.with(cx, key, |call, cx| {
             // The session timers of such a call find out whether it is still wanted.
-            if call.media.is_held() || call.media.is_direct() {
+            if call.media.may_be_silent() {
                 return;
             }
             // The anchor reports the timeout again if no media follows the cloud's delivery.
@@ -469,15 +469,12 @@ impl CallTable {
             }
             Command::TakeOver => cx.env.node.takeover_begins(cx.now),
             Command::FirstLease => self.write_again(cx, |_, replica, _| replica.is_undated),
-            Command::StalledSince(at) => cx.env.node.majority_lost_at = Some(*at),
-            Command::NoMajority(on) => {
-                cx.env.node.lacks_majority = *on;
-                if !on {
-                    cx.users.held_registers.majority_is_back();
-                }
-                let waits = |call: CallView<'_>| {
-                    !on && call.phase.up().is_some_and(|up| up.put_off.is_some())
-                };
+            Command::MajorityLost(at) => _ = cx.env.node.majority_lost_at.get_or_insert(*at),
+            Command::MajorityBack => {
+                let lost_at = cx.env.node.majority_lost_at.take();
+                cx.users.held_registers.majority_is_back();
+                let waits =
+                    |call: CallView<'_>| call.phase.up().is_some_and(|up| up.put_off.is_some());
                 for key in self.keys_where(waits) {
                     self.with(cx, key, |call, cx| {
                         let put_off = call.phase.up_mut().and_then(|up| up.put_off.take());
@@ -488,7 +485,9 @@ impl CallTable {
                         }
                     });
                 }
-                self.follow_majority(cx);
+                if let Some(lost_at) = lost_at {
+                    self.note_outage(cx, lost_at);
+                }
                 self.write_unconfirmed(cx);
             }
             Command::MissedTime(missed) => {

@@ -278,7 +278,7 @@ impl Call {
 fn waits_for_majority(cx: &Cx<'_>, facts: &Facts, by: EndedBy) -> Option<EndCause> {
     match by {
         EndedBy::Sbc(cause) if cause != EndCause::Operator => {
-            (cx.env.node.lacks_majority && facts.written() == Written::Committed).then_some(cause)
+            (cx.env.node.lacks_majority() && facts.written() == Written::Committed).then_some(cause)
         }
         EndedBy::Sbc(_) | EndedBy::Caller | EndedBy::Callee => None,
     }

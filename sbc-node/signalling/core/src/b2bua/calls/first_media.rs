@@ -1,7 +1,7 @@
 //! A call that has no media after a takeover: its BYE may have reached only the former node.
 //!
 //! Until media comes, prepaid time is not reported. If the media timeout comes first, the call is billed until
-//! the former node last served it.
+//! the former node last served it. A call without a media timeout waits only for a repetition of that BYE.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use crate::b2bua::call::MediaWait;
 use crate::b2bua::env::Cx;
 use crate::contract::ReplicatedCall;
 use crate::media::{Side, SideStats};
-use crate::net::INTERNAL;
 
 /// The first pause between two looks at the relay's counters. It doubles until [`CHECK_EVERY`].
 const CHECK_AFTER: Duration = Duration::from_millis(250);
@@ -18,15 +17,16 @@ const CHECK_AFTER: Duration = Duration::from_millis(250);
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The time by which the relay may be late in reporting a media timeout.
 const TIMEOUT_LATE: Duration = Duration::from_secs(3);
+/// Exceeds T2, the longest pause between two copies of a BYE (RFC 3261 §17.1.2.2).
+const BYE_REPEATED_WITHIN: Duration = Duration::from_secs(5);
 /// The most packets that count as no media, because a peer that has just hung up may still send some.
 const TRAILING_PACKETS: u64 = 25;
 
 impl Call {
     /// Must be called for each answered call that is adopted, once its media is open.
     pub(super) fn await_media(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
-        // After an outage, the stricter rules of `silence.rs` apply. Without a media timeout, nothing would
-        // end the wait.
-        if self.silence.is_some() || self.media_timeout(cx).is_none() {
+        // After an outage, the stricter rules of `silence.rs` apply.
+        if self.silence.is_some() {
             return;
         }
         self.facts.went_unheard(record.served_ms.unwrap_or(cx.unix_ms()));
@@ -58,14 +58,17 @@ impl Call {
         let Some(mut wait) = self.media_wait.take() else { return };
         let lasted = cx.now.saturating_duration_since(wait.began);
         // RTCP restarts the timeout too, but is not counted. A call that outlasts the timeout is up.
-        let may_time_out = self.media_timeout(cx).is_some_and(|time| lasted <= time + TIMEOUT_LATE);
+        let timeout = self.media_timeout(cx);
+        let limit = timeout.map_or(BYE_REPEATED_WITHIN, |time| time + TIMEOUT_LATE);
         let packets = self.packets_of_peers(cx);
-        if !may_time_out || packets > wait.packets + TRAILING_PACKETS {
+        // Music goes on after the party on hold has hung up.
+        let has_media = timeout.is_some() && packets > wait.packets + TRAILING_PACKETS;
+        if has_media || lasted >= limit {
             return self.facts.was_heard();
         }
         // A stream that is removed takes its count with it.
         wait.packets = wait.packets.min(packets);
-        wait.check_at = cx.now + lasted.clamp(CHECK_AFTER, CHECK_EVERY);
+        wait.check_at = cx.now + lasted.clamp(CHECK_AFTER, CHECK_EVERY).min(limit - lasted);
         self.media_wait = Some(wait);
     }
 
@@ -74,9 +77,7 @@ impl Call {
         let streams = cx.anchor.stats(self.media.id());
         let received = |side: Side, stats: &SideStats| {
             // A bot goes on sending after its caller has gone, so its packets prove nothing.
-            let listener = self.view().leg(side).and_then(|leg| cx.listener(&leg.hop));
-            let is_bot = listener.is_some_and(|listener| listener.local == INTERNAL);
-            if is_bot {
+            if self.view().leg(side).is_some_and(|leg| cx.is_internal(&leg.hop)) {
                 return 0;
             }
             // The relay drops all packets for a waiting room. Other drops may be those of strangers.

@@ -5,7 +5,7 @@
 //! call has been without audio for minutes. If the media timeout cannot decide about a call, its silent sides get
 //! a session refresh.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::CallTable;
 use super::call::Call;
@@ -30,14 +30,9 @@ pub(super) const PATIENCE_MS: u64 = 300_000;
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
 
 impl CallTable {
-    /// Must be called when the node has lost or regained its majority. The calls whose addresses were away
-    /// meanwhile have had an outage.
-    pub(super) fn follow_majority(&mut self, cx: &mut Cx<'_>) {
-        if cx.env.node.lacks_majority {
-            cx.env.node.majority_lost_at.get_or_insert(cx.now);
-            return;
-        }
-        let Some(lost_at) = cx.env.node.majority_lost_at.take() else { return };
+    /// Must be called when the node has its majority back. The calls whose addresses were away since `lost_at`
+    /// have had an outage.
+    pub(super) fn note_outage(&mut self, cx: &mut Cx<'_>, lost_at: Instant) {
         let lasted = cx.now.saturating_duration_since(lost_at);
         if lasted <= OUTAGE_MIN {
             return;
@@ -104,7 +99,7 @@ impl Call {
 
     /// `None` if no media timeout would end the call as it is now.
     pub(super) fn media_timeout(&self, cx: &Cx<'_>) -> Option<Duration> {
-        if !self.media.is_open() || self.media.is_held() || self.media.is_direct() {
+        if !self.media.is_open() || self.media.may_be_silent() {
             return None;
         }
         cx.env.config.calls.media_timeout
@@ -177,7 +172,7 @@ impl Call {
             silence.check_at = (lasted < MEDIA_WITHIN).then_some(next);
         }
         let is_one_sided = silence.sides.contains(&Liveness::Alive) && lasted >= MEDIA_WITHIN;
-        if silence.is_probed || cx.env.node.lacks_majority || (times_out && !is_one_sided) {
+        if silence.is_probed || cx.env.node.lacks_majority() || (times_out && !is_one_sided) {
             return;
         }
         silence.is_probed = true;

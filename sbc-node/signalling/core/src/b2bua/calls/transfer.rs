@@ -83,7 +83,7 @@ impl Call {
     /// The claimed leg has not come, or a peer of this call has not accepted its session.
     pub(super) fn transfer_overdue(&mut self, cx: &mut Cx<'_>) {
         let key = self.key();
-        let is_cut_off = cx.env.node.lacks_majority
+        let is_cut_off = cx.env.node.lacks_majority()
             || is_in_transit(cx, self.view())
             || self.view().excuses_silence(cx);
         let Some(up) = self.phase.up_mut() else { return };

@@ -69,7 +69,7 @@ use crate::contract::{
 };
 use crate::ids::{Branch, HintKey, Ids};
 use crate::media::{Anchor, Side};
-use crate::net::{Flow, InterfaceId, Listener, Target, Transport};
+use crate::net::{Flow, INTERNAL, InterfaceId, Listener, Target, Transport};
 use crate::routing::{Routing, Trunk};
 use crate::rules::{self, RuleDirection};
 use crate::script::Script;
@@ -440,6 +440,11 @@ impl Cx<'_> {
     pub(crate) fn listener(&self, dest: &PeerPath) -> Option<&Listener> {
         let interface = self.env.config.interfaces.get(usize::from(dest.interface.0))?;
         interface.listener_for(&dest.target)
+    }
+
+    /// Whether the peer is a part of this node, such as a bot's gateway.
+    pub(crate) fn is_internal(&self, dest: &PeerPath) -> bool {
+        self.listener(dest).is_some_and(|listener| listener.local == INTERNAL)
     }
 
     /// The state of the address group at whose address a message arrived.

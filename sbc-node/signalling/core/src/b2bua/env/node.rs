@@ -15,9 +15,7 @@ pub(crate) struct NodeState {
     pub(crate) groups: AddressGroups,
     pub(crate) moved_dialogs: Arc<MovedDialogs>,
     pub(crate) is_draining: bool,
-    /// No majority of the cluster confirms this node.
-    pub(crate) lacks_majority: bool,
-    /// The time at which the node lost its majority.
+    /// Since this time no majority of the cluster has confirmed this node.
     pub(crate) majority_lost_at: Option<Instant>,
     /// The current message was sent to this node on purpose, so no other node is asked about it.
     pub(crate) is_sent_here: bool,
@@ -51,7 +49,11 @@ impl NodeState {
     /// Whether another node has passed on the current message while our tables are out of date. The cluster
     /// may have moved the message's call here, so the message must not be refused as unknown.
     pub(crate) fn may_have_missed_its_call(&self) -> bool {
-        self.is_sent_here && self.lacks_majority
+        self.is_sent_here && self.lacks_majority()
+    }
+
+    pub(crate) fn lacks_majority(&self) -> bool {
+        self.majority_lost_at.is_some()
     }
 
     pub(crate) fn takeover_begins(&mut self, now: Instant) {

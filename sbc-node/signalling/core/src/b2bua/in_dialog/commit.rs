@@ -154,7 +154,7 @@ pub(super) fn hold_refresh(call: &mut Bridge<'_>, cx: &mut Cx<'_>, side: Side) -
 /// Begins the write that our own re-INVITE waits for; `None` if it need not wait. Without a majority, the
 /// wait would only delay audio.
 pub(crate) fn write_before_invite(call: &mut Bridge<'_>, cx: &mut Cx<'_>) -> Option<StoreId> {
-    if is_needed(call, cx) && !cx.env.node.lacks_majority { write(call, cx, true) } else { None }
+    if is_needed(call, cx) && !cx.env.node.lacks_majority() { write(call, cx, true) } else { None }
 }
 
 /// Releases an ACK or a refresh that has waited for this write, even if the write has failed.
@@ -253,6 +253,6 @@ pub(crate) fn continue_change(
         }
     } else {
         // The cluster retries a write for a while, but not for as long as it may lack a majority.
-        call.replica.is_unconfirmed |= !replicated && cx.env.node.lacks_majority;
+        call.replica.is_unconfirmed |= !replicated && cx.env.node.lacks_majority();
     }
 }

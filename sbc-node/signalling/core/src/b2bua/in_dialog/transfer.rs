@@ -21,7 +21,7 @@
 //!
 //! In a cluster the new call is written first, and then the last record of the old one. The transferor
 //! gets its NOTIFY and BYE after both. A node that finds only the first write knows that it has ended
-//! the old call, because both have the leg of Y (`read_to_adopt` in `store/src/cluster.rs`).
+//! the old call, because both have the leg of Y (`read_to_adopt` in `store/src/call_rows.rs`).
 //!
 //! Two calls take part. The one that was there has a [`Transfer`], the new one a [`Referred`]. Neither
 //! can reach the other while it handles an event, so they leave a [`Step`] for the table of calls
@@ -46,7 +46,7 @@ use crate::b2bua::parts::Bridge;
 use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::{Record, Replaced};
 use crate::media::Side;
-use crate::net::{Flow, INTERNAL};
+use crate::net::Flow;
 use crate::presence::uri_of;
 use crate::routing::Field;
 use crate::routing::HeaderRule;
@@ -145,7 +145,7 @@ impl Bridge<'_> {
         let is_copy = self.leg(side).is_some_and(|leg| leg.dialog.has_inherited_request(seq));
         let refusal = match (busy || is_copy, other_method, forwards) {
             // Another node may have this call.
-            _ if cx.env.node.lacks_majority => Some(503),
+            _ if cx.env.node.lacks_majority() => Some(503),
             (true, _, _) => Some(491),
             (_, true, _) => Some(403),
             (_, _, 0) => Some(483),
@@ -240,7 +240,7 @@ impl Bridge<'_> {
         };
         let tenant = config.filter(|_| user.is_some()).and_then(|it| it.policy.tenant_of(user));
         let tenant = tenant.map(Into::into);
-        let is_bot = cx.listener(&leg.hop).is_some_and(|listener| listener.local == INTERNAL);
+        let is_bot = cx.is_internal(&leg.hop);
         let client = payer.filter(|_| is_bot && side == Side::B).and_then(|user| {
             let is_present = other.user.as_ref() == Some(&user);
             let trunk =

@@ -253,6 +253,11 @@ impl Media {
         let both = |side: &StreamSide| side.remote.as_ref().is_none_or(|r| r.sends && r.receives);
         self.streams.iter().any(|s| s.a.local.is_some() && !(both(&s.a) && both(&s.b)))
     }
+
+    /// Whether the relay may get no packets although the call is up.
+    pub(crate) fn may_be_silent(&self) -> bool {
+        self.is_held() || self.is_direct()
+    }
 }
 
 /// The binding of a leg's media: the interface of its signalling, the address family that its trunk

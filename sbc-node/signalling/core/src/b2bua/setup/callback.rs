@@ -55,7 +55,7 @@ pub(crate) fn way_to_agents(cx: &Cx<'_>) -> Option<(Arc<Trunk>, Flow)> {
     let flow = own_flow(cx, &trunk)?;
     let group = cx.listener(&wire::hop_of_flow(&flow))?.group;
     let node = &cx.env.node;
-    if node.is_draining || node.lacks_majority || node.groups.state(group) != GroupState::Here {
+    if node.is_draining || node.lacks_majority() || node.groups.state(group) != GroupState::Here {
         return None;
     }
     Some((trunk, flow))

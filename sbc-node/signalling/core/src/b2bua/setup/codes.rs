@@ -66,7 +66,7 @@ fn agent_of(cx: &Cx<'_>, candidate: &Candidate) -> Result<Address, Refuse> {
         .zip(cx.env.config.registrar.as_ref())
         .and_then(|(user, config)| config.queues.agent(config.main_address(user)).cloned());
     let agent = agent.ok_or_else(|| Refuse::new(403, "Not An Agent"))?;
-    if cx.env.node.lacks_majority { Err(Refuse::new(503, "")) } else { Ok(agent) }
+    if cx.env.node.lacks_majority() { Err(Refuse::new(503, "")) } else { Ok(agent) }
 }
 
 fn set_agent(

@@ -657,11 +657,11 @@ fn a_node_alone_ends_no_committed_call_by_itself() {
     use crate::contract::{Command, Input};
     let mut w = World::new();
     set_up(&mut w, "Supported: timer\nSession-Expires: 600;refresher=uac\n", "");
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
     w.ms(700_000);
     w.nothing(Who::A);
     assert!(w.cdrs.is_empty());
-    w.input(Input::Command(Command::NoMajority(false)));
+    w.input(Input::Command(Command::MajorityBack));
     for who in [Who::A, Who::B] {
         let bye = w.expect(who, "BYE");
         w.answer(who, &bye, 200, "", "");
@@ -673,11 +673,11 @@ fn a_node_alone_ends_no_committed_call_by_itself() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let session = crate::media::MediaId(w.records[0].id.0);
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
     w.input(Input::MediaTimeout { session });
-    w.input(Input::Command(Command::NoMajority(false)));
+    w.input(Input::Command(Command::MajorityBack));
     w.nothing(Who::A);
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
     hang_up(&mut w, &call);
 }
 

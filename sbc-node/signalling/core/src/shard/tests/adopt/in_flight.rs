@@ -95,7 +95,7 @@ fn a_copy_of_the_invite_that_another_node_passes_on_has_its_call_adopted_first()
 fn a_node_without_a_majority_refuses_nothing_that_another_one_has_passed_on() {
     let (_, call) = call_with(settings(1));
     let mut w = settings(2).begin();
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
     let data = wire_form(&a_request(&mut w, &call.ok, "BYE", 102, "")).into();
     w.input(Input::Here { flow: Who::A.flow(), data });
     w.nothing(Who::A);
@@ -178,7 +178,7 @@ fn an_offer_at_a_floating_address_is_answered_if_its_commit_fails() {
 fn a_change_without_a_majority_is_counted_and_written_when_that_returns() {
     let (mut w, call) = call_with(Settings::new());
     w.hold_stores = true;
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
     a_says(&mut w, &call, "INVITE", 102, &hold_offer());
     end_commit(&mut w, false);
     let invite = w.expect(Who::B, "INVITE");
@@ -188,7 +188,7 @@ fn a_change_without_a_majority_is_counted_and_written_when_that_returns() {
     a_says(&mut w, &call, "ACK", 102, "");
     assert_eq!(w.core.stats().unreplicated, 1);
     w.records.clear();
-    w.input(Input::Command(Command::NoMajority(false)));
+    w.input(Input::Command(Command::MajorityBack));
     let [record] = &w.records[..] else { panic!("{:?}", w.records) };
     assert_eq!(record.b.sdp_local.as_deref(), Some(invite.body()));
 }

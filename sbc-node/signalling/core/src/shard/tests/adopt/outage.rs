@@ -158,14 +158,18 @@ fn rfc3261_17_1_2_2_a_silent_side_is_asked_only_after_it_could_have_repeated_a_b
     w.expect(Who::B, "INVITE");
 }
 
-#[test]
-fn a_held_call_is_asked_at_once_because_it_has_no_media_timeout() {
+fn held_call() -> World {
     let mut first = World::new();
     let call = set_up(&mut first, "", "");
     a_says(&mut first, &call, "INVITE", 102, &hold_offer());
     let hold = first.expect(Who::B, "INVITE");
     first.answer(Who::B, &hold, 200, "", &hold_answer());
-    let mut w = adopted(interrupted(&first), AdoptMode::Address);
+    first
+}
+
+#[test]
+fn a_held_call_is_asked_at_once_because_it_has_no_media_timeout() {
+    let mut w = adopted(interrupted(&held_call()), AdoptMode::Address);
     w.ms(40_000);
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::PeerGone));
     assert_eq!(billed(&w), (4, true));
@@ -183,11 +187,11 @@ fn the_next_node_learns_of_the_silence_from_the_record() {
 fn a_call_that_falls_silent_without_a_majority_is_not_billed_for_the_wait() {
     let mut w = World::new();
     set_up(&mut w, "", "");
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(w.now)));
     w.ms(304_000);
     time_out(&mut w);
     w.ms(600_000);
-    w.input(Input::Command(Command::NoMajority(false)));
+    w.input(Input::Command(Command::MajorityBack));
     time_out(&mut w);
     assert_eq!(billed(&w), (4, true));
 }
@@ -198,10 +202,10 @@ fn a_call_whose_address_was_away_without_a_majority_has_had_an_outage() {
         let (mut w, _) = call_with(settings(1));
         let group = w.records[0].group();
         w.ms(4_000);
-        w.input(Input::Command(Command::NoMajority(true)));
+        w.input(Input::Command(Command::MajorityLost(w.now)));
         w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
         w.ms(60_000);
-        w.input(Input::Command(Command::NoMajority(false)));
+        w.input(Input::Command(Command::MajorityBack));
         send_media(&mut w, sides);
         w.ms(1_000);
         command(&mut w, Command::Hangup);
@@ -216,11 +220,10 @@ fn a_stall_counts_as_time_without_a_majority() {
     w.ms(4_000);
     let began = w.now;
     w.ms(60_000);
-    w.input(Input::Command(Command::StalledSince(began)));
-    w.input(Input::Command(Command::NoMajority(true)));
+    w.input(Input::Command(Command::MajorityLost(began)));
     w.input(Input::Command(Command::Group { group, change: GroupChange::Lost }));
     w.ms(700);
-    w.input(Input::Command(Command::NoMajority(false)));
+    w.input(Input::Command(Command::MajorityBack));
     command(&mut w, Command::Hangup);
     assert_eq!(billed(&w), (4, true));
 }
@@ -229,6 +232,10 @@ fn a_stall_counts_as_time_without_a_majority() {
 fn after_takeover() -> World {
     let mut first = World::new();
     set_up(&mut first, "", "");
+    taken_from(&first)
+}
+
+fn taken_from(first: &World) -> World {
     let record = first.records.last().unwrap().clone();
     let record = Box::new(ReplicatedCall { served_ms: Some(OUTAGE_MS), ..record });
     let mut w = Settings { seed: 2, ..Settings::new() }.begin();
@@ -273,6 +280,18 @@ fn a_call_that_outlasts_its_media_timeout_after_a_takeover_is_charged() {
     let mut w = after_takeover();
     w.ms(306_000);
     assert_eq!(charged(&mut w), [(Some(OUTAGE_MS), None), (None, None)]);
+}
+
+#[test]
+fn rfc3261_17_1_2_2_a_held_call_is_charged_only_after_a_bye_could_have_been_repeated() {
+    let mut w = taken_from(&held_call());
+    send_media(&mut w, &[Side::A]);
+    w.ms(4_500);
+    assert_eq!(charged(&mut w), [(Some(OUTAGE_MS), None)]);
+    w.ms(600);
+    assert_eq!(charged(&mut w).last(), Some(&(None, None)));
+    command(&mut w, Command::Hangup);
+    assert_eq!(billed(&w), (11, false));
 }
 
 #[test]
