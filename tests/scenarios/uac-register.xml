@@ -33,5 +33,7 @@ Content-Length: 0
 
 ]]>
   </send>
+  <!-- A busy node challenges each copy of the first REGISTER with another nonce. -->
+  <recv response="401" optional="true"/>
   <recv response="200"/>
 </scenario>
