@@ -96,7 +96,7 @@ impl Outage {
     }
 }
 
-/// What the takeover has done about outages. A call that a message adopts before its turn needs it.
+/// The takeover's knowledge of outages, for a call that a message adopts before its turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutageProgress {
     /// The cluster's clock when the first of the waiting calls came.
