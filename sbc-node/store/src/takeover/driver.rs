@@ -47,7 +47,7 @@ impl TakeoverHandle {
         self.status.lock().clone()
     }
 
-    /// The input that adopts a call which a message needs before the takeover has come to it. `None` without a
+    /// The input that adopts a call at once, because a message for it has come before its turn. `None` without a
     /// lease, because a node that has just started may own the call only in its old log.
     pub(crate) fn adopt_out_of_turn(
         &self,

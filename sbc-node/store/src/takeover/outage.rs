@@ -101,13 +101,13 @@ impl Outage {
 pub struct OutageProgress {
     /// The cluster's clock when the first of the waiting calls came.
     came_ms: Option<u64>,
-    /// As in [`Outage`].
+    /// The time of the last correction of an outage that the shards know.
     corrected_at_ms: u64,
 }
 
 impl OutageProgress {
-    /// Enters the outages of the cluster into such a call. `now_ms` is from the cluster's clock, to which this
-    /// node's clock has the given offset.
+    /// Enters the outages of the cluster into such a call. `now_ms` is from the cluster's clock, and
+    /// `own_offset_ms` is this node's clock minus that one.
     pub(super) fn note_in(
         self,
         call: &mut ReplicatedCall,
@@ -137,7 +137,7 @@ fn written_ms(call: &ReplicatedCall) -> u64 {
     call.written_ms.unwrap_or(call.answered_ms)
 }
 
-/// A gap after which the call must show that it is still up.
+/// Like [`note_gap`], but an answered call must then show that it is still up.
 fn note_cluster_outage(call: &mut ReplicatedCall, from_ms: u64, to_ms: u64) {
     if call.early.is_none() && call.end().is_none() {
         call.billing.silent_since_ms.get_or_insert(from_ms);

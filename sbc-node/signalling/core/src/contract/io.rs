@@ -340,7 +340,8 @@ pub enum Command {
     /// No majority of the cluster has confirmed this node since this time, so another node may take over any
     /// committed call. This node then defers its own hang-ups of committed calls.
     MajorityLost(Instant),
-    /// The node carries out the deferred hang-ups, unless [`Command::Forget`] came first.
+    /// A majority confirms this node again. It carries out its deferred hang-ups, unless
+    /// [`Command::Forget`] came first.
     MajorityBack,
     /// The node knows the cluster's clock now, so the calls that it has taken until then can be written.
     FirstLease,
