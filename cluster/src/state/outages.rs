@@ -48,7 +48,7 @@ impl Outages {
         let open = is_gap(self.last_entry_ms, now_ms).then_some((self.last_entry_ms, now_ms));
         let gaps = self.past.iter().map(|outage| (outage.from_ms, outage.to_ms)).chain(open);
         let mut since_ms = None;
-        for (from_ms, to_ms) in gaps.rev() {
+        for (from_ms, to_ms) in gaps.rev().filter(|(from_ms, _)| *from_ms < now_ms) {
             let served_ms = since_ms.unwrap_or(now_ms).saturating_sub(to_ms);
             if written_ms >= to_ms || served_ms > ADOPTED_WITHIN_MS {
                 break;
@@ -87,8 +87,8 @@ impl Tables {
         is_gap(self.rows.clock_ms, now_ms)
     }
 
-    pub(crate) fn outage_until(&self, to_ms: u64) -> Option<pb::Outage> {
-        self.rows.outages.iter().find(|outage| outage.to_ms == to_ms).copied()
+    pub(crate) fn outage_until(&self, to_ms: u64) -> Option<&pb::Outage> {
+        self.rows.outages.iter().find(|outage| outage.to_ms == to_ms)
     }
 
     /// Must be called with an entry of the clock before the tables take its values.
@@ -108,23 +108,37 @@ impl Tables {
     fn doubt(&self, after: &pb::WallClocks) -> Option<pb::OutageDoubt> {
         let before = self.wall_clocks()?;
         let agreed_ms = before.agreed_ms;
-        let has_gained = |clock: &&pb::WallClock| {
-            let before_ms = self.wall_offset_ms(NodeId(clock.node)).unwrap_or(agreed_ms);
-            // A clock that has only caught up with another member's was corrected. That is no missed time.
-            let was_set = before.nodes.iter().any(|it| is_same(it.offset_ms, clock.offset_ms));
-            !was_set
-                && clock.offset_ms
-                    > before_ms.max(agreed_ms).saturating_add_unsigned(SAME_WITHIN_MS)
+        let claim_of = |clock: &pb::WallClock| {
+            let (node, claimed_ms) = (clock.node, clock.offset_ms);
+            let before_ms = self.wall_offset_ms(NodeId(node)).unwrap_or(agreed_ms);
+            let untrusted = untrusted_for(claimed_ms, before);
+            let has_gained =
+                claimed_ms > before_ms.max(agreed_ms).saturating_add_unsigned(SAME_WITHIN_MS);
+            let counts = has_gained && !untrusted.contains(&node);
+            counts.then_some(pb::OutageDoubt { agreed_ms, claimed_ms, untrusted })
         };
-        let claimed_ms = after.nodes.iter().filter(has_gained).map(|it| it.offset_ms).max()?;
-        Some(pb::OutageDoubt { agreed_ms, claimed_ms })
+        after.nodes.iter().filter_map(claim_of).max_by_key(|doubt| doubt.claimed_ms)
     }
+}
+
+/// The members that cannot confirm a claim. If a clock had the claimed offset before the outage, the others may
+/// only have been set to it. So the claim then needs a majority of clocks that agreed then.
+fn untrusted_for(claimed_ms: i64, before: &pb::WallClocks) -> Vec<u64> {
+    let had_it = |clock: &pb::WallClock| is_same(clock.offset_ms, claimed_ms);
+    if !before.nodes.iter().any(had_it) {
+        return Vec::new();
+    }
+    let is_apart = |it: &&pb::WallClock| had_it(it) || !is_same(it.offset_ms, before.agreed_ms);
+    before.nodes.iter().filter(is_apart).map(|clock| clock.node).collect()
 }
 
 /// Ends the doubt about an outage, if the members have confirmed the claim or no longer can.
 fn settle(outage: &mut pb::Outage, clocks: &pb::WallClocks, now_ms: u64) {
-    let Some(pb::OutageDoubt { agreed_ms, claimed_ms }) = outage.doubt else { return };
-    let claims = clocks.nodes.iter().filter(|clock| is_same(clock.offset_ms, claimed_ms)).count();
+    let Some(pb::OutageDoubt { agreed_ms, claimed_ms, ref untrusted }) = outage.doubt else {
+        return;
+    };
+    let trusted = clocks.nodes.iter().filter(|clock| !untrusted.contains(&clock.node));
+    let claims = trusted.filter(|clock| is_same(clock.offset_ms, claimed_ms)).count();
     // The median alone confirms nothing: of three clocks that all differ, it is the opinion of one.
     if is_same(clocks.agreed_ms, claimed_ms) && claims > clocks.nodes.len() / 2 {
         outage.missed_ms = clocks.agreed_ms.abs_diff(agreed_ms);
@@ -180,6 +194,13 @@ mod tests {
     }
 
     #[test]
+    fn a_later_outage_does_not_change_the_answer_for_an_earlier_moment() {
+        let periods = [(5_000, 9_000), (HOUR_MS, HOUR_MS + 70_000), (2 * HOUR_MS, 2 * HOUR_MS)];
+        assert_eq!(since(&periods, 6_000, HOUR_MS + 2_000), Some(9_000));
+        assert_eq!(since(&periods, 6_000, 8_000), None);
+    }
+
+    #[test]
     fn only_a_majority_for_the_later_guess_makes_an_outage_longer() {
         let corrections = |later: &[([i64; 3], i64)]| {
             let mut cluster = running(&[(5_000, 9_000)]);
@@ -210,6 +231,33 @@ mod tests {
             }
             assert_eq!(cluster.tables().outages().corrections().count(), 0, "{set:?}");
         }
+    }
+
+    #[test]
+    fn the_guess_of_a_fast_clock_that_was_set_right_yields_to_a_majority_of_right_clocks() {
+        let missed_ms = |before_ms: &[i64], later: &[&[i64]]| {
+            let mut cluster = TestTables::new(before_ms.len() as u64);
+            cluster.move_clock(9_000, before_ms, 0);
+            for (second, offsets_ms) in (0..).zip(later) {
+                cluster.move_clock(HOUR_MS + second * 1_000, offsets_ms, AHEAD_MS);
+            }
+            cluster.tables().outages().corrections().map(|it| it.missed_ms).sum::<u64>()
+        };
+        let before_ms = [0, AHEAD_MS, 0];
+        let one_is_back = [AHEAD_MS, AHEAD_MS, 0];
+        assert_eq!(missed_ms(&before_ms, &[&[AHEAD_MS; 3]]), 2 * HOUR_MS);
+        assert_eq!(missed_ms(&before_ms, &[&one_is_back, &[AHEAD_MS; 3]]), 2 * HOUR_MS);
+        assert_eq!(missed_ms(&before_ms, &[&one_is_back, &one_is_back]), 0, "two wrong clocks");
+        let of_five = [AHEAD_MS, AHEAD_MS, AHEAD_MS, AHEAD_MS, -AHEAD_MS];
+        assert_eq!(missed_ms(&[0, 0, 0, AHEAD_MS, -2 * AHEAD_MS], &[&of_five]), 2 * HOUR_MS);
+    }
+
+    #[test]
+    fn a_clock_that_has_not_moved_confirms_no_claim() {
+        let mut cluster = TestTables::new(3);
+        cluster.move_clock(9_000, &[0, 1_500, 0], 0);
+        cluster.move_clock(HOUR_MS, &[3_000, 1_500, 0], 1_500);
+        assert_eq!(cluster.tables().outages().corrections().count(), 0);
     }
 
     #[test]
