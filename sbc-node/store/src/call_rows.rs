@@ -59,8 +59,6 @@ pub(crate) fn read_to_adopt(handle: &Handle, row: &[u8]) -> Result<ReplicatedCal
 mod tests {
     use std::time::Duration;
 
-    use proptest::strategy::{Strategy as _, ValueTree as _};
-    use proptest::test_runner::TestRunner;
     use sbc_cluster::{Cluster, Config};
     use sbc_core::call_id::CallId;
     use sbc_core::contract::ReplicatedTransfer;
@@ -71,8 +69,7 @@ mod tests {
     async fn the_record_of_a_transferred_call_ends_the_call_before_it() {
         let dir = tempfile::tempdir().expect("a directory");
         let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
-        let generated = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
-        let mut old = generated.expect("a call").current();
+        let mut old = replicated_call::tests::some_call();
         old.early = None;
         old.recording = None;
         old.sides = Default::default();

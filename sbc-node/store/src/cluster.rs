@@ -454,8 +454,6 @@ impl Store for ClusterStore {
 mod tests {
     use std::path::Path;
 
-    use proptest::strategy::{Strategy as _, ValueTree as _};
-    use proptest::test_runner::TestRunner;
     use sbc_cdrs::ended::{self, Settler};
     use sbc_cdrs::writer::{CdrWriter, Settings};
     use sbc_cluster::{Cluster, Config};
@@ -464,7 +462,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::replicated_call;
+    use crate::replicated_call::tests::some_call;
 
     fn store_of(handle: &Handle, data: &Path, cdrs: &CdrWriter) -> ClusterStore {
         let delivery = Arc::new(Delivery::new(Vec::new()));
@@ -494,25 +492,24 @@ mod tests {
         })
     }
 
-    fn some_call() -> ReplicatedCall {
-        let generated = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
-        generated.expect("a call").current()
+    /// Tries for a minute to get a value.
+    async fn until<T>(what: &str, mut value: impl FnMut() -> Option<T>) -> T {
+        for _ in 0..3_000 {
+            if let Some(value) = value() {
+                return value;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        panic!("still waiting for {what}");
     }
 
     /// A cluster of one node, once its tables have an entry of the clock.
     async fn start(data: &Path) -> Handle {
-        for _ in 0..600 {
-            // A node that has just stopped may still have its files locked.
-            let Ok(handle) = Cluster::start(Config::new(data, "n1")) else {
-                sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            while !handle.lease_valid() || handle.read(Tables::clock_ms) == 0 {
-                sleep(Duration::from_millis(20)).await;
-            }
-            return handle;
-        }
-        panic!("the node does not start");
+        // A node that has just stopped may still have its files locked.
+        let handle = until("the start", || Cluster::start(Config::new(data, "n1")).ok()).await;
+        let is_ready = || handle.lease_valid() && handle.read(Tables::clock_ms) != 0;
+        until("a lease and a clock", || is_ready().then_some(())).await;
+        handle
     }
 
     #[tokio::test]
@@ -536,13 +533,12 @@ mod tests {
         let (interface, transport) = (InterfaceId(0), Transport::Udp);
         let flow = Flow { interface, transport, local: address, remote: address, conn: None };
         let wanted = MessageOwner::Dialog((*call.a.dialog.call_id).into());
-        let adopt = loop {
-            match store.forward(&wanted, &flow, &Bytes::new()) {
-                Forwarding::Local(adopt) => break adopt.expect("the call"),
-                // The lease has lapsed.
-                Forwarding::Forwarded => sleep(Duration::from_millis(20)).await,
-            }
+        let adopted = || match store.forward(&wanted, &flow, &Bytes::new()) {
+            Forwarding::Local(adopt) => Some(adopt.expect("the call")),
+            // The lease has lapsed.
+            Forwarding::Forwarded => None,
         };
+        let adopt = until("the adoption", adopted).await;
         let Input::Adopt { record, .. } = *adopt else { panic!("{adopt:?}") };
         assert!(record.billing.silent_since_ms >= call.written_ms, "{:?}", record.billing);
         handle.stop();

@@ -677,6 +677,12 @@ pub(crate) mod tests {
         }
     }
 
+    /// The same generated call in every run.
+    pub(crate) fn some_call() -> ReplicatedCall {
+        let generated = call().new_tree(&mut proptest::test_runner::TestRunner::deterministic());
+        generated.expect("a call").current()
+    }
+
     proptest! {
         #[test]
         fn an_encoded_call_decodes_to_the_same_call(call in call()) {

@@ -59,10 +59,9 @@ impl TakeoverHandle {
             return None;
         }
         let now = handle.clock().now();
-        if let Some(now) = now.cluster_ms().zip(now.offset_ms) {
-            let progress = self.status.lock().outage;
-            progress.note_in(&mut record, &handle.read(Tables::outages), now);
-        }
+        let progress = self.status.lock().outage;
+        let outages = handle.read(Tables::outages);
+        progress.note_in(&mut record, &outages, (now.unix_ms, now.offset_ms), None);
         Some(CoreInput::Adopt { record, mode })
     }
 

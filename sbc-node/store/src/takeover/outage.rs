@@ -16,16 +16,13 @@ pub(super) struct Outage {
     began_ms: Option<u64>,
     /// The last node whose guardian has reported its death, and the Unix time of that report.
     death: Option<(NodeId, u64)>,
-    /// The cluster's clock when the first of the waiting calls came, and its outages until then.
-    came: Option<(u64, Outages)>,
-    /// The last correction of an outage that the shards know, by the cluster's clock.
-    corrected_at_ms: u64,
+    progress: OutageProgress,
 }
 
 impl Outage {
     pub(super) fn new(detection: Duration) -> Outage {
         let detection_ms = u64::try_from(detection.as_millis()).unwrap_or(0);
-        Outage { detection_ms, began_ms: None, death: None, came: None, corrected_at_ms: 0 }
+        Outage { detection_ms, began_ms: None, death: None, progress: OutageProgress::default() }
     }
 
     pub(super) fn note_death(&mut self, node: NodeId, now_ms: u64) {
@@ -38,7 +35,7 @@ impl Outage {
         let outages = step.host.read(Tables::outages);
         let is_new_outage = now_ms.is_some_and(|now| outages.unserved_since(0, now).is_some());
         if is_new_outage || !others_wait {
-            self.came = now_ms.map(|now_ms| (now_ms, outages));
+            self.progress.came_ms = now_ms;
         }
         let state = step.host.read(|tables| tables.node(from).map(|node| node.state));
         // Another living node serves its calls until it hands them over.
@@ -50,74 +47,81 @@ impl Outage {
         self.began_ms = died_ms.max(Some(earliest_ms));
     }
 
-    /// The last moment that the cluster saw of a call, if an outage of the cluster has followed it. The
-    /// argument is the time of the record's write and its clock's offset; the result is in that clock.
+    /// Like [`OutageProgress::unserved_since`], for a call that has its turn now.
     pub(super) fn unserved_since(
         &self,
         step: &Step<'_, impl Host>,
-        (written_ms, offset_ms): (u64, Option<i64>),
+        written: Reading,
     ) -> Option<u64> {
-        let (came_ms, outages) = self.came.as_ref()?;
-        let offset_ms = offset_ms.or_else(|| step.host.clock_offset_ms());
-        outages.unserved_since_in(offset_ms?, written_ms, *came_ms)
+        self.progress.unserved_since(&step.host.read(Tables::outages), written, now_of(step))
     }
 
-    /// Enters the outage into a call that goes on now.
+    /// Enters the outage into a call that has its turn now.
     pub(super) fn note_in(&self, step: &Step<'_, impl Host>, call: &mut ReplicatedCall) {
-        let own_offset_ms = step.host.clock_offset_ms();
-        let since_ms = self.unserved_since(step, (written_ms(call), call.clock_offset_ms));
-        // The gap has times of the record's clock.
-        let mut times_ms = [self.began_ms.unwrap_or(0), step.host.unix_ms()];
-        if let Some(back) = ClockStep::between(own_offset_ms, call.clock_offset_ms) {
-            back.apply_to_all(&mut times_ms);
-        }
-        let [began_ms, now_ms] = times_ms;
-        match since_ms {
-            Some(since_ms) => note_cluster_outage(call, since_ms, now_ms),
-            None if self.began_ms.is_some() => note_gap(call, began_ms, now_ms),
-            None => {}
-        }
-        note_corrections(call, &step.host.read(Tables::outages), self.corrected_at_ms);
+        let outages = step.host.read(Tables::outages);
+        self.progress.note_in(call, &outages, now_of(step), self.began_ms);
     }
 
     pub(super) fn progress(&self, calls_wait: bool) -> OutageProgress {
-        let came_ms = self.came.as_ref().filter(|_| calls_wait).map(|(came_ms, _)| *came_ms);
-        OutageProgress { came_ms, corrected_at_ms: self.corrected_at_ms }
+        OutageProgress { came_ms: self.progress.came_ms.filter(|_| calls_wait), ..self.progress }
     }
 
-    /// Corrects the calls that the shards have. [`Outage::note_in`] corrects those that come later.
+    /// Corrects the calls that the shards have. [`OutageProgress::note_in`] corrects those that come later.
     pub(super) fn follow_corrections(&mut self, step: &mut Step<'_, impl Host>) {
         for correction in step.host.read(Tables::outages).corrections() {
-            if correction.at_ms > self.corrected_at_ms {
-                self.corrected_at_ms = correction.at_ms;
+            if correction.at_ms > self.progress.corrected_at_ms {
+                self.progress.corrected_at_ms = correction.at_ms;
                 step.broadcast(Command::MissedTime(missed_time(correction)));
             }
         }
     }
 }
 
-/// The takeover's knowledge of outages, for a call that a message adopts before its turn.
+/// A Unix time, and its clock minus the cluster's clock.
+type Reading = (u64, Option<i64>);
+
+fn now_of(step: &Step<'_, impl Host>) -> Reading {
+    (step.host.unix_ms(), step.host.clock_offset_ms())
+}
+
+/// The takeover's knowledge of the cluster's outages. A message that adopts a call before its turn uses a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutageProgress {
     /// The cluster's clock when the first of the waiting calls came.
     came_ms: Option<u64>,
-    /// The time of the last correction of an outage that the shards know.
+    /// The time of the last correction of an outage that the shards know, by the cluster's clock.
     corrected_at_ms: u64,
 }
 
 impl OutageProgress {
-    /// Enters the outages of the cluster into such a call. `now_ms` is from the cluster's clock, and
-    /// `own_offset_ms` is this node's clock minus that one.
+    /// The last moment that the cluster saw of a call, if an outage of the cluster has followed the write of
+    /// its record. The result is in the record's clock.
+    fn unserved_since(self, outages: &Outages, written: Reading, now: Reading) -> Option<u64> {
+        let ((written_ms, offset_ms), (now_ms, own_offset_ms)) = (written, now);
+        let offset_ms = offset_ms.or(own_offset_ms)?;
+        let since_ms = |at_ms| outages.unserved_since_in(offset_ms, written_ms, at_ms);
+        self.came_ms.and_then(since_ms).or_else(|| since_ms(cluster_ms(now_ms, own_offset_ms)?))
+    }
+
+    /// Enters the outages of the cluster into a call that goes on now. Without one, the call gets a gap
+    /// from `failed_ms` on: the failure of its node, in this node's clock.
     pub(super) fn note_in(
         self,
         call: &mut ReplicatedCall,
         outages: &Outages,
-        (now_ms, own_offset_ms): (u64, i64),
+        now: Reading,
+        mut failed_ms: Option<u64>,
     ) {
-        let offset_ms = call.clock_offset_ms.unwrap_or(own_offset_ms);
-        let since_ms = |at_ms| outages.unserved_since_in(offset_ms, written_ms(call), at_ms);
-        if let Some(since_ms) = self.came_ms.and_then(since_ms).or_else(|| since_ms(now_ms)) {
-            note_cluster_outage(call, since_ms, now_ms.saturating_add_signed(offset_ms));
+        let since_ms = self.unserved_since(outages, (written_ms(call), call.clock_offset_ms), now);
+        // The gap has times of the record's clock.
+        let (mut now_ms, own_offset_ms) = now;
+        if let Some(back) = ClockStep::between(own_offset_ms, call.clock_offset_ms) {
+            back.apply_to_all(failed_ms.iter_mut().chain([&mut now_ms]));
+        }
+        match (since_ms, failed_ms) {
+            (Some(since_ms), _) => note_cluster_outage(call, since_ms, now_ms),
+            (None, Some(failed_ms)) => note_gap(call, failed_ms, now_ms),
+            (None, None) => {}
         }
         note_corrections(call, outages, self.corrected_at_ms);
     }
@@ -164,20 +168,16 @@ fn cluster_ms(unix_ms: u64, offset_ms: Option<i64>) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::strategy::{Strategy as _, ValueTree as _};
-    use proptest::test_runner::TestRunner;
     use sbc_cluster::TestTables;
 
     use super::*;
-    use crate::replicated_call::tests::call;
+    use crate::replicated_call::tests::some_call;
 
     const HOUR_MS: u64 = 3_600_000;
 
     #[test]
     fn a_call_that_is_adopted_before_its_turn_is_silent_since_the_outage() {
-        let mut call = call().new_tree(&mut TestRunner::deterministic()).expect("a call").current();
-        call.early = None;
-        call.sides = Default::default();
+        let mut call = ReplicatedCall { early: None, sides: Default::default(), ..some_call() };
         call.billing.silent_since_ms = None;
         let mut log = TestTables::new(3);
         let after = (HOUR_MS..=HOUR_MS + 90_000).step_by(1_000);
@@ -196,7 +196,7 @@ mod tests {
             let written_ms = Some(written_ms);
             let mut call = ReplicatedCall { written_ms, clock_offset_ms, ..call.clone() };
             let progress = OutageProgress { came_ms, corrected_at_ms: 0 };
-            progress.note_in(&mut call, &log.tables().outages(), (now_ms, 40));
+            progress.note_in(&mut call, &log.tables().outages(), (now_ms + 40, Some(40)), None);
             assert_eq!((call.billing.silent_since_ms, call.served_ms), (since_ms, since_ms));
         }
     }

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use proptest::strategy::{Strategy as _, ValueTree as _};
-use proptest::test_runner::TestRunner;
 use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing};
 use sbc_core::call_id::CallId;
@@ -163,7 +161,6 @@ impl World {
 
     fn with(lists: &[List], has_cloud: bool) -> World {
         let now = Instant::now();
-        let record = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
         let mut world = World {
             now,
             log: TestTables::new(u64::try_from(lists.len()).expect("few")),
@@ -171,7 +168,7 @@ impl World {
                 .zip(lists)
                 .map(|(n, list)| Node::new(NodeId(n), list, has_cloud, now))
                 .collect(),
-            record: record.expect("a call").current(),
+            record: replicated_call::tests::some_call(),
             has_cloud,
             foreign: BTreeSet::new(),
         };
