@@ -80,6 +80,14 @@ fn call_of(request: &CreditRequest) -> usize {
     (0..CALLS).position(|number| CallId(number).to_string() == request.call.call).unwrap()
 }
 
+/// The talk time that another node learns from the row of a call without an end.
+fn known_s(row: &Session) -> u64 {
+    let mut closed = row.clone();
+    closed.end_unseen();
+    let answered_ms = row.answered.as_ref().map_or(0, |(at_ms, _)| *at_ms);
+    (closed.ended_ms().unwrap() - answered_ms).div_ceil(1_000)
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Account {
     balance_s: u64,
@@ -228,22 +236,18 @@ impl World {
     }
 
     /// The rows of a call, without those of sessions that it has not used.
-    fn rows_of(&self, number: usize) -> Vec<(Session, bool)> {
+    fn rows_of(&self, number: usize) -> Vec<Session> {
         let prefix = format!("credit/call/{};", CallId(number as u64));
         let own = self.log.rows().filter(|(name, _)| name.starts_with(&prefix));
-        let read = |(_, row): (&str, &[u8])| {
-            (Session::decode(row).unwrap(), str::from_utf8(row).unwrap().contains("lasted_ms"))
-        };
-        let rows = own.map(|(name, row)| read((name, &row[..])));
-        rows.filter(|(row, _)| row.ended_ms() != Some(0)).collect()
+        let rows = own.map(|(_, row)| Session::decode(row).unwrap());
+        rows.filter(|row| row.ended_ms() != Some(0)).collect()
     }
 
     /// A call leaves a troubled node. The next one finds its session only by a row that has its leg.
     pub(super) fn note_move(&mut self, number: usize) {
         let Call { id, node, .. } = self.calls[number];
-        let is_found = |(row, _): &(Session, bool)| {
-            row.ended_ms().is_none() && (id.0 < CALLS || row.answered.is_some())
-        };
+        let is_found =
+            |row: &Session| row.ended_ms().is_none() && (id.0 < CALLS || row.answered.is_some());
         if self.is_troubled(node) && !self.rows_of(number).iter().any(is_found) {
             self.calls[number].account.is_end_unseen = true;
         }
@@ -266,15 +270,17 @@ impl World {
         let is_recorded = match phase {
             Phase::Over if !has_just_ended => true,
             Phase::Over => {
-                let has_end = |(row, has_lasted): &(Session, bool)| {
-                    (row.ended_ms().is_some() || *has_lasted) && row.owner == node as u64
+                let talked_s = self.calls[number].talked_ms(self.now_ms).div_ceil(1_000);
+                let has_end = |row: &Session| {
+                    let has_time = row.ended_ms().is_some() || known_s(row) >= talked_s;
+                    has_time && row.owner == node as u64
                 };
                 !rows.is_empty() && rows.iter().all(has_end)
             }
-            _ => rows.iter().any(|(row, _)| row.ended_ms().is_none()),
+            _ => rows.iter().any(|row| row.ended_ms().is_none()),
         };
         // Other nodes close the row of a living one only if it is away for long, or has yet to claim that row.
-        let is_foreign = rows.iter().any(|(row, _)| row.owner != node as u64);
+        let is_foreign = rows.iter().any(|row| row.owner != node as u64);
         if !is_recorded && (is_dead || is_foreign || self.is_away(node, 6_000)) {
             self.calls[number].account.is_end_unseen = true;
         }
