@@ -1,10 +1,11 @@
 //! Tests floating addresses on a real device, in a separate network namespace.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use media_sockets::Messages;
@@ -19,7 +20,7 @@ use sbc_edge::transport::udp::UdpListener;
 use sbc_kit::command::run;
 use sbc_kit::eventually;
 
-use crate::common::{Bench, PATIENCE, Running};
+use crate::common::{Bench, PATIENCE, Running, options, read_until};
 
 fn ip(words: &str) -> String {
     run(Command::new("ip").args(words.split_whitespace()))
@@ -301,29 +302,65 @@ fn an_address_that_failed_is_taken_once_its_device_is_there() {
     });
 }
 
+/// A shard that listens for TCP at the floating address 192.0.2.9.
+fn floating_listener() -> Running {
+    ip("link set lo up");
+    ip("addr add 192.0.2.9/32 dev f0");
+    Bench { listen: vec![(Transport::Tcp, "192.0.2.9")], ..Bench::default() }.start()
+}
+
+/// A peer that has sent these bytes by a new connection.
+async fn peer_of(bench: &Running, sent: &str) -> TcpStream {
+    let socket = tokio::net::TcpSocket::new_v4().expect("socket");
+    socket.bind(SocketAddr::from(([192, 0, 2, 1], 0))).expect("bind");
+    let connected = socket.connect(bench.local(Transport::Tcp)).await;
+    let mut peer = connected.expect("connect").into_std().expect("stream");
+    peer.set_nonblocking(false).expect("blocking");
+    peer.set_read_timeout(Some(PATIENCE)).expect("timeout");
+    peer.write_all(sent.as_bytes()).expect("write");
+    peer
+}
+
+/// Removes the address of a [`floating_listener`], and waits until its shard has ended the connections.
+fn lose_address(bench: &Running, loss: AddressLoss) {
+    ip("addr del 192.0.2.9/32 dev f0");
+    let (done, finished) = std::sync::mpsc::channel();
+    let addresses = [bench.local(Transport::Tcp).ip()].into();
+    bench.handles[0].parcel(Parcel::Disconnect { addresses, loss, done }).expect("queued");
+    bench.handles[0].wake();
+    assert_eq!(finished.recv_timeout(PATIENCE), Err(RecvTimeoutError::Disconnected));
+}
+
 #[test]
 fn a_peer_learns_that_its_connection_has_ended_although_the_address_is_gone() {
     in_namespace(async || {
-        ip("link set lo up");
-        ip("addr add 192.0.2.9/32 dev f0");
-        let bench =
-            Bench { listen: vec![(Transport::Tcp, "192.0.2.9")], ..Bench::default() }.start();
-        let local = bench.local(Transport::Tcp);
-        let socket = tokio::net::TcpSocket::new_v4().expect("socket");
-        socket.bind(SocketAddr::from(([192, 0, 2, 1], 0))).expect("bind");
-        let mut peer = socket.connect(local).await.expect("connect").into_std().expect("stream");
-        peer.set_nonblocking(false).expect("blocking");
-        peer.set_read_timeout(Some(PATIENCE)).expect("timeout");
+        let bench = floating_listener();
         // A message without its end gets no response.
-        peer.write_all(b"BYE sip:x SIP/2.0\r\n").expect("write");
+        let mut peer = peer_of(&bench, "BYE sip:x SIP/2.0\r\n").await;
         eventually("the connection", || (bench.total(|s| s.accepted.get()) == 1).then_some(()));
 
-        ip("addr del 192.0.2.9/32 dev f0");
-        let (done, _) = std::sync::mpsc::channel();
-        let addresses = [local.ip()].into();
-        let parcel = Parcel::Disconnect { addresses, loss: AddressLoss::Certain, done };
-        bench.handles[0].parcel(parcel).expect("queued");
-        bench.handles[0].wake();
+        lose_address(&bench, AddressLoss::Certain);
         assert_eq!(peer.read(&mut [0]).map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
+    });
+}
+
+#[test]
+fn the_loss_of_an_address_at_once_resets_only_a_connection_whose_first_message_waits() {
+    in_namespace(async || {
+        let bench = floating_listener();
+        let idle = peer_of(&bench, "").await;
+        let mut answered = peer_of(&bench, &options(0)).await;
+        read_until(&mut answered, "\r\n\r\n");
+        // `Echo` answers every request, so a response plays the unanswered message.
+        let mut waiting = peer_of(&bench, "SIP/2.0 200 OK\r\nContent-Length: 0\r\n\r\n").await;
+        eventually("both messages", || (bench.total(|s| s.stream_in.get()) == 2).then_some(()));
+
+        lose_address(&bench, AddressLoss::Fresh);
+        assert_eq!(waiting.read(&mut [0]).map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
+        ip("addr add 192.0.2.9/32 dev f0");
+        for mut spared in [idle, answered] {
+            spared.write_all(options(0).as_bytes()).expect("write");
+            assert!(read_until(&mut spared, "\r\n\r\n").starts_with("SIP/2.0 200 OK"));
+        }
     });
 }

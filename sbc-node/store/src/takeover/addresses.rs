@@ -10,6 +10,7 @@ use super::contract::{AddressProblem, DeviceOrder, DeviceReport, Host, Output, S
 use super::step::Step;
 use sbc_cluster::Timing;
 use sbc_edge::floating::{Lifetime, PERMIT_MARGIN, Placed};
+use sbc_edge::transport::tcp::AddressLoss;
 
 /// After this long without a fresh confirmation, an older one may be accepted.
 const LATE: Duration = Duration::from_millis(400);
@@ -354,6 +355,11 @@ fn note_release(
     if address.placement == Placement::On {
         step.status.addresses_released += 1;
         tracing::info!(address = %address.placed.address, "released a floating address");
+        // Before the release, a fence could drop the resets.
+        if !step.facts.has_lease() {
+            let addresses = [address.placed.address].into();
+            step.push(Output::Disconnect { step: None, addresses, loss: AddressLoss::Fresh });
+        }
     }
     address.placement = Placement::Off;
 }

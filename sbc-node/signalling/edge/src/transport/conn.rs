@@ -119,6 +119,8 @@ pub(super) struct Conn {
     pub(super) held: usize,
     /// Whether the peer has sent a complete message.
     pub(super) sent_message: bool,
+    /// Whether this node has ever queued a message for the peer.
+    pub(super) is_answered: bool,
     /// Whether the source's count of TLS handshakes includes this connection.
     pub(super) in_handshake: bool,
     /// Whether a ping is unanswered.
@@ -179,6 +181,7 @@ impl Conn {
             incomplete_since: None,
             held: 0,
             sent_message: false,
+            is_answered: false,
             in_handshake: false,
             pinged: false,
             needed_until: None,

@@ -275,6 +275,7 @@ impl Tcp {
             return Err(SendError::Full);
         }
         conn.push(data, token)?;
+        conn.is_answered = true;
         conn.users |= user_bit(user);
         if !conn.dirty {
             conn.dirty = true;

@@ -51,6 +51,7 @@ fn a_node_that_is_cut_off_releases_at_the_end_of_its_lease_and_another_takes_ove
     assert_eq!(w.holder(1), Some(1));
     w.run_ms(40);
     assert_eq!(w.holder(1), None);
+    assert_eq!(w.node(1).early_resets, [ip(1)]);
     w.run_ms(270);
     assert_eq!((w.holder(1), w.carriers(call)), (Some(2), vec![1, 2]));
     assert_eq!(w.node(2).machine.status().repaired, 0);
@@ -345,6 +346,7 @@ fn a_move_and_a_drain_take_addresses_and_calls_along() {
         w.write(2, command);
         w.run_ms(200);
         assert_eq!((w.holder(1), w.carriers(call)), (Some(2), vec![2]));
+        assert!(w.node(1).early_resets.is_empty());
     }
 }
 

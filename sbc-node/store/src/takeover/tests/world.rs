@@ -14,6 +14,7 @@ use sbc_edge::cluster::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
 use sbc_edge::cluster::keys::dialog_key;
 use sbc_edge::floating::Mac;
 use sbc_edge::shard::delivery::EndElsewhere;
+use sbc_edge::transport::tcp::AddressLoss;
 
 use crate::replicated_call::{self, RecordError};
 use crate::takeover::{
@@ -73,6 +74,8 @@ pub(super) struct Node {
     pub(super) permit: Option<Instant>,
     /// The number of its probes that nobody has answered.
     pub(super) probes: usize,
+    /// The addresses at which its shards were told to reset new connections.
+    pub(super) early_resets: Vec<IpAddr>,
     settings: Settings,
 }
 
@@ -353,6 +356,7 @@ impl Node {
             settings,
             permit: None,
             probes: 0,
+            early_resets: Vec::new(),
             confirmed_at: now,
             is_cut_off: false,
             is_stopped: false,
@@ -416,6 +420,11 @@ impl Node {
             }
             Output::HandOver { step, .. } | Output::Disconnect { step: Some(step), .. } => {
                 return Some(Input::Answered { step, waiting: 0 });
+            }
+            Output::Disconnect { addresses, loss: AddressLoss::Fresh, .. } => {
+                let is_there = addresses.iter().any(|ip| self.devices.contains_key(ip));
+                assert!(!is_there, "a fence could drop the resets");
+                self.early_resets.extend(addresses.iter());
             }
             Output::Disconnect { step: None, .. } => {}
             Output::Census => {

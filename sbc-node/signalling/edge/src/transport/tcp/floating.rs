@@ -25,11 +25,25 @@ const RECENT: Duration = Duration::from_secs(3);
 pub enum AddressLoss {
     /// They are about to move, and still on their devices. Their connections are closed.
     Planned,
+    /// They have just gone with the lease, and may be back at once. Only new connections whose peers still await
+    /// a first answer are reset. The cluster may not list them, so nobody could do that if this process died.
+    Fresh,
     /// They are gone with the lease, and may come back. Only connections in use are reset, so that
     /// idle phones stay reachable if the cluster has merely lacked a majority.
     Suspected,
     /// Another node has them. Their connections are reset.
     Certain,
+}
+
+impl AddressLoss {
+    fn ends(self, conn: &Conn, now: Instant) -> bool {
+        let is_recent = |at| now.saturating_duration_since(at) < RECENT;
+        match self {
+            AddressLoss::Fresh => is_recent(conn.opened) && conn.sent_message && !conn.is_answered,
+            AddressLoss::Suspected => is_recent(conn.last_received),
+            AddressLoss::Planned | AddressLoss::Certain => true,
+        }
+    }
 }
 
 impl Tcp {
@@ -42,11 +56,7 @@ impl Tcp {
         now: Instant,
         stats: &ShardStats,
     ) {
-        let is_spared = |conn: &Conn| {
-            loss == AddressLoss::Suspected
-                && now.saturating_duration_since(conn.last_received) >= RECENT
-        };
-        let ends = |conn: &Conn| !is_spared(conn) && addresses.contains(&conn.local_ip());
+        let ends = |conn: &Conn| loss.ends(conn, now) && addresses.contains(&conn.local_ip());
         let leaving = self.conns.iter().filter(|(_, conn)| ends(conn));
         let mut leaving: Vec<ConnId> = leaving.map(|(id, _)| *id).collect();
         // Oldest first: a peer's last messages may be spread over several connections.
@@ -55,7 +65,9 @@ impl Tcp {
             self.read(id, now, stats);
             match loss {
                 AddressLoss::Planned => self.close_in_order(id, stats),
-                AddressLoss::Suspected | AddressLoss::Certain => self.reset(id, stats),
+                AddressLoss::Fresh | AddressLoss::Suspected | AddressLoss::Certain => {
+                    self.reset(id, stats)
+                }
             }
         }
     }
